@@ -78,7 +78,10 @@ impl JobRun<'_> {
     fn success(&self) -> Option<(&'static str, String)> {
         let mut rules = self.spec.success_policy.iter().flat_map(|policy| &policy.rules);
         if let Some(number) = rules.position(|rule| self.meets(rule)) {
-            return Some(("SuccessPolicy", format!("Matched rules at index {number}")));
+            // The policies that let a Job fail come first, also for pods that are not counted yet.
+            let may_fail = self.next_to_count().is_some() || self.failure().is_some();
+            let message = format!("Matched rules at index {number}");
+            return (!may_fail).then_some(("SuccessPolicy", message));
         }
         let succeeded = self.status.succeeded.unwrap_or(0);
         let is_complete = match self.spec.completions {
