@@ -137,3 +137,12 @@ fn the_status_follows_from_the_jobs() {
                           "lastSuccessfulTime": "2026-11-23T08:05:00Z"});
     assert_eq!(status, expected);
 }
+
+#[test]
+fn a_job_that_a_user_has_started_counts_as_a_success() {
+    let cron_job = cron_job(json!({"schedule": "@daily"}), "2026-11-23T07:30:00Z");
+    let mut by_hand = job("job a Complete");
+    by_hand["status"]["completionTime"] = json!("2026-11-23T08:05:00Z");
+    let (_, status) = settled_plan(cron_job, &[by_hand]);
+    assert_eq!(status, json!({"lastSuccessfulTime": "2026-11-23T08:05:00Z"}));
+}

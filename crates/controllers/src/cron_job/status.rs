@@ -51,15 +51,14 @@ impl CronRun<'_> {
         }
     }
 
-    /// Updates when the schedule last started a Job, and when one of these last succeeded.
+    /// Updates when the schedule last started a Job, and when one last succeeded, be it one that
+    /// a user has started.
     fn update_times(&self, status: &mut CronJobStatus) {
         let scheduled = self.jobs.iter().filter_map(|job| scheduled_time(job)).map(Time);
         let stored = status.last_schedule_time.take();
         status.last_schedule_time = scheduled.chain(stored).max();
-        let is_success = |job: &&&Arc<Job>| {
-            scheduled_time(job).is_some()
-                && final_condition(job).is_some_and(|end| end.type_ == COMPLETE)
-        };
+        let is_success =
+            |job: &&&Arc<Job>| final_condition(job).is_some_and(|end| end.type_ == COMPLETE);
         let successful = self.jobs.iter().filter(is_success);
         let ends = successful.filter_map(|job| job.status.as_ref()?.completion_time.clone());
         let stored = status.last_successful_time.take();
