@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_model::resource;
 use pontoon_scheduler::{Move, is_movable};
 
 use crate::cache::Cache;
+use crate::entry::CachedObject;
 use crate::key::Key;
 use crate::pod_state;
+use crate::revisions;
 
 /// How long the nodes must not have changed: a flapping node must not cause moves.
 const SETTLING_TIME: SignedDuration = SignedDuration::from_secs(60);
@@ -28,8 +31,9 @@ pub fn movable_pods(now: Timestamp, cache: &Cache) -> Option<Vec<Arc<Pod>>> {
     Some(cache.list::<Pod>(None).filter(|pod| is_movable(pod)).cloned().collect())
 }
 
-/// Whether the controller of a pod has all pods that it wants. If it cannot create them, for
-/// example for lack of quota, it would not replace this one, either.
+/// Whether the controller of a pod would replace it by an equal one, and can spare it meanwhile. If
+/// it cannot create all pods that it wants, for example for lack of quota, it would not replace
+/// this one, either.
 pub fn will_be_replaced(cache: &Cache, moved: &Move) -> bool {
     let key = Key::new(resource::PODS, Some(&moved.namespace), &moved.name);
     let controller = cache.entry(&key).and_then(|pod| pod.controller());
@@ -39,5 +43,20 @@ pub fn will_be_replaced(cache: &Cache, moved: &Move) -> bool {
     let wanted = controller.object.field("spec.replicas").parse::<usize>();
     let pods = cache.controlled::<Pod>(&controller.meta().uid);
     let existing = pods.filter(|pod| !pod_state::is_terminating(pod)).count();
-    wanted.is_ok_and(|wanted| existing >= wanted)
+    wanted.is_ok_and(|wanted| existing >= wanted) && !is_being_updated(cache, controller)
+}
+
+/// Whether the workload of a pod's controller is being updated, or its update has stopped half-way.
+/// Then it may have no more available pods than `maxUnavailable` demands, and a StatefulSet would
+/// replace the pod by one of another version.
+fn is_being_updated(cache: &Cache, controller: &CachedObject) -> bool {
+    if let Some(set) = controller.get::<StatefulSet>() {
+        let Some(status) = &set.status else { return true };
+        let mut pods = cache.controlled::<Pod>(&controller.meta().uid);
+        return status.observed_generation != set.metadata.generation
+            || pods.any(|pod| revisions::of_pod(pod) != status.update_revision.as_deref());
+    }
+    let Some(deployment) = controller.controller() else { return false };
+    let in_use = |set: &&Arc<ReplicaSet>| set.spec.replicas != Some(0);
+    cache.controlled::<ReplicaSet>(deployment).filter(in_use).count() > 1
 }

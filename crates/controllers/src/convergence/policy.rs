@@ -152,3 +152,26 @@ fn pods_stay_while_rebalancing_is_off_or_a_node_has_just_joined() {
     world.settle(1);
     assert!(world.rebalance());
 }
+
+#[test]
+fn pods_stay_while_their_workload_is_updated() {
+    let stops_half_way = image_patch("broken");
+    let mut waits_for_user = image_patch("two");
+    waits_for_user["spec"]["updateStrategy"] = json!({"type": "OnDelete"});
+    let updates =
+        [(resource::DEPLOYMENTS, stops_half_way), (resource::STATEFUL_SETS, waits_for_user)];
+    for (kind, update) in updates {
+        let mut world = SimulatedWorld::with_nodes(1, 1);
+        let key = Key::new(kind, Some("default"), "web");
+        world.create(kind, Some("default"), super::deployment("web", 4, "one"));
+        world.settle(30);
+        world.patch(&key, update);
+        world.settle(30);
+        world.add_node("z");
+        world.settle(60);
+        assert!(!world.rebalance(), "{kind}");
+        world.patch(&key, image_patch("one"));
+        world.settle(30);
+        assert!(world.rebalance(), "{kind}");
+    }
+}
