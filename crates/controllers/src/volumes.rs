@@ -19,6 +19,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_model::{resource, volumes};
+use pontoon_scheduler::{NodeInfo, PodInfo};
 
 use crate::cache::{Cache, CacheChange};
 use crate::entry::CachedObject;
@@ -41,6 +42,28 @@ pub fn pods_using_claim(cache: &Cache, namespace: &str, claim: &str) -> Vec<Arc<
 pub fn is_claim_used_on(cache: &Cache, node: &str, namespace: &str, claim: &str) -> bool {
     let pods = pods_using_claim(cache, namespace, claim);
     pods.iter().any(|pod| pod_state::node(pod) == Some(node))
+}
+
+/// Why none of the pods that use a claim could start on a node: its taints or its labels. `None` if
+/// one could, or if there is none. During an update, that may be the pod of the new template only.
+#[must_use]
+pub fn why_pods_avoid(cache: &Cache, node: &str, namespace: &str, claim: &str) -> Option<String> {
+    let mut info = NodeInfo::unknown(node);
+    info.refresh(cache.node(node)?);
+    let obstacle = |pod: &Arc<Pod>| {
+        let name = pod.metadata.name.as_deref().unwrap_or_default();
+        let mut replacement = Pod::clone(pod);
+        replacement.spec.get_or_insert_default().node_name = None;
+        let needs = PodInfo::of(&replacement);
+        if let Some(taint) = info.untolerated_taint(&needs.tolerances) {
+            return Some(format!("the pod {name} does not tolerate its taint {}", taint.key));
+        }
+        (!needs.matches_node(node, &info.labels))
+            .then(|| format!("it does not match the node selector or affinity of the pod {name}"))
+    };
+    let pods = pods_using_claim(cache, namespace, claim);
+    let obstacles = pods.iter().filter(|pod| pod_state::is_active(pod)).map(obstacle);
+    obstacles.collect::<Option<Vec<_>>>()?.into_iter().next()
 }
 
 /// Whether the node keeps the volume, or one of its pods uses it.

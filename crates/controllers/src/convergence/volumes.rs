@@ -11,6 +11,7 @@ use crate::cache::Liveness;
 use crate::key::Key;
 use crate::plan::Propagation;
 use crate::simulator::SimulatedWorld;
+use crate::volumes::why_pods_avoid;
 
 const CLAIMS: &Resource = resource::PERSISTENT_VOLUME_CLAIMS;
 const VOLUMES: &Resource = resource::PERSISTENT_VOLUMES;
@@ -116,6 +117,33 @@ fn a_claim_gets_a_volume_where_its_first_pod_runs() {
         world.settle(60);
         assert_eq!((count(&world, CLAIMS), count(&world, VOLUMES)), (0, 0));
     }
+}
+
+#[test]
+fn taints_and_labels_can_keep_the_pods_of_a_claim_from_a_node() {
+    let mut world = world(0, "Delete");
+    let create = |world: &mut SimulatedWorld, name: &str, labels: Value| {
+        let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "db"}});
+        let spec = json!({"containers": [{"name": "c", "image": "i"}], "volumes": [volume],
+                          "nodeSelector": labels});
+        let pod = json!({"metadata": {"name": name}, "spec": spec});
+        world.create(resource::PODS, Some("default"), pod);
+        world.settle(60);
+    };
+    let reasons = |world: &SimulatedWorld| {
+        ["a", "b", "c"].map(|node| why_pods_avoid(&world.cache, node, "default", "db"))
+    };
+    let taints = json!([{"key": "gpu", "effect": "NoSchedule"}]);
+    world.patch(&key(resource::NODES, "c"), json!({"spec": {"taints": taints}}));
+    world.create(CLAIMS, Some("default"), claim("db", None, "1Gi"));
+    world.settle(10);
+    assert_eq!(reasons(&world), [None, None, None], "no pod uses the claim");
+    create(&mut world, "db", json!({"kubernetes.io/hostname": "a"}));
+    let labels = "it does not match the node selector or affinity of the pod db".to_owned();
+    let taint = "the pod db does not tolerate its taint gpu".to_owned();
+    assert_eq!(reasons(&world), [None, Some(labels), Some(taint.clone())]);
+    create(&mut world, "updated", json!({"kubernetes.io/hostname": "b"}));
+    assert_eq!(reasons(&world), [None, None, Some(taint)]);
 }
 
 #[test]

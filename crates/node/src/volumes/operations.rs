@@ -180,7 +180,7 @@ impl VolumeCoordinator {
                 RpcError::unavailable("no other node answers; see `pontoon node ls`")
             })?,
         };
-        self.check_target(&node)?;
+        self.check_target(&volume, &node)?;
         let (namespace, name) = (percent::encode(&claim.namespace), percent::encode(&claim.name));
         let VolumeData { volume, directory } = &volume.data;
         let (volume, directory) = (percent::encode(volume), percent::encode(directory));
@@ -208,7 +208,7 @@ impl VolumeCoordinator {
             RestoreSource::Copy(name) => {
                 let (source, copy) = self.choose_copy(&volume, name.as_deref()).await?;
                 let (target, operation) = (node.unwrap_or(&source).to_owned(), new_operation());
-                self.check_target(&target)?;
+                self.check_target(&volume, &target)?;
                 let transfer = TreeTransfer {
                     coordinator: self,
                     claim,
@@ -290,7 +290,7 @@ impl VolumeCoordinator {
             )));
         }
         self.records.node(target, Read::Local).await?.ok_or_else(|| no_such_node(target))?;
-        self.check_target(target)?;
+        self.check_target(&volume, target)?;
         self.check_application(&volume).await?;
         let operation = new_operation();
         let transfer = TreeTransfer {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::fencing::is_out_of_service;
+use pontoon_controllers::volumes::why_pods_avoid;
 use pontoon_model::names::TAINT_OUT_OF_SERVICE;
 use pontoon_model::status::Status;
 use pontoon_objects::{DeleteOptions, EvictOptions};
@@ -49,14 +50,24 @@ impl VolumeCoordinator {
     }
 
     /// Fails if the application could not start on the node that is to get its volume.
-    pub(super) fn check_target(&self, node: &str) -> Result<(), RpcError> {
+    pub(super) fn check_target(&self, volume: &ClaimedVolume, node: &str) -> Result<(), RpcError> {
         let cache = self.view.read();
         let spec = cache.get::<Node>(None, node).and_then(|node| node.spec.as_ref());
-        match spec.and_then(|spec| spec.unschedulable) {
-            Some(true) => Err(RpcError::conflict(format!(
+        if spec.and_then(|spec| spec.unschedulable) == Some(true) {
+            return Err(RpcError::conflict(format!(
                 "node {node} is cordoned, so the pods of the volume could not start there; see `pontoon node activate`"
+            )));
+        }
+        // The application is down anyway, and its pods may have to be changed after the restore.
+        if is_out_of_service(&cache, &volume.node) {
+            return Ok(());
+        }
+        let claim = &volume.claim;
+        match why_pods_avoid(&cache, node, &claim.namespace, &claim.name) {
+            None => Ok(()),
+            Some(why) => Err(RpcError::conflict(format!(
+                "the pods of {claim} could not start on node {node}: {why}; change the node or the pods first"
             ))),
-            _ => Ok(()),
         }
     }
 
