@@ -1,5 +1,7 @@
 //! All kinds of workloads in one cluster, with random updates, lost nodes, deleted pods and changes
-//! of the leader. The StatefulSet has volumes, and a CronJob runs every minute.
+//! of the leader. The Deployment is rolled when its ConfigMap changes, the StatefulSet has volumes
+//! that grow, the DaemonSet has ephemeral ones, the ReplicationController has a disruption budget,
+//! the namespace has a quota, and a CronJob runs every minute.
 //!
 //! `SimulatedWorld::with_nodes(seed, 3)` is a simulated cluster with the nodes `a`, `b` and `c`,
 //! and `settle(30)` runs it for 30 seconds.
@@ -9,12 +11,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use jiff::{SignedDuration, Timestamp};
+use pontoon_model::names::ANNOTATION_RESTART_ON_CHANGE;
 use pontoon_model::resource::{self, Resource};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::jobs::job_spec;
-use super::{image_patch, random_histories, volumes};
+use super::{count, image_patch, random_histories, volumes};
 use crate::cache::Liveness;
 use crate::key::Key;
 use crate::plan::Propagation;
@@ -33,6 +36,8 @@ const WORKLOADS: [(&Resource, usize); 4] = [
 /// The limits of the Deployment during a rollout: `maxUnavailable` and `maxSurge` are 1.
 const MIN_AVAILABLE: usize = 3;
 const MAX_PODS: usize = 5;
+/// `minAvailable` of the budget for the pods of the ReplicationController.
+const BUDGET: usize = 1;
 
 /// What happens to the cluster.
 #[derive(Clone, Debug)]
@@ -42,6 +47,12 @@ enum Incident {
     StopNode(usize),
     /// A user deletes the pod with this index, modulo the number of pods.
     DeletePod(usize),
+    /// A user tries to evict all pods of the ReplicationController.
+    Evict,
+    Rebalance,
+    ChangeConfigMap,
+    /// The first claim of the StatefulSet gets another GiB, up to 4.
+    ExpandClaim,
     ChangeLeader,
     /// All nodes are started, and the cluster has time to recover.
     Repair,
@@ -55,6 +66,10 @@ fn incident() -> impl Strategy<Value = Incident> {
         3 => (0..WORKLOADS.len(), 0u8..4).prop_map(|(index, image)| Incident::Update(index, image)),
         1 => (0..NODES.len()).prop_map(Incident::StopNode),
         1 => any::<u16>().prop_map(|index| Incident::DeletePod(index.into())),
+        1 => Just(Incident::Evict),
+        1 => Just(Incident::Rebalance),
+        1 => Just(Incident::ChangeConfigMap),
+        1 => Just(Incident::ExpandClaim),
         2 => Just(Incident::ChangeLeader),
         1 => Just(Incident::Repair),
         3 => (1usize..60).prop_map(Incident::Steps),
@@ -66,33 +81,53 @@ fn key(resource: &'static Resource) -> Key {
     Key::new(resource, Some("default"), resource.plural)
 }
 
+fn workload(resource: &'static Resource, replicas: usize) -> Value {
+    let labels = json!({"app": resource.plural});
+    let mut metadata = json!({"name": resource.plural});
+    let mut spec = json!({
+        "selector": {"matchLabels": labels},
+        "template": {"metadata": {"labels": labels},
+                     "spec": {"containers": [{"name": "c", "image": "one"}]}},
+    });
+    let requests = json!({"requests": {"storage": "1Gi"}});
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": requests});
+    if resource == resource::DAEMON_SETS {
+        let ephemeral = json!({"volumeClaimTemplate": {"spec": claim}});
+        spec["template"]["spec"]["volumes"] = json!([{"name": "cache", "ephemeral": ephemeral}]);
+    } else {
+        spec["replicas"] = json!(replicas);
+    }
+    if resource == resource::REPLICATION_CONTROLLERS {
+        spec["selector"] = labels;
+    }
+    if resource == resource::DEPLOYMENTS {
+        let limits = json!({"maxUnavailable": 1, "maxSurge": 1});
+        spec["strategy"] = json!({"type": "RollingUpdate", "rollingUpdate": limits});
+        let files = json!({"name": "files", "configMap": {"name": resource::CONFIG_MAPS.plural}});
+        spec["template"]["spec"]["volumes"] = json!([files]);
+        metadata["annotations"] = json!({ANNOTATION_RESTART_ON_CHANGE: "true"});
+    }
+    if resource == resource::STATEFUL_SETS {
+        spec["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}, "spec": claim}]);
+    }
+    json!({"metadata": metadata, "spec": spec})
+}
+
 /// A cluster in which all workloads run.
 fn start(seed: u64) -> SimulatedWorld {
     let mut world = volumes::world(seed, "Delete");
-    for (resource, replicas) in WORKLOADS {
-        let labels = json!({"app": resource.plural});
-        let mut spec = json!({
-            "selector": {"matchLabels": labels},
-            "template": {"metadata": {"labels": labels},
-                         "spec": {"containers": [{"name": "c", "image": "one"}]}},
-        });
-        if resource != resource::DAEMON_SETS {
-            spec["replicas"] = json!(replicas);
-        }
-        if resource == resource::REPLICATION_CONTROLLERS {
-            spec["selector"] = labels;
-        }
-        if resource == resource::DEPLOYMENTS {
-            let limits = json!({"maxUnavailable": 1, "maxSurge": 1});
-            spec["strategy"] = json!({"type": "RollingUpdate", "rollingUpdate": limits});
-        }
-        if resource == resource::STATEFUL_SETS {
-            let requests = json!({"requests": {"storage": "1Gi"}});
-            let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": requests});
-            spec["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}, "spec": claim}]);
-        }
-        let body = json!({"metadata": {"name": resource.plural}, "spec": spec});
+    let selector = json!({"matchLabels": {"app": resource::REPLICATION_CONTROLLERS.plural}});
+    let budget = json!({"minAvailable": BUDGET, "selector": selector});
+    for (resource, mut body) in [
+        (resource::CONFIG_MAPS, json!({"data": {"version": "0"}})),
+        (resource::POD_DISRUPTION_BUDGETS, json!({"spec": budget})),
+        (resource::RESOURCE_QUOTAS, json!({"spec": {"hard": {"pods": "100"}}})),
+    ] {
+        body["metadata"] = json!({"name": resource.plural});
         world.create(resource, Some("default"), body);
+    }
+    for (resource, replicas) in WORKLOADS {
+        world.create(resource, Some("default"), workload(resource, replicas));
     }
     let job = job_spec("succeeds", json!({}));
     let cron_job = json!({"schedule": "* * * * *", "jobTemplate": {"spec": job}});
@@ -137,7 +172,7 @@ fn check_replaced(world: &SimulatedWorld, bound: &mut BTreeMap<String, String>) 
 }
 
 /// Checks after every step that no pod of the StatefulSet may run twice, and the limits of the
-/// Deployment. Fewer of its pods may be available after a fault until the next repair.
+/// Deployment and the budget. Fewer pods may be available after a fault until the next repair.
 fn check_steps(world: &mut SimulatedWorld, has_fault: Rc<Cell<bool>>) {
     let bound = RefCell::new(BTreeMap::new());
     world.invariant = Some(Box::new(move |world| {
@@ -150,20 +185,54 @@ fn check_steps(world: &mut SimulatedWorld, has_fault: Rc<Cell<bool>>) {
             has_fault.get() || available >= MIN_AVAILABLE,
             "{available} available pods, fewer than maxUnavailable allows"
         );
+        let guarded = active_pods(world, resource::REPLICATION_CONTROLLERS);
+        let healthy = guarded.filter(|pod| is_ready(pod)).count();
+        assert!(has_fault.get() || healthy >= BUDGET, "evictions have exceeded the budget");
     }));
 }
 
-/// Checks that every claim has a volume, and that the CronJob has run until now, but not more than
-/// once at any time.
+/// Checks that every claim has a volume of its size, that no others are left, and that the CronJob
+/// has run until now, but not more than once at any time.
 fn check_claims_and_runs(world: &SimulatedWorld, minutes: usize) {
     let claims = || world.api.list(resource::PERSISTENT_VOLUME_CLAIMS).map(|(_, claim)| claim);
-    assert_eq!(claims().count(), 3);
-    assert!(claims().all(|claim| claim["status"]["phase"] == "Bound"));
+    assert_eq!(claims().count(), 3 + NODES.len());
+    assert_eq!(count(world, resource::PERSISTENT_VOLUMES), claims().count());
+    for claim in claims() {
+        assert_eq!(claim["status"]["phase"], "Bound", "{claim}");
+        assert_eq!(claim["status"]["capacity"], claim["spec"]["resources"]["requests"], "{claim}");
+    }
     let cron_job = Key::new(resource::CRON_JOBS, Some("default"), "cron");
     let last_run = &world.api.objects[&cron_job]["status"]["lastSuccessfulTime"];
     let last_run: Timestamp = last_run.as_str().unwrap().parse().unwrap();
     assert!(world.now.duration_since(last_run) <= SignedDuration::from_mins(1), "{last_run}");
     assert!(world.api.created["jobs"] <= minutes, "a run was started twice");
+}
+
+/// Checks the status of the budget and the quota, and that nothing is terminating.
+fn check_policies(world: &SimulatedWorld) {
+    let status = |resource| &world.api.objects[&key(resource)]["status"];
+    assert_eq!(status(resource::POD_DISRUPTION_BUDGETS)["disruptionsAllowed"], 1);
+    assert_eq!(status(resource::RESOURCE_QUOTAS)["hard"]["pods"], "100");
+    for (key, object) in &world.api.objects {
+        assert!(object["metadata"]["deletionTimestamp"].is_null(), "{key} is terminating");
+    }
+}
+
+fn evict_guarded_pods(world: &mut SimulatedWorld) {
+    let pods = active_pods(world, resource::REPLICATION_CONTROLLERS);
+    let names = pods.map(|pod| pod["metadata"]["name"].as_str().unwrap());
+    let keys: Vec<Key> =
+        names.map(|name| Key::new(resource::PODS, Some("default"), name)).collect();
+    for key in keys {
+        world.evict(&key);
+    }
+}
+
+fn expand_claim(world: &mut SimulatedWorld, gibibytes: u8) {
+    let name = format!("data-{}-0", resource::STATEFUL_SETS.plural);
+    let claim = Key::new(resource::PERSISTENT_VOLUME_CLAIMS, Some("default"), &name);
+    let requests = json!({"storage": format!("{gibibytes}Gi")});
+    world.patch(&claim, json!({"spec": {"resources": {"requests": requests}}}));
 }
 
 fn repair(world: &mut SimulatedWorld, has_fault: &Cell<bool>) {
@@ -186,7 +255,8 @@ proptest! {
         let has_fault = Rc::new(Cell::new(false));
         check_steps(&mut world, Rc::clone(&has_fault));
         let mut images = BTreeMap::new();
-        for incident in incidents {
+        let mut gibibytes = 1;
+        for (number, incident) in incidents.into_iter().enumerate() {
             match incident {
                 Incident::Update(index, image) => {
                     let (workload, image) = (WORKLOADS[index].0, format!("v{image}"));
@@ -202,6 +272,16 @@ proptest! {
                     let pods: Vec<Key> = world.api.pods().map(|(key, _)| key.clone()).collect();
                     world.delete(&pods[index % pods.len()], Propagation::Background);
                 }
+                Incident::Evict => evict_guarded_pods(&mut world),
+                Incident::Rebalance => _ = world.rebalance(),
+                Incident::ChangeConfigMap => {
+                    let data = json!({"data": {"version": format!("v{number}")}});
+                    world.patch(&key(resource::CONFIG_MAPS), data);
+                }
+                Incident::ExpandClaim => {
+                    gibibytes = (gibibytes + 1).min(4);
+                    expand_claim(&mut world, gibibytes);
+                }
                 Incident::ChangeLeader => world.change_leader(),
                 Incident::Repair => repair(&mut world, &has_fault),
                 Incident::Steps(count) => world.run(count),
@@ -211,6 +291,7 @@ proptest! {
         repair(&mut world, &has_fault);
         let minutes = world.now.duration_since(started).as_mins() + 2;
         check_claims_and_runs(&world, usize::try_from(minutes).unwrap());
+        check_policies(&world);
         for (index, (workload, replicas)) in WORKLOADS.into_iter().enumerate() {
             let pods: Vec<&Value> = active_pods(&world, workload).collect();
             prop_assert_eq!(pods.len(), replicas, "{}", workload);
