@@ -26,6 +26,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 const CHECKS_MAX: usize = 6000;
 /// The maximum number of checks for built-in images, which need no pull.
 const CHECKS_MAX_BUILT_IN: usize = 40;
+/// How often a pod's events are read, too, which takes another request.
+const CHECKS_PER_EVENT_LOOKUP: usize = 40;
 
 /// Creates a Deployment, and a Service if there is a port, and waits until a pod runs. If the
 /// Service is refused or the image cannot be pulled, both are removed again.
@@ -151,7 +153,7 @@ async fn wait_for_startup(
     };
     let _waiting = output::spinner(format!("waiting for {image} …"));
     let began = Instant::now();
-    for _ in 0..checks_max {
+    for check in 1..=checks_max {
         tokio::time::sleep((began.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         // Ignore errors, for example during an election: the objects exist already.
         let Ok(pods) = client.get(&path).await else { continue };
@@ -168,6 +170,12 @@ async fn wait_for_startup(
         let reasons: Vec<String> = pods.iter().filter_map(|pod| pod_problem::reason(pod)).collect();
         if !pods.is_empty() && reasons.len() == pods.len() {
             return Ok(ApplicationStartup::Waiting(format!("no pod runs yet: {}", reasons[0])));
+        }
+        if check % CHECKS_PER_EVENT_LOOKUP == 0
+            && let Some(pod) = pods.first()
+            && let Some(reason) = pod_problem::look_up_reason(client, pod).await
+        {
+            return Ok(ApplicationStartup::Waiting(format!("no pod runs yet: {reason}")));
         }
     }
     match is_built_in {

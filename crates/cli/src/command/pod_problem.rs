@@ -15,8 +15,44 @@ const REASONS_MAX: usize = 5;
 /// Pod statuses and waiting reasons that are not a problem.
 const HEALTHY: [&str; 6] =
     ["Running", "Completed", "Succeeded", "Terminating", "ContainerCreating", "PodInitializing"];
+/// The reasons of the events that report why a pod has no sandbox.
+const SANDBOX_FAILURES: [&str; 2] = ["FailedCreatePodSandBox", "FailedMount"];
 
-/// Why a pod does not run, if it has a problem.
+/// Why a pod does not run, if its status or its events show a problem. As with kubelet, a failure
+/// to set up the sandbox is only an event, while the status stays `ContainerCreating`.
+pub(super) async fn look_up_reason(client: &DaemonClient, pod: &Value) -> Option<String> {
+    let in_status = reason(pod);
+    if in_status.is_some() || !waits_for_sandbox(pod) {
+        return in_status;
+    }
+    let namespace = encode(&text(&pod["metadata"]["namespace"]));
+    let selector = encode(&format!("involvedObject.uid={}", text(&pod["metadata"]["uid"])));
+    let path = format!("/api/v1/namespaces/{namespace}/events?fieldSelector={selector}");
+    last_sandbox_failure(&client.get(&path).await.ok()?)
+}
+
+/// Whether the pod's node has not set up its volumes and network yet.
+fn waits_for_sandbox(pod: &Value) -> bool {
+    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+    pod["status"]["phase"] == "Pending"
+        && conditions.any(|c| c["type"] == "PodReadyToStartContainers" && c["status"] == "False")
+}
+
+/// The newest failure to set up the sandbox in a list of events.
+fn last_sandbox_failure(events: &Value) -> Option<String> {
+    let events = events["items"].as_array()?.iter();
+    let failures = events.filter(|event| SANDBOX_FAILURES.iter().any(|r| event["reason"] == *r));
+    let last = failures.max_by_key(|event| event["lastTimestamp"].as_str())?;
+    Some(format!("{}: {}", text(&last["reason"]), text(&last["message"])))
+}
+
+/// Like [`look_up_reason`], by the pod's name. `None` if the pod has been deleted meanwhile.
+async fn look_up_by_name(client: &DaemonClient, namespace: &str, name: &str) -> Option<String> {
+    let path = format!("/api/v1/namespaces/{}/pods/{}", encode(namespace), encode(name));
+    look_up_reason(client, &client.get(&path).await.ok()?).await
+}
+
+/// Why a pod does not run, if its status shows a problem.
 pub(super) fn reason(pod: &Value) -> Option<String> {
     let status = &pod["status"];
     let containers = ["initContainerStatuses", "containerStatuses"]
@@ -62,15 +98,16 @@ pub(super) async fn print_reasons(client: &DaemonClient, table: &Value) {
         return;
     };
     let rows = table["rows"].as_array().into_iter().flatten();
-    let unhealthy = rows
-        .filter(|row| row["cells"][status_column].as_str().is_some_and(|s| !HEALTHY.contains(&s)));
+    let status = |row: &Value| text(&row["cells"][status_column]);
+    let unhealthy = rows.clone().filter(|row| !HEALTHY.contains(&status(row).as_str()));
+    // These come last, because most of them are about to start.
+    let creating = rows.filter(|row| status(row) == "ContainerCreating");
+    let suspects: Vec<&Value> = unhealthy.chain(creating).take(PODS_MAX).collect();
     let mut reasons: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for row in unhealthy.take(PODS_MAX) {
+    for row in suspects {
         let meta = &row["object"]["metadata"];
         let (namespace, name) = (text(&meta["namespace"]), text(&meta["name"]));
-        let path = format!("/api/v1/namespaces/{}/pods/{}", encode(&namespace), encode(&name));
-        // The pod may have been deleted meanwhile.
-        if let Some(reason) = client.get(&path).await.ok().as_ref().and_then(reason) {
+        if let Some(reason) = look_up_by_name(client, &namespace, &name).await {
             reasons.entry(reason).or_default().push(name);
         }
     }
@@ -90,8 +127,7 @@ pub(super) async fn explain(
     pod: &str,
     error: anyhow::Error,
 ) -> anyhow::Error {
-    let path = format!("/api/v1/namespaces/{}/pods/{}", encode(namespace), encode(pod));
-    match client.get(&path).await.ok().as_ref().and_then(reason) {
+    match look_up_by_name(client, namespace, pod).await {
         Some(reason) => anyhow::anyhow!("{error:#}: {reason}"),
         None => error,
     }
@@ -126,5 +162,24 @@ mod tests {
         let pod = json!({ "status": { "conditions": [condition] } });
         assert_eq!(reason(&pod).unwrap(), "Unschedulable: 0/1 nodes are available");
         assert_eq!(reason(&json!({})), None);
+    }
+
+    #[test]
+    fn a_pod_without_a_sandbox_has_its_reason_in_the_newest_event() {
+        let pod = |phase: &str, is_ready: &str| {
+            let condition = json!({ "type": "PodReadyToStartContainers", "status": is_ready });
+            json!({ "status": { "phase": phase, "conditions": [condition] } })
+        };
+        assert!(waits_for_sandbox(&pod("Pending", "False")));
+        assert!(!waits_for_sandbox(&pod("Pending", "True")));
+        assert!(!waits_for_sandbox(&pod("Succeeded", "False")));
+        let event = |reason: &str, second: u8| {
+            let time = format!("2026-01-01T00:00:0{second}Z");
+            json!({ "reason": reason, "message": "why", "lastTimestamp": time })
+        };
+        let items =
+            [event("FailedMount", 2), event("FailedCreatePodSandBox", 1), event("Scheduled", 3)];
+        assert_eq!(last_sandbox_failure(&json!({ "items": items })).unwrap(), "FailedMount: why");
+        assert_eq!(last_sandbox_failure(&json!({ "items": [event("Scheduled", 3)] })), None);
     }
 }

@@ -27,6 +27,9 @@ pub(super) fn check_problems(kubectl: &Kubectl) {
             "noconfig",
             "image: 'box:1', command: [sleep, '1000'], env: [{name: K, valueFrom: {configMapKeyRef: {name: settings, key: k}}}]",
         ),
+        // Nor does the Secret `missing`. The field follows the list of containers.
+        pod("nosecret", "image: 'box:1', volumeMounts: [{name: v, mountPath: /v}]")
+            .replace("---", "  volumes: [{name: v, secret: {secretName: missing}}]\n---"),
         // The image's user is root.
         pod(
             "asroot",
@@ -87,6 +90,10 @@ fn check_configuration_errors(kubectl: &Kubectl) {
     kubectl.run("create configmap settings --from-literal=k=v");
     kubectl.run("wait --for=condition=Ready pod/noconfig --timeout=90s");
     assert_contains(&kubectl.wait_for_event("Failed", "asroot"), "runAsNonRoot");
+    // Pontoon's commands also show the problems that are only in events.
+    kubectl.wait_for_event("FailedMount", "nosecret");
+    let error = kubectl.world.pontoon("a", &["logs", "nosecret"]).expect_error();
+    assert_contains(&error, "FailedMount: ");
 }
 
 fn check_probes(kubectl: &Kubectl) {
