@@ -1,9 +1,10 @@
 //! The systemd units.
 //!
-//! The units use no further sandboxing, because containers would inherit it. System call filters
-//! and `NoNewPrivileges=` break programs in containers, and a reduced capability set breaks
-//! privileged ones. A private mount namespace would end with the service, while its pods keep
-//! running.
+//! The daemon's unit is hardened only through its cgroup, which pods leave. Containers would
+//! inherit every other restriction: system call filters and `NoNewPrivileges=` break their
+//! programs, and a reduced capability set breaks privileged ones. A private mount namespace would
+//! end with the service, while its pods keep running. The unit that stops pods starts no container,
+//! so it is sandboxed.
 
 use std::path::Path;
 
@@ -16,6 +17,33 @@ pub(crate) const SETTINGS: &str = "/etc/default/pontoon";
 
 /// The start of generated units, which distinguishes them from those written by hand.
 pub(super) const MARK: &str = "# Written by `pontoon install`.";
+
+/// The sandbox of a command that only sends requests to the daemon's socket. With its capability it
+/// finds the program and the socket below a directory of another user, too.
+const CLIENT_SANDBOX: &str = "\
+CapabilityBoundingSet=CAP_DAC_READ_SEARCH
+NoNewPrivileges=yes
+ProtectSystem=strict
+ProtectHome=read-only
+ProtectProc=invisible
+ProtectClock=yes
+ProtectControlGroups=yes
+ProtectHostname=yes
+ProtectKernelLogs=yes
+ProtectKernelModules=yes
+ProtectKernelTunables=yes
+PrivateDevices=yes
+PrivateNetwork=yes
+RestrictAddressFamilies=AF_UNIX
+RestrictNamespaces=yes
+RestrictRealtime=yes
+RestrictSUIDSGID=yes
+LockPersonality=yes
+MemoryDenyWriteExecute=yes
+SystemCallArchitectures=native
+SystemCallFilter=@system-service
+SystemCallErrorNumber=EPERM
+";
 
 /// The program in a unit's `ExecStart`.
 pub(super) fn program(unit: &str) -> Option<&Path> {
@@ -56,6 +84,8 @@ pub(super) fn daemon(program: &Path) -> String {
          TasksMax=infinity\n\
          # The daemon needs no devices. Containers have their own cgroups, with their own device rules.\n\
          DevicePolicy=closed\n\
+         # The daemon's memory holds the cluster's keys and Secrets: keep it out of swap.\n\
+         MemorySwapMax=0\n\
          \n\
          [Install]\n\
          WantedBy=multi-user.target\n",
@@ -80,7 +110,27 @@ pub(super) fn pods(program: &Path) -> String {
          EnvironmentFile=-{SETTINGS}\n\
          ExecStop={program} stop-pods\n\
          # The daemon limits the time: see --shutdown-grace-period.\n\
-         TimeoutStopSec=infinity\n",
+         TimeoutStopSec=infinity\n\
+         {CLIENT_SANDBOX}",
         program = program.display(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_unit_without_containers_is_sandboxed() {
+        let program = Path::new("/usr/bin/pontoon");
+        let (daemon, pods) = (daemon(program), pods(program));
+        for setting in CLIENT_SANDBOX.lines() {
+            assert!(pods.lines().any(|line| line == setting), "{setting}");
+            let (name, _) = setting.split_once('=').unwrap();
+            assert!(!daemon.contains(name), "containers would inherit {name}");
+        }
+        for setting in ["DevicePolicy=closed", "MemorySwapMax=0"] {
+            assert!(daemon.lines().any(|line| line == setting), "{setting}");
+        }
+    }
 }
