@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-pub(crate) use backlog::{Backlog, BacklogItem};
+pub(crate) use backlog::{Backlog, BacklogItem, BacklogLimits};
 use backlog::{Budget, Charge};
 pub(crate) use target::Target;
 
@@ -37,16 +37,6 @@ struct WatcherGroup {
     limits: BacklogLimits,
     /// By watcher id, for fast removal from large groups.
     watchers: BTreeMap<u64, HubWatcher>,
-}
-
-/// Limits for how far a watcher may be behind.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct BacklogLimits {
-    pub(crate) batches: usize,
-    /// Does not apply to a single batch.
-    pub(crate) bytes: usize,
-    /// Limit for all watchers together.
-    pub(crate) total_bytes: usize,
 }
 
 /// All watchers of a store.

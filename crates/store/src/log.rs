@@ -6,58 +6,44 @@
 mod disk;
 mod driver;
 mod entries;
+mod job;
+mod position;
 mod record;
 mod recover;
 mod recycle;
 mod segment;
+mod shared;
 mod vote_file;
 mod writer;
 
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
 pub(crate) use disk::is_full;
+pub(crate) use entries::EntryRef;
+pub(crate) use position::Position;
 pub(crate) use record::{LogRecord, RecordKind};
 pub(crate) use recover::check_files;
 #[cfg(test)]
 pub(crate) use recover::used_len;
+pub(crate) use shared::LogHealth;
 pub(crate) use vote_file::owner;
 
 use crate::error::OpenError;
 use crate::runtime::watch;
-use driver::WriterWakeup;
-use entries::EntryIndex;
-pub(crate) use entries::EntryRef;
+use job::{Callback, WriterJob};
 use recycle::RecyclePool;
+use shared::{LogSize, SharedLog, WriterWakeup};
 use vote_file::VoteFile;
-use writer::{Writer, WriterJob};
-
-/// The position of a log entry: its index, and the term of the leader that appended it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Position {
-    pub(crate) term: u64,
-    pub(crate) index: u64,
-}
-
-/// Whether the log can be written.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum LogHealth {
-    #[default]
-    Good,
-    /// The disk is full; pending writes continue when there is space.
-    Full,
-    /// A write failed for good and must not be retried.
-    Failed(String),
-}
+use writer::Writer;
 
 /// Sizes of the log's segment files.
 #[derive(Clone, Copy, Debug)]
@@ -68,44 +54,11 @@ pub(crate) struct LogTuning {
     pub(crate) recycled_segments: usize,
 }
 
-/// The size of the log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LogSize {
-    /// Bytes on disk now.
-    pub(crate) bytes: u64,
-    /// Bytes appended since the store was opened.
-    pub(crate) appended: u64,
-}
-
-/// Called with the result when a job of the log is durable, or has failed.
-pub(crate) type Callback = Box<dyn FnOnce(io::Result<()>) + Send>;
-
 /// The log. Dropping it waits for queued writes.
 pub(crate) struct RaftLog {
     shared: Arc<SharedLog>,
     /// The writer thread, until the log is closed.
     thread: Mutex<Option<JoinHandle<()>>>,
-}
-
-/// State shared by the log's owner and its writer thread.
-pub(crate) struct SharedLog {
-    dir: PathBuf,
-    queue: Mutex<WriterQueue>,
-    pub(crate) wakeup: WriterWakeup,
-    entries: Mutex<EntryIndex>,
-    health: watch::Sender<LogHealth>,
-    size: Mutex<LogSize>,
-    recycle_pool: RecyclePool,
-    #[cfg(test)]
-    pub(crate) faults: disk::Faults,
-}
-
-/// The jobs for the writer thread.
-#[derive(Default)]
-struct WriterQueue {
-    jobs: VecDeque<WriterJob>,
-    /// The log is closed: the writer finishes the queue and stops.
-    stop: bool,
 }
 
 /// Log positions that recovery found on disk.
@@ -292,15 +245,5 @@ impl RaftLog {
 impl Drop for RaftLog {
     fn drop(&mut self) {
         self.close();
-    }
-}
-
-impl SharedLog {
-    fn queue(&self) -> MutexGuard<'_, WriterQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn entries(&self) -> MutexGuard<'_, EntryIndex> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

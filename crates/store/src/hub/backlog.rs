@@ -8,7 +8,6 @@ use std::task::{Poll, Waker};
 
 use tokio::task::coop::cooperative;
 
-use super::BacklogLimits;
 use crate::error::WatchError;
 use crate::kv::EventBatch;
 use crate::mvcc::RevisionChanges;
@@ -19,6 +18,16 @@ const QUEUED_BATCH_BYTES: usize = 96;
 const QUEUED_EVENT_BYTES: usize = 24;
 /// Stale ledger entries that are tolerated before a cleanup.
 const LEDGER_SLACK: usize = 1024;
+
+/// Limits for how far a watcher may be behind.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BacklogLimits {
+    pub(crate) batches: usize,
+    /// Does not apply to a single batch.
+    pub(crate) bytes: usize,
+    /// Limit for all watchers together.
+    pub(crate) total_bytes: usize,
+}
 
 /// Bytes that count against the budget until this is dropped.
 #[derive(Debug)]

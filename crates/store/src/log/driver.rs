@@ -1,37 +1,11 @@
 //! The loop around the log's writer. It runs on a thread of its own, which may block on the disk.
 
 use std::io;
-use std::sync::{Arc, Condvar, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use super::writer::{RETRY, Turn, Writer};
-use super::{SharedLog, WriterQueue};
-
-/// Wakes the writer thread.
-#[derive(Default)]
-pub(crate) struct WriterWakeup {
-    condvar: Condvar,
-    #[cfg(test)]
-    pub(crate) simulated_wake: tokio::sync::Notify,
-}
-
-impl WriterWakeup {
-    pub(super) fn wake(&self) {
-        self.condvar.notify_all();
-        #[cfg(test)]
-        self.simulated_wake.notify_one();
-    }
-
-    fn wait(&self, queue: MutexGuard<'_, WriterQueue>) {
-        let idle = |queue: &mut WriterQueue| queue.jobs.is_empty() && !queue.stop;
-        drop(self.condvar.wait_while(queue, idle).unwrap_or_else(PoisonError::into_inner));
-    }
-
-    fn wait_for_space(&self, queue: MutexGuard<'_, WriterQueue>) {
-        let waited = self.condvar.wait_timeout_while(queue, RETRY, |queue| !queue.stop);
-        drop(waited.unwrap_or_else(PoisonError::into_inner));
-    }
-}
+use super::shared::SharedLog;
+use super::writer::{Turn, Writer};
 
 /// Starts the writer thread; a simulated host runs a task instead.
 pub(super) fn start(shared: Arc<SharedLog>, writer: Writer) -> io::Result<Option<JoinHandle<()>>> {
@@ -64,7 +38,7 @@ async fn drive_simulated(shared: Arc<SharedLog>, mut writer: Writer) {
         match writer.turn() {
             Turn::More => {}
             Turn::Idle => shared.wakeup.simulated_wake.notified().await,
-            Turn::Full => tokio::time::sleep(RETRY).await,
+            Turn::Full => tokio::time::sleep(super::shared::RETRY).await,
             Turn::Closed => return,
         }
     }

@@ -4,65 +4,22 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::PoisonError;
-use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::disk::is_full;
 use super::entries::Location;
+use super::job::{Callback, WriterJob, copy_error};
+use super::position::Position;
 use super::record::{LogRecord, RecordKind};
 use super::recycle::RetiredSegments;
 use super::segment::{LogSegment, SEGMENT_HEADER, SegmentStart};
+use super::shared::{LogHealth, SharedLog};
 use super::vote_file::VoteFile;
-use super::{Callback, LogHealth, Position, SharedLog};
 use crate::disk::{self, sync_dir};
 
 /// Most bytes per sync, so that the first caller in a long queue does not wait for all others.
 const MAX_GROUP_BYTES: usize = 8 << 20;
-
-/// Retry interval while the disk is full.
-pub(super) const RETRY: Duration = Duration::from_millis(100);
-
-/// Jobs for the writer, which does them in order. See the methods of [`super::RaftLog`].
-pub(super) enum WriterJob {
-    Append {
-        records: Vec<LogRecord>,
-        done: Callback,
-    },
-    /// Records the commit index with the next append.
-    Committed(Position),
-    /// Saves raft's hard state.
-    Vote {
-        vote: Bytes,
-        done: Callback,
-    },
-    Truncate {
-        next: u64,
-        done: Callback,
-    },
-    Purge {
-        upto: Position,
-        keep: u64,
-        done: Callback,
-    },
-}
-
-impl WriterJob {
-    /// Reports an error to the caller.
-    pub(super) fn fail(self, error: &io::Error) {
-        match self {
-            WriterJob::Committed(_) => {}
-            WriterJob::Append { done, .. }
-            | WriterJob::Vote { done, .. }
-            | WriterJob::Truncate { done, .. }
-            | WriterJob::Purge { done, .. } => done(Err(copy_error(error))),
-        }
-    }
-}
-
-fn copy_error(error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), error.to_string())
-}
 
 /// What to do after a turn.
 pub(super) enum Turn {
@@ -70,7 +27,7 @@ pub(super) enum Turn {
     More,
     /// The queue is empty.
     Idle,
-    /// The disk is full: take another turn after [`RETRY`], or when the log is closed.
+    /// The disk is full: take another turn after a pause, or when the log is closed.
     Full,
     /// The log is closed and the queue is empty.
     Closed,

@@ -1,0 +1,91 @@
+//! The state that the log shares with its writer thread.
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::entries::EntryIndex;
+use super::job::WriterJob;
+use super::recycle::RecyclePool;
+use crate::runtime::watch;
+
+/// Retry interval while the disk is full.
+pub(super) const RETRY: Duration = Duration::from_millis(100);
+
+/// Whether the log can be written.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LogHealth {
+    #[default]
+    Good,
+    /// The disk is full; pending writes continue when there is space.
+    Full,
+    /// A write failed for good and must not be retried.
+    Failed(String),
+}
+
+/// The size of the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LogSize {
+    /// Bytes on disk now.
+    pub(crate) bytes: u64,
+    /// Bytes appended since the store was opened.
+    pub(crate) appended: u64,
+}
+
+/// State shared by the log's owner and its writer thread.
+pub(crate) struct SharedLog {
+    pub(super) dir: PathBuf,
+    pub(super) queue: Mutex<WriterQueue>,
+    pub(crate) wakeup: WriterWakeup,
+    pub(super) entries: Mutex<EntryIndex>,
+    pub(super) health: watch::Sender<LogHealth>,
+    pub(super) size: Mutex<LogSize>,
+    pub(super) recycle_pool: RecyclePool,
+    #[cfg(test)]
+    pub(crate) faults: super::disk::Faults,
+}
+
+/// The jobs for the writer thread.
+#[derive(Default)]
+pub(super) struct WriterQueue {
+    pub(super) jobs: VecDeque<WriterJob>,
+    /// The log is closed: the writer finishes the queue and stops.
+    pub(super) stop: bool,
+}
+
+impl SharedLog {
+    pub(super) fn queue(&self) -> MutexGuard<'_, WriterQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn entries(&self) -> MutexGuard<'_, EntryIndex> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Wakes the writer thread.
+#[derive(Default)]
+pub(crate) struct WriterWakeup {
+    condvar: Condvar,
+    #[cfg(test)]
+    pub(crate) simulated_wake: tokio::sync::Notify,
+}
+
+impl WriterWakeup {
+    pub(super) fn wake(&self) {
+        self.condvar.notify_all();
+        #[cfg(test)]
+        self.simulated_wake.notify_one();
+    }
+
+    pub(super) fn wait(&self, queue: MutexGuard<'_, WriterQueue>) {
+        let idle = |queue: &mut WriterQueue| queue.jobs.is_empty() && !queue.stop;
+        drop(self.condvar.wait_while(queue, idle).unwrap_or_else(PoisonError::into_inner));
+    }
+
+    pub(super) fn wait_for_space(&self, queue: MutexGuard<'_, WriterQueue>) {
+        let waited = self.condvar.wait_timeout_while(queue, RETRY, |queue| !queue.stop);
+        drop(waited.unwrap_or_else(PoisonError::into_inner));
+    }
+}
