@@ -28,6 +28,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::audit::{AuditedClient, RequestAudit};
+use crate::dialects;
 use crate::lifecycle::Lifecycle;
 use crate::member::ClusterMember;
 use crate::unix_socket;
@@ -152,8 +153,7 @@ async fn route(
         }
         (method, ["users", rest @ ..]) => users::serve(lifecycle, method, rest, body).await,
         (_, ["encryption", rest @ ..]) => encryption::serve(lifecycle, parts, rest, query).await,
-        // Consul's access control, which a dialect handles.
-        (&Method::POST, ["acl"]) => {
+        _ if dialects::is_admin_path(parts.uri.path()) => {
             let request = Request::from_parts(parts.clone(), body);
             lifecycle.with_member(async |member| member.handle_root_request(request).await).await
         }

@@ -44,12 +44,11 @@ use cluster_catalog::ClusterCatalogCache;
 use dns::ConsulDns;
 use forward::ManagerForwarder;
 use leave::Leaving;
+use names::DATACENTER;
 pub(crate) use nodes::META_ANNOTATION;
 use requests::ManagerServer;
 use retrying_listener::RetryingListener;
 
-/// The name of the only datacenter: Consul's default.
-const DATACENTER: &str = "dc1";
 /// The response to a client with too many connections, as in Consul, or when there are too many in
 /// total.
 const TOO_MANY_CONNECTIONS: &str = "HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nConnection: close\r\n\
@@ -127,6 +126,10 @@ impl Dialect for ConsulDialect {
 
     fn domain(&self) -> Option<Arc<dyn DnsDomain>> {
         Some(Arc::clone(&self.dns) as _)
+    }
+
+    fn admin_paths() -> &'static [&'static str] {
+        &[acl::PATH]
     }
 
     fn paths(&self) -> &'static [&'static str] {

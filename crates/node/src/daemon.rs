@@ -1,6 +1,7 @@
 //! The daemon: serves the admin socket, and runs the node's membership while the node is in a
 //! cluster.
 
+mod error;
 mod process_setup;
 
 use std::fs::{self, File};
@@ -24,36 +25,12 @@ use crate::images::OWN_PROGRAM;
 use crate::lifecycle::Lifecycle;
 use crate::member;
 use crate::unix_socket;
+pub use error::DaemonStartError;
+use error::SOCKET_PATH_MAX;
 use process_setup::{
     disable_core_dumps, lock_dir, lower_oom_score, make_private_dir, open_images,
     raise_open_files_limit,
 };
-
-/// The longest path of a Unix socket: 108 bytes including the final zero (unix(7)).
-const SOCKET_PATH_MAX: usize = 107;
-
-/// Why a daemon could not start.
-#[derive(Debug, thiserror::Error)]
-pub enum DaemonStartError {
-    #[error("the daemon needs root: it creates namespaces, mounts and network devices")]
-    NotRoot,
-    #[error("{action} {}", path.display())]
-    File { action: &'static str, path: PathBuf, source: io::Error },
-    #[error("another daemon uses {} already; add that one to a cluster with `pontoon join`, stop it, or give this one its own --data-dir and --run-dir", .0.display())]
-    InUse(PathBuf),
-    #[error("the path of the socket, {}, is longer than the {SOCKET_PATH_MAX} bytes that the kernel allows; choose a shorter --run-dir", .0.display())]
-    SocketPath(PathBuf),
-    #[error("start the thread that writes the audit log")]
-    AuditLog(#[source] io::Error),
-    #[error("open the image store")]
-    Images(#[source] pontoon_image::ImageError),
-    #[error(transparent)]
-    Registries(#[from] pontoon_config::registries::RegistriesError),
-    #[error("{0}")]
-    CleanUp(String),
-    #[error("read this node's membership")]
-    Membership(#[from] pontoon_cluster::membership::MembershipError),
-}
 
 /// A running daemon.
 pub struct Daemon {

@@ -46,6 +46,15 @@ pub(crate) trait Dialect: Send + Sync {
         Vec::new()
     }
 
+    /// The paths on the admin socket that [`Self::handle`] handles. A node without a cluster knows
+    /// them, too, so that it can say why it refuses them.
+    fn admin_paths() -> &'static [&'static str]
+    where
+        Self: Sized,
+    {
+        &[]
+    }
+
     /// The ports that no Service gets: this node's, and the default ones, which other nodes may
     /// have.
     fn listeners(&self) -> Vec<ClusterListener> {

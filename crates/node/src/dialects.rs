@@ -55,3 +55,23 @@ pub(crate) fn keys_of_node(node: &str) -> Vec<DeleteRange> {
         .flat_map(|keys_of_node| keys_of_node(node))
         .collect()
 }
+
+/// Whether a dialect handles this path on the admin socket.
+pub(crate) fn is_admin_path(path: &str) -> bool {
+    [ConsulDialect::admin_paths(), EtcdDialect::admin_paths(), Kube::admin_paths()]
+        .iter()
+        .any(|paths| paths.contains(&path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_admin_paths_of_dialects_are_passed_to_them() {
+        assert!(is_admin_path("/pontoon/v1/acl"));
+        for path in ["/pontoon/v1/acls", "/pontoon/v1/status", "/v1/consul-access"] {
+            assert!(!is_admin_path(path), "{path}");
+        }
+    }
+}

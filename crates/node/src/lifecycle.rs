@@ -35,7 +35,6 @@ use crate::command::MemberCommand;
 use crate::images::Images;
 use crate::join::Joiner;
 use crate::member::{Bootstrap, ClusterMember, OWNER};
-use failed_membership::FailedMembership;
 
 /// The result of a join.
 pub(crate) struct Joined {
@@ -45,6 +44,13 @@ pub(crate) struct Joined {
     /// If the node was a member: why the given manager could not be contacted. `None` if the
     /// manager responded.
     pub manager_error: Option<String>,
+}
+
+/// A membership whose member does not run, and the reason.
+#[derive(Clone)]
+pub(crate) struct FailedMembership {
+    pub membership: Membership,
+    pub problem: String,
 }
 
 /// The node's membership, and the running member if there is one. All changes go through here.
@@ -257,7 +263,7 @@ impl Lifecycle {
                 let failed_membership = self.failed_membership().ok_or_else(not_a_member)?;
                 return self.abandon_membership(failed_membership, force).await;
             };
-            let with_advice = |refusal: RpcError| refusal.with_force_advice("leaves all the same");
+            let with_advice = |refusal: RpcError| refusal.with_force_advice("leaves anyway");
             if !force {
                 member.check_leave().map_err(with_advice)?;
             }

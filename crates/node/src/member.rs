@@ -12,6 +12,7 @@ mod listeners;
 mod lockout;
 pub(crate) mod manager;
 mod manager_api;
+mod manager_tasks;
 mod node_agent;
 mod node_api;
 mod partition;
@@ -22,6 +23,7 @@ pub(crate) mod ready;
 mod renew;
 mod reports;
 pub(crate) mod rotation;
+mod run_agent;
 mod store_threads;
 mod trust;
 mod upgrade;
@@ -40,7 +42,6 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::known_nodes::{KnownNode, KnownNodes, ManagerAddress};
 use pontoon_cluster::membership::{Membership, MembershipError};
-use pontoon_cluster::records::ClusterRecord;
 use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_cluster::tls::Tls;
@@ -58,20 +59,14 @@ use crate::dialects;
 use crate::images::records::ImageRecords;
 use crate::images::shared::{self, ListSource};
 use crate::images::{Images, Peers};
+pub(crate) use manager::Bootstrap;
 use manager::Manager;
-pub(crate) use node_agent::remove_all;
-use node_agent::{create_agent, run_agent};
+use node_agent::create_agent;
+pub(crate) use node_agent::{OWNER, remove_all};
 use pod_lease::PodLease;
 
 /// How long a joining node may take to become a full member.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// The prefix of the names of the network devices and nftables tables that the node creates.
-pub(crate) const OWNER: &str = "pontoon";
-
-/// A new cluster whose first manager is this node. Its state has yet to be written.
-pub(crate) struct Bootstrap {
-    pub cluster: ClusterRecord,
-}
 
 /// A node that is running as a member of a cluster. Clones share it.
 #[derive(Clone)]
@@ -233,7 +228,7 @@ impl ClusterMember {
         let domain = inner.domain.clone();
         let saving = disk_cache::write_changes(names, assignments, domain, inner.stop.clone());
         inner.tasks.spawn(saving.boxed());
-        inner.tasks.spawn(run_agent(self.clone(), stream.agent_assignments()).boxed());
+        inner.tasks.spawn(run_agent::run(self.clone(), stream.agent_assignments()).boxed());
         inner.tasks.spawn(stream.run().boxed());
         inner.tasks.spawn(renew::run(self.clone()).boxed());
         inner.tasks.spawn(advertise::run(self.clone()).boxed());

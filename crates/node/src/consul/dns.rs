@@ -14,7 +14,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::DATACENTER;
+use super::names::DATACENTER;
 use super::retrying_listener::RetryingListener;
 use crate::assignment::disk_cache::CachedDnsRecords;
 use crate::dialect::{DnsDomain, DnsRecords, LatestDnsRecords};

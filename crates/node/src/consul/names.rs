@@ -1,7 +1,9 @@
-//! Names and ids of nodes and services in Consul's API.
+//! Names and ids of the datacenter, nodes and services in Consul's API.
 
 use sha2::{Digest, Sha256};
 
+/// The name of the only datacenter: Consul's default.
+pub(super) const DATACENTER: &str = "dc1";
 /// The name of the service that consists of the managers. Consul has its servers under this name.
 pub(super) const SERVERS: &str = "consul";
 

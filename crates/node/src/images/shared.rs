@@ -299,7 +299,7 @@ impl Images {
             (Origin::Shared, Some(known)) if !self.is_available(&known.digest).await => Ok(()),
             // The image was replaced or removed in the list.
             (Origin::Shared, _) => {
-                tracing::info!(image = %image.reference, digest = %image.digest, "the cluster does not have this image under its name any more; deleting it");
+                tracing::info!(image = %image.reference, digest = %image.digest, "deleting an image that was removed from the cluster or replaced");
                 self.store.remove_name(image).await.map_err(message)
             }
             // Loaded before this node was in a cluster, or by an earlier version. A manager adds it

@@ -7,8 +7,7 @@ use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tls::Tls;
 
-use super::failed_membership::FailedMembership;
-use super::{Lifecycle, remove_if_exists};
+use super::{FailedMembership, Lifecycle, remove_if_exists};
 use crate::address;
 
 impl Lifecycle {

@@ -7,19 +7,12 @@ use std::time::Duration;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 
-use super::{Lifecycle, not_a_member};
+use super::{FailedMembership, Lifecycle, not_a_member};
 use crate::member::{self, ClusterMember};
 
 /// First and longest backoff before the next attempt to start.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(30);
-
-/// A membership whose member does not run, and the reason.
-#[derive(Clone)]
-pub(crate) struct FailedMembership {
-    pub membership: Membership,
-    pub problem: String,
-}
 
 impl Lifecycle {
     /// The membership whose member failed to start, if any.
@@ -119,7 +112,7 @@ impl Lifecycle {
             && let Err(refusal) = failed_membership.membership.deregister_node().await
             && !force
         {
-            let effect_of_force = "leaves all the same: what only this node has is lost then";
+            let effect_of_force = "leaves anyway, and loses the data that only this node has";
             return Err(refusal.with_force_advice(effect_of_force));
         }
         let membership = Membership { leaving: true, ..failed_membership.membership };

@@ -161,7 +161,7 @@ async fn handle_lost_address(
     if failed_checks == FAILED_CHECKS_MAX {
         let advice = "restore the address, or start the daemon with --advertise-addr ADDR";
         let problem = format!(
-            "other nodes cannot reach this one at {lost} any more: {}; {advice}",
+            "other nodes can no longer reach this one at {lost}: {}; {advice}",
             error.message
         );
         tracing::warn!("{problem}");

@@ -113,13 +113,13 @@ impl ManagerService {
                     tracing::warn!(%error, "a raft stream ended");
                 },
                 () = self.wait_until_demoted(&peer) => {
-                    tracing::warn!(node = peer.name, "closed the raft stream of a node that is not a manager any more");
+                    tracing::warn!(node = peer.name, "closed the raft stream of a node that is no longer a manager");
                 }
             }
         } else {
             tracing::warn!(
                 node = peer.name,
-                "refused a raft stream of a node that is not a manager any more"
+                "refused a raft stream of a node that is no longer a manager"
             );
         }
     }

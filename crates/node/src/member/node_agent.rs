@@ -1,27 +1,22 @@
-//! The node's agent: created from the daemon's configuration, restarted when it fails, and removed
-//! together with the membership.
+//! The node's agent: created from the daemon's configuration, and removed together with the
+//! membership.
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
-use pontoon_agent::{
-    Agent, AgentConfig, Assignments, OtherDomain, Report, ReportError, Reports, TokenSource,
-};
+use pontoon_agent::{Agent, AgentConfig, OtherDomain, Report, ReportError, Reports, TokenSource};
 use pontoon_cluster::membership::Membership;
-use pontoon_cluster::rpc::{RpcError, error_chain};
+use pontoon_cluster::rpc::RpcError;
 use pontoon_config::DaemonConfig;
 use pontoon_container::{RuntimeConfig, SandboxRuntime};
 use pontoon_network::Network;
-use tokio::sync::watch;
 
-use super::{ClusterMember, OWNER};
 use crate::images::{Images, shared};
 use crate::resolve::HostNames;
 
-/// Delay before a failed agent is restarted.
-const RESTART_DELAY: Duration = Duration::from_secs(5);
+/// The prefix of the names of the network devices and nftables tables that the node creates.
+pub(crate) const OWNER: &str = "pontoon";
 
 /// Creates the agent with its container runtime and network. It does nothing until it runs.
 /// `dns_domain` is an additional DNS domain, if there is one. `tokens` is needed to run pods.
@@ -85,23 +80,5 @@ struct NoReports;
 impl Reports for NoReports {
     fn report(&self, _: Vec<Report>) -> BoxFuture<'_, Result<(), ReportError>> {
         Box::pin(async move { Ok(()) })
-    }
-}
-
-/// Runs the agent with these assignments until the member stops, and restarts it when it fails.
-pub(super) async fn run_agent(
-    member: ClusterMember,
-    assignments: watch::Receiver<Arc<Assignments>>,
-) {
-    let stop = member.inner.stop.clone();
-    while !stop.is_cancelled() {
-        let result = member.inner.agent.run(assignments.clone(), stop.child_token()).await;
-        if let Err(error) = result {
-            tracing::error!(error = error_chain(&error), "the agent failed");
-        }
-        tokio::select! {
-            () = tokio::time::sleep(RESTART_DELAY) => {}
-            () = stop.cancelled() => {}
-        }
     }
 }

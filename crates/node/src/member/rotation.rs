@@ -126,7 +126,7 @@ pub(crate) fn check_rotation_finished(nodes: &[NodeRotation]) -> Result<(), RpcE
         return Ok(());
     }
     Err(RpcError::conflict(format!(
-        "the former authority is still needed: {}; --force ends it all the same, and these nodes must then leave \
+        "the former authority is still needed: {}; --force finishes the rotation anyway, and these nodes must then leave \
          (`pontoon leave --force`), be removed, and join again",
         unready.join("; ")
     )))

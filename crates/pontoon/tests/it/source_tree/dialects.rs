@@ -17,12 +17,14 @@ fn only_the_list_of_dialects_names_them() {
         }
         let code = non_test_code(&file);
         for (dialect, files) in DIALECTS.iter().zip(&mut files_by_dialect) {
-            if code.contains(&format!("crate::{dialect}::")) {
+            // The Kubernetes API is also the daemon's own, on the admin socket.
+            let uses_crate = *dialect != "kube" && code.contains(&format!("pontoon_api_{dialect}"));
+            if uses_crate || code.contains(&format!("crate::{dialect}::")) {
                 files.push(path.display().to_string());
             }
         }
     }
     for (dialect, files) in DIALECTS.iter().zip(files_by_dialect) {
-        assert_eq!(files, ["dialects"], "these files of `node` use the module `{dialect}`");
+        assert_eq!(files, ["dialects"], "these files of `node` use the dialect `{dialect}`");
     }
 }

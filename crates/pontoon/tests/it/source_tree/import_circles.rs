@@ -15,8 +15,8 @@ const LOW_LIMITS: [(&str, usize); 6] = [
     ("api-docker", 2),
     ("cluster", 0),
     ("manager", 2),
-    ("node", 5),
-    ("store", 5),
+    ("node", 2),
+    ("store", 0),
 ];
 /// The most exports through which an item is followed to its definition.
 const EXPORTS_MAX: usize = 8;
