@@ -1,8 +1,7 @@
 //! `/v1/catalog/`: nodes and services.
 //!
-//! The handlers of all queries of the catalog, also those in `health.rs`, pass [`respond()`] a
-//! function that generates the JSON from the catalog. [`CatalogQuery`] selects and sorts what is in
-//! it.
+//! Each query handler, here and in `health.rs`, passes [`respond()`] a function that renders the
+//! catalog as JSON. [`CatalogQuery`] filters and sorts the results.
 
 pub(crate) mod blocking;
 pub(crate) mod blocking_queries;

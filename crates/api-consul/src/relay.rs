@@ -89,7 +89,7 @@ impl Relay {
                 "URL and headers exceed 15 kB, the limit of a worker; managers accept more";
             return Err(ApiError::TooLarge(message.to_owned()));
         }
-        let is_operator = depends_on_operator(&head) && caller.is_operator();
+        let is_operator = writes_to_node(&head) && caller.is_operator();
         head.headers.remove(header::HOST);
         // Clients must not set the headers by which the manager identifies them.
         head.headers.remove(IS_OPERATOR);
@@ -125,10 +125,10 @@ fn head_size(head: &request::Parts) -> usize {
     uri + head.headers.iter().map(header).sum::<usize>()
 }
 
-/// Whether it matters if the client is the worker's operator. Only then the owner of the connection
-/// is looked up. Operators may change their own node. A worker's operator may not change the rest
-/// of the cluster.
-fn depends_on_operator(head: &request::Parts) -> bool {
+/// Whether the request writes to an agent or a node. Only for those requests does the worker look
+/// up the client's user and tell the manager that it is an operator: root on a worker may change
+/// that node, but not the rest of the cluster.
+fn writes_to_node(head: &request::Parts) -> bool {
     let path = path::decode(head.uri.path());
     let route_acl = path.and_then(|path| routes::find(&path).map(|(route, _)| route.acl));
     let is_about_node = |acl| match acl {

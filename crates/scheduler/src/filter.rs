@@ -4,7 +4,7 @@ use crate::node_info::NodeInfo;
 use crate::pod_info::PodInfo;
 use crate::topology::Topology;
 
-const FORMER_VERSION: &str = "node(s) ran a former version, which does not support the pod";
+const OLDER_VERSION: &str = "node(s) ran an older version, which does not support the pod";
 
 /// Whether the node passes all filters whose result does not depend on other pods.
 pub(crate) fn passes_static_filters(pod: &PodInfo, node: &NodeInfo) -> bool {
@@ -19,7 +19,7 @@ pub(crate) fn passes_static_filters(pod: &PodInfo, node: &NodeInfo) -> bool {
 pub(crate) fn volume_mismatch(pod: &PodInfo, node: &NodeInfo) -> Option<&'static str> {
     let needs = pod.volumes.as_ref()?;
     if !node.has_volumes {
-        Some(FORMER_VERSION)
+        Some(OLDER_VERSION)
     } else if !needs.accept(&node.name, &node.labels) {
         Some("node(s) didn't match PersistentVolume's node affinity")
     } else if !needs.have_choices(&node.name, &node.labels) {
@@ -35,7 +35,7 @@ pub(crate) fn has_room(pod: &PodInfo, node: &NodeInfo) -> bool {
         && node.allocatable.has_room(&node.requested, &pod.requests)
 }
 
-/// Whether the pod tolerates the taints of the node, and that it is cordoned.
+/// Whether the pod tolerates all taints of the node, including the one of a cordoned node.
 pub(crate) fn tolerates_node(pod: &PodInfo, node: &NodeInfo) -> bool {
     !node.is_cordoned_for(&pod.tolerances) && node.untolerated_taint(&pod.tolerances).is_none()
 }
@@ -69,7 +69,7 @@ pub(crate) fn rejection_reasons(
         return shortages;
     }
     if !pod.is_known_to(node) {
-        return vec![FORMER_VERSION.to_owned()];
+        return vec![OLDER_VERSION.to_owned()];
     }
     if let Some(mismatch) = volume_mismatch(pod, node) {
         return vec![mismatch.to_owned()];

@@ -196,7 +196,7 @@ impl PodInfo {
         }
     }
 
-    /// Whether the node's version knows all that the pod asks for by annotations.
+    /// Whether the node's version supports all features that the pod's annotations request.
     pub fn is_known_to(&self, node: &NodeInfo) -> bool {
         // The first release did not have volumes either.
         !self.needs_newer_node || node.has_volumes

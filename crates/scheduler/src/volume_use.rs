@@ -46,7 +46,7 @@ impl VolumeUse {
         }
     }
 
-    /// Adds a placed pod, or removes it.
+    /// Adds a placed pod, or removes it. `index` is that of its node in the snapshot.
     pub(crate) fn count(
         &mut self,
         pod: &PodInfo,

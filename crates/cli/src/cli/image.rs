@@ -50,7 +50,7 @@ pub(crate) enum ImageCommand {
         /// The image's name
         #[arg(value_parser = image)]
         reference: String,
-        /// Word of the entrypoint; repeatable
+        /// Program or argument of the entrypoint; repeatable
         #[arg(long, value_name = "WORD")]
         entrypoint: Vec<String>,
         /// Environment variable, NAME=VALUE; repeatable

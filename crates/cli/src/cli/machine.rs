@@ -13,7 +13,7 @@ pub(crate) struct NewMachine {
     /// Names of the machines; each becomes its node's name
     #[arg(required = true, value_name = "NAME")]
     pub names: Vec<String>,
-    /// What the machines are [default: local; with --ssh-host ssh]
+    /// Driver of the machines [default: local; with --ssh-host ssh]
     #[arg(long, short, value_enum, value_name = "DRIVER")]
     pub driver: Option<MachineDriver>,
     /// CPUs that each local machine can use, with everything in it [default: all]

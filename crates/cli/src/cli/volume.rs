@@ -34,11 +34,11 @@ pub(crate) enum VolumeCommand {
         /// The archive, which must not exist [default: standard output]
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
-        /// How long the pods may be paused, such as 5m; with 0, the files are of different moments
-        /// [default: 20s]
+        /// How long the pods may be paused, such as 5m; with 0, they are not, and the backup may be
+        /// inconsistent [default: 20s]
         #[arg(long, value_name = "TIME", value_parser = pause)]
         pause: Option<String>,
-        /// The most bytes a second, such as 500K or 20M
+        /// Bandwidth limit in bytes per second, such as 500K or 20M
         #[arg(long, value_name = "BYTES", value_parser = rate)]
         rate: Option<String>,
     },
@@ -78,7 +78,7 @@ pub(crate) enum VolumeCommand {
         /// Namespace
         #[arg(long, short, default_value = "default")]
         namespace: String,
-        /// The most bytes a second while the application runs, such as 500K or 20M
+        /// Bandwidth limit in bytes per second while the application runs, such as 500K or 20M
         #[arg(long, value_name = "BYTES", value_parser = rate)]
         rate: Option<String>,
     },
