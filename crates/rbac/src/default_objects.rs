@@ -1,133 +1,38 @@
 //! Creates the default roles as objects, and says what is missing in existing ones.
 
-use std::collections::BTreeMap;
-
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
-use pontoon_model::names::NAMESPACE_SYSTEM;
-use pontoon_model::resource::{ALL, CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLES, Resource};
+use pontoon_model::resource::Resource;
 use pontoon_model::validate::read;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::aggregation::aggregated_rules;
-use crate::default_roles::{self, DefaultRole, DefaultRule, DefaultSubject, rights_on_kind};
+use crate::default_roles::{AUTO_UPDATE, roles_and_bindings};
 use crate::missing_rights::{missing_rights, rules_of};
-
-const GROUP: &str = "rbac.authorization.k8s.io";
-/// An administrator sets it to `false` on a default object that is to stay as it is.
-const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
 /// The default roles and bindings. Aggregated roles have their rules already.
 #[must_use]
 pub fn default_objects() -> Vec<(&'static Resource, Value)> {
-    let mut roles: Vec<Value> = default_roles::ROLES.iter().map(cluster_role).collect();
-    // A role can be a part of one that is a part of another: view, edit, admin.
-    for _ in 0..AGGREGATION_DEPTH {
-        let typed: Vec<ClusterRole> = roles.iter().filter_map(|role| read(role).ok()).collect();
-        for (role, typed_role) in roles.iter_mut().zip(&typed) {
-            if let Some(rules) = aggregated_rules(typed_role, typed.iter()) {
-                role["rules"] = json!(rules);
-            }
+    let mut objects = roles_and_bindings();
+    // The table has the parts of a role before it.
+    let mut parts: Vec<ClusterRole> = Vec::new();
+    for (_, object) in &mut objects {
+        let labels = object["metadata"]["labels"].as_object();
+        let is_part = labels.is_some_and(|labels| labels.keys().any(|key| is_aggregation(key)));
+        if !is_part && object.get("aggregationRule").is_none() {
+            continue;
         }
-    }
-    let roles = roles.into_iter().map(|role| (CLUSTER_ROLES, role));
-    let bindings = default_roles::BINDINGS
-        .iter()
-        .map(|(role, subjects)| (CLUSTER_ROLE_BINDINGS, cluster_role_binding(role, subjects)));
-    roles.chain(bindings).chain([(ROLES, authentication_reader())]).collect()
-}
-
-/// How deeply the default roles are aggregated.
-const AGGREGATION_DEPTH: usize = 3;
-
-/// The label with which a role becomes a part of another.
-fn aggregation_label(role: &str) -> String {
-    format!("{GROUP}/aggregate-to-{role}")
-}
-
-fn metadata(name: &str) -> Value {
-    json!({
-        "name": name,
-        "labels": {"kubernetes.io/bootstrapping": "rbac-defaults"},
-        "annotations": {AUTO_UPDATE: "true"},
-    })
-}
-
-fn cluster_role(role: &DefaultRole) -> Value {
-    let mut rules: Vec<Value> = role.rules.iter().map(policy_rule).collect();
-    // The rules of an aggregated role are in its parts.
-    if let Some(whole) = role.part_of.filter(|_| !role.is_aggregated) {
-        rules.extend(rules_on_kinds(whole));
-    }
-    let mut object = json!({"metadata": metadata(role.name), "rules": rules});
-    if let Some(whole) = role.part_of {
-        object["metadata"]["labels"][aggregation_label(whole)] = json!("true");
-    }
-    if role.is_aggregated {
-        let mut labels = Map::new();
-        labels.insert(aggregation_label(role.name), json!("true"));
-        object["aggregationRule"] = json!({"clusterRoleSelectors": [{"matchLabels": labels}]});
-    }
-    object
-}
-
-fn policy_rule(rule: &DefaultRule) -> Value {
-    let mut object = json!({"verbs": rule.verbs});
-    for (field, list) in [
-        ("apiGroups", rule.groups),
-        ("resources", rule.resources),
-        ("resourceNames", rule.names),
-        ("nonResourceURLs", rule.paths),
-    ] {
-        if !list.is_empty() {
-            object[field] = json!(list);
+        let Ok(mut role) = read::<ClusterRole>(object) else { continue };
+        if let Some(rules) = aggregated_rules(&role, parts.iter()) {
+            object["rules"] = json!(rules);
+            role.rules = Some(rules);
         }
+        parts.push(role);
     }
-    object
+    objects
 }
 
-/// The rules of `view`, `edit` or `admin` for the served kinds, one for each API group and its
-/// verbs.
-fn rules_on_kinds(role: &str) -> impl Iterator<Item = Value> {
-    let mut resources: BTreeMap<_, Vec<String>> = BTreeMap::new();
-    for kind in ALL {
-        let Some((verbs, subresources)) = rights_on_kind(role, kind.role_access) else { continue };
-        let names = resources.entry((kind.group, verbs)).or_default();
-        names.push(kind.plural.to_owned());
-        let served = subresources.iter().filter(|name| kind.subresource(name).is_some());
-        names.extend(served.map(|name| format!("{}/{name}", kind.plural)));
-    }
-    resources.into_iter().map(|((group, verbs), resources)| {
-        json!({"verbs": verbs, "apiGroups": [group], "resources": resources})
-    })
-}
-
-fn cluster_role_binding(role: &str, subjects: &[DefaultSubject]) -> Value {
-    let subject = |subject: &DefaultSubject| match subject {
-        DefaultSubject::Group(name) => json!({"apiGroup": GROUP, "kind": "Group", "name": name}),
-        DefaultSubject::User(name) => json!({"apiGroup": GROUP, "kind": "User", "name": name}),
-        DefaultSubject::ServiceAccount(name) => {
-            json!({"kind": "ServiceAccount", "name": name, "namespace": NAMESPACE_SYSTEM})
-        }
-    };
-    let subjects: Vec<Value> = subjects.iter().map(subject).collect();
-    json!({
-        "metadata": metadata(role),
-        "roleRef": {"apiGroup": GROUP, "kind": "ClusterRole", "name": role},
-        "subjects": subjects,
-    })
-}
-
-/// The Role to which the charts of API extensions bind their service accounts.
-fn authentication_reader() -> Value {
-    let name = "extension-apiserver-authentication";
-    let mut metadata = metadata(&format!("{name}-reader"));
-    metadata["namespace"] = json!(NAMESPACE_SYSTEM);
-    json!({"metadata": metadata, "rules": [{
-        "verbs": ["get", "list", "watch"],
-        "apiGroups": [""],
-        "resources": ["configmaps"],
-        "resourceNames": [name],
-    }]})
+fn is_aggregation(label: &str) -> bool {
+    label.contains("/aggregate-to-")
 }
 
 /// Adds the labels, annotations, rules and subjects that an existing default object lacks. `None`
@@ -156,6 +61,9 @@ pub fn reconcile(existing: &Value, wanted: &Value) -> Option<Value> {
 }
 
 fn add_missing_rules(role: &mut Value, wanted: &Value) {
+    if role.get("rules") == wanted.get("rules") {
+        return;
+    }
     let held = rules_of(role).unwrap_or_default();
     let held: Vec<&PolicyRule> = held.iter().collect();
     let is_missing = |rule: &PolicyRule| {
@@ -185,12 +93,13 @@ fn add(object: &mut Value, field: &str, items: impl Iterator<Item = Value>) {
 #[cfg(test)]
 mod tests {
     use pontoon_model::resource::{
-        ENDPOINT_SLICES, NETWORKS, NODES, POD_TEMPLATES, ROLE_BINDINGS, ResourceRegistry,
-        RoleAccess, SECRETS, STATEFUL_SETS,
+        CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ENDPOINT_SLICES, NETWORKS, NODES, POD_TEMPLATES,
+        ROLE_BINDINGS, ResourceRegistry, RoleAccess, SECRETS, STATEFUL_SETS,
     };
     use pontoon_model::validate;
 
     use super::*;
+    use crate::default_roles::GROUP;
     use crate::rule::{AccessRequest, allows};
 
     /// The default ClusterRole with this name.
@@ -215,6 +124,19 @@ mod tests {
             resource.strategy.set_defaults(&mut object);
             assert_eq!(validate::create(resource, &object), Ok(Vec::new()), "{object}");
             assert_eq!(reconcile(&object, &object), None);
+        }
+    }
+
+    #[test]
+    fn controllers_have_roles_that_no_service_account_gets() {
+        let collector = "system:controller:generic-garbage-collector";
+        assert!(allowed(collector, "delete", SECRETS, ""));
+        assert!(!allowed(collector, "create", SECRETS, ""));
+        let bindings = default_objects().into_iter().filter(|(r, _)| *r == CLUSTER_ROLE_BINDINGS);
+        for (_, binding) in bindings {
+            let mut subjects = binding["subjects"].as_array().into_iter().flatten();
+            let has_account = subjects.any(|subject| subject["kind"] == "ServiceAccount");
+            assert_eq!(has_account, binding["roleRef"]["name"] == "system:kube-dns", "{binding}");
         }
     }
 

@@ -11,6 +11,8 @@ use pontoon_model::resource::{
     CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES, Resource,
 };
 
+use crate::rule::{AccessRequest, allows};
+
 /// The namespace and name of an object; the namespace is empty if it is cluster-scoped.
 type NamespacedName = (String, String);
 
@@ -98,6 +100,35 @@ impl RoleIndex {
             .flat_map(|bindings| bindings.values())
             .filter_map(move |role| self.rules.get(role))
             .flatten()
+    }
+
+    /// A binding that allows the request, with its role and subject in Kubernetes' words:
+    /// `RoleBinding "devs/shop" of ClusterRole "edit" to Group "devs"`.
+    #[must_use]
+    pub fn granting_binding(
+        &self,
+        user: &str,
+        groups: &[String],
+        namespace: &str,
+        request: &AccessRequest<'_>,
+    ) -> Option<String> {
+        let of_groups = groups.iter().map(|group| ("Group", group.as_str(), &self.groups));
+        for (kind, subject, bound) in [("User", user, &self.users)].into_iter().chain(of_groups) {
+            for scope in ["", namespace] {
+                let bindings = bound.get(subject).and_then(|roles| roles.get(scope));
+                let found = bindings.into_iter().flatten().find(|(_, role)| {
+                    self.rules.get(*role).into_iter().flatten().any(|rule| allows(rule, request))
+                });
+                let Some((name, (role_namespace, role))) = found else { continue };
+                let binding = match scope {
+                    "" => format!("ClusterRoleBinding \"{name}\""),
+                    _ => format!("RoleBinding \"{name}/{scope}\""),
+                };
+                let role_kind = if role_namespace.is_empty() { "ClusterRole" } else { "Role" };
+                return Some(format!("{binding} of {role_kind} {role:?} to {kind} {subject:?}"));
+            }
+        }
+        None
     }
 
     fn add_binding(&mut self, id: NamespacedName, role: &RoleRef, subjects: Vec<Subject>) {
@@ -219,6 +250,20 @@ mod tests {
         let bot = "system:serviceaccount:a:bot";
         assert_eq!(verbs(&index, bot, &[], "a"), ["own", "shared"]);
         assert!(verbs(&index, "system:serviceaccount:b:bot", &[], "a").is_empty());
+    }
+
+    #[test]
+    fn the_binding_that_allows_a_request_is_named() {
+        let binding = |verb, namespace| {
+            let (group, resource, subresource, name) = ("", "pods", "", "");
+            let request = AccessRequest::Resource { verb, group, resource, subresource, name };
+            index().granting_binding("eve", &["devs".to_owned()], namespace, &request)
+        };
+        let own = r#"RoleBinding "o/a" of Role "own" to User "eve""#;
+        assert_eq!(binding("own", "a").as_deref(), Some(own));
+        let of_group = r#"ClusterRoleBinding "e" of ClusterRole "everywhere" to Group "devs""#;
+        assert_eq!(binding("everywhere", "a").as_deref(), Some(of_group));
+        assert_eq!(binding("own", "b"), None);
     }
 
     #[test]
