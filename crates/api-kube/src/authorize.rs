@@ -121,6 +121,19 @@ fn has_role_for(shared: &ServerContext, identity: &Identity, attributes: &Attrib
     rules.any(|rule| allows(rule, &request))
 }
 
+/// The binding that allows the request, as a review names it. Administrators need none.
+pub(crate) fn granting_binding(
+    shared: &ServerContext,
+    identity: &Identity,
+    attributes: &Attributes<'_>,
+) -> Option<String> {
+    if identity.is_master() {
+        return None;
+    }
+    let (request, roles) = (attributes.access_request(), shared.roles.read());
+    roles.granting_binding(&identity.user, &identity.groups, attributes.namespace, &request)
+}
+
 /// The value that a field selector requires for a field. `None` also if the selector has an escape,
 /// which no name needs.
 pub(crate) fn required_value<'s>(selector: &'s str, field: &str) -> Option<&'s str> {

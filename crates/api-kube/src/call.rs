@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use http::{HeaderMap, Method, Uri};
 use hyper::upgrade::OnUpgrade;
+use pontoon_model::defaults;
 use pontoon_model::status::Status;
 use pontoon_objects::Objects;
 use serde_json::Value;
@@ -77,7 +78,9 @@ impl ResourceCall {
     pub(crate) async fn decode_body(&mut self) -> Result<DecodedBody, Status> {
         let format = content::body_format(&self.headers)?;
         let bytes = content::read(self.take_body()).await?;
-        content::decode(format, &bytes)
+        let mut decoded = content::decode(format, &bytes)?;
+        defaults::replace_nulls(self.target.resource, &mut decoded.value);
+        Ok(decoded)
     }
 
     /// Takes the body and decodes it; `None` when it is empty.

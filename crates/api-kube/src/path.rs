@@ -115,8 +115,10 @@ fn parse_segments(registry: &ResourceRegistry, path: &str) -> Option<ApiRoute> {
         .collect::<Option<Vec<String>>>()?;
     let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
     match segments.as_slice() {
-        ["healthz" | "livez"] => Some(ApiRoute::Liveness),
-        ["readyz"] => Some(ApiRoute::Readiness),
+        ["healthz" | "livez"] | ["healthz" | "livez" | "readyz", "ping"] => {
+            Some(ApiRoute::Liveness)
+        }
+        ["readyz"] | ["healthz" | "readyz", "etcd"] => Some(ApiRoute::Readiness),
         ["version"] => Some(ApiRoute::Version),
         ["openapi", rest @ ..] => openapi_route(registry, rest),
         [".well-known", "openid-configuration"] => Some(ApiRoute::Issuer),

@@ -252,7 +252,12 @@ async fn access_status(
 ) -> Result<Value, Status> {
     let decision = authorize::authorize_object(shared, identity, attributes).await?;
     Ok(match decision == AccessDecision::Allowed {
-        true => json!({"allowed": true}),
+        true => match authorize::granting_binding(shared, identity, attributes) {
+            Some(binding) => {
+                json!({"allowed": true, "reason": format!("RBAC: allowed by {binding}")})
+            }
+            None => json!({"allowed": true}),
+        },
         false => json!({"allowed": false, "reason": decision.reason()}),
     })
 }

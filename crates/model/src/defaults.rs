@@ -4,10 +4,13 @@
 
 pub(crate) mod pod_spec;
 pub(crate) mod workload;
+mod zero_values;
 
 use serde_json::{Map, Value};
 
-pub use pod_spec::qos_class;
+pub use pod_spec::{qos_class, set_template_requests};
+pub(crate) use zero_values::keep_zero_values;
+pub use zero_values::replace_nulls;
 
 /// The members of a JSON object.
 pub(crate) type JsonObject = Map<String, Value>;
@@ -21,6 +24,13 @@ pub(crate) fn set(object: &mut Value, key: &str, value: Value) {
 pub(crate) fn set_default(map: &mut JsonObject, key: &str, value: Value) {
     if map.get(key).is_none_or(Value::is_null) {
         map.insert(key.to_owned(), value);
+    }
+}
+
+/// The same for a member for which the empty string is no value, as charts often write it.
+pub(crate) fn set_default_text(map: &mut JsonObject, key: &str, text: &str) {
+    if map.get(key).is_none_or(|value| value.is_null() || value.as_str() == Some("")) {
+        map.insert(key.to_owned(), text.into());
     }
 }
 

@@ -26,7 +26,7 @@ impl PodReference {
 pub fn of_pod(pod: &Pod) -> Vec<PodReference> {
     let Some(spec) = &pod.spec else { return Vec::new() };
     let mut found = of_content(spec);
-    let pull_secrets = spec.image_pull_secrets.iter().flatten();
+    let pull_secrets = spec.image_pull_secrets.iter().flatten().filter(|s| !s.name.is_empty());
     found.extend(pull_secrets.map(|secret| PodReference::new(SECRETS, &secret.name, Some(true))));
     let of_service = docker::registry_secret_of_pod(&pod.metadata);
     found.extend(of_service.map(|secret| PodReference::new(SECRETS, &secret, Some(true))));

@@ -119,6 +119,12 @@ pub fn update(resource: &Resource, new: &Value, old: &Value) -> Result<Vec<Field
         .strategy
         .validate_update(resource, new, old, &mut errors)
         .map_err(|e| wrong_type(resource, e))?;
+    // A rule that is newer than the object must not prevent other changes, or its deletion.
+    let mut old_errors = ErrorList::default();
+    if !errors.list.is_empty() && resource.strategy.validate(resource, old, &mut old_errors).is_ok()
+    {
+        errors.remove_all(&old_errors);
+    }
     // What an earlier version accepted may stay, as long as `spec` is not changed, or the
     // `template` of a PodTemplate.
     if ["spec", "template"].iter().any(|field| new.get(field) != old.get(field)) {

@@ -35,6 +35,23 @@
   object: {spec: {containers: [{resources: {limits: {cpu: "1", memory: 64Mi}, requests: {memory: 32Mi}}}]}}
   want: {spec: {containers: [{resources: {limits: {cpu: "1", memory: 64Mi}, requests: {cpu: "1", memory: 32Mi}}}]}}
 
+- name: requests do not follow limits in a template
+  kind: Deployment
+  object: {spec: {template: {spec: {containers: [{resources: {limits: {cpu: "1"}}}]}}}}
+  want: {}
+  absent: [/spec/template/spec/containers/0/resources/requests]
+
+- name: empty strings in a pod get the default
+  kind: Pod
+  object: {spec: {restartPolicy: "", dnsPolicy: "", serviceAccountName: "", serviceAccount: "", containers: [{image: a, imagePullPolicy: "", ports: [{protocol: ""}], livenessProbe: {httpGet: {scheme: ""}}}]}}
+  want: {spec: {restartPolicy: Always, dnsPolicy: ClusterFirst, serviceAccountName: default, serviceAccount: default, containers: [{imagePullPolicy: IfNotPresent, ports: [{protocol: TCP}], livenessProbe: {httpGet: {scheme: HTTP}}}]}}
+
+- name: empty strings in a service get the default, and without affinity it has no timeout
+  kind: Service
+  object: {spec: {type: "", sessionAffinity: "", sessionAffinityConfig: {clientIP: {timeoutSeconds: 5}}, ports: [{protocol: ""}]}}
+  want: {spec: {type: ClusterIP, sessionAffinity: None, ports: [{protocol: TCP}]}}
+  absent: [/spec/sessionAffinityConfig]
+
 - name: ports of a pod on the host's network
   kind: Pod
   object: {spec: {hostNetwork: true, containers: [{ports: [{containerPort: 80}]}]}}

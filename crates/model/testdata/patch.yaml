@@ -24,6 +24,36 @@
   patch: [{op: remove, path: /b/c}]
   error: the server rejected our request
 
+- name: as in Kubernetes, replace adds a member, an absent one is null, and indexes can be negative
+  how: json
+  object: {l: [{a: 1}, {a: 2}, {a: 3}]}
+  patch:
+    - {op: test, path: /b, value: null}
+    - {op: replace, path: /b, value: 1}
+    - {op: remove, path: /l/-1}
+    - {op: replace, path: /l/-1/c, value: 4}
+    - {op: add, path: /l/-1, value: 5}
+    - {op: add, path: /l/-, value: 6}
+  want: {b: 1, l: [{a: 1}, {a: 2, c: 4}, 5, 6]}
+
+- name: replace adds no item
+  how: json
+  object: {l: [1]}
+  patch: [{op: replace, path: /l/1, value: 2}]
+  error: the server rejected our request
+
+- name: a negative index before the first item
+  how: json
+  object: {l: [1]}
+  patch: [{op: remove, path: /l/-2}]
+  error: the server rejected our request
+
+- name: a member with a value is not null
+  how: json
+  object: {a: []}
+  patch: [{op: test, path: /a, value: null}]
+  error: the server rejected our request
+
 - name: RFC 6902 refuses an unknown operation
   how: json
   object: {a: 1}

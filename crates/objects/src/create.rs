@@ -139,7 +139,7 @@ impl Objects {
     ) -> Result<NewObject, Status> {
         let name = text(metadata_mut(&mut value), "name").to_owned();
         let name = name.as_str();
-        resource.strategy.set_defaults(&mut value);
+        self.set_defaults(resource, &mut value);
         // The creator owns the defaults, but not what the server adds below.
         let managed_fields = ownership.after_create(resource, sent, &value);
         self.admit_new(resource, name, &mut value).await?;

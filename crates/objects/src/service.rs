@@ -100,6 +100,7 @@ fn clear_obsolete_fields(new: &mut Spec, old: &Spec) {
     let mut obsolete: Vec<&[&str]> = Vec::new();
     if new_type == "ExternalName" {
         obsolete.extend([&["clusterIP", "clusterIPs"][..], &["ipFamilies"], &["ipFamilyPolicy"]]);
+        obsolete.push(&["internalTrafficPolicy"]);
     }
     if !matches!(new_type.as_str(), "NodePort" | "LoadBalancer") {
         obsolete.push(&["externalTrafficPolicy"]);

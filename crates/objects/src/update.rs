@@ -3,8 +3,8 @@
 use pontoon_model::object::Object;
 use pontoon_model::resource::{Admission, Resource};
 use pontoon_model::status::Status;
-use pontoon_model::{quantity, validate};
-use pontoon_store::Read;
+use pontoon_model::{defaults, quantity, validate};
+use pontoon_store::{FIRST_PROTOCOL, Read};
 use serde_json::Value;
 
 use crate::allocation::AllocationChanges;
@@ -58,6 +58,14 @@ impl Objects {
         self.change(target, options.dry_run, Box::new(decide)).await
     }
 
+    /// Sets the defaults that all managers agree on.
+    pub(crate) fn set_defaults(&self, resource: &Resource, object: &mut Value) {
+        resource.strategy.set_defaults(object);
+        if self.store().protocol() == FIRST_PROTOCOL {
+            defaults::set_template_requests(resource, object);
+        }
+    }
+
     /// Merges, defaults and validates a new version. The result replaces the object, or deletes it
     /// if it is terminating and has no finalizers left.
     pub(crate) async fn next_version(
@@ -90,7 +98,7 @@ impl Objects {
                 | WrittenPart::Resize
         );
         if changes_desired_state {
-            resource.strategy.set_defaults(&mut merged);
+            self.set_defaults(resource, &mut merged);
             resource.strategy.prepare_for_update(&mut merged, old);
             if resource.admits(Admission::ServiceAllocation) {
                 service::keep_allocations(&mut merged, old);

@@ -39,6 +39,27 @@ async fn an_apply_creates_changes_and_conflicts() {
 }
 
 #[tokio::test]
+async fn a_chart_can_leave_values_empty_and_lower_a_limit() {
+    let cluster = TestCluster::start().await;
+    let path = "/apis/apps/v1/namespaces/default/deployments/d?fieldManager=helm";
+    for limit in ["128Mi", "64Mi"] {
+        let resources = json!({"limits": {"memory": limit}});
+        let container =
+            json!({"name": "c", "image": "i", "imagePullPolicy": "", "resources": resources});
+        let template = json!({
+            "metadata": {"labels": {"a": "b"}, "annotations": {"checksum": null}},
+            "spec": {"containers": [container]},
+        });
+        let spec = json!({"selector": {"matchLabels": {"a": "b"}}, "template": template});
+        let body = json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": spec});
+        let response = apply(&cluster, path, &body.to_string()).await;
+        let stored = &response.json()["spec"]["template"];
+        assert_eq!(stored["spec"]["containers"][0]["resources"], resources, "{}", response.text());
+        assert_eq!(stored["metadata"]["annotations"]["checksum"], "");
+    }
+}
+
+#[tokio::test]
 async fn invalid_applies_are_rejected() {
     let cluster = TestCluster::start().await;
     let manager = format!("{MAP}?fieldManager=m");

@@ -73,7 +73,7 @@ async fn head_returns_the_headers_of_get() {
 #[tokio::test]
 async fn only_health_checks_need_no_authentication() {
     let cluster = TestCluster::start().await;
-    for path in ["/healthz", "/livez", "/readyz"] {
+    for path in ["/healthz", "/livez", "/readyz", "/livez/ping", "/readyz/etcd"] {
         let response = cluster.send_as(Identity::anonymous(), request(Method::GET, path)).await;
         assert_eq!((response.code, response.text().as_str()), (200, "ok"));
     }

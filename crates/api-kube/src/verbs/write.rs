@@ -232,11 +232,14 @@ pub(super) async fn read_patch(call: &mut ResourceCall) -> Result<SentPatch, Sta
         }));
     }
     let bytes = content::read(call.take_body()).await?;
-    let decoded = match content::decode(BodyFormat::Json, &bytes) {
+    let mut decoded = match content::decode(BodyFormat::Json, &bytes) {
         // Most clients send JSON, which is decoded quicker as such.
         Err(_) if is_apply => content::decode(BodyFormat::Yaml, &bytes)?,
         decoded => decoded?,
     };
+    if is_apply {
+        pontoon_model::defaults::replace_nulls(call.target.resource, &mut decoded.value);
+    }
     if decoded.value.as_array().is_some_and(|operations| operations.len() > MAX_OPERATIONS) {
         return Err(Status::too_large(format!(
             "the allowed maximum operations in a JSON patch is {MAX_OPERATIONS}"

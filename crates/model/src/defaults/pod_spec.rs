@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::{JsonObject, copy_missing, each_of, set_default, text, with};
+use super::{JsonObject, copy_missing, each_of, set_default, set_default_text, text, with};
 use crate::quantity;
+use crate::resource::Resource;
 
 /// The default permissions of files in volumes.
 const DEFAULT_FILE_MODE: i32 = 0o644;
@@ -12,8 +13,8 @@ const BUILT_IN_REGISTRY: &str = "pontoon.local";
 
 /// Sets the defaults of a pod specification, of a pod or in a template.
 pub(crate) fn set_defaults(spec: &mut JsonObject) {
-    set_default(spec, "restartPolicy", json!("Always"));
-    set_default(spec, "dnsPolicy", json!("ClusterFirst"));
+    set_default_text(spec, "restartPolicy", "Always");
+    set_default_text(spec, "dnsPolicy", "ClusterFirst");
     set_default(spec, "terminationGracePeriodSeconds", json!(30));
     set_default(spec, "securityContext", json!({}));
     set_default(spec, "schedulerName", json!("default-scheduler"));
@@ -33,16 +34,31 @@ pub(crate) fn set_defaults(spec: &mut JsonObject) {
     }
 }
 
+/// A container requests as much of a resource as its limit, unless it says otherwise. Only pods get
+/// this default: in a template it would stay behind when the limit changes.
+pub(crate) fn set_requests(spec: &mut JsonObject) {
+    for list in ["initContainers", "containers", "ephemeralContainers"] {
+        each_of(spec, list, |container| {
+            with(container.get_mut("resources"), |all| copy_missing(all, "limits", "requests"));
+        });
+    }
+}
+
+/// Sets the requests in a workload's template, as the first release does. Its leader would do so in
+/// each ReplicaSet that it creates, and never find one with the Deployment's template.
+pub fn set_template_requests(resource: &Resource, object: &mut Value) {
+    let Some(path) = resource.pod_spec else { return };
+    with(path.split('.').try_fold(object, |value, field| value.get_mut(field)), set_requests);
+}
+
 fn set_container_defaults(container: &mut JsonObject, host_network: bool) {
     set_default(container, "terminationMessagePath", json!("/dev/termination-log"));
-    set_default(container, "terminationMessagePolicy", json!("File"));
+    set_default_text(container, "terminationMessagePolicy", "File");
     let policy = pull_policy(text(container, "image"));
-    set_default(container, "imagePullPolicy", json!(policy));
+    set_default_text(container, "imagePullPolicy", policy);
     set_default(container, "resources", json!({}));
-    // A container requests as much of a resource as its limit, unless it says otherwise.
-    with(container.get_mut("resources"), |resources| copy_missing(resources, "limits", "requests"));
     each_of(container, "ports", |port| {
-        set_default(port, "protocol", json!("TCP"));
+        set_default_text(port, "protocol", "TCP");
         // In the host's network every port of a container is a port of the host.
         if host_network && let Some(number) = port.get("containerPort").cloned() {
             set_default(port, "hostPort", number);
@@ -96,7 +112,7 @@ fn set_probe_defaults(probe: &mut JsonObject) {
 }
 
 fn set_http_get_defaults(get: &mut JsonObject) {
-    set_default(get, "scheme", json!("HTTP"));
+    set_default_text(get, "scheme", "HTTP");
     if text(get, "path").is_empty() {
         get.insert("path".to_owned(), json!("/"));
     }
@@ -119,7 +135,7 @@ fn set_volume_defaults(volume: &mut JsonObject) {
     with(volume.get_mut("hostPath"), |path| set_default(path, "type", json!("")));
     with(volume.get_mut("image"), |image| {
         let policy = pull_policy(text(image, "reference"));
-        set_default(image, "pullPolicy", json!(policy));
+        set_default_text(image, "pullPolicy", policy);
     });
     with(volume.get_mut("ephemeral"), |source| {
         with(source.get_mut("volumeClaimTemplate"), |template| {

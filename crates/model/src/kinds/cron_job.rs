@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::job::{JOB_SPEC, set_template_defaults};
 use crate::cron_schedule::{CronSchedule, is_time_zone_name};
-use crate::defaults::{set, set_default, with};
+use crate::defaults::{set, set_default, set_default_text, with};
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{flag, list, text, text_or};
 use crate::printer::workload::{CONTAINERS, IMAGES, SELECTOR, with_template};
@@ -101,8 +101,8 @@ impl Typed for CronJob {
 
     fn set_defaults(object: &mut Value) {
         with(object.get_mut("spec"), |spec| {
+            set_default_text(spec, "concurrencyPolicy", "Allow");
             for (field, default) in [
-                ("concurrencyPolicy", json!("Allow")),
                 ("suspend", json!(false)),
                 ("successfulJobsHistoryLimit", json!(3)),
                 ("failedJobsHistoryLimit", json!(1)),

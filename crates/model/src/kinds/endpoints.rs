@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Endpoints;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::defaults::{each, each_of, set_default};
+use crate::defaults::{each, each_of, set_default_text};
 use crate::printer::value::{NONE, integer, list, shortened, text};
 use crate::printer::{AGE, NAME, Printer, age, name, string};
 use crate::resource::{Resource, RoleAccess, Typed, resource, typed};
@@ -34,7 +34,7 @@ impl Typed for Endpoints {
 
     fn set_defaults(object: &mut Value) {
         each(object, "subsets", |subset| {
-            each_of(subset, "ports", |port| set_default(port, "protocol", json!("TCP")));
+            each_of(subset, "ports", |port| set_default_text(port, "protocol", "TCP"));
         });
     }
 

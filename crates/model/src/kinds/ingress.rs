@@ -26,7 +26,6 @@ static RESOURCE: Resource = Resource {
     short_names: &["ing"],
     subresources: &[status("networking.k8s.io", "v1", "Ingress")],
     has_generation: true,
-    created_by_update: true,
     merge: &MergeType {
         name: "Ingress",
         fields: &[

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::PersistentVolume;
 use serde_json::{Value, json};
 
-use crate::defaults::{set, set_default, with};
+use crate::defaults::{set, set_default, set_default_text, with};
 use crate::names::FINALIZER_VOLUME_PROTECTION;
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{list, text, text_or};
@@ -143,7 +143,7 @@ impl Typed for PersistentVolume {
 
     fn set_defaults(object: &mut Value) {
         with(object.get_mut("spec"), |spec| {
-            set_default(spec, "persistentVolumeReclaimPolicy", json!("Retain"));
+            set_default_text(spec, "persistentVolumeReclaimPolicy", "Retain");
             set_default(spec, "volumeMode", json!("Filesystem"));
             with(spec.get_mut("hostPath"), |path| set_default(path, "type", json!("")));
         });

@@ -7,7 +7,7 @@ mod update;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use crate::defaults::{JsonObject, pod_spec, qos_class, set, set_default, with};
+use crate::defaults::{JsonObject, pod_spec, qos_class, set, set_default, set_default_text, with};
 use crate::disruption::DISRUPTION_TARGET;
 use crate::limit_range::POD_LIMITS;
 use crate::patch::{MergeField, MergeType, OBJECT_META, POD_SPEC, POD_STATUS};
@@ -92,6 +92,7 @@ impl Typed for Pod {
     fn set_defaults(object: &mut Value) {
         with(object.get_mut("spec"), |spec| {
             pod_spec::set_defaults(spec);
+            pod_spec::set_requests(spec);
             set_admission_defaults(spec);
         });
     }
@@ -160,6 +161,6 @@ impl Typed for Pod {
 /// Defaults that Kubernetes' admission controllers set on pods, but not on templates.
 fn set_admission_defaults(spec: &mut JsonObject) {
     set_default(spec, "enableServiceLinks", json!(true));
-    set_default(spec, "serviceAccountName", json!("default"));
-    set_default(spec, "serviceAccount", spec["serviceAccountName"].clone());
+    set_default_text(spec, "serviceAccountName", "default");
+    spec.insert("serviceAccount".to_owned(), spec["serviceAccountName"].clone());
 }

@@ -14,6 +14,7 @@ pub const RUNTIME_CLASSES: &Resource = &RESOURCE;
 
 static RESOURCE: Resource = Resource {
     namespaced: false,
+    created_by_update: true,
     merge: &MergeType {
         name: "RuntimeClass",
         fields: &[

@@ -5,7 +5,7 @@ use base64::prelude::BASE64_STANDARD;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
 
-use crate::defaults::{JsonObject, set_default, with};
+use crate::defaults::{JsonObject, set_default, set_default_text, with};
 use crate::names::{
     ANNOTATION_ACCOUNT_NAME, SECRET_TYPE_DOCKER_CONFIG, SECRET_TYPE_DOCKERCFG, SECRET_TYPE_TOKEN,
 };
@@ -58,7 +58,7 @@ impl Typed for Secret {
 
     fn set_defaults(object: &mut Value) {
         with(Some(object), |secret| {
-            set_default(secret, "type", json!("Opaque"));
+            set_default_text(secret, "type", "Opaque");
             encode_string_data(secret);
         });
     }
@@ -81,7 +81,9 @@ impl Typed for Secret {
     }
 
     fn validate_update(&self, old: &Self, errors: &mut ErrorList) {
-        errors.immutable(&FieldPath::root("type"), &self.type_, &old.type_);
+        // Earlier versions stored an empty type.
+        let old_type = old.type_.as_deref().filter(|name| !name.is_empty()).or(Some("Opaque"));
+        errors.immutable(&FieldPath::root("type"), &self.type_.as_deref(), &old_type);
         if old.immutable == Some(true) {
             data::reject_changes(self.immutable, self.data != old.data, errors);
         }

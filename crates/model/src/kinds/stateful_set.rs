@@ -3,7 +3,7 @@
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec};
 use serde_json::{Value, json};
 
-use crate::defaults::{set, set_default, with, workload};
+use crate::defaults::{set, set_default, set_default_text, with, workload};
 use crate::patch::{CONDITIONS, MergeField, MergeType, OBJECT_META, POD_TEMPLATE_SPEC};
 use crate::printer::value::integer;
 use crate::printer::workload::{CONTAINERS, IMAGES, containers_and_images, replicas};
@@ -75,7 +75,7 @@ impl Typed for StatefulSet {
         with(object.get_mut("spec"), |spec| {
             set_default(spec, "replicas", json!(1));
             set_default(spec, "revisionHistoryLimit", json!(10));
-            set_default(spec, "podManagementPolicy", json!("OrderedReady"));
+            set_default_text(spec, "podManagementPolicy", "OrderedReady");
             set_default(spec, "updateStrategy", json!({}));
             with(spec.get_mut("updateStrategy"), |strategy| {
                 let defaults = [("partition", json!(0)), ("maxUnavailable", json!(1))];
@@ -83,8 +83,8 @@ impl Typed for StatefulSet {
             });
             set_default(spec, "persistentVolumeClaimRetentionPolicy", json!({}));
             with(spec.get_mut("persistentVolumeClaimRetentionPolicy"), |policy| {
-                set_default(policy, "whenDeleted", json!("Retain"));
-                set_default(policy, "whenScaled", json!("Retain"));
+                set_default_text(policy, "whenDeleted", "Retain");
+                set_default_text(policy, "whenScaled", "Retain");
             });
             if let Some(Value::Array(templates)) = spec.get_mut("volumeClaimTemplates") {
                 templates.iter_mut().for_each(set_claim_defaults);

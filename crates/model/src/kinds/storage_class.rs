@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::TopologySelectorTerm;
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
 
-use crate::defaults::set_default;
+use crate::defaults::{set_default, set_default_text};
 use crate::names::{ANNOTATIONS_DEFAULT_CLASS, PROVISIONER_LOCAL};
 use crate::printer::value::{flag, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, string};
@@ -57,7 +57,7 @@ impl Typed for StorageClass {
 
     fn set_defaults(object: &mut Value) {
         if let Some(class) = object.as_object_mut() {
-            set_default(class, "reclaimPolicy", json!("Delete"));
+            set_default_text(class, "reclaimPolicy", "Delete");
             set_default(class, "volumeBindingMode", json!("Immediate"));
         }
     }

@@ -21,12 +21,19 @@ pub(super) fn apply(object: &mut Value, patch: &Value) -> Result<(), PatchError>
             found: operations,
         });
     }
-    let operations = Vec::<PatchOperation>::deserialize(patch)
-        .map_err(|e| PatchError::Syntax(format!("error decoding patch: {e}")))?;
+    let syntax_error = |e| PatchError::Syntax(format!("error decoding patch: {e}"));
+    let operations = Vec::<PatchOperation>::deserialize(patch).map_err(syntax_error)?;
     let mut patched = object.clone();
     let mut copied_bytes = 0;
-    for operation in &operations {
-        if let PatchOperation::Copy(copy) = operation {
+    for (operation, text) in operations.into_iter().zip(patch.as_array().into_iter().flatten()) {
+        if is_test_for_absence(&operation, &patched) {
+            continue;
+        }
+        let operation = match standard_form(text, &patched) {
+            Some(standard) => PatchOperation::deserialize(&standard).map_err(syntax_error)?,
+            None => operation,
+        };
+        if let PatchOperation::Copy(copy) = &operation {
             copied_bytes += patched.pointer(copy.from.as_str()).map_or(0, encoded_length);
             if copied_bytes > MAX_COPIED_BYTES {
                 return Err(PatchError::TooLarge {
@@ -37,11 +44,49 @@ pub(super) fn apply(object: &mut Value, patch: &Value) -> Result<(), PatchError>
             }
         }
         // "Unsafe" is that a failure leaves its argument half changed; this is a copy.
-        json_patch::patch_unsafe(&mut patched, std::slice::from_ref(operation))
+        json_patch::patch_unsafe(&mut patched, std::slice::from_ref(&operation))
             .map_err(|e| PatchError::Apply(format!("{operation}: {}", e.kind)))?;
     }
     *object = patched;
     Ok(())
+}
+
+/// Whether the operation tests that a member is null, and its object lacks it. As in Kubernetes,
+/// that holds: controllers add the first finalizer on this condition.
+fn is_test_for_absence(operation: &PatchOperation, object: &Value) -> bool {
+    let PatchOperation::Test(test) = operation else { return false };
+    let path = test.path.as_str();
+    let parent = path.rsplit_once('/').and_then(|(parent, _)| object.pointer(parent));
+    test.value.is_null() && parent.is_some_and(Value::is_object) && object.pointer(path).is_none()
+}
+
+/// What RFC 6902 writes for an operation that only Kubernetes takes: `replace` adds a member that
+/// its object lacks, and negative indexes count from the end. `None` for all others.
+fn standard_form(operation: &Value, object: &Value) -> Option<Value> {
+    let (op, given) = (operation["op"].as_str()?, operation["path"].as_str()?);
+    let (mut path, mut at, mut is_new_member) = (String::new(), Some(object), false);
+    let mut segments = given.split('/').skip(1).peekable();
+    while let Some(segment) = segments.next() {
+        let parent = at?;
+        let from_end = segment.strip_prefix('-').and_then(|count| count.parse::<usize>().ok());
+        let step = match (parent, from_end) {
+            (Value::Array(items), Some(count)) => {
+                let is_insertion = op == "add" && segments.peek().is_none();
+                format!("/{}", (items.len() + usize::from(is_insertion)).checked_sub(count)?)
+            }
+            _ => format!("/{segment}"),
+        };
+        at = parent.pointer(&step);
+        is_new_member = at.is_none() && parent.is_object();
+        path.push_str(&step);
+    }
+    let standard_op = if op == "replace" && is_new_member { "add" } else { op };
+    (standard_op != op || path != given).then(|| {
+        let mut standard = operation.clone();
+        standard["op"] = standard_op.into();
+        standard["path"] = path.into();
+        standard
+    })
 }
 
 fn encoded_length(value: &Value) -> usize {

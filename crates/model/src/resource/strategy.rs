@@ -165,6 +165,11 @@ impl<K: Typed> Strategy for TypedStrategy<K> {
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value) {
         K::prepare_for_update(new, old);
+        if K::RESOURCE.pod_spec.is_some()
+            && let (Some(new), Some(old)) = (new.get_mut("spec"), old.get("spec"))
+        {
+            crate::defaults::keep_zero_values(new, old);
+        }
     }
 
     fn prepare_for_status_update(&self, new: &mut Value, old: &Value) {

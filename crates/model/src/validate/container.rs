@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{
 
 use super::error_list::ErrorList;
 use super::path::FieldPath;
-use super::pod_spec::check_id;
+use super::pod_spec::{check_id, check_seccomp};
 use super::{ADDRESS_RULE, name, probe, resize, resources};
 
 pub(super) const PULL_POLICIES: &[&str] = &["Always", "IfNotPresent", "Never"];
@@ -131,7 +131,8 @@ impl ContainerValidator<'_> {
                 let Some(path) = path.as_deref().filter(|p| !p.is_empty()) else { continue };
                 check_relative_path(&at.child(field), path, errors);
             }
-            if mount.sub_path.is_some() && mount.sub_path_expr.is_some() {
+            let is_set = |path: &Option<String>| path.as_ref().is_some_and(|p| !p.is_empty());
+            if is_set(&mount.sub_path) && is_set(&mount.sub_path_expr) {
                 errors.invalid(
                     &at.child("subPathExpr"),
                     &mount.sub_path_expr,
@@ -310,6 +311,24 @@ fn check_env_source(at: &FieldPath<'_>, source: &EnvVarSource, errors: &mut Erro
     if let Some(field) = &source.field_ref {
         check_field_path(&at.child("fieldRef"), &field.field_path, ENVIRONMENT_FIELDS, errors);
     }
+    if let Some(field) = &source.resource_field_ref {
+        check_resource_field(&at.child("resourceFieldRef"), &field.resource, errors);
+    }
+}
+
+/// Checks the `resource` of a reference to a container's request or limit (downward API).
+pub(super) fn check_resource_field(at: &FieldPath<'_>, resource: &str, errors: &mut ErrorList) {
+    const RESOURCES: &[&str] = &[
+        "limits.cpu",
+        "limits.ephemeral-storage",
+        "limits.memory",
+        "requests.cpu",
+        "requests.ephemeral-storage",
+        "requests.memory",
+    ];
+    if !["limits.hugepages-", "requests.hugepages-"].iter().any(|p| resource.starts_with(p)) {
+        errors.one_of(&at.child("resource"), resource, RESOURCES);
+    }
 }
 
 /// The fields that the downward API offers as environment variables.
@@ -371,6 +390,7 @@ fn check_env_from(at: &FieldPath<'_>, container: &Container, errors: &mut ErrorL
 fn check_security_context(at: &FieldPath<'_>, context: &SecurityContext, errors: &mut ErrorList) {
     check_id(&at.child("runAsUser"), context.run_as_user, errors);
     check_id(&at.child("runAsGroup"), context.run_as_group, errors);
+    check_seccomp(at, context.seccomp_profile.as_ref(), errors);
     if context.allow_privilege_escalation == Some(false) {
         let at = at.child("allowPrivilegeEscalation");
         if context.privileged == Some(true) {

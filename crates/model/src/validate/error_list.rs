@@ -35,6 +35,13 @@ impl ErrorList {
         self.list.retain(|error| !error.field.starts_with(&field));
     }
 
+    /// Removes the errors that `old` has, too. A full list stays: it may have left out new ones.
+    pub(super) fn remove_all(&mut self, old: &ErrorList) {
+        if self.list.len() < MAX_ERRORS {
+            self.list.retain(|error| !old.list.contains(error));
+        }
+    }
+
     /// `why` is empty if there is nothing to explain.
     pub fn required(&mut self, at: &FieldPath<'_>, why: &str) {
         let colon = if why.is_empty() { "" } else { ": " };

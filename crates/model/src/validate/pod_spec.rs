@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::PodSpec;
+use k8s_openapi::api::core::v1::{PodSpec, SeccompProfile};
 
 use super::container::ContainerValidator;
 use super::error_list::ErrorList;
@@ -69,10 +69,10 @@ fn check_names(at: &FieldPath<'_>, spec: &PodSpec, errors: &mut ErrorList) {
             errors.all_invalid(&at.child("hostnames"), host, name::dns_subdomain(host));
         }
     }
-    for (i, secret) in spec.image_pull_secrets.iter().flatten().enumerate() {
-        if secret.name.is_empty() {
-            errors.required(&at.child("imagePullSecrets").index(i).child("name"), "");
-        }
+    for (i, gate) in spec.readiness_gates.iter().flatten().enumerate() {
+        let (list, condition) = (at.child("readinessGates"), &gate.condition_type);
+        let reasons = name::qualified_name(condition);
+        errors.all_invalid(&list.index(i).child("conditionType"), condition, reasons);
     }
 }
 
@@ -122,6 +122,10 @@ fn check_security_context(at: &FieldPath<'_>, spec: &PodSpec, errors: &mut Error
     for (i, group) in context.supplemental_groups.iter().flatten().enumerate() {
         check_id(&at.child("supplementalGroups").index(i), Some(*group), errors);
     }
+    if let Some(policy) = &context.fs_group_change_policy {
+        errors.one_of(&at.child("fsGroupChangePolicy"), policy, &["Always", "OnRootMismatch"]);
+    }
+    check_seccomp(&at, context.seccomp_profile.as_ref(), errors);
     let mut seen_sysctls = BTreeSet::new();
     for (i, sysctl) in context.sysctls.iter().flatten().enumerate() {
         let list = at.child("sysctls");
@@ -162,6 +166,18 @@ fn host_namespace_field(sysctl: &str, spec: &PodSpec) -> Option<&'static str> {
     }
     let belongs_to_ipc = IPC_SYSCTLS.iter().any(|prefix| name.starts_with(prefix));
     (belongs_to_ipc && spec.host_ipc == Some(true)).then_some("hostIPC")
+}
+
+/// Checks the profile in the security context of a pod or container, if it is set.
+pub(super) fn check_seccomp(
+    at: &FieldPath<'_>,
+    profile: Option<&SeccompProfile>,
+    errors: &mut ErrorList,
+) {
+    if let Some(profile) = profile {
+        let types = &["Localhost", "RuntimeDefault", "Unconfined"];
+        errors.one_of(&at.child("seccompProfile").child("type"), &profile.type_, types);
+    }
 }
 
 /// Checks a user or group id, if it is set.

@@ -137,10 +137,10 @@ pub(super) fn check_hooks(
             errors.forbidden(&at.child("tcpSocket"), "not supported for lifecycle hooks");
         }
         if let Some(sleep) = sleep
-            && !(1..=grace_seconds).contains(&sleep.seconds)
+            && !(0..=grace_seconds).contains(&sleep.seconds)
         {
             let why = format!(
-                "must be greater than 0 and less than terminationGracePeriodSeconds ({grace_seconds})"
+                "must be non-negative and less than terminationGracePeriodSeconds ({grace_seconds})"
             );
             errors.invalid(&at.child("sleep"), sleep.seconds, &why);
         }

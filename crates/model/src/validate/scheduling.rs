@@ -34,6 +34,17 @@ pub(super) fn check(at: &FieldPath<'_>, spec: &PodSpec, errors: &mut ErrorList) 
         }
         let choices = &["DoNotSchedule", "ScheduleAnyway"];
         errors.one_of(&at.child("whenUnsatisfiable"), &spread.when_unsatisfiable, choices);
+        if let Some(count) = spread.min_domains.filter(|count| *count <= 0) {
+            errors.invalid(&at.child("minDomains"), count, "must be greater than zero");
+        }
+        for (field, policy) in [
+            ("nodeAffinityPolicy", &spread.node_affinity_policy),
+            ("nodeTaintsPolicy", &spread.node_taints_policy),
+        ] {
+            if let Some(policy) = policy {
+                errors.one_of(&at.child(field), policy, &["Honor", "Ignore"]);
+            }
+        }
         if let Some(selector) = &spread.label_selector {
             check_label_selector(&at.child("labelSelector"), selector, errors);
         }
@@ -145,8 +156,12 @@ fn check_pod_term(at: &FieldPath<'_>, term: &PodAffinityTerm, errors: &mut Error
         let reasons = name::qualified_name(&term.topology_key);
         errors.all_invalid(&at.child("topologyKey"), &term.topology_key, reasons);
     }
-    if let Some(selector) = &term.label_selector {
-        check_label_selector(&at.child("labelSelector"), selector, errors);
+    for (field, selector) in
+        [("labelSelector", &term.label_selector), ("namespaceSelector", &term.namespace_selector)]
+    {
+        if let Some(selector) = selector {
+            check_label_selector(&at.child(field), selector, errors);
+        }
     }
 }
 

@@ -8,7 +8,9 @@ use k8s_openapi::api::core::v1::{
 };
 use serde_json::Value;
 
-use super::container::{PULL_POLICIES, check_field_path, check_relative_path};
+use super::container::{
+    PULL_POLICIES, check_field_path, check_relative_path, check_resource_field,
+};
 use super::error_list::ErrorList;
 use super::path::FieldPath;
 use super::resources::check_quantity;
@@ -236,7 +238,13 @@ fn check_downward_api(at: &FieldPath<'_>, files: &[DownwardAPIVolumeFile], error
             (Some(field), None) => {
                 check_field_path(&at.child("fieldRef"), &field.field_path, VOLUME_FIELDS, errors);
             }
-            (None, Some(_)) => {}
+            (None, Some(field)) => {
+                let at = at.child("resourceFieldRef");
+                if field.container_name.as_ref().is_none_or(String::is_empty) {
+                    errors.required(&at.child("containerName"), "");
+                }
+                check_resource_field(&at, &field.resource, errors);
+            }
             (None, None) => {
                 errors.required(&at, "one of fieldRef and resourceFieldRef is required");
             }

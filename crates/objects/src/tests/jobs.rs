@@ -3,6 +3,7 @@
 
 use pontoon_model::names::FINALIZER_JOB_TRACKING;
 use pontoon_model::resource::{CRON_JOBS, DEPLOYMENTS, JOBS, PODS, STATEFUL_SETS};
+use pontoon_store::FIRST_PROTOCOL;
 use serde_json::{Value, json};
 
 use super::{assert_refused, deployment, fixture, fixture_with_protocol, pod};
@@ -89,4 +90,17 @@ async fn new_kinds_wait_until_all_managers_support_them() {
     }
     fixture.make(DEPLOYMENTS, deployment("a")).await.unwrap();
     fixture.make(PODS, pod("p")).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn templates_get_requests_only_while_the_first_release_may_lead() {
+    let mut body = deployment("a");
+    let resources = "/spec/template/spec/containers/0/resources";
+    body["spec"]["template"]["spec"]["containers"][0]["resources"] =
+        json!({"limits": {"cpu": "1"}});
+    for (protocol, has_requests) in [(FIRST_PROTOCOL, true), (FIRST_PROTOCOL + 1, false)] {
+        let fixture = fixture_with_protocol(protocol).await;
+        let created = fixture.make(DEPLOYMENTS, body.clone()).await.unwrap().value().unwrap();
+        assert_eq!(created.pointer(resources).unwrap().get("requests").is_some(), has_requests);
+    }
 }

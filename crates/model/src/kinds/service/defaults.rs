@@ -2,15 +2,15 @@
 
 use serde_json::{Value, json};
 
-use crate::defaults::{JsonObject, each_of, set_default, text, with};
+use crate::defaults::{JsonObject, each_of, set_default, set_default_text, text, with};
 
 /// The default timeout of session affinity, in seconds.
 const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;
 
 /// Sets the defaults of a Service's specification.
 pub(super) fn set_spec_defaults(spec: &mut JsonObject) {
-    set_default(spec, "type", json!("ClusterIP"));
-    set_default(spec, "sessionAffinity", json!("None"));
+    set_default_text(spec, "type", "ClusterIP");
+    set_default_text(spec, "sessionAffinity", "None");
     if text(spec, "sessionAffinity") == "ClientIP" {
         set_default(spec, "sessionAffinityConfig", json!({}));
         with(spec.get_mut("sessionAffinityConfig"), |config| {
@@ -19,9 +19,11 @@ pub(super) fn set_spec_defaults(spec: &mut JsonObject) {
                 set_default(client, "timeoutSeconds", json!(DEFAULT_AFFINITY_SECONDS));
             });
         });
+    } else {
+        spec.remove("sessionAffinityConfig");
     }
     each_of(spec, "ports", |port| {
-        set_default(port, "protocol", json!("TCP"));
+        set_default_text(port, "protocol", "TCP");
         let target = port.get("targetPort").unwrap_or(&Value::Null);
         if (target.is_null() || *target == json!(0) || *target == json!(""))
             && let Some(number) = port.get("port").cloned()
@@ -38,7 +40,7 @@ pub(super) fn set_spec_defaults(spec: &mut JsonObject) {
     set_default(spec, "ipFamilyPolicy", json!("SingleStack"));
     set_default(spec, "ipFamilies", json!(["IPv4"]));
     if service_type == "NodePort" || service_type == "LoadBalancer" {
-        set_default(spec, "externalTrafficPolicy", json!("Cluster"));
+        set_default_text(spec, "externalTrafficPolicy", "Cluster");
     }
     if service_type == "LoadBalancer" {
         set_default(spec, "allocateLoadBalancerNodePorts", json!(true));

@@ -164,6 +164,10 @@ fn check_addresses(spec: &ServiceSpec, errors: &mut ErrorList) {
     {
         errors.invalid(&at, all, "first value must match `clusterIP`");
     }
+    if let Some(policy) = &spec.ip_family_policy {
+        let policies = &["PreferDualStack", "RequireDualStack", "SingleStack"];
+        errors.one_of(&SPEC.child("ipFamilyPolicy"), policy, policies);
+    }
     let families = spec.ip_families.as_deref().unwrap_or_default();
     if let Some(family) = families.iter().find(|f| *f != "IPv4") {
         let at = SPEC.child("ipFamilies");

@@ -1,0 +1,199 @@
+//! Values that Go, in which Kubernetes and most of its clients are written, cannot tell from absent
+//! ones. Objects are stored as they were sent, so these rules give them the same meaning.
+
+use serde_json::Value;
+
+use super::JsonObject;
+use crate::resource::{CONFIG_MAPS, Resource, SECRETS};
+
+/// The maps whose keys are not names of fields.
+const MAPS: &[&str] =
+    &["annotations", "labels", "limits", "matchLabels", "nodeSelector", "requests", "selector"];
+/// The fields of workloads and pods for which an empty string is no value.
+const TEXTS: &[&str] = &[
+    "containerName",
+    "effect",
+    "host",
+    "hostIP",
+    "hostname",
+    "key",
+    "medium",
+    "name",
+    "nodeName",
+    "operator",
+    "prefix",
+    "priorityClassName",
+    "serviceAccount",
+    "serviceAccountName",
+    "serviceName",
+    "subPath",
+    "subPathExpr",
+    "subdomain",
+    "value",
+    "workingDir",
+];
+/// The same for `false`.
+const FLAGS: &[&str] =
+    &["hostIPC", "hostNetwork", "hostPID", "readOnly", "stdin", "stdinOnce", "tty"];
+
+/// Undoes the changes of a specification that only add or remove such a value: `env: []`,
+/// `value: ""`, `initialDelaySeconds: 0`. A client that reads an object and writes it back makes
+/// them, and must neither replace pods nor be told that a field is immutable.
+pub(crate) fn keep_zero_values(new: &mut Value, old: &Value) {
+    match (new, old) {
+        (Value::Object(new), Value::Object(old)) => {
+            new.retain(|name, value| has(old, name) || !is_zero(name, value));
+            for (name, old) in old {
+                match new.get_mut(name).filter(|new| !new.is_null()) {
+                    Some(_) if MAPS.contains(&name.as_str()) => {}
+                    Some(new) => keep_zero_values(new, old),
+                    None if is_zero(name, old) => drop(new.insert(name.clone(), old.clone())),
+                    None => {}
+                }
+            }
+        }
+        (Value::Array(new), Value::Array(old)) if new.len() == old.len() => {
+            new.iter_mut().zip(old).for_each(|(new, old)| keep_zero_values(new, old));
+        }
+        _ => {}
+    }
+}
+
+fn has(object: &JsonObject, name: &str) -> bool {
+    object.get(name).is_some_and(|value| !value.is_null())
+}
+
+fn is_zero(name: &str, value: &Value) -> bool {
+    match value {
+        Value::Null => false,
+        Value::Bool(flag) => !flag && FLAGS.contains(&name),
+        Value::Number(_) => *value == 0 && matches!(name, "hostPort" | "initialDelaySeconds"),
+        Value::String(text) if name == "divisor" => text == "0",
+        Value::String(text) => text.is_empty() && TEXTS.contains(&name),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(members) if name == "metadata" => members.values().all(Value::is_null),
+        // An empty selector matches everything.
+        Value::Object(members) => members.is_empty() && name != "selector" && MAPS.contains(&name),
+    }
+}
+
+/// Reads `null` in maps and lists of strings as the empty string, and in resources as no amount.
+/// Templates of charts produce it for a missing value. Not for merge patches, where it deletes.
+pub fn replace_nulls(resource: &Resource, object: &mut Value) {
+    let Value::Object(object) = object else { return };
+    if resource == CONFIG_MAPS || resource == SECRETS {
+        for field in ["binaryData", "data", "stringData"] {
+            object.get_mut(field).into_iter().for_each(to_empty_strings);
+        }
+    }
+    object.get_mut("metadata").into_iter().for_each(replace_nulls_below);
+    if resource.pod_spec.is_some() {
+        for field in ["spec", "template"] {
+            object.get_mut(field).into_iter().for_each(replace_nulls_below);
+        }
+    }
+}
+
+fn replace_nulls_below(value: &mut Value) {
+    match value {
+        Value::Object(members) => {
+            for (name, member) in members {
+                match (name.as_str(), member) {
+                    ("managedFields", _) => {}
+                    ("limits" | "requests", Value::Object(amounts)) => {
+                        amounts.retain(|_, amount| !amount.is_null());
+                    }
+                    (
+                        "annotations" | "args" | "command" | "labels" | "matchLabels"
+                        | "nodeSelector",
+                        strings,
+                    ) => to_empty_strings(strings),
+                    (_, member) => replace_nulls_below(member),
+                }
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(replace_nulls_below),
+        _ => {}
+    }
+}
+
+fn to_empty_strings(strings: &mut Value) {
+    let replace = |value: &mut Value| {
+        if value.is_null() {
+            *value = Value::from("");
+        }
+    };
+    match strings {
+        Value::Object(members) => members.values_mut().for_each(replace),
+        Value::Array(items) => items.iter_mut().for_each(replace),
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::resource::{DEPLOYMENTS, PODS};
+    use crate::validate;
+
+    #[test]
+    fn a_client_in_go_can_write_a_pod_back() {
+        let pod = |container: Value, flag: Value| {
+            let mut pod = json!({
+                "metadata": {"name": "p", "namespace": "n"},
+                "spec": {"containers": [container], "hostNetwork": flag},
+            });
+            PODS.strategy.set_defaults(&mut pod);
+            pod
+        };
+        let of_chart = json!({
+            "name": "c", "image": "a", "args": [], "env": [{"name": "A", "value": ""}],
+            "livenessProbe": {"tcpSocket": {"port": 1}, "initialDelaySeconds": 0},
+        });
+        let in_go = json!({
+            "name": "c", "image": "b", "env": [{"name": "A"}],
+            "livenessProbe": {"tcpSocket": {"port": 1}},
+        });
+        let (of_chart, in_go) = (pod(of_chart, json!(false)), pod(in_go, Value::Null));
+        for (mut new, old) in [(in_go.clone(), &of_chart), (of_chart.clone(), &in_go)] {
+            PODS.strategy.prepare_for_update(&mut new, old);
+            assert_eq!(validate::update(PODS, &new, old), Ok(Vec::new()));
+            assert_ne!(
+                new["spec"]["containers"][0]["image"],
+                old["spec"]["containers"][0]["image"]
+            );
+        }
+    }
+
+    #[test]
+    fn empty_values_with_a_meaning_are_changes() {
+        let meaningful = json!({
+            "labels": {"value": ""}, "selector": {}, "emptyDir": {}, "storageClassName": "",
+            "automountServiceAccountToken": false, "runAsUser": 0, "args": ["x"],
+        });
+        let none = json!({"labels": {}});
+        for (wanted, old) in [(&meaningful, &none), (&none, &meaningful)] {
+            let mut new = wanted.clone();
+            keep_zero_values(&mut new, old);
+            assert_eq!(new, *wanted);
+        }
+    }
+
+    #[test]
+    fn null_is_an_empty_string() {
+        let deployment = |text: Value, limits: Value| {
+            let container = json!({"args": [text], "env": null, "resources": {"limits": limits}});
+            let metadata = json!({"annotations": {"a": text}, "labels": null});
+            let template = json!({"metadata": metadata, "spec": {"containers": [container]}});
+            json!({"metadata": metadata, "spec": {"template": template}})
+        };
+        let mut sent = deployment(Value::Null, json!({"cpu": null}));
+        replace_nulls(DEPLOYMENTS, &mut sent);
+        assert_eq!(sent, deployment(json!(""), json!({})));
+        let mut secret = json!({"data": {"a": null}, "stringData": {"b": null}});
+        replace_nulls(SECRETS, &mut secret);
+        assert_eq!(secret, json!({"data": {"a": ""}, "stringData": {"b": ""}}));
+    }
+}
