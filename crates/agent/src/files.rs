@@ -208,7 +208,7 @@ impl Write for ChunkWriter {
 }
 
 /// Opens a regular file of a container for reading.
-fn open_file(file: impl AsFd) -> io::Result<File> {
+fn open_file(file: &impl AsFd) -> io::Result<File> {
     File::open(look_up::path_of(file))
 }
 

@@ -41,8 +41,9 @@ pub(super) fn open_dir(root: BorrowedFd<'_>, path: &str) -> io::Result<OwnedFd> 
     Ok(look_up(root, path, OFlags::PATH | OFlags::DIRECTORY, ResolveFlags::empty())?)
 }
 
-/// The path in `/proc` by which this process can open the file again.
-pub(crate) fn path_of(file: impl AsFd) -> PathBuf {
+/// The path in `/proc` by which this process can open the file again, as long as it stays open. So
+/// it is borrowed: a descriptor that was moved here would be closed before its path is used.
+pub(crate) fn path_of(file: &impl AsFd) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_fd().as_raw_fd()).into()
 }
 
@@ -51,7 +52,7 @@ pub(super) fn read_text(root: BorrowedFd<'_>, path: &str) -> String {
     let file = look_up(root, path, OFlags::PATH, ResolveFlags::empty()).ok();
     let is_regular = |file: &OwnedFd| fstat(file).is_ok_and(|stat| kind(&stat).is_file());
     let mut text = String::new();
-    let opened = file.filter(is_regular).and_then(|file| open_file(file).ok());
+    let opened = file.filter(is_regular).and_then(|file| open_file(&file).ok());
     let read = opened.map(|file| file.take(TEXT_BYTES).read_to_string(&mut text));
     if read.is_some_and(|read| read.is_ok()) { text } else { String::new() }
 }
@@ -110,8 +111,8 @@ impl ContainerPath {
     fn link_target(&self, root: BorrowedFd<'_>) -> io::Result<String> {
         if let Ok(target) = look_up(root, self.path.as_path(), OFlags::PATH, ResolveFlags::empty())
         {
-            let top = fs::read_link(path_of(root))?;
-            let target = fs::read_link(path_of(target))?;
+            let top = fs::read_link(path_of(&root))?;
+            let target = fs::read_link(path_of(&target))?;
             let below = target.strip_prefix(&top).unwrap_or(&target);
             return Ok(Path::new("/").join(below).to_string_lossy().into_owned());
         }

@@ -9,7 +9,7 @@ use rustix::fs::{Mode, OFlags};
 use tempfile::TempDir;
 
 use super::extract::extract;
-use super::look_up::ContainerPath;
+use super::look_up::{ContainerPath, read_text};
 use super::pack::{is_virtual_mount, pack};
 use super::*;
 
@@ -99,6 +99,19 @@ fn archives_have_the_names_that_clients_expect() {
     let mut whole = Vec::new();
     pack(&root.fd, b"", true, &mut whole).unwrap();
     assert_eq!(paths(&whole), "d/ link d/e/ d/e/f");
+}
+
+#[test]
+fn symlinks_lead_to_the_files_of_the_container() {
+    let root = TestRoot::new();
+    fs::create_dir(root.path("etc")).unwrap();
+    fs::write(root.path("etc/users"), "web").unwrap();
+    symlink("users", root.path("etc/passwd")).unwrap();
+    symlink("/etc/passwd", root.path("link")).unwrap();
+    for path in ["/etc/passwd", "/link"] {
+        assert_eq!(root.stat(path).unwrap().link_target, "/etc/users", "{path}");
+        assert_eq!(read_text(root.fd.as_fd(), path), "web", "{path}");
+    }
 }
 
 #[test]

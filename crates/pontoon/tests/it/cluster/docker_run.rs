@@ -99,6 +99,9 @@ fn check_files(world: &World) {
     output(world, "exec files sh -c 'cat /tmp/copied > /data/kept'");
     output(world, "restart -t 0 files");
     assert_eq!(output(world, "exec files cat /tmp/copied"), "from the host\n");
+    output(world, "exec files busybox ln -s copied /tmp/link");
+    output(world, &format!("cp --follow-link files:/tmp/link {}.link", host_file.display()));
+    assert!(host_file.with_extension("link").is_file());
     output(world, "kill files");
     // Now the container is stopped.
     wait_until("the container has ended", || {
