@@ -48,8 +48,12 @@ pub(crate) async fn route(server: &DockerServer, call: &mut DockerCall) -> Route
         (&Method::POST, ["create"]) => transfer::pull(server, call).await,
         (&Method::POST, ["load"]) => archives::load(server, call).await,
         (&Method::POST, ["prune"]) => remove::prune(server, call).await,
-        (&Method::GET, [name @ .., "json"]) => inspect::inspect(server, &name.join("/")).await,
-        (&Method::GET, [name @ .., "history"]) => inspect::history(server, &name.join("/")).await,
+        (&Method::GET, [name @ .., "json"]) => {
+            inspect::inspect(server, call, &name.join("/")).await
+        }
+        (&Method::GET, [name @ .., "history"]) => {
+            inspect::history(server, call, &name.join("/")).await
+        }
         (&Method::GET, [name @ .., "get"]) => archives::save(server, call, &[name.join("/")]).await,
         (&Method::POST, [name @ .., "tag"]) => tag(server, call, &name.join("/")).await,
         (&Method::POST, [name @ .., "push"]) => transfer::push(server, call, &name.join("/")).await,
@@ -92,10 +96,38 @@ pub(crate) fn check_platform(image: &Image, wanted: Option<&str>) -> DockerResul
     if image.runs_here && is_platform(&image.platform, wanted) {
         return Ok(());
     }
-    Err(DockerError::not_found(format!(
+    Err(other_platform(image, wanted))
+}
+
+fn other_platform(image: &Image, wanted: &str) -> DockerError {
+    DockerError::not_found(format!(
         "image with reference {} was found but does not match the specified platform: wanted {wanted}, actual: {}",
         image.reference, image.platform
-    )))
+    ))
+}
+
+/// The platforms that a request names, such as `linux/amd64`. Clients send text for a pull and an
+/// import, and else the JSON of an OCI platform.
+fn wanted_platforms(call: &DockerCall) -> DockerResult<Vec<String>> {
+    let parse = |text: &String| {
+        if !text.starts_with('{') {
+            return Ok(text.clone());
+        }
+        let platform: Value = serde_json::from_str(text).unwrap_or_default();
+        match (platform["os"].as_str(), platform["architecture"].as_str()) {
+            (Some(os), Some(architecture)) => Ok(format!("{os}/{architecture}")),
+            _ => Err(DockerError::bad_request(format!("invalid platform: {text}"))),
+        }
+    };
+    let texts = call.query.all("platform").chain(call.query.all("platforms"));
+    texts.filter(|text| !text.is_empty()).map(parse).collect()
+}
+
+/// Checks that an image is for the platforms that a request names: a node has one for each name.
+fn check_wanted_platforms(call: &DockerCall, image: &Image) -> DockerResult<()> {
+    let mut wanted = wanted_platforms(call)?.into_iter();
+    let other = wanted.find(|platform| !is_platform(&image.platform, platform));
+    other.map_or(Ok(()), |platform| Err(other_platform(image, &platform)))
 }
 
 /// The platform of this node's images.
@@ -106,11 +138,11 @@ fn own_platform() -> String {
 /// Refuses transfers for another platform.
 fn check_own_platform(call: &DockerCall) -> DockerResult<()> {
     let own = own_platform();
-    match call.parameter("platform") {
-        Some(platform) if !is_platform(&own, platform) => Err(DockerError::unsupported(format!(
+    match wanted_platforms(call)?.into_iter().find(|platform| !is_platform(&own, platform)) {
+        Some(platform) => Err(DockerError::unsupported(format!(
             "--platform {platform} is not supported: this node has images for {own}"
         ))),
-        _ => Ok(()),
+        None => Ok(()),
     }
 }
 

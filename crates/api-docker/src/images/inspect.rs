@@ -6,8 +6,8 @@ use pontoon_image::Image;
 use serde_json::{Map, Value, json};
 
 use super::names::NamedImage;
-use super::{created, document, find};
-use crate::call::Body;
+use super::{check_wanted_platforms, created, document, find};
+use crate::call::{Body, DockerCall};
 use crate::engine::time;
 use crate::error::DockerResult;
 use crate::respond;
@@ -16,8 +16,13 @@ use crate::server::DockerServer;
 /// The ID of a layer that this engine has not built, as Docker shows it.
 const MISSING: &str = "<missing>";
 
-pub(super) async fn inspect(server: &DockerServer, name: &str) -> DockerResult<Response<Body>> {
+pub(super) async fn inspect(
+    server: &DockerServer,
+    call: &DockerCall,
+    name: &str,
+) -> DockerResult<Response<Body>> {
     let image = find(server, name)?;
+    check_wanted_platforms(call, &image)?;
     let document = document(server, &image).await?;
     let named = same_image(server, &image);
     let text = |field: &str| document[field].as_str().unwrap_or_default();
@@ -81,8 +86,13 @@ fn directories(image: &Image) -> Value {
     Value::Object(data)
 }
 
-pub(super) async fn history(server: &DockerServer, name: &str) -> DockerResult<Response<Body>> {
+pub(super) async fn history(
+    server: &DockerServer,
+    call: &DockerCall,
+    name: &str,
+) -> DockerResult<Response<Body>> {
     let image = find(server, name)?;
+    check_wanted_platforms(call, &image)?;
     let document = document(server, &image).await?;
     let mut steps = steps(&document["history"], &image.layer_sizes);
     if let Some(newest) = steps.first_mut() {

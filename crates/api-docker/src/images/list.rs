@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::names::NamedImage;
 use super::{created, find, known_ids};
-use crate::call::{Body, DockerCall};
+use crate::call::{ApiVersion, Body, DockerCall};
 use crate::containers::image_users;
 use crate::error::{DockerError, DockerResult};
 use crate::filters::{Filters, is_true};
@@ -18,6 +18,8 @@ use crate::respond;
 use crate::server::DockerServer;
 
 const FILTERS: &[&str] = &["before", "dangling", "label", "reference", "since", "until"];
+/// From this version on, the list always says how many containers use an image.
+const COUNTS_CONTAINERS: ApiVersion = ApiVersion(1, 51);
 
 pub(super) async fn list(server: &DockerServer, call: &DockerCall) -> DockerResult<Response<Body>> {
     let filters = Filters::parse(call.parameter("filters"), FILTERS)?;
@@ -31,7 +33,8 @@ pub(super) async fn list(server: &DockerServer, call: &DockerCall) -> DockerResu
     let images = NamedImage::all(server.host.image_store().images());
     // `docker system df` requests both sizes together.
     let sizes = call.flag("shared-size").then(|| SharedLayers::of(&images));
-    let users = if sizes.is_some() { image_users(server).await } else { Vec::new() };
+    let counts_users = sizes.is_some() || call.version >= COUNTS_CONTAINERS;
+    let users = if counts_users { image_users(server).await } else { Vec::new() };
     let mut entries = Vec::new();
     for named in &images {
         let image = &named.image;
@@ -60,7 +63,7 @@ pub(super) async fn list(server: &DockerServer, call: &DockerCall) -> DockerResu
             "Size": image.size,
             "VirtualSize": image.size,
             "SharedSize": shared.map_or(json!(-1), |size| json!(size)),
-            "Containers": if sizes.is_some() { json!(containers) } else { json!(-1) },
+            "Containers": if counts_users { json!(containers) } else { json!(-1) },
             "Labels": image.config.config.labels,
         }));
     }

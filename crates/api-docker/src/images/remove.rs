@@ -5,7 +5,7 @@ use pontoon_image::{Image, ImageReference};
 use serde_json::{Value, json};
 
 use super::names::{self, NamedImage};
-use super::{created, find, known_ids, record_event};
+use super::{check_own_platform, check_wanted_platforms, created, find, known_ids, record_event};
 use crate::call::{Body, DockerCall};
 use crate::containers::{ImageUser, check_pods_known, image_users};
 use crate::error::{DockerError, DockerResult};
@@ -28,10 +28,12 @@ pub(super) async fn remove(
     let is_named = named.is_some();
     let image = match named.map_or_else(|| find(server, wanted), Ok) {
         Err(error) if error.status == StatusCode::NOT_FOUND => {
+            check_own_platform(call)?;
             return remove_elsewhere(server, wanted, error).await;
         }
         found => found?,
     };
+    check_wanted_platforms(call, &image)?;
     let all = names_of(server, &image);
     let removed = if is_named { vec![image.reference.clone()] } else { all.clone() };
     let mut repositories: Vec<String> = removed.iter().map(names::repository).collect();

@@ -114,3 +114,32 @@ async fn a_pull_that_fails_has_the_status_of_an_error() {
     assert!(lines.contains("The push refers to repository [nosuch]"), "{lines}");
     assert!(lines.contains("An image does not exist locally with the tag: nosuch"), "{lines}");
 }
+
+#[tokio::test]
+async fn requests_for_another_platform_leave_an_image_alone() {
+    let Some(node) = with_image().await else { return };
+    let platform = |architecture: &str| {
+        percent::encode(&json!({"architecture": architecture, "os": "linux"}).to_string())
+    };
+    let (own, other) = (platform(crate::engine::image_architecture()), platform("s390x"));
+    for (method, target, refusal) in [
+        (Method::GET, format!("/images/{IMAGE}/json?platform="), 404),
+        (Method::GET, format!("/images/{IMAGE}/history?platform="), 404),
+        (Method::GET, format!("/images/get?names={IMAGE}&platform="), 501),
+        (Method::DELETE, format!("/images/{IMAGE}?force=1&platforms="), 404),
+    ] {
+        for (platform, status) in [("%7B", 400), (other.as_str(), refusal), (own.as_str(), 200)] {
+            let target = format!("{target}{platform}");
+            assert_eq!(node.send_bytes(method.clone(), &target, "").await.0, status, "{target}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn new_clients_see_which_images_are_in_use() {
+    let Some(node) = with_image().await else { return };
+    super::containers::create(&node, "box", json!({"Image": IMAGE})).await;
+    for (version, count) in [("1.50", -1), ("1.51", 1)] {
+        assert_eq!(node.get(&format!("/v{version}/images/json")).await[0]["Containers"], count);
+    }
+}
