@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 /// The newest supported version of the API. Newer clients negotiate down to it.
 pub(crate) const API_VERSION: &str = "1.51";
-/// The oldest version that is announced. Requests of older versions are handled in the same way.
+/// The oldest supported version.
 pub(crate) const API_VERSION_MIN: &str = "1.24";
 /// The version of this program.
 pub(crate) const ENGINE_VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -14,7 +14,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::call::{ApiVersion, Body, CallBody, DockerCall};
-use crate::engine::API_VERSION;
+use crate::engine::{API_VERSION, API_VERSION_MIN};
 use crate::error::{DockerError, DockerResult};
 use crate::host::ClusterView;
 use crate::server::DockerServer;
@@ -26,6 +26,8 @@ use crate::{
 
 /// The version of requests without one.
 const NEWEST: ApiVersion = ApiVersion(1, 51);
+/// The oldest version that is served: [`API_VERSION_MIN`].
+const OLDEST: ApiVersion = ApiVersion(1, 24);
 /// The parts of the API whose changes need a quorum of the managers.
 const CLUSTER_PARTS: [&str; 5] = ["configs", "networks", "nodes", "secrets", "services"];
 /// The largest response that is read from another part of the API.
@@ -100,6 +102,7 @@ impl DockerServer {
     }
 
     async fn route(&self, call: &mut DockerCall) -> DockerResult<Response<Body>> {
+        check_version(call)?;
         self.check_quorum(call)?;
         // The futures of the parts are large, and boxes keep them out of this one.
         macro_rules! try_parts {
@@ -144,11 +147,24 @@ impl DockerServer {
     }
 }
 
+/// Refuses versions whose requests and answers have other forms. Newer ones are accepted, because
+/// some programs never negotiate one. So is every ping, by which clients learn the version.
+fn check_version(call: &DockerCall) -> DockerResult<()> {
+    if call.version >= OLDEST || call.path() == ["_ping"] {
+        return Ok(());
+    }
+    let ApiVersion(major, minor) = call.version;
+    Err(DockerError::bad_request(format!(
+        "client version {major}.{minor} is too old. Minimum supported API version is \
+         {API_VERSION_MIN}, please upgrade your client to a newer version"
+    )))
+}
+
 fn no_such_page() -> DockerError {
     DockerError::not_found("page not found")
 }
 
-/// Splits a request. Any version in the path is accepted: some programs never negotiate one.
+/// Splits a request.
 pub(crate) fn parse(mut request: Request<Body>, is_forwarded: bool) -> DockerResult<DockerCall> {
     let upgrade = request.extensions_mut().remove::<OnUpgrade>();
     let (parts, body) = request.into_parts();

@@ -33,7 +33,7 @@ async fn the_engine_answers_as_dockerd_does() {
 #[tokio::test]
 async fn pings_have_the_headers_with_which_clients_choose_a_version() {
     let node = manager().await;
-    for target in ["/_ping", "/v1.24/_ping", "/v1.99/_ping", "/v2//_ping"] {
+    for target in ["/_ping", "/v1.12/_ping", "/v1.24/_ping", "/v1.99/_ping", "/v2//_ping"] {
         let mut request = Request::new(respond::full(""));
         (*request.method_mut(), *request.uri_mut()) = (Method::HEAD, target.parse().unwrap());
         let response = node.server.handle(request).await;
@@ -54,6 +54,7 @@ async fn unknown_and_unsupported_requests_are_refused() {
         (Method::GET, "/", 404, "page not found"),
         (Method::POST, "/_ping", 404, "page not found"),
         (Method::GET, "/vx/info", 404, "page not found"),
+        (Method::GET, "/v1.23/info", 400, "client version 1.23 is too old"),
         (Method::GET, "/nodes/", 404, "page not found"),
         (Method::POST, "/build", 501, "does not build images"),
         (Method::POST, "/session", 501, "does not build images"),
@@ -65,6 +66,19 @@ async fn unknown_and_unsupported_requests_are_refused() {
     ] {
         let (found, text) = node.refusal(method, target, &none).await;
         assert!(found == status && text.contains(message), "{target}: {found} {text}");
+    }
+}
+
+#[tokio::test]
+async fn malformed_bodies_are_refused() {
+    let node = manager().await;
+    let nested = "[".repeat(10_000);
+    let parts = ["configs", "containers", "networks", "secrets", "services", "volumes"];
+    for target in parts.map(|part| format!("/{part}/create")) {
+        for body in ["", "{", "[]", r#"{"Name": 5, "Image": 5}"#, "{} {", nested.as_str()] {
+            let (status, _) = node.send_bytes(Method::POST, &target, body.to_owned()).await;
+            assert_eq!(status, 400, "{target}: {body:.30}");
+        }
     }
 }
 
