@@ -121,11 +121,18 @@ fn set_content(kind: ReferenceKind, object: &mut Value, content: &str) {
         object["data"][CONTENT_KEY] = json!(content);
         return;
     }
-    // A ConfigMap can have the key in only one of `data` and `binaryData`.
-    if let Some(texts) = object.get_mut("data").and_then(Value::as_object_mut) {
-        texts.remove(CONTENT_KEY);
+    // Text stays readable for `kubectl`. Other control characters would take six bytes in JSON.
+    let is_text = |text: &String| text.chars().all(|c| !c.is_control() || "\n\r\t".contains(c));
+    let text = STANDARD.decode(content).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+    let (field, other, value) = match text.filter(is_text) {
+        Some(text) => ("data", "binaryData", text),
+        None => ("binaryData", "data", content.to_owned()),
+    };
+    // A ConfigMap can have the key in only one of them.
+    if let Some(others) = object.get_mut(other).and_then(Value::as_object_mut) {
+        others.remove(CONTENT_KEY);
     }
-    object["binaryData"][CONTENT_KEY] = json!(content);
+    object[field][CONTENT_KEY] = json!(value);
 }
 
 /// The objects that can be secrets or configs.
@@ -454,8 +461,10 @@ mod tests {
         let kind = ReferenceKind::Config;
         let mut object = json!({"data": {"data": "hi", "other": "x"}});
         assert_eq!(content(kind, &object).as_deref(), Some("aGk="));
+        set_content(kind, &mut object, "AA==");
+        assert_eq!(object, json!({"data": {"other": "x"}, "binaryData": {"data": "AA=="}}));
         set_content(kind, &mut object, "aG8=");
-        assert_eq!(object, json!({"data": {"other": "x"}, "binaryData": {"data": "aG8="}}));
+        assert_eq!(object, json!({"data": {"data": "ho", "other": "x"}, "binaryData": {}}));
         assert_eq!(content(kind, &object).as_deref(), Some("aG8="));
         assert_eq!(content(kind, &json!({"data": {"other": "x"}})), None);
     }

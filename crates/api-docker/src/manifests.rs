@@ -1,15 +1,13 @@
 //! The objects that Docker's requests create, for clients that write manifests for `kubectl`. Pure:
 //! assumes that the objects exist to which the requests refer.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use pontoon_model::resource::{NETWORKS, Resource, SERVICES};
 use serde_json::{Value, json};
 
 use crate::error::{DockerError, DockerResult};
 use crate::networks::{self, builtin};
 use crate::services::check_name;
-use crate::spec::{self, CONTENT_KEY, ReferenceKind, ReferencedObject, References, ServiceTarget};
+use crate::spec::{self, ReferenceKind, ReferencedObject, References, ServiceTarget};
 use crate::{contents, names};
 
 /// The bodies of requests to `/networks/create`, `/secrets/create`, `/configs/create` and
@@ -34,7 +32,7 @@ pub fn manifests(requests: &CreateRequests) -> Result<Vec<Value>, DockerError> {
     let secrets = requests.secrets.iter().map(|request| (ReferenceKind::Secret, request));
     let configs = requests.configs.iter().map(|request| (ReferenceKind::Config, request));
     for (kind, request) in secrets.chain(configs) {
-        objects.push(typed(kind.resource(), file(kind, request)?));
+        objects.push(typed(kind.resource(), contents::manifest(kind, request.clone())?));
     }
     for request in &requests.services {
         objects.extend(service(request.clone())?);
@@ -46,20 +44,6 @@ fn typed(resource: &Resource, mut object: Value) -> Value {
     object["apiVersion"] = json!(resource.api_version());
     object["kind"] = json!(resource.kind);
     object
-}
-
-/// The Secret or ConfigMap for the content of a file. Text stays readable in a ConfigMap.
-fn file(kind: ReferenceKind, request: &Value) -> DockerResult<Value> {
-    let mut object = contents::manifest(kind, request.clone())?;
-    let content = object["binaryData"][CONTENT_KEY].as_str();
-    let bytes = content.and_then(|content| STANDARD.decode(content).ok());
-    if let Some(text) = bytes.and_then(|bytes| String::from_utf8(bytes).ok())
-        && let Some(members) = object.as_object_mut()
-    {
-        members.remove("binaryData");
-        members.insert("data".to_owned(), json!({CONTENT_KEY: text}));
-    }
-    Ok(object)
 }
 
 /// The workload of a service, and the Service before it.

@@ -47,10 +47,10 @@ async fn an_update_can_change_labels_and_content() {
         let other = json!({"Name": "page", "Labels": {"a": "b"}, "Data": "aG8="});
         assert_eq!(update(&node, kind, &other).await.0, StatusCode::OK);
         assert_eq!(shown().await["Spec"]["Labels"], json!({"a": "b"}));
-        let (resource, field) =
-            if kind == "secret" { (SECRETS, "data") } else { (CONFIG_MAPS, "binaryData") };
+        let (resource, stored) =
+            if kind == "secret" { (SECRETS, "aG8=") } else { (CONFIG_MAPS, "ho") };
         let object = node.host.objects.get(resource, Some("default"), "page").await.unwrap();
-        assert_eq!(object.value().unwrap()[field], json!({"data": "aG8="}));
+        assert_eq!(object.value().unwrap()["data"], json!({"data": stored}));
         let old = format!("/{kind}s/page/update?version={}", before["Version"]["Index"]);
         let (status, message) = node.refusal(Method::POST, &old, &same).await;
         assert!(status == 500 && message.ends_with("update out of sequence"), "{message}");
