@@ -32,7 +32,8 @@ pub use agent::pause::PausedPods;
 pub use agent::{Agent, AgentError};
 pub use assignments::{Assignments, ObjectKey, ObjectMap, old_and_new};
 pub use config::{AgentConfig, lease_file};
-pub use container::docker::docker_container_id;
+pub use container::docker::{container_hostname, docker_container_id};
+pub use container::template::TaskPlaceholders;
 pub use files::{
     ChangeKind, ChangedFile, ContainerFiles, ExtractOptions, FileArchive, FileStat, file_changes,
     layer_size,

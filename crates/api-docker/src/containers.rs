@@ -29,6 +29,7 @@ mod stats;
 mod status;
 mod stop;
 mod table;
+mod task_host;
 mod top;
 mod update;
 mod users;

@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
-use pontoon_model::docker::{ContainerSettings, annotation, docker_name};
-use pontoon_model::names::{
-    ANNOTATION_CONTAINER, ANNOTATION_SLOT, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE,
-};
+use pontoon_model::docker::{ContainerSettings, annotation, docker_name, service_id, task_slot};
+use pontoon_model::names::{ANNOTATION_CONTAINER, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE};
 use pontoon_model::task_id::task_id;
 
 use crate::id;
@@ -103,8 +101,7 @@ fn container_name(pod: &Pod, container: &str, restarts: u32, node_id: &str) -> S
 /// The name of a service's task, `web.1.ID`; `None` for other pods. A task of a global service has
 /// the id of its node in place of a slot.
 fn task_name(pod: &Pod, restarts: u32, node_id: &str) -> Option<String> {
-    let annotations = pod.metadata.annotations.as_ref();
-    let slot = annotations.and_then(|all| all.get(ANNOTATION_SLOT)).map_or(node_id, String::as_str);
+    let slot = task_slot(&pod.metadata).unwrap_or(node_id);
     let task = task_id(pod.metadata.uid.as_deref()?, restarts)?;
     Some(format!("{}.{slot}.{task}", service_name(pod)?))
 }
@@ -141,11 +138,13 @@ fn labels(pod: &Pod, container: &str, restarts: u32, node_id: &str) -> BTreeMap<
         ],
     };
     labels.extend(added.into_iter().map(|(name, value)| (name.to_owned(), value)));
+    labels.extend(service_id(meta).map(|id| ("com.docker.swarm.service.id".to_owned(), id)));
     labels
 }
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::names::{ANNOTATION_SLOT, JOB_COMPLETION_INDEX};
     use serde_json::{Value, json};
 
     use super::*;
@@ -174,6 +173,11 @@ mod tests {
             names(service.clone(), json!({ANNOTATION_SLOT: "3"})),
             [format!("web.3.{task}")]
         );
+        // As the client prints the tasks of a job, whose slots begin at 0.
+        for (index, slot) in [("0", "node1"), ("1", "1")] {
+            let found = names(service.clone(), json!({JOB_COMPLETION_INDEX: index}));
+            assert_eq!(found, [format!("web.{slot}.{task}")]);
+        }
         assert_eq!(names(service, json!({})), [format!("web.node1.{task}")]);
         assert_eq!(names(json!({LABEL_DOCKER_CONTAINER: "true"}), json!({})), ["web-1"]);
         let of_kubernetes = "k8s_main_web-1_default_00000000-0000-0000-0000-000000000024_2";

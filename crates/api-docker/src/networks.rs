@@ -29,6 +29,7 @@ use crate::server::{DockerServer, Routed};
 pub(crate) use create::manifest;
 pub(crate) use endpoint::{EndpointBody, request};
 pub(crate) use known::{KnownNetwork, find};
+pub(crate) use members::endpoint_id;
 pub use of_workers::handle_network_request;
 pub(crate) use view::{ingress_of_task, network_of_task};
 

@@ -9,8 +9,8 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use pontoon_model::docker::{self, ContainerSettings};
 use pontoon_model::names::{
-    ANNOTATION_ALIASES, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_NAME, ANNOTATION_SLOT,
-    LABEL_DOCKER_SERVICE, LABEL_NETWORK,
+    ANNOTATION_ALIASES, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_NAME, LABEL_DOCKER_SERVICE,
+    LABEL_NETWORK,
 };
 use pontoon_model::networks::{self, NetworkAttachment};
 use pontoon_model::{resource, swarm_id, task_id, task_runs};
@@ -156,7 +156,7 @@ fn container_names(pod: &Pod, node: Option<&Node>) -> Vec<String> {
     let chosen = chosen.filter(|name| !name.is_empty() && !name.contains("{{"));
     let service = pod.metadata.labels.as_ref().and_then(|labels| labels.get(LABEL_DOCKER_SERVICE));
     let task = service.and_then(|service| {
-        let slot = annotations.and_then(|all| all.get(ANNOTATION_SLOT)).cloned();
+        let slot = docker::task_slot(&pod.metadata).map(str::to_owned);
         let slot = slot.or_else(|| swarm_id::from_uid(node?.metadata.uid.as_ref()?))?;
         let service = docker::docker_name(service, annotations);
         Some(format!("{service}.{slot}.{}", task_id::task_id(uid, run)?))
@@ -167,6 +167,7 @@ fn container_names(pod: &Pod, node: Option<&Node>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::names::ANNOTATION_SLOT;
     use serde_json::{Value, json};
 
     use super::*;

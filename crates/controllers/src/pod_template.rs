@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use pontoon_model::names::{
-    ANNOTATION_PLACEMENT, ANNOTATION_SLOT, FINALIZER_TASK_HISTORY, LABEL_DOCKER_SERVICE,
-    LABEL_POD_TEMPLATE_HASH,
+    ANNOTATION_PLACEMENT, ANNOTATION_SERVICE_UID, ANNOTATION_SLOT, FINALIZER_TASK_HISTORY,
+    LABEL_DOCKER_SERVICE, LABEL_POD_TEMPLATE_HASH,
 };
 use pontoon_model::{quantity, resource};
 use serde_json::{Map, Value, json};
@@ -25,6 +25,21 @@ pub(crate) fn of_workload(entry: &CachedObject) -> Value {
     let object = entry.object.value_and_managed_fields().ok();
     let template = object.and_then(|(mut o, _)| o.pointer_mut("/spec/template").map(Value::take));
     template.filter(Value::is_object).unwrap_or_else(|| json!({}))
+}
+
+/// The template from which a ReplicaSet or Job creates pods. If it has a controller, such as a
+/// Deployment, that one is the service of Docker's tasks.
+pub(crate) fn of_controlled(entry: &CachedObject) -> Value {
+    let mut template = of_workload(entry);
+    if let Some(uid) = entry.controller().filter(|_| is_of_docker(&template)) {
+        template["metadata"]["annotations"][ANNOTATION_SERVICE_UID] = json!(uid);
+    }
+    template
+}
+
+/// Whether the pods of a template are the tasks of a service that Docker has created.
+fn is_of_docker(template: &Value) -> bool {
+    template["metadata"]["labels"].get(LABEL_DOCKER_SERVICE).is_some()
 }
 
 /// The template without differences that do not affect pods: the hash label, nulls, empty maps, the
@@ -72,7 +87,11 @@ pub(crate) fn create_pod(template: &Value, name: &str, owner: &Key, uid: &str) -
             metadata.insert(field.to_owned(), value.clone());
         }
     }
-    if template["metadata"]["labels"].get(LABEL_DOCKER_SERVICE).is_some() {
+    if is_of_docker(template) {
+        let annotations = metadata.entry("annotations").or_insert_with(|| json!({}));
+        if let Some(annotations) = annotations.as_object_mut() {
+            annotations.entry(ANNOTATION_SERVICE_UID).or_insert_with(|| json!(uid));
+        }
         let finalizers = metadata.entry("finalizers").or_insert_with(|| json!([]));
         if let Some(finalizers) = finalizers.as_array_mut() {
             finalizers.push(json!(FINALIZER_TASK_HISTORY));
@@ -183,5 +202,20 @@ mod tests {
         let template = json!({"spec": {"containers": []}});
         let hash_after = |collisions: i32| hash(&template, collisions);
         assert_ne!(hash_after(0), hash_after(1));
+    }
+
+    #[test]
+    fn tasks_have_the_uid_of_their_service() {
+        let service_of = |metadata: Value| {
+            let owner = Key::new(resource::DAEMON_SETS, Some("default"), "web");
+            let creation = create_pod(&json!({"metadata": metadata}), "web-a", &owner, "own");
+            let PlanAction::Create { body, .. } = creation else { panic!("no pod is created") };
+            body["metadata"]["annotations"][ANNOTATION_SERVICE_UID].clone()
+        };
+        let labels = json!({LABEL_DOCKER_SERVICE: "web"});
+        assert_eq!(service_of(json!({"labels": labels})), "own");
+        let annotations = json!({ANNOTATION_SERVICE_UID: "controller"});
+        assert_eq!(service_of(json!({"labels": labels, "annotations": annotations})), "controller");
+        assert_eq!(service_of(json!({})), Value::Null);
     }
 }

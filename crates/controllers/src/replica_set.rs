@@ -155,7 +155,7 @@ pub(crate) fn sync_pods(
 /// Creates a pod in each of these slots.
 fn create_pods(key: &Key, meta: &ObjectMeta, slots: &[u32], cache: &Cache, plan: &mut Plan) {
     let Some(entry) = cache.entry(key) else { return };
-    let template = pod_template::of_workload(entry);
+    let template = pod_template::of_controlled(entry);
     let uid = meta.uid.as_deref().unwrap_or_default();
     let regarding = edit::object_reference(cache, key);
     let any_node = "";

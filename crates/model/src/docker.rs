@@ -379,6 +379,21 @@ pub fn docker_name<'a>(
     stored.map_or(name, String::as_str)
 }
 
+/// The slot in the name of a pod's task. `None` for the tasks of a global service and the first one
+/// of a job, whose names have the ID of their node instead.
+#[must_use]
+pub fn task_slot(pod: &ObjectMeta) -> Option<&str> {
+    let all = pod.annotations.as_ref()?;
+    let slot = all.get(names::ANNOTATION_SLOT).or_else(|| all.get(names::JOB_COMPLETION_INDEX));
+    slot.map(String::as_str).filter(|slot| *slot != "0")
+}
+
+/// The ID of a pod's service. `None` for a pod that an earlier version has created.
+#[must_use]
+pub fn service_id(pod: &ObjectMeta) -> Option<String> {
+    crate::swarm_id::from_uid(pod.annotations.as_ref()?.get(names::ANNOTATION_SERVICE_UID)?)
+}
+
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
 fn is_zero(number: &i64) -> bool {
     *number == 0

@@ -207,6 +207,8 @@ pub const ANNOTATION_DOCKER_LABELS: &str = "pontoon.io/docker-labels";
 pub const ANNOTATION_DOCKER_UPDATED: &str = "pontoon.io/docker-updated";
 /// The workload's Swarm service, as a label of its objects and pods: the name of the workload.
 pub const LABEL_DOCKER_SERVICE: &str = "pontoon.io/docker-service";
+/// The uid of the workload that is a pod's Swarm service: nodes know only the pod.
+pub const ANNOTATION_SERVICE_UID: &str = "pontoon.io/docker-service-uid";
 /// The stack of a service, network, secret or config.
 pub const LABEL_DOCKER_STACK: &str = "com.docker.stack.namespace";
 /// `true` on a pod that `docker run` has created: label.

@@ -1,15 +1,19 @@
 //! Applies the container settings for which Kubernetes has no fields, from the pod's annotation, to
 //! the specification for the container runtime. Pure.
 
+use k8s_openapi::api::core::v1::Pod;
 use pontoon_container::{ContainerSpec, HostDevice, ProcessLimit, ResourceLimits, SwapLimit};
 use pontoon_model::docker::{ContainerSettings, DeviceMapping, Ulimit};
 pub use pontoon_model::task_id::container_id as docker_container_id;
 
 use super::ConfigError;
 use super::program::ImageDefaults;
+use crate::pod::spec as pod_spec;
 
 /// The longest host name, in bytes.
 const HOSTNAME_MAX: usize = 64;
+/// The number of digits of the container's ID that are its default host name in Docker.
+const ID_DIGITS: usize = 12;
 /// The kernel's highest limit of processes: `PID_MAX_LIMIT`.
 const PIDS_MAX: u64 = 1 << 22;
 /// The range of `oom_score_adj`.
@@ -24,6 +28,28 @@ pub(crate) fn change_defaults(settings: &ContainerSettings, defaults: &mut Image
         let name = variable.split_once('=').map_or(variable.as_str(), |(name, _)| name);
         !settings.unset_env.iter().any(|unset| unset == name)
     });
+}
+
+/// The host name in a pod whose placeholders are replaced. The default in Docker is the container's
+/// ID, by which programs find their own container in the API. A service's container has a new ID in
+/// each run: `restarts` is the number of restarts before it.
+#[must_use]
+pub fn container_hostname(pod: &Pod, restarts: u32) -> String {
+    let first = pod_spec::containers(pod).first();
+    let (Some(container), Some(settings)) = (first, pod_spec::docker_settings(pod)) else {
+        return pod_spec::hostname(pod);
+    };
+    if let Some(name) = settings.hostname.filter(|name| !name.is_empty()) {
+        name
+    } else if pod_spec::spec(pod).hostname.is_some() {
+        pod_spec::hostname(pod)
+    } else if pod_spec::uses_host_network(pod) {
+        rustix::system::uname().nodename().to_string_lossy().into_owned()
+    } else {
+        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+        let of_run = || docker_container_id(uid, &container.name, restarts);
+        settings.id.unwrap_or_else(of_run).chars().take(ID_DIGITS).collect()
+    }
 }
 
 /// Writes the settings and the host name to a container's specification. `pids_max` is the node's

@@ -4,14 +4,32 @@
 use std::borrow::Cow;
 
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_model::docker::docker_name;
-use pontoon_model::names::{
-    ANNOTATION_CONTAINER, ANNOTATION_SLOT, JOB_COMPLETION_INDEX, LABEL_DOCKER_SERVICE,
-};
+use pontoon_model::docker::{self, docker_name};
+use pontoon_model::names::{ANNOTATION_CONTAINER, LABEL_DOCKER_SERVICE};
 use pontoon_model::{swarm_id, task_id};
 
 use super::{ConfigError, PodContext};
 use crate::pod::spec::docker_settings;
+
+/// What the placeholders stand for in one run of a pod's container.
+#[derive(Clone, Debug)]
+pub struct TaskPlaceholders<'a> {
+    pub pod: &'a Pod,
+    /// The number of restarts before this run.
+    pub restarts: u32,
+    pub node_name: &'a str,
+    /// The node's ID in Docker, once it is known.
+    pub node_id: Option<String>,
+}
+
+impl<'a> TaskPlaceholders<'a> {
+    /// The pod with the values in place of its placeholders. If one is invalid, the container does
+    /// not start, and the pod is returned as it is.
+    #[must_use]
+    pub fn filled_in(&self) -> Cow<'a, Pod> {
+        replace_all(self).unwrap_or(Cow::Borrowed(self.pod))
+    }
+}
 
 /// Replaces the placeholders of a pod. Some depend on the run of its container, so `restarts` is
 /// the number of restarts before it. Most pods have no placeholders.
@@ -19,10 +37,17 @@ pub(crate) fn fill_in<'a>(
     context: &PodContext<'a>,
     restarts: u32,
 ) -> Result<Cow<'a, Pod>, ConfigError> {
+    let uid = context.assignments.node.as_ref().and_then(|node| node.metadata.uid.as_deref());
+    let (pod, node_name) = (context.pod, context.node_name);
+    let node_id = uid.and_then(swarm_id::from_uid);
+    replace_all(&TaskPlaceholders { pod, restarts, node_name, node_id })
+}
+
+fn replace_all<'a>(context: &TaskPlaceholders<'a>) -> Result<Cow<'a, Pod>, ConfigError> {
     let settings = docker_settings(context.pod).filter(|settings| settings.templates);
     let Some(mut settings) = settings else { return Ok(Cow::Borrowed(context.pod)) };
     let replace = |text: &mut String| -> Result<(), ConfigError> {
-        *text = expand(text, |field| value(context, restarts, field))?;
+        *text = expand(text, |field| value(context, field))?;
         Ok(())
     };
     let mut pod = context.pod.clone();
@@ -69,29 +94,25 @@ fn expand(
     Ok(expanded + rest)
 }
 
-fn value(context: &PodContext<'_>, restarts: u32, field: &str) -> Result<String, ConfigError> {
+fn value(context: &TaskPlaceholders<'_>, field: &str) -> Result<String, ConfigError> {
     let meta = &context.pod.metadata;
-    let annotation = |name: &str| meta.annotations.as_ref().and_then(|all| all.get(name));
     let service = || {
         let label = meta.labels.as_ref().and_then(|labels| labels.get(LABEL_DOCKER_SERVICE));
         docker_name(label.map_or("", String::as_str), meta.annotations.as_ref()).to_owned()
     };
     let node_id = || {
-        let uid = context.assignments.node.as_ref().and_then(|node| node.metadata.uid.as_deref());
         let name = context.node_name.to_owned();
-        uid.and_then(swarm_id::from_uid).ok_or(ConfigError::NoObject { kind: "node", name })
+        context.node_id.clone().ok_or(ConfigError::NoObject { kind: "node", name })
     };
     let task_id = || {
         let uid = meta.uid.as_deref().unwrap_or_default();
         let invalid = || ConfigError::Invalid { what: "uid", text: uid.to_owned() };
-        task_id::task_id(uid, restarts).ok_or_else(invalid)
+        task_id::task_id(uid, context.restarts).ok_or_else(invalid)
     };
-    let slot = || {
-        let slot = annotation(ANNOTATION_SLOT).or_else(|| annotation(JOB_COMPLETION_INDEX));
-        // Tasks of global services have no slot: Docker uses the ID of their node.
-        slot.filter(|slot| *slot != "0").map_or_else(node_id, |slot| Ok(slot.clone()))
-    };
+    let slot = || docker::task_slot(meta).map_or_else(node_id, |slot| Ok(slot.to_owned()));
     match field {
+        ".Service.ID" => docker::service_id(meta)
+            .ok_or_else(|| ConfigError::Docker("the pod does not name its service".to_owned())),
         ".Service.Name" => Ok(service()),
         ".Node.ID" => node_id(),
         ".Node.Hostname" => Ok(context.node_name.to_owned()),
@@ -106,12 +127,14 @@ fn value(context: &PodContext<'_>, restarts: u32, field: &str) -> Result<String,
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::names::{ANNOTATION_SERVICE_UID, ANNOTATION_SLOT};
     use serde_json::{Value, json};
 
     use super::*;
     use crate::assignments::Assignments;
 
     const POD_UID: &str = "f81d4fae-7dec-41d0-a765-00a0c91e6bf6";
+    const SERVICE_UID: &str = "0b1a3c5d-0000-4000-8000-000000000002";
     const NODE_UID: &str = "0b1a3c5d-0000-4000-8000-000000000001";
 
     /// A pod of the service `web` with this slot, whose variable `A` has this value.
@@ -122,6 +145,7 @@ mod tests {
             "spec": {"containers": [{"name": "web", "env": [{"name": "A", "value": text}],
                                      "volumeMounts": [{"name": "m", "mountPath": text}]}]},
         });
+        pod["metadata"]["annotations"][ANNOTATION_SERVICE_UID] = json!(SERVICE_UID);
         if let Some(slot) = slot {
             pod["metadata"]["annotations"][ANNOTATION_SLOT] = json!(slot);
         }
@@ -160,6 +184,7 @@ mod tests {
         let text = "{{.Service.Name}}-{{ .Task.Slot }} on {{.Node.Hostname}}";
         assert_eq!(filled(Some("3"), text, 0).unwrap(), "web-3 on n1");
         assert_eq!(filled(Some("3"), "{{.Task.Name}}", 0).unwrap(), format!("web.3.{task}"));
+        assert_eq!(filled(None, "{{.Service.ID}}", 0).ok(), swarm_id::from_uid(SERVICE_UID));
         // The task of a global service, and a later run.
         assert_eq!(filled(None, "{{.Task.Slot}}", 0).unwrap(), node);
         assert_ne!(filled(None, "{{.Task.ID}}", 1).unwrap(), task);

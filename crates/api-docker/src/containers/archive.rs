@@ -23,6 +23,7 @@ use super::found::{FoundContainer, running_key};
 use super::stop::access_error;
 use super::table::DockerContainer;
 use super::users::check_pods_known;
+use super::view::complete_view;
 use crate::call::{Body, DockerCall};
 use crate::engine;
 use crate::error::{DockerError, DockerResult};
@@ -199,7 +200,7 @@ async fn extract(
         return Err(DockerError::internal(READ_ONLY).into());
     }
     let owner = match call.flag("copyUIDGID") {
-        true => owner(files.clone(), found).await.map_err(ExtractError::Files)?,
+        true => owner(server, files.clone(), found).await.map_err(ExtractError::Files)?,
         false => None,
     };
     let options = ExtractOptions { keeps_kinds: call.flag("noOverwriteDirNonDir"), owner };
@@ -220,15 +221,19 @@ fn is_read_only(container: &DockerContainer, path: &str) -> bool {
 }
 
 /// The ids of the container's user, by its own files.
-async fn owner(files: ContainerFiles, found: &FoundContainer) -> io::Result<Option<(u32, u32)>> {
-    let FoundContainer::Own(container) = found else { return Ok(None) };
-    let user = container.read(|record| record.request.config().user);
+async fn owner(
+    server: &DockerServer,
+    files: ContainerFiles,
+    found: &FoundContainer,
+) -> io::Result<Option<(u32, u32)>> {
+    let view = complete_view(server, found).await;
+    let user = view.config["User"].as_str().unwrap_or_default();
     if user.is_empty() {
         return Ok(None);
     }
     let users = files.clone().read_text("/etc/passwd").await?;
     let groups = files.read_text("/etc/group").await?;
-    Ok(ids(&user, &users, &groups))
+    Ok(ids(user, &users, &groups))
 }
 
 /// Looks up `USER[:GROUP]`, by names or numbers.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::found::FoundContainer;
 use super::record::RunPhase;
-use super::view::{ContainerView, ContainerViewer, add_defaults};
+use super::view::{ContainerView, complete_view};
 use super::{ports, sizes, status};
 use crate::call::{Body, DockerCall};
 use crate::error::DockerResult;
@@ -20,10 +20,7 @@ pub(super) async fn inspect(
     call: &DockerCall,
     found: &FoundContainer,
 ) -> DockerResult<Response<Body>> {
-    let mut view = ContainerViewer::new(server).await.view(found);
-    if let FoundContainer::Other(_) = found {
-        add_defaults(server, std::slice::from_mut(&mut view)).await;
-    }
+    let view = complete_view(server, found).await;
     let pid = match (&view.key, server.host.agent().await) {
         (Some(key), Ok(agent)) => agent.container_info(key).await.ok().and_then(|info| info.pid),
         _ => None,
@@ -122,7 +119,7 @@ fn network_settings(view: &ContainerView) -> Value {
         "Networks": view.networks,
     });
     if let Some(bridge) = view.networks.get("bridge") {
-        for name in ["Gateway", "IPAddress", "IPPrefixLen"] {
+        for name in ["EndpointID", "Gateway", "IPAddress", "IPPrefixLen"] {
             settings[name] = bridge[name].clone();
         }
     }

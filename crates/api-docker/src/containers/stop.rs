@@ -35,6 +35,8 @@ pub(super) async fn stop(
     let grace = grace_seconds(grace.or(config.stop_timeout));
     let own_signal = signal_number(&config.stop_signal).unwrap_or(SIGTERM);
     let signal = signal.unwrap_or(own_signal);
+    // Without a grace period, the program gets SIGKILL whatever its own signal is.
+    let (signal, grace) = if signal == SIGKILL { (own_signal, 0) } else { (signal, grace) };
     let restarts = container.read(|record| record.request.host().restart_policy.name != "no");
     let is_running = run.phase == RunPhase::Running;
     if is_running && restarts && signal != own_signal {

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Node, Pod};
-use pontoon_agent::{Agent, ContainerHealth, ContainerKey, NamedVolumes};
+use pontoon_agent::{
+    Agent, ContainerHealth, ContainerKey, NamedVolumes, TaskPlaceholders, container_hostname,
+};
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::networks::{NetworkAttachment, attachments};
 use pontoon_model::resource::NETWORKS;
@@ -15,12 +17,13 @@ use serde_json::{Map, Value, json};
 
 use super::find::others;
 use super::found::{FoundContainer, key_of_run};
+use super::mounts;
 use super::record::{ContainerRecord, DockerRun, RunPhase};
 use super::request::ContainerConfig;
-use super::{mounts, request};
+use super::task_host::host_config;
 use crate::local::{LocalContainer, is_docker_container};
 use crate::names::{Labels, shown_name};
-use crate::networks::builtin;
+use crate::networks::{builtin, endpoint_id};
 use crate::server::DockerServer;
 use crate::spec::{DockerContainerSpec, TaskMount, read_container};
 use crate::{go_json, id, images};
@@ -57,6 +60,8 @@ pub(super) struct ContainerViewer {
     runs: BTreeMap<String, Arc<Pod>>,
     volumes: NamedVolumes,
     node: String,
+    /// The Swarm id of the node.
+    node_id: String,
     /// The address range of this node's pods, if it is known.
     range: Option<IpNet>,
     /// Docker's names of the `Network`s by uid. Workers do not know them.
@@ -82,7 +87,8 @@ impl ContainerViewer {
             networks = all.map(|meta| (meta.uid.clone(), shown_name(meta))).collect();
         }
         let volumes = NamedVolumes::new(&server.host.data_dir());
-        Self { agent, runs, volumes, node, range, networks }
+        let node_id = server.host.swarm_membership().node_id();
+        Self { agent, runs, volumes, node, node_id, range, networks }
     }
 
     /// All containers of the node, the newest first.
@@ -177,26 +183,39 @@ impl ContainerViewer {
         for name in names {
             let endpoint = record.request.endpoints.get(name);
             let mut view = endpoint_view(endpoint.unwrap_or(&Value::Null));
-            if let Some(builtin) = is_builtin(name) {
-                view["NetworkID"] =
-                    json!(pod.map(|_| builtin.local_id(&self.node)).unwrap_or_default());
-                let address = pod.and_then(|pod| pod.status.as_ref()?.pod_ip.clone());
-                if let Some(address) = address.filter(|_| builtin == builtin::BRIDGE) {
-                    let gateway = self.range.and_then(|range| range.hosts().next());
-                    view["IPAddress"] = json!(address);
-                    view["IPPrefixLen"] = json!(self.range.map_or(0, |range| range.prefix_len()));
-                    view["Gateway"] = json!(gateway.map(|ip| ip.to_string()).unwrap_or_default());
+            match (pod, is_builtin(name)) {
+                (Some(pod), Some(builtin)) => self.set_builtin(&mut view, builtin, pod),
+                (Some(pod), None) => {
+                    if let Some(place) = places.next() {
+                        set_place(&mut view, &place, pod);
+                    }
                 }
-            } else if let Some(place) = places.next() {
-                set_place(&mut view, &place);
+                (None, _) => {}
             }
             networks.insert(name.to_owned(), view);
         }
         networks
     }
 
+    /// Sets the IDs and addresses of an endpoint in a built-in network.
+    fn set_builtin(&self, view: &mut Value, network: builtin::BuiltinNetwork, pod: &Pod) {
+        let id = network.local_id(&self.node);
+        view["EndpointID"] = json!(endpoint_id(&id, pod));
+        view["NetworkID"] = json!(id);
+        let address = pod.status.as_ref().and_then(|status| status.pod_ip.as_ref());
+        if let Some(address) = address.filter(|_| network == builtin::BRIDGE) {
+            let gateway = self.range.and_then(|range| range.hosts().next());
+            view["IPAddress"] = json!(address);
+            view["IPPrefixLen"] = json!(self.range.map_or(0, |range| range.prefix_len()));
+            view["Gateway"] = json!(gateway.map(|ip| ip.to_string()).unwrap_or_default());
+        }
+    }
+
     fn other(&self, local: &LocalContainer) -> ContainerView {
-        let pod = &local.pod;
+        let (node_name, node_id) = (self.node.as_str(), Some(self.node_id.clone()));
+        let restarts = local.restarts;
+        let pod = TaskPlaceholders { pod: &local.pod, restarts, node_name, node_id }.filled_in();
+        let pod: &Pod = &pod;
         let spec = pod.spec.as_ref();
         let init = spec.and_then(|spec| spec.init_containers.as_ref()).into_iter().flatten();
         let mut all = init.chain(spec.into_iter().flat_map(|spec| &spec.containers));
@@ -209,22 +228,15 @@ impl ContainerViewer {
         let mode = if is_on_host { builtin::HOST } else { builtin::BRIDGE };
         let image_id = local.status().map(|status| status.image_id.clone()).unwrap_or_default();
         let task = read_container(pod, &container).unwrap_or_default();
-        let (limits, reserved) = (&task.resources.limits, &task.resources.reservations);
-        let host = json!({
-            "NetworkMode": mode.name,
-            "Memory": limits.memory_bytes,
-            "MemoryReservation": reserved.memory_bytes,
-            "NanoCpus": limits.nano_cpus,
-            "PidsLimit": limits.pids,
-            "ReadonlyRootfs": task.container_spec.read_only,
-        });
+        let host = host_config(&task, pod, &container, mode.name);
         let labels = pod.metadata.labels.as_ref();
         let mounts = if labels.is_some_and(|all| all.contains_key(LABEL_DOCKER_SERVICE)) {
             task.container_spec.mounts.iter().map(|mount| self.mount(mount)).collect()
         } else {
             pod_mounts(&container)
         };
-        let config = pod_config(task.container_spec, &container, local);
+        let mut config = pod_config(task.container_spec, &container, local);
+        config.hostname = container_hostname(pod, restarts);
         ContainerView {
             id: local.id.clone(),
             name: local.name.clone(),
@@ -232,7 +244,7 @@ impl ContainerViewer {
             image_id: image_id.rsplit('@').next().unwrap_or_default().to_owned(),
             created: pod.metadata.creation_timestamp.as_ref().map(|time| time.0),
             config: config.view(),
-            host: request::with_defaults(&host),
+            host,
             command: config.command(),
             labels: config.labels,
             run: DockerRun::of_status(local.status()),
@@ -241,7 +253,7 @@ impl ContainerViewer {
             key: Some(key),
             mounts,
             networks: self.pod_networks(pod, mode),
-            pod: Some(Arc::clone(pod)),
+            pod: Some(Arc::clone(&local.pod)),
             log: log.unwrap_or_default(),
         }
     }
@@ -252,22 +264,32 @@ impl ContainerViewer {
         let places = pod.metadata.annotations.as_ref().map(attachments).unwrap_or_default();
         if places.is_empty() {
             let mut view = endpoint_view(&Value::Null);
-            let address = pod.status.as_ref().and_then(|status| status.pod_ip.clone());
-            view["IPAddress"] = json!(address.unwrap_or_default());
+            self.set_builtin(&mut view, builtin, pod);
             return Map::from_iter([(builtin.name.to_owned(), view)]);
         }
         let endpoint = |place: NetworkAttachment| {
             let mut view = endpoint_view(&Value::Null);
-            set_place(&mut view, &place);
+            set_place(&mut view, &place, pod);
             (self.networks.get(&place.uid).cloned().unwrap_or(place.network), view)
         };
         places.into_iter().map(endpoint).collect()
     }
 }
 
-/// Sets the addresses of an endpoint.
-fn set_place(view: &mut Value, place: &NetworkAttachment) {
-    view["NetworkID"] = json!(id::from_uid(&place.uid).unwrap_or_default());
+/// The view of one container, with the defaults of its image.
+pub(super) async fn complete_view(server: &DockerServer, found: &FoundContainer) -> ContainerView {
+    let mut view = ContainerViewer::new(server).await.view(found);
+    if let FoundContainer::Other(_) = found {
+        add_defaults(server, std::slice::from_mut(&mut view)).await;
+    }
+    view
+}
+
+/// Sets the IDs and addresses of an endpoint.
+fn set_place(view: &mut Value, place: &NetworkAttachment, pod: &Pod) {
+    let id = id::from_uid(&place.uid).unwrap_or_default();
+    view["EndpointID"] = json!(endpoint_id(&id, pod));
+    view["NetworkID"] = json!(id);
     view["IPAddress"] = json!(place.address);
     view["IPPrefixLen"] = json!(place.subnet.prefix_len());
     view["Gateway"] = json!(place.gateway);
@@ -302,7 +324,6 @@ fn pod_config(
     local: &LocalContainer,
 ) -> ContainerConfig {
     ContainerConfig {
-        hostname: spec.hostname,
         user: spec.user,
         tty: spec.tty,
         open_stdin: spec.open_stdin,
@@ -319,14 +340,16 @@ fn pod_config(
     }
 }
 
-/// Adds the defaults of their images to the configurations of other pods' containers.
-pub(super) async fn add_defaults(server: &DockerServer, views: &mut [ContainerView]) {
+/// Adds the IDs and the defaults of their images to other pods' containers. The status of a pod has
+/// a digest, which is not the ID.
+async fn add_defaults(server: &DockerServer, views: &mut [ContainerView]) {
     let mut known = BTreeMap::new();
     for view in views {
-        let image = match (known.get(&view.image_id), images::find(server, &view.image_id)) {
-            (Some(image), _) => Option::clone(image),
-            (None, Ok(image)) => ContainerConfig::of_image(server, &image).await.ok(),
-            (None, Err(_)) => None,
+        let Ok(found) = images::find(server, &view.image_id) else { continue };
+        view.image_id = found.id.to_string();
+        let image = match known.get(&view.image_id) {
+            Some(image) => Option::clone(image),
+            None => ContainerConfig::of_image(server, &found).await.ok(),
         };
         known.insert(view.image_id.clone(), image.clone());
         let own: Option<ContainerConfig> = go_json::decode(&mut view.config).ok();
@@ -357,10 +380,57 @@ fn pod_mounts(container: &Container) -> Vec<Value> {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::names::{ANNOTATION_ATTACHMENTS, ANNOTATION_CONTAINER};
+    use pontoon_model::names::{
+        ANNOTATION_ATTACHMENTS, ANNOTATION_CONTAINER, ANNOTATION_SERVICE_UID,
+    };
 
     use super::*;
     use crate::local;
+
+    fn viewer(dir: &std::path::Path) -> ContainerViewer {
+        ContainerViewer {
+            agent: None,
+            runs: BTreeMap::new(),
+            volumes: NamedVolumes::new(dir),
+            node: "n1".to_owned(),
+            node_id: "node1".to_owned(),
+            range: None,
+            networks: BTreeMap::new(),
+        }
+    }
+
+    #[test]
+    fn tasks_are_shown_as_they_run() {
+        let uid = "00000000-0000-4000-8000-000000000007";
+        let settings = json!({"templates": true}).to_string();
+        let container = json!({
+            "name": "main", "image": "app:1", "env": [{"name": "A", "value": "{{.Node.Hostname}}"}],
+            "ports": [{"containerPort": 80, "hostPort": 88}],
+            "securityContext": {"privileged": true, "capabilities": {"add": ["CAP_NET_ADMIN"]}},
+        });
+        let annotations = json!({ANNOTATION_CONTAINER: settings, ANNOTATION_SERVICE_UID: uid});
+        let hosts = json!([{"ip": "192.0.2.1", "hostnames": ["a", "b"]}]);
+        let pod = json!({
+            "metadata": {"name": "web", "uid": "u", "annotations": annotations},
+            "spec": {"containers": [container], "hostAliases": hosts},
+        });
+        let local =
+            local::containers(&Arc::new(serde_json::from_value(pod).unwrap()), "").remove(0);
+        let view = viewer(tempfile::tempdir().unwrap().path()).other(&local);
+        assert_eq!(view.config["Env"], json!(["A=n1"]));
+        assert_eq!(view.config["Hostname"], view.id[..12]);
+        assert_eq!(view.labels.get("com.docker.swarm.service.id"), id::from_uid(uid).as_ref());
+        assert_ne!(view.networks["bridge"]["EndpointID"], "");
+        for (name, value) in [
+            ("Privileged", json!(true)),
+            ("CapAdd", json!(["CAP_NET_ADMIN"])),
+            ("CapDrop", Value::Null),
+            ("ExtraHosts", json!(["a:192.0.2.1", "b:192.0.2.1"])),
+            ("PortBindings", json!({"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "88"}]})),
+        ] {
+            assert_eq!(view.host[name], value, "{name}");
+        }
+    }
 
     #[test]
     fn tasks_have_their_networks_and_volumes() {
@@ -390,14 +460,7 @@ mod tests {
         let pod: Arc<Pod> = Arc::new(serde_json::from_value(pod).unwrap());
         let local = local::containers(&pod, "").remove(0);
         let dir = tempfile::tempdir().unwrap();
-        let mut viewer = ContainerViewer {
-            agent: None,
-            runs: BTreeMap::new(),
-            volumes: NamedVolumes::new(dir.path()),
-            node: "n1".to_owned(),
-            range: None,
-            networks: BTreeMap::new(),
-        };
+        let mut viewer = viewer(dir.path());
         let view = viewer.other(&local);
         assert_eq!(view.networks["shop-back-1a2b3c"]["IPAddress"], "10.0.1.5");
         assert_eq!((view.mounts.len(), &view.mounts[0]["Name"]), (1, &json!("data")));

@@ -56,7 +56,7 @@ pub(super) async fn local_members(
 }
 
 /// The ID of a pod's endpoint in a network.
-fn endpoint_id(network_id: &str, pod: &Pod) -> String {
+pub(crate) fn endpoint_id(network_id: &str, pod: &Pod) -> String {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     hex(&Sha256::digest(format!("endpoint/{network_id}/{uid}")))
 }

@@ -25,6 +25,9 @@ pub(super) fn write(
         } else if builtin::HOST.is_swarm(target) {
             draft.pod.insert("hostNetwork".to_owned(), json!(true));
             draft.pod.insert("dnsPolicy".to_owned(), json!("ClusterFirstWithHostNet"));
+        } else if builtin::INGRESS.is_swarm(target) {
+            let why = "Service cannot be explicitly attached to the ingress network \"ingress\"";
+            return Err(invalid(why));
         } else if !builtin::BRIDGE.is_swarm(target) {
             // All tasks can reach external addresses, as over the network `bridge`.
             return Err(DockerError::not_found(format!("network {target} not found")));

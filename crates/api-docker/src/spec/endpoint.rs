@@ -90,7 +90,7 @@ pub(super) fn write_host_ports(spec: &EndpointSpec, draft: &mut TemplateDraft) -
         let PublishedPort { target_port, published_port, .. } = *port;
         if published_port == 0 {
             return Err(DockerError::unsupported(format!(
-                "EndpointSpec: port {target_port} has the mode host and no published port; choose one"
+                "EndpointSpec: port {target_port} has the mode host and no published port; choose one, or use the mode ingress"
             )));
         }
         ports.push(json!({

@@ -4,6 +4,7 @@
 use crate::error::{DockerResult, invalid};
 
 const FIELDS: &[&str] = &[
+    ".Service.ID",
     ".Service.Name",
     ".Node.ID",
     ".Node.Hostname",

@@ -14,7 +14,7 @@ const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
 /// The template of the Job's pods.
 pub(super) fn of_job(job: &CachedObject) -> Value {
-    let mut template = pod_template::of_workload(job);
+    let mut template = pod_template::of_controlled(job);
     let finalizers = &mut template["metadata"]["finalizers"];
     match finalizers.as_array_mut() {
         Some(finalizers) => finalizers.push(json!(names::FINALIZER_JOB_TRACKING)),

@@ -9,35 +9,18 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::PodWorker;
-use crate::container::docker::docker_container_id;
+use crate::container::docker::container_hostname;
 use crate::container::{ConfigError, template};
-use crate::pod::spec::{self, containers, docker_settings, uses_host_network};
-
-/// The number of digits of the container's ID that are its default host name in Docker.
-const ID_DIGITS: usize = 12;
+use crate::pod::spec::containers;
 
 impl PodWorker {
-    /// The host name. The default in Docker is the container's ID, by which programs find their own
-    /// container in the API. A service's container has a new ID in each run.
+    /// The host name in the present run of the pod's first container.
     pub(super) fn hostname(&self) -> String {
-        let container = containers(&self.pod).first().map(|container| container.name.as_str());
-        let (Some(container), Some(_)) = (container, docker_settings(&self.pod)) else {
-            return spec::hostname(&self.pod);
-        };
-        let restarts = self.state.container(container).restarts;
+        let first = containers(&self.pod).first();
+        let restarts = first.map_or(0, |container| self.state.container(&container.name).restarts);
         // An invalid placeholder fails the start of the container later.
         let pod = self.filled_in(restarts).unwrap_or_else(|_| self.pod.clone());
-        let settings = docker_settings(&pod).unwrap_or_default();
-        if let Some(name) = settings.hostname.filter(|name| !name.is_empty()) {
-            name
-        } else if spec::spec(&pod).hostname.is_some() {
-            spec::hostname(&pod)
-        } else if uses_host_network(&pod) {
-            rustix::system::uname().nodename().to_string_lossy().into_owned()
-        } else {
-            let of_run = || docker_container_id(&self.id.uid, container, restarts);
-            settings.id.unwrap_or_else(of_run).chars().take(ID_DIGITS).collect()
-        }
+        container_hostname(&pod, restarts)
     }
 
     /// Replaces the pod's placeholders for the run of its container after this number of restarts.

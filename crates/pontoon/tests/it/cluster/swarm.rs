@@ -257,6 +257,9 @@ fn check_tasks(swarm: &Swarm) {
         assert_eq!(swarm.docker(&format!("logs {}", task.container)), "serving\n", "on {node}");
     }
     let on_worker = tasks.iter().find(|task| task.node == "c").unwrap();
+    let label = r#"'{{index .Config.Labels "com.docker.swarm.service.id"}}'"#;
+    let service = swarm.docker(&format!("inspect --format {label} {}", on_worker.container));
+    assert_eq!(service, swarm.docker("service inspect --format '{{.ID}}' web"));
     let shell = swarm.command("a", &["exec", "-it", &on_worker.container, "sh"]);
     let terminal = Terminal::spawn(&shell, Size { columns: 80, rows: 24 });
     terminal.wait_for("# ");
