@@ -11,11 +11,12 @@ mod remedy;
 mod table;
 
 use crate::netlink::{NetlinkFamily, NetlinkSocket};
+use crate::rtnl::link;
 use crate::{Netns, Result, TransportProtocol, network};
 use evaluate::{PacketEvaluator, Ruleset};
 use expression::{Expression, FirewallVerdict};
 use legacy::LegacyTable;
-use packet::Packet;
+use packet::{DeviceIndexes, Packet};
 use remedy::{ChainLocation, Tool, TrafficKind};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -121,6 +122,8 @@ impl Firewall {
 impl HostFirewallInner {
     fn check(&self, needs: &RequiredTraffic) -> Result<Vec<BlockedTraffic>> {
         let mut blocked = Vec::new();
+        let indexes = self.netns.run_inside(|| device_indexes(needs))??;
+        let traffic = SimulatedTraffic { needs, indexes };
         let mut socket = self.socket.lock().unwrap_or_else(PoisonError::into_inner);
         for chain in table::filter_chains(&mut socket)? {
             if chain.table.starts_with(&self.own_prefix) {
@@ -134,7 +137,14 @@ impl HostFirewallInner {
             };
             let tool = Tool::of(location, &jump_targets(&mut rules, &chain.name)?);
             let (hook, drops_by_policy) = (chain.hook, chain.drops_by_policy);
-            blocked.extend(check_chain(&mut rules, needs, location, hook, drops_by_policy, tool)?);
+            blocked.extend(check_chain(
+                &mut rules,
+                &traffic,
+                location,
+                hook,
+                drops_by_policy,
+                tool,
+            )?);
         }
         drop(socket);
         if let Some(mut rules) = self.netns.run_inside(LegacyTable::read)?? {
@@ -147,7 +157,7 @@ impl HostFirewallInner {
                 let location = ChainLocation { family: "ip", table: "filter", chain };
                 blocked.extend(check_chain(
                     &mut rules,
-                    needs,
+                    &traffic,
                     location,
                     hook,
                     drops_by_policy,
@@ -157,6 +167,25 @@ impl HostFirewallInner {
         }
         Ok(blocked)
     }
+}
+
+/// What the simulated packets are made of.
+struct SimulatedTraffic<'a> {
+    needs: &'a RequiredTraffic,
+    indexes: DeviceIndexes,
+}
+
+/// The indexes of the devices that the simulated packets pass, in the calling thread's namespace.
+fn device_indexes(needs: &RequiredTraffic) -> Result<DeviceIndexes> {
+    let mut socket = NetlinkSocket::open(NetlinkFamily::Route)?;
+    let mut indexes = DeviceIndexes::new();
+    let own = [&needs.bridge, &needs.overlay];
+    for name in own.into_iter().chain(&needs.underlay).chain(&needs.uplink) {
+        if let Some(details) = link::find(&mut socket, name)? {
+            indexes.insert(name.clone(), details.link.index);
+        }
+    }
+    Ok(indexes)
 }
 
 /// The chains to which this one jumps.
@@ -172,16 +201,17 @@ fn jump_targets(rules: &mut impl Ruleset, chain: &str) -> Result<Vec<String>> {
 /// Evaluates a base chain for every simulated packet that passes its hook.
 fn check_chain(
     rules: &mut impl Ruleset,
-    needs: &RequiredTraffic,
+    traffic: &SimulatedTraffic<'_>,
     location: ChainLocation<'_>,
     hook: i32,
     drops_by_policy: bool,
     tool: Tool,
 ) -> Result<Vec<BlockedTraffic>> {
+    let SimulatedTraffic { needs, indexes } = traffic;
     let own_devices = [needs.bridge.as_str(), needs.overlay.as_str()];
     let mut blocked: BTreeMap<TrafficKind, BlockedTraffic> = BTreeMap::new();
     let mut isolates_pods = false;
-    for (kind, what, packet) in packets(needs) {
+    for (kind, what, packet) in packets(needs, indexes) {
         let packets_hook =
             if packet.output.is_none() { libc::NF_INET_LOCAL_IN } else { libc::NF_INET_FORWARD };
         if packets_hook != hook {
@@ -214,7 +244,10 @@ fn check_chain(
 
 /// Simulated packets for each kind of traffic that pods need, with its description. Those between
 /// pods of this node come first.
-fn packets(needs: &RequiredTraffic) -> Vec<(TrafficKind, &'static str, Packet)> {
+fn packets(
+    needs: &RequiredTraffic,
+    indexes: &DeviceIndexes,
+) -> Vec<(TrafficKind, &'static str, Packet)> {
     let [a, b, c, d] = needs.gateway.octets();
     // The pods' addresses follow the gateway's.
     let pod = |number: u8| Ipv4Addr::new(a, b, c, d.wrapping_add(number));
@@ -222,6 +255,7 @@ fn packets(needs: &RequiredTraffic) -> Vec<(TrafficKind, &'static str, Packet)> 
         |input: &str, output: Option<&str>, source, destination, destination_port| Packet {
             input: input.to_owned(),
             output: output.map(str::to_owned),
+            indexes: indexes.clone(),
             source,
             destination,
             protocol: TransportProtocol::Tcp,

@@ -77,8 +77,10 @@ pub(super) struct PacketEvaluator<'a, R> {
 struct RuleMatch {
     /// Whether the rule matches for certain.
     is_certain: bool,
-    /// Whether it matches one of our devices by name.
+    /// Whether it matches one of our devices, by name or by index.
     is_ours: bool,
+    /// Whether what it has loaded last is the index of one of our devices.
+    has_own_index: bool,
     verdict: FirewallVerdict,
 }
 
@@ -145,8 +147,12 @@ impl<'a, R: Ruleset> PacketEvaluator<'a, R> {
     /// Evaluates a rule; `None` if it does not match.
     fn rule(&mut self, rule: &RuleExpressions) -> Result<Option<RuleMatch>> {
         let mut registers = [None; REGISTERS];
-        let mut rule_match =
-            RuleMatch { is_certain: true, is_ours: false, verdict: FirewallVerdict::Continue };
+        let mut rule_match = RuleMatch {
+            is_certain: true,
+            is_ours: false,
+            has_own_index: false,
+            verdict: FirewallVerdict::Continue,
+        };
         for expression in rule {
             match self.evaluate_expression(expression, &mut registers, &mut rule_match)? {
                 Some(true) => {}
@@ -165,7 +171,11 @@ impl<'a, R: Ruleset> PacketEvaluator<'a, R> {
         rule_match: &mut RuleMatch,
     ) -> Result<Option<bool>> {
         match expression {
-            Expression::Load { field, to } => write(registers, *to, &self.packet.load(*field)),
+            Expression::Load { field, to } => {
+                write(registers, *to, &self.packet.load(*field));
+                let device = self.packet.indexed_device(*field);
+                rule_match.has_own_index = device.is_some_and(|d| self.own_devices.contains(&d));
+            }
             Expression::Value { to, value } => write(registers, *to, &known_bytes(value)),
             Expression::Bitwise { from, to, mask, toggle } => {
                 let changed = bitwise(read(registers, *from, mask.len()), mask, toggle);
@@ -174,7 +184,8 @@ impl<'a, R: Ruleset> PacketEvaluator<'a, R> {
             Expression::Compare { from, operator, value } => {
                 let holds = compare(read(registers, *from, value.len()), *operator, value);
                 let is_equal = *operator == libc::NFT_CMP_EQ && holds == Some(true);
-                rule_match.is_ours |= is_equal && self.is_own_device(value);
+                rule_match.is_ours |=
+                    is_equal && (rule_match.has_own_index || self.is_own_device(value));
                 return Ok(holds);
             }
             Expression::Range { from, inside, low, high } => {
@@ -186,8 +197,8 @@ impl<'a, R: Ruleset> PacketEvaluator<'a, R> {
                 let key = registers.get(*from..).unwrap_or_default();
                 let result = self.rules.look_up(set, key)?;
                 // The key may begin with the name of one of our devices.
-                rule_match.is_ours |=
-                    !inverted && self.is_own_device(&known_prefix(key, INTERFACE_NAME));
+                let has_own_name = self.is_own_device(&known_prefix(key, INTERFACE_NAME));
+                rule_match.is_ours |= !inverted && (rule_match.has_own_index || has_own_name);
                 return Ok(apply_lookup(result, *to, *inverted, registers, rule_match));
             }
             // An extension of iptables.

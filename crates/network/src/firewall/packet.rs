@@ -2,6 +2,7 @@
 
 use super::expression::PacketField;
 use crate::TransportProtocol;
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 const NETWORK: u32 = libc::NFT_PAYLOAD_NETWORK_HEADER as u32;
@@ -19,8 +20,14 @@ const FIB_ADDRESS_TYPE: u32 = 3;
 /// `NFTA_FIB_F_DADDR`
 const FIB_DESTINATION: u32 = 2;
 
+/// The `meta pkttype` of a packet that is neither a broadcast nor a multicast.
+const PACKET_HOST: u8 = 0;
+
 const SYN: u8 = 2;
 const ACK: u8 = 16;
+
+/// The indexes of network devices, by name.
+pub(super) type DeviceIndexes = BTreeMap<String, u32>;
 
 /// A packet that this host forwards or receives.
 #[derive(Debug, Clone)]
@@ -29,6 +36,8 @@ pub(crate) struct Packet {
     pub(crate) input: String,
     /// The output device; `None` if the packet is for this host.
     pub(crate) output: Option<String>,
+    /// The indexes of these devices, which `iif` and `oif` compare, as far as they exist.
+    pub(super) indexes: DeviceIndexes,
     pub(crate) source: Ipv4Addr,
     pub(crate) destination: Ipv4Addr,
     pub(crate) protocol: TransportProtocol,
@@ -63,6 +72,7 @@ impl Packet {
             PacketField::Meta(key) => self.meta(key),
             PacketField::Conntrack(key) => match key.cast_signed() {
                 libc::NFT_CT_STATE => known_bytes(&self.ct_state().to_ne_bytes()),
+                libc::NFT_CT_DIRECTION => known_bytes(&[u8::from(self.is_reply)]),
                 // No bit is set for a new connection without NAT.
                 libc::NFT_CT_STATUS if !self.is_reply => known_bytes(&[0; 4]),
                 _ => unknown(),
@@ -75,8 +85,26 @@ impl Packet {
         }
     }
 
+    /// The device whose index is in this field, if there is one.
+    pub(super) fn indexed_device(&self, field: PacketField) -> Option<&str> {
+        let PacketField::Meta(key) = field else { return None };
+        match key.cast_signed() {
+            libc::NFT_META_IIF => Some(&self.input),
+            libc::NFT_META_OIF => self.output.as_deref(),
+            _ => None,
+        }
+    }
+
     fn meta(&self, key: u32) -> Vec<Option<u8>> {
         match key.cast_signed() {
+            libc::NFT_META_IIF | libc::NFT_META_OIF => {
+                let index = match self.indexed_device(PacketField::Meta(key)) {
+                    Some(device) => self.indexes.get(device).copied(),
+                    None => Some(0),
+                };
+                index.map_or_else(unknown, |index| known_bytes(&index.to_ne_bytes()))
+            }
+            libc::NFT_META_PKTTYPE => known_bytes(&[PACKET_HOST]),
             libc::NFT_META_IIFNAME => known_bytes(&interface_name(&self.input)),
             libc::NFT_META_OIFNAME => {
                 known_bytes(&interface_name(self.output.as_deref().unwrap_or_default()))

@@ -243,6 +243,9 @@ async fn a_firewall_that_allows_pods_traffic_is_not_reported() {
         "ip saddr 10.244.0.0/16 ip daddr 10.244.0.0/16 accept; udp dport 4789 accept;",
         // Rules that drop packets of our devices by name, which are assumed to be intended.
         "iifname br0 drop; oifname br0 drop; udp dport 4789 accept;",
+        // The same by index.
+        "iif { br0, vx0 } accept; oif br0 accept; iif eth0 udp dport 4789 accept;",
+        "iif br0 drop; oif { br0, vx0 } drop; udp dport 4789 accept;",
     ] {
         let chain = |hook| {
             format!("chain {hook} {{ type filter hook {hook} priority 0; policy drop; {rules} }}")
