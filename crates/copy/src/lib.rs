@@ -23,8 +23,8 @@ pub use blocks::{BlockDigest, WINDOW};
 pub use copier::{BasisTree, CopyJob, CopyTotals, copy_tree, missing_bytes};
 pub use entry::{EntryAction, EntryKind, InodeId, TreeEntry, TreeItem, action};
 pub use schedule::{
-    CopyChange, CopyPurpose, CopySchedule, CopyTarget, VolumeCopy, choose_targets, is_due,
-    parse_pause, parse_rate, review_copies,
+    CopyChange, CopyPurpose, CopySchedule, CopyTarget, KeptCopies, VolumeCopy, choose_targets,
+    is_due, parse_pause, parse_rate, review_copies,
 };
 pub use source::{FileRange, LocalSource, SourceUser, TreeItems, TreeSource};
 pub use tree::FileTree;

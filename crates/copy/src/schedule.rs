@@ -146,6 +146,9 @@ pub struct VolumeCopy {
     pub name: String,
     pub namespace: String,
     pub claim: String,
+    /// The name of the PersistentVolume; `None` if an earlier version has made the copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<String>,
     pub purpose: CopyPurpose,
     /// The node that had the volume.
     pub source: String,
@@ -203,21 +206,33 @@ pub enum CopyChange {
     Describe(VolumeCopy),
 }
 
-/// Decides what a node does with its copies of a claim's volume. `keep` is the number of copies in
-/// the claim's schedule; `None` if this node gets no scheduled copies. Copies that are not needed
-/// any more are still kept for some days from now, however old they are: the claim may have been
-/// deleted by mistake.
+/// The copies that the schedule of a claim keeps on a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeptCopies<'a> {
+    /// The name of the PersistentVolume that the claim has now.
+    pub volume: &'a str,
+    pub count: usize,
+}
+
+/// Decides what a node does with its copies of a claim's volume. `kept` is `None` if this node gets
+/// no scheduled copies. Copies that are not needed any more are still kept for some days from now,
+/// however old they are: the claim may have been deleted by mistake. So those of the empty volume
+/// of a new claim with its name do not replace them.
 #[must_use]
 pub fn review_copies(
     copies: &[VolumeCopy],
-    keep: Option<usize>,
+    kept: Option<KeptCopies<'_>>,
     now: Timestamp,
 ) -> Vec<CopyChange> {
     let mut newest_first: Vec<&VolumeCopy> = copies.iter().collect();
     newest_first.sort_by_key(|copy| Reverse(copy.recency(now)));
     let (mut changes, mut scheduled) = (Vec::new(), 0);
     for copy in newest_first {
-        let keep = keep.filter(|_| copy.purpose == CopyPurpose::Schedule);
+        let is_of_schedule = |kept: &KeptCopies<'_>| {
+            copy.purpose == CopyPurpose::Schedule
+                && copy.volume.as_deref().is_none_or(|volume| volume == kept.volume)
+        };
+        let keep = kept.filter(is_of_schedule).map(|kept| kept.count);
         scheduled += usize::from(keep.is_some());
         let expires = match keep {
             Some(keep) if scheduled > keep => Some(now),
@@ -302,6 +317,7 @@ mod tests {
                 name: name.to_owned(),
                 namespace: "default".to_owned(),
                 claim: "data".to_owned(),
+                volume: Some("first".to_owned()),
                 purpose,
                 source: "a".to_owned(),
                 created,
@@ -320,11 +336,12 @@ mod tests {
             copy("old-backup", CopyPurpose::Backup, 30),
             copy("backup", CopyPurpose::Backup, 2),
         ];
+        let keep = |count| Some(KeptCopies { volume: "first", count });
         let remove = |name: &str| CopyChange::Remove(name.to_owned());
         let expired = [remove("old-backup"), remove("old-former")];
-        assert_eq!(review_copies(&copies, Some(2), now), expired);
+        assert_eq!(review_copies(&copies, keep(2), now), expired);
         copies.retain(|copy| !copy.name.starts_with("old-"));
-        assert_eq!(review_copies(&copies, Some(1), now), [remove("old")]);
+        assert_eq!(review_copies(&copies, keep(1), now), [remove("old")]);
         // The claim was deleted. The copies stay for a week, although they are older.
         let end = now + SignedDuration::from_hours(7 * 24);
         let expiring = [new, old].map(|copy| VolumeCopy { expires: Some(end), ..copy });
@@ -334,8 +351,11 @@ mod tests {
         assert!(review_copies(&expiring, None, almost).is_empty());
         let removed = review_copies(&expiring, None, end);
         assert_eq!(removed, [remove("new"), remove("old")]);
-        // It was created again.
-        let needed = review_copies(&expiring, Some(2), almost);
+        // It was created again, with a new volume.
+        let of_new_volume = Some(KeptCopies { volume: "second", count: 1 });
+        assert_eq!(review_copies(&copies, of_new_volume, now), described);
+        // It was created again, with its volume.
+        let needed = review_copies(&expiring, keep(2), almost);
         assert!(needed.iter().all(|change| {
             matches!(change, CopyChange::Describe(copy) if copy.expires.is_none())
         }));
@@ -343,6 +363,6 @@ mod tests {
         // The clock of another leader was wrong.
         let copies =
             [-1000, 2, 1].map(|hours| copy(&hours.to_string(), CopyPurpose::Schedule, hours));
-        assert_eq!(review_copies(&copies, Some(1), now), [remove("2"), remove("-1000")]);
+        assert_eq!(review_copies(&copies, keep(1), now), [remove("2"), remove("-1000")]);
     }
 }

@@ -72,6 +72,7 @@ impl ClaimedVolume {
             name: format!("{}-{}", created.strftime("%Y%m%dT%H%M%SZ"), &id[..4]),
             namespace: self.claim.namespace.clone(),
             claim: self.claim.name.clone(),
+            volume: Some(self.data.volume.clone()),
             purpose,
             source: self.node.clone(),
             created,

@@ -423,6 +423,7 @@ mod tests {
             name: name.to_owned(),
             namespace: "default".to_owned(),
             claim: "data".to_owned(),
+            volume: None,
             purpose: CopyPurpose::Schedule,
             source: "a".to_owned(),
             created: "2026-11-23T10:00:00Z".parse().unwrap(),

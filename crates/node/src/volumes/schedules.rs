@@ -11,8 +11,8 @@ use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVo
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::EventType;
 use pontoon_copy::{
-    CopyChange, CopyPurpose, CopySchedule, CopyTarget, VolumeCopy, choose_targets, is_due,
-    review_copies,
+    CopyChange, CopyPurpose, CopySchedule, CopyTarget, KeptCopies, VolumeCopy, choose_targets,
+    is_due, review_copies,
 };
 use pontoon_manager::events::{EventDetails, Recorder};
 use pontoon_model::volumes::hold;
@@ -168,12 +168,15 @@ impl Schedules {
             return;
         }
         let now = Timestamp::now();
+        // A copy is made a little after a check. Without this, each one would wait for another.
+        let soon = now + CHECK_INTERVAL / 2;
         for node in choose_nodes(scheduled, stored, now) {
             let newest = stored.get(&node).and_then(|s| newest_copy(s, &volume.claim, now));
             let key = (volume.claim.clone(), node.clone());
             let has_failed = self.failed.get(&key).is_some_and(|at| at.elapsed() < RETRY_AFTER);
             let is_possible = !has_failed && self.running.len() < COPIES_MAX;
-            if !is_possible || self.busy.contains(&volume.claim) || !is_due(schedule, newest, now) {
+            if !is_possible || self.busy.contains(&volume.claim) || !is_due(schedule, newest, soon)
+            {
                 continue;
             }
             self.busy.insert(volume.claim.clone());
@@ -232,9 +235,12 @@ impl Schedules {
         stored: &BTreeMap<String, StoredVolumes>,
     ) {
         let now = Timestamp::now();
-        let schedules: BTreeMap<&ClaimName, (usize, Vec<String>)> = scheduled
+        let schedules: BTreeMap<&ClaimName, (KeptCopies<'_>, Vec<String>)> = scheduled
             .iter()
-            .map(|s| (&s.volume.claim, (s.schedule.keep, choose_nodes(s, stored, now))))
+            .map(|s| {
+                let kept = KeptCopies { volume: &s.volume.data.volume, count: s.schedule.keep };
+                (&s.volume.claim, (kept, choose_nodes(s, stored, now)))
+            })
             .collect();
         let annotated = self.annotated_claims();
         for (node, stored) in stored {
@@ -249,7 +255,7 @@ impl Schedules {
                     continue;
                 }
                 let schedule = schedule.filter(|(_, nodes)| nodes.contains(node));
-                for change in review_copies(&copies, schedule.map(|(keep, _)| *keep), now) {
+                for change in review_copies(&copies, schedule.map(|(kept, _)| *kept), now) {
                     let changed = match &change {
                         CopyChange::Remove(name) => {
                             self.coordinator.remove_copy(&claim, node, name).await
