@@ -1,15 +1,15 @@
-//! Which user of this machine has opened a connection on loopback. The kernel's table of
-//! connections has the owner of each socket.
+//! Which user of this machine has opened a connection on loopback. The kernel knows the owner of
+//! each socket.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader};
-use std::net::{IpAddr, SocketAddr};
+mod proc_net;
+mod sock_diag;
+
+use std::io;
+use std::net::SocketAddr;
 use std::sync::OnceLock;
 
 use tokio::net::TcpStream;
 
-/// The kernel's tables of TCP connections.
-const CONNECTION_TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
 const ROOT_UID: u32 = 0;
 
 /// A connection on loopback, as its server sees it.
@@ -50,47 +50,12 @@ impl LoopbackConnection {
 
     /// The user who owns the client's socket; `None` if that is closed.
     fn owner(&self) -> Option<u32> {
-        // The kernel lists both sockets of the connection, each with its own address first.
-        let connection = [self.client, self.server].map(canonical);
-        CONNECTION_TABLES.iter().find_map(|table| {
-            let lines = BufReader::new(File::open(table).ok()?).lines();
-            lines.map_while(Result::ok).find_map(|line| parse_owner(&line, connection))
-        })
+        let [client, server] = [self.client, self.server].map(canonical);
+        // A kernel without `tcp_diag` finds no socket at all, not even the server's own.
+        let lacks_tcp_diag = || sock_diag::owner(server, client).is_none();
+        sock_diag::owner(client, server)
+            .or_else(|| lacks_tcp_diag().then(|| proc_net::owner(client, server))?)
     }
-}
-
-/// The owner in a line of the kernel's table, if the line is about this connection, from the
-/// client's address to the server's, and the socket is open. For a connection from 127.0.0.1:33378
-/// to port 8500 by user 1000, the line begins with
-/// `4: 0100007F:8262 0100007F:2134 01 00000000:00000000 00:00000000 00000000 1000 0 77`. The last
-/// number is the inode of the socket, which is 0 for a closed one.
-fn parse_owner(line: &str, connection: [SocketAddr; 2]) -> Option<u32> {
-    let mut fields = line.split_ascii_whitespace().skip(1);
-    let addresses = [parse_address(fields.next()?)?, parse_address(fields.next()?)?];
-    if addresses != connection {
-        return None;
-    }
-    // State, queues, timer and retransmissions are skipped.
-    let (user, inode) = (fields.nth(4)?, fields.nth(1)?);
-    if inode == "0" { None } else { user.parse().ok() }
-}
-
-/// Parses an address in the kernel's format: 32-bit words in native byte order, and the port, all
-/// in hexadecimal. `0100007F:2134` is 127.0.0.1:8500 on little-endian machines.
-fn parse_address(text: &str) -> Option<SocketAddr> {
-    let (address, port) = text.split_once(':')?;
-    let word = |at: usize| {
-        let digits = address.get(at * 8..at * 8 + 8)?;
-        Some(u32::from_str_radix(digits, 16).ok()?.to_ne_bytes())
-    };
-    let ip = match address.len() {
-        8 => IpAddr::from(word(0)?),
-        _ => {
-            let words = [word(0)?, word(1)?, word(2)?, word(3)?];
-            IpAddr::from(<[u8; 16]>::try_from(words.concat()).ok()?)
-        }
-    };
-    Some(canonical(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?)))
 }
 
 /// Converts IPv4-mapped IPv6 addresses to IPv4.
@@ -128,6 +93,9 @@ mod tests {
                 let (accepted, _) = listener.accept().await.unwrap();
                 let connection = LoopbackConnection::new(&accepted).unwrap();
                 assert_eq!(connection.owner(), Some(user), "{listen_address}");
+                let [from, to] = [connection.client, connection.server].map(canonical);
+                assert_eq!(sock_diag::owner(from, to), Some(user), "{listen_address}");
+                assert_eq!(proc_net::owner(from, to), Some(user), "{listen_address}");
                 assert_eq!(connection.is_from_root(), user == ROOT_UID, "{listen_address}");
                 // Closed sockets remain in the table for a while.
                 drop(client);
@@ -138,26 +106,11 @@ mod tests {
         }
     }
 
+    /// Without a matching connection, the kernel returns a listener on the local port.
     #[test]
-    fn lines_of_proc_net_tcp_are_parsed() {
-        let connection = ["127.0.0.1:33378", "127.0.0.1:8500"].map(|end| end.parse().unwrap());
-        let line = |user: u32, inode: u32| {
-            // The byte order of addresses depends on the machine.
-            let words = [u32::from_ne_bytes([127, 0, 0, 1]); 2];
-            format!(
-                "   4: {:08X}:8262 {:08X}:2134 01 00000000:00000000 00:00000000 00000000 {user} 0 {inode} 2 0 20 0 0 10 -1",
-                words[0], words[1]
-            )
-        };
-        assert_eq!(parse_owner(&line(1000, 77), connection), Some(1000));
-        assert_eq!(parse_owner(&line(0, 0), connection), None, "the socket is closed");
-        assert_eq!(
-            parse_owner(&line(0, 77), [connection[1], connection[0]]),
-            None,
-            "the other end of the connection"
-        );
-        for invalid in ["", "  sl  local_address rem_address", "1: 0:0 x"] {
-            assert_eq!(parse_owner(invalid, connection), None, "{invalid}");
-        }
+    fn a_listener_is_not_taken_for_a_client() {
+        let listener = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
+        let client = SocketAddr::from(([192, 0, 2, 1], listener.local_addr().unwrap().port()));
+        assert_eq!(sock_diag::owner(client, SocketAddr::from(([127, 0, 0, 1], 2379))), None);
     }
 }
