@@ -24,12 +24,11 @@ pub struct Masquerade {
 }
 
 impl Masquerade {
-    /// Opens the calling thread's namespace. The table gets this name (1 to 60 letters, digits,
-    /// `-`, `_`).
-    pub fn new(table: &str, subnet: Ipv4Net) -> Result<Self> {
-        check_name(table)?;
+    /// Opens the calling thread's namespace. The table gets the name of the subnet's bridge.
+    pub fn new(bridge: &str, subnet: Ipv4Net) -> Result<Self> {
+        check_name(bridge)?;
         let kernel = Arc::new(Mutex::new(NetfilterSocket::open()?));
-        Ok(Self { table: Arc::from(table), subnet, kernel })
+        Ok(Self { table: Arc::from(bridge), subnet, kernel })
     }
 
     /// Creates or replaces the table.
@@ -38,8 +37,11 @@ impl Masquerade {
         batch.replace_table();
         batch.add_hook(HOOK);
         batch.add_rule(HOOK.chain, |rule| {
+            // With `br_netfilter`, frames between the bridge's ports traverse this chain, too. One
+            // machine may route other addresses through another.
             rule.if_in(PacketEnd::Source, self.subnet)
                 .if_not_in(PacketEnd::Destination, self.subnet)
+                .if_not_device(PacketEnd::Destination, &self.table)
                 .masquerade();
         });
         with_lock(&self.kernel, "masquerade a subnet", |kernel| kernel.commit(batch)).await

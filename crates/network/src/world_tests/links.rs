@@ -220,13 +220,30 @@ async fn machines_reach_other_networks_by_masquerade() {
     let machine = node.add_pod(2).await;
     let _server = EchoServer::start(&world.outside, "outside");
     let to = SocketAddrV4::new(OUTSIDE, crate::world::PORT);
-    let masquerade = || Masquerade::new("pontoon-machines", node.subnet).unwrap();
+    let masquerade = || Masquerade::new("br0", node.subnet).unwrap();
     let masquerade = node.netns.run(masquerade).unwrap();
     masquerade.ensure().await.unwrap();
     masquerade.ensure().await.unwrap();
     assert_eq!(request(&machine.netns, to).unwrap(), "outside 172.30.0.1");
     assert!(masquerade.remove().await.unwrap());
     assert!(!masquerade.remove().await.unwrap());
+}
+
+#[tokio::test]
+async fn packets_between_machines_are_not_masqueraded() {
+    if !is_root() {
+        return;
+    }
+    // Here the switch is the host. New namespaces have `br_netfilter` enabled if the kernel has it.
+    let world = NetworkWorld::new(1).await;
+    let masquerade = || Masquerade::new("sw0", "172.30.0.0/24".parse().unwrap()).unwrap();
+    world.switch.run(masquerade).unwrap().ensure().await.unwrap();
+    let _server = EchoServer::start(&world.outside, "outside");
+    let machine = &world.nodes[0].netns;
+    crate::world::shell(&world.outside, "ip address add 198.18.0.1/32 dev eth0");
+    crate::world::shell(machine, &format!("ip route add 198.18.0.1 via {OUTSIDE}"));
+    let to = SocketAddrV4::new([198, 18, 0, 1].into(), crate::world::PORT);
+    assert_eq!(request(machine, to).unwrap(), "outside 172.30.0.1");
 }
 
 #[tokio::test]
