@@ -4,6 +4,7 @@
 //! schedule, running pods are rebalanced.
 
 mod evictions;
+mod waiting;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use super::context::Leader;
 use crate::events::EventDetails;
 use crate::view::CHANGES_BUFFERED;
 use evictions::REBALANCE_INTERVAL;
+use waiting::{depends_on_pods, is_finished, is_pending, unschedulable_condition};
 
 /// All changes that have arrived are read before a scheduling round. A stream of them may delay it
 /// for this long.
@@ -72,6 +74,7 @@ pub(super) async fn run(leader: Leader, stop: CancellationToken) {
         pending: BTreeMap::new(),
         unschedulable: BTreeMap::new(),
         retry_at: None,
+        waits_for_pods: false,
         rounds_of_one: 0,
         can_preempt: true,
         rebalance_at: Instant::now() + REBALANCE_INTERVAL,
@@ -97,6 +100,8 @@ struct Scheduling {
     unschedulable: BTreeMap<PodKey, UnschedulablePod>,
     /// When to retry the unschedulable pods. `None` if there are none.
     retry_at: Option<Instant>,
+    /// Whether another pod on a node may make one of the unschedulable pods schedulable.
+    waits_for_pods: bool,
     /// How many of the next rounds have only one pod. After the scheduler has panicked, this finds
     /// the pod over which it did.
     rounds_of_one: usize,
@@ -223,6 +228,9 @@ impl Scheduling {
         } else {
             self.pending.remove(&key);
             self.unschedulable.remove(&key);
+            if self.waits_for_pods || is_finished(pod) {
+                self.retry_soon();
+            }
         }
     }
 
@@ -238,7 +246,7 @@ impl Scheduling {
     /// Schedules the pending pods, and writes the results.
     async fn schedule_round(&mut self) {
         if self.retry_at.is_some_and(|at| at <= Instant::now()) {
-            self.retry_at = None;
+            (self.retry_at, self.waits_for_pods) = (None, false);
             for (key, UnschedulablePod { pod, .. }) in &self.unschedulable {
                 self.pending.entry(key.clone()).or_insert_with(|| pod.clone());
             }
@@ -294,6 +302,7 @@ impl Scheduling {
 
     /// Leaves a pod out of further rounds until the next retry.
     fn park(&mut self, key: PodKey, pod: &Arc<Pod>, reported_reason: Option<String>) {
+        self.waits_for_pods |= depends_on_pods(pod);
         let pod = UnschedulablePod { pod: pod.clone(), reported_reason };
         self.unschedulable.insert(key, pod);
     }
@@ -357,8 +366,10 @@ impl Scheduling {
     async fn report_reason(&self, pod: &Pod, placement: &Placement, reason: &str) {
         let key = (placement.namespace.clone(), placement.name.clone());
         let known = self.unschedulable.get(&key);
+        // After a rebuild or a change of leader, only the pod's status has the last reason.
+        let in_status = || unschedulable_condition(pod)?.message.as_deref();
         let reported_reason = known.and_then(|known| known.reported_reason.as_deref());
-        if reported_reason != Some(reason) {
+        if reported_reason.or_else(in_status) != Some(reason) {
             self.report_unschedulable(pod, placement, reason).await;
         }
     }
@@ -422,10 +433,11 @@ impl Scheduling {
 
     /// Records the reason in the pod's status and in an event.
     async fn report_unschedulable(&self, pod: &Pod, placement: &Placement, reason: &str) {
-        let now = Timestamp::now();
+        let since = unschedulable_condition(pod).and_then(|old| old.last_transition_time.as_ref());
+        let since = since.map_or_else(Timestamp::now, |time| time.0);
         let condition = json!({
             "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": reason,
-            "lastTransitionTime": format!("{now:.0}"),
+            "lastTransitionTime": format!("{since:.0}"),
         });
         let patch = Patch::Strategic(json!({
             "metadata": { "uid": placement.uid },
@@ -479,15 +491,6 @@ enum PodOutcome {
 fn scheduler_event(kind: EventType, reason: &'static str, message: String) -> EventDetails {
     let (reason, at) = (reason.into(), Timestamp::now());
     EventDetails { kind, reason, message, at, component: "pontoon-scheduler", host: None }
-}
-
-/// Whether a pod must be scheduled.
-fn is_pending(pod: &Pod) -> bool {
-    let spec = pod.spec.as_ref();
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    pod.metadata.deletion_timestamp.is_none()
-        && spec.is_some_and(|spec| spec.node_name.as_deref().unwrap_or_default().is_empty())
-        && !matches!(phase, Some("Succeeded" | "Failed"))
 }
 
 /// The reference to a pod in an event.
