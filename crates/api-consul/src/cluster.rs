@@ -119,6 +119,12 @@ pub trait ClusterBackend: Send + Sync + 'static {
 
     fn members(&self) -> Vec<ConsulMember>;
 
+    /// The servers among the members; those that have left may be missing. Unlike all members,
+    /// they are needed after each change of the catalog.
+    fn servers(&self) -> Vec<ConsulMember> {
+        self.members().into_iter().filter(|member| member.is_server).collect()
+    }
+
     /// The cluster's own nodes and services, at this revision of the store or later. They must be
     /// derived from the store, so that a client that has seen the revision has seen them. Fails
     /// with a message.

@@ -23,11 +23,12 @@ const NAME: &str = names::API_SERVICE;
 const PORT: i32 = 443;
 const PORT_NAME: &str = "https";
 
-/// The Service, whenever it, its Endpoints or a node changes.
+/// The Service, whenever it, its Endpoints or a manager changes.
 pub(crate) fn keys(change: &CacheChange, _cache: &Cache) -> Vec<Key> {
     // The Service and its Endpoints have the same name.
     let has_name = change.key.namespace.as_deref() == NAMESPACE && change.key.name == NAME;
-    let is_relevant = has_name || change.key.is(resource::NODES);
+    let mut nodes = change.states().filter_map(|state| state.get::<Node>());
+    let is_relevant = has_name || nodes.any(|node| is_manager(node));
     is_relevant.then(|| Key::new(resource::SERVICES, NAMESPACE, NAME)).into_iter().collect()
 }
 
@@ -95,14 +96,15 @@ fn manager_addresses(cache: &Cache, existing_endpoints: Option<&Endpoints>) -> V
             None => is_listed(node),
         }
     };
-    let is_manager = |node: &Node| {
-        let labels = node.metadata.labels.as_ref();
-        labels.is_some_and(|labels| labels.contains_key(names::LABEL_CONTROL_PLANE))
-    };
     let nodes = cache.list::<Node>(None).filter(|node| is_manager(node) && responds(node));
     let mut addresses: Vec<Ipv4Addr> = nodes.filter_map(|node| internal_ip(node)).collect();
     addresses.sort_unstable();
     addresses.iter().map(Ipv4Addr::to_string).collect()
+}
+
+fn is_manager(node: &Node) -> bool {
+    let labels = node.metadata.labels.as_ref();
+    labels.is_some_and(|labels| labels.contains_key(names::LABEL_CONTROL_PLANE))
 }
 
 fn internal_ip(node: &Node) -> Option<Ipv4Addr> {

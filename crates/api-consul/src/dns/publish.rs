@@ -153,9 +153,8 @@ impl ConsulServer {
         let anonymous = self.authz_for("").await;
         let mut has_permissions = anonymous.is_some();
         let anonymous = anonymous.unwrap_or_else(|| Arc::new(DenyAll));
-        let members = inner.cluster.members().into_iter();
-        let servers =
-            members.filter(|member| member.is_server && member.state == MemberState::Alive);
+        let servers = inner.cluster.servers().into_iter();
+        let servers = servers.filter(|member| member.state == MemberState::Alive);
         let servers: Vec<_> = servers.map(|member| member.name).collect();
         // Rows that were hidden for lack of permissions are not among the catalog's changes.
         let is_usable = |last: &ComputedRows| {

@@ -69,6 +69,16 @@ impl ClusterBackend for ConsulCluster {
         members(&self.context.membership.cluster, &self.node_records.borrow(), &gossip.borrow())
     }
 
+    fn servers(&self) -> Vec<ConsulMember> {
+        let (records, gossip) = (self.node_records.borrow().clone(), self.context.gossip.members());
+        let records = records.iter().filter(|record| record.role == NodeRole::Manager);
+        let records: Vec<NodeRecord> = records.cloned().collect();
+        let is_manager = |name: &str| records.iter().any(|record| record.name == name);
+        let gossip = gossip.borrow();
+        let gossip: Vec<_> = gossip.iter().filter(|one| is_manager(&one.name)).cloned().collect();
+        members(&self.context.membership.cluster, &records, &gossip)
+    }
+
     fn catalog(&self, revision: u64) -> BoxFuture<'_, Result<Arc<ClusterCatalog>, String>> {
         Box::pin(async move {
             let catalog = self.catalog.catalog(revision).await;
