@@ -223,7 +223,8 @@ impl Resource {
 
 impl PartialEq for Resource {
     fn eq(&self, other: &Self) -> bool {
-        std::ptr::eq(self, other) || (self.group == other.group && self.plural == other.plural)
+        // The plural first: most resources have the same group.
+        std::ptr::eq(self, other) || (self.plural == other.plural && self.group == other.group)
     }
 }
 
@@ -246,7 +247,9 @@ impl Ord for Resource {
         if std::ptr::eq(self, other) {
             return std::cmp::Ordering::Equal;
         }
-        (self.group, self.plural).cmp(&(other.group, other.plural))
+        // Not by `memcmp`, which is slow for the dangling pointer of the empty core group.
+        let by_group = self.group.bytes().cmp(other.group.bytes());
+        by_group.then_with(|| self.plural.cmp(other.plural))
     }
 }
 
