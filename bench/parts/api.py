@@ -5,15 +5,17 @@ measures what a user's role and `managedFields` cost Pontoon.
 """
 
 import base64
+import http.client
 import re
+import shutil
 import ssl
 import subprocess
 import urllib.request
 
-from cluster import Cluster
-from etcd import Nodes
+from cluster import TIMEOUT, Cluster
+from etcd import Nodes, describe_rates
 from memory import cpu_seconds
-from table import joined
+from table import joined, series
 
 CLIENTS = (1, 16)
 OPS = {"get": "get a pod", "list": "list 500 pods", "update": "update a ConfigMap", "create": "create a pod"}
@@ -22,6 +24,10 @@ CREDENTIALS = {
     "ca.pem": "certificate-authority-data", "cert.pem": "client-certificate-data", "key.pem": "client-key-data",
 }
 OPENSSL_CONFIG = "[req]\ndistinguished_name = name\n[name]\n"
+
+
+def describe_rates_and_cpu(results, others):
+    return describe_rates(results, others), series([result["cpu_us"] for result in results], "µs", others)
 
 
 class ApiServer(Nodes):
@@ -42,8 +48,9 @@ class ApiServer(Nodes):
         return result.stdout
 
     def measure(self, op, group, user="admin"):
-        """The cell of a load with each number of clients."""
-        return self.measure_load(op, CLIENTS, group, lambda count: self.client(op, count, self.options.seconds, user=user))
+        """The cells of a load with each number of clients: requests per second, and the servers' CPU time for each."""
+        client = lambda count: self.client(op, count, self.options.seconds, user=user)
+        return self.measure_load(op, CLIENTS, group, client, describe_rates_and_cpu)
 
 
 class Pontoon(ApiServer):
@@ -87,13 +94,13 @@ class KubeApiserver(ApiServer):
     def __init__(self, options, program):
         super().__init__(options)
         self.program, self.processes = program, []
+        self.endpoint_address = self.context = None
 
     def __enter__(self):
         self.cluster = Cluster(self.options, 1, form_cluster=False)
         self.cluster.__enter__()
         try:
             self.start()
-            self.client("prepare")
         except BaseException:
             self.__exit__()
             raise
@@ -104,6 +111,7 @@ class KubeApiserver(ApiServer):
             process.kill()
             process.wait()
         super().__exit__(*error)
+        shutil.rmtree(self.files, ignore_errors=True)
 
     def start(self):
         """Starts etcd and kube-apiserver, and waits until they are ready."""
@@ -116,21 +124,29 @@ class KubeApiserver(ApiServer):
             f"--client-ca-file={files}/ca.pem", f"--tls-cert-file={files}/server.pem", f"--tls-private-key-file={files}/server.key",
             f"--service-account-signing-key-file={files}/server.key", f"--service-account-key-file={files}/server.pub",
             "--service-account-issuer=https://kubernetes.default.svc", "--service-cluster-ip-range=10.96.0.0/16",
-            # No controller creates service accounts here.
-            "--disable-admission-plugins=ServiceAccount",
+            # No controller creates service accounts here, or removes the taints of new nodes.
+            "--disable-admission-plugins=ServiceAccount,TaintNodesByCondition",
         ]
-        log = self.files / "log"
-        for command in (etcd, kube_apiserver):
-            with open(log, "a", encoding="utf-8") as output:
-                self.processes.append(self.inside(machine, *command, stdout=output, stderr=output))
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.load_verify_locations(files / "ca.pem")
-        context.load_cert_chain(files / "cert.pem", files / "key.pem")
-        url = f"https://{self.endpoints[0]}/readyz"
+        self.start_program(*etcd)
+        self.start_program(*kube_apiserver)
+        self.endpoint_address = self.endpoints[0]
+        self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self.context.load_verify_locations(files / "ca.pem")
+        self.context.load_cert_chain(files / "cert.pem", files / "key.pem")
+        is_ready = lambda: urllib.request.urlopen(f"https://{self.endpoint_address}/readyz", timeout=5, context=self.context).read() == b"ok"
         try:
-            self.cluster.wait_until(lambda: urllib.request.urlopen(url, timeout=5, context=context).read() == b"ok", "it is ready")
+            self.cluster.wait_until(is_ready, "it is ready")
         except TimeoutError as error:
-            raise RuntimeError(f"kube-apiserver: {error}; the end of its log: {log.read_text()[-500:]}") from error
+            raise RuntimeError(f"kube-apiserver: {error}; the end of its log: {(self.files / 'log').read_text()[-500:]}") from error
+
+    def start_program(self, *command):
+        """Starts a program of the control plane."""
+        with open(self.files / "log", "a", encoding="utf-8") as output:
+            self.processes.append(self.inside(self.cluster.names[0], *command, stdout=output, stderr=output))
+
+    def connect(self):
+        """A connection of the administrator."""
+        return http.client.HTTPSConnection(self.endpoint_address, timeout=TIMEOUT, context=self.context)
 
     def create_certificates(self, files, address):
         """Creates a certificate authority, and certificates of the server and an administrator."""
@@ -174,14 +190,16 @@ def measure_pontoon(options, group):
 
 def measure(options, rows, group):
     ours, by_user, without_fields = measure_pontoon(options, group)
-    theirs = {}
+    theirs = dict.fromkeys(OPS, (None, None))
     if program := options.peers.kube_apiserver():
         with KubeApiserver(options, program) as server:
+            server.client("prepare")
             theirs = {op: server.measure(op, group) for op in OPS}
     clients = f"{joined(CLIENTS)} clients"
     for op, name in OPS.items():
-        rows.add(f"{name}; {clients}", ours[op], "kube-apiserver", theirs.get(op), True)
-    for op, cell in by_user.items():
-        rows.add(f"{OPS[op]}, by a user with a role; {clients}", cell, "by an administrator", ours[op], True)
-    for op, cell in without_fields.items():
-        rows.add(f"{OPS[op]}, without `managedFields`; {clients}", cell, "with them", ours[op], True)
+        rows.add(f"{name}; {clients}", ours[op][0], "kube-apiserver", theirs[op][0], True)
+        rows.add("the same: the servers' CPU time for each", ours[op][1], "kube-apiserver + etcd", theirs[op][1])
+    for op, (rates, _) in by_user.items():
+        rows.add(f"{OPS[op]}, by a user with a role; {clients}", rates, "by an administrator", ours[op][0], True)
+    for op, (rates, _) in without_fields.items():
+        rows.add(f"{OPS[op]}, without `managedFields`; {clients}", rates, "with them", ours[op][0], True)

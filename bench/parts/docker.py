@@ -129,6 +129,7 @@ def measure_one_node(options, rows, group):
             replaced = replacement_time(engine, others)
         with CpuOfOthers(group) as others:
             ran = [run_time(engine, network, others) for network in NETWORKS]
+            command_alone = timed(lambda: engine.run("version"), RUNS, others)
         engine.create("idle", 50)
         time.sleep(3)
         daemon, _ = memory_mb(cluster.daemon(cluster.names[0]))
@@ -141,6 +142,7 @@ def measure_one_node(options, rows, group):
     theirs = [docker and docker.get(f"docker run --rm --network {network} ") for network in NETWORKS]
     label = f"`docker run --rm` of `true`, network {' · '.join(NETWORKS)}"
     rows.add(label, combined(ran, f"ms (n={RUNS})"), "Docker", combined(theirs, f"ms (n={RUNS})"))
+    rows.add("of that, the `docker` command itself (`docker version`)", command_alone)
     theirs = memory_of_swarm(options).get("full")
     rows.add("daemon after these tests, with 50 tasks: RSS", (daemon, f"{daemon:.0f} MB", others), "dockerd + containerd", theirs)
 

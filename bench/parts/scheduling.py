@@ -1,6 +1,9 @@
 """Pods that a manager schedules per second, through the store and the protocol of real nodes, in a cluster of simulated nodes.
 
 One process on another machine simulates the nodes. The pods have affinity to the pod `go`, so that all wait until that exists.
+
+The peer is kube-scheduler with kube-apiserver and etcd. Its nodes are only objects, so it has no reports to write, and it starts when
+all pods exist.
 """
 
 import concurrent.futures
@@ -10,6 +13,7 @@ import resource
 import subprocess
 import time
 
+from api import KubeApiserver
 from cluster import PODS, Cluster
 from etcd import FIELD
 from load import CpuOfOthers
@@ -20,6 +24,8 @@ SIZES, SLOW_SIZES = ((1000, 5000),), ((5000, 50_000),)
 # The ranges of the pods, a /24 for each node, and of the simulated nodes.
 POD_RANGE, NODE_RANGE = "10.32.0.0/11", "198.18.0.0/15"
 CLIENTS = 16
+# kube-scheduler would take many minutes for more: its rate is that of the first pods.
+PEER_PODS_MAX = 5000
 WAITS_FOR_GO = {
     "podAffinity": {
         "requiredDuringSchedulingIgnoredDuringExecution": [
@@ -83,10 +89,75 @@ def schedule(options, nodes, pods, group):
     return times["scheduled_s"], times["running_s"], cpu, others
 
 
+def create_all(server, path, objects):
+    """Creates objects in kube-apiserver."""
+
+    def create(part):
+        with contextlib.closing(server.connect()) as connection:
+            for body in part:
+                connection.request("POST", path, json.dumps(body), {"content-type": "application/json"})
+                response = connection.getresponse()
+                text = response.read()
+                if response.status >= 300:
+                    raise OSError(f"POST {path}: {response.status} {text[:400]}")
+
+    with concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
+        list(pool.map(create, (objects[first::CLIENTS] for first in range(CLIENTS))))
+
+
+def node(number):
+    """A Node object like that of a simulated node."""
+    name, resources = f"simulated-{number}", {"cpu": "16", "memory": "64Gi", "pods": "110"}
+    labels = {"kubernetes.io/hostname": name, "kubernetes.io/os": "linux"}
+    status = {"capacity": resources, "allocatable": resources, "conditions": [{"type": "Ready", "status": "True"}]}
+    return {"metadata": {"name": name, "labels": labels}, "status": status}
+
+
+def start_scheduler(server):
+    """Starts kube-scheduler, without its limit on requests per second."""
+    files, kubeconfig, config = server.files / "admin", server.files / "kubeconfig", server.files / "scheduler"
+    cluster = {"server": f"https://{server.endpoint_address}", "certificate-authority": f"{files}/ca.pem"}
+    user = {"client-certificate": f"{files}/cert.pem", "client-key": f"{files}/key.pem"}
+    kubeconfig.write_text(json.dumps({
+        "apiVersion": "v1", "kind": "Config", "current-context": "bench",
+        "clusters": [{"name": "bench", "cluster": cluster}], "users": [{"name": "bench", "user": user}],
+        "contexts": [{"name": "bench", "context": {"cluster": "bench", "user": "bench"}}],
+    }))
+    config.write_text(json.dumps({
+        "apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration", "leaderElection": {"leaderElect": False},
+        "clientConnection": {"kubeconfig": str(kubeconfig), "qps": 10_000, "burst": 10_000},
+    }))
+    server.start_program(server.program.with_name("kube-scheduler"), "--config", config, "--secure-port=0")
+
+
+def schedule_with_peer(options, program, nodes, pods, group):
+    """The cell of kube-scheduler: the rate from its first to its last binding."""
+    pods = min(pods, PEER_PODS_MAX)
+    with KubeApiserver(options, program) as server:
+        create_all(server, "/api/v1/nodes", [node(number) for number in range(nodes)])
+        create_all(server, PODS, [pod(f"p{number}", "load", affinity=WAITS_FOR_GO) for number in range(pods)])
+        create_all(server, PODS, [pod("go", "go", nodeName="simulated-0")])
+        with contextlib.closing(server.connect()) as connection:
+            connection.request("GET", f"{PODS}?watch=true&labelSelector=app%3Dload&fieldSelector=spec.nodeName!%3D")
+            bindings = connection.getresponse()
+            start_scheduler(server)
+            bindings.readline()
+            began, cpu_before = time.monotonic(), server.cpu_seconds()
+            with CpuOfOthers(group) as others:
+                if not all(b'"ADDED"' in bindings.readline() for _ in range(pods - 1)):
+                    raise RuntimeError("the watch of kube-apiserver has ended")
+                rate = pods / (time.monotonic() - began)
+            cpu = (server.cpu_seconds() - cpu_before) / pods * 1e6
+    return rate, f"{rate:,.0f} /s, {cpu:,.0f} µs of CPU each ({pods:,} pods)", others
+
+
 def measure(options, rows, group):
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+    program = options.peers.kube_apiserver()
     for nodes, pods in SIZES + (SLOW_SIZES if options.slow else ()):
         scheduled, running, cpu, others = schedule(options, nodes, pods, group)
-        text = f"{pods / scheduled:,.0f} /s, {cpu:.0f} µs of the manager's CPU each; all run after {running:.1f} s"
-        rows.add(f"{pods:,} pods scheduled on {nodes:,} simulated nodes", (pods / scheduled, text, others))
+        text = f"{pods / scheduled:,.0f} /s; all run after {running:.1f} s, for {cpu:,.0f} µs of the manager's CPU each"
+        theirs = program and schedule_with_peer(options, program, nodes, pods, group)
+        label = f"{pods:,} pods scheduled on {nodes:,} simulated nodes"
+        rows.add(label, (pods / scheduled, text, others), "kube-scheduler", theirs, more_is_better=True)
