@@ -73,7 +73,11 @@ impl Program {
         }
         let permitted = thread::capabilities(None)?.permitted;
         thread::set_keep_capabilities(true)?;
-        let groups: Vec<Gid> = self.account.groups.iter().copied().map(Gid::from_raw).collect();
+        // As in containerd, the primary group is among them. Otherwise a setgid program would drop
+        // it, and with it the restrictions of files that deny access to that group.
+        let others = self.account.groups.iter().filter(|gid| **gid != self.account.gid);
+        let groups: Vec<Gid> =
+            others.chain([&self.account.gid]).copied().map(Gid::from_raw).collect();
         thread::set_thread_groups(&groups)?;
         let (uid, gid) = (Uid::from_raw(self.account.uid), Gid::from_raw(self.account.gid));
         thread::set_thread_res_gid(gid, gid, gid)?;

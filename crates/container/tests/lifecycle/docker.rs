@@ -63,7 +63,7 @@ pub(crate) async fn ulimits_groups_and_host_name() {
     fixture.start(&sandbox, spec.clone()).await;
     // A command in the container has the same.
     let report = exec_output(&sandbox, "c", &["describe"]).await;
-    for line in ["files=100/200", "Groups=7,200", "host=a.example"] {
+    for line in ["files=100/200", "Groups=0,7,200", "host=a.example"] {
         assert!(report.lines().any(|found| found == line), "{line}: {report}");
     }
     assert_eq!(exec_output(&sandbox, "c", &["env", "HOSTNAME"]).await, "a.example\n");
