@@ -1,6 +1,7 @@
 //! Docker's Engine API: its socket, its access to the node, and the requests that it forwards to
 //! other nodes. It is also served without a cluster, so the daemon starts it, and not a member.
 
+mod error;
 mod forward;
 mod host;
 mod images;
@@ -10,12 +11,12 @@ mod symlink;
 use std::io;
 use std::sync::Arc;
 
-use http::{Request, Response, StatusCode};
+use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use pontoon_api_docker::{DockerError, DockerServer};
+use pontoon_api_docker::DockerServer;
 use pontoon_cluster::listen;
-use pontoon_cluster::rpc::{Body, RpcError};
+use pontoon_cluster::rpc::Body;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 
@@ -60,14 +61,4 @@ async fn handle(server: DockerServer, request: Request<Incoming>) -> Response<Bo
     let audit = RequestAudit::begin_docker(&request);
     let request = request.map(|body| body.map_err(io::Error::other).boxed_unsync());
     audit.finish(server.handle(request).await)
-}
-
-/// An error for Docker's clients, for whom 409 only means that a name is taken.
-fn docker_error(error: RpcError) -> DockerError {
-    let status = match StatusCode::from_u16(error.status) {
-        Ok(StatusCode::CONFLICT) => StatusCode::BAD_REQUEST,
-        Ok(status) => status,
-        Err(_) => StatusCode::INTERNAL_SERVER_ERROR,
-    };
-    DockerError::new(status, error.message)
 }

@@ -14,7 +14,7 @@ use pontoon_api_docker::{
 use pontoon_cluster::rpc::Body;
 use serde_json::Value;
 
-use super::docker_error;
+use super::error::docker_error;
 use super::forward::forward;
 use crate::docker_pods::{self, ManagerView, OwnPodRequest};
 use crate::lifecycle::Lifecycle;

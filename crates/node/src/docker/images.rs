@@ -9,7 +9,7 @@ use pontoon_image::{
     Image, ImageReference, ImageStore, ImportChanges, Keychain, Progress, RegistryConfig, Removed,
 };
 
-use super::docker_error;
+use super::error::docker_error;
 use super::host::DockerNode;
 use crate::image_changes::{self, ChangedImage, ImageChangeError};
 

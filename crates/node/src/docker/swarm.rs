@@ -13,7 +13,7 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{ClusterRanges, longest_prefix, parse_range};
 use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 
-use super::docker_error;
+use super::error::docker_error;
 use super::host::DockerNode;
 use crate::address;
 use crate::admin::nodes;

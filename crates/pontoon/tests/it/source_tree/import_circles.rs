@@ -15,7 +15,7 @@ const LOW_LIMITS: [(&str, usize); 6] = [
     ("api-docker", 2),
     ("cluster", 0),
     ("manager", 2),
-    ("node", 2),
+    ("node", 0),
     ("store", 0),
 ];
 /// The most exports through which an item is followed to its definition.
