@@ -27,7 +27,7 @@ pub(crate) fn set_default(map: &mut JsonObject, key: &str, value: Value) {
     }
 }
 
-/// The same for a member for which the empty string is no value, as charts often write it.
+/// The same for a member in which the empty string means unset, as charts often write it.
 pub(crate) fn set_default_text(map: &mut JsonObject, key: &str, text: &str) {
     if map.get(key).is_none_or(|value| value.is_null() || value.as_str() == Some("")) {
         map.insert(key.to_owned(), text.into());

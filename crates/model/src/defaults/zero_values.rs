@@ -9,7 +9,7 @@ use crate::resource::{CONFIG_MAPS, Resource, SECRETS};
 /// The maps whose keys are not names of fields.
 const MAPS: &[&str] =
     &["annotations", "labels", "limits", "matchLabels", "nodeSelector", "requests", "selector"];
-/// The fields of workloads and pods for which an empty string is no value.
+/// The fields of workloads and pods in which an empty string means unset.
 const TEXTS: &[&str] = &[
     "containerName",
     "effect",
