@@ -220,10 +220,8 @@ pub(crate) async fn seccomp_without_no_new_privileges() {
         (report["CapEff"].as_str(), report["Seccomp"].as_str()),
         (NO_CAPABILITIES, FILTERED)
     );
-    assert_eq!(
-        (report["Uid"].as_str(), report["Groups"].as_str()),
-        ("1000,1000,1000,1000", "7,1000")
-    );
+    assert_eq!(report["Uid"], "1000,1000,1000,1000");
+    assert_eq!(report["Groups"], "7,1000");
     fixture.finish(vec![sandbox]).await;
 }
 
@@ -269,10 +267,8 @@ pub(crate) async fn users_and_homes() {
         (report["Uid"].as_str(), report["Gid"].as_str()),
         ("101,101,101,101", "102,102,102,102")
     );
-    assert_eq!(
-        (report["Groups"].as_str(), report["cwd"].as_str()),
-        ("102,200,300", "/new/directory")
-    );
+    assert_eq!(report["Groups"], "102,200,300");
+    assert_eq!(report["cwd"], "/new/directory");
     assert_eq!(report["CapEff"], NO_CAPABILITIES);
     assert_eq!(fixture.output(web, &["env", "HOME"]).await, "/srv/web\n");
     // Images of web servers have a symlink from the log file to /dev/stdout.
