@@ -3,7 +3,7 @@
 One process on another machine simulates the nodes. The pods have affinity to the pod `go`, so that all wait until that exists.
 
 The peer is kube-scheduler with kube-apiserver and etcd. Its nodes are only objects, so it has no reports to write, and it starts when
-all pods exist.
+all pods exist, so they need no affinity.
 """
 
 import concurrent.futures
@@ -24,6 +24,8 @@ SIZES, SLOW_SIZES = ((1000, 5000),), ((5000, 50_000),)
 # The ranges of the pods, a /24 for each node, and of the simulated nodes.
 POD_RANGE, NODE_RANGE = "10.32.0.0/11", "198.18.0.0/15"
 CLIENTS = 16
+# A manager uses a fifth of its open files for connections to its port, and reserves some of these.
+OPEN_FILES_PER_NODE = 6
 # kube-scheduler would take many minutes for more: its rate is that of the first pods.
 PEER_PODS_MAX = 5000
 WAITS_FOR_GO = {
@@ -135,10 +137,9 @@ def schedule_with_peer(options, program, nodes, pods, group):
     pods = min(pods, PEER_PODS_MAX)
     with KubeApiserver(options, program) as server:
         create_all(server, "/api/v1/nodes", [node(number) for number in range(nodes)])
-        create_all(server, PODS, [pod(f"p{number}", "load", affinity=WAITS_FOR_GO) for number in range(pods)])
-        create_all(server, PODS, [pod("go", "go", nodeName="simulated-0")])
+        create_all(server, PODS, [pod(f"p{number}", "load") for number in range(pods)])
         with contextlib.closing(server.connect()) as connection:
-            connection.request("GET", f"{PODS}?watch=true&labelSelector=app%3Dload&fieldSelector=spec.nodeName!%3D")
+            connection.request("GET", f"{PODS}?watch=true&fieldSelector=spec.nodeName!%3D")
             bindings = connection.getresponse()
             start_scheduler(server)
             bindings.readline()
@@ -156,6 +157,9 @@ def measure(options, rows, group):
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     program = options.peers.kube_apiserver()
     for nodes, pods in SIZES + (SLOW_SIZES if options.slow else ()):
+        if limit < nodes * OPEN_FILES_PER_NODE:
+            print(f"   skipped {nodes:,} nodes, which need a hard limit of {nodes * OPEN_FILES_PER_NODE:,} open files; it is {limit:,}")
+            continue
         scheduled, running, cpu, others = schedule(options, nodes, pods, group)
         text = f"{pods / scheduled:,.0f} /s; all run after {running:.1f} s, for {cpu:,.0f} µs of the manager's CPU each"
         theirs = program and schedule_with_peer(options, program, nodes, pods, group)
