@@ -121,13 +121,6 @@ pub(crate) enum WriteOutcome {
     Allocated(Allocation, Object),
 }
 
-/// Lets other tasks prepare their writes before this one is proposed. Those that are proposed at
-/// the same time share a log entry, which costs more than a write. Call it before quotas are
-/// charged: that can lock them, and the others would wait for the lock.
-pub(crate) async fn gather_writes() {
-    tokio::task::yield_now().await;
-}
-
 impl Objects {
     /// Reads the object, lets `decide` choose the write, and commits it if the object is still
     /// unchanged, else starts again. The first read is local and may be stale, so errors are only
@@ -190,7 +183,6 @@ impl Objects {
         read: Read,
         dry_run: bool,
     ) -> Result<WriteOutcome, Status> {
-        gather_writes().await;
         let PreparedWrite { object, txn, quotas, new_allocations } =
             self.prepare_write(current, write, read).await?;
         match txn {

@@ -10,7 +10,7 @@ use pontoon_store::{Compare, Op, Put, Range, Read, Txn, TxnResponse, WriteError}
 use serde_json::{Map, Value, json};
 
 use crate::allocation::{Allocation, AllocationChanges, has_keys, lookups, taken};
-use crate::change::{ObjectRef, gather_writes};
+use crate::change::ObjectRef;
 use crate::clock;
 use crate::error::{object_error, reject_invalid, type_error, write_error};
 use crate::networks;
@@ -164,7 +164,6 @@ impl Objects {
         options: &WriteOptions,
     ) -> Result<Result<u64, CreateConflict>, Status> {
         self.check_write(None, &new.value).await?;
-        gather_writes().await;
         let target = ObjectRef::of(&new.object);
         let quotas = self.charge(target, None, Some(&new.value), read).await?;
         let key = new.object.key();

@@ -89,13 +89,13 @@ impl Core {
     pub(crate) fn leads_alone(&self) -> bool {
         let metrics = self.engine.metrics();
         let metrics = metrics.borrow_watched();
-        let mut voters = metrics.membership_config.voter_ids();
+        let configs = metrics.membership_config.get_joint_config();
         let applied = metrics.last_applied.as_ref();
         metrics.running_state.is_ok()
             && metrics.state == ServerState::Leader
             && applied.is_some_and(|last| position(last).term == metrics.current_term)
-            && voters.next() == Some(self.me())
-            && voters.next().is_none()
+            // Avoids `voter_ids`, which allocates: this is called for every read.
+            && matches!(&configs[..], [voters] if voters.iter().eq([&self.me()]))
     }
 
     /// True once the store was bootstrapped or joined a cluster.

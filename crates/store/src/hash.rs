@@ -72,10 +72,10 @@ impl Core {
 }
 
 /// Hashes the state at a revision. `None` if a snapshot replaced the state meanwhile.
-fn hash_state(replica: &Arc<Replica>, revision: u64) -> Option<Result<StateHash, ReadError>> {
+fn hash_state(replica: &Replica, revision: u64) -> Option<Result<StateHash, ReadError>> {
     // The pin keeps the versions that the cursor has not read yet. `covered` has no checksum yet.
     let (_version_pin, mut cursor, covered) = {
-        let (pin, state) = Replica::pin(replica);
+        let state = replica.state();
         let (newest, compact_revision) = (state.revision(), state.compact_revision());
         if revision > newest {
             return Some(Err(ReadError::Future { asked: revision, revision: newest }));
@@ -84,7 +84,7 @@ fn hash_state(replica: &Arc<Replica>, revision: u64) -> Option<Result<StateHash,
             return Some(Err(ReadError::Compacted { compact_revision }));
         }
         let revision = if revision == 0 { newest } else { revision };
-        (pin, state.cursor(revision), StateHash { hash: 0, revision, compact_revision })
+        (state.pin(), state.cursor(revision), StateHash { hash: 0, revision, compact_revision })
     };
     let mut hasher = crc32fast::Hasher::new();
     loop {

@@ -13,7 +13,7 @@ use crate::config::StoreTuning;
 use crate::core::Core;
 use crate::log::LogHealth;
 use crate::member::Leadership;
-use crate::raft::CompactionProgress;
+use crate::raft::{BUSY_PAUSE, CompactionProgress};
 use crate::runtime::{self, Instant};
 
 /// Interval at which expired leases are revoked.
@@ -29,8 +29,6 @@ const LOST_CONTACT: u32 = 3;
 const MAX_REVOCATIONS: usize = 256;
 /// Revisions and versions removed per step after a compaction; the state is locked meanwhile.
 const REMOVE_STEP: usize = 64;
-/// Pause when another task holds the lock on the state.
-const BUSY_PAUSE: Duration = Duration::from_millis(1);
 
 /// Tracks and publishes the leader until the store stops.
 pub(crate) async fn follow_leadership(core: Arc<Core>) {
@@ -124,7 +122,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             revoke_expired(&core);
         }
         if tick % SAMPLE_TICKS == 0 {
-            history.sample(&core);
+            history.sample(&core).await;
         }
         if tick % SLOW_TICKS == 0 {
             snapshots.take_if_due(&core).await;
@@ -185,10 +183,11 @@ struct RevisionSamples {
 }
 
 impl RevisionSamples {
-    fn sample(&mut self, core: &Core) {
+    async fn sample(&mut self, core: &Core) {
         let max_age = core.config.tuning.history_age;
+        let revision = core.replica.state_when_free().await.revision();
         let now = Instant::now();
-        self.samples.push_back((now, core.replica.state().revision()));
+        self.samples.push_back((now, revision));
         // Keep one sample that is older than the limit: history is compacted up to its revision.
         while self
             .samples
@@ -205,7 +204,7 @@ impl RevisionSamples {
         // `by_bytes`, `by_age` and `by_count` are the revisions to compact to by each of the
         // limits.
         let (revision, compact_revision, by_bytes) = {
-            let state = core.replica.state();
+            let state = core.replica.state_when_free().await;
             let by_bytes = state.history_within(tuning.history_bytes);
             (state.revision(), state.compact_revision(), by_bytes)
         };
@@ -263,7 +262,7 @@ impl SnapshotSchedule {
         let applied = *core.replica.applied().borrow();
         let growth = (appended.saturating_sub(self.appended), applied.saturating_sub(self.applied));
         let state_bytes = {
-            let state = core.replica.state();
+            let state = core.replica.state_when_free().await;
             state.live_bytes() + state.history_bytes()
         };
         if !is_due(&core.config.tuning, state_bytes, growth) {

@@ -193,6 +193,11 @@ impl Hub {
         inner.backlogs.values().for_each(|backlog| backlog.end(None));
     }
 
+    /// The number of watchers; `None` while another thread holds the lock.
+    pub(crate) fn try_watcher_count(&self) -> Option<usize> {
+        self.inner.try_lock().ok().map(|inner| inner.backlogs.len())
+    }
+
     /// Bytes held by the backlogs of all watchers.
     #[cfg(test)]
     pub(crate) fn backlog_bytes(&self) -> usize {

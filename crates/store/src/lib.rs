@@ -5,6 +5,7 @@
 //! state, and `hub` delivers changes to watchers. `ALGORITHM.md` beside the sources explains how it
 //! works.
 
+mod batch_queue;
 mod command;
 mod config;
 mod core;

@@ -127,8 +127,9 @@ pub(crate) async fn run(core: Arc<Core>, queue: ProofQueue) {
         tokio::select! {
             biased;
             () = core.stop.cancelled() => return,
-            count = waiting_reads.recv_many(&mut waiters, MAX_WAITING) => if count == 0 { return },
+            first = waiting_reads.first() => waiters.push(first),
         }
+        waiters.extend(std::iter::from_fn(|| waiting_reads.try_next()).take(MAX_WAITING));
         // Reads that arrive from here on need the next index: this one may be too old for them.
         let index = core.request_read_index(proof).await;
         for waiter in waiters.drain(..) {

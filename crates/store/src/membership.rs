@@ -297,7 +297,7 @@ impl Core {
             ReadError::Stopped => ChangeError::Retryable(PeerError::Stopped),
             _ => ChangeError::Retryable(PeerError::NotLeader),
         })?;
-        match self.replica.state().is_former(id) {
+        match self.replica.state_when_free().await.is_former(id) {
             true => Err(MemberError::Former { id }.into()),
             false => Ok(()),
         }

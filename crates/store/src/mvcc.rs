@@ -7,6 +7,7 @@
 mod apply;
 mod budget;
 mod check;
+mod cost;
 mod dump;
 mod history;
 mod packed;
@@ -24,6 +25,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -73,11 +75,15 @@ pub(crate) struct ReplicatedState {
     former_members: BTreeSet<MemberId>,
     /// The protocol version that the members have agreed on.
     protocol: u32,
-    /// Number of dumps in progress; while there are any, no version is removed.
-    pins: usize,
+    /// Each dump in progress has a clone. While there are any, no version is removed.
+    pins: VersionPin,
     /// Distinguishes this state from one that replaced it. Not replicated.
     instance: u64,
 }
+
+/// See [`ReplicatedState::pin`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct VersionPin(Arc<()>);
 
 /// A lease and the keys that are attached to it.
 #[derive(Clone, Debug, Default)]
@@ -126,7 +132,7 @@ impl Default for ReplicatedState {
             sessions: Sessions::default(),
             former_members: BTreeSet::new(),
             protocol: FIRST_PROTOCOL,
-            pins: 0,
+            pins: VersionPin::default(),
             instance: INSTANCES.fetch_add(1, Ordering::Relaxed),
         }
     }
@@ -220,22 +226,9 @@ impl ReplicatedState {
         self.history.push_back(changes);
     }
 
-    /// Prevents the removal of old versions until [`ReplicatedState::unpin`].
-    pub(crate) fn pin(&mut self) {
-        self.pins += 1;
-    }
-
-    /// Ends a [`ReplicatedState::pin`]. Does nothing if the state was replaced since.
-    pub(crate) fn unpin(&mut self, instance: u64) {
-        if instance != self.instance {
-            return;
-        }
-        self.pins = self.pins.saturating_sub(1);
-    }
-
-    /// An id that no other state in this process has.
-    pub(crate) fn instance(&self) -> u64 {
-        self.instance
+    /// Prevents the removal of old versions until the pin is dropped, which needs no lock.
+    pub(crate) fn pin(&self) -> VersionPin {
+        self.pins.clone()
     }
 
     /// Prepares a restored copy, which may lack the latest writes. Skips `gap` revisions, so that
@@ -262,7 +255,7 @@ impl ReplicatedState {
             history.push(changes);
             removed += 1;
         }
-        let max_versions = if self.pins > 0 { 0 } else { limit };
+        let max_versions = if Arc::strong_count(&self.pins.0) > 1 { 0 } else { limit };
         for _ in 0..max_versions {
             let is_due = |(revision, _): &mut (u64, KeyBytes)| *revision <= compacted;
             let Some((_, key)) = self.superseded.pop_front_if(is_due) else { break };

@@ -40,7 +40,7 @@ impl CallHandler for Core {
                 PeerCall::Files => Ok(PeerResponse::Files(self.verify_own_files().await)),
                 PeerCall::LeaseStatus(id) => {
                     self.confirm_leadership().await?;
-                    Ok(PeerResponse::LeaseStatus(self.lease_status(id)))
+                    Ok(PeerResponse::LeaseStatus(self.lease_status(id).await))
                 }
                 // `raft::PeerServer` has handled these.
                 PeerCall::Vote(_) | PeerCall::PreVote(_) | PeerCall::Transfer(_) => {
@@ -52,9 +52,10 @@ impl CallHandler for Core {
 }
 
 impl Core {
-    fn lease_status(&self, id: i64) -> Result<LeaseStatus, WriteError> {
+    async fn lease_status(&self, id: i64) -> Result<LeaseStatus, WriteError> {
         let not_found = WriteError::LeaseNotFound { id };
-        let Some((lease, keys)) = self.replica.state().lease(id) else { return Err(not_found) };
+        let lease = self.replica.state_when_free().await.lease(id);
+        let Some((lease, keys)) = lease else { return Err(not_found) };
         let remaining = self.replica.lessor.remaining(id).ok_or(not_found)?;
         Ok(LeaseStatus { lease, remaining, keys })
     }

@@ -155,9 +155,8 @@ pub(crate) async fn run(core: Arc<Core>, queue: ProposerQueue) {
         let first = tokio::select! {
             biased;
             () = core.stop.cancelled() => return,
-            first = queue.recv() => first,
+            first = queue.first() => first,
         };
-        let Some(first) = first else { return };
         let mut batch = gather_batch(first, &mut queue, core.proposer.floor());
         // Drop commands whose callers gave up, since they would be applied late.
         batch.retain(|pending| !pending.reply.is_closed());

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{mpsc, oneshot};
 
+use crate::batch_queue::{BatchReceiver, BatchSender, batch_queue};
 use crate::command::{CommandOutcome, Proposal, StateCommand};
 use crate::error::WriteError;
 use crate::raft::PeerError;
@@ -45,7 +46,7 @@ pub(crate) struct PendingCommand {
 
 /// Queues commands for the log.
 pub(crate) struct Proposer {
-    queue: mpsc::Sender<PendingCommand>,
+    queue: BatchSender<PendingCommand>,
     /// The client id of this store; see [`Proposal`].
     client: u64,
     next_seq: AtomicU64,
@@ -68,7 +69,7 @@ impl Drop for QueueReservation {
 }
 
 /// The queue of a [`Proposer`], processed by `propose::run`.
-pub(crate) struct ProposerQueue(pub(crate) mpsc::Receiver<PendingCommand>);
+pub(crate) struct ProposerQueue(pub(crate) BatchReceiver<PendingCommand>);
 
 /// A sequence number whose caller waits for the outcome. It stops waiting when this is dropped.
 pub(crate) struct AwaitedSeq<'p> {
@@ -92,7 +93,7 @@ impl Drop for AwaitedSeq<'_> {
 
 impl Proposer {
     pub(crate) fn new() -> (Proposer, ProposerQueue) {
-        let (queue, receiver) = mpsc::channel(MAX_QUEUED);
+        let (queue, receiver) = batch_queue(MAX_QUEUED);
         let client = runtime::random_u64();
         (
             Proposer {
@@ -149,13 +150,13 @@ impl Proposer {
 /// Forms the next batch: `first` and the queued commands that fit into the same log entry.
 pub(crate) fn gather_batch(
     first: PendingCommand,
-    queue: &mut mpsc::Receiver<PendingCommand>,
+    queue: &mut BatchReceiver<PendingCommand>,
     floor: u64,
 ) -> Vec<PendingCommand> {
     let mut bytes = first.reservation.bytes;
     let mut batch = vec![first];
     while batch.len() < MAX_BATCH && bytes < MAX_BATCH_BYTES {
-        let Ok(next) = queue.try_recv() else { break };
+        let Some(next) = queue.try_next() else { break };
         bytes += next.reservation.bytes;
         batch.push(next);
     }
@@ -195,7 +196,7 @@ mod tests {
         drop(receiver);
         let refused = |error| matches!(error, Some(WriteError::Overloaded { .. }));
         assert!(refused(proposer.reserve(1).err()), "queued bytes count");
-        let batch = gather_batch(queue.try_recv().expect("the command is queued"), &mut queue, 1);
+        let batch = gather_batch(queue.try_next().expect("the command is queued"), &mut queue, 1);
         let (_, _, reservations) = split_batch(batch);
         assert!(refused(proposer.reserve(1).err()), "bytes in flight count");
         drop(reservations);

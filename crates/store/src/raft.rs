@@ -4,11 +4,13 @@
 mod append;
 #[cfg(test)]
 mod append_tests;
+mod committed;
 #[cfg(test)]
 mod decoder_tests;
 mod log_store;
 mod network;
 mod offline;
+mod replica;
 mod rpc;
 mod server;
 mod space;
@@ -19,11 +21,10 @@ mod wire;
 pub(crate) use log_store::LogStore;
 pub(crate) use network::PeerConnections;
 pub(crate) use offline::{replay, single_member_after};
+pub(crate) use replica::{BUSY_PAUSE, CompactionProgress, Replica};
 pub(crate) use rpc::CallError;
 pub(crate) use server::{CallHandler, PeerServer};
 pub(crate) use space::{expected_shortage, snapshot_bytes};
-pub(crate) use state_machine::{
-    CompactionProgress, RaftEngine, Replica, StateMachine, blocking, load_backup,
-};
+pub(crate) use state_machine::{RaftEngine, StateMachine, blocking, load_backup};
 pub(crate) use types::{Types, position};
 pub(crate) use wire::{Dialer, PeerCall, PeerError, PeerResponse, Proof};

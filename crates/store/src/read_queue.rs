@@ -1,7 +1,8 @@
 //! Queues of linearizable reads that wait for the read index.
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
+use crate::batch_queue::{BatchReceiver, BatchSender, batch_queue};
 use crate::raft::{PeerError, Proof};
 
 /// Most reads in a queue.
@@ -13,17 +14,17 @@ type ReadWaiter = oneshot::Sender<Result<u64, PeerError>>;
 /// Queues linearizable reads, by how the leader confirms its leadership. Those in the same queue
 /// share a request to it.
 pub(crate) struct ReadQueue {
-    by_quorum: mpsc::Sender<ReadWaiter>,
-    by_lease: mpsc::Sender<ReadWaiter>,
+    by_quorum: BatchSender<ReadWaiter>,
+    by_lease: BatchSender<ReadWaiter>,
 }
 
 /// One queue of a [`ReadQueue`], processed by `linearize::run`.
-pub(crate) struct ProofQueue(pub(crate) Proof, pub(crate) mpsc::Receiver<ReadWaiter>);
+pub(crate) struct ProofQueue(pub(crate) Proof, pub(crate) BatchReceiver<ReadWaiter>);
 
 impl ReadQueue {
     pub(crate) fn new() -> (ReadQueue, [ProofQueue; 2]) {
-        let (by_quorum, quorum_reads) = mpsc::channel(MAX_WAITING);
-        let (by_lease, lease_reads) = mpsc::channel(MAX_WAITING);
+        let (by_quorum, quorum_reads) = batch_queue(MAX_WAITING);
+        let (by_lease, lease_reads) = batch_queue(MAX_WAITING);
         (
             ReadQueue { by_quorum, by_lease },
             [ProofQueue(Proof::Quorum, quorum_reads), ProofQueue(Proof::Lease, lease_reads)],

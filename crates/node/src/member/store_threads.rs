@@ -8,8 +8,9 @@ use pontoon_container::collect_free_memory;
 use tokio::net::TcpStream;
 use tokio::runtime::{Handle, Runtime};
 
-/// Worker threads of the store. It mostly waits for disk and network.
-const STORE_THREADS: usize = 2;
+/// Worker threads of the store. Its tasks are short and wake each other all the time: with a second
+/// thread, a busy cluster serves fewer requests. The disk and large entries have other threads.
+const STORE_THREADS: usize = 1;
 
 /// A runtime for the store alone. Other work must not delay heartbeats, or the leader is voted out.
 /// `None` only while this is dropped.

@@ -330,12 +330,8 @@ fn check(state: &ReplicatedState, model: &StateModel) {
 
 /// Dumps the state during concurrent writes, and restores it from the dump.
 fn dump_and_restore(state: ReplicatedState, later: &[RandomAction]) -> ReplicatedState {
+    let (_pin, mut dump) = (state.pin(), state.dump());
     let state = RwLock::new(state);
-    let mut dump = {
-        let mut state = state.write().unwrap();
-        state.pin();
-        state.dump()
-    };
     let mut restore = StateBuilder::new(dump.head.clone());
     for action in later {
         let keys =

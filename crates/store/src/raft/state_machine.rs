@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, TryStreamExt};
@@ -11,18 +11,17 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
-use super::space::{SpaceWaiter, SpaceWaiters, snapshot_bytes};
-use super::types::{EntryOutcomes, LogId, RaftMembership, SnapshotMeta, Types, position};
-use crate::command::ProposalBatch;
+use super::committed::{ApplyBudget, CommittedEntry};
+use super::replica::Replica;
+use super::space::{SpaceWaiter, snapshot_bytes};
+use super::types::{LogId, RaftMembership, SnapshotMeta, Types, position};
 use crate::disk::StoreFile;
 use crate::error::OpenError;
-use crate::hub::Hub;
-use crate::lessor::Lessor;
 use crate::log::{Position, is_full};
 use crate::member::MemberId;
-use crate::mvcc::{Dump, Effects, ReplicatedState};
+use crate::mvcc::{Dump, ReplicatedState, VersionPin};
 use crate::protocol::PROTOCOL;
-use crate::runtime::{self, watch};
+use crate::runtime;
 use crate::snapshot::{self, SnapshotFiles, SnapshotName, UnfinishedSnapshot};
 
 /// Retry interval for snapshots while the disk is full.
@@ -31,78 +30,6 @@ const SPACE_RETRY: Duration = Duration::from_secs(1);
 /// The consensus engine with our state machine.
 pub(crate) type RaftEngine = openraft::Raft<Types, StateMachine>;
 pub(crate) type RaftSnapshot = SnapshotOf<Types, SnapshotData>;
-
-/// This member's copy of the state, shared by the state machine and all readers.
-pub(crate) struct Replica {
-    state: RwLock<ReplicatedState>,
-    /// Delivers changes to watchers.
-    pub(crate) hub: Arc<Hub>,
-    /// Times when leases expire.
-    pub(crate) lessor: Lessor,
-    /// Snapshots that wait for disk space.
-    pub(crate) space: SpaceWaiters,
-    /// Entries before this index have been applied.
-    applied: watch::Sender<u64>,
-}
-
-/// How far a call of [`Replica::remove_compacted`] got.
-pub(crate) enum CompactionProgress {
-    /// There may be more to remove.
-    Unfinished,
-    Finished,
-    /// Nothing was removed, since another task holds the lock on the state.
-    StateLocked,
-}
-
-impl Replica {
-    fn new(state: ReplicatedState, next: u64) -> Replica {
-        Replica {
-            hub: Arc::new(Hub::new(state.revision())),
-            lessor: Lessor::new(state.leases()),
-            space: SpaceWaiters::default(),
-            state: RwLock::new(state),
-            applied: watch::Sender::new(next),
-        }
-    }
-
-    /// Locks the state for reading.
-    pub(crate) fn state(&self) -> RwLockReadGuard<'_, ReplicatedState> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn state_mut(&self) -> RwLockWriteGuard<'_, ReplicatedState> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Removes some compacted versions. Does not wait for the lock on the state, since the caller
-    /// shares threads with the engine.
-    pub(crate) fn remove_compacted(&self, limit: usize) -> CompactionProgress {
-        let mut state = match self.state.try_write() {
-            Ok(state) => state,
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => return CompactionProgress::StateLocked,
-        };
-        let removed = state.remove_compacted(limit);
-        drop(state);
-        if removed.more { CompactionProgress::Unfinished } else { CompactionProgress::Finished }
-    }
-
-    /// Locks the state, and keeps its old versions until the pin is dropped; see
-    /// [`ReplicatedState::cursor`].
-    pub(crate) fn pin(
-        replica: &Arc<Replica>,
-    ) -> (VersionPin, RwLockWriteGuard<'_, ReplicatedState>) {
-        let mut state = replica.state_mut();
-        state.pin();
-        let pin = VersionPin { replica: Arc::clone(replica), instance: state.instance() };
-        (pin, state)
-    }
-
-    /// The applied index plus one: the index of the next entry to apply.
-    pub(crate) fn applied(&self) -> watch::Receiver<u64> {
-        self.applied.subscribe()
-    }
-}
 
 /// The content of a snapshot that is passed to or from the engine.
 pub(crate) struct SnapshotData {
@@ -119,6 +46,7 @@ pub(crate) struct StateMachine {
     membership: RaftMembership,
     /// The newest protocol version that this member understands.
     pub(crate) protocol: u32,
+    budget: ApplyBudget,
 }
 
 impl StateMachine {
@@ -175,6 +103,7 @@ impl StateMachine {
             last_applied: meta.last_log_id,
             membership: meta.last_membership,
             protocol: PROTOCOL,
+            budget: ApplyBudget::default(),
         }
     }
 
@@ -192,42 +121,23 @@ impl StateMachine {
         (position, state)
     }
 
-    /// Applies the commands of a log entry.
-    fn apply_commands(
-        &self,
-        entry: &ProposalBatch,
-        effects: &mut Effects,
-    ) -> io::Result<EntryOutcomes> {
-        let proposals = entry.proposals().map_err(|error| {
-            io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("an entry cannot be decoded: {error}"),
-            )
-        })?;
-        let mut state = self.replica.state_mut();
-        let outcomes = proposals.iter().map(|proposal| state.apply(proposal, effects)).collect();
-        if state.protocol() > self.protocol {
-            return Err(io::Error::new(
-                io::ErrorKind::Unsupported,
-                format!(
-                    "the managers use protocol version {} from now on, and this one understands up to {}: start it with the \
-                     version of Pontoon that the others have",
-                    state.protocol(),
-                    self.protocol
-                ),
-            ));
-        }
-        Ok(EntryOutcomes(outcomes))
-    }
-
     /// Applies a membership change. The ids of removed members are never reused, since a member
     /// with a new disk would not know what it voted and acknowledged before.
-    fn change_members(&mut self, membership: RaftMembership) {
+    async fn change_members(&mut self, membership: RaftMembership) -> io::Result<()> {
         let remaining: BTreeSet<MemberId> = membership.nodes().map(|(id, _)| *id).collect();
         let removed =
             self.membership.nodes().map(|(id, _)| *id).filter(|id| !remaining.contains(id));
-        self.replica.state_mut().add_former_members(removed);
+        let (removed, replica) = (removed.collect::<Vec<_>>(), Arc::clone(&self.replica));
         self.membership = membership;
+        if removed.is_empty() {
+            return Ok(());
+        }
+        // A reader may hold the lock for long.
+        blocking(move || {
+            replica.state_mut().add_former_members(removed);
+            Ok(())
+        })
+        .await
     }
 
     /// The raft metadata of a snapshot of the current state.
@@ -275,32 +185,31 @@ impl RaftStateMachine<Types> for StateMachine {
     {
         while let Some((entry, responder)) = entries.try_next().await? {
             let id = entry.log_id();
-            let mut effects = Effects::default();
-            let outcomes = match entry.payload {
-                EntryPayload::Blank => EntryOutcomes::default(),
-                EntryPayload::Normal(entry) => self.apply_commands(&entry, &mut effects)?,
+            let proposals = match entry.payload {
+                EntryPayload::Blank => Arc::default(),
+                EntryPayload::Normal(entry) => entry.proposals().map_err(|error| {
+                    let message = format!("an entry cannot be decoded: {error}");
+                    io::Error::new(io::ErrorKind::InvalidData, message)
+                })?,
                 EntryPayload::Membership(membership) => {
-                    self.change_members(RaftMembership::new(Some(id), membership));
-                    EntryOutcomes::default()
+                    self.change_members(RaftMembership::new(Some(id), membership)).await?;
+                    Arc::default()
                 }
             };
+            let (replica, protocol) = (Arc::clone(&self.replica), self.protocol);
+            let entry =
+                CommittedEntry { replica, index: id.index(), proposals, responder, protocol };
+            entry.apply(&mut self.budget).await?;
             self.last_applied = Some(id);
-            // Do this before the response: a client may keep a new lease alive at once.
-            self.replica.lessor.apply(&effects.leases);
-            self.replica.applied.send_replace(id.index() + 1);
-            if let Some(responder) = responder {
-                responder.send(outcomes);
-            }
-            self.replica.hub.publish(&effects.changes);
         }
         Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let (pin, state) = Replica::pin(&self.replica);
-        let dump = Some(state.dump());
-        drop(state);
-        SnapshotBuilder { pin, dump, meta: self.meta(), snapshots: Arc::clone(&self.snapshots) }
+        let (replica, snapshots) = (Arc::clone(&self.replica), Arc::clone(&self.snapshots));
+        let meta = self.meta();
+        let state = self.replica.state_when_free().await;
+        SnapshotBuilder { replica, _pin: state.pin(), dump: Some(state.dump()), meta, snapshots }
     }
 
     /// Replaces the state with a received snapshot, once that is durable and has its final name.
@@ -323,12 +232,17 @@ impl RaftStateMachine<Types> for StateMachine {
         .await?;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.replica.lessor.reset(state.leases());
-        // If the old state is being dumped, the dump notices this and is abandoned.
-        *self.replica.state_mut() = *state;
-        self.replica.hub.catch_up(|| self.replica.state());
-        self.replica.applied.send_replace(name.index + 1);
-        Ok(())
+        let replica = Arc::clone(&self.replica);
+        // Freeing the old state is slow.
+        blocking(move || {
+            replica.lessor.reset(state.leases());
+            // If the old state is being dumped, the dump notices this and is abandoned.
+            let _old = std::mem::replace(&mut *replica.state_mut(), *state);
+            replica.hub.catch_up(|| replica.state());
+            replica.set_applied(name.index);
+            Ok(())
+        })
+        .await
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<RaftSnapshot>, io::Error> {
@@ -363,7 +277,9 @@ fn name_of(meta: &SnapshotMeta) -> Option<SnapshotName> {
 
 /// Writes one snapshot in the background.
 pub(crate) struct SnapshotBuilder {
-    pin: VersionPin,
+    replica: Arc<Replica>,
+    /// Keeps the versions that the dump has not read yet.
+    _pin: VersionPin,
     /// `None` while the snapshot is being written.
     dump: Option<Dump>,
     meta: SnapshotMeta,
@@ -380,7 +296,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
                 "no entry was applied yet, so there is nothing to take a snapshot of",
             ));
         };
-        let replica = Arc::clone(&self.pin.replica);
+        let replica = Arc::clone(&self.replica);
         let space_waiter = replica.space.register();
         let result = loop {
             match self.write(name).await {
@@ -406,7 +322,7 @@ impl SnapshotBuilder {
         let Some(mut dump) = self.dump.take() else {
             return Err(io::Error::other("the previous snapshot was abandoned"));
         };
-        let replica = Arc::clone(&self.pin.replica);
+        let replica = Arc::clone(&self.replica);
         let snapshots = Arc::clone(&self.snapshots);
         let meta = postcard::to_stdvec(&self.meta).map_err(io::Error::other)?;
         let work = move || {
@@ -426,24 +342,12 @@ impl SnapshotBuilder {
     /// The received snapshot, if one has replaced the state while this snapshot was being written.
     async fn received_meanwhile(&self) -> Option<RaftSnapshot> {
         let dump = self.dump.as_ref()?;
-        if dump.belongs_to(&self.pin.replica.state()) {
+        if dump.belongs_to(&*self.replica.state_when_free().await) {
             return None;
         }
         let snapshots = Arc::clone(&self.snapshots);
-        let replica = &self.pin.replica;
+        let replica = &self.replica;
         retry_while_full(replica, &self.snapshots, move || open_newest(&snapshots)).await.ok()?
-    }
-}
-
-/// Prevents the removal of old versions until the pin is dropped.
-pub(crate) struct VersionPin {
-    replica: Arc<Replica>,
-    instance: u64,
-}
-
-impl Drop for VersionPin {
-    fn drop(&mut self) {
-        self.replica.state_mut().unpin(self.instance);
     }
 }
 
@@ -479,13 +383,14 @@ async fn wait_for_space(
     snapshots: &SnapshotFiles,
     (waiter, error): (&SpaceWaiter<'_>, &io::Error),
 ) {
-    let needed = snapshot_bytes(&replica.state());
+    let needed = snapshot_bytes(&*replica.state_when_free().await);
     waiter.report_shortage(snapshots.dir(), needed, error);
     runtime::sleep(SPACE_RETRY).await;
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::RwLock;
     use std::sync::atomic::Ordering;
 
     use super::super::types::log_id;

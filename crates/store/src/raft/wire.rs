@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
-use super::state_machine::Replica;
+use super::replica::Replica;
 use super::types::{SnapshotMeta, Types, Vote};
 use crate::command::{CommandOutcome, Proposal};
 use crate::error::{MemberError, ReadError, WriteError};
@@ -199,7 +199,7 @@ impl Dialer {
         to: &StoreMember,
         kind: ConnectionKind,
     ) -> io::Result<Frames> {
-        let protocol = self.replica.state().protocol();
+        let protocol = self.replica.state_when_free().await.protocol();
         connect(&*self.transport, to, (kind, protocol)).await
     }
 }
