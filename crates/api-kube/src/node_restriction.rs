@@ -40,7 +40,7 @@ pub(crate) async fn decide(
 pub(crate) fn check_created_name(call: &ResourceCall, body: &Value) -> Result<(), Status> {
     let Some(node) = call.identity.node_name() else { return Ok(()) };
     let is_lease = call.target.resource.plural == "leases";
-    let name = body.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
+    let name = body["metadata"]["name"].as_str().unwrap_or_default();
     if call.identity.is_master() || !is_lease || name == node {
         return Ok(());
     }

@@ -148,8 +148,8 @@ impl Cache {
         let key = Key::of(object);
         // A terminating object that is not cached has been removed already. The late response to a
         // write of it, or to its deletion, must not restore it.
-        let is_cached = self.entry(&key).is_some_and(|e| e.meta().uid == object.meta.uid);
-        if object.meta.is_terminating() && !is_cached {
+        let is_cached = || self.entry(&key).is_some_and(|e| e.meta().uid == object.meta.uid);
+        if object.meta.is_terminating() && !is_cached() {
             return None;
         }
         self.insert(key, written)

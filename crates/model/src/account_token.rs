@@ -14,7 +14,7 @@ pub const SECONDS: i64 = 3607;
 /// Whether the pod is to get a token. Its own setting counts before that of its service account.
 #[must_use]
 pub fn is_wanted(pod: &Value, of_account: Option<bool>) -> bool {
-    let of_pod = pod.pointer("/spec/automountServiceAccountToken").and_then(Value::as_bool);
+    let of_pod = pod["spec"]["automountServiceAccountToken"].as_bool();
     of_pod.or(of_account).unwrap_or(true)
 }
 
@@ -81,12 +81,12 @@ fn volume(name: &str) -> Value {
 
 /// The tokens (`serviceAccountToken`) in all volumes of the pod.
 pub fn in_volumes(pod: &Value) -> impl Iterator<Item = &Value> {
-    let volumes = pod.pointer("/spec/volumes").and_then(Value::as_array);
+    let volumes = pod["spec"]["volumes"].as_array();
     volumes.into_iter().flatten().flat_map(in_volume)
 }
 
 fn in_volume(volume: &Value) -> impl Iterator<Item = &Value> {
-    let sources = volume.pointer("/projected/sources").and_then(Value::as_array);
+    let sources = volume["projected"]["sources"].as_array();
     sources.into_iter().flatten().filter_map(|source| source.get("serviceAccountToken"))
 }
 

@@ -39,16 +39,14 @@ impl Objects {
     /// have to wait for the account `default`, which a controller creates shortly after the
     /// namespace.
     pub(crate) async fn admit_account(&self, name: &str, pod: &mut Value) -> Result<(), Status> {
-        let namespace = pod.pointer("/metadata/namespace").and_then(Value::as_str);
-        let account = pod.pointer("/spec/serviceAccountName").and_then(Value::as_str);
+        let namespace = pod["metadata"]["namespace"].as_str();
+        let account = pod["spec"]["serviceAccountName"].as_str();
         let (Some(namespace), Some(account)) = (namespace, account) else { return Ok(()) };
         let AccountSettings { image_pull_secrets, automounts_token } =
             self.account_settings(name, namespace, account).await?;
-        let pod_secrets = pod.pointer("/spec/imagePullSecrets").and_then(Value::as_array);
+        let pod_secrets = pod["spec"]["imagePullSecrets"].as_array();
         // Each node may create pods for its containers of `docker run`. They get no Secrets.
-        let labels = pod.pointer("/metadata/labels");
-        let is_docker_container =
-            labels.is_some_and(|labels| labels.get(LABEL_DOCKER_CONTAINER).is_some());
+        let is_docker_container = pod["metadata"]["labels"].get(LABEL_DOCKER_CONTAINER).is_some();
         if !is_docker_container
             && pod_secrets.is_none_or(Vec::is_empty)
             && !image_pull_secrets.is_empty()

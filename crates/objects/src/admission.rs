@@ -46,7 +46,7 @@ impl Objects {
             self.check_runtime_class(name, object).await?;
         }
         if resource.admits(Admission::Priority) {
-            let class = object.pointer("/spec/priorityClassName").and_then(Value::as_str);
+            let class = object["spec"]["priorityClassName"].as_str();
             let priority = self.priority(name, class.unwrap_or_default()).await?;
             priority.apply(object).map_err(|why| Status::forbidden(resource, name, &why))?;
         }
@@ -90,7 +90,7 @@ impl Objects {
 
     /// The limit ranges of an object's namespace.
     async fn limit_ranges(&self, object: &Value) -> Result<Vec<LimitRange>, Status> {
-        let namespace = object.pointer("/metadata/namespace").and_then(Value::as_str);
+        let namespace = object["metadata"]["namespace"].as_str();
         let ranges = self.load_all(LIMIT_RANGES, namespace, Read::Local).await?;
         ranges.objects.iter().map(typed).collect()
     }
@@ -127,7 +127,7 @@ impl Objects {
 
     /// Rejects a pod whose RuntimeClass does not exist. Validation rejects all others.
     async fn check_runtime_class(&self, name: &str, pod: &Value) -> Result<(), Status> {
-        let class = pod.pointer("/spec/runtimeClassName").and_then(Value::as_str);
+        let class = pod["spec"]["runtimeClassName"].as_str();
         let Some(class) = class.filter(|class| !class.is_empty()) else { return Ok(()) };
         match self.load_class(RUNTIME_CLASSES, class).await {
             Err(status) if status.is_not_found() => {

@@ -282,28 +282,29 @@ pub(super) fn check_matches_path(target: &RequestInfo, body: &Value) -> Result<(
         return Err(Status::bad_request("the body of the request must be an object"));
     };
     let resource = target.resource;
-    let given = |pointer: &str| {
-        body.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty())
+    let given = |path: &[&str]| {
+        let value = path.iter().fold(body, |value, field| &value[field]);
+        value.as_str().filter(|text| !text.is_empty())
     };
-    if let Some(version) = given("/apiVersion").filter(|v| *v != resource.api_version()) {
+    if let Some(version) = given(&["apiVersion"]).filter(|v| *v != resource.api_version()) {
         return Err(Status::bad_request(format!(
             "the API version in the data ({version}) does not match the expected API version ({})",
             resource.api_version()
         )));
     }
-    if let Some(kind) = given("/kind").filter(|kind| *kind != resource.kind) {
+    if let Some(kind) = given(&["kind"]).filter(|kind| *kind != resource.kind) {
         return Err(Status::bad_request(format!(
             "the kind in the data ({kind}) does not match the expected kind ({})",
             resource.kind
         )));
     }
-    let namespace = given("/metadata/namespace");
+    let namespace = given(&["metadata", "namespace"]);
     if resource.namespaced && namespace.is_some_and(|given| Some(given) != target.namespace()) {
         return Err(Status::bad_request(
             "the namespace of the provided object does not match the namespace sent on the request",
         ));
     }
-    match (given("/metadata/name"), target.name.as_deref()) {
+    match (given(&["metadata", "name"]), target.name.as_deref()) {
         (Some(given), Some(name)) if given != name => Err(Status::bad_request(format!(
             "the name of the object ({given}) does not match the name on the URL ({name})"
         ))),

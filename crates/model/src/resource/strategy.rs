@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::{Resource, Typed};
 use crate::validate::{
-    BadValue, ErrorList, FieldPath, meta, read, read_text, text_of, unknown_members,
+    BadValue, ErrorList, FieldPath, from_json, meta, read, read_text, text_of, unknown_members,
 };
 
 /// The behaviour of a kind. Kinds with a Rust type implement [`Typed`] instead.
@@ -150,7 +150,7 @@ pub(crate) const fn typed<K: Typed>() -> &'static dyn Strategy {
 impl<K: Typed> Strategy for TypedStrategy<K> {
     fn decode(&self, json: &[u8], decoded: &mut dyn Any) -> serde_json::Result<()> {
         if let Some(decoded) = decoded.downcast_mut::<Option<K>>() {
-            *decoded = Some(serde_json::from_slice(json)?);
+            *decoded = Some(from_json(json)?);
         }
         Ok(())
     }

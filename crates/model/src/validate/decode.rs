@@ -42,10 +42,15 @@ pub(crate) fn text_of(value: &Value) -> Vec<u8> {
     text
 }
 
+/// Decodes JSON. It checks once that the text is UTF-8, where `from_slice` checks each string.
+pub(crate) fn from_json<T: DeserializeOwned>(text: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_str(str::from_utf8(text).map_err(serde::de::Error::custom)?)
+}
+
 /// Decodes the value's text, like that of stored objects. Decoding the value itself would need a
 /// second decoder for each type: a quarter of this crate's code.
 fn decode<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(text).map_err(|error| {
+    from_json(text).map_err(|error| {
         let (reason, line, column) = (error.to_string(), error.line(), error.column());
         // Clients have sent another text.
         let position = format!(" at line {line} column {column}");
