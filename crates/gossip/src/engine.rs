@@ -504,8 +504,14 @@ impl GossipEngine {
             while let Some((after, timer)) = self.effects.to_schedule() {
                 has_failed_probe |= self.schedule(after, timer);
             }
+            let mut is_notified = false;
             while let Some(notification) = self.effects.to_notify() {
                 self.handle_notification(&notification);
+                is_notified = true;
+            }
+            // Once for all: publishing visits every member, and a merge may add thousands.
+            if is_notified {
+                self.publish();
             }
         }
         self.resume_rounds();
@@ -552,7 +558,6 @@ impl GossipEngine {
             _ => {}
         }
         self.update_config();
-        self.publish();
     }
 
     /// Adapts foca's configuration to the size of the cluster.
