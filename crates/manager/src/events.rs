@@ -29,8 +29,8 @@ const BATCH_MAX: usize = 256;
 /// use only a quarter of the time, up to the longer delay.
 const BATCH_DELAY: Duration = Duration::from_millis(10);
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(250);
-/// How old normal events become before they are written, unless a warning comes: when many pods
-/// start at once, the writes of their events would delay them.
+/// How old normal events become before they are written, unless their batch has a warning: when
+/// many pods start at once, the writes of their events would delay them.
 const NORMAL_EVENT_AGE: Duration = Duration::from_secs(1);
 
 /// Writes events in the background, on a best-effort basis: a failed write is only logged.
@@ -153,7 +153,7 @@ impl EventWriter {
     }
 }
 
-/// Takes the queued events, and waits for more while the first one is too young.
+/// Takes the queued events, and waits until one of them is due.
 async fn collect_batch(
     first: QueuedEvent,
     queue: &mut mpsc::Receiver<QueuedEvent>,
@@ -168,6 +168,10 @@ async fn collect_batch(
         let Some(event) = next else { break };
         due = due.min(Instant::now() + event.time_until_due());
         events.push(event);
+    }
+    // Wait even if the batch is full, but not for an expired timer: that can take a millisecond.
+    if due > Instant::now() {
+        tokio::time::sleep_until(due).await;
     }
     events
 }
@@ -275,6 +279,22 @@ mod tests {
     use pontoon_store::StoreConfig;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_batch_of_normal_events_waits_unless_it_has_a_warning() {
+        let event = |kind| {
+            let (at, message) = (Timestamp::MAX, String::new());
+            let details =
+                EventDetails { kind, reason: "".into(), message, at, component: "", host: None };
+            QueuedEvent { regarding: ObjectReference::default(), details, count: 1, first_at: at }
+        };
+        for (first, is_due) in [(EventType::Normal, false), (EventType::Warning, true)] {
+            let (sender, mut queue) = mpsc::channel(BATCH_MAX);
+            (0..BATCH_MAX).for_each(|_| drop(sender.try_send(event(EventType::Normal))));
+            let batch = collect_batch(event(first), &mut queue).now_or_never();
+            assert_eq!(batch.map(|batch| batch.len()), is_due.then_some(BATCH_MAX));
+        }
+    }
 
     #[tokio::test]
     async fn repeated_events_increase_the_count_of_one_object() {

@@ -19,7 +19,7 @@ pub use node_changes::{Lagged, NodeChanges, SHARED_RESOURCES};
 
 /// Changes buffered for a slow subscriber. One that falls further behind must list everything
 /// again.
-pub(crate) const CHANGES_BUFFERED: usize = 8192;
+const CHANGES_BUFFERED: usize = 8192;
 
 /// The newest known state of all objects.
 pub struct View {

@@ -1,8 +1,9 @@
 //! Runs the scheduler, in rounds. A pending pod starts one at once. Pods that arrive during a round
 //! are scheduled in the next one together, so that their bindings share an fsync. Unschedulable
-//! pods are retried when the cluster changes, and every few seconds. When there is nothing to
+//! pods are retried when the cluster changes, and every 5 to 30 s. When there is nothing to
 //! schedule, running pods are rebalanced.
 
+mod changes;
 mod evictions;
 mod waiting;
 
@@ -21,30 +22,25 @@ use pontoon_model::resource::{self, Resource};
 use pontoon_objects::{Patch, WriteOptions, WrittenPart};
 use pontoon_scheduler::{ClusterSnapshot, Placement, SchedulingOutcome, schedule};
 use serde_json::json;
-use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::context::Leader;
 use crate::events::EventDetails;
-use crate::view::CHANGES_BUFFERED;
+use changes::UnreadChanges;
 use evictions::REBALANCE_INTERVAL;
 use waiting::{depends_on_pods, is_finished, is_pending, unschedulable_condition};
 
-/// All changes that have arrived are read before a scheduling round. A stream of them may delay it
-/// for this long.
-const DELAY_MAX: Duration = Duration::from_millis(5);
-/// With this many unread changes, a round has to wait in any case. It causes thousands itself, and
-/// once the buffer is full, everything has to be read again.
-const UNREAD_MAX: usize = CHANGES_BUFFERED / 2;
 /// Most pods in one scheduling round.
-const BATCH_MAX: usize = 2048;
+const BATCH_MAX: usize = 8192;
 /// Most results that are written at the same time: enough for several log entries.
 const WRITES_MAX: usize = 512;
 /// Delay before unschedulable pods are retried after a change of the cluster.
 const RETRY_AFTER_CHANGE: Duration = Duration::from_millis(100);
-/// Delay before unschedulable pods are retried without a change.
+/// Delay before unschedulable pods are retried without a change; longer if there are thousands.
 const RETRY_WITHOUT_CHANGE: Duration = Duration::from_secs(5);
+const RETRY_DELAY_PER_POD: Duration = Duration::from_millis(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// A pod that waits longer than this for its volumes says why.
 const VOLUMES_EXPECTED_WITHIN: SignedDuration = SignedDuration::from_secs(30);
 /// Delay before the retry if a binding could not be written.
@@ -123,38 +119,30 @@ struct UnschedulablePod {
 impl Scheduling {
     async fn run(&mut self) {
         loop {
-            let mut changes = self.leader.view.subscribe();
+            let mut changes = UnreadChanges::new(self.leader.view.subscribe());
             self.rebuild();
-            // Since when pods have been waiting for the next round.
-            let mut pending_since = None;
-            loop {
-                let now = Instant::now();
-                let round_at = if self.pending.is_empty() {
-                    pending_since = None;
-                    self.retry_at
-                } else {
-                    Some(*pending_since.get_or_insert(now))
-                };
-                let is_late = pending_since.is_some_and(|since| now - since >= DELAY_MAX)
-                    && changes.len() < UNREAD_MAX;
-                let rebalance_at = self.pending.is_empty().then_some(self.rebalance_at);
-                // `biased` prefers changes, so a round starts when all of them have been read.
+            while let Some(unread) = changes.take() {
+                unread.into_iter().for_each(|change| self.apply_change(&change));
+                if !self.pending.is_empty() || self.is_retry_due() {
+                    changes.collect_during(self.schedule_round()).await;
+                    // A round that writes nothing has not let other tasks run.
+                    tokio::task::yield_now().await;
+                    continue;
+                }
                 tokio::select! {
                     biased;
-                    change = changes.recv(), if !is_late => match change {
-                        Ok(change) => self.apply_change(&change),
-                        // Changes were lost, so start again.
-                        Err(RecvError::Lagged(_)) => break,
-                        Err(RecvError::Closed) => return,
-                    },
-                    () = sleep_until(round_at) => {
-                        self.schedule_round().await;
-                        pending_since = None;
+                    () = tokio::time::sleep_until(self.rebalance_at) => {
+                        changes.collect_during(self.rebalance()).await;
                     }
-                    () = sleep_until(rebalance_at) => self.rebalance().await,
+                    () = changes.wait() => {}
+                    () = sleep_until(self.retry_at) => {}
                 }
             }
         }
+    }
+
+    fn is_retry_due(&self) -> bool {
+        self.retry_at.is_some_and(|at| at <= Instant::now())
     }
 
     /// Starts again from the complete watch cache.
@@ -171,9 +159,6 @@ impl Scheduling {
     /// Applies a change of the watch cache to the snapshot and the pending pods.
     fn apply_change(&mut self, change: &CacheChange) {
         let key = &change.key;
-        if !change.concerns_scheduler() {
-            return;
-        }
         if key.is(resource::PODS) {
             self.apply_pod((key.namespace().to_owned(), key.name.clone()), change.new.as_deref());
         } else if key.is(resource::NODES) {
@@ -236,16 +221,19 @@ impl Scheduling {
 
     /// The cluster has changed, so retry the unschedulable pods soon.
     fn retry_soon(&mut self) {
-        if !self.unschedulable.is_empty()
-            && self.retry_at.is_none_or(|at| at > Instant::now() + RETRY_AFTER_CHANGE)
-        {
-            self.retry_at = Some(Instant::now() + RETRY_AFTER_CHANGE);
+        if !self.unschedulable.is_empty() {
+            self.retry_within(RETRY_AFTER_CHANGE);
         }
+    }
+
+    fn retry_within(&mut self, delay: Duration) {
+        let latest = Instant::now() + delay;
+        self.retry_at = Some(self.retry_at.map_or(latest, |at| at.min(latest)));
     }
 
     /// Schedules the pending pods, and writes the results.
     async fn schedule_round(&mut self) {
-        if self.retry_at.is_some_and(|at| at <= Instant::now()) {
+        if self.is_retry_due() {
             (self.retry_at, self.waits_for_pods) = (None, false);
             for (key, UnschedulablePod { pod, .. }) in &self.unschedulable {
                 self.pending.entry(key.clone()).or_insert_with(|| pod.clone());
@@ -265,14 +253,19 @@ impl Scheduling {
         let Some(placements) = catch_panic(|| schedule(&mut self.snapshot, &pods, seed)) else {
             return self.recover_from_panic(keys, pods);
         };
-        let placed = pods.iter().zip(&placements);
+        let mut placed: Vec<_> = pods.iter().zip(&placements).collect();
+        // A node whose pods are bound together gets them in one message, and answers with one.
+        placed.sort_by_key(|(_, placement)| match &placement.outcome {
+            SchedulingOutcome::Node(node) => Ok(node),
+            SchedulingOutcome::Unschedulable(_) => Err(()),
+        });
         let writes: Vec<_> =
-            placed.map(|(pod, placement)| self.apply_placement(pod, placement)).collect();
+            placed.iter().map(|(pod, placement)| self.apply_placement(pod, placement)).collect();
         let outcomes: Vec<PodOutcome> =
             futures::stream::iter(writes).buffered(WRITES_MAX).collect().await;
         let mut has_failed_write = false;
         let mut unschedulable = Vec::new();
-        for ((pod, placement), outcome) in pods.iter().zip(&placements).zip(outcomes) {
+        for ((pod, placement), outcome) in placed.into_iter().zip(outcomes) {
             let key = (placement.namespace.clone(), placement.name.clone());
             match outcome {
                 PodOutcome::Bound => {
@@ -293,10 +286,13 @@ impl Scheduling {
             }
         }
         self.preempt(unschedulable).await;
-        if !self.unschedulable.is_empty() && self.retry_at.is_none() {
-            let delay =
-                if has_failed_write { RETRY_AFTER_FAILED_WRITE } else { RETRY_WITHOUT_CHANGE };
-            self.retry_at = Some(Instant::now() + delay);
+        if !self.unschedulable.is_empty() {
+            let count = u32::try_from(self.unschedulable.len()).unwrap_or(u32::MAX);
+            let delay = match has_failed_write {
+                true => RETRY_AFTER_FAILED_WRITE,
+                false => (RETRY_DELAY_PER_POD * count).clamp(RETRY_WITHOUT_CHANGE, RETRY_DELAY_MAX),
+            };
+            self.retry_within(delay);
         }
     }
 
@@ -508,8 +504,6 @@ fn reference(pod: &Pod) -> ObjectReference {
 /// Sleeps until this time; `None`: forever.
 async fn sleep_until(when: Option<Instant>) {
     match when {
-        // Even an expired timer can take a millisecond.
-        Some(when) if when <= Instant::now() => {}
         Some(when) => tokio::time::sleep_until(when).await,
         None => std::future::pending().await,
     }
