@@ -1,0 +1,204 @@
+//! Tests of the checks of nodes.
+
+use pontoon_cluster::identity::NodeRole;
+use pontoon_cluster::identity::authority::Authority;
+use pontoon_cluster::listen;
+use pontoon_cluster::ports::Ports;
+use pontoon_cluster::records::NodeRecord;
+use pontoon_cluster::testing;
+use pontoon_cluster::testing::credentials;
+use pontoon_cluster::tls::ALPN_H2;
+use pontoon_gossip::MemberMeta;
+use pontoon_store::StoreConfig;
+use rustls::crypto::CryptoProvider;
+
+use super::*;
+
+/// All nodes: only `n`, with a heartbeat at this second by its own clock.
+fn only_node(heartbeat: i64, liveness: Option<Liveness>) -> [NodeState; 1] {
+    let heartbeat = Timestamp::from_second(heartbeat).ok();
+    [NodeState { name: "n".to_owned(), liveness, heartbeat, ..NodeState::default() }]
+}
+
+#[test]
+fn an_agent_without_new_heartbeats_counts_as_silent() {
+    let start = Instant::now();
+    let at = |seconds| start + Duration::from_secs(seconds);
+    let mut heartbeats = Heartbeats::default();
+    heartbeats.update(&only_node(7, None), at(0));
+    heartbeats.update(&only_node(7, None), at(90));
+    assert!(!heartbeats.is_silent("n", at(90)));
+    assert!(heartbeats.is_silent("n", at(91)));
+    heartbeats.update(&only_node(5, None), at(91));
+    assert!(!heartbeats.is_silent("n", at(91)), "also when its clock was set back");
+    heartbeats.update(&only_node(5, Some(Liveness::DaemonDown)), at(200));
+    assert!(!heartbeats.is_silent("n", at(201)), "its daemon was down");
+    heartbeats.update(&[], at(300));
+    assert!(!heartbeats.is_silent("n", at(300)), "its Node object was deleted");
+}
+
+/// Probes a machine that does not get the first packet, and accepts the next connection soon.
+/// Returns the answer, and the number of attempts.
+async fn probe_with_a_lost_packet() -> (io::Result<bool>, u32) {
+    let attempts = std::cell::Cell::new(0);
+    let connect = || {
+        attempts.set(attempts.get() + 1);
+        let is_lost = attempts.get() == 1;
+        async move {
+            if is_lost {
+                std::future::pending::<()>().await;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            io::Result::Ok(())
+        }
+    };
+    let answer = is_accepted(PROBE_TIMEOUT, connect).await;
+    (answer, attempts.get())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_lost_packet_does_not_make_a_node_lost() {
+    let (answer, attempts) = probe_with_a_lost_packet().await;
+    assert!(answer.unwrap());
+    assert_eq!(attempts, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_does_not_run_in_time_does_not_make_a_node_lost() {
+    // The kernel runs this process again after a second.
+    let pause = tokio::time::advance(Duration::from_secs(1));
+    let ((answer, _), ()) = tokio::join!(probe_with_a_lost_packet(), pause);
+    assert!(answer.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_machine_is_lost_when_the_time_is_over() {
+    let probe = is_accepted(PROBE_TIMEOUT, std::future::pending::<io::Result<()>>);
+    let rounding = Duration::from_millis(10);
+    let answer = timeout(PROBE_TIMEOUT + rounding, probe).await.unwrap();
+    assert_eq!(answer.unwrap_err().kind(), ErrorKind::TimedOut);
+}
+
+/// The only node, `n`: its API on loopback, and its record.
+struct TestNode {
+    records: ClusterRecords,
+    stop: CancellationToken,
+    _dir: tempfile::TempDir,
+}
+
+impl TestNode {
+    async fn start(tls: &Tls) -> Self {
+        let provider = pontoon_cluster::tls::provider();
+        drop(CryptoProvider::install_default(provider.as_ref().clone()));
+        let listener = listen::bind(loopback(0)).await.unwrap();
+        let node_api = listener.local_addr().unwrap().port();
+        let stop = CancellationToken::new();
+        let (tls, protocols) = (tls.clone(), &[ALPN_H2, ALPN_HTTP1]);
+        let serve = |_, _| async {};
+        tokio::spawn(listen::serve_tls(listener, tls, protocols, stop.clone(), serve));
+        let dir = tempfile::tempdir().unwrap();
+        let records = ClusterRecords::new(testing::store(StoreConfig::new(dir.path(), 1)).await);
+        let record = NodeRecord {
+            raft_id: 2,
+            address: loopback(0).ip(),
+            ports: Ports { node_api, ..Ports::default() },
+            ..testing::node_record("n", NodeRole::Worker)
+        };
+        records.add_node(&record, |_| Ok(())).await.unwrap();
+        Self { records, stop, _dir: dir }
+    }
+}
+
+impl Drop for TestNode {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+fn loopback(port: u16) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], port))
+}
+
+/// What gossip says about the node, with an address and a port at which nothing listens.
+fn gossip(status: GossipStatus) -> [GossipMember; 1] {
+    let tags = [("node-api-port".to_owned(), "1".to_owned())].into();
+    [GossipMember {
+        name: "n".to_owned(),
+        address: loopback(1),
+        status,
+        meta: MemberMeta { tags, ..MemberMeta::default() },
+        incarnation: u64::MAX,
+        since_ms: 0,
+    }]
+}
+
+/// Any node can spread false gossip: that another one is dead, or has another address.
+#[tokio::test]
+async fn a_node_that_responds_at_its_recorded_address_is_alive() {
+    let authority = Authority::create("c").unwrap();
+    let tls = Tls::new(credentials(&authority, &authority, NodeRole::Worker)).unwrap();
+    let node = TestNode::start(&tls).await;
+    let view = View::new(pontoon_controllers::ClusterSettings::default());
+    let check = LivenessCheck {
+        cluster: "c",
+        view: &view,
+        records: &node.records,
+        tls: &tls,
+        heartbeats: &Heartbeats::default(),
+        started_at: Instant::now(),
+    };
+    let mut verified = VerifiedNodes::default();
+    for status in [GossipStatus::Failed, GossipStatus::Left] {
+        check.update_liveness(&only_node(7, None), &gossip(status), &mut verified).await;
+        assert_eq!(view.read().liveness("n"), Some(Liveness::Alive), "{status:?}");
+    }
+}
+
+/// Gossip has a key of its own, which the node can still use for a while.
+#[tokio::test]
+async fn a_node_that_a_ca_rotation_has_locked_out_is_lost_at_once() {
+    // Each CA has a name of its own.
+    let [former, current] = ["c", "c-2"].map(|id| Authority::create(id).unwrap());
+    let tls_with = |ca| Tls::new(credentials(ca, ca, NodeRole::Manager)).unwrap();
+    let (node_tls, leader_tls) = (tls_with(&former), tls_with(&former));
+    let node = TestNode::start(&node_tls).await;
+    let view = View::new(pontoon_controllers::ClusterSettings::default());
+    let check = LivenessCheck {
+        cluster: "c",
+        view: &view,
+        records: &node.records,
+        tls: &leader_tls,
+        heartbeats: &Heartbeats::default(),
+        started_at: Instant::now(),
+    };
+    let mut verified = VerifiedNodes::default();
+    // Checks the node until it has this liveness. A busy machine may need several checks.
+    let mut wait_for = async |before: Option<Liveness>, expected: Liveness| {
+        let gossip = gossip(GossipStatus::Alive);
+        let checks = async {
+            while view.read().liveness("n") != Some(expected) {
+                check.update_liveness(&only_node(7, before), &gossip, &mut verified).await;
+            }
+        };
+        timeout(Duration::from_secs(20), checks).await.unwrap();
+    };
+    wait_for(None, Liveness::Alive).await;
+    // The rotation ends without the node.
+    leader_tls.set_credentials(credentials(&current, &current, NodeRole::Manager)).unwrap();
+    wait_for(Some(Liveness::Alive), Liveness::Lost).await;
+    // It has joined again.
+    node_tls.set_credentials(credentials(&current, &current, NodeRole::Manager)).unwrap();
+    wait_for(Some(Liveness::Lost), Liveness::Alive).await;
+}
+
+#[test]
+fn nodes_are_verified_in_turns_and_lost_ones_first() {
+    let node = |number| NodeState { name: format!("n{number}"), ..NodeState::default() };
+    let mut nodes: Vec<NodeState> = (1..2 * VERIFICATIONS_MAX).map(node).collect();
+    nodes.push(NodeState { is_recorded_lost: true, ..node(0) });
+    let mut verified = VerifiedNodes::default();
+    let [first, second] = [(); 2].map(|()| verified.take_turns(nodes.iter().collect()));
+    assert_eq!((first.len(), first[0].name.as_str()), (VERIFICATIONS_MAX, "n0"));
+    let asked: BTreeSet<_> = first.iter().chain(&second).map(|node| &node.name).collect();
+    assert_eq!(asked.len(), nodes.len());
+}
