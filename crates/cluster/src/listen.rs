@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::identity::certificate::CertifiedPeer;
-use crate::tls::{Tls, set_keepalive};
+use crate::tls::{ALPN_STORE, Tls, set_keepalive};
 use limit::{ConnectionLimit, ConnectionPermit};
 
 /// Maximum number of connections per port, or fewer if the limit of open files is low. Excess ones
@@ -35,6 +35,8 @@ const CONNECTIONS_MIN: usize = 16;
 /// A port accepts one connection for this many files that may be open, so that enough file
 /// descriptors are left for everything else. Without one the raft log would fail.
 const OPEN_FILES_PER_CONNECTION: usize = 5;
+/// The same for the manager port. Each node needs a connection, and only nodes can keep one.
+const OPEN_FILES_PER_NODE_CONNECTION: usize = 3;
 /// How many connections the kernel queues until they are accepted.
 const BACKLOG: u32 = 1024;
 /// Maximum number of unfinished TLS handshakes per port. Excess connections are closed.
@@ -152,8 +154,11 @@ async fn serve_tls_within<F, S>(
         + 'static,
     F: Future<Output = ()> + Send + 'static,
 {
+    let is_manager_port = protocols.contains(&ALPN_STORE);
+    let files_each =
+        if is_manager_port { OPEN_FILES_PER_NODE_CONNECTION } else { OPEN_FILES_PER_CONNECTION };
     // No text for excess connections: clients expect TLS.
-    let mut acceptor = Acceptor::new(listener, connections_max(), "");
+    let mut acceptor = Acceptor::new(listener, connections_max(files_each), "");
     let anonymous = Arc::new(Semaphore::new(ANONYMOUS_MAX));
     let tasks = TaskTracker::new();
     while let Some((stream, permit)) = acceptor.next(&stop).await {
@@ -210,7 +215,7 @@ pub async fn serve_plain<F, S>(
     S: Fn(TcpStream) -> F,
     F: Future<Output = ()> + Send + 'static,
 {
-    let mut acceptor = Acceptor::new(listener, connections_max(), refusal);
+    let mut acceptor = Acceptor::new(listener, connections_max(OPEN_FILES_PER_CONNECTION), refusal);
     let tasks = TaskTracker::new();
     while let Some((stream, permit)) = acceptor.next(&stop).await {
         let (serving, stop) = (serve(stream), stop.clone());
@@ -263,10 +268,10 @@ async fn serve_anonymous(
 
 /// The maximum number of connections to a port: [`CONNECTIONS_MAX`], or fewer if the limit of open
 /// files is low.
-fn connections_max() -> usize {
+fn connections_max(files_each: usize) -> usize {
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let files = files.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX);
-    (files / OPEN_FILES_PER_CONNECTION).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX)
+    (files / files_each).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX)
 }
 
 /// A listener with a connection limit.
@@ -328,7 +333,7 @@ impl Acceptor {
             tracing::warn!(
                 port,
                 client = %client.ip(),
-                limit = connections_max(),
+                limit = self.limit.max,
                 "too many connections to this port or from this client: new ones are closed (logged once an hour); if fewer than \
                  100000 files may be open (LimitNOFILE), raise that limit"
             );

@@ -5,8 +5,8 @@
 //!
 //! MANAGER is the address of a manager's port, and TOKEN a worker's join token. The nodes have the
 //! addresses from 198.18.0.1 on, all of which must lead here. Prints a line when all nodes have
-//! their assignments, and one with results when they have received and reported this number of
-//! pods.
+//! joined, one when they have their assignments, and one with results when they have received and
+//! reported this number of pods.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::error::Error;
@@ -24,7 +24,7 @@ use pontoon_cluster::identity::token::JoinToken;
 use pontoon_cluster::known_nodes::ManagerAddress;
 use pontoon_cluster::ports::{GOSSIP_PORT, NODE_PORT, Ports};
 use pontoon_cluster::rpc::client::{ManagerClient, call_without_certificate};
-use pontoon_cluster::rpc::lines::JsonLines;
+use pontoon_cluster::rpc::lines::{ACCEPT_COMPRESSED, JsonLines};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, Tls};
 use pontoon_cluster::{listen, tags};
 use pontoon_gossip::MemberMeta;
@@ -33,7 +33,6 @@ use pontoon_manager::report::WireReport;
 use pontoon_store::PROTOCOL;
 use serde::Deserialize;
 use serde_json::json;
-use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -52,7 +51,7 @@ const START_TIME: Duration = Duration::from_secs(1);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 const RECONNECTS: usize = 20;
 /// How often a node reports its status, as real ones do.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 type Res<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -103,6 +102,7 @@ struct JoinReply {
 }
 
 /// A node that has joined.
+#[derive(Clone)]
 struct JoinedNode {
     name: String,
     address: Ipv4Addr,
@@ -144,6 +144,14 @@ impl ClusterToJoin {
         let client = ManagerClient::new(tls, managers);
         let node = JoinedNode { name, address, client, gossip_key };
         node.report(&[node.status()?]).await?;
+        // In a large cluster, the last node joins minutes later.
+        let beating = node.clone();
+        tokio::spawn(async move {
+            if let Err(error) = beating.send_heartbeats().await {
+                eprintln!("{}: {error}", beating.name);
+                std::process::exit(1);
+            }
+        });
         Ok(node)
     }
 }
@@ -219,10 +227,12 @@ impl JoinedNode {
         Ok(WireReport::PodStatus { namespace, name, uid, status })
     }
 
-    /// Opens a stream of assignments, which begins with all that exist.
+    /// Opens a stream of assignments, which begins with all that exist. The other nodes come
+    /// compressed, and are not read: real nodes do that with their own CPUs.
     async fn assignments(&self) -> Res<JsonLines> {
         let path = format!("/v1/assignments?protocol={PROTOCOL}");
-        let stream = self.client.send_checked(Method::GET, &path, bytes::Bytes::new()).await?;
+        let client = self.client.accepting(ACCEPT_COMPRESSED);
+        let stream = client.send_checked(Method::GET, &path, bytes::Bytes::new()).await?;
         Ok(JsonLines::new(stream.into_body()))
     }
 
@@ -237,29 +247,38 @@ impl JoinedNode {
         self.assignments().await
     }
 
-    /// Receives assignments, and reports.
-    async fn run(&self, progress: &mpsc::UnboundedSender<NodeProgress>) -> Res<()> {
-        let mut events = self.reconnect().await?;
-        let (mut has_list, mut known, mut starting) = (false, HashSet::new(), Vec::new());
-        let mut start_ends = Instant::now();
+    /// Reports the node's status regularly.
+    async fn send_heartbeats(&self) -> Res<()> {
         // As in a real cluster, the nodes do not report all at once.
         let phase = HEARTBEAT_INTERVAL * u32::from(self.address.octets()[3]) / 256;
         let mut heartbeat = interval_at(Instant::now() + phase, HEARTBEAT_INTERVAL);
         loop {
+            heartbeat.tick().await;
+            self.report(&[self.status()?]).await?;
+        }
+    }
+
+    /// Receives assignments, and reports the pods.
+    async fn run(&self, progress: &mpsc::UnboundedSender<NodeProgress>) -> Res<()> {
+        let mut events = self.reconnect().await?;
+        let (mut has_list, mut known, mut starting) = (false, HashSet::new(), Vec::new());
+        let mut start_ends = Instant::now();
+        loop {
             tokio::select! {
-                event = events.next::<Box<RawValue>>() => {
+                event = events.next_line() => {
                     // A manager disconnects slow nodes. They try again, as real ones do.
                     let Ok(Some(event)) = event else {
                         events = self.reconnect().await?;
                         continue;
                     };
-                    if event.get() == r#""complete""# && !std::mem::replace(&mut has_list, true) {
+                    let event = event.trim_ascii_end();
+                    if event == br#""complete""# && !std::mem::replace(&mut has_list, true) {
                         progress.send(NodeProgress::Ready)?;
                     }
                     // The name of the event, its kind, and the object.
-                    let pod = event.get().strip_prefix(r#"{"put":{"kind":"pod","object":"#);
-                    let Some(pod) = pod.and_then(|pod| pod.strip_suffix("}}")) else { continue };
-                    let pod: AssignedPod = serde_json::from_str(pod)?;
+                    let pod = event.strip_prefix(br#"{"put":{"kind":"pod","object":"#);
+                    let Some(pod) = pod.and_then(|pod| pod.strip_suffix(b"}}")) else { continue };
+                    let pod: AssignedPod = serde_json::from_slice(pod)?;
                     if known.insert(pod.metadata.uid.clone()) {
                         if starting.is_empty() {
                             start_ends = Instant::now() + START_TIME;
@@ -274,7 +293,6 @@ impl JoinedNode {
                     self.report(&reports).await?;
                     progress.send(NodeProgress::Running(reports.len()))?;
                 }
-                _ = heartbeat.tick() => self.report(&[self.status()?]).await?,
             }
         }
     }
@@ -327,6 +345,7 @@ async fn main() -> Res<()> {
     };
     let nodes = join(manager.parse()?, token.parse()?, node_count.parse()?).await?;
     let node_count = nodes.len();
+    println!("joined");
     let (sender, progress) = mpsc::unbounded_channel();
     for node in nodes {
         let sender = sender.clone();

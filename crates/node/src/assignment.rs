@@ -1,12 +1,14 @@
 //! The assignment stream: a manager sends each node a list, then a watch, of all objects that the
 //! node needs. These are its pods, what they reference, and the cluster's services and nodes.
 
+pub(crate) mod compressed;
 pub(crate) mod disk_cache;
 pub(crate) mod dispatch;
 mod encode;
 pub(crate) mod follow;
 pub(crate) mod leaderless;
 mod older_nodes;
+mod pacing;
 pub(crate) mod reboots;
 
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 /// One event of the stream, a line of JSON.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum AssignmentEvent {
     /// A full list begins. At [`AssignmentEvent::Complete`] it replaces all that the node received
@@ -49,7 +51,9 @@ pub(crate) enum AssignmentEvent {
     Gossip { keys: Vec<GossipKey> },
     /// A change of the DNS records of a dialect's domain.
     #[serde(rename = "name")]
-    DnsChange(Box<RawValue>),
+    DnsChange(Arc<RawValue>),
+    /// Many events, compressed. Only nodes that ask for it with the `Accept` header get it.
+    Compressed(Arc<str>),
     /// A keepalive.
     Ping,
     /// A keepalive of a manager that has contact with the leader: the node has received all changes

@@ -133,7 +133,7 @@ pub(crate) trait DnsDomain: Send + Sync {
 /// All DNS records of a [`DnsDomain`].
 pub(crate) trait DnsRecords: Any + Send + Sync {
     /// The changes since earlier records, for [`DnsDomain::apply`]. Without these, all records.
-    fn since(&self, earlier: Option<&dyn DnsRecords>) -> Vec<Box<RawValue>>;
+    fn since(&self, earlier: Option<&dyn DnsRecords>) -> Vec<Arc<RawValue>>;
 
     /// The records for the cache on disk.
     fn to_json(&self) -> Box<RawValue>;

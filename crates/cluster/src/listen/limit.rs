@@ -9,7 +9,7 @@ const RESERVED_DIVISOR: usize = 8;
 
 /// The connections to one port, and their limit.
 pub(super) struct ConnectionLimit {
-    max: usize,
+    pub(super) max: usize,
     /// The limit of each client but this machine, whose users share one address.
     client_max: usize,
     /// The number of connections of each client, by its [`client_key`].

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use http::{Method, Request, Response, StatusCode};
+use http::header::ACCEPT;
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -42,6 +43,8 @@ const ERROR_CACHE_DURATION: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub struct ManagerClient {
     shared: Arc<ManagerClientInner>,
+    /// The `Accept` header of all requests.
+    accept: Option<HeaderValue>,
 }
 
 /// What clones of a client share.
@@ -76,7 +79,14 @@ impl ManagerClient {
                 managers,
                 connection: AsyncMutex::default(),
             }),
+            accept: None,
         }
+    }
+
+    /// A client with the same connection, whose requests have this `Accept` header.
+    #[must_use]
+    pub fn accepting(&self, media_type: &'static str) -> Self {
+        Self { accept: Some(HeaderValue::from_static(media_type)), ..self.clone() }
     }
 
     /// A client with the same list of managers, but its own connection.
@@ -170,11 +180,12 @@ impl ManagerClient {
                 Ok(connected) => connected,
                 Err(message) => return Err(RpcError::unavailable(message)),
             };
-            let request = Request::builder()
+            let mut request = Request::builder()
                 .method(method.clone())
                 .uri(format!("https://{ANY_MANAGER}{path}"))
                 .body(full(body.clone()))
                 .map_err(|e| RpcError::bad_request(format!("invalid request {path}: {e}")))?;
+            request.headers_mut().extend(self.accept.clone().map(|value| (ACCEPT, value)));
             match sender.send_request(request).await {
                 Ok(response) => {
                     // It is alive but has no quorum. Another manager may have one.

@@ -1,10 +1,11 @@
 //! Streaming responses: newline-delimited JSON that ends when the reader disconnects. A stream
 //! without data for a few seconds counts as dead, so the sender must send keepalives.
 
+use std::io::BufRead;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use http::Response;
 use http_body_util::{BodyExt, StreamBody};
@@ -17,13 +18,15 @@ use super::{Body, RpcError};
 
 /// How often the sender of a stream sends a keepalive.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// The `Accept` header of a reader that understands lines with many compressed events.
+pub const ACCEPT_COMPRESSED: &str = "application/jsonl;compressed=deflate";
 /// A stream without data for this long is dead.
 const SILENCE_MAX: Duration = Duration::from_secs(6);
 /// A frame with this many bytes is sent, even if more values are ready.
 const FRAME_BYTES: usize = 16 << 10;
 /// The longest line. An object has at most 1.5 MB; its JSON with the API's metadata is somewhat
 /// larger.
-const LINE_BYTES_MAX: usize = 8 << 20;
+pub const LINE_BYTES_MAX: usize = 8 << 20;
 
 /// Streams the values as a response until `stopped` completes.
 pub fn stream_response<T: Serialize + Send + 'static>(
@@ -45,6 +48,23 @@ pub fn stream_response<T: Serialize + Send + 'static>(
     Response::new(BodyExt::boxed_unsync(StreamBody::new(frames.take_until(Box::pin(stopped)))))
 }
 
+/// The value in a line; `None` if it is unknown, as events of a newer manager may be.
+///
+/// # Errors
+/// When the line is not valid JSON.
+pub fn decode_line<T: DeserializeOwned>(line: &[u8]) -> Result<Option<T>, RpcError> {
+    match serde_json::from_slice(line) {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if error.is_data() => {
+            tracing::debug!(%error, "skipped an unknown event from a manager");
+            Ok(None)
+        }
+        Err(error) => Err(RpcError::unavailable(format!(
+            "a manager sent a line that cannot be read: {error}"
+        ))),
+    }
+}
+
 /// Reads a stream of JSON lines.
 pub struct JsonLines {
     body: Incoming,
@@ -62,30 +82,27 @@ impl JsonLines {
     /// # Errors
     /// When a line is too long or not valid JSON.
     pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, RpcError> {
+        while let Some(line) = self.next_line().await? {
+            if let Some(value) = decode_line(&line)? {
+                return Ok(Some(value));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The next line with its newline, or `None` when the stream has ended or is dead.
+    ///
+    /// # Errors
+    /// When the line is too long.
+    pub async fn next_line(&mut self) -> Result<Option<BytesMut>, RpcError> {
         // How many bytes of the buffer are known to contain no newline.
         let mut searched = 0;
         loop {
-            let newline = self.buffer[searched..].iter().position(|byte| *byte == b'\n');
-            if let Some(newline) = newline {
-                let line = self.buffer.split_to(searched + newline);
-                // Skip the newline itself.
-                self.buffer.advance(1);
-                match serde_json::from_slice(&line) {
-                    Ok(value) => return Ok(Some(value)),
-                    // A newer manager may send events that this version does not know.
-                    Err(error) if error.is_data() => {
-                        tracing::debug!(%error, "skipped an unknown event from a manager");
-                        searched = 0;
-                        continue;
-                    }
-                    Err(error) => {
-                        return Err(RpcError::unavailable(format!(
-                            "a manager sent a line that cannot be read: {error}"
-                        )));
-                    }
-                }
+            // Unlike `position`, this compares many bytes at once. It cannot fail in memory.
+            searched += (&self.buffer[searched..]).skip_until(b'\n').unwrap_or_default();
+            if self.buffer[..searched].ends_with(b"\n") {
+                return Ok(Some(self.buffer.split_to(searched)));
             }
-            searched = self.buffer.len();
             if searched > LINE_BYTES_MAX {
                 return Err(RpcError::unavailable("a manager sent a line that is too long"));
             }

@@ -1,6 +1,7 @@
 //! The manager's side of the assignment stream: filters the watch cache for what one node needs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,20 +10,22 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use pontoon_cluster::gossip_keys::GossipKeys;
 use pontoon_cluster::known_nodes::KnownNode;
 use pontoon_cluster::records::{Authorities, NodeRecord, manager_addresses};
-use pontoon_cluster::rpc::lines::KEEPALIVE_INTERVAL;
 use pontoon_controllers::volumes::{is_claim_used_on, is_needed_on, volumes_on};
 use pontoon_controllers::{CacheChange, CachedObject, Key};
-use pontoon_manager::view::{Lagged, View};
+use pontoon_manager::view::{Lagged, NodeChanges, View};
 use pontoon_model::names::ANNOTATION_ATTACHMENTS;
 use pontoon_model::pod_references::{self, PodReference};
 use pontoon_model::resource::{self, Resource};
 use pontoon_model::volumes::volume_name;
 use pontoon_store::PROTOCOL;
 use tokio::sync::{mpsc, watch};
+use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use super::compressed::ListCompressor;
 use super::encode::{ServedFeatures, assigned_json};
+use super::pacing::StreamPacing;
 use super::{AssignedKind, AssignmentEvent};
 use crate::dialect::LatestDnsRecords;
 
@@ -46,6 +49,28 @@ pub(crate) struct AssignmentSource {
     pub domain: Option<watch::Receiver<LatestDnsRecords>>,
     /// Whether this manager is in contact with the leader.
     pub leader_contact: watch::Receiver<bool>,
+    pub shared: Arc<SharedByStreams>,
+}
+
+/// The state that all streams of a manager have in common.
+#[derive(Default)]
+pub(crate) struct SharedByStreams {
+    pacing: StreamPacing,
+    objects: ListCompressor,
+    dns_records: ListCompressor,
+}
+
+/// Who reads a stream.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StreamReader {
+    /// The node of this manager.
+    OwnNode,
+    OtherNode {
+        /// The newest protocol version that it supports.
+        protocol: u32,
+        /// Whether it can read [`AssignmentEvent::Compressed`].
+        decompresss: bool,
+    },
 }
 
 /// Why a stream ends: the node has disconnected or was removed, or this manager stops.
@@ -53,17 +78,15 @@ struct Ended;
 
 impl AssignmentSource {
     /// Starts a node's stream. It ends when the node disconnects or is removed, or with `stop`.
-    /// `protocol` is the newest protocol version that the node supports; `None` for this manager's
-    /// own node.
     #[must_use]
     pub(crate) fn events(
         &self,
         node: &NodeRecord,
-        protocol: Option<u32>,
+        reader: StreamReader,
         stop: CancellationToken,
     ) -> mpsc::Receiver<AssignmentEvent> {
         let (out, events) = mpsc::channel(EVENTS_BUFFERED);
-        let stream = NodeWatch::new(self.clone(), node, protocol, out);
+        let stream = NodeWatch::new(self.clone(), node, reader, out);
         let streaming = async move {
             tokio::select! {
                 _ = stream.run() => {}
@@ -78,6 +101,8 @@ impl AssignmentSource {
 /// Kind, namespace and name of an object.
 type AssignedObjectId = (AssignedKind, String, String);
 
+type ListedObjects = Vec<(AssignedKind, Arc<CachedObject>)>;
+
 /// One node's stream, with what the node has received so far.
 struct NodeWatch {
     source: AssignmentSource,
@@ -85,6 +110,8 @@ struct NodeWatch {
     node_id: u64,
     /// Whether this is the manager's own node.
     is_own: bool,
+    /// Whether the node can read compressed events.
+    decompresss: bool,
     serves: ServedFeatures,
     /// Whether the node records have changed since the node has received them, and when it may
     /// receive them again.
@@ -104,15 +131,23 @@ impl NodeWatch {
     fn new(
         source: AssignmentSource,
         node: &NodeRecord,
-        protocol: Option<u32>,
+        reader: StreamReader,
         out: mpsc::Sender<AssignmentEvent>,
     ) -> Self {
+        let (protocol, decompresss) = match reader {
+            StreamReader::OwnNode => (PROTOCOL, false),
+            StreamReader::OtherNode { protocol, decompresss } => (protocol, decompresss),
+        };
+        let is_own = reader == StreamReader::OwnNode;
+        // A manager already has the DNS records that it sends.
+        let domain = source.domain.filter(|_| !is_own);
         Self {
-            source,
+            source: AssignmentSource { domain, ..source },
             node: node.name.clone(),
             node_id: node.node_id,
-            is_own: protocol.is_none(),
-            serves: ServedFeatures::of(protocol.unwrap_or(PROTOCOL)),
+            is_own,
+            decompresss,
+            serves: ServedFeatures::of(protocol),
             has_unsent_records: false,
             records_from: Instant::now(),
             has_seen_record: false,
@@ -129,12 +164,9 @@ impl NodeWatch {
 
     async fn list_and_watch(mut self) -> Result<(), Ended> {
         loop {
-            // Subscribed before the full list is read: a change in between is sent twice, never
-            // lost.
-            let mut changes = self.source.view.subscribe_node(&self.node);
-            self.send_full_list().await?;
-            self.send_dns_changes().await?;
-            let mut ping = tokio::time::interval(KEEPALIVE_INTERVAL);
+            let mut changes = self.list_in_turn().await?;
+            let mut ping = self.source.shared.pacing.keepalives();
+            let mut is_first_ping = true;
             loop {
                 // `biased` prefers changes: a keepalive says that the node has received them.
                 tokio::select! {
@@ -165,14 +197,61 @@ impl NodeWatch {
                         changed?;
                         self.send_dns_changes().await?;
                     }
+                    // The node learns at once that it is up to date. Without tokio's budget this
+                    // is not ready, as changes may then only seem to be absent.
+                    () = consume_budget(), if is_first_ping => {
+                        is_first_ping = false;
+                        self.send_keepalive().await?;
+                    }
                     _ = ping.tick() => self.send_keepalive().await?,
                 }
             }
         }
     }
 
+    /// Waits for the stream's turn, and then sends the full list. Returns the changes after it.
+    async fn list_in_turn(&mut self) -> Result<NodeChanges, Ended> {
+        if self.is_own {
+            return self.list().await;
+        }
+        // A node that is removed while it waits must not be taken for a new one.
+        let records = self.source.node_records.borrow().clone();
+        self.own_record(&records)?;
+        let shared = Arc::clone(&self.source.shared);
+        let (mut turn, mut ping) = (pin!(shared.pacing.turn()), shared.pacing.keepalives());
+        loop {
+            tokio::select! {
+                biased;
+                turn = &mut turn => return turn.run(self.out.clone(), self.list()).await,
+                // It must not wait for a slow node, since the turn may come meanwhile.
+                _ = ping.tick() => drop(self.out.try_send(AssignmentEvent::Ping)),
+                () = self.out.closed() => return Err(Ended),
+            }
+        }
+    }
+
+    async fn list(&mut self) -> Result<NodeChanges, Ended> {
+        // Subscribed before the full list is read: a change in between is sent twice, never lost.
+        let changes = self.source.view.subscribe_node(&self.node);
+        self.send_full_list().await?;
+        self.send_dns_changes().await?;
+        Ok(changes)
+    }
+
     async fn send(&self, event: AssignmentEvent) -> Result<(), Ended> {
         self.out.send(event).await.map_err(|_| Ended)
+    }
+
+    /// Sends a part of the full list that is the same for all nodes.
+    async fn send_shared(
+        &self,
+        compressor: &ListCompressor,
+        events: Vec<AssignmentEvent>,
+    ) -> Result<(), Ended> {
+        for event in if self.decompresss { compressor.compress(events) } else { events } {
+            self.send(event).await?;
+        }
+        Ok(())
     }
 
     async fn send_keepalive(&self) -> Result<(), Ended> {
@@ -185,24 +264,31 @@ impl NodeWatch {
         self.send(AssignmentEvent::Begin).await?;
         self.sent.clear();
         self.send_records().await?;
-        let entries = self.full_list();
+        let (shared, entries) = self.full_list();
+        let shared = shared.into_iter().filter_map(|(kind, entry)| {
+            // This node's own Node object follows with the others, and replaces this one.
+            self.put_event(kind, &entry, "")
+        });
+        self.send_shared(&self.source.shared.objects, shared.collect()).await?;
         for (kind, entry) in entries {
             self.send_object(kind, &entry).await?;
         }
         self.send(AssignmentEvent::Complete).await
     }
 
-    /// All objects that the node needs.
-    fn full_list(&self) -> Vec<(AssignedKind, Arc<CachedObject>)> {
+    /// The objects that all nodes need, and those that only this one needs.
+    fn full_list(&self) -> (ListedObjects, ListedObjects) {
         let cache = self.source.view.read();
-        let mut found = Vec::new();
+        let (mut shared, mut found) = (Vec::new(), Vec::new());
         for (resource, kind) in [
             (resource::NODES, AssignedKind::Node),
             (resource::SERVICES, AssignedKind::Service),
             (resource::ENDPOINT_SLICES, AssignedKind::Slice),
         ] {
-            found.extend(cache.entries(resource, None).map(|(_, entry)| (kind, entry.clone())));
+            shared.extend(cache.entries(resource, None).map(|(_, entry)| (kind, entry.clone())));
         }
+        let own_node = cache.entry(&Key::new(resource::NODES, None, &self.node));
+        found.extend(own_node.map(|entry| (AssignedKind::Node, entry.clone())));
         for key in volumes_on(&cache, &self.node) {
             found.extend(cache.entry(&key).map(|entry| (AssignedKind::Volume, entry.clone())));
         }
@@ -215,7 +301,7 @@ impl NodeWatch {
             let key = Key::new(resource::PODS, Some(namespace), name);
             found.extend(cache.entry(&key).map(|entry| (AssignedKind::Pod, entry.clone())));
         }
-        found
+        (shared, found)
     }
 
     /// Sends a change of an object, if the node needs the object or has it.
@@ -360,9 +446,12 @@ impl NodeWatch {
         let Some(domain) = &mut self.source.domain else { return Ok(()) };
         let Some(records) = domain.borrow_and_update().clone() else { return Ok(()) };
         let changes = records.since(self.dns_records.as_deref());
-        self.dns_records = Some(records);
+        let changes = changes.into_iter().map(AssignmentEvent::DnsChange);
+        if self.dns_records.replace(records).is_none() {
+            return self.send_shared(&self.source.shared.dns_records, changes.collect()).await;
+        }
         for change in changes {
-            self.send(AssignmentEvent::DnsChange(change)).await?;
+            self.send(change).await?;
         }
         Ok(())
     }
@@ -373,8 +462,8 @@ impl NodeWatch {
             return Ok(());
         }
         let meta = entry.meta();
-        let is_in_network = meta.annotations.contains_key(ANNOTATION_ATTACHMENTS);
-        if kind == AssignedKind::Pod && is_in_network && !self.serves.networks {
+        let is_in_network = || meta.annotations.contains_key(ANNOTATION_ATTACHMENTS);
+        if kind == AssignedKind::Pod && !self.serves.networks && is_in_network() {
             tracing::warn!(
                 node = self.node,
                 pod = meta.name,
@@ -383,21 +472,32 @@ impl NodeWatch {
             return Ok(());
         }
         let own_pod = entry.get::<Pod>().filter(|_| self.is_own).cloned();
-        let event = own_pod.map(AssignmentEvent::PutOwnPod).or_else(|| {
-            let object = assigned_json(kind, entry, &self.node, self.serves)?;
-            Some(AssignmentEvent::Put { kind, object })
-        });
-        let Some(event) = event else {
-            tracing::error!(
-                name = meta.name,
-                "an object in the store is not valid JSON and is not sent to its node"
-            );
+        let event = own_pod.map(AssignmentEvent::PutOwnPod);
+        let Some(event) = event.or_else(|| self.put_event(kind, entry, &self.node)) else {
             return Ok(());
         };
         if !kind.is_for_all_nodes() {
             self.sent.insert((kind, meta.namespace.clone().unwrap_or_default(), meta.name.clone()));
         }
         self.send(event).await
+    }
+
+    /// The event with an object as the node `receiver` gets it. Logs an invalid one.
+    fn put_event(
+        &self,
+        kind: AssignedKind,
+        entry: &CachedObject,
+        receiver: &str,
+    ) -> Option<AssignmentEvent> {
+        let object = assigned_json(kind, entry, receiver, self.serves);
+        if object.is_none() {
+            let name = &entry.meta().name;
+            tracing::error!(
+                name,
+                "an object in the store is not valid JSON and is not sent to nodes"
+            );
+        }
+        Some(AssignmentEvent::Put { kind, object: object? })
     }
 
     async fn send_removal(&mut self, kind: AssignedKind, key: &Key) -> Result<(), Ended> {

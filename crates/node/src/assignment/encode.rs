@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 use pontoon_controllers::CachedObject;
+use pontoon_model::object::value_of;
 use pontoon_objects::{DOCKER_PROTOCOL, TOKENS_PROTOCOL, VOLUMES_PROTOCOL};
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::older_nodes::{without_other_ports, without_token};
@@ -46,14 +48,22 @@ pub(super) fn assigned_json(
         AssignedKind::Service | AssignedKind::Slice => entry.shared_json(whole),
         AssignedKind::Node if entry.meta().name != receiver => {
             entry.shared_json(|entry| match entry.get::<Node>() {
-                Some(node) => {
-                    serde_json::value::to_raw_value(&other_node(node)).ok().map(Arc::from)
-                }
+                Some(node) => other_node_json(node),
                 None => whole(entry),
             })
         }
         _ => whole(entry),
     }
+}
+
+/// The JSON of [`other_node`], without the fields that its type requires but that have no content.
+/// They would be half of it, and each node gets all others.
+fn other_node_json(node: &Node) -> Option<Arc<RawValue>> {
+    let mut json = value_of(&other_node(node)).ok()?;
+    if let Some(Value::Object(info)) = json.pointer_mut("/status/nodeInfo") {
+        info.retain(|_, text| text != "");
+    }
+    raw(json.to_string().as_bytes())
 }
 
 fn whole(entry: &CachedObject) -> Option<Arc<RawValue>> {
@@ -69,9 +79,9 @@ fn raw(json: &[u8]) -> Option<Arc<RawValue>> {
 mod tests {
     use pontoon_controllers::Key;
     use pontoon_model::object::Object;
-    use pontoon_model::resource;
+    use pontoon_model::resource::{self, Typed};
     use pontoon_store::PROTOCOL;
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -84,6 +94,7 @@ mod tests {
                 "metadata": { "name": "other", "uid": "u", "labels": { "disk": "fast" } },
                 "spec": spec,
                 "status": { "addresses": addresses, "conditions": conditions,
+                            "nodeInfo": { "bootID": "b", "machineID": "m" },
                             "images": [{ "names": ["web:1"] }] },
             });
             let object = Object::from_value(resource::NODES, node, 1).unwrap();
@@ -96,7 +107,10 @@ mod tests {
         let ready = sent(&json!([{ "type": "Ready", "status": "True" }]));
         assert_eq!(ready["metadata"], json!({ "name": "other", "uid": "u" }));
         assert_eq!(ready["spec"], spec);
-        assert_eq!(ready["status"], json!({ "addresses": addresses }));
+        let status = json!({ "addresses": addresses, "nodeInfo": { "bootID": "b" } });
+        assert_eq!(ready["status"], status);
+        let received = Node::decode(ready.to_string().as_bytes()).unwrap();
+        assert_eq!(received.status.unwrap().node_info.unwrap().boot_id, "b");
         let lost = json!([{ "type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown" }]);
         assert_eq!(sent(&lost)["status"]["conditions"], lost);
     }

@@ -33,7 +33,7 @@ pub(crate) enum NodeUpdate {
     Nodes(Vec<KnownNode>),
     Role(NodeRole),
     Gossip(Vec<GossipKey>),
-    DnsChange(Box<RawValue>),
+    DnsChange(Arc<RawValue>),
     Current,
 }
 
@@ -84,7 +84,8 @@ impl AssignmentReceiver {
             AssignmentEvent::Gossip { keys } => return Some(NodeUpdate::Gossip(keys)),
             AssignmentEvent::DnsChange(change) => return Some(NodeUpdate::DnsChange(change)),
             AssignmentEvent::Current => return Some(NodeUpdate::Current),
-            AssignmentEvent::Ping => {}
+            // The reader of the stream decompresss events, and they do not nest.
+            AssignmentEvent::Ping | AssignmentEvent::Compressed(_) => {}
         }
         None
     }

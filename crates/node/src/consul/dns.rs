@@ -4,7 +4,7 @@
 
 use std::any::Any;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use pontoon_agent::OtherDomain;
 use pontoon_api_consul::dns::{DOMAIN, DnsResponder, DnsRows, DnsServer};
@@ -41,7 +41,7 @@ impl ConsulDns {
         let cached_rows = cached.get(KEY).and_then(|rows| read::<Option<Arc<DnsRows>>>(rows));
         let cached_rows = cached_rows.flatten();
         ConsulDns {
-            shared: watch::Sender::new(cached_rows.clone().map(|rows| rows as _)),
+            shared: watch::Sender::new(cached_rows.clone().map(SharedRows::share)),
             listener: RetryingListener::new("Consul's DNS", "--consul-dns-port", listen),
             rows: watch::Sender::new(cached_rows),
             responder: DnsResponder::new(DOMAIN, DATACENTER).expect("both are labels"),
@@ -71,7 +71,7 @@ impl ConsulDns {
         let mut rows = self.rows.subscribe();
         loop {
             let newest = rows.borrow_and_update().clone();
-            self.shared.send_replace(newest.map(|rows| rows as _));
+            self.shared.send_replace(newest.map(SharedRows::share));
             // This cannot fail: `self` has the sender.
             drop(rows.changed().await);
         }
@@ -101,14 +101,32 @@ impl DnsDomain for ConsulDns {
     }
 }
 
-impl DnsRecords for DnsRows {
-    fn since(&self, earlier: Option<&dyn DnsRecords>) -> Vec<Box<RawValue>> {
-        let earlier = earlier.and_then(|earlier| (earlier as &dyn Any).downcast_ref());
-        self.since(earlier).iter().map(to_json).collect()
+/// One version of the rows, for the streams of all nodes.
+struct SharedRows {
+    rows: Arc<DnsRows>,
+    /// The changes for a node without rows, encoded on first use.
+    all: OnceLock<Vec<Arc<RawValue>>>,
+}
+
+impl SharedRows {
+    fn share(rows: Arc<DnsRows>) -> Arc<dyn DnsRecords> {
+        Arc::new(Self { rows, all: OnceLock::new() })
+    }
+}
+
+impl DnsRecords for SharedRows {
+    fn since(&self, earlier: Option<&dyn DnsRecords>) -> Vec<Arc<RawValue>> {
+        let encode = |earlier| -> Vec<Arc<RawValue>> {
+            self.rows.since(earlier).iter().map(|change| to_json(change).into()).collect()
+        };
+        match earlier.and_then(|earlier| (earlier as &dyn Any).downcast_ref::<Self>()) {
+            Some(earlier) => encode(Some(&*earlier.rows)),
+            None => self.all.get_or_init(|| encode(None)).clone(),
+        }
     }
 
     fn to_json(&self) -> Box<RawValue> {
-        to_json(self)
+        to_json(&self.rows)
     }
 }
 

@@ -7,12 +7,14 @@ use std::time::Duration;
 use http::Method;
 use pontoon_agent::Assignments;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_cluster::rpc::lines::JsonLines;
+use pontoon_cluster::rpc::lines::{ACCEPT_COMPRESSED, JsonLines};
 use pontoon_store::PROTOCOL;
 use tokio::sync::watch;
 
 use super::ClusterMember;
 use crate::assignment::AssignmentEvent;
+use crate::assignment::compressed::decompress;
+use crate::assignment::dispatch::StreamReader;
 use crate::assignment::follow::{AssignmentReceiver, NodeUpdate};
 use crate::assignment::leaderless::FailureDetector;
 use crate::command::MemberCommand;
@@ -92,7 +94,7 @@ impl AssignmentStream {
         if let Some(manager) = &self.member.inner.manager {
             let node = self.member.membership().record();
             let stop = self.member.inner.stop.child_token();
-            let mut events = manager.assignment_source.events(&node, None, stop);
+            let mut events = manager.assignment_source.events(&node, StreamReader::OwnNode, stop);
             let mut count = 0;
             while let Some(event) = events.recv().await {
                 count += 1;
@@ -100,14 +102,19 @@ impl AssignmentStream {
             }
             return Ok(count);
         }
-        let client = self.member.inner.client.clone();
+        let client = self.member.inner.client.accepting(ACCEPT_COMPRESSED);
         let path = format!("/v1/assignments?protocol={PROTOCOL}");
         let response = client.send_checked(Method::GET, &path, bytes::Bytes::new()).await?;
         let mut lines = JsonLines::new(response.into_body());
         let mut count = 0;
         while let Some(event) = lines.next().await? {
             count += 1;
-            self.apply(event);
+            match event {
+                AssignmentEvent::Compressed(compressed) => {
+                    decompress(&compressed)?.into_iter().for_each(|event| self.apply(event));
+                }
+                event => self.apply(event),
+            }
         }
         Ok(count)
     }
@@ -129,8 +136,7 @@ impl AssignmentStream {
             }
             Some(NodeUpdate::Gossip(keys)) => self.member.set_gossip_keys(&keys),
             Some(NodeUpdate::Current) => self.member.inner.pod_lease.confirm_assignments(),
-            // A manager already has the DNS records that it sends.
-            Some(NodeUpdate::DnsChange(change)) if self.member.inner.manager.is_none() => {
+            Some(NodeUpdate::DnsChange(change)) => {
                 if let Some(domain) = &self.member.inner.domain {
                     domain.apply(&change);
                 }

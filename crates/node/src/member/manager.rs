@@ -110,9 +110,9 @@ impl Manager {
             authorities,
             domain: dialect::domain(dialects).map(|domain| domain.records()),
             leader_contact,
+            shared: Arc::default(),
         };
-        let cluster_cidr = membership.cluster_cidr;
-        let members = gossip.members();
+        let (cluster_cidr, members) = (membership.cluster_cidr, gossip.members());
         let proxy = NodeApiProxy { tls: tls.clone(), node_records, members, cluster_cidr };
         let kube = KubeApi::new(objects.clone(), proxy, token_keys.clone(), &quorum, stop);
         let admins = Admins::new(stop.clone());

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use http::header::ACCEPT;
+use http::request::Parts;
 use http::{Method, Request, Response, Uri};
 use http_body_util::Limited;
 use hyper::body::Incoming;
@@ -30,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::address;
-use crate::assignment::dispatch::AssignmentSource;
+use crate::assignment::dispatch::{AssignmentSource, StreamReader};
 use crate::dialect::{self, Dialects, Requester};
 use crate::images::records::ImageRecords;
 use crate::images::shared;
@@ -200,7 +202,7 @@ impl ManagerService {
             (&Method::GET, "/v1/managers") => {
                 Ok(json(&manager_addresses(&self.records.nodes(Read::Local).await?)))
             }
-            (&Method::GET, "/v1/assignments") => self.assignments(&node, &parts.uri),
+            (&Method::GET, "/v1/assignments") => self.assignments(&node, &parts),
             (&Method::POST, POD_TOKEN_PATH) => {
                 Ok(json(&self.kube.pod_token(&node.name, read_json(body).await?).await?))
             }
@@ -302,10 +304,13 @@ impl ManagerService {
     }
 
     /// The node's assignment stream.
-    fn assignments(&self, node: &NodeRecord, uri: &Uri) -> Result<Response<Body>, RpcError> {
+    fn assignments(&self, node: &NodeRecord, request: &Parts) -> Result<Response<Body>, RpcError> {
         self.leader_contact.check()?;
-        let protocol = Some(supported_protocol(uri));
-        let events = self.assignment_source.events(node, protocol, self.stop.child_token());
+        let decompresss =
+            request.headers.get(ACCEPT).is_some_and(|accept| accept == lines::ACCEPT_COMPRESSED);
+        let reader =
+            StreamReader::OtherNode { protocol: supported_protocol(&request.uri), decompresss };
+        let events = self.assignment_source.events(node, reader, self.stop.child_token());
         Ok(lines::stream_response(events, self.leader_contact.wait_until_lost()))
     }
 

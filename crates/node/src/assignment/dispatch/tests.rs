@@ -1,5 +1,6 @@
 //! Tests of the manager's side of the assignment stream.
 
+use futures::future::join_all;
 use pontoon_agent::Assignments;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::testing::node_record;
@@ -10,7 +11,11 @@ use pontoon_model::resource::ResourceRegistry;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::assignment::compressed::{CHUNK_EVENTS, decompress};
 use crate::assignment::follow::AssignmentReceiver;
+use crate::assignment::pacing::LISTS_MAX;
+
+const OTHER_NODE: StreamReader = StreamReader::OtherNode { protocol: PROTOCOL, decompresss: false };
 
 /// Creates, changes or (without a body) deletes an object in the namespace `n` of the watch
 /// cache.
@@ -82,6 +87,7 @@ impl SourceFixture {
             gossip_keys,
             authorities,
             domain: None,
+            shared: Arc::default(),
         };
         Self { source, node_records, _leader_contact, _gossip_keys, _authorities }
     }
@@ -89,7 +95,7 @@ impl SourceFixture {
     /// The stream of the node `here`, and its events.
     fn stream(&self) -> (NodeWatch, mpsc::Receiver<AssignmentEvent>) {
         let (out, events) = mpsc::channel(EVENTS_BUFFERED);
-        (NodeWatch::new(self.source.clone(), &record("here"), Some(PROTOCOL), out), events)
+        (NodeWatch::new(self.source.clone(), &record("here"), OTHER_NODE, out), events)
     }
 
     fn publish(&self, nodes: &[&str]) {
@@ -104,6 +110,39 @@ async fn next_nodes(events: &mut mpsc::Receiver<AssignmentEvent>) -> Option<Vec<
             return Some(nodes.into_iter().map(|node| node.name).collect());
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_waits_for_its_turn_with_pings_and_ends_if_its_node_is_removed() {
+    let fixture = SourceFixture::new();
+    fixture.publish(&["here"]);
+    let turns = join_all((0..LISTS_MAX).map(|_| fixture.source.shared.pacing.turn())).await;
+    let (stream, mut events) = fixture.stream();
+    tokio::spawn(stream.list_and_watch());
+    // Not `Current`, which would extend the node's lease on pods.
+    for _ in 0..3 {
+        assert!(matches!(events.recv().await, Some(AssignmentEvent::Ping)));
+    }
+    fixture.publish(&[]);
+    drop(turns);
+    assert_eq!(next_nodes(&mut events).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_do_not_read_their_lists_do_not_block_others() {
+    let fixture = SourceFixture::new();
+    fixture.publish(&["here"]);
+    let mut stalled = Vec::new();
+    for _ in 0..2 * LISTS_MAX {
+        let (out, events) = mpsc::channel(1);
+        let stream = NodeWatch::new(fixture.source.clone(), &record("here"), OTHER_NODE, out);
+        tokio::spawn(stream.list_and_watch());
+        stalled.push(events);
+    }
+    let (stream, mut events) = fixture.stream();
+    tokio::spawn(stream.list_and_watch());
+    let list = tokio::time::timeout(Duration::from_secs(60), next_nodes(&mut events));
+    assert_eq!(list.await.unwrap().unwrap(), ["here"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -157,12 +196,11 @@ async fn a_secret_is_removed_with_the_last_pod_that_references_it() {
 async fn a_managers_own_node_shares_the_pods_of_the_watch_cache() {
     let fixture = SourceFixture::new();
     let change = apply(&fixture.source.view, resource::PODS, pod("p1", "none"), "p1");
-    let this_manager = None;
     let mut received = Vec::new();
-    for protocol in [this_manager, Some(PROTOCOL)] {
+    for reader in [StreamReader::OwnNode, OTHER_NODE] {
         let (out, mut events) = mpsc::channel(EVENTS_BUFFERED);
         let source = fixture.source.clone();
-        let mut stream = NodeWatch::new(source, &record("here"), protocol, out);
+        let mut stream = NodeWatch::new(source, &record("here"), reader, out);
         stream.send_change(&change).await.ok().unwrap();
         let mut receiver = AssignmentReceiver::new("here", Assignments::default());
         while let Ok(event) = events.try_recv() {
@@ -183,4 +221,39 @@ fn streams_are_told_of_all_that_nodes_receive() {
         let is_told = is_own || SHARED_RESOURCES.contains(&served);
         assert_eq!(is_told, AssignedKind::of(served).is_some(), "{served}");
     }
+}
+
+#[tokio::test]
+async fn a_compressed_list_has_the_same_objects_and_the_whole_own_node() {
+    let fixture = SourceFixture::new();
+    let names = (0..CHUNK_EVENTS).map(|number| format!("n{number}")).chain(["here".to_owned()]);
+    for name in names {
+        let node = json!({ "metadata": { "name": name, "uid": name, "labels": { "a": "b" } } });
+        let node = Object::from_value(resource::NODES, node, 1).ok();
+        fixture
+            .source
+            .view
+            .change(|cache| cache.apply(resource::NODES, None, &name, node).unwrap());
+    }
+    let mut lists = Vec::new();
+    for decompresss in [false, true] {
+        let (out, mut events) = mpsc::channel(2 * CHUNK_EVENTS);
+        let reader = StreamReader::OtherNode { protocol: PROTOCOL, decompresss };
+        let mut stream = NodeWatch::new(fixture.source.clone(), &record("here"), reader, out);
+        assert!(stream.send_full_list().await.is_ok());
+        assert_eq!(events.len() < CHUNK_EVENTS, decompresss);
+        let mut receiver = AssignmentReceiver::new("here", Assignments::default());
+        while let Ok(event) = events.try_recv() {
+            let decompressed = match event {
+                AssignmentEvent::Compressed(compressed) => decompress(&compressed).unwrap(),
+                event => vec![event],
+            };
+            decompressed.into_iter().for_each(|event| drop(receiver.apply(event)));
+        }
+        let assignments = receiver.assignments().borrow().clone();
+        assert!(assignments.node.as_ref().unwrap().metadata.labels.is_some());
+        assert_eq!(assignments.nodes.len(), CHUNK_EVENTS + 1);
+        lists.push(assignments.nodes.clone());
+    }
+    assert!(lists[0] == lists[1]);
 }
