@@ -1,19 +1,23 @@
 """The Kubernetes API: a Pontoon manager against kube-apiserver with etcd, with the same client and the same kind of certificates.
 
-Each side runs in a network namespace. The pods are bound to a node that is only an object, so nobody schedules or runs them. It also
+Each side runs in a network namespace, and they take turns. The pods are bound to a node that is only an object, so nobody schedules or runs them. It also
 measures what a user's role and `managedFields` cost Pontoon.
 """
 
 import base64
+import contextlib
+import copy
 import http.client
+import pathlib
 import re
 import shutil
 import ssl
 import subprocess
+import tempfile
 import urllib.request
 
 from cluster import TIMEOUT, Cluster
-from etcd import Nodes, describe_rates
+from etcd import Nodes, describe_rates, measure_in_turn
 from memory import cpu_seconds
 from table import joined, series
 
@@ -47,10 +51,9 @@ class ApiServer(Nodes):
             raise RuntimeError(f"{self.name}: {op}: {result.stderr.strip()[-500:]}")
         return result.stdout
 
-    def measure(self, op, group, user="admin"):
-        """The cells of a load with each number of clients: requests per second, and the servers' CPU time for each."""
-        client = lambda count: self.client(op, count, self.options.seconds, user=user)
-        return self.measure_load(op, CLIENTS, group, client, describe_rates_and_cpu)
+    def load(self, op, user="admin"):
+        """This server and its client, for `measure_loads`."""
+        return self, lambda count: self.client(op, count, self.options.seconds, user=user)
 
 
 class Pontoon(ApiServer):
@@ -168,33 +171,43 @@ class KubeApiserver(ApiServer):
         return sum(cpu_seconds(process.pid) for process in self.processes)  # nsenter has executed the programs in its own process.
 
 
-def measure_pontoon(options, group):
-    """The cells of all loads, then those by a user with a role, and those on objects without `managedFields`."""
-    cells, by_user = {}, {}
-    with Pontoon(options) as server:
+def measure_loads(op, group, *loads):
+    """The cells of each load, with each number of clients: requests per second, and the servers' CPU time for each."""
+    return measure_in_turn(op, CLIENTS, group, loads, describe_rates_and_cpu)
+
+
+@contextlib.contextmanager
+def peer(options):
+    """kube-apiserver with the objects for the loads, or `None` if it is not installed."""
+    program = options.peers.kube_apiserver()
+    if not program:
+        yield None
+        return
+    # Its machine exists beside Pontoon's, so it needs another directory.
+    options = copy.copy(options)
+    options.scratch = pathlib.Path(tempfile.mkdtemp(dir=options.scratch))
+    with KubeApiserver(options, program) as server:
+        server.client("prepare")
+        yield server
+
+
+def measure(options, rows, group):
+    ours, by_user, theirs = {}, {}, dict.fromkeys(OPS, (None, None))
+    with Pontoon(options) as server, peer(options) as other:
 
         def measure_op(op):
-            cells[op] = server.measure(op, group)
-            by_user[op] = server.measure(op, group, user="user")
+            loads = [server.load(op), server.load(op, "user")] + ([other.load(op)] if other else [])
+            ours[op], by_user[op], *of_peer = measure_loads(op, group, *loads)
+            theirs.update(zip([op], of_peer))
 
         for op in ("get", "list", "update"):
             measure_op(op)
         server.client("clear")
-        without_fields = {op: server.measure(op, group) for op in ("list", "update")}
+        without_fields = {op: measure_loads(op, group, server.load(op))[0] for op in ("list", "update")}
         if server.has_managed_fields():
             print("   updates without managedFields could not be measured: the server has added them again")
             del without_fields["update"]
         measure_op("create")  # At the end, because these pods stay.
-    return cells, by_user, without_fields
-
-
-def measure(options, rows, group):
-    ours, by_user, without_fields = measure_pontoon(options, group)
-    theirs = dict.fromkeys(OPS, (None, None))
-    if program := options.peers.kube_apiserver():
-        with KubeApiserver(options, program) as server:
-            server.client("prepare")
-            theirs = {op: server.measure(op, group) for op in OPS}
     clients = f"{joined(CLIENTS)} clients"
     for op, name in OPS.items():
         rows.add(f"{name}; {clients}", ours[op][0], "kube-apiserver", theirs[op][0], True)

@@ -43,6 +43,25 @@ def describe_latency(results, others):
     return p99, f"{p99:.2f} ms (p50 {p50:.2f})", others
 
 
+def measure_in_turn(op, clients, group, sides, describe):
+    """`Nodes.measure_load` for each of `sides`, which are pairs of nodes and their client. They take turns, so that a change of the
+    machine's speed affects all of them."""
+    results = [[] for _ in sides]
+    with CpuOfOthers(group) as others:
+        for count in clients:
+            all_runs = [[] for _ in sides]
+            for repeat in range(sides[0][0].options.repeats):
+                # What a server does in the background after its turn must not always slow down the same one.
+                for (nodes, client), runs in list(zip(sides, all_runs))[:: -1 if repeat % 2 else 1]:
+                    runs.append(nodes.run_client(client, count))
+            for (nodes, _), runs, of_side in zip(sides, all_runs, results):
+                medians = {name: statistics.median(run[name] for run in runs) for name in runs[0]}
+                of_side.append({**medians, "errs": sum(run["errs"] for run in runs)})
+                text = " ".join(f"{name}={format_number(value)}" for name, value in of_side[-1].items())
+                print(f"   {nodes.name}, {nodes.count}: {op} {text}", flush=True)
+    return [describe(of_side, others) for of_side in results]
+
+
 class Nodes:
     """A cluster that serves an API, with one server per machine."""
 
@@ -90,15 +109,7 @@ class Nodes:
     def measure_load(self, op, clients, group, client, describe=describe_rates):
         """Runs a load repeatedly with each number of clients, and returns the cell that `describe` makes of the medians.
         `client(count)` returns the output of `count` clients."""
-        results = []
-        with CpuOfOthers(group) as others:
-            for count in clients:
-                runs = [self.run_client(client, count) for _ in range(self.options.repeats)]
-                medians = {name: statistics.median(run[name] for run in runs) for name in runs[0]}
-                results.append({**medians, "errs": sum(run["errs"] for run in runs)})
-                text = " ".join(f"{name}={format_number(value)}" for name, value in results[-1].items())
-                print(f"   {self.name}, {self.count}: {op} {text}", flush=True)
-        return describe(results, others)
+        return measure_in_turn(op, clients, group, [(self, client)], describe)[0]
 
     def wait(self, name):
         """Waits until a server responds to a linearizable read."""

@@ -14,7 +14,7 @@ import subprocess
 import time
 
 from api import KubeApiserver
-from cluster import PODS, Cluster
+from cluster import PODS, TIMEOUT, Cluster, UnixConnection
 from etcd import FIELD
 from load import CpuOfOthers
 from memory import cpu_seconds
@@ -24,8 +24,8 @@ SIZES, SLOW_SIZES = ((1000, 5000),), ((5000, 50_000),)
 # The ranges of the pods, a /24 for each node, and of the simulated nodes.
 POD_RANGE, NODE_RANGE = "10.32.0.0/11", "198.18.0.0/15"
 CLIENTS = 16
-# A manager uses a fifth of its open files for connections to its port, and reserves some of these.
-OPEN_FILES_PER_NODE = 6
+# A manager uses a third of its open files for connections to its port, and joining nodes need some of these.
+OPEN_FILES_PER_NODE = 3.5
 # kube-scheduler would take many minutes for more: its rate is that of the first pods.
 PEER_PODS_MAX = 5000
 WAITS_FOR_GO = {
@@ -58,28 +58,41 @@ def simulated_nodes(options, cluster, nodes, pods):
     token = json.loads(cluster.on(manager, "join-token", "worker", "--output", "json"))
     command = ["nsenter", f"--net=/proc/{cluster.machine(simulator)['pid']}/ns/net", options.bin / "examples/simulated_nodes"]
     command += [token["address"], token["token"], nodes, pods]
+    began = time.monotonic()
     with subprocess.Popen([str(word) for word in command], stdout=subprocess.PIPE, text=True) as process:
         try:
-            if process.stdout.readline() != "ready\n":
-                raise RuntimeError("the simulated nodes have not joined")
+            for line, progress in (("joined\n", "have joined"), ("ready\n", "have their assignments")):
+                if process.stdout.readline() != line:
+                    raise RuntimeError(f"not all simulated nodes {progress}")
+                print(f"   {nodes:,} nodes {progress} after {time.monotonic() - began:.0f} s", flush=True)
             yield process
         finally:
             process.kill()
 
 
+def wait_for_events(cluster, manager, enough=float("inf")):
+    """Waits until there are enough events, or for some seconds no more are written. Returns their number."""
+    count, changed_at = 0, time.monotonic()
+    while count < enough and time.monotonic() < changed_at + 3:
+        time.sleep(0.2)
+        page = cluster.api(manager, "GET", "/api/v1/namespaces/default/events?limit=1")
+        if (newest := len(page["items"]) + page["metadata"].get("remainingItemCount", 0)) != count:
+            count, changed_at = newest, time.monotonic()
+    return count
+
+
 def schedule(options, nodes, pods, group):
     """Returns the seconds from the first to the last pod that has arrived at its node, those until all run, the manager's CPU time
-    for each pod in µs, and the CPU usage of other processes."""
+    for each pod in µs until its event is written, too, and the CPU usage of other processes."""
     with Cluster(options, 2, form_cluster=False) as cluster:
         manager = cluster.names[0]
         cluster.on(manager, "init", "--cluster-cidr", POD_RANGE)
         cluster.wait_until(lambda: cluster.ready_nodes() == 1, "the manager is ready")
         cluster.on(manager, "node", "drain", manager)
         with simulated_nodes(options, cluster, nodes, pods) as process:
-            create = lambda number: cluster.api(manager, "POST", PODS, body=pod(f"p{number}", "load", affinity=WAITS_FOR_GO))
-            with concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
-                list(pool.map(create, range(pods)))
-            time.sleep(5 + pods / 2000)  # Until the events of the waiting pods are written.
+            connect = lambda: UnixConnection(cluster.run_dir(manager) / "pontoon.sock", TIMEOUT)
+            create_all(connect, PODS, [pod(f"p{number}", "load", affinity=WAITS_FOR_GO) for number in range(pods)])
+            events_before = wait_for_events(cluster, manager)
             daemon = cluster.daemon(manager)
             cpu_before = cpu_seconds(daemon)
             with CpuOfOthers(group) as others:
@@ -87,15 +100,17 @@ def schedule(options, nodes, pods, group):
                 times = {name: float(value) for name, value in FIELD.findall(process.stdout.readline())}
             if not times:
                 raise RuntimeError("the simulated nodes have failed")
+            events = wait_for_events(cluster, manager, events_before + pods) - events_before
             cpu = (cpu_seconds(daemon) - cpu_before) / pods * 1e6
+            print(f"   {events:,} events were written for {pods:,} bindings", flush=True)
     return times["scheduled_s"], times["running_s"], cpu, others
 
 
-def create_all(server, path, objects):
-    """Creates objects in kube-apiserver."""
+def create_all(connect, path, objects):
+    """Creates objects. `connect` opens a connection to the API."""
 
     def create(part):
-        with contextlib.closing(server.connect()) as connection:
+        with contextlib.closing(connect()) as connection:
             for body in part:
                 connection.request("POST", path, json.dumps(body), {"content-type": "application/json"})
                 response = connection.getresponse()
@@ -136,8 +151,8 @@ def schedule_with_peer(options, program, nodes, pods, group):
     """The cell of kube-scheduler: the rate from its first to its last binding."""
     pods = min(pods, PEER_PODS_MAX)
     with KubeApiserver(options, program) as server:
-        create_all(server, "/api/v1/nodes", [node(number) for number in range(nodes)])
-        create_all(server, PODS, [pod(f"p{number}", "load") for number in range(pods)])
+        create_all(server.connect, "/api/v1/nodes", [node(number) for number in range(nodes)])
+        create_all(server.connect, PODS, [pod(f"p{number}", "load") for number in range(pods)])
         with contextlib.closing(server.connect()) as connection:
             connection.request("GET", f"{PODS}?watch=true&fieldSelector=spec.nodeName!%3D")
             bindings = connection.getresponse()
@@ -158,7 +173,7 @@ def measure(options, rows, group):
     program = options.peers.kube_apiserver()
     for nodes, pods in SIZES + (SLOW_SIZES if options.slow else ()):
         if limit < nodes * OPEN_FILES_PER_NODE:
-            print(f"   skipped {nodes:,} nodes, which need a hard limit of {nodes * OPEN_FILES_PER_NODE:,} open files; it is {limit:,}")
+            print(f"   skipped {nodes:,} nodes, which need a hard limit of {nodes * OPEN_FILES_PER_NODE:,.0f} open files; it is {limit:,}")
             continue
         scheduled, running, cpu, others = schedule(options, nodes, pods, group)
         text = f"{pods / scheduled:,.0f} /s; all run after {running:.1f} s, for {cpu:,.0f} µs of the manager's CPU each"
