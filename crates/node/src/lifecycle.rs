@@ -186,7 +186,7 @@ impl Lifecycle {
             }
             let token = token.ok_or_else(|| {
                 RpcError::bad_request(
-                    "join: a server that is not in a cluster needs a token; `pontoon join-token worker` on a manager prints one",
+                    "join: a server that is not in a cluster needs a token: `pontoon join --token TOKEN ADDRESS`; `pontoon join-token worker` on a manager prints one",
                 )
             })?;
             bootstrap::prepare_data_dir(&self.config)?;

@@ -71,7 +71,7 @@ impl ConsulServer {
                     // The watch was closed because of too many changes.
                     Ok(()) => {}
                     Err(error) => {
-                        tracing::warn!(error = ?error, "cannot compute the rows of Consul's DNS; the last ones stay in use");
+                        tracing::warn!(%error, "cannot compute the rows of Consul's DNS; the last ones stay in use");
                     }
                 }
                 tokio::time::sleep(backoff).await;
