@@ -507,8 +507,9 @@ impl StoreState {
             pins: &self.pins,
             limits: self.limits,
             devices: match naming.origin {
-                // An archive of a whole system has the nodes of its `/dev`.
-                Origin::Loaded | Origin::Shared => DeviceNodes::LeftOut,
+                Origin::Loaded => DeviceNodes::Refused,
+                // Another node has accepted it, possibly in an earlier release.
+                Origin::Shared => DeviceNodes::LeftOut,
                 Origin::Pulled | Origin::Unknown => DeviceNodes::Created,
             },
             progress,

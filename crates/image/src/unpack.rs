@@ -35,6 +35,9 @@ pub(crate) enum DeviceNodes {
     Created,
     /// Except for whiteouts.
     LeftOut,
+    /// Except for whiteouts. Those in a device directory are left out: an archive of a whole
+    /// system has them.
+    Refused,
 }
 
 /// Unpacks all entries into `root`, an empty directory, on top of the unpacked layers `lower`
@@ -95,8 +98,11 @@ impl Unpacker {
             }
             // Overlayfs's own form of a whiteout is the character device 0/0.
             TarEntryKind::Char { major, minor } | TarEntryKind::Block { major, minor }
-                if self.devices == DeviceNodes::LeftOut && (major, minor) != (0, 0) =>
+                if self.devices != DeviceNodes::Created && (major, minor) != (0, 0) =>
             {
+                if self.devices == DeviceNodes::Refused && !path.is_in_device_directory() {
+                    return Err(invalid("a device node outside `dev`; remove it from the image"));
+                }
                 self.tree.remove(&path)
             }
             TarEntryKind::Fifo | TarEntryKind::Char { .. } | TarEntryKind::Block { .. } => {

@@ -65,6 +65,11 @@ impl CleanPath {
         }
     }
 
+    /// Whether the path is below the `dev` of a system or a chroot, or below udev's `devices`.
+    pub(super) fn is_in_device_directory(&self) -> bool {
+        self.0.rsplit(|b| *b == b'/').skip(1).any(|name| matches!(name, b"dev" | b"devices"))
+    }
+
     fn join(&self, name: &[u8]) -> Self {
         let mut out = self.0.clone();
         if !out.is_empty() {

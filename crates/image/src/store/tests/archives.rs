@@ -74,11 +74,18 @@ async fn loaded_images_have_no_device_nodes_and_pulled_ones_keep_theirs() {
     header.set_size(0);
     header.set_device_major(1).unwrap();
     header.set_device_minor(3).unwrap();
-    let mut layer = tar::Builder::new(Vec::new());
-    layer.append_data(&mut header, "null", io::empty()).unwrap();
-    let sample = Sample::new(vec![layer.into_inner().unwrap()]);
-    let has_device = |image: &Image| image.layers[0].join("null").exists();
+    let with_device = |path: &str| {
+        let mut layer = tar::Builder::new(Vec::new());
+        layer.append_data(&mut header.clone(), path, io::empty()).unwrap();
+        Sample::new(vec![layer.into_inner().unwrap()])
+    };
+    for path in ["etc/null", "dev"] {
+        let error = loading.load(with_device(path).docker_archive("a:1")).await.unwrap_err();
+        assert!(error.to_string().contains("a device node outside `dev`"), "{error}");
+    }
 
+    let sample = with_device("dev/null");
+    let has_device = |image: &Image| image.layers[0].join("dev/null").exists();
     loading.load(sample.docker_archive("a:1")).await.unwrap();
     assert!(!has_device(&loading.store.get(&name("a:1")).unwrap()));
     let (manifest, blobs) = sample.registry_form();
