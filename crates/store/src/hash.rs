@@ -7,9 +7,10 @@ use crate::core::Core;
 use crate::error::ReadError;
 use crate::integrity::{MemberHash, StateHash};
 use crate::member::StoreMember;
-use crate::raft::{PeerCall, PeerResponse, Replica, blocking};
+use crate::raft::{PeerCall, PeerResponse, Replica};
 use crate::range::Read;
 use crate::retry::Retry;
+use crate::runtime::blocking;
 
 /// Keys read each time the state is locked; few, so that no write waits long.
 const KEYS_PER_LOCK: usize = 512;

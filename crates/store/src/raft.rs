@@ -25,6 +25,6 @@ pub(crate) use replica::{BUSY_PAUSE, CompactionProgress, Replica};
 pub(crate) use rpc::CallError;
 pub(crate) use server::{CallHandler, PeerServer};
 pub(crate) use space::{expected_shortage, snapshot_bytes};
-pub(crate) use state_machine::{RaftEngine, StateMachine, blocking, load_backup};
+pub(crate) use state_machine::{RaftEngine, StateMachine, load_backup};
 pub(crate) use types::{Types, position};
 pub(crate) use wire::{Dialer, PeerCall, PeerError, PeerResponse, Proof};

@@ -148,6 +148,13 @@ pub(crate) fn spawn_blocking<T: Send + 'static>(
     host::spawn_blocking(work)
 }
 
+/// Waits for blocking I/O that runs on a separate thread.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> std::io::Result<T> {
+    spawn_blocking(work).await.unwrap_or_else(|error| Err(std::io::Error::other(error)))
+}
+
 pub(crate) fn sleep(time: Duration) -> Sleep {
     tokio::time::sleep(host::true_duration(time))
 }

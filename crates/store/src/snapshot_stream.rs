@@ -13,8 +13,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::core::Core;
 use crate::disk::StoreFile;
 use crate::error::SnapshotError;
-use crate::raft::{Types, blocking, expected_shortage, snapshot_bytes};
-use crate::runtime::Instant;
+use crate::raft::{Types, expected_shortage, snapshot_bytes};
+use crate::runtime::{Instant, blocking};
 use crate::snapshot;
 
 /// Most concurrent streams. Each can keep an obsolete file on disk.

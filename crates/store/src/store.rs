@@ -19,12 +19,10 @@ use crate::integrity::{MemberFiles, MemberHash, StateHash};
 use crate::lease::{Lease, LeaseStatus};
 use crate::log::LogHealth;
 use crate::member::{Leadership, MemberChange, MemberId, MemberStatus, StoreMember};
-use crate::raft::{
-    CallError, CallHandler, PeerCall, PeerResponse, PeerServer, RaftEngine, blocking,
-};
+use crate::raft::{CallError, CallHandler, PeerCall, PeerResponse, PeerServer, RaftEngine};
 use crate::range::{Range, RangeResponse, Read};
 use crate::retry::Retry;
-use crate::runtime::{self, watch};
+use crate::runtime::{self, blocking, watch};
 use crate::snapshot_stream::SnapshotStream;
 use crate::transport::{BoxedStream, Transport};
 use crate::txn::{DeleteRange, OpResponse, Put, Txn, TxnResponse};

@@ -13,8 +13,8 @@ use crate::log;
 use crate::member::{MemberId, StoreMember};
 use crate::offline::io_error;
 use crate::open::lock;
-use crate::raft::{PeerCall, PeerResponse, blocking};
-use crate::runtime;
+use crate::raft::{PeerCall, PeerResponse};
+use crate::runtime::{self, blocking};
 use crate::snapshot::{SnapshotFiles, SnapshotSummary, TrailerRule, inspect};
 
 /// Attempts before a failure counts as damage: reading can fail once while a running store purges a

@@ -18,7 +18,7 @@ use pontoon_controllers::placement::avoid_failing_nodes;
 use pontoon_controllers::volumes::{self, ClaimsOfPod};
 use pontoon_controllers::{CacheChange, CachedObject, EventType, PlanAction};
 use pontoon_model::names::MANAGER_SCHEDULER;
-use pontoon_model::resource::{self, Resource};
+use pontoon_model::resource;
 use pontoon_objects::{Patch, WriteOptions, WrittenPart};
 use pontoon_scheduler::{ClusterSnapshot, Placement, SchedulingOutcome, schedule};
 use serde_json::json;
@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::context::Leader;
 use crate::events::EventDetails;
-use changes::UnreadChanges;
+use changes::{NEEDED, UnreadChanges};
 use evictions::REBALANCE_INTERVAL;
 use waiting::{depends_on_pods, is_finished, is_pending, unschedulable_condition};
 
@@ -45,18 +45,6 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 const VOLUMES_EXPECTED_WITHIN: SignedDuration = SignedDuration::from_secs(30);
 /// Delay before the retry if a binding could not be written.
 const RETRY_AFTER_FAILED_WRITE: Duration = Duration::from_millis(200);
-
-/// The resources that the scheduler reads. If some were not listed yet, nodes could get too many
-/// pods.
-const NEEDED: [&Resource; 7] = [
-    resource::PODS,
-    resource::NODES,
-    resource::NAMESPACES,
-    resource::PERSISTENT_VOLUMES,
-    resource::PERSISTENT_VOLUME_CLAIMS,
-    resource::STORAGE_CLASSES,
-    resource::POD_DISRUPTION_BUDGETS,
-];
 
 /// The namespace and name of a pod.
 type PodKey = (String, String);

@@ -8,10 +8,10 @@ use std::sync::{Arc, RwLockWriteGuard};
 use openraft::storage::ApplyResponder;
 
 use super::replica::Replica;
-use super::state_machine::blocking;
 use super::types::{EntryOutcomes, Types};
 use crate::command::{Proposal, StateCommand};
 use crate::mvcc::{Effects, ReplicatedState};
+use crate::runtime::blocking;
 
 /// Entries that cost as much as this many keys are applied within some milliseconds.
 const QUICK_KEYS: usize = 8192;

@@ -11,10 +11,10 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
 
-use super::state_machine::blocking;
 use super::types::{LogEntry, LogId, Types, Vote, log_id, position};
 use crate::command::ProposalBatch;
 use crate::log::{EntryRef, LogRecord, Position, RaftLog, RecordKind};
+use crate::runtime::blocking;
 use crate::snapshot::SnapshotFiles;
 
 /// Most entry bytes in one message, unless a single entry is larger.

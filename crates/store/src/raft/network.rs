@@ -19,7 +19,7 @@ use openraft::raft::{
 
 use super::append::{AppendResult, AppendSession, IdleConnection};
 use super::rpc::{CallError, RpcClient};
-use super::state_machine::{RaftSnapshot, SnapshotData, blocking};
+use super::state_machine::{RaftSnapshot, SnapshotData};
 use super::types::{Types, Vote};
 use super::wire::{
     ConnectionKind, Dialer, Frames, PeerCall, PeerResponse, SnapshotDeclined, SnapshotHead, decode,
@@ -27,7 +27,7 @@ use super::wire::{
 };
 use crate::disk::StoreFile;
 use crate::member::{MemberId, StoreMember};
-use crate::runtime::{self, Instant};
+use crate::runtime::{self, Instant, blocking};
 
 /// Timeout of a vote request; the peer writes its vote to disk.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -11,7 +11,7 @@ use futures::{SinkExt, Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::{Semaphore, mpsc};
 
-use super::state_machine::{RaftEngine, RaftSnapshot, SnapshotData, blocking, load};
+use super::state_machine::{RaftEngine, RaftSnapshot, SnapshotData, load};
 use super::types::{Types, Vote};
 use super::wire::{
     ConnectionKind, Frames, MAX_FRAME, PeerCall, PeerError, PeerResponse, RequestFrame,
@@ -20,7 +20,7 @@ use super::wire::{
 use crate::command::CommandOutcome;
 use crate::disk::{self, StoreFile};
 use crate::member::MemberId;
-use crate::runtime::{self, Instant};
+use crate::runtime::{self, Instant, blocking};
 use crate::snapshot::SnapshotFiles;
 use crate::transport::BoxedStream;
 

@@ -21,7 +21,7 @@ use crate::log::{Position, is_full};
 use crate::member::MemberId;
 use crate::mvcc::{Dump, ReplicatedState, VersionPin};
 use crate::protocol::PROTOCOL;
-use crate::runtime;
+use crate::runtime::{self, blocking};
 use crate::snapshot::{self, SnapshotFiles, SnapshotName, UnfinishedSnapshot};
 
 /// Retry interval for snapshots while the disk is full.
@@ -349,13 +349,6 @@ impl SnapshotBuilder {
         let replica = &self.replica;
         retry_while_full(replica, &self.snapshots, move || open_newest(&snapshots)).await.ok()?
     }
-}
-
-/// Runs blocking work on a separate thread.
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    runtime::spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
 }
 
 /// Like [`blocking`], but retries while the disk is full or too many files are open: at any error

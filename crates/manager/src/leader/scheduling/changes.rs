@@ -3,10 +3,21 @@
 use std::sync::Arc;
 
 use pontoon_controllers::CacheChange;
+use pontoon_model::resource::{self, Resource};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
-use super::NEEDED;
+/// The resources that the scheduler reads. If some were not listed yet, nodes could get too many
+/// pods.
+pub(super) const NEEDED: [&Resource; 7] = [
+    resource::PODS,
+    resource::NODES,
+    resource::NAMESPACES,
+    resource::PERSISTENT_VOLUMES,
+    resource::PERSISTENT_VOLUME_CLAIMS,
+    resource::STORAGE_CLASSES,
+    resource::POD_DISRUPTION_BUDGETS,
+];
 
 /// With more unread changes than this, the scheduler starts again from the whole cache.
 const UNREAD_MAX: usize = 65_536;
