@@ -262,7 +262,9 @@ fn check_deletion(kubectl: &Kubectl) {
     assert_contains(&log, "line 1");
     // The container prints this after a SIGTERM.
     assert_contains(&log, "bye");
-    let run_output =
-        kubectl.run_with_warnings("run once --image=box:1 --restart=Never --rm -i -- echo out");
-    assert_contains(&run_output, "out");
+    // An attached client gets no earlier output, so the program waits for its input.
+    let line = "run once --image=box:1 --restart=Never --rm -i -- cat";
+    let once = kubectl.run_with_input(line, "out\n").expect_ok();
+    assert_contains(&once.out, "out\n");
+    assert_contains(&once.out, "pod \"once\" deleted");
 }
