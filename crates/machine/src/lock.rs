@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug)]
 pub(crate) struct FileLock {
     path: PathBuf,
-    _file: File,
+    file: File,
 }
 
 impl FileLock {
@@ -28,7 +28,7 @@ impl FileLock {
             file.lock()?;
             // The last holder may have removed the file: then lock the new one.
             if is_file_at(&file, &path)? {
-                return Ok(Self { path, _file: file });
+                return Ok(Self { path, file });
             }
         }
     }
@@ -36,6 +36,13 @@ impl FileLock {
     /// Releases the lock and removes its file.
     pub(crate) fn remove(self) -> io::Result<()> {
         fs::remove_file(&self.path)
+    }
+}
+
+impl Drop for FileLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process shares the lock between `fork` and `exec`.
+        self.file.unlock().ok();
     }
 }
 
@@ -71,6 +78,7 @@ mod tests {
         let second = second.await.unwrap();
         assert!(path.exists(), "the second lock has created a new file");
         assert!(File::open(&path).unwrap().try_lock().is_err(), "the new file is locked");
+        let _inherited = second.file.try_clone().unwrap();
         drop(second);
         File::open(&path).unwrap().try_lock().unwrap();
     }
