@@ -88,6 +88,10 @@ fn dns_and_services_on_a_worker_also_work_after_a_restart_without_managers() {
     });
     assert_eq!(world.run_inside("b", &["pgrep", "-f", "pontoon hello"]).out, "", "no pod runs");
     world.start("a");
+    // Until b reaches it again, the manager shows the state from before.
+    wait_until("pods run again", || {
+        (!world.run_inside("b", &["pgrep", "-f", "pontoon hello"]).out.is_empty()).then_some(())
+    });
     world.wait_for_nodes("a", 2);
     world.wait_for_pods("a", "hello", 4);
     world.pontoon("b", &["leave"]).expect_ok();
