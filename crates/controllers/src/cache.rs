@@ -84,7 +84,8 @@ fn scheduler_fields(pod: &Pod) -> impl PartialEq {
     let reported = status.map(|status| (&status.start_time, &status.nominated_node_name));
     let is_terminating = pod_state::is_terminating(pod);
     let described_by = (&meta.uid, &meta.labels, &meta.annotations, &meta.owner_references);
-    (&pod.spec, described_by, is_terminating, pod_state::is_finished(pod), reported)
+    // The largest is compared last.
+    (reported, is_terminating, pod_state::is_finished(pod), described_by, &pod.spec)
 }
 
 /// All objects of the cluster by key, with indexes for the reconcilers.

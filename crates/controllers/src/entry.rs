@@ -45,6 +45,14 @@ impl CachedObject {
         Ok(Self { object, decoded, shared_json: OnceLock::new() })
     }
 
+    /// The same as [`CachedObject::read`] for a later version of this object, but faster for pods.
+    pub fn read_update(&self, key: &Key, object: Object) -> Result<Self, InvalidObject> {
+        let Some(old) = self.get::<Pod>() else { return Self::read(key, object) };
+        let pod = object.typed_pod(&self.object, old).map(Arc::new);
+        let pod = pod.map_err(|source| InvalidObject { key: key.clone(), source })?;
+        Ok(Self { object, decoded: Decoded::Pod(pod), shared_json: OnceLock::new() })
+    }
+
     /// The metadata.
     pub fn meta(&self) -> &Meta {
         &self.object.meta

@@ -4,10 +4,14 @@
 mod edit;
 mod encoding;
 mod fields;
+mod layout;
 mod meta;
+mod pod;
+mod scan;
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -19,6 +23,7 @@ use crate::validate::write;
 
 pub use edit::ObjectEdit;
 pub use encoding::timestamp;
+use layout::JsonLayout;
 pub use meta::{Meta, OwnerReference};
 
 /// An object whose JSON is invalid.
@@ -54,6 +59,14 @@ struct Json {
     served: OnceLock<Bytes>,
     /// The fields of field selectors.
     fields: OnceLock<Box<fields::SelectableFields>>,
+    /// `None` if `stored` is malformed.
+    layout: OnceLock<Option<Box<JsonLayout>>>,
+}
+
+impl Json {
+    fn new(stored: Bytes) -> Self {
+        Self { stored, served: OnceLock::new(), fields: OnceLock::new(), layout: OnceLock::new() }
+    }
 }
 
 impl Object {
@@ -81,8 +94,7 @@ impl Object {
     /// for JSON that has to be normalized.
     pub fn with_meta(resource: &'static Resource, stored: Bytes, meta: Arc<Meta>) -> Option<Self> {
         let is_normal = stored.starts_with(resource.head.as_bytes());
-        let json = Json { stored, served: OnceLock::new(), fields: OnceLock::new() };
-        is_normal.then(|| Self { resource, meta, json: Arc::new(json) })
+        is_normal.then(|| Self { resource, meta, json: Arc::new(Json::new(stored)) })
     }
 
     /// An object from a JSON value. Its resourceVersion is replaced by `revision`.
@@ -123,14 +135,17 @@ impl Object {
 
     fn assemble(resource: &'static Resource, mut meta: Meta, stored: Bytes, revision: u64) -> Self {
         meta.resource_version = revision;
-        let json = Json { stored, served: OnceLock::new(), fields: OnceLock::new() };
-        Self { resource, meta: Arc::new(meta), json: Arc::new(json) }
+        Self { resource, meta: Arc::new(meta), json: Arc::new(Json::new(stored)) }
     }
 
     /// The same object at another revision, as after a committed write.
-    pub fn at(self, revision: u64) -> Self {
-        let meta = Arc::unwrap_or_clone(self.meta);
-        Self::assemble(self.resource, meta, self.json.stored.clone(), revision)
+    pub fn at(mut self, revision: u64) -> Self {
+        Arc::make_mut(&mut self.meta).resource_version = revision;
+        match Arc::get_mut(&mut self.json) {
+            Some(json) => drop(json.served.take()),
+            None => self.json = Arc::new(Json::new(self.stored())),
+        }
+        self
     }
 
     /// The stored JSON.
@@ -171,26 +186,53 @@ impl Object {
 
     /// [`Object::json`] without `managedFields`, for programs that need only the object.
     pub fn json_without_managed_fields(&self) -> Bytes {
+        let mut json = Vec::new();
+        self.put_json_without_managed_fields(&mut json);
+        json.into()
+    }
+
+    /// Appends [`Object::json_without_managed_fields`].
+    pub fn put_json_without_managed_fields(&self, out: &mut Vec<u8>) {
         let stored = &self.json.stored;
-        let Some(range) = encoding::managed_fields(self.resource, stored) else {
-            return self.json();
+        let rest = match self.managed_fields_range() {
+            Some(range) => encoding::after_managed_fields(stored, &range),
+            None => &stored[self.resource.head.len()..],
         };
-        let rest = encoding::without_managed_fields(self.resource, stored, &range);
-        encoding::with_revision(self.resource, &Bytes::from(rest), self.meta.resource_version)
+        out.reserve(self.resource.head.len() + encoding::REVISION_MAX + rest.len());
+        encoding::put_after_head(out, self.resource, self.meta.resource_version, rest);
+    }
+
+    /// Where the parts of the stored JSON are. `None` if it is malformed.
+    fn layout(&self) -> Option<&JsonLayout> {
+        let scan = || JsonLayout::of(self.resource, &self.json.stored).map(Box::new);
+        self.json.layout.get_or_init(scan).as_deref()
+    }
+
+    /// See [`encoding::managed_fields`]. Does not scan the rest of the object.
+    fn managed_fields_range(&self) -> Option<Range<usize>> {
+        match self.json.layout.get() {
+            Some(Some(layout)) => layout.managed_fields.clone(),
+            _ => encoding::managed_fields(self.resource, &self.json.stored),
+        }
+    }
+
+    /// The resourceVersion; `None` if the object is not stored.
+    fn resource_version(&self) -> Option<String> {
+        let version = self.meta.resource_version;
+        (version != 0).then(|| version.to_string())
     }
 
     /// The object as a typed value, with its resourceVersion and without `managedFields`.
     pub fn typed<K: Typed>(&self) -> Result<K, BadObject> {
         let stored = &self.json.stored;
-        let decoded = match encoding::managed_fields(self.resource, stored) {
+        let decoded = match self.managed_fields_range() {
             Some(range) => {
                 K::decode(&encoding::without_managed_fields(self.resource, stored, &range))
             }
             None => K::decode(stored),
         };
         let mut typed = decoded.map_err(|e| self.decode_error(&e))?;
-        let version = self.meta.resource_version;
-        typed.metadata_mut().resource_version = (version != 0).then(|| version.to_string());
+        typed.metadata_mut().resource_version = self.resource_version();
         Ok(typed)
     }
 
@@ -203,7 +245,7 @@ impl Object {
     /// would take as long as the rest.
     pub fn value_and_managed_fields(&self) -> Result<(Value, Option<String>), BadObject> {
         let stored = &self.json.stored;
-        if let Some(range) = encoding::managed_fields(self.resource, stored) {
+        if let Some(range) = self.managed_fields_range() {
             let managed_fields = String::from_utf8_lossy(&stored[range.clone()]).into_owned();
             let rest = encoding::without_managed_fields(self.resource, stored, &range);
             return Ok((self.decode_value(&rest)?, Some(managed_fields)));

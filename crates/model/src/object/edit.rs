@@ -2,16 +2,18 @@
 //! small part of the time that it takes to decode and encode them.
 
 use std::borrow::Cow;
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::layout::JsonLayout;
+use super::scan::{MemberPosition, MemberRange, position};
 use super::{BadObject, Json, Object, encoding};
+use crate::validate::text_of;
 
 /// An object whose `spec`, `status` and so on can be changed, but of its metadata only the
 /// `managedFields`.
@@ -20,6 +22,8 @@ pub struct ObjectEdit<'o> {
     object: &'o Object,
     /// The JSON up to the end of the metadata.
     head: Cow<'o, [u8]>,
+    /// Where the head has the value of `managedFields`, if they are the first member.
+    leading_managed_fields: Option<Range<usize>>,
     /// The JSON of the other members, by name.
     members: BTreeMap<Cow<'o, [u8]>, Cow<'o, [u8]>>,
 }
@@ -29,15 +33,14 @@ impl Object {
     pub fn edit(&self) -> Result<ObjectEdit<'_>, BadObject> {
         let text: &[u8] = &self.json.stored;
         let invalid = || BadObject::new(self.resource, text, "it is not valid JSON");
-        let head_end = end_of_value(text, self.resource.head.len() - 1).ok_or_else(invalid)?;
-        let mut members = BTreeMap::new();
-        let mut at = after_separator(text, head_end);
-        while text.get(at) != Some(&b'}') {
-            let MemberRange { name, value } = member(text, at).ok_or_else(invalid)?;
-            at = after_separator(text, value.end);
-            members.insert(Cow::Borrowed(&text[name]), Cow::Borrowed(&text[value]));
-        }
-        Ok(ObjectEdit { object: self, head: Cow::Borrowed(&text[..head_end]), members })
+        let layout = self.layout().ok_or_else(invalid)?;
+        let part = |range: &Range<usize>| Cow::Borrowed(&text[range.clone()]);
+        Ok(ObjectEdit {
+            object: self,
+            head: part(&(0..layout.metadata_end)),
+            leading_managed_fields: layout.managed_fields.clone(),
+            members: layout.members.iter().map(|m| (part(&m.name), part(&m.value))).collect(),
+        })
     }
 }
 
@@ -63,7 +66,7 @@ impl ObjectEdit<'_> {
             Some(text) => text,
             None => b"",
         };
-        let new = with_value(old, rest, &value.to_string());
+        let new = with_value(old, rest, &text_of(value));
         self.members.insert(Cow::Owned(first.as_bytes().to_vec()), Cow::Owned(new));
     }
 
@@ -79,12 +82,18 @@ impl ObjectEdit<'_> {
         if let Some(Range { start, end }) = self.managed_fields_range() {
             let head = [&self.head[..start], json.as_bytes(), &self.head[end..]].concat();
             self.head = Cow::Owned(head);
+            if let Some(range) = &mut self.leading_managed_fields {
+                range.end = start + json.len();
+            }
         }
     }
 
     /// Where the head has the value of `managedFields`. They are the first member of the metadata,
     /// or in alphabetical order if a previous version has written them.
     fn managed_fields_range(&self) -> Option<Range<usize>> {
+        if self.leading_managed_fields.is_some() {
+            return self.leading_managed_fields.clone();
+        }
         let metadata = self.object.resource.head.len() - 1;
         match position(&self.head[metadata..], encoding::MANAGED_FIELDS)? {
             MemberPosition::Value(value) => Some(metadata + value.start..metadata + value.end),
@@ -95,25 +104,32 @@ impl ObjectEdit<'_> {
     /// The changed object, at the revision of the original.
     #[must_use]
     pub fn finish(self) -> Object {
-        let mut stored = Vec::with_capacity(self.object.json.stored.len() + 256);
-        stored.extend_from_slice(&self.head);
-        for (name, value) in &self.members {
-            stored.extend_from_slice(b",\"");
-            stored.extend_from_slice(name);
-            stored.extend_from_slice(b"\":");
-            stored.extend_from_slice(value);
-        }
+        let length = |(name, value): (&Cow<'_, [u8]>, &Cow<'_, [u8]>)| name.len() + value.len() + 4;
+        let length = self.head.len() + self.members.iter().map(length).sum::<usize>() + 1;
+        let mut stored = Vec::with_capacity(length);
+        let mut append = |prefix: &[u8], text: &[u8]| {
+            stored.extend_from_slice(prefix);
+            stored.extend_from_slice(text);
+            stored.len() - text.len()..stored.len()
+        };
+        let metadata_end = append(b"", &self.head).end;
+        let members = self.members.iter().map(|(name, value)| MemberRange {
+            name: append(b",\"", name),
+            value: append(b"\":", value),
+        });
+        let members = members.collect();
         stored.push(b'}');
-        let stored = Bytes::from(stored);
-        let json = Json { stored, served: OnceLock::new(), fields: OnceLock::new() };
+        let layout =
+            JsonLayout { managed_fields: self.leading_managed_fields, metadata_end, members };
+        let json = Json { layout: Some(Box::new(layout)).into(), ..Json::new(Bytes::from(stored)) };
         let (resource, meta) = (self.object.resource, Arc::clone(&self.object.meta));
         Object { resource, meta, json: Arc::new(json) }
     }
 }
 
 /// The text of a value after the value at this path in it was set.
-fn with_value(text: &[u8], path: &[&str], value: &str) -> Vec<u8> {
-    let Some((name, rest)) = path.split_first() else { return value.as_bytes().to_vec() };
+fn with_value(text: &[u8], path: &[&str], value: &[u8]) -> Vec<u8> {
+    let Some((name, rest)) = path.split_first() else { return value.to_vec() };
     let (replaced, new) = match position(text, name) {
         Some(MemberPosition::Value(old)) => (old.clone(), with_value(&text[old], rest, value)),
         Some(MemberPosition::Gap { at, before, after }) => {
@@ -125,95 +141,6 @@ fn with_value(text: &[u8], path: &[&str], value: &str) -> Vec<u8> {
         None => return with_value(b"{}", path, value),
     };
     [&text[..replaced.start], &new, &text[replaced.end..]].concat()
-}
-
-/// Where the text of an object has a member, or where that belongs.
-enum MemberPosition {
-    /// The value of the member.
-    Value(Range<usize>),
-    /// The member is missing. Members are sorted, so it belongs here, between these separators.
-    Gap { at: usize, before: &'static str, after: &'static str },
-}
-
-/// Finds a member of a JSON object. `None` if the text is not an object.
-fn position(text: &[u8], name: &str) -> Option<MemberPosition> {
-    if *text.first()? != b'{' {
-        return None;
-    }
-    let (mut at, mut before) = (skip_space(text, 1), "");
-    while *text.get(at)? != b'}' {
-        let found = member(text, at)?;
-        match text[found.name].cmp(name.as_bytes()) {
-            Ordering::Less => {}
-            Ordering::Equal => return Some(MemberPosition::Value(found.value)),
-            Ordering::Greater => return Some(MemberPosition::Gap { at, before: "", after: "," }),
-        }
-        (at, before) = (after_separator(text, found.value.end), ",");
-    }
-    Some(MemberPosition::Gap { at, before, after: "" })
-}
-
-/// Where a member has its name, without the quotes, and its value.
-struct MemberRange {
-    name: Range<usize>,
-    value: Range<usize>,
-}
-
-/// The member that begins here.
-fn member(text: &[u8], start: usize) -> Option<MemberRange> {
-    let quote = closing_quote(text, start)?;
-    let colon = skip_space(text, quote + 1);
-    if *text.get(colon)? != b':' {
-        return None;
-    }
-    let value = skip_space(text, colon + 1);
-    Some(MemberRange { name: start + 1..quote, value: value..end_of_value(text, value)? })
-}
-
-/// Where the next member begins, or the closing bracket is.
-fn after_separator(text: &[u8], end: usize) -> usize {
-    let at = skip_space(text, end);
-    if text.get(at) == Some(&b',') { skip_space(text, at + 1) } else { at }
-}
-
-fn skip_space(text: &[u8], at: usize) -> usize {
-    let rest = text.get(at..).unwrap_or_default();
-    at + rest.iter().take_while(|byte| byte.is_ascii_whitespace()).count()
-}
-
-/// Where the string that begins here has its closing quote.
-fn closing_quote(text: &[u8], start: usize) -> Option<usize> {
-    if *text.get(start)? != b'"' {
-        return None;
-    }
-    let mut at = start + 1;
-    loop {
-        match text.get(at)? {
-            b'"' => return Some(at),
-            b'\\' => at += 2,
-            _ => at += 1,
-        }
-    }
-}
-
-/// The index after the value that begins here.
-fn end_of_value(text: &[u8], start: usize) -> Option<usize> {
-    let (mut at, mut depth) = (start, 0_usize);
-    loop {
-        match text.get(at)? {
-            b'"' => at = closing_quote(text, at)?,
-            b'{' | b'[' => depth += 1,
-            b'}' | b']' | b',' if depth == 0 => return Some(at),
-            b'}' | b']' => {
-                depth -= 1;
-                if depth == 0 {
-                    return Some(at + 1);
-                }
-            }
-            _ => {}
-        }
-        at += 1;
-    }
 }
 
 #[cfg(test)]
@@ -267,7 +194,9 @@ mod tests {
             let mut edit = original.edit().unwrap();
             assert_eq!(edit.managed_fields().as_deref(), Some(old));
             edit.replace_managed_fields(new);
-            assert_eq!(edit.finish(), changed);
+            let edited = edit.finish();
+            assert_eq!(edited.layout(), changed.layout());
+            assert_eq!(edited, changed);
         }
         let without = stored(r#""labels":{},"name":"a""#);
         let mut edit = without.edit().unwrap();
@@ -326,7 +255,9 @@ mod tests {
                 &mut value[*name]
             });
             *changed = new;
-            prop_assert_eq!(edit.finish(), object(expected));
+            let (edited, expected) = (edit.finish(), object(expected));
+            prop_assert_eq!(edited.layout(), expected.layout());
+            prop_assert_eq!(edited, expected);
         }
     }
 }

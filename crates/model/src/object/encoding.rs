@@ -8,9 +8,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use jiff::Timestamp;
-use serde::de::IgnoredAny;
 use serde_json::Value;
 
+use super::scan::end_of_value;
 use crate::resource::Resource;
 
 /// The member of metadata that is encoded first.
@@ -63,10 +63,7 @@ pub(super) fn managed_fields(resource: &Resource, stored: &[u8]) -> Option<Range
     if stored.get(resource.head.len()..start)? != MANAGED_FIELDS_MEMBER {
         return None;
     }
-    let rest = serde_json::Deserializer::from_slice(&stored[start..]);
-    let mut values = rest.into_iter::<IgnoredAny>();
-    values.next()?.ok()?;
-    Some(start..start + values.byte_offset())
+    Some(start..end_of_value(stored, start)?)
 }
 
 /// Stored JSON without the `managedFields` in this range.
@@ -75,8 +72,13 @@ pub(super) fn without_managed_fields(
     stored: &[u8],
     range: &Range<usize>,
 ) -> Vec<u8> {
+    [&stored[..resource.head.len()], after_managed_fields(stored, range)].concat()
+}
+
+/// Stored JSON from the member after the `managedFields` in this range.
+pub(super) fn after_managed_fields<'s>(stored: &'s [u8], range: &Range<usize>) -> &'s [u8] {
     let rest = &stored[range.end..];
-    [&stored[..resource.head.len()], rest.strip_prefix(b",").unwrap_or(rest)].concat()
+    rest.strip_prefix(b",").unwrap_or(rest)
 }
 
 /// The length of the member `resourceVersion` with the longest revision and a comma.
@@ -100,8 +102,12 @@ pub(super) fn put_with_revision(
     stored: &[u8],
     revision: u64,
 ) {
-    let (head, tail) = stored.split_at(resource.head.len());
-    out.extend_from_slice(head);
+    put_after_head(out, resource, revision, &stored[resource.head.len()..]);
+}
+
+/// [`put_with_revision`] for stored JSON of which `tail` follows the resource's head.
+pub(super) fn put_after_head(out: &mut Vec<u8>, resource: &Resource, revision: u64, tail: &[u8]) {
+    out.extend_from_slice(resource.head.as_bytes());
     if revision != 0 {
         let comma = if tail.first() == Some(&b'}') { "" } else { "," };
         out.extend_from_slice(format!(r#""resourceVersion":"{revision}"{comma}"#).as_bytes());
