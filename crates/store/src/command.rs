@@ -99,7 +99,10 @@ pub(crate) struct ProposalBatch {
 impl ProposalBatch {
     /// Encodes proposals.
     pub(crate) fn encode(proposals: Vec<Proposal>) -> ProposalBatch {
-        let bytes = postcard::to_stdvec(&proposals).expect("plain data always encodes");
+        // A buffer that grows would copy the values several times.
+        let size = postcard::experimental::serialized_size(&proposals).unwrap_or_default();
+        let bytes = postcard::to_extend(&proposals, Vec::with_capacity(size));
+        let bytes = bytes.expect("plain data always encodes");
         let decoded = OnceLock::new();
         decoded.get_or_init(|| Arc::from(proposals));
         ProposalBatch { encoded: Bytes::from(bytes), decoded: Arc::new(decoded) }
