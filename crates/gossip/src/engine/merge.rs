@@ -1,6 +1,6 @@
 //! Creates and merges the full states that members exchange (push/pull).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::GossipEngine;
@@ -64,7 +64,7 @@ impl GossipEngine {
             }
         }
         let mut updates = Vec::new();
-        for peer in remote.members {
+        for peer in self.without_known(remote.members) {
             if (1..=MAX_NAME).contains(&peer.id.name.len()) && self.is_plausible(&peer.id) {
                 self.merge_peer(peer, &mut updates);
             }
@@ -78,6 +78,21 @@ impl GossipEngine {
         self.process_effects();
         self.publish();
         self.foca.identity().generation != generation_before
+    }
+
+    /// Leaves out the live members about which the other node knows nothing newer: usually all of
+    /// them. foca searches all its members for each update, which takes a second with 5,000.
+    pub(super) fn without_known(&self, mut peers: Vec<PeerState>) -> Vec<PeerState> {
+        let known = self.foca.iter_membership_state().map(|member| (&*member.id().name, member));
+        let known: BTreeMap<&str, _> = known.collect();
+        peers.retain(|peer| {
+            let known = known.get(&*peer.id.name).filter(|known| *known.id() == peer.id);
+            // Another identity of this node can be a reason to rejoin.
+            peer.id.name == self.foca.identity().name
+                || peer.state != SwimState::Alive
+                || known.is_none_or(|known| known.incarnation() < peer.incarnation)
+        });
+        peers
     }
 
     /// Merges the state of one member. Changes for foca are added to `updates`.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use self::cluster::{Crash, GossipCluster, name};
 use crate::config::Profile;
 use crate::engine::{EngineAction, EngineConfig, GossipEngine};
-use crate::exchange::SwimState;
+use crate::exchange::{PeerState, SwimState};
 use crate::member::{GossipMember, GossipStatus, MemberMeta};
 use crate::tuning::REAP_AFTER_MS;
 
@@ -383,6 +383,22 @@ fn engine(name: &str) -> GossipEngine {
         now: ms(1_000),
         seed: 1,
     })
+}
+
+#[test]
+fn a_merge_looks_only_at_members_with_news() {
+    let (mut a, b) = (engine("a"), engine("bb"));
+    let with_news = |a: &GossipEngine, change: fn(&mut PeerState)| {
+        let mut members = b.full_state().members;
+        members.iter_mut().for_each(change);
+        a.without_known(members).len()
+    };
+    assert_eq!(with_news(&a, |_| {}), 1);
+    a.merge(ms(1_000), b.full_state());
+    assert_eq!(with_news(&a, |_| {}), 0);
+    assert_eq!(with_news(&a, |member| member.incarnation += 1), 1);
+    assert_eq!(with_news(&a, |member| member.id.generation += 1), 1);
+    assert_eq!(with_news(&a, |member| member.state = SwimState::Suspect), 1);
 }
 
 /// The datagrams that one node sends to another in three seconds, and its encoded full state.
