@@ -35,7 +35,9 @@ pub(crate) fn classify(
     }
     let mut classes: Vec<PodClass> = Vec::new();
     let mut class_indexes: FnvMap<Arc<PodInfo>, usize> = FnvMap::default();
-    for (pod_index, pod) in pods.iter().enumerate() {
+    let mut pod_indexes = 0..;
+    for equal_pods in pods.chunk_by(Arc::ptr_eq) {
+        let pod = &equal_pods[0];
         let mut info = labels.reduce(pod);
         if pending_by_workload[&workload_of(pod)] == 1 && snapshot.workload(pod).is_none() {
             SINGLE_PODS.clone_into(&mut info.workload);
@@ -45,7 +47,7 @@ pub(crate) fn classify(
             classes.push(PodClass { info, pods: Vec::new() });
             classes.len() - 1
         });
-        classes[class_index].pods.push(pod_index);
+        classes[class_index].pods.extend(pod_indexes.by_ref().take(equal_pods.len()));
     }
     classes
 }

@@ -47,8 +47,13 @@ pub enum SchedulingOutcome {
 /// is assumed in the snapshot: call [`ClusterSnapshot::remove_pod`] if the binding fails. The
 /// results are in the order of the list, and depend only on the arguments; the seed breaks ties.
 pub fn schedule(snapshot: &mut ClusterSnapshot, pods: &[Arc<Pod>], seed: u64) -> Vec<Placement> {
-    let infos: Vec<Arc<PodInfo>> =
-        pods.iter().map(|pod| Arc::new(snapshot.requirements(pod))).collect();
+    let mut infos: Vec<Arc<PodInfo>> = Vec::with_capacity(pods.len());
+    for pod in pods {
+        // The pods of a workload usually follow each other, and then share their requirements.
+        let info = snapshot.requirements(pod);
+        let same = infos.last().filter(|previous| ***previous == info).cloned();
+        infos.push(same.unwrap_or_else(|| Arc::new(info)));
+    }
     let labels = SelectedLabels::of(snapshot, &infos);
     let mut classes = classify(snapshot, &infos, &labels);
     classes.sort_by_key(|class| Reverse(class.info.priority));

@@ -313,7 +313,8 @@ impl ClusterSnapshot {
             && earlier.node == placed.node
             && earlier.info == placed.info
         {
-            *earlier = placed;
+            // Other pods may share the earlier requirements.
+            *earlier = PlacedPod { info: Arc::clone(&earlier.info), ..placed };
             return;
         }
         // The earlier state is removed afterwards, so that the index of its node, which may be the
