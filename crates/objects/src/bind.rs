@@ -11,6 +11,7 @@ use crate::clock;
 use crate::error::{object_error, reject_invalid, type_error};
 use crate::networks;
 use crate::objects::Objects;
+use crate::status::only_status;
 
 /// The binding of a pod to a node.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +35,13 @@ impl Objects {
         let binding = PodBinding { node, uid, metadata: &Value::Null };
         let dry_run = false;
         self.create_binding(namespace, pod, &binding, dry_run).await
+    }
+
+    /// [`Objects::bind`] for the pod with the UID of this cached version, which saves reading it.
+    pub async fn bind_cached(&self, pod: &Object, node: &str) -> Result<Object, Status> {
+        let binding = PodBinding { node, uid: Some(&pod.meta.uid), metadata: &Value::Null };
+        let decide = |current: &Object| bound_pod(current, &binding).map(WriteDecision::Write);
+        self.change_cached(pod, Box::new(decide)).await
     }
 
     /// Carries out a binding, or only checks whether it is possible.
@@ -80,7 +88,7 @@ fn bound_pod(current: &Object, binding: &PodBinding<'_>) -> Result<ObjectWrite, 
     }
     bound.set(&["spec", "nodeName"], &json!(node));
     let status: Option<Value> = bound.get(&["status"]).map_err(|e| object_error(&e))?;
-    let mut pod = json!({"status": status});
+    let mut pod = only_status(status);
     if let Some(status) = pod["status"].as_object_mut() {
         status.remove("nominatedNodeName");
     }
@@ -117,7 +125,10 @@ fn with_metadata(pod: Object, metadata: &Value) -> Result<Object, Status> {
 
 /// Sets a condition in an object's status, and replaces the one with the same type.
 pub(crate) fn set_condition(object: &mut Value, condition: Value) {
-    let mut conditions = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
+    let mut conditions = match object["status"]["conditions"].take() {
+        Value::Array(conditions) => conditions,
+        _ => Vec::new(),
+    };
     conditions.retain(|other| other["type"] != condition["type"]);
     conditions.push(condition);
     object["status"]["conditions"] = Value::Array(conditions);

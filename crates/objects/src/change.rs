@@ -123,28 +123,55 @@ pub(crate) enum WriteOutcome {
 
 impl Objects {
     /// Reads the object, lets `decide` choose the write, and commits it if the object is still
-    /// unchanged, else starts again. The first read is local and may be stale, so errors are only
-    /// returned after a linearizable read.
+    /// unchanged, else starts again. The first read is local and may be stale, so errors, and
+    /// writes that change nothing, are only returned after a linearizable read.
     pub(crate) fn change<'a>(
         &'a self,
+        target: ObjectRef<'a>,
+        dry_run: bool,
+        decide: Decide<'a>,
+    ) -> BoxFuture<'a, Result<Object, Status>> {
+        self.change_from(None, target, dry_run, decide)
+    }
+
+    /// [`Objects::change`] with a cached version of the object in place of the first read.
+    pub(crate) fn change_cached<'a>(
+        &'a self,
+        cached: &'a Object,
+        decide: Decide<'a>,
+    ) -> BoxFuture<'a, Result<Object, Status>> {
+        let dry_run = false;
+        self.change_from(Some(cached.clone()), ObjectRef::of(cached), dry_run, decide)
+    }
+
+    fn change_from<'a>(
+        &'a self,
+        mut cached: Option<Object>,
         target: ObjectRef<'a>,
         dry_run: bool,
         mut decide: Decide<'a>,
     ) -> BoxFuture<'a, Result<Object, Status>> {
         Box::pin(async move {
             let mut read = Read::Local;
+            // The result of the first read, if the write does not change that.
+            let mut unchanged = None;
             for _ in 0..ATTEMPTS {
-                let decided =
-                    match self.load(target.resource, target.namespace, target.name, read).await {
-                        Ok(current) => match decide(&current) {
-                            Ok(WriteDecision::Write(write)) => Ok((current, write)),
-                            Ok(WriteDecision::Version(new)) => {
-                                self.next_version(&current, new).await.map(|write| (current, write))
-                            }
-                            Err(status) => Err(status),
-                        },
-                        Err(status) => Err(status),
-                    };
+                let current = match cached.take() {
+                    Some(cached) => Ok(cached),
+                    None => self.load(target.resource, target.namespace, target.name, read).await,
+                };
+                if unchanged.is_some() && unchanged.take().as_ref() == current.as_ref().ok() {
+                    return current;
+                }
+                let decided = match current.and_then(|current| Ok((decide(&current)?, current))) {
+                    Ok((WriteDecision::Write(write), current)) => Ok((current, write)),
+                    // Boxed, because it is many times as large as the rest of this future.
+                    Ok((WriteDecision::Version(new), current)) => {
+                        let write = Box::pin(self.next_version(&current, new)).await;
+                        write.map(|write| (current, write))
+                    }
+                    Err(status) => Err(status),
+                };
                 let last_read = std::mem::replace(&mut read, Read::Linearizable);
                 let was_local = last_read == Read::Local;
                 let (current, write) = match decided {
@@ -154,6 +181,9 @@ impl Objects {
                 };
                 let additions = TxnAdditions::default();
                 match self.write(&current, write, additions, last_read, dry_run).await? {
+                    WriteOutcome::Done(object) if was_local && object == current => {
+                        unchanged = Some(object);
+                    }
                     WriteOutcome::Done(object) => return Ok(object),
                     // The next attempt chooses another address in the network.
                     WriteOutcome::Conflict | WriteOutcome::Allocated(Allocation::Member(..), _) => {

@@ -16,7 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::objects::Objects;
 use crate::options::{ListOptions, WatchOptions};
-use crate::watch::WatchEvent;
+use crate::watch::{CHANGES_PER_RECEIVE, WatchEvent};
 
 /// A change of an object.
 #[derive(Clone, Debug)]
@@ -51,6 +51,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Informer {
     updates: mpsc::Receiver<InformerUpdate>,
+    /// Updates that were taken from the channel, the next one last.
+    received: Vec<InformerUpdate>,
     _stop: DropGuard,
 }
 
@@ -75,7 +77,7 @@ impl Informer {
             }
         });
         tokio::spawn(updating.boxed());
-        Self { updates, _stop: stop.drop_guard() }
+        Self { updates, received: Vec::new(), _stop: stop.drop_guard() }
     }
 
     /// An informer for these resources alone. It sends no [`InformerUpdate::Registry`].
@@ -87,12 +89,16 @@ impl Informer {
         let (sender, updates) = mpsc::channel(QUEUE_LENGTH);
         let stop = shutdown.child_token();
         Reflectors::new(objects, sender, stop.clone()).start_all(resources);
-        Self { updates, _stop: stop.drop_guard() }
+        Self { updates, received: Vec::new(), _stop: stop.drop_guard() }
     }
 
     /// The next update; `None` after shutdown. Cancel safe.
     pub async fn next(&mut self) -> Option<InformerUpdate> {
-        self.updates.recv().await
+        if self.received.is_empty() {
+            self.updates.recv_many(&mut self.received, CHANGES_PER_RECEIVE).await;
+            self.received.reverse();
+        }
+        self.received.pop()
     }
 }
 
@@ -311,7 +317,11 @@ impl Reflector {
         object: Option<Object>,
         revision: u64,
     ) -> Result<(), ReceiverDropped> {
-        let permit = self.updates.reserve().await.map_err(|_| ReceiverDropped)?;
+        // Only waiting counts against the task's budget; see `CHANGES_PER_RECEIVE`.
+        let permit = match self.updates.try_reserve() {
+            Ok(permit) => permit,
+            Err(_) => self.updates.reserve().await.map_err(|_| ReceiverDropped)?,
+        };
         match &object {
             Some(object) => self.known.insert(name.clone(), object.meta.resource_version),
             None => self.known.remove(&name),

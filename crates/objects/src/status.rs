@@ -14,25 +14,35 @@ use crate::merge::check_identity;
 use crate::options::{WriteOptions, WrittenPart};
 use crate::ownership::writer;
 
-/// The object with the status in `body`, the same as that of a [`WrittenPart::Status`] in
-/// `next_version`. `None` if more than the status may change: a terminating object may be removed,
-/// and one that has ended gives back its addresses and its share of the quotas.
+/// The object with the status in `body`; see [`replace_status`].
 pub(crate) fn with_status(
     current: &Object,
     body: &Value,
+    options: &WriteOptions,
+) -> Result<Option<Object>, Status> {
+    let mut body = body.clone();
+    check_identity(&mut body, current)?;
+    metadata_mut(&mut body).remove("managedFields");
+    validate::types(current.resource, &body).map_err(|e| type_error(&e))?;
+    match body.get_mut("status").map(Value::take) {
+        Some(status @ Value::Object(_)) => replace_status(current, status, options),
+        _ => Ok(None),
+    }
+}
+
+/// The object with this status, whose types are valid: the same as that of a
+/// [`WrittenPart::Status`] in `next_version`. `None` if more than the status may change: a
+/// terminating object may be removed, and one that has ended gives back its addresses and its share
+/// of the quotas.
+pub(crate) fn replace_status(
+    current: &Object,
+    status: Value,
     options: &WriteOptions,
 ) -> Result<Option<Object>, Status> {
     if current.meta.is_terminating() {
         return Ok(None);
     }
     let resource = current.resource;
-    let mut body = body.clone();
-    check_identity(&mut body, current)?;
-    metadata_mut(&mut body).remove("managedFields");
-    validate::types(resource, &body).map_err(|e| type_error(&e))?;
-    let Some(status @ Value::Object(_)) = body.get_mut("status").map(Value::take) else {
-        return Ok(None);
-    };
     let mut edit = current.edit().map_err(|e| object_error(&e))?;
     let old_status = edit.get(&["status"]).map_err(|e| object_error(&e))?;
     let (old, mut new) = (only_status(old_status), only_status(Some(status)));
@@ -54,7 +64,7 @@ pub(crate) fn with_status(
 }
 
 /// An object that has only this status.
-fn only_status(status: Option<Value>) -> Value {
+pub(crate) fn only_status(status: Option<Value>) -> Value {
     Value::Object(status.map(|status| ("status".to_owned(), status)).into_iter().collect())
 }
 

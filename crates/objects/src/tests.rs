@@ -1,6 +1,7 @@
 //! Tests on a real store with one member.
 
 mod applying;
+mod cached;
 mod checking;
 mod deleting;
 mod events;

@@ -1,11 +1,12 @@
 //! Updates objects.
 
+use k8s_openapi::api::core::v1::PodStatus;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{Admission, Resource};
 use pontoon_model::status::Status;
 use pontoon_model::{defaults, quantity, validate};
 use pontoon_store::{FIRST_PROTOCOL, Read};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::allocation::AllocationChanges;
 use crate::change::{NewVersion, ObjectRef, ObjectWrite, WriteDecision};
@@ -18,7 +19,7 @@ use crate::options::{WriteOptions, WrittenPart};
 use crate::ownership::{Ownership, StoredVersion};
 use crate::scale::{check_scalable, check_scale};
 use crate::service;
-use crate::status::with_status;
+use crate::status::{replace_status, with_status};
 use crate::time_zone;
 
 impl Objects {
@@ -56,6 +57,33 @@ impl Objects {
             Ok(WriteDecision::Version(NewVersion { old, value: body.clone(), sub, ownership }))
         };
         self.change(target, options.dry_run, Box::new(decide)).await
+    }
+
+    /// [`Objects::update`] of the status of the pod with the UID of this cached version, which
+    /// saves reading it.
+    pub async fn update_pod_status(
+        &self,
+        pod: &Object,
+        status: &PodStatus,
+        options: &WriteOptions,
+    ) -> Result<Object, Status> {
+        let decide = |current: &Object| -> Result<WriteDecision, Status> {
+            if current.meta.uid == pod.meta.uid
+                && self.write_check().is_none()
+                && let Some(updated) = replace_status(current, json!(status), options)?
+            {
+                return Ok(WriteDecision::Write(ObjectWrite::Replace(updated)));
+            }
+            let meta = &pod.meta;
+            let value = json!({
+                "metadata": {"namespace": meta.namespace, "name": meta.name, "uid": meta.uid},
+                "apiVersion": "v1", "kind": "Pod", "status": status,
+            });
+            let (old, sub) = (StoredVersion::decode(current)?, WrittenPart::Status);
+            let ownership = Ownership::ChangedBy(options.manager().to_owned());
+            Ok(WriteDecision::Version(NewVersion { old, value, sub, ownership }))
+        };
+        self.change_cached(pod, Box::new(decide)).await
     }
 
     /// Sets the defaults that all managers agree on.

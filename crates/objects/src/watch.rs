@@ -30,6 +30,9 @@ pub enum WatchEvent {
 }
 
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(30);
+/// How many queued changes are taken at once. Tokio lets a task receive 128 times in a turn: one by
+/// one, a reader on a busy manager would fall behind the many tasks that write.
+pub(crate) const CHANGES_PER_RECEIVE: usize = 16;
 
 /// A running watch. Dropping it ends it.
 pub struct ObjectWatch {
@@ -198,11 +201,14 @@ impl EventSource {
         match self {
             Self::Cache { backlog, subscription } => match backlog.pop_front() {
                 Some(changes) => SourceItem::Changes(changes),
-                None => subscription
-                    .changes
-                    .recv()
-                    .await
-                    .map_or(SourceItem::Dropped, SourceItem::Changes),
+                None => {
+                    let Some(changes) = subscription.changes.recv().await else {
+                        return SourceItem::Dropped;
+                    };
+                    let queued = std::iter::from_fn(|| subscription.changes.try_recv().ok());
+                    backlog.extend(queued.take(CHANGES_PER_RECEIVE - 1));
+                    SourceItem::Changes(changes)
+                }
             },
             Self::Store(watch) => match watch.next().await {
                 Some(Ok(batch)) => SourceItem::Batch(batch),
