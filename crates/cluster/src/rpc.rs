@@ -145,14 +145,24 @@ where
     B: http_body::Body,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let bytes = read_body(body).await?;
-    // A request without a body is that of a `T` without fields, such as `()`.
-    let bytes = if bytes.is_empty() { Bytes::from_static(b"null") } else { bytes };
-    serde_json::from_slice(&bytes).map_err(|e| unreadable_body(&e))
+    decode_json(&read_body(body).await?)
 }
 
-/// Not in [`read_json`], where it would be compiled for each type.
-async fn read_body<B>(body: B) -> Result<Bytes, RpcError>
+/// Decodes a JSON body.
+///
+/// # Errors
+/// When the body is not valid JSON for `T`.
+pub fn decode_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, RpcError> {
+    // A request without a body is that of a `T` without fields, such as `()`.
+    let body = if body.is_empty() { b"null" } else { body };
+    serde_json::from_slice(body).map_err(|e| unreadable_body(&e))
+}
+
+/// Reads a whole body of at most [`BODY_BYTES_MAX`].
+///
+/// # Errors
+/// When the body is too large or incomplete.
+pub async fn read_body<B>(body: B) -> Result<Bytes, RpcError>
 where
     B: http_body::Body,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,

@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
+use super::lines::KEEPALIVE_INTERVAL;
 use super::{Body, RpcError, full, read_json};
 use crate::identity::{ANY_MANAGER, node_dns_name};
 use crate::known_nodes::ManagerAddress;
@@ -26,6 +27,12 @@ use crate::tls::{ALPN_H2, Tls, connect_anonymous, is_unknown_authority};
 
 /// The response timeout, longer than any timeout in a manager.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// How long a connection is silent before the server is pinged. The keepalives of a stream come
+/// sooner, so that a healthy manager need not answer a ping from every node.
+const PING_AFTER: Duration = KEEPALIVE_INTERVAL.saturating_add(Duration::from_millis(500));
+/// The connection is closed if a ping is not answered in this time: after 4.5 s of silence.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The HTTP/2 flow-control window of the connection. It must hold the windows of many streams.
 const CONNECTION_WINDOW: u32 = 1 << 30;
@@ -288,8 +295,8 @@ where
     Box::pin(async move {
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
             .timer(hyper_util::rt::TokioTimer::new())
-            .keep_alive_interval(Some(Duration::from_secs(1)))
-            .keep_alive_timeout(Duration::from_secs(3))
+            .keep_alive_interval(Some(PING_AFTER))
+            .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true)
             // With such a large window, responses that are not read do not block the others.
             .initial_connection_window_size(CONNECTION_WINDOW)

@@ -30,7 +30,19 @@ pub const LINE_BYTES_MAX: usize = 8 << 20;
 
 /// Streams the values as a response until `stopped` completes.
 pub fn stream_response<T: Serialize + Send + 'static>(
+    values: mpsc::Receiver<T>,
+    stopped: impl Future<Output = ()> + Send + 'static,
+) -> Response<Body> {
+    let encode = |value: &T, out: &mut Vec<u8>| {
+        serde_json::to_writer(out, value).expect("plain data becomes JSON");
+    };
+    stream_encoded(values, encode, stopped)
+}
+
+/// [`stream_response`] with a function that appends the JSON of a value, without line breaks.
+pub fn stream_encoded<T: Send + 'static>(
     mut values: mpsc::Receiver<T>,
+    encode: fn(&T, &mut Vec<u8>),
     stopped: impl Future<Output = ()> + Send + 'static,
 ) -> Response<Body> {
     // Values that are ready together share a frame.
@@ -38,7 +50,7 @@ pub fn stream_response<T: Serialize + Send + 'static>(
         let mut next = ready!(values.poll_recv(cx));
         let mut bytes = Vec::new();
         while let Some(value) = next {
-            serde_json::to_writer(&mut bytes, &value).expect("plain data becomes JSON");
+            encode(&value, &mut bytes);
             bytes.push(b'\n');
             next = if bytes.len() < FRAME_BYTES { values.try_recv().ok() } else { None };
         }
