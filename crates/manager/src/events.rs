@@ -21,7 +21,7 @@ const WRITTEN_MAX: usize = 4096;
 /// Longer messages are truncated, as in Kubernetes.
 const MESSAGE_BYTES_MAX: usize = 1024;
 /// Most events waiting to be written. Tens of thousands of pods can be scheduled in seconds.
-const QUEUE_MAX: usize = 32_768;
+const QUEUE_MAX: usize = 65_536;
 /// Most events written at the same time.
 const BATCH_MAX: usize = 256;
 /// How long the first event waits for others to share a batch. Meanwhile more important writes,

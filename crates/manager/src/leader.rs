@@ -8,6 +8,7 @@
 mod actions;
 mod context;
 mod controllers;
+mod enqueue;
 mod gossip_keys;
 mod leases;
 pub mod liveness;
@@ -127,17 +128,19 @@ impl Leader {
         let schedule = move || scheduling::run(leader.clone(), stop.clone());
         tasks.spawn(restart_on_panic("scheduling", term_end.clone(), schedule).boxed());
         // One task passes the changes to the controllers, and each controller has a task.
-        let runners = controllers::runners();
-        let (leader, stop, all) = (self.clone(), term_end.clone(), Arc::clone(&runners));
-        let enqueue =
-            move || controllers::enqueue_changes(leader.clone(), Arc::clone(&all), stop.clone());
+        let runners = Arc::new(enqueue::Runners::new());
+        let (view, stop, all) = (Arc::clone(&self.view), term_end.clone(), Arc::clone(&runners));
+        let enqueue = move || {
+            let (view, stop, all) = (Arc::clone(&view), stop.clone(), Arc::clone(&all));
+            async move { all.enqueue_changes(&view, stop).await }
+        };
         tasks.spawn(restart_on_panic("changes", term_end.clone(), enqueue).boxed());
-        for index in 0..runners.len() {
+        for index in 0..runners.all.len() {
             let (leader, stop, runners) = (self.clone(), term_end.clone(), Arc::clone(&runners));
-            let name = runners[index].controller.name;
+            let name = runners.all[index].controller.name;
             let control = move || {
                 let (leader, stop, runners) = (leader.clone(), stop.clone(), Arc::clone(&runners));
-                async move { runners[index].run(leader, stop).await }
+                async move { runners.all[index].run(leader, &runners.resync, stop).await }
             };
             tasks.spawn(restart_on_panic(name, term_end.clone(), control).boxed());
         }

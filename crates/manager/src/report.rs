@@ -2,6 +2,7 @@
 //! As with Kubernetes' node authorizer, a node may change only its own Node object and the pods
 //! bound to it.
 
+mod limiter;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use serde_json::{Value, json};
 use crate::event_quota::EventQuota;
 use crate::events::{EventDetails, Recorder};
 use crate::view::View;
+pub use limiter::ReportLimiter;
 
 /// How often a node's status is written if only its heartbeat times have changed.
 pub(crate) const HEARTBEAT_SECONDS: i64 = 60;
@@ -141,6 +143,39 @@ impl ReportHandler {
         self.apply_all(reporter, removals).await
     }
 
+    /// Checks reports that were received at this revision, and have waited since. The node may have
+    /// given up on them, and sent newer ones to another manager.
+    ///
+    /// # Errors
+    /// When the object of one has changed meanwhile. A node that still waits sends them again.
+    pub fn check_delayed(
+        &self,
+        node: &str,
+        reports: &[WireReport],
+        received: u64,
+    ) -> Result<(), RpcError> {
+        let key = |report: &WireReport| match report {
+            WireReport::PodStatus { namespace, name, .. } => {
+                Some(Key::new(resource::PODS, Some(namespace), name))
+            }
+            WireReport::NodeStatus { .. } => Some(Key::new(resource::NODES, None, node)),
+            WireReport::Volume { name, .. } => {
+                Some(Key::new(resource::PERSISTENT_VOLUMES, None, name))
+            }
+            WireReport::PodGone { .. } | WireReport::Event { .. } => None,
+        };
+        let cache = self.view.read();
+        let has_changed = |key: &Key| {
+            cache.entry(key).is_some_and(|entry| entry.meta().resource_version > received)
+        };
+        match reports.iter().filter_map(key).find(has_changed) {
+            Some(key) => Err(RpcError::conflict(format!(
+                "{key} has changed while its report waited; send it again"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Applies reports in any order.
     fn apply_all<'a>(
         &'a self,
@@ -173,31 +208,16 @@ impl ReportHandler {
         let node = reporter.name;
         match report {
             WireReport::PodStatus { namespace, name, uid, status } => {
-                if !self.is_bound_to(node, &namespace, &name, &uid).await? {
+                let Some(pod) = self.bound_pod(node, &namespace, &name, &uid).await? else {
                     return Ok(());
-                }
-                let body = json!({
-                    "apiVersion": "v1", "kind": "Pod",
-                    "metadata": { "namespace": namespace, "name": name, "uid": uid },
-                    "status": status,
-                });
+                };
                 let options = WriteOptions::by(MANAGER_NODE);
-                let updated = self
-                    .objects
-                    .update(
-                        resource::PODS,
-                        Some(&namespace),
-                        &name,
-                        body,
-                        WrittenPart::Status,
-                        &options,
-                    )
-                    .await?;
+                let updated = self.objects.update_pod_status(&pod, &status, &options).await?;
                 self.view.apply_written(updated);
                 Ok(())
             }
             WireReport::PodGone { namespace, name, uid } => {
-                if !self.is_bound_to(node, &namespace, &name, &uid).await? {
+                if self.bound_pod(node, &namespace, &name, &uid).await?.is_none() {
                     return Ok(());
                 }
                 let options = DeleteOptions {
@@ -264,29 +284,31 @@ impl ReportHandler {
             }
             _ => {}
         }
-        Ok(self.is_bound_to(node, &namespace, &name, &uid).await?.then_some(subject))
+        Ok(self.bound_pod(node, &namespace, &name, &uid).await?.map(|_| subject))
     }
 
-    /// Whether the pod exists and is bound to the node. Asks the store if the watch cache does not
+    /// The pod, if it exists and is bound to the node. Asks the store if the watch cache does not
     /// have it yet.
-    async fn is_bound_to(
+    async fn bound_pod(
         &self,
         node: &str,
         namespace: &str,
         name: &str,
         uid: &str,
-    ) -> Result<bool, Status> {
+    ) -> Result<Option<Object>, Status> {
         let matches = |pod: &Pod| {
             pod.metadata.uid.as_deref() == Some(uid)
                 && pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()) == Some(node)
         };
-        let cached = self.view.read().get::<Pod>(Some(namespace), name).cloned();
-        if cached.is_some_and(|pod| matches(&pod)) {
-            return Ok(true);
+        let key = Key::new(resource::PODS, Some(namespace), name);
+        let cached = self.view.read().entry(&key).cloned();
+        if let Some(cached) = cached.filter(|entry| entry.get::<Pod>().is_some_and(|p| matches(p)))
+        {
+            return Ok(Some(cached.object.clone()));
         }
         match self.objects.get(resource::PODS, Some(namespace), name).await {
-            Ok(object) => Ok(object.typed::<Pod>().is_ok_and(|pod| matches(&pod))),
-            Err(status) if status.is_not_found() => Ok(false),
+            Ok(pod) => Ok(pod.typed::<Pod>().is_ok_and(|pod| matches(&pod)).then_some(pod)),
+            Err(status) if status.is_not_found() => Ok(None),
             Err(status) => Err(status),
         }
     }
@@ -302,7 +324,14 @@ impl ReportHandler {
         let node = reporter.name;
         let labels = node_labels::node_object_labels(reported_labels, reporter.role);
         let own_labels = node_labels::own_labels_annotation(&labels);
-        let existing = self.node(node).await?;
+        let key = Key::new(resource::NODES, None, node);
+        let cached = self.view.read().entry(&key).cloned();
+        let is_unchanged = (cached.as_ref().and_then(|entry| entry.get::<Node>()))
+            .is_some_and(|cached| needs_no_write(cached, status));
+        let existing = match cached {
+            Some(cached) => Some(cached.object.clone()),
+            None => self.stored_node(node).await?,
+        };
         // The annotations to write. In a merge patch, null removes one.
         let mut annotations = json!({ OWN_LABELS: own_labels });
         let mut has_new_annotations = false;
@@ -343,7 +372,7 @@ impl ReportHandler {
                 .patch(resource::NODES, None, node, &patch, WrittenPart::None, &options)
                 .await?;
         }
-        if needs_no_write(&existing, status) {
+        if is_unchanged {
             return Ok(());
         }
         let body = json!({
@@ -357,17 +386,12 @@ impl ReportHandler {
         Ok(())
     }
 
-    /// The Node object, if it exists.
-    async fn node(&self, name: &str) -> Result<Option<Object>, Status> {
-        let key = Key::new(resource::NODES, None, name);
-        let cached = self.view.read().entry(&key).map(|entry| entry.object.clone());
-        match cached {
-            Some(cached) => Ok(Some(cached)),
-            None => match self.objects.get(resource::NODES, None, name).await {
-                Ok(object) => Ok(Some(object)),
-                Err(status) if status.is_not_found() => Ok(None),
-                Err(status) => Err(status),
-            },
+    /// The Node object in the store, if it exists.
+    async fn stored_node(&self, name: &str) -> Result<Option<Object>, Status> {
+        match self.objects.get(resource::NODES, None, name).await {
+            Ok(object) => Ok(Some(object)),
+            Err(status) if status.is_not_found() => Ok(None),
+            Err(status) => Err(status),
         }
     }
 }
@@ -429,33 +453,34 @@ fn reported_subject(node: &str, regarding: ObjectReference) -> Option<ObjectRefe
 
 /// Whether the reported status differs from that of the Node object only in its times, and the
 /// heartbeat in the object is recent enough.
-fn needs_no_write(existing: &Object, reported: &NodeStatus) -> bool {
-    let Ok(node) = existing.typed::<Node>() else { return false };
-    let Some(written) = node.status else { return false };
-    // The write would keep what others have added to the status.
-    let old = json!({ "status": &written });
-    let mut new = json!({ "status": reported });
-    resource::NODES.strategy.prepare_for_status_update(&mut new, &old);
+fn needs_no_write(node: &Node, reported: &NodeStatus) -> bool {
+    let Some(written) = &node.status else { return false };
     let last_heartbeat = |status: &NodeStatus| {
         let times =
             status.conditions.iter().flatten().filter_map(|c| c.last_heartbeat_time.as_ref());
         times.map(|time| time.0.as_second()).max()
     };
-    let heartbeats = last_heartbeat(reported).zip(last_heartbeat(&written));
+    let heartbeats = last_heartbeat(reported).zip(last_heartbeat(written));
     // After the node's clock was set back, its heartbeats must not seem to stop.
-    heartbeats.is_some_and(|(new, old)| (0..HEARTBEAT_SECONDS).contains(&(new - old)))
-        && without_times(new) == without_times(old)
+    if !heartbeats.is_some_and(|(new, old)| (0..HEARTBEAT_SECONDS).contains(&(new - old))) {
+        return false;
+    }
+    let (old, new) = (without_times(written), without_times(reported));
+    old == new || {
+        // The write would keep what others have added to the status.
+        let (old, mut new) = (json!({ "status": old }), json!({ "status": new }));
+        resource::NODES.strategy.prepare_for_status_update(&mut new, &old);
+        new == old
+    }
 }
 
-/// The node without the heartbeat and transition times in its status.
-fn without_times(mut node: Value) -> Value {
-    for condition in node["status"]["conditions"].as_array_mut().into_iter().flatten() {
-        if let Some(condition) = condition.as_object_mut() {
-            condition.remove("lastHeartbeatTime");
-            condition.remove("lastTransitionTime");
-        }
+/// The status without the heartbeat and transition times.
+fn without_times(status: &NodeStatus) -> NodeStatus {
+    let mut status = status.clone();
+    for condition in status.conditions.iter_mut().flatten() {
+        (condition.last_heartbeat_time, condition.last_transition_time) = (None, None);
     }
-    node
+    status
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use tokio::sync::{broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
 use node_changes::NodeSenders;
-pub use node_changes::{Lagged, NodeChanges, SHARED_RESOURCES};
+pub use node_changes::{LISTED_FOR_ALL, Lagged, NodeChanges, SHARED_RESOURCES};
 
 /// Changes buffered for a slow subscriber. One that falls further behind must list everything
 /// again.
@@ -59,6 +59,13 @@ impl View {
     #[must_use]
     pub fn subscribe_node(&self, node: &str) -> NodeChanges {
         self.nodes.subscribe(node)
+    }
+
+    /// A number that grows with each change of [`LISTED_FOR_ALL`] that is sent to all nodes. While
+    /// it stays the same, a new list tells a node no more than an earlier one.
+    #[must_use]
+    pub fn shared_generation(&self) -> u64 {
+        self.nodes.shared_count()
     }
 
     /// Waits until every resource has been listed once.
@@ -202,9 +209,12 @@ impl View {
     /// Decodes an object, unless the cache has this revision of it or a later one. The cache is not
     /// locked meanwhile, because decoding a pod takes longer than the rest.
     fn decode_new(&self, key: &Key, object: Object) -> Option<CachedObject> {
-        let cached = self.read().entry(key).map(|entry| entry.meta().resource_version);
-        let is_new = cached.is_none_or(|cached| cached < object.meta.resource_version);
-        if is_new { valid(CachedObject::read(key, object)) } else { None }
+        let cached = self.read().entry(key).cloned();
+        match cached {
+            Some(cached) if cached.meta().resource_version >= object.meta.resource_version => None,
+            Some(cached) => valid(cached.read_update(key, object)),
+            None => valid(CachedObject::read(key, object)),
+        }
     }
 
     /// Broadcasts a change, if there is one, while the cache is still locked. Otherwise changes

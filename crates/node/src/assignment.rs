@@ -4,22 +4,23 @@
 pub(crate) mod compressed;
 pub(crate) mod disk_cache;
 pub(crate) mod dispatch;
-mod encode;
+pub(crate) mod encode;
 pub(crate) mod follow;
 pub(crate) mod leaderless;
 mod older_nodes;
 mod pacing;
 pub(crate) mod reboots;
+mod shared_list;
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus, NodeSystemInfo, Pod};
+use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus, NodeSystemInfo};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_cluster::gossip_keys::GossipKey;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::{KnownNode, ManagerAddress};
 use pontoon_cluster::records::Authorities;
-use pontoon_controllers::is_recorded_lost;
+use pontoon_controllers::{CachedObject, is_recorded_lost};
 use pontoon_model::resource::{self, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -33,9 +34,10 @@ pub(crate) enum AssignmentEvent {
     Begin,
     /// An object was created or changed.
     Put { kind: AssignedKind, object: Arc<RawValue> },
-    /// The same for a pod of a manager's own node: the watch cache's object itself, never encoded.
+    /// The same for a pod of the watch cache. The manager's own node shares it; for others,
+    /// [`encode::put_json`] makes it a `Put`.
     #[serde(skip)]
-    PutOwnPod(Arc<Pod>),
+    PutPod(Arc<CachedObject>),
     /// An object was deleted, or the node does not need it any more.
     Gone { kind: AssignedKind, namespace: Option<String>, name: String },
     /// The full list ends.

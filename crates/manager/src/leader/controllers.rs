@@ -1,25 +1,22 @@
-//! The controller runtime. One task passes each change to the controllers that it concerns, which
-//! name the keys to reconcile. Each controller has a task with a work queue: it reconciles a key
+//! The controller runtime. Each controller has a task with a work queue: it reconciles a key
 //! against the watch cache, and executes the resulting plan. Failed keys are retried with backoff.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use jiff::Timestamp;
 use pontoon_controllers::{
-    Absent, Cache, CacheChange, Controller, Key, PatchedPart, Plan, PlanAction, Propagation,
-    report_replica_failure,
+    Absent, Controller, Key, PatchedPart, Plan, PlanAction, Propagation, report_replica_failure,
 };
 use pontoon_model::names::MANAGER_CONTROLLERS;
 use pontoon_model::object::Object;
 use pontoon_model::status::Status;
 use pontoon_objects::{DeleteOptions, EvictOptions, Patch, WriteOptions};
 use serde_json::Value;
-use tokio::sync::broadcast::error::{RecvError, TryRecvError};
-use tokio::sync::{Notify, broadcast};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -29,61 +26,41 @@ use super::queue::ReconcileQueue;
 use super::token_keys;
 use crate::events::EventDetails;
 
-/// How often all keys are reconciled, even without a change.
-const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
 /// Keys that one controller reconciles concurrently.
 const WORKERS: usize = 16;
-/// Most changes processed in one batch.
-const CHANGES_PER_BATCH: usize = 256;
 
 /// Runs one controller.
 pub(super) struct Runner {
     pub controller: &'static Controller,
-    inbox: Mutex<Inbox>,
+    /// Keys that the controller's task has not moved to its work queue yet.
+    inbox: Mutex<BTreeSet<Key>>,
     /// Notified when there is something in the inbox.
     inbox_filled: Notify,
 }
 
-/// Keys that the controller's task has not moved to its work queue yet.
-#[derive(Default)]
-struct Inbox {
-    keys: BTreeSet<Key>,
-    /// Changes may have been missed, so all keys are to be reconciled.
-    needs_resync: bool,
-}
-
-/// The runners of all controllers.
-pub(super) fn runners() -> Arc<[Runner]> {
-    pontoon_controllers::ALL.iter().map(Runner::new).collect()
-}
-
 impl Runner {
-    fn new(controller: &'static Controller) -> Self {
+    pub(super) fn new(controller: &'static Controller) -> Self {
         Self { controller, inbox: Mutex::default(), inbox_filled: Notify::new() }
     }
 
-    fn lock_inbox(&self) -> MutexGuard<'_, Inbox> {
+    fn lock_inbox(&self) -> MutexGuard<'_, BTreeSet<Key>> {
         self.inbox.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn enqueue(&self, keys: Vec<Key>) {
+    pub(super) fn enqueue(&self, keys: Vec<Key>) {
         if !keys.is_empty() {
-            self.lock_inbox().keys.extend(keys);
+            self.lock_inbox().extend(keys);
             self.inbox_filled.notify_one();
         }
     }
 
-    /// Enqueues all keys.
-    fn request_resync(&self) {
-        self.lock_inbox().needs_resync = true;
-        self.inbox_filled.notify_one();
-    }
-
     /// Reconciles enqueued keys until `stop` is cancelled. As in kube-controller-manager, the
-    /// controller starts once all resources that it watches are listed.
-    pub(super) async fn run(&self, leader: Leader, stop: CancellationToken) {
+    /// controller starts once all resources that it watches are listed, and then it requests a
+    /// `resync`.
+    pub(super) async fn run(&self, leader: Leader, resync: &Notify, stop: CancellationToken) {
         let reconcile = async {
             leader.view.wait_until_listed(self.controller.watches).await;
+            resync.notify_one();
             self.reconcile_keys(&leader).await;
         };
         tokio::select! {
@@ -95,7 +72,6 @@ impl Runner {
     async fn reconcile_keys(&self, leader: &Leader) {
         let mut queue = ReconcileQueue::default();
         let mut work = FuturesUnordered::new();
-        let mut resync_interval = tokio::time::interval(RESYNC_INTERVAL);
         loop {
             for key in queue.get(WORKERS - work.len(), Instant::now()) {
                 work.push(reconcile(leader, self.controller, key));
@@ -103,43 +79,22 @@ impl Runner {
             // While all workers are busy, a due key has to wait for one of them, not for a time.
             let next_due = queue.next_due().filter(|_| work.len() < WORKERS);
             tokio::select! {
-                () = self.inbox_filled.notified() => self.empty_inbox(&mut queue, leader),
+                () = self.inbox_filled.notified() => {
+                    let now = Instant::now();
+                    self.take_inbox().into_iter().for_each(|key| queue.add(key, now));
+                }
                 Some((key, planning, outcome)) = work.next(), if !work.is_empty() => {
                     queue.slow_down(&key, planning);
                     self.finish(&mut queue, key, outcome);
                 }
                 () = sleep_until(next_due) => {}
-                // The first tick comes at once.
-                _ = resync_interval.tick() => self.request_resync(),
             }
         }
     }
 
-    /// Moves the keys from the inbox to the work queue.
-    fn empty_inbox(&self, queue: &mut ReconcileQueue, leader: &Leader) {
-        let Inbox { mut keys, needs_resync } = std::mem::take(&mut *self.lock_inbox());
-        if needs_resync {
-            let cache = leader.view.read();
-            keys.extend(
-                cache.changes().iter().flat_map(|change| self.affected_keys(change, &cache)),
-            );
-        }
-        let now = Instant::now();
-        keys.into_iter().for_each(|key| queue.add(key, now));
-    }
-
-    /// The keys that a change affects. A panic over one object is a bug, but must not stop the
-    /// controller from handling the others.
-    fn affected_keys(&self, change: &CacheChange, cache: &Cache) -> Vec<Key> {
-        let controller = self.controller;
-        if !controller.watches(change.key.resource) {
-            return Vec::new();
-        }
-        let keys = || (controller.keys)(change, cache);
-        std::panic::catch_unwind(std::panic::AssertUnwindSafe(keys)).unwrap_or_else(|_| {
-            tracing::error!(controller = controller.name, key = %change.key, "the controller panicked over a change");
-            Vec::new()
-        })
+    /// Empties the inbox.
+    pub(super) fn take_inbox(&self) -> BTreeSet<Key> {
+        std::mem::take(&mut *self.lock_inbox())
     }
 
     /// Reports the outcome of a reconciliation to the queue.
@@ -164,50 +119,6 @@ impl Runner {
             }
         }
     }
-}
-
-/// Enqueues the keys that changes affect, until `stop` is cancelled. Each change is read once for
-/// all controllers, and wakes only the tasks of those that have a key for it.
-pub(super) async fn enqueue_changes(
-    leader: Leader,
-    runners: Arc<[Runner]>,
-    stop: CancellationToken,
-) {
-    let mut changes = leader.view.subscribe();
-    runners.iter().for_each(Runner::request_resync);
-    loop {
-        let next = tokio::select! {
-            next = next_changes(&mut changes) => next,
-            () = stop.cancelled() => return,
-        };
-        match next {
-            Ok(batch) => {
-                let cache = leader.view.read();
-                for runner in runners.iter() {
-                    let keys = batch.iter().flat_map(|change| runner.affected_keys(change, &cache));
-                    runner.enqueue(keys.collect());
-                }
-            }
-            // Changes were lost.
-            Err(RecvError::Lagged(_)) => runners.iter().for_each(Runner::request_resync),
-            Err(RecvError::Closed) => return,
-        }
-    }
-}
-
-/// Waits for a change, and takes those that are already buffered with it.
-async fn next_changes(
-    changes: &mut broadcast::Receiver<Arc<CacheChange>>,
-) -> Result<Vec<Arc<CacheChange>>, RecvError> {
-    let mut batch = vec![changes.recv().await?];
-    while batch.len() < CHANGES_PER_BATCH {
-        match changes.try_recv() {
-            Ok(change) => batch.push(change),
-            Err(TryRecvError::Lagged(missed)) => return Err(RecvError::Lagged(missed)),
-            Err(TryRecvError::Empty | TryRecvError::Closed) => break,
-        }
-    }
-    Ok(batch)
 }
 
 /// Sleeps until this time; `None`: forever.
@@ -445,34 +356,5 @@ fn record(leader: &Leader, controller: &Controller, event: &PlanAction) {
             host: None,
         };
         leader.recorder.record((**regarding).clone(), details);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use pontoon_model::resource;
-
-    use super::*;
-
-    #[test]
-    fn a_panic_over_one_change_does_not_affect_others() {
-        // Panics over a change of the pod `bad`.
-        let controller = Controller {
-            name: "test",
-            watches: &[resource::PODS],
-            keys: |change, _| {
-                assert_ne!(change.key.name, "bad");
-                vec![change.key.clone()]
-            },
-            reconcile: |_, _, _| Plan::none(),
-        };
-        let controller = Box::leak(Box::new(controller));
-        let runner = Runner::new(controller);
-        let affected_count = |pod: &str| {
-            let key = Key::new(resource::PODS, Some("default"), pod);
-            let change = CacheChange { key, old: None, new: None, liveness_changed: false };
-            runner.affected_keys(&change, &Cache::default()).len()
-        };
-        assert_eq!((affected_count("bad"), affected_count("good")), (0, 1));
     }
 }

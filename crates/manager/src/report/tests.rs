@@ -30,6 +30,13 @@ async fn reports_about_pods_of_other_nodes_are_dropped() {
         let pod = objects.get(resource::PODS, in_default, "p").await.unwrap();
         assert_eq!(pod.field("status.phase"), phase, "{node}");
     }
+    for (received, is_refused) in
+        [(bound.meta.resource_version, true), (objects.store().revision(), false)]
+    {
+        let (namespace, name, uid) = id();
+        let delayed = [WireReport::PodStatus { namespace, name, uid, status: Box::default() }];
+        assert_eq!(handler.check_delayed("here", &delayed, received).is_err(), is_refused);
+    }
     for (node, remains) in [("other", true), ("here", false)] {
         let reporter = Reporter { name: node, role: NodeRole::Worker };
         let (namespace, name, uid) = id();
@@ -93,7 +100,7 @@ fn a_report_is_written_unless_only_its_times_are_new() {
     let reported: NodeStatus = serde_json::from_value(reported).unwrap();
     let needs_no_write = |written: Value| {
         let node = json!({"metadata": {"name": "here"}, "status": written});
-        needs_no_write(&Object::from_value(resource::NODES, node, 1).unwrap(), &reported)
+        needs_no_write(&serde_json::from_value(node).unwrap(), &reported)
     };
     let before = "2026-11-23T10:00:00Z";
     assert!(needs_no_write(status(before, json!({"cpu": "2"}))));

@@ -2,6 +2,7 @@
 //! its Node object, so that a change of a pod costs the same however many nodes there are.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -25,11 +26,17 @@ pub const SHARED_RESOURCES: [&Resource; 6] = [
     resource::PERSISTENT_VOLUMES,
 ];
 
+/// The resources of which every node gets all objects.
+pub const LISTED_FOR_ALL: [&Resource; 3] =
+    [resource::NODES, resource::SERVICES, resource::ENDPOINT_SLICES];
+
 /// The senders of the changes.
 pub(super) struct NodeSenders {
     /// By the node's name. A node that connects again may have two for a while.
     own: Mutex<HashMap<String, Vec<mpsc::Sender<Arc<CacheChange>>>>>,
     shared: broadcast::Sender<Arc<CacheChange>>,
+    /// How many changes of [`LISTED_FOR_ALL`] were sent to `shared`.
+    shared_count: AtomicU64,
 }
 
 /// The changes that one node may need.
@@ -67,7 +74,8 @@ impl NodeChanges {
 
 impl Default for NodeSenders {
     fn default() -> Self {
-        Self { own: Mutex::default(), shared: broadcast::Sender::new(SHARED_BUFFERED) }
+        let shared = broadcast::Sender::new(SHARED_BUFFERED);
+        Self { own: Mutex::default(), shared, shared_count: AtomicU64::new(0) }
     }
 }
 
@@ -80,6 +88,10 @@ impl NodeSenders {
         senders.retain(|sender| !sender.is_closed());
         senders.push(sender);
         NodeChanges { node: node.to_owned(), own, shared }
+    }
+
+    pub(super) fn shared_count(&self) -> u64 {
+        self.shared_count.load(Ordering::SeqCst)
     }
 
     /// Passes a change to the nodes that may need it.
@@ -97,6 +109,9 @@ impl NodeSenders {
             SHARED_RESOURCES.contains(&key.resource)
         };
         if is_shared {
+            if LISTED_FOR_ALL.contains(&key.resource) {
+                self.shared_count.fetch_add(1, Ordering::SeqCst);
+            }
             // Fails without subscribers, which is not an error.
             drop(self.shared.send(Arc::clone(change)));
         }
@@ -120,8 +135,8 @@ fn node_of(pod: &CachedObject) -> Option<&str> {
 }
 
 /// Whether a Node was created or deleted, or something has changed that other nodes use: its
-/// addresses, its pod range, its boot ID, or whether it is lost. Most changes are only heartbeats,
-/// and each would go to all nodes.
+/// UID, its addresses, its pod range, its boot ID, or whether it is lost. Most changes are only
+/// heartbeats, and each would go to all nodes.
 fn concerns_other_nodes(change: &CacheChange) -> bool {
     let (Some(old), Some(new)) = (&change.old, &change.new) else { return true };
     let [old, new] = [old, new].map(|entry| {
@@ -130,7 +145,7 @@ fn concerns_other_nodes(change: &CacheChange) -> bool {
         let boot_id = status.and_then(|status| Some(&status.node_info.as_ref()?.boot_id));
         let endpoint = status.map(|status| (&status.addresses, &status.daemon_endpoints));
         let ranges = spec.map(|spec| (&spec.pod_cidr, &spec.pod_cidrs));
-        Some((ranges, endpoint, boot_id, is_recorded_lost(node)))
+        Some((&node.metadata.uid, ranges, endpoint, boot_id, is_recorded_lost(node)))
     });
     old != new
 }

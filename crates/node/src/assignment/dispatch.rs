@@ -24,8 +24,9 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::compressed::ListCompressor;
-use super::encode::{ServedFeatures, assigned_json};
+use super::encode::{ServedFeatures, put_event};
 use super::pacing::StreamPacing;
+use super::shared_list::SharedList;
 use super::{AssignedKind, AssignmentEvent};
 use crate::dialect::LatestDnsRecords;
 
@@ -56,7 +57,7 @@ pub(crate) struct AssignmentSource {
 #[derive(Default)]
 pub(crate) struct SharedByStreams {
     pacing: StreamPacing,
-    objects: ListCompressor,
+    objects: SharedList,
     dns_records: ListCompressor,
 }
 
@@ -69,7 +70,7 @@ pub(crate) enum StreamReader {
         /// The newest protocol version that it supports.
         protocol: u32,
         /// Whether it can read [`AssignmentEvent::Compressed`].
-        decompresss: bool,
+        decompresses: bool,
     },
 }
 
@@ -101,8 +102,6 @@ impl AssignmentSource {
 /// Kind, namespace and name of an object.
 type AssignedObjectId = (AssignedKind, String, String);
 
-type ListedObjects = Vec<(AssignedKind, Arc<CachedObject>)>;
-
 /// One node's stream, with what the node has received so far.
 struct NodeWatch {
     source: AssignmentSource,
@@ -111,7 +110,7 @@ struct NodeWatch {
     /// Whether this is the manager's own node.
     is_own: bool,
     /// Whether the node can read compressed events.
-    decompresss: bool,
+    decompresses: bool,
     serves: ServedFeatures,
     /// Whether the node records have changed since the node has received them, and when it may
     /// receive them again.
@@ -134,9 +133,9 @@ impl NodeWatch {
         reader: StreamReader,
         out: mpsc::Sender<AssignmentEvent>,
     ) -> Self {
-        let (protocol, decompresss) = match reader {
+        let (protocol, decompresses) = match reader {
             StreamReader::OwnNode => (PROTOCOL, false),
-            StreamReader::OtherNode { protocol, decompresss } => (protocol, decompresss),
+            StreamReader::OtherNode { protocol, decompresses } => (protocol, decompresses),
         };
         let is_own = reader == StreamReader::OwnNode;
         // A manager already has the DNS records that it sends.
@@ -146,7 +145,7 @@ impl NodeWatch {
             node: node.name.clone(),
             node_id: node.node_id,
             is_own,
-            decompresss,
+            decompresses,
             serves: ServedFeatures::of(protocol),
             has_unsent_records: false,
             records_from: Instant::now(),
@@ -242,18 +241,6 @@ impl NodeWatch {
         self.out.send(event).await.map_err(|_| Ended)
     }
 
-    /// Sends a part of the full list that is the same for all nodes.
-    async fn send_shared(
-        &self,
-        compressor: &ListCompressor,
-        events: Vec<AssignmentEvent>,
-    ) -> Result<(), Ended> {
-        for event in if self.decompresss { compressor.compress(events) } else { events } {
-            self.send(event).await?;
-        }
-        Ok(())
-    }
-
     async fn send_keepalive(&self) -> Result<(), Ended> {
         let is_current = self.serves.volumes && *self.source.leader_contact.borrow();
         self.send(if is_current { AssignmentEvent::Current } else { AssignmentEvent::Ping }).await
@@ -264,29 +251,20 @@ impl NodeWatch {
         self.send(AssignmentEvent::Begin).await?;
         self.sent.clear();
         self.send_records().await?;
-        let (shared, entries) = self.full_list();
-        let shared = shared.into_iter().filter_map(|(kind, entry)| {
-            // This node's own Node object follows with the others, and replaces this one.
-            self.put_event(kind, &entry, "")
-        });
-        self.send_shared(&self.source.shared.objects, shared.collect()).await?;
-        for (kind, entry) in entries {
+        let (view, shared) = (&self.source.view, &self.source.shared.objects);
+        for event in shared.events(view, self.serves, self.decompresses) {
+            self.send(event).await?;
+        }
+        for (kind, entry) in self.own_objects() {
             self.send_object(kind, &entry).await?;
         }
         self.send(AssignmentEvent::Complete).await
     }
 
-    /// The objects that all nodes need, and those that only this one needs.
-    fn full_list(&self) -> (ListedObjects, ListedObjects) {
+    /// The objects that only this node needs. Its whole Node object replaces the shared one.
+    fn own_objects(&self) -> Vec<(AssignedKind, Arc<CachedObject>)> {
         let cache = self.source.view.read();
-        let (mut shared, mut found) = (Vec::new(), Vec::new());
-        for (resource, kind) in [
-            (resource::NODES, AssignedKind::Node),
-            (resource::SERVICES, AssignedKind::Service),
-            (resource::ENDPOINT_SLICES, AssignedKind::Slice),
-        ] {
-            shared.extend(cache.entries(resource, None).map(|(_, entry)| (kind, entry.clone())));
-        }
+        let mut found = Vec::new();
         let own_node = cache.entry(&Key::new(resource::NODES, None, &self.node));
         found.extend(own_node.map(|entry| (AssignedKind::Node, entry.clone())));
         for key in volumes_on(&cache, &self.node) {
@@ -301,7 +279,7 @@ impl NodeWatch {
             let key = Key::new(resource::PODS, Some(namespace), name);
             found.extend(cache.entry(&key).map(|entry| (AssignedKind::Pod, entry.clone())));
         }
-        (shared, found)
+        found
     }
 
     /// Sends a change of an object, if the node needs the object or has it.
@@ -446,9 +424,9 @@ impl NodeWatch {
         let Some(domain) = &mut self.source.domain else { return Ok(()) };
         let Some(records) = domain.borrow_and_update().clone() else { return Ok(()) };
         let changes = records.since(self.dns_records.as_deref());
-        let changes = changes.into_iter().map(AssignmentEvent::DnsChange);
-        if self.dns_records.replace(records).is_none() {
-            return self.send_shared(&self.source.shared.dns_records, changes.collect()).await;
+        let mut changes: Vec<_> = changes.into_iter().map(AssignmentEvent::DnsChange).collect();
+        if self.dns_records.replace(records).is_none() && self.decompresses {
+            changes = self.source.shared.dns_records.compress(changes);
         }
         for change in changes {
             self.send(change).await?;
@@ -457,7 +435,11 @@ impl NodeWatch {
     }
 
     /// Sends an object that was created or changed.
-    async fn send_object(&mut self, kind: AssignedKind, entry: &CachedObject) -> Result<(), Ended> {
+    async fn send_object(
+        &mut self,
+        kind: AssignedKind,
+        entry: &Arc<CachedObject>,
+    ) -> Result<(), Ended> {
         if matches!(kind, AssignedKind::Claim | AssignedKind::Volume) && !self.serves.volumes {
             return Ok(());
         }
@@ -471,33 +453,13 @@ impl NodeWatch {
             );
             return Ok(());
         }
-        let own_pod = entry.get::<Pod>().filter(|_| self.is_own).cloned();
-        let event = own_pod.map(AssignmentEvent::PutOwnPod);
-        let Some(event) = event.or_else(|| self.put_event(kind, entry, &self.node)) else {
+        let Some(event) = put_event(kind, entry, &self.node, self.serves) else {
             return Ok(());
         };
         if !kind.is_for_all_nodes() {
             self.sent.insert((kind, meta.namespace.clone().unwrap_or_default(), meta.name.clone()));
         }
         self.send(event).await
-    }
-
-    /// The event with an object as the node `receiver` gets it. Logs an invalid one.
-    fn put_event(
-        &self,
-        kind: AssignedKind,
-        entry: &CachedObject,
-        receiver: &str,
-    ) -> Option<AssignmentEvent> {
-        let object = assigned_json(kind, entry, receiver, self.serves);
-        if object.is_none() {
-            let name = &entry.meta().name;
-            tracing::error!(
-                name,
-                "an object in the store is not valid JSON and is not sent to nodes"
-            );
-        }
-        Some(AssignmentEvent::Put { kind, object: object? })
     }
 
     async fn send_removal(&mut self, kind: AssignedKind, key: &Key) -> Result<(), Ended> {

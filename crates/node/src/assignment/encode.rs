@@ -11,10 +11,10 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::older_nodes::{without_other_ports, without_token};
-use super::{AssignedKind, other_node};
+use super::{AssignedKind, AssignmentEvent, other_node};
 
 /// What the version of a node can serve.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ServedFeatures {
     /// Tokens of service accounts in volumes.
     pub tokens: bool,
@@ -35,8 +35,46 @@ impl ServedFeatures {
     }
 }
 
+/// Appends the JSON of an event. That of a pod is copied from the store: it is valid, since the
+/// watch cache has decoded it.
+pub(crate) fn put_json(event: &AssignmentEvent, out: &mut Vec<u8>) {
+    let AssignmentEvent::PutPod(pod) = event else {
+        return serde_json::to_writer(out, event).expect("plain data becomes JSON");
+    };
+    out.extend_from_slice(br#"{"put":{"kind":"pod","object":"#);
+    let start = out.len();
+    pod.object.put_json_without_managed_fields(out);
+    replace_line_breaks(&mut out[start..]);
+    out.extend_from_slice(b"}}");
+}
+
+/// An event is one line, but an etcd client may have stored an object in several.
+fn replace_line_breaks(json: &mut [u8]) {
+    if json.contains(&b'\n') {
+        json.iter_mut().filter(|byte| **byte == b'\n').for_each(|byte| *byte = b' ');
+    }
+}
+
+/// The event with an object as the node `receiver` gets it. Logs an invalid one.
+pub(super) fn put_event(
+    kind: AssignedKind,
+    entry: &Arc<CachedObject>,
+    receiver: &str,
+    serves: ServedFeatures,
+) -> Option<AssignmentEvent> {
+    if kind == AssignedKind::Pod && serves.tokens {
+        return Some(AssignmentEvent::PutPod(Arc::clone(entry)));
+    }
+    let object = assigned_json(kind, entry, receiver, serves);
+    if object.is_none() {
+        let name = &entry.meta().name;
+        tracing::error!(name, "an object in the store is not valid JSON and is not sent to nodes");
+    }
+    Some(AssignmentEvent::Put { kind, object: object? })
+}
+
 /// The object as the node `receiver` gets it; `None` if it is not valid JSON.
-pub(super) fn assigned_json(
+fn assigned_json(
     kind: AssignedKind,
     entry: &CachedObject,
     receiver: &str,
@@ -71,8 +109,9 @@ fn whole(entry: &CachedObject) -> Option<Arc<RawValue>> {
 }
 
 fn raw(json: &[u8]) -> Option<Arc<RawValue>> {
-    let text = std::str::from_utf8(json).ok()?.to_owned();
-    RawValue::from_string(text).ok().map(Arc::from)
+    let mut json = json.to_vec();
+    replace_line_breaks(&mut json);
+    RawValue::from_string(String::from_utf8(json).ok()?).ok().map(Arc::from)
 }
 
 #[cfg(test)]
@@ -84,6 +123,23 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_object_that_is_stored_in_several_lines_is_sent_in_one() {
+        for resource in [resource::PODS, resource::CONFIG_MAPS] {
+            let stored = format!("{}\"name\":\n\"a\"}}\n}}", resource.head);
+            let object = Object::from_stored(resource, stored.into(), 1).unwrap();
+            let entry = Arc::new(CachedObject::read(&Key::of(&object), object).unwrap());
+            let (kind, mut line) = (AssignedKind::of(resource).unwrap(), Vec::new());
+            put_json(
+                &put_event(kind, &entry, "this", ServedFeatures::of(PROTOCOL)).unwrap(),
+                &mut line,
+            );
+            assert!(!line.contains(&b'\n'), "{resource}");
+            let sent: Value = serde_json::from_slice(&line).unwrap();
+            assert_eq!(sent["put"]["object"]["metadata"]["name"], "a");
+        }
+    }
 
     #[test]
     fn other_nodes_are_sent_without_what_only_they_need() {

@@ -69,8 +69,8 @@ impl AssignmentReceiver {
             AssignmentEvent::Put { kind, object } => {
                 self.change(|all, this_node| put(all, this_node, kind, &object))
             }
-            AssignmentEvent::PutOwnPod(pod) => {
-                self.change(|all, _| insert(&mut all.pods, Some(pod)));
+            AssignmentEvent::PutPod(pod) => {
+                self.change(|all, _| insert(&mut all.pods, pod.get::<Pod>().cloned()));
             }
             AssignmentEvent::Gone { kind, namespace, name } => {
                 let key = (namespace.unwrap_or_default(), name);
@@ -84,7 +84,7 @@ impl AssignmentReceiver {
             AssignmentEvent::Gossip { keys } => return Some(NodeUpdate::Gossip(keys)),
             AssignmentEvent::DnsChange(change) => return Some(NodeUpdate::DnsChange(change)),
             AssignmentEvent::Current => return Some(NodeUpdate::Current),
-            // The reader of the stream decompresss events, and they do not nest.
+            // The reader of the stream decompresses events, and they do not nest.
             AssignmentEvent::Ping | AssignmentEvent::Compressed(_) => {}
         }
         None

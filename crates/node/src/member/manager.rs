@@ -20,7 +20,7 @@ use pontoon_config::DaemonConfig;
 use pontoon_controllers::ClusterSettings;
 use pontoon_manager::events::Recorder;
 use pontoon_manager::leader::{self, Leader};
-use pontoon_manager::report::ReportHandler;
+use pontoon_manager::report::{ReportHandler, ReportLimiter};
 use pontoon_manager::view::View;
 use pontoon_objects::Objects;
 use pontoon_store::{Store, StoreConfig, StoreMember};
@@ -208,6 +208,7 @@ impl Manager {
             kube: self.kube,
             secrets_keys: self.secrets_keys,
             reports: self.report_handler,
+            report_limiter: ReportLimiter::default(),
             removal: self.removal,
             dialects,
             tls: tls.clone(),

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use http::header::ACCEPT;
@@ -18,12 +18,14 @@ use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::listen;
 use pontoon_cluster::quorum::LeaderContact;
 use pontoon_cluster::records::{ClusterRecords, NodeEndpoint, NodeRecord, manager_addresses};
-use pontoon_cluster::rpc::{Body, RpcError, error_chain, json, lines, read_json};
+use pontoon_cluster::rpc::{
+    Body, RpcError, decode_json, error_chain, json, lines, read_body, read_json,
+};
 use pontoon_cluster::signing::{RenewRequest, RenewResponse, sign};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_STORE, Tls};
 use pontoon_config::Ports;
 use pontoon_http::in_own_task;
-use pontoon_manager::report::{self, Reporter, WireReport};
+use pontoon_manager::report::{self, ReportLimiter, Reporter, WireReport};
 use pontoon_store::{FIRST_PROTOCOL, Read, Store};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -33,6 +35,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::address;
 use crate::assignment::dispatch::{AssignmentSource, StreamReader};
+use crate::assignment::encode::put_json;
 use crate::dialect::{self, Dialects, Requester};
 use crate::images::records::ImageRecords;
 use crate::images::shared;
@@ -51,6 +54,8 @@ pub(super) const POD_TOKEN_PATH: &str = "/v1/pod-token";
 /// Size limit and read timeout of a join request.
 const JOIN_BYTES_MAX: usize = 64 << 10;
 const JOIN_BODY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Reports that have waited longer are checked again. No node gives up on a manager sooner.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
 /// Pause between two checks whether the peer of a raft stream is still a manager.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -62,6 +67,7 @@ pub(crate) struct ManagerService {
     pub kube: KubeApi,
     pub secrets_keys: SecretsKeys,
     pub reports: report::ReportHandler,
+    pub report_limiter: ReportLimiter,
     pub removal: NodeRemoval,
     pub dialects: Dialects,
     pub leader_contact: LeaderContact,
@@ -87,7 +93,7 @@ impl ManagerService {
                 let client_address = client_address.map(|client| client.ip().to_canonical());
                 let peer = Arc::new(peer);
                 listen::serve_http(stream, move |request| {
-                    // Otherwise the node's pings would wait, and it gives up after three seconds.
+                    // Otherwise the node's pings would wait, and it gives up after two seconds.
                     in_own_task(self.clone().handle(request, peer.clone(), client_address).boxed())
                 })
                 .await;
@@ -206,12 +212,7 @@ impl ManagerService {
             (&Method::POST, POD_TOKEN_PATH) => {
                 Ok(json(&self.kube.pod_token(&node.name, read_json(body).await?).await?))
             }
-            (&Method::POST, "/v1/report") => {
-                let reports: Vec<WireReport> = read_json(body).await?;
-                let reporter = Reporter { name: &node.name, role: node.role };
-                self.reports.apply(reporter, reports).await?;
-                Ok(json(&()))
-            }
+            (&Method::POST, "/v1/report") => self.report(node, peer, &read_body(body).await?).await,
             (&Method::GET, shared::PATH) => {
                 self.leader_contact.check()?;
                 let list = shared::stream_list(ImageRecords(self.store.clone()));
@@ -240,6 +241,29 @@ impl ManagerService {
             (&Method::DELETE, "/v1/node") => self.leave(&node).await,
             (method, path) => Err(RpcError::not_found(format!("{method} {path}: unknown request"))),
         }
+    }
+
+    /// Applies a node's reports when it is their turn.
+    async fn report(
+        &self,
+        mut node: NodeRecord,
+        peer: Option<&CertifiedPeer>,
+        body: &[u8],
+    ) -> Result<Response<Body>, RpcError> {
+        let (received, began) = (self.store.revision(), Instant::now());
+        let _turn = tokio::select! {
+            biased;
+            turn = self.report_limiter.turn(body) => turn,
+            // The node should ask another manager.
+            () = self.leader_contact.wait_until_lost() => return Err(LeaderContact::error()),
+        };
+        let reports: Vec<WireReport> = decode_json(body)?;
+        if began.elapsed() > REPORT_DELAY {
+            node = self.authorize(peer).await?;
+            self.reports.check_delayed(&node.name, &reports, received)?;
+        }
+        self.reports.apply(Reporter { name: &node.name, role: node.role }, reports).await?;
+        Ok(json(&()))
     }
 
     /// A node reports its address.
@@ -306,12 +330,12 @@ impl ManagerService {
     /// The node's assignment stream.
     fn assignments(&self, node: &NodeRecord, request: &Parts) -> Result<Response<Body>, RpcError> {
         self.leader_contact.check()?;
-        let decompresss =
+        let decompresses =
             request.headers.get(ACCEPT).is_some_and(|accept| accept == lines::ACCEPT_COMPRESSED);
         let reader =
-            StreamReader::OtherNode { protocol: supported_protocol(&request.uri), decompresss };
+            StreamReader::OtherNode { protocol: supported_protocol(&request.uri), decompresses };
         let events = self.assignment_source.events(node, reader, self.stop.child_token());
-        Ok(lines::stream_response(events, self.leader_contact.wait_until_lost()))
+        Ok(lines::stream_encoded(events, put_json, self.leader_contact.wait_until_lost()))
     }
 
     /// Signs a new certificate for a node, with the role in its record.

@@ -19,15 +19,17 @@ pub(super) const NEEDED: [&Resource; 7] = [
     resource::POD_DISRUPTION_BUDGETS,
 ];
 
-/// With more unread changes than this, the scheduler starts again from the whole cache.
-const UNREAD_MAX: usize = 65_536;
+/// With more unread changes than this, the scheduler starts again from the whole cache. Each
+/// binding of a round is one, and the first report about the pod another.
+const UNREAD_MAX: usize = 262_144;
 
 /// A subscription to the changes that concern the scheduler. A round causes more changes than the
 /// view buffers, so they are collected here until it ends.
 pub(super) struct UnreadChanges {
     receiver: broadcast::Receiver<Arc<CacheChange>>,
-    /// `None` once changes were lost.
-    unread: Option<Vec<Arc<CacheChange>>>,
+    /// `None` once changes were lost. Old states are dropped: keeping them would double the memory
+    /// of the pods.
+    unread: Option<Vec<CacheChange>>,
 }
 
 impl UnreadChanges {
@@ -36,13 +38,20 @@ impl UnreadChanges {
     }
 
     /// Takes all changes so far. `None` if some were lost: subscribe again, and read the cache.
-    pub(super) fn take(&mut self) -> Option<Vec<Arc<CacheChange>>> {
+    pub(super) fn take(&mut self) -> Option<Vec<CacheChange>> {
         self.collect_buffered();
         self.unread.as_mut().map(std::mem::take)
     }
 
-    /// Waits for a change, which need not concern the scheduler. Cancel safe.
+    /// Waits for a change, which need not concern the scheduler, unless some are unread already.
+    /// Cancel safe.
     pub(super) async fn wait(&mut self) {
+        if self.unread.as_ref().is_some_and(Vec::is_empty) {
+            self.receive().await;
+        }
+    }
+
+    async fn receive(&mut self) {
         match self.receiver.recv().await {
             Ok(change) => self.add(change),
             Err(RecvError::Lagged(_)) => self.unread = None,
@@ -55,7 +64,7 @@ impl UnreadChanges {
     pub(super) async fn collect_during(&mut self, work: impl Future<Output = ()>) {
         let collect = async {
             loop {
-                self.wait().await;
+                self.receive().await;
                 self.collect_buffered();
             }
         };
@@ -83,7 +92,7 @@ impl UnreadChanges {
             Some(unread)
                 if NEEDED.contains(&change.key.resource) && change.concerns_scheduler() =>
             {
-                unread.push(change)
+                unread.push(CacheChange { old: None, ..Arc::unwrap_or_clone(change) })
             }
             _ => {}
         }
@@ -92,6 +101,7 @@ impl UnreadChanges {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use pontoon_controllers::Key;
     use pontoon_model::resource::NODES;
 
@@ -114,8 +124,10 @@ mod tests {
             }
         };
         changes.collect_during(round).await;
+        assert!(changes.wait().now_or_never().is_some(), "they are unread");
         assert_eq!(changes.take().map(|unread| unread.len()), Some(80));
         assert_eq!(changes.take().map(|unread| unread.len()), Some(0));
+        assert!(changes.wait().now_or_never().is_none());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use pontoon_controllers::EventType;
 use pontoon_controllers::rebalancing::{movable_pods, will_be_replaced};
@@ -18,7 +18,9 @@ use pontoon_scheduler::{Move, Preemption, Victim, preempt, rebalance};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{PodKey, Scheduling, catch_panic, scheduler_event};
+use super::events::{reference, scheduler_event};
+use super::waiting::is_pending;
+use super::{PodKey, Scheduling, catch_panic};
 
 /// How often running pods are rebalanced, and the longest pause if that moves none.
 pub(super) const REBALANCE_INTERVAL: Duration = Duration::from_secs(10);
@@ -26,7 +28,14 @@ const REBALANCE_INTERVAL_MAX: Duration = Duration::from_secs(300);
 
 impl Scheduling {
     /// Preemption: evicts pods of lower priority, so that these unschedulable pods can run.
-    pub(super) async fn preempt(&mut self, pods: Vec<Arc<Pod>>) {
+    pub(super) async fn preempt(&mut self, mut pods: Vec<Arc<Pod>>) {
+        // They may have been deleted or bound during the round.
+        pods.retain(|pod| {
+            let (meta, cache) = (&pod.metadata, self.leader.view.read());
+            let newest = cache
+                .get::<Pod>(meta.namespace.as_deref(), meta.name.as_deref().unwrap_or_default());
+            newest.is_some_and(|newest| newest.metadata.uid == meta.uid && is_pending(newest))
+        });
         if !self.can_preempt || pods.is_empty() {
             return;
         }
@@ -133,14 +142,7 @@ impl Scheduling {
                 return Err(status);
             }
         }
-        let reference = ObjectReference {
-            api_version: Some("v1".to_owned()),
-            kind: Some("Pod".to_owned()),
-            namespace: Some(namespace.clone()),
-            name: Some(name.clone()),
-            uid: Some(uid.clone()),
-            ..ObjectReference::default()
-        };
+        let reference = reference(namespace.clone(), name.clone(), uid.clone());
         let event = scheduler_event(EventType::Normal, reason, message);
         self.leader.recorder.record(reference, event);
         Ok(())

@@ -12,10 +12,12 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::assignment::compressed::{CHUNK_EVENTS, decompress};
+use crate::assignment::encode::put_json;
 use crate::assignment::follow::AssignmentReceiver;
 use crate::assignment::pacing::LISTS_MAX;
 
-const OTHER_NODE: StreamReader = StreamReader::OtherNode { protocol: PROTOCOL, decompresss: false };
+const OTHER_NODE: StreamReader =
+    StreamReader::OtherNode { protocol: PROTOCOL, decompresses: false };
 
 /// Creates, changes or (without a body) deletes an object in the namespace `n` of the watch
 /// cache.
@@ -44,11 +46,18 @@ fn pod(name: &str, secret: &str) -> Option<Value> {
     }))
 }
 
+/// An event as another node receives it.
+fn transmit(event: &AssignmentEvent) -> AssignmentEvent {
+    let mut line = Vec::new();
+    put_json(event, &mut line);
+    serde_json::from_slice(&line).unwrap()
+}
+
 /// The objects sent or removed since the last call: `Pod p1` or `no Pod p1`.
 fn received(events: &mut mpsc::Receiver<AssignmentEvent>) -> Vec<String> {
     let mut found = Vec::new();
     while let Ok(event) = events.try_recv() {
-        match event {
+        match transmit(&event) {
             AssignmentEvent::Put { kind, object } => {
                 let object: Value = serde_json::from_str(object.get()).unwrap();
                 let name = object["metadata"]["name"].as_str().unwrap().to_owned();
@@ -204,7 +213,7 @@ async fn a_managers_own_node_shares_the_pods_of_the_watch_cache() {
         stream.send_change(&change).await.ok().unwrap();
         let mut receiver = AssignmentReceiver::new("here", Assignments::default());
         while let Ok(event) = events.try_recv() {
-            receiver.apply(event);
+            receiver.apply(if reader == OTHER_NODE { transmit(&event) } else { event });
         }
         let assignments = receiver.assignments();
         received.extend(assignments.borrow().pods.values().cloned());
@@ -236,12 +245,12 @@ async fn a_compressed_list_has_the_same_objects_and_the_whole_own_node() {
             .change(|cache| cache.apply(resource::NODES, None, &name, node).unwrap());
     }
     let mut lists = Vec::new();
-    for decompresss in [false, true] {
+    for decompresses in [false, true] {
         let (out, mut events) = mpsc::channel(2 * CHUNK_EVENTS);
-        let reader = StreamReader::OtherNode { protocol: PROTOCOL, decompresss };
+        let reader = StreamReader::OtherNode { protocol: PROTOCOL, decompresses };
         let mut stream = NodeWatch::new(fixture.source.clone(), &record("here"), reader, out);
         assert!(stream.send_full_list().await.is_ok());
-        assert_eq!(events.len() < CHUNK_EVENTS, decompresss);
+        assert_eq!(events.len() < CHUNK_EVENTS, decompresses);
         let mut receiver = AssignmentReceiver::new("here", Assignments::default());
         while let Ok(event) = events.try_recv() {
             let decompressed = match event {
