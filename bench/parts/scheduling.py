@@ -10,6 +10,7 @@ import concurrent.futures
 import contextlib
 import json
 import resource
+import statistics
 import subprocess
 import time
 
@@ -82,8 +83,9 @@ def wait_for_events(cluster, manager, enough=float("inf")):
 
 
 def schedule(options, nodes, pods, group):
-    """Returns the seconds from the first to the last pod that has arrived at its node, those until all run, the manager's CPU time
-    for each pod in µs until its event is written, too, and the CPU usage of other processes."""
+    """Returns the seconds from the first to the last pod that has arrived at its node, those from the creation of `go` until all
+    have arrived and until all run, the manager's CPU time for each pod in µs until its event is written, too, and the CPU usage of other
+    processes."""
     with Cluster(options, 2, form_cluster=False) as cluster:
         manager = cluster.names[0]
         cluster.on(manager, "init", "--cluster-cidr", POD_RANGE)
@@ -96,14 +98,17 @@ def schedule(options, nodes, pods, group):
             daemon = cluster.daemon(manager)
             cpu_before = cpu_seconds(daemon)
             with CpuOfOthers(group) as others:
+                began = time.monotonic()
                 cluster.api(manager, "POST", PODS, body=pod("go", "go", nodeName=manager))
-                times = {name: float(value) for name, value in FIELD.findall(process.stdout.readline())}
-            if not times:
-                raise RuntimeError("the simulated nodes have failed")
+                times = dict(FIELD.findall(process.stdout.readline()))
+                arrived = time.monotonic() - began
+                if not times or process.stdout.readline() != "running\n":
+                    raise RuntimeError("the simulated nodes have failed")
+                running = time.monotonic() - began
             events = wait_for_events(cluster, manager, events_before + pods) - events_before
             cpu = (cpu_seconds(daemon) - cpu_before) / pods * 1e6
             print(f"   {events:,} events were written for {pods:,} bindings", flush=True)
-    return times["scheduled_s"], times["running_s"], cpu, others
+    return float(times["scheduled_s"]), arrived, running, cpu, others
 
 
 def create_all(connect, path, objects):
@@ -175,8 +180,12 @@ def measure(options, rows, group):
         if limit < nodes * OPEN_FILES_PER_NODE:
             print(f"   skipped {nodes:,} nodes, which need a hard limit of {nodes * OPEN_FILES_PER_NODE:,.0f} open files; it is {limit:,}")
             continue
-        scheduled, running, cpu, others = schedule(options, nodes, pods, group)
-        text = f"{pods / scheduled:,.0f} /s; all run after {running:.1f} s, for {cpu:,.0f} µs of the manager's CPU each"
+        runs = [schedule(options, nodes, pods, group) for _ in range(options.repeats if (nodes, pods) in SIZES else 1)]
+        rates = sorted(pods / run[0] for run in runs)
+        scheduled, arrived, running, cpu = (statistics.median(run[column] for run in runs) for column in range(4))
+        others = max((run[4] for run in runs), key=lambda others: others.share)
+        text = f"{pods / scheduled:,.0f} /s ({rates[0]:,.0f}..{rates[-1]:,.0f}, n={len(runs)}); all have arrived after {arrived:.2f} s"
+        text += f" and run after {running:.1f} s, for {cpu:,.0f} µs of the manager's CPU each"
         theirs = program and schedule_with_peer(options, program, nodes, pods, group)
         label = f"{pods:,} pods scheduled on {nodes:,} simulated nodes"
         rows.add(label, (pods / scheduled, text, others), "kube-scheduler", theirs, more_is_better=True)

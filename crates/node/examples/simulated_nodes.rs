@@ -5,8 +5,8 @@
 //!
 //! MANAGER is the address of a manager's port, and TOKEN a worker's join token. The nodes have the
 //! addresses from 198.18.0.1 on, all of which must lead here. Prints a line when all nodes have
-//! joined, one when they have their assignments, and one with results when they have received and
-//! reported this number of pods.
+//! joined, one when they have their assignments, one with the time from the first to the last pod
+//! when they have received this number of them, and one when they have reported all.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::error::Error;
@@ -25,6 +25,7 @@ use pontoon_cluster::known_nodes::ManagerAddress;
 use pontoon_cluster::ports::{GOSSIP_PORT, NODE_PORT, Ports};
 use pontoon_cluster::rpc::client::{ManagerClient, call_without_certificate};
 use pontoon_cluster::rpc::lines::{ACCEPT_COMPRESSED, JsonLines};
+use pontoon_cluster::rpc::read_json;
 use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, Tls};
 use pontoon_cluster::{listen, tags};
 use pontoon_gossip::MemberMeta;
@@ -37,7 +38,11 @@ use sha2::{Digest, Sha256};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, interval_at, sleep, sleep_until};
+use tokio::time::{Instant, interval_at, sleep};
+
+/// The allocator of real nodes.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The first address; the range is reserved for benchmarks (RFC 2544).
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
@@ -52,6 +57,9 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 const RECONNECTS: usize = 20;
 /// How often a node reports its status, as real ones do.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// How the event with a pod begins, up to the pod's metadata.
+const POD_EVENT: &[u8] =
+    br#"{"put":{"kind":"pod","object":{"apiVersion":"v1","kind":"Pod","metadata":"#;
 
 type Res<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -108,6 +116,8 @@ struct JoinedNode {
     address: Ipv4Addr,
     client: ManagerClient,
     gossip_key: GossipKey,
+    /// Is held while reports are sent: a real node sends one request at a time.
+    sending: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The cluster to join.
@@ -142,8 +152,8 @@ impl ClusterToJoin {
         let tls = Tls::new(NodeCredentials { certificate_pem, key_pem, authority_pem })?;
         self.apis.set(address.into(), ApiAnswer::Handshake(tls.clone()));
         let client = ManagerClient::new(tls, managers);
-        let node = JoinedNode { name, address, client, gossip_key };
-        node.report(&[node.status()?]).await?;
+        let node = JoinedNode { name, address, client, gossip_key, sending: Arc::default() };
+        node.report_status().await?;
         // In a large cluster, the last node joins minutes later.
         let beating = node.clone();
         tokio::spawn(async move {
@@ -157,11 +167,6 @@ impl ClusterToJoin {
 }
 
 /// The metadata of an assigned pod.
-#[derive(Deserialize)]
-struct AssignedPod {
-    metadata: PodName,
-}
-
 #[derive(Deserialize)]
 struct PodName {
     namespace: String,
@@ -182,9 +187,13 @@ enum NodeProgress {
 }
 
 impl JoinedNode {
-    /// Sends reports, and tries again if that fails.
-    async fn report(&self, reports: &[WireReport]) -> Res<()> {
-        let send = || self.client.call::<_, ()>(Method::POST, "/v1/report", &reports);
+    /// Sends a list of reports, and tries again if that fails.
+    async fn send_reports(&self, json: String) -> Res<()> {
+        let (body, _sending) = (bytes::Bytes::from(json), self.sending.lock().await);
+        let send = || async {
+            let response = self.client.send_checked(Method::POST, "/v1/report", body.clone());
+            read_json::<(), _>(response.await?.into_body()).await
+        };
         for _ in 1..RECONNECTS {
             if send().await.is_ok() {
                 return Ok(());
@@ -194,8 +203,8 @@ impl JoinedNode {
         Ok(send().await?)
     }
 
-    /// The report with the node's status.
-    fn status(&self) -> Res<WireReport> {
+    /// Reports the node's status.
+    async fn report_status(&self) -> Res<()> {
         let resources = json!({"cpu": "16", "memory": "64Gi", "pods": "110"});
         let now = format!("{:.0}", Timestamp::now());
         let ready = json!({"type": "Ready", "status": "True", "lastHeartbeatTime": now,
@@ -209,22 +218,29 @@ impl JoinedNode {
         let labels =
             [("kubernetes.io/hostname", self.name.as_str()), ("kubernetes.io/os", "linux")];
         let labels = labels.map(|(label, value)| (label.to_owned(), value.to_owned())).into();
-        Ok(WireReport::NodeStatus { status, labels, annotations: BTreeMap::new() })
+        let report = WireReport::NodeStatus { status, labels, annotations: BTreeMap::new() };
+        self.send_reports(serde_json::to_string(&[report])?).await
     }
 
-    /// The report that a pod runs.
-    fn running(&self, pod: PodName) -> Res<WireReport> {
-        let PodName { namespace, name, uid } = pod;
-        let now = format!("{:.0}", Timestamp::now());
+    /// Reports that these pods run.
+    async fn report_running(&self, pods: &[PodName]) -> Res<()> {
+        let (now, address) = (format!("{:.0}", Timestamp::now()), self.address);
         let conditions = ["PodScheduled", "Initialized", "ContainersReady", "Ready"]
             .map(|kind| json!({"type": kind, "status": "True", "lastTransitionTime": now}));
         let container = json!({"name": "main", "ready": true, "restartCount": 0, "started": true,
                                "state": {"running": {"startedAt": now}}});
-        let status = serde_json::from_value(json!({
-            "phase": "Running", "hostIP": self.address, "podIP": "192.0.2.1", "startTime": now,
+        let status = json!({
+            "phase": "Running", "hostIP": address, "podIP": "192.0.2.1", "startTime": now,
             "conditions": conditions, "containerStatuses": [container],
-        }))?;
-        Ok(WireReport::PodStatus { namespace, name, uid, status })
+        });
+        // Encoded once: real nodes encode their reports with their own CPUs.
+        let status = status.to_string();
+        let report = |PodName { namespace, name, uid }: &PodName| {
+            let pod = format!(r#""namespace":"{namespace}","name":"{name}","uid":"{uid}""#);
+            format!(r#"{{"podStatus":{{{pod},"status":{status}}}}}"#)
+        };
+        self.send_reports(format!("[{}]", pods.iter().map(report).collect::<Vec<_>>().join(",")))
+            .await
     }
 
     /// Opens a stream of assignments, which begins with all that exist. The other nodes come
@@ -254,45 +270,50 @@ impl JoinedNode {
         let mut heartbeat = interval_at(Instant::now() + phase, HEARTBEAT_INTERVAL);
         loop {
             heartbeat.tick().await;
-            self.report(&[self.status()?]).await?;
+            self.report_status().await?;
         }
     }
 
-    /// Receives assignments, and reports the pods.
-    async fn run(&self, progress: &mpsc::UnboundedSender<NodeProgress>) -> Res<()> {
+    /// Reports pods once they have started.
+    async fn start_pods(
+        &self,
+        mut pods: mpsc::UnboundedReceiver<PodName>,
+        progress: &mpsc::UnboundedSender<NodeProgress>,
+    ) -> Res<()> {
+        while let Some(first) = pods.recv().await {
+            sleep(START_TIME).await;
+            let others = std::iter::from_fn(|| pods.try_recv().ok());
+            let running: Vec<PodName> = std::iter::once(first).chain(others).collect();
+            self.report_running(&running).await?;
+            progress.send(NodeProgress::Running(running.len()))?;
+        }
+        Ok(())
+    }
+
+    /// Receives assignments, and passes on the new pods.
+    async fn receive(
+        &self,
+        pods: mpsc::UnboundedSender<PodName>,
+        progress: &mpsc::UnboundedSender<NodeProgress>,
+    ) -> Res<()> {
         let mut events = self.reconnect().await?;
-        let (mut has_list, mut known, mut starting) = (false, HashSet::new(), Vec::new());
-        let mut start_ends = Instant::now();
+        let (mut has_list, mut known) = (false, HashSet::new());
         loop {
-            tokio::select! {
-                event = events.next_line() => {
-                    // A manager disconnects slow nodes. They try again, as real ones do.
-                    let Ok(Some(event)) = event else {
-                        events = self.reconnect().await?;
-                        continue;
-                    };
-                    let event = event.trim_ascii_end();
-                    if event == br#""complete""# && !std::mem::replace(&mut has_list, true) {
-                        progress.send(NodeProgress::Ready)?;
-                    }
-                    // The name of the event, its kind, and the object.
-                    let pod = event.strip_prefix(br#"{"put":{"kind":"pod","object":"#);
-                    let Some(pod) = pod.and_then(|pod| pod.strip_suffix(b"}}")) else { continue };
-                    let pod: AssignedPod = serde_json::from_slice(pod)?;
-                    if known.insert(pod.metadata.uid.clone()) {
-                        if starting.is_empty() {
-                            start_ends = Instant::now() + START_TIME;
-                        }
-                        starting.push(pod.metadata);
-                        progress.send(NodeProgress::Received(Instant::now()))?;
-                    }
-                }
-                () = sleep_until(start_ends), if !starting.is_empty() => {
-                    let running = std::mem::take(&mut starting).into_iter();
-                    let reports = running.map(|pod| self.running(pod)).collect::<Res<Vec<_>>>()?;
-                    self.report(&reports).await?;
-                    progress.send(NodeProgress::Running(reports.len()))?;
-                }
+            // A manager disconnects slow nodes. They try again, as real ones do.
+            let Ok(Some(event)) = events.next_line().await else {
+                eprintln!("{} has lost its stream", self.name);
+                events = self.reconnect().await?;
+                continue;
+            };
+            let is_complete = event.trim_ascii_end() == br#""complete""#;
+            if is_complete && !std::mem::replace(&mut has_list, true) {
+                progress.send(NodeProgress::Ready)?;
+            }
+            let Some(metadata) = event.strip_prefix(POD_EVENT) else { continue };
+            let pod = PodName::deserialize(&mut serde_json::Deserializer::from_slice(metadata))?;
+            if known.insert(pod.uid.clone()) {
+                progress.send(NodeProgress::Received(Instant::now()))?;
+                pods.send(pod)?;
             }
         }
     }
@@ -337,7 +358,8 @@ async fn join(manager: SocketAddr, token: JoinToken, node_count: u32) -> Res<Vec
     std::iter::once(Ok(first)).chain(others).collect()
 }
 
-#[tokio::main]
+// One thread, which leaves the most CPU time to the manager.
+#[tokio::main(flavor = "current_thread")]
 async fn main() -> Res<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [manager, token, node_count, pod_count] = arguments.as_slice() else {
@@ -350,7 +372,10 @@ async fn main() -> Res<()> {
     for node in nodes {
         let sender = sender.clone();
         tokio::spawn(async move {
-            if let Err(error) = node.run(&sender).await {
+            let (pods, received) = mpsc::unbounded_channel();
+            let run =
+                tokio::try_join!(node.receive(pods, &sender), node.start_pods(received, &sender));
+            if let Err(error) = run {
                 sender.send(NodeProgress::Failed(format!("{}: {error}", node.name))).ok();
             }
         });
@@ -358,7 +383,7 @@ async fn main() -> Res<()> {
     measure(progress, node_count, pod_count.parse()?).await
 }
 
-/// Prints when the nodes are ready, and then how long it took until the pods had arrived and ran.
+/// Prints when the nodes are ready, how long the pods took to arrive, and when all run.
 async fn measure(
     mut progress: mpsc::UnboundedReceiver<NodeProgress>,
     node_count: usize,
@@ -373,14 +398,16 @@ async fn measure(
                     println!("ready");
                 }
             }
-            NodeProgress::Received(at) => received.push(at),
+            NodeProgress::Received(at) => {
+                received.push(at);
+                if received.len() == pod_count {
+                    println!("scheduled_s={:.3}", (at - received[0]).as_secs_f64());
+                }
+            }
             NodeProgress::Running(count) => running += count,
             NodeProgress::Failed(error) => return Err(error.into()),
         }
     }
-    let (first, last) = (received.iter().min(), received.iter().max());
-    let (first, last) = first.zip(last).ok_or("no pod was received")?;
-    let (scheduled, running) = (last.duration_since(*first), first.elapsed());
-    println!("scheduled_s={:.3} running_s={:.3}", scheduled.as_secs_f64(), running.as_secs_f64());
+    println!("running");
     Ok(())
 }
