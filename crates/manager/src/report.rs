@@ -18,9 +18,9 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::{EventType, Key};
 use pontoon_model::names::{ANNOTATION_ANY_PORT, MANAGER_NODE};
 use pontoon_model::object::Object;
-use pontoon_model::resource;
 use pontoon_model::status::Status;
 use pontoon_model::volumes::VolumeState;
+use pontoon_model::{quantity, resource};
 use pontoon_objects::{DeleteOptions, Objects, WriteOptions, WrittenPart};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -467,9 +467,10 @@ fn needs_no_write(node: &Node, reported: &NodeStatus) -> bool {
     }
     let (old, new) = (without_times(written), without_times(reported));
     old == new || {
-        // The write would keep what others have added to the status.
+        // The write would keep what others have added to the status, and store 2097152Ki as 2Gi.
         let (old, mut new) = (json!({ "status": old }), json!({ "status": new }));
         resource::NODES.strategy.prepare_for_status_update(&mut new, &old);
+        quantity::canonicalize(resource::NODES, &mut new, Some(&old));
         new == old
     }
 }

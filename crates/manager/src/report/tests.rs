@@ -96,7 +96,7 @@ fn a_report_is_written_unless_only_its_times_are_new() {
         let condition = json!({"type": "Ready", "status": "True", "lastHeartbeatTime": heartbeat});
         json!({"conditions": [condition], "capacity": capacity, "allocatable": capacity})
     };
-    let reported = status("2026-11-23T10:00:10Z", json!({"cpu": "2"}));
+    let reported = status("2026-11-23T10:00:10Z", json!({"cpu": "2000m"}));
     let reported: NodeStatus = serde_json::from_value(reported).unwrap();
     let needs_no_write = |written: Value| {
         let node = json!({"metadata": {"name": "here"}, "status": written});
