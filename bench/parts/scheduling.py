@@ -184,7 +184,8 @@ def measure(options, rows, group):
         rates = sorted(pods / run[0] for run in runs)
         scheduled, arrived, running, cpu = (statistics.median(run[column] for run in runs) for column in range(4))
         others = max((run[4] for run in runs), key=lambda others: others.share)
-        text = f"{pods / scheduled:,.0f} /s ({rates[0]:,.0f}..{rates[-1]:,.0f}, n={len(runs)}); all have arrived after {arrived:.2f} s"
+        spread = f"{rates[0]:,.0f}..{rates[-1]:,.0f}, " if len(runs) > 1 else ""
+        text = f"{pods / scheduled:,.0f} /s ({spread}n={len(runs)}); all have arrived after {arrived:.2f} s"
         text += f" and run after {running:.1f} s, for {cpu:,.0f} µs of the manager's CPU each"
         theirs = program and schedule_with_peer(options, program, nodes, pods, group)
         label = f"{pods:,} pods scheduled on {nodes:,} simulated nodes"
