@@ -14,8 +14,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::testing::{StoreCluster, member, pause, run};
 use crate::{
-    EventKind, FIRST_PROTOCOL, MemberError, MemberStatus, PROTOCOL, Put, Range, Read, Store,
-    StoreMember, StoreRole, StoreTuning, Txn, WatchRequest,
+    EventKind, FIRST_PROTOCOL, MemberError, MemberStatus, PROTOCOL, Put, Range, Read, ReadError,
+    Store, StoreMember, StoreRole, StoreTuning, Txn, WatchRequest,
 };
 
 /// A configuration whose requests do not time out in these tests.
@@ -41,8 +41,12 @@ fn a_learner_does_not_vote_until_it_is_promoted() {
             cluster.store(contacted).add_learner(member(3)).await.expect("a learner");
         }
         cluster.store(1).put("key", "value").await.expect("written");
-        let read = cluster.store(3).range(Range::key("key"), Read::Linearizable).await;
-        assert_eq!(read.expect("a learner serves reads").count, 1);
+        let read = || cluster.store(3).range(Range::key("key"), Read::Linearizable);
+        // No commit waits for the learner, so it may not know yet that it is one.
+        while matches!(read().await, Err(ReadError::NotInCluster)) {
+            pause().await;
+        }
+        assert_eq!(read().await.expect("a learner serves reads").count, 1);
         let leader = cluster.leader(&[1, 2]).await;
         assert_eq!(role(cluster.store(leader), 3), Some(StoreRole::Learner));
         let follower = if leader == 1 { 2 } else { 1 };
