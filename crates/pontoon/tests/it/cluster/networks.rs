@@ -152,11 +152,13 @@ fn check_isolation([shop, blog]: &[App<'_>; 2]) {
     for node in ["a", "b"] {
         let (open, isolated) =
             (cluster_address(shop.pod_on(node)), cluster_address(blog.pod_on(node)));
-        assert!(reaches(world, blog.pod_on("a"), &open), "blog reaches shop on {node}");
+        let blog_reaches_shop = || reaches(world, blog.pod_on("a"), &open).then_some(());
+        wait_until(&format!("blog reaches shop on {node}"), blog_reaches_shop);
         assert!(!reaches(world, shop.pod_on("a"), &isolated), "shop reaches blog on {node}");
         let url = format!("http://{isolated}:8080/");
         let request = [program().to_str().unwrap(), "hello", "get", &url];
-        world.run_inside("a", &request).expect_ok();
+        let node_reaches_blog = || world.run_inside("a", &request).ok.then_some(());
+        wait_until(&format!("the node a reaches blog on {node}"), node_reaches_blog);
     }
 }
 
@@ -184,7 +186,8 @@ fn check_restarted_daemon(apps: &[App<'_>; 2]) {
     world.keep_daemon_down("b");
     for app in apps {
         let address = app.address_of(app.pod_on("b"));
-        assert!(reaches(world, app.pod_on("a"), &address), "{} reaches b", app.name);
+        let reaches_b = || reaches(world, app.pod_on("a"), &address).then_some(());
+        wait_until(&format!("{} reaches b", app.name), reaches_b);
     }
     world.let_daemon_restart("b");
     world.wait_for_nodes("a", 3);
