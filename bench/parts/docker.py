@@ -203,7 +203,7 @@ def measure_three_nodes(options, rows, group):
 
 def measure(options, rows, group):
     if not shutil.which(DOCKER):
-        print("   skipped, because docker is not installed; DOCKER_CLI can name it")
+        print("   skipped, because docker is not installed (Debian's package docker.io); DOCKER_CLI can name it")
         return
     measure_one_node(options, rows, group)
     measure_three_nodes(options, rows, group)

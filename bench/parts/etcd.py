@@ -222,16 +222,15 @@ class Clients:
 
     def __init__(self, options):
         self.options = options
-        self.target = os.environ.get("CARGO_TARGET_DIR", "/tmp/etcd-bench-target")
-        # In its own directory: here, cargo would use this workspace's settings, which also change the paths of the results.
-        source = options.peers.copy() / "etcd-bench"
-        build = ["cargo", "build", "--quiet", "--release"]
-        subprocess.run(build, check=True, cwd=source, env={**os.environ, "CARGO_TARGET_DIR": self.target})
+        target = options.peers.target / "etcd-bench"
+        build = ["cargo", "build", "--quiet", "--release", "--locked", "--target-dir", target]
+        subprocess.run(build, check=True, cwd=options.peers.source / "etcd-bench")
+        self.etcd_bench = next(target.glob("*/release/etcd-bench"))
 
     def run(self, op, nodes, clients, *args, seconds=None):
         """Runs a load, and returns the client's output."""
         is_ours = op in ("mixed", "lease")
-        program = self.options.bin / "examples/etcd_load" if is_ours else f"{self.target}/release/etcd-bench"
+        program = self.options.bin / "examples/etcd_load" if is_ours else self.etcd_bench
         seconds = seconds or self.options.seconds
         args = [op, ",".join(nodes.endpoints), clients, min(clients, CONNECTIONS), seconds, *args]
         return subprocess.run([program, *map(str, args)], capture_output=True, text=True, check=True).stdout
@@ -299,13 +298,16 @@ def measure_side(kind, options, generators, group):
 
 
 def measure(options, rows, group):
-    if not (options.peers.source / "etcd-bench").exists():
-        raise RuntimeError(f"{options.peers.source}/etcd-bench, the client for both sides, does not exist; set PEERS to its directory")
+    if not shutil.which(os.environ.get("PROTOC", "protoc")):
+        print("   skipped: protoc, which builds the client, is not installed (Debian's package protobuf-compiler)")
+        return
     generators = Clients(options)
     ours = measure_side(Pontoon, options, generators, group)
     with LeaseReads(options, 3) as nodes:
         lease_reads = generators.measure("lin", nodes, CLIENTS, group, KEYS, BYTES)
     has_peer = options.peers.enabled and shutil.which("etcd") and shutil.which("etcdctl")
+    if options.peers.enabled and not has_peer:
+        print("   peer etcd: skipped; install the Debian packages etcd-server and etcd-client")
     theirs = measure_side(Etcd, options, generators, group) if has_peer else {}
 
     def add(what, key, more_is_better=False):

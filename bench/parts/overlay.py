@@ -44,10 +44,10 @@ def own_links(cluster):
 @contextlib.contextmanager
 def peer_links(options):
     """The peers' pairs of namespaces, which exist until the context ends; empty if the peers cannot run."""
-    if not options.peers.enabled or not options.peers.source.exists():
+    if not options.peers.enabled:
         yield {}
         return
-    command = [pathlib.Path(__file__).with_name("overlay-peers"), options.peers.copy()]
+    command = [pathlib.Path(__file__).with_name("overlay-peers"), options.peers.source]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:
             lines = [process.stdout.readline().split() for _ in PEERS]
@@ -75,7 +75,7 @@ def throughput(server, client, address):
 def measure(options, rows, group):
     missing = [program for program in ("iperf3", DOCKER) if not shutil.which(program)]
     if missing:
-        print(f"   skipped, because {missing[0]} is not installed")
+        print(f"   skipped, because {missing[0]} is not installed (Debian's packages iperf3 and docker.io)")
         return
     with Cluster(options, 2) as cluster, peer_links(options) as peers:
         cluster.load_image()

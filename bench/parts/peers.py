@@ -16,12 +16,13 @@ RESULT = re.compile(r"^(.*?)\s+median ([\d.]+) (\S+)\s+\(min ([\d.]+), max ([\d.
 
 
 class Peers:
-    """The scripts in the directory `$PEERS` (default: `../shared/peers`)."""
+    """The scripts in the directory `bench/peers`."""
 
     def __init__(self, root, options):
-        self.source = pathlib.Path(os.environ.get("PEERS", root.parent / "shared/peers"))
+        self.source = root / "bench/peers"
+        self.target = root / "target"
         self.debian11 = root / "crates/api-consul/clients/debian11"
-        self.scripts = options.scratch / "peers"
+        self.scratch = options.scratch
         self.enabled = not options.no_peers
         self.slow = options.slow
         self.results = {}
@@ -36,19 +37,13 @@ class Peers:
             self.results[name] = self.run_script(name, environment)
         return self.results[name]
 
-    def copy(self):
-        """A copy of the scripts, because they write build results to their own directory."""
-        if not self.scripts.exists():
-            shutil.copytree(self.source, self.scripts)
-        return self.scripts
-
     def consul(self):
         """The path of Consul 1.8.7: `$PONTOON_CONSUL` or Debian 11's package. Prints the reason and returns None if there is none."""
         if not self.enabled:
             return None
         if named := os.environ.get("PONTOON_CONSUL"):
             return pathlib.Path(named)
-        unpacked = self.scripts.with_name("debian11")
+        unpacked = self.scratch / "debian11"
         result = subprocess.run([self.debian11, unpacked], capture_output=True, text=True, check=False)
         if result.returncode:
             print(f"   peer consul: cannot get Debian's package: {(result.stdout + result.stderr).strip()[-300:]}")
@@ -62,20 +57,15 @@ class Peers:
         program = os.environ.get("PONTOON_KUBE_APISERVER") or shutil.which("kube-apiserver")
         if program and shutil.which("etcd"):
             return pathlib.Path(program)
-        print("   peer kube-apiserver: skipped; it needs $PONTOON_KUBE_APISERVER, the path of the program, and `etcd` in the PATH")
+        print("   peer kube-apiserver: skipped; it needs $PONTOON_KUBE_APISERVER, the path of the program, and `etcd` in the PATH (Debian's package etcd-server)")
         return None
 
     def run_script(self, name, environment):
-        """Runs a script, and returns its results, even if it has failed. None if it does not exist."""
-        if not (self.source / f"{name}.sh").exists():
-            print(f"   peer {name}: {self.source}/{name}.sh does not exist; set PEERS to the directory with the scripts")
-            return None
-        self.copy()
+        """Runs a script, and returns its results, even if it has failed."""
         print(f"   peer {name} runs …", flush=True)
         filters = {setting.name: setting.read_text() for setting in BRIDGE_FILTERS.glob("bridge-nf-call-*")}
         result = subprocess.run(
-            # In its own directory, where cargo does not use this workspace's settings.
-            [self.scripts / f"{name}.sh"], capture_output=True, text=True, cwd=self.scripts,
+            [self.source / f"{name}.sh"], capture_output=True, text=True,
             env={**os.environ, **environment}, check=False,
         )
         for setting in BRIDGE_FILTERS.glob("bridge-nf-call-*"):
