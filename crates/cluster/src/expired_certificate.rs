@@ -11,10 +11,11 @@ use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, UnixTime, pem::PemObject};
 use rustls::server::WebPkiClientVerifier;
 use serde::{Deserialize, Serialize};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::identity::authority::EXPIRED_RENEWAL_DAYS;
 use crate::identity::certificate::{CertificateRequest, CertifiedPeer, certificates};
-use crate::identity::x509::{ParsedCertificate, RequestedKey};
+use crate::identity::request::requested_key;
 use crate::membership::Membership;
 use crate::records::ClusterRecords;
 use crate::rpc::{RpcError, client, error_chain};
@@ -103,14 +104,14 @@ fn check(
     };
     let leaf = CertificateDer::from_pem_slice(request.certificate_pem.as_bytes());
     let leaf = leaf.map_err(|e| invalid(&e))?;
-    let certificate = ParsedCertificate::from_der(&leaf).map_err(|e| invalid(&e))?;
-    let (_, expired_at) = certificate.validity;
+    let (_, certificate) = X509Certificate::from_der(&leaf).map_err(|e| invalid(&e))?;
+    let expired_at = certificate.validity().not_after.timestamp();
     // Everything but the expiry must be right, so verify the certificate as of the last second of
     // its validity. One that has not expired is verified as of now.
     verify(authority_pem, &leaf, expired_at.min(now)).map_err(|e| invalid(&*e))?;
     // The request's signature shows that the node has this key.
-    let key = RequestedKey::from_pem(&request.request_pem).map_err(|e| invalid(&e))?;
-    if key.subject_public_key_info() != certificate.public_key {
+    let key = requested_key(&request.request_pem).map_err(|e| invalid(&e))?;
+    if key.subject_public_key_info() != certificate.public_key().raw {
         return Err(RpcError::forbidden(
             "renew an expired certificate: the request is not signed with the certificate's key",
         ));
@@ -184,8 +185,8 @@ mod tests {
         days: i64,
     ) -> Result<CertifiedPeer, String> {
         let leaf = CertificateDer::from_pem_slice(request.certificate_pem.as_bytes()).unwrap();
-        let (_, expired_at) = ParsedCertificate::from_der(&leaf).unwrap().validity;
-        let now = expired_at + days * DAY;
+        let (_, certificate) = X509Certificate::from_der(&leaf).unwrap();
+        let now = certificate.validity().not_after.timestamp() + days * DAY;
         check(&authority.certificate_pem, request, now).map_err(|error| error.message)
     }
 

@@ -2,8 +2,8 @@
 
 pub mod authority;
 pub mod certificate;
+pub mod request;
 pub mod token;
-pub mod x509;
 
 use std::fmt;
 

@@ -5,12 +5,11 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, SanType,
+    Issuer, KeyPair, KeyUsagePurpose, SanType,
 };
-use rustls::pki_types::{CertificateDer, pem::PemObject};
 use serde::{Deserialize, Serialize};
 
-use super::x509::{ParsedCertificate, RequestedKey, X509Error};
+use super::request::{RequestError, requested_key};
 use super::{ANY_MANAGER, DOMAIN, NodeRole, node_dns_name};
 
 /// Validity of a node certificate, which is renewed after two thirds of it.
@@ -67,7 +66,7 @@ pub enum AuthorityError {
     #[error("read the cluster's certificate authority")]
     Read(#[source] rcgen::Error),
     #[error("read the certificate request")]
-    Request(#[source] X509Error),
+    Request(#[source] RequestError),
     #[error("sign a certificate for {0}")]
     Sign(String, #[source] rcgen::Error),
 }
@@ -106,22 +105,9 @@ impl Authority {
         Ok((new, cross_signed.pem()))
     }
 
-    /// The CA with exactly the name and the key identifier of its certificate.
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>, AuthorityError> {
         let key = KeyPair::from_pem(&self.key_pem).map_err(AuthorityError::Read)?;
-        let malformed = || AuthorityError::Read(rcgen::Error::CouldNotParseCertificate);
-        let certificate = CertificateDer::from_pem_slice(self.certificate_pem.as_bytes());
-        let certificate = certificate.map_err(|_| malformed())?;
-        let certificate = ParsedCertificate::from_der(&certificate).map_err(|_| malformed())?;
-        let mut params = CertificateParams::default();
-        params.distinguished_name = DistinguishedName::new();
-        for &(id, value) in &certificate.attributes {
-            params.distinguished_name.push(DnType::from_oid(&[2, 5, 4, u64::from(id)]), value);
-        }
-        if let Some(id) = certificate.key_identifier() {
-            params.key_identifier_method = KeyIdMethod::PreSpecified(id.to_vec());
-        }
-        Ok(Issuer::new(params, key))
+        Issuer::from_ca_cert_pem(&self.certificate_pem, key).map_err(AuthorityError::Read)
     }
 
     /// Signs the public key of a certificate request (PEM) for the subject. Names and extensions in
@@ -131,7 +117,7 @@ impl Authority {
     /// When the request is malformed, or this CA cannot be read.
     pub fn sign(&self, request_pem: &str, subject: &Subject<'_>) -> Result<String, AuthorityError> {
         let issuer = self.issuer()?;
-        let key = RequestedKey::from_pem(request_pem).map_err(AuthorityError::Request)?;
+        let key = requested_key(request_pem).map_err(AuthorityError::Request)?;
         let sign_error = |source| {
             let name = match subject {
                 Subject::Node { name, .. } => format!("node {name}"),

@@ -5,9 +5,10 @@ use std::net::Ipv4Addr;
 use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use serde::{Deserialize, Serialize};
+use x509_parser::oid_registry::OID_X509_SERIALNUMBER;
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use super::NodeRole;
-use super::x509::{self, ParsedCertificate};
 
 /// A node's credentials, all PEM.
 #[derive(Clone, Serialize, Deserialize)]
@@ -110,17 +111,22 @@ impl NodeCredentials {
     #[must_use]
     pub fn current_authority(&self) -> Option<(Vec<u8>, Vec<u8>)> {
         let authorities = self.authorities().ok()?;
-        let parsed = ParsedCertificate::from_der(authorities.first()?).ok()?;
-        Some((parsed.subject.to_vec(), parsed.public_key.to_vec()))
+        let (_, parsed) = X509Certificate::from_der(authorities.first()?).ok()?;
+        Some((parsed.subject().as_raw().to_vec(), parsed.public_key().raw.to_vec()))
     }
 
     /// Whether the current CA signed the certificate. Compares names, as each CA has its own.
     #[must_use]
     pub fn is_signed_by_current_authority(&self) -> bool {
-        let chain = self.chain().unwrap_or_default();
-        let leaf = chain.first().and_then(|leaf| ParsedCertificate::from_der(leaf).ok());
-        let authority = self.current_authority();
-        leaf.zip(authority).is_some_and(|(leaf, (subject, _))| leaf.issuer == subject)
+        let (Ok(chain), Ok(authorities)) = (self.chain(), self.authorities()) else { return false };
+        let issuer_and_subject = |der: Option<&CertificateDer<'_>>| {
+            let (_, parsed) = X509Certificate::from_der(der?).ok()?;
+            Some((parsed.issuer().as_raw().to_vec(), parsed.subject().as_raw().to_vec()))
+        };
+        match (issuer_and_subject(chain.first()), issuer_and_subject(authorities.first())) {
+            (Some((issuer_of_node, _)), Some((_, current_ca))) => issuer_of_node == current_ca,
+            _ => false,
+        }
     }
 
     /// The certificate's notBefore and notAfter, in seconds since the epoch.
@@ -131,8 +137,10 @@ impl NodeCredentials {
         let chain = self.chain()?;
         let leaf =
             chain.first().ok_or_else(|| CredentialsError::Der("no certificate".to_owned()))?;
-        let parsed = ParsedCertificate::from_der(leaf);
-        Ok(parsed.map_err(|e| CredentialsError::Der(e.to_string()))?.validity)
+        let (_, parsed) =
+            X509Certificate::from_der(leaf).map_err(|e| CredentialsError::Der(e.to_string()))?;
+        let validity = parsed.validity();
+        Ok((validity.not_before.timestamp(), validity.not_after.timestamp()))
     }
 
     /// Whether the certificate has expired at `now` (seconds since the epoch).
@@ -147,8 +155,11 @@ impl NodeCredentials {
     #[must_use]
     pub fn is_valid_for(&self, address: Ipv4Addr) -> bool {
         let chain = self.chain().unwrap_or_default();
-        let leaf = chain.first().and_then(|leaf| ParsedCertificate::from_der(leaf).ok());
-        leaf.is_some_and(|leaf| leaf.has_address(address))
+        let parsed = chain.first().and_then(|leaf| X509Certificate::from_der(leaf).ok());
+        let names = parsed.as_ref().and_then(|(_, leaf)| leaf.subject_alternative_name().ok()?);
+        names.is_some_and(|names| {
+            names.value.general_names.contains(&GeneralName::IPAddress(&address.octets()))
+        })
     }
 
     /// Whether two thirds of the certificate's validity have passed at `now` (seconds since the
@@ -167,20 +178,26 @@ impl CertifiedPeer {
     /// # Errors
     /// When the certificate is malformed or has no common name.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, CredentialsError> {
-        let parsed = ParsedCertificate::from_der(certificate)
+        let (_, parsed) = X509Certificate::from_der(certificate)
             .map_err(|e| CredentialsError::Der(e.to_string()))?;
-        let name = parsed.values(x509::COMMON_NAME).next();
-        let name = name.ok_or_else(|| CredentialsError::Der("no common name".to_owned()))?;
-        let unit = parsed.values(x509::ORGANIZATIONAL_UNIT).next();
+        let subject = parsed.subject();
+        let text = |attribute: &x509_parser::x509::AttributeTypeAndValue<'_>| {
+            attribute.as_str().ok().map(str::to_owned)
+        };
+        let name = subject
+            .iter_common_name()
+            .find_map(text)
+            .ok_or_else(|| CredentialsError::Der("no common name".to_owned()))?;
+        let unit = subject.iter_organizational_unit().find_map(text);
         let role = [NodeRole::Manager, NodeRole::Worker]
             .into_iter()
-            .find(|role| unit == Some(role.organizational_unit()));
-        let groups = parsed.values(x509::ORGANIZATION).map(str::to_owned).collect();
+            .find(|role| unit.as_deref() == Some(role.organizational_unit()));
+        let groups = subject.iter_organization().filter_map(text).collect();
         // The subject's attribute of this name, not the serial number of the certificate.
-        let node_id = parsed.values(x509::SERIAL_NUMBER).next();
-        let node_id = node_id.and_then(|node_id| u64::from_str_radix(node_id, 16).ok());
-        let serial = parsed.serial.iter().map(|byte| format!("{byte:02x}")).collect();
-        Ok(Self { name: name.to_owned(), serial, groups, role, node_id })
+        let node_id = subject.iter_by_oid(&OID_X509_SERIALNUMBER).find_map(text);
+        let node_id = node_id.and_then(|node_id| u64::from_str_radix(&node_id, 16).ok());
+        let serial = parsed.raw_serial().iter().map(|byte| format!("{byte:02x}")).collect();
+        Ok(Self { name, serial, groups, role, node_id })
     }
 }
 
@@ -227,13 +244,11 @@ mod tests {
         let peer = CertifiedPeer::of(leaf).unwrap();
         assert_eq!((peer.name.as_str(), peer.role), ("n1", Some(NodeRole::Worker)));
         assert_eq!(peer.node_id, Some(0x1f));
-        let text = String::from_utf8_lossy(leaf);
-        assert!(!text.contains("evil"), "{text}");
-        assert!(!text.contains("manager"), "a worker's certificate names it a manager: {text}");
-        let parsed = ParsedCertificate::from_der(leaf).unwrap();
-        for address in [[192, 0, 2, 1], [10, 96, 0, 1], [127, 0, 0, 1]] {
-            assert!(!parsed.has_address(address.into()), "a worker's certificate has {address:?}");
-        }
+        let (_, parsed) = X509Certificate::from_der(leaf).unwrap();
+        let names = format!("{:?}", parsed.subject_alternative_name());
+        assert!(!names.contains("evil"), "{names}");
+        assert!(!names.contains("IPAddress"), "a worker's certificate names an address: {names}");
+        assert!(!names.contains("manager"), "a worker's certificate names it a manager: {names}");
     }
 
     #[test]
