@@ -3,14 +3,13 @@
 //! Fields that are missing here are skipped when a message is decoded, as usual in protobuf.
 
 mod cluster;
-mod codec;
 mod concurrency;
 mod kv;
 mod lease;
 mod maintenance;
+#[cfg(test)]
+mod tests;
 mod watch;
-
-use codec::{enumerations, messages, oneofs};
 
 pub use cluster::{
     Member, MemberAddRequest, MemberAddResponse, MemberIdRequest, MemberListRequest,
@@ -40,21 +39,40 @@ pub use watch::{
     WatchResponse,
 };
 
-messages! {
-    /// The header of every response.
-    #[derive(Copy)]
-    ResponseHeader {
-        cluster_id: u64 = 1,
-        member_id: u64 = 2,
-        revision: i64 = 3,
-        raft_term: u64 = 4,
-    }
-
-    /// A message without fields, or whose fields are not needed.
-    EmptyMessage {}
-
-    /// A response with only a header.
-    HeaderResponse {
-        header: Option<ResponseHeader> = 1,
-    }
+/// The header of every response.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct ResponseHeader {
+    #[prost(uint64, tag = "1")]
+    pub cluster_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub member_id: u64,
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
+    #[prost(uint64, tag = "4")]
+    pub raft_term: u64,
 }
+
+/// A message without fields, or whose fields are not needed.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct EmptyMessage {}
+
+/// A response with only a header.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct HeaderResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: Option<ResponseHeader>,
+}
+
+/// Defines messages with public fields, one line per field. The modules above define theirs with
+/// it.
+macro_rules! messages {
+    ($($(#[$doc:meta])* $name:ident { $($(#[$attribute:meta])* $field:ident: $type:ty,)* })*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, PartialEq, prost::Message)]
+        pub struct $name {
+            $($(#[$attribute])* pub $field: $type,)*
+        }
+    )*};
+}
+// Makes `super::messages` an importable path.
+use messages;

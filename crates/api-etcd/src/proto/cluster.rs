@@ -5,45 +5,45 @@ use super::{ResponseHeader, messages};
 messages! {
     /// A member of the cluster.
     Member {
-        id: u64 = 1,
-        name: String = 2,
-        peer_urls: Vec<String> = 3,
-        client_urls: Vec<String> = 4,
-        is_learner: bool = 5,
+        #[prost(uint64, tag = "1")] id: u64,
+        #[prost(string, tag = "2")] name: String,
+        #[prost(string, repeated, tag = "3")] peer_urls: Vec<String>,
+        #[prost(string, repeated, tag = "4")] client_urls: Vec<String>,
+        #[prost(bool, tag = "5")] is_learner: bool,
     }
 
     /// Adds a member.
     MemberAddRequest {
-        peer_urls: Vec<String> = 1,
-        is_learner: bool = 2,
+        #[prost(string, repeated, tag = "1")] peer_urls: Vec<String>,
+        #[prost(bool, tag = "2")] is_learner: bool,
     }
 
     /// The new member, and all members.
     MemberAddResponse {
-        header: Option<ResponseHeader> = 1,
-        member: Option<Member> = 2,
-        members: Vec<Member> = 3,
+        #[prost(message, optional, tag = "1")] header: Option<ResponseHeader>,
+        #[prost(message, optional, tag = "2")] member: Option<Member>,
+        #[prost(message, repeated, tag = "3")] members: Vec<Member>,
     }
 
     /// Removes or promotes a member: etcd's `MemberRemoveRequest` and `MemberPromoteRequest`.
     MemberIdRequest {
-        id: u64 = 1,
+        #[prost(uint64, tag = "1")] id: u64,
     }
 
     /// Changes the peer URLs of a member.
     MemberUpdateRequest {
-        id: u64 = 1,
-        peer_urls: Vec<String> = 2,
+        #[prost(uint64, tag = "1")] id: u64,
+        #[prost(string, repeated, tag = "2")] peer_urls: Vec<String>,
     }
 
     /// Lists the members.
     MemberListRequest {
-        linearizable: bool = 1,
+        #[prost(bool, tag = "1")] linearizable: bool,
     }
 
     /// All members: the response to each method except `MemberAdd`.
     MembersResponse {
-        header: Option<ResponseHeader> = 1,
-        members: Vec<Member> = 2,
+        #[prost(message, optional, tag = "1")] header: Option<ResponseHeader>,
+        #[prost(message, repeated, tag = "2")] members: Vec<Member>,
     }
 }

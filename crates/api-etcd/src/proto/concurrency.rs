@@ -8,61 +8,61 @@ messages! {
     /// Acquires a lock, which is held until it is unlocked or the lease ends. If `lease` is 0, the
     /// server creates one.
     LockRequest {
-        name: Bytes = 1,
-        lease: i64 = 2,
+        #[prost(bytes = "bytes", tag = "1")] name: Bytes,
+        #[prost(int64, tag = "2")] lease: i64,
     }
 
     /// The key of an acquired lock. The lock is held as long as the key exists.
     LockResponse {
-        header: Option<ResponseHeader> = 1,
-        key: Bytes = 2,
+        #[prost(message, optional, tag = "1")] header: Option<ResponseHeader>,
+        #[prost(bytes = "bytes", tag = "2")] key: Bytes,
     }
 
     /// Releases a lock.
     UnlockRequest {
-        key: Bytes = 1,
+        #[prost(bytes = "bytes", tag = "1")] key: Bytes,
     }
 
     /// Takes part in an election, and waits until elected. If `lease` is 0, the server creates one.
     CampaignRequest {
-        name: Bytes = 1,
-        lease: i64 = 2,
-        value: Bytes = 3,
+        #[prost(bytes = "bytes", tag = "1")] name: Bytes,
+        #[prost(int64, tag = "2")] lease: i64,
+        #[prost(bytes = "bytes", tag = "3")] value: Bytes,
     }
 
     /// The candidate is elected.
     CampaignResponse {
-        header: Option<ResponseHeader> = 1,
-        leader: Option<LeaderKey> = 2,
+        #[prost(message, optional, tag = "1")] header: Option<ResponseHeader>,
+        #[prost(message, optional, tag = "2")] leader: Option<LeaderKey>,
     }
 
     /// Identifies an elected leader: its key, and the revision that created the key.
     LeaderKey {
-        name: Bytes = 1,
-        key: Bytes = 2,
-        rev: i64 = 3,
-        lease: i64 = 4,
+        #[prost(bytes = "bytes", tag = "1")] name: Bytes,
+        #[prost(bytes = "bytes", tag = "2")] key: Bytes,
+        #[prost(int64, tag = "3")] rev: i64,
+        #[prost(int64, tag = "4")] lease: i64,
     }
 
     /// Changes the value of the elected leader.
     ProclaimRequest {
-        leader: Option<LeaderKey> = 1,
-        value: Bytes = 2,
+        #[prost(message, optional, tag = "1")] leader: Option<LeaderKey>,
+        #[prost(bytes = "bytes", tag = "2")] value: Bytes,
     }
 
     /// Gets or observes the leader of an election.
     LeaderRequest {
-        name: Bytes = 1,
+        #[prost(bytes = "bytes", tag = "1")] name: Bytes,
     }
 
     /// The key of the elected leader, with its value.
     LeaderResponse {
-        header: Option<ResponseHeader> = 1,
-        kv: Option<KeyValue> = 2,
+        #[prost(message, optional, tag = "1")] header: Option<ResponseHeader>,
+        #[prost(message, optional, tag = "2")] kv: Option<KeyValue>,
     }
 
     /// Gives up the leadership.
     ResignRequest {
-        leader: Option<LeaderKey> = 1,
+        #[prost(message, optional, tag = "1")] leader: Option<LeaderKey>,
     }
 }

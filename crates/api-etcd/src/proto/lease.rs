@@ -7,41 +7,41 @@ use super::{ResponseHeader, messages};
 messages! {
     /// Creates a lease. If `id` is 0, the server chooses one.
     LeaseGrantRequest {
-        ttl: i64 = 1,
-        id: i64 = 2,
+        #[prost(int64, tag = "1")] ttl: i64,
+        #[prost(int64, tag = "2")] id: i64,
     }
 
     /// A created or renewed lease: etcd's `LeaseGrantResponse` and `LeaseKeepAliveResponse`. The
     /// TTL is 0 if the lease to renew does not exist.
     LeaseResponse {
-        header: Option<ResponseHeader> = 1,
-        id: i64 = 2,
-        ttl: i64 = 3,
+        #[prost(message, optional, tag = "1")] header: Option<ResponseHeader>,
+        #[prost(int64, tag = "2")] id: i64,
+        #[prost(int64, tag = "3")] ttl: i64,
     }
 
     /// A lease ID: to revoke or renew the lease, or in a list.
     LeaseId {
-        id: i64 = 1,
+        #[prost(int64, tag = "1")] id: i64,
     }
 
     /// Gets the remaining time of a lease, and optionally its keys.
     LeaseTimeToLiveRequest {
-        id: i64 = 1,
-        keys: bool = 2,
+        #[prost(int64, tag = "1")] id: i64,
+        #[prost(bool, tag = "2")] keys: bool,
     }
 
     /// The remaining TTL; -1 if the lease does not exist.
     LeaseTimeToLiveResponse {
-        header: Option<ResponseHeader> = 1,
-        id: i64 = 2,
-        ttl: i64 = 3,
-        granted_ttl: i64 = 4,
-        keys: Vec<Bytes> = 5,
+        #[prost(message, optional, tag = "1")] header: Option<ResponseHeader>,
+        #[prost(int64, tag = "2")] id: i64,
+        #[prost(int64, tag = "3")] ttl: i64,
+        #[prost(int64, tag = "4")] granted_ttl: i64,
+        #[prost(bytes = "bytes", repeated, tag = "5")] keys: Vec<Bytes>,
     }
 
     /// All leases.
     LeaseLeasesResponse {
-        header: Option<ResponseHeader> = 1,
-        leases: Vec<LeaseId> = 2,
+        #[prost(message, optional, tag = "1")] header: Option<ResponseHeader>,
+        #[prost(message, repeated, tag = "2")] leases: Vec<LeaseId>,
     }
 }

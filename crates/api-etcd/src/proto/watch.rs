@@ -2,65 +2,73 @@
 
 use bytes::Bytes;
 
-use super::{EmptyMessage, KeyValue, ResponseHeader, enumerations, messages, oneofs};
+use super::{EmptyMessage, KeyValue, ResponseHeader, messages};
 
 messages! {
     /// A client's request on a watch stream.
     WatchRequest {
-        kind: Option<WatchKind> = 1..=3,
+        #[prost(oneof = "WatchKind", tags = "1, 2, 3")] kind: Option<WatchKind>,
     }
 
     /// Creates a watch.
     WatchCreate {
-        key: Bytes = 1,
-        range_end: Bytes = 2,
-        start_revision: i64 = 3,
-        progress_notify: bool = 4,
-        filters: Vec<i32> = 5, // EventFilter
-        prev_kv: bool = 6,
-        watch_id: i64 = 7,
-        fragment: bool = 8,
+        #[prost(bytes = "bytes", tag = "1")] key: Bytes,
+        #[prost(bytes = "bytes", tag = "2")] range_end: Bytes,
+        #[prost(int64, tag = "3")] start_revision: i64,
+        #[prost(bool, tag = "4")] progress_notify: bool,
+        #[prost(enumeration = "EventFilter", repeated, tag = "5")] filters: Vec<i32>,
+        #[prost(bool, tag = "6")] prev_kv: bool,
+        #[prost(int64, tag = "7")] watch_id: i64,
+        #[prost(bool, tag = "8")] fragment: bool,
     }
 
     /// Cancels a watch.
     WatchCancel {
-        watch_id: i64 = 1,
+        #[prost(int64, tag = "1")] watch_id: i64,
     }
 
     /// The events or the new state of a watch.
     WatchResponse {
-        header: Option<ResponseHeader> = 1,
-        watch_id: i64 = 2,
-        created: bool = 3,
-        canceled: bool = 4,
-        compact_revision: i64 = 5,
-        cancel_reason: String = 6,
-        fragment: bool = 7,
-        events: Vec<Event> = 11,
+        #[prost(message, optional, tag = "1")] header: Option<ResponseHeader>,
+        #[prost(int64, tag = "2")] watch_id: i64,
+        #[prost(bool, tag = "3")] created: bool,
+        #[prost(bool, tag = "4")] canceled: bool,
+        #[prost(int64, tag = "5")] compact_revision: i64,
+        #[prost(string, tag = "6")] cancel_reason: String,
+        #[prost(bool, tag = "7")] fragment: bool,
+        #[prost(message, repeated, tag = "11")] events: Vec<Event>,
     }
 
     /// A change of a key.
     Event {
-        kind: i32 = 1, // KeyEventType
-        kv: Option<KeyValue> = 2,
-        prev_kv: Option<KeyValue> = 3,
+        #[prost(enumeration = "KeyEventType", tag = "1")] kind: i32,
+        #[prost(message, optional, tag = "2")] kv: Option<KeyValue>,
+        #[prost(message, optional, tag = "3")] prev_kv: Option<KeyValue>,
     }
 }
 
-oneofs! {
-    /// The type of a request on a watch stream. `Progress` requests a progress notification for all
-    /// its watches.
-    WatchKind {
-        Create(WatchCreate) = 1,
-        Cancel(WatchCancel) = 2,
-        Progress(EmptyMessage) = 3,
-    }
+/// The type of a request on a watch stream.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum WatchKind {
+    #[prost(message, tag = "1")]
+    Create(WatchCreate),
+    #[prost(message, tag = "2")]
+    Cancel(WatchCancel),
+    /// Requests a progress notification for all watches of the stream.
+    #[prost(message, tag = "3")]
+    Progress(EmptyMessage),
 }
 
-enumerations! {
-    /// A type of events to omit.
-    EventFilter { NoPut = 0, NoDelete = 1 }
+/// A type of events to omit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+pub enum EventFilter {
+    NoPut = 0,
+    NoDelete = 1,
+}
 
-    /// The type of a change.
-    KeyEventType { Put = 0, Delete = 1 }
+/// The type of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+pub enum KeyEventType {
+    Put = 0,
+    Delete = 1,
 }
