@@ -4,8 +4,6 @@ mod zstd;
 
 use std::io::{self, BufReader, Cursor, Read};
 
-use self::zstd::ZstdReader;
-
 /// The number of bytes that detection needs.
 pub(crate) const MAGIC_BYTES: u64 = 6;
 /// The memory limit of an xz decoder in KiB: twice what `xz -9` needs.
@@ -51,17 +49,12 @@ pub(crate) fn detect<R: Read>(mut reader: R) -> io::Result<(Compression, impl Re
 
 /// Decompresses a stream. Reading more than `limit` decompressed bytes is an error.
 pub fn decompress<'a>(reader: impl Read + 'a, limit: u64) -> io::Result<Box<dyn Read + 'a>> {
-    decompress_boxed(Box::new(reader), limit)
-}
-
-/// The decoders are compiled once, not for each type of stream.
-fn decompress_boxed<'a>(reader: Box<dyn Read + 'a>, limit: u64) -> io::Result<Box<dyn Read + 'a>> {
     let (compression, stream) = detect(reader)?;
     let buffered = BufReader::with_capacity(128 * 1024, stream);
     let plain: Box<dyn Read + 'a> = match compression {
         Compression::Plain => Box::new(buffered),
         Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(buffered)),
-        Compression::Zstd => Box::new(ZstdReader::new(buffered)),
+        Compression::Zstd => Box::new(zstd::reader(buffered)?),
         Compression::Xz => Box::new(lzma_rust2::XzReader::new_mem_limit(buffered, true, XZ_MEMORY)),
     };
     Ok(Box::new(LimitedReader { inner: plain, compression, remaining: limit }))
@@ -101,8 +94,6 @@ impl<R: Read> Read for LimitedReader<R> {
 mod tests {
     use std::io::Write;
 
-    use ruzstd::encoding::{CompressionLevel, compress_to_vec};
-
     use super::*;
 
     /// `some bytes` repeated a thousand times, compressed by `xz`.
@@ -126,7 +117,7 @@ mod tests {
     #[test]
     fn all_compressions_give_the_same_bytes() {
         let plain = b"some bytes".repeat(1000);
-        let zstd = compress_to_vec(&plain[..], CompressionLevel::Fastest);
+        let zstd = ::zstd::encode_all(&plain[..], 1).unwrap();
         let compressed_forms = [plain.clone(), gzip(&plain), zstd];
         for form in compressed_forms.into_iter().chain([XZ.to_vec()]) {
             let mut out = Vec::new();

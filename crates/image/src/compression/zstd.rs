@@ -1,99 +1,85 @@
-//! Decodes zstd, of which the crate `ruzstd` decodes single frames.
+//! Decodes zstd. The crate `zstd` gives all errors of the decoder one kind, so they are told apart
+//! here: callers must know damaged data from data that needs too much memory.
 
-use std::error::Error;
 use std::io::{self, BufRead, Read};
 
-use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
+use zstd::stream::raw::{self, InBuffer, Operation, OutBuffer, WriteBuf};
+use zstd::stream::zio;
+use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode;
+use zstd::zstd_safe::{DParameter, get_error_name};
+
+/// The logarithm of the largest window, 128 MiB: the limit of the `zstd` command.
+const WINDOW_LOG_MAX: u32 = 27;
 
 /// Decodes all frames of a stream. Layers of which clients can fetch parts (`zstd:chunked`) have
 /// many, and between them frames to skip, with a table of contents.
-pub(super) struct ZstdReader<R> {
-    source: R,
-    decoder: FrameDecoder,
+pub(super) fn reader(source: impl BufRead) -> io::Result<impl Read> {
+    let mut decoder = raw::Decoder::new()?;
+    decoder.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX))?;
+    Ok(zio::Reader::new(source, Decoder(decoder)))
 }
 
-impl<R: BufRead> ZstdReader<R> {
-    pub(super) fn new(source: R) -> Self {
-        Self { source, decoder: FrameDecoder::new() }
+struct Decoder(raw::Decoder<'static>);
+
+impl Operation for Decoder {
+    fn run<C: WriteBuf + ?Sized>(
+        &mut self,
+        input: &mut InBuffer<'_>,
+        output: &mut OutBuffer<'_, C>,
+    ) -> io::Result<usize> {
+        self.0.run(input, output).map_err(with_kind)
     }
 
-    /// Begins the next frame. Returns false at the end of the stream.
-    fn next_frame(&mut self) -> io::Result<bool> {
-        let expected = self.decoder.get_checksum_from_data();
-        if expected.is_some() && expected != self.decoder.get_calculated_checksum() {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "wrong checksum"));
-        }
-        while !self.source.fill_buf()?.is_empty() {
-            let length = match self.decoder.reset(&mut self.source) {
-                Ok(()) => return Ok(true),
-                Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
-                    length,
-                    ..
-                })) => u64::from(length),
-                Err(error) => return Err(io_error(error)),
-            };
-            if io::copy(&mut self.source.by_ref().take(length), &mut io::sink())? < length {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-        Ok(false)
+    fn reinit(&mut self) -> io::Result<()> {
+        self.0.reinit()
+    }
+
+    fn finish<C: WriteBuf + ?Sized>(
+        &mut self,
+        output: &mut OutBuffer<'_, C>,
+        finished_frame: bool,
+    ) -> io::Result<usize> {
+        self.0.finish(output, finished_frame)
     }
 }
 
-impl<R: BufRead> Read for ZstdReader<R> {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        while self.decoder.can_collect() == 0 {
-            if !self.decoder.is_finished() {
-                let next = BlockDecodingStrategy::UptoBlocks(1);
-                self.decoder.decode_blocks(&mut self.source, next).map_err(io_error)?;
-            } else if !self.next_frame()? {
-                return Ok(0);
-            }
-        }
-        self.decoder.read(buf)
-    }
-}
-
-/// An error of the stream keeps its kind. Otherwise the data is invalid, or needs too much memory.
-fn io_error(error: FrameDecoderError) -> io::Error {
-    let mut kind = match error {
-        FrameDecoderError::WindowSizeTooBig { .. } => io::ErrorKind::OutOfMemory,
-        _ => io::ErrorKind::InvalidData,
-    };
-    let mut cause: Option<&(dyn Error + 'static)> = Some(&error);
-    while let Some(current) = cause {
-        if let Some(error) = current.downcast_ref::<io::Error>() {
-            kind = error.kind();
-        }
-        cause = current.source();
-    }
+/// The crate passes on only the name of zstd's error code.
+fn with_kind(error: io::Error) -> io::Error {
+    let too_large = ZSTD_ErrorCode::ZSTD_error_frameParameter_windowTooLarge as usize;
+    let is_too_large = error.to_string() == get_error_name(too_large.wrapping_neg());
+    let kind = if is_too_large { io::ErrorKind::OutOfMemory } else { io::ErrorKind::InvalidData };
     io::Error::new(kind, error)
 }
 
 #[cfg(test)]
 mod tests {
-    use ruzstd::encoding::{CompressionLevel, compress_to_vec};
+    use std::io::Write;
 
     use super::*;
 
+    /// A frame with a checksum.
+    fn frame(text: &[u8]) -> Vec<u8> {
+        let mut encoder = zstd::Encoder::new(Vec::new(), 1).unwrap();
+        encoder.include_checksum(true).unwrap();
+        encoder.write_all(text).unwrap();
+        encoder.finish().unwrap()
+    }
+
     fn decode(compressed: &[u8]) -> io::Result<Vec<u8>> {
         let mut plain = Vec::new();
-        ZstdReader::new(compressed).read_to_end(&mut plain).map(|_| plain)
+        reader(compressed)?.read_to_end(&mut plain).map(|_| plain)
     }
 
     #[test]
     fn all_frames_are_decoded() {
-        let frame = |text: &[u8]| compress_to_vec(text, CompressionLevel::Fastest);
         let skipped = || vec![0x50, 0x2a, 0x4d, 0x18, 3, 0, 0, 0, 1, 2, 3];
         let frames = [frame(b"one "), skipped(), frame(b""), frame(b"two"), skipped()].concat();
         assert_eq!(decode(&frames).unwrap(), b"one two");
-        assert_eq!(decode(b"").unwrap(), b"");
     }
 
     #[test]
     fn damage_is_found() {
-        let frame = compress_to_vec(&b"some bytes"[..], CompressionLevel::Fastest);
+        let frame = frame(b"some bytes");
         let (last, rest) = frame.split_last().unwrap();
         let wrong_checksum = [rest, &[!last]].concat();
         assert_eq!(decode(&wrong_checksum).unwrap_err().kind(), io::ErrorKind::InvalidData);

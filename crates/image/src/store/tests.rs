@@ -6,7 +6,6 @@ use std::io::{self, Cursor};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
-use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
 use super::*;
 use crate::samples::{Sample, gzip, not_mounted, tar_of};
@@ -65,7 +64,7 @@ async fn docker_archives_of_any_compression_are_loaded_and_survive_a_restart() {
     let shared = tar_of(&[("base", b"b")]);
     let sample = Sample::new(vec![shared.clone(), tar_of(&[("top", b"t")]), shared]);
     let plain = sample.docker_archive("team/app:1");
-    let zstd = compress_to_vec(&plain[..], CompressionLevel::Fastest);
+    let zstd = zstd::encode_all(&plain[..], 1).unwrap();
     let forms = [gzip(&plain), zstd, plain];
     for form in forms {
         assert_eq!(fixture.load(form).await.unwrap(), [name("team/app:1")]);
