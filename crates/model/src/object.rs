@@ -19,7 +19,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::Value;
 
 use crate::resource::{Resource, Typed};
-use crate::validate::write;
+use crate::validate::from_json;
 
 pub use edit::ObjectEdit;
 pub use encoding::timestamp;
@@ -227,11 +227,11 @@ impl Object {
         let stored = &self.json.stored;
         let decoded = match self.managed_fields_range() {
             Some(range) => {
-                K::decode(&encoding::without_managed_fields(self.resource, stored, &range))
+                from_json(&encoding::without_managed_fields(self.resource, stored, &range))
             }
-            None => K::decode(stored),
+            None => from_json(stored),
         };
-        let mut typed = decoded.map_err(|e| self.decode_error(&e))?;
+        let mut typed: K = decoded.map_err(|e| self.decode_error(&e))?;
         typed.metadata_mut().resource_version = self.resource_version();
         Ok(typed)
     }
@@ -327,7 +327,7 @@ pub fn newest_marked<'m>(
 
 /// The JSON value of a typed object, to be created or updated.
 pub fn value_of<K: Typed>(typed: &K) -> Result<Value, BadObject> {
-    write(typed).map_err(|e| BadObject::new(K::RESOURCE, &[], e))
+    serde_json::to_value(typed).map_err(|e| BadObject::new(K::RESOURCE, &[], e))
 }
 
 /// A timestamp for a field of a typed object. It is encoded in whole seconds.

@@ -272,14 +272,6 @@ pub trait Typed:
 {
     const RESOURCE: &'static Resource;
 
-    /// Decodes an object through its strategy, which is compiled once, in this crate. Generic code
-    /// would be compiled in every crate that calls it.
-    fn decode(json: &[u8]) -> serde_json::Result<Self> {
-        let mut decoded: Option<Self> = None;
-        Self::RESOURCE.strategy.decode(json, &mut decoded)?;
-        decoded.ok_or_else(|| serde::de::Error::custom("the strategy is not of this type"))
-    }
-
     fn set_defaults(_object: &mut Value) {}
 
     fn prepare_for_create(_object: &mut Value) {}

@@ -35,7 +35,7 @@ use crate::status::StatusCause;
 pub(crate) use container::PROTOCOLS;
 pub use create_only::create_only;
 pub use decode::{BadValue, read};
-pub(crate) use decode::{from_json, read_text, text_of, write};
+pub(crate) use decode::{from_json, text_of};
 pub use error_list::ErrorList;
 pub use path::FieldPath;
 pub(crate) use path::SPEC;

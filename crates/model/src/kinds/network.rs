@@ -13,7 +13,7 @@ use crate::printer::value::{flag, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, boolean, name, string};
 use crate::resource::{Admission, Resource, RoleAccess, Typed, resource, typed};
 use crate::validate::name::dns_label;
-use crate::validate::{ErrorList, SPEC, write};
+use crate::validate::{ErrorList, SPEC};
 
 /// The prefix lengths of subnets: the longest leaves the gateway and one more address.
 const PREFIXES: std::ops::RangeInclusive<u8> = 8..=30;
@@ -100,7 +100,7 @@ impl Typed for OverlayNetwork {
     }
 
     fn validate_update(&self, old: &Self, errors: &mut ErrorList) {
-        let fields = |network: &Self| write(&network.spec).unwrap_or_default();
+        let fields = |network: &Self| serde_json::to_value(&network.spec).unwrap_or_default();
         let (new, old) = (fields(self), fields(old));
         for field in FIELDS {
             errors.immutable(&SPEC.child(field), &new[field], &old[field]);

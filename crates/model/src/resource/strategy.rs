@@ -1,28 +1,19 @@
 //! The behaviour of a kind in the API server: defaulting, validation, graceful deletion. It
 //! corresponds to kube-apiserver's registry strategies.
 
-use std::any::Any;
 use std::marker::PhantomData;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
 use super::{Resource, Typed};
-use crate::validate::{
-    BadValue, ErrorList, FieldPath, from_json, meta, read, read_text, text_of, unknown_members,
-};
+use crate::validate::{BadValue, ErrorList, FieldPath, meta, read, unknown_members};
 
 /// The behaviour of a kind. Kinds with a Rust type implement [`Typed`] instead.
 ///
 /// Validation adds the fields with invalid values to `errors`. It fails with a [`BadValue`] if a
 /// field has the wrong type: the object cannot be decoded, so nothing else can be validated.
 pub trait Strategy: Sync {
-    /// Decodes an object into `decoded`, which is an `Option` of the kind's Rust type. Without a
-    /// Rust type there is nothing to do.
-    fn decode(&self, _json: &[u8], _decoded: &mut dyn Any) -> serde_json::Result<()> {
-        Ok(())
-    }
-
     /// Sets the defaults of an object. Values of the wrong type are left to validation.
     fn set_defaults(&self, _object: &mut Value) {}
 
@@ -148,13 +139,6 @@ pub(crate) const fn typed<K: Typed>() -> &'static dyn Strategy {
 }
 
 impl<K: Typed> Strategy for TypedStrategy<K> {
-    fn decode(&self, json: &[u8], decoded: &mut dyn Any) -> serde_json::Result<()> {
-        if let Some(decoded) = decoded.downcast_mut::<Option<K>>() {
-            *decoded = Some(from_json(json)?);
-        }
-        Ok(())
-    }
-
     fn set_defaults(&self, object: &mut Value) {
         K::set_defaults(object);
     }
@@ -230,10 +214,7 @@ impl<K: Typed> Strategy for TypedStrategy<K> {
     }
 
     fn unknown_fields(&self, object: &Value) -> Result<Vec<String>, BadValue> {
-        let text = text_of(object);
-        let known = serde_json::to_vec(&read_text::<K>(object, &text)?).unwrap_or_default();
-        // Usually the type has all fields of the object.
-        let is_known = text == known;
-        Ok(if is_known { Vec::new() } else { unknown_members(object, &known, &FieldPath::WHOLE) })
+        let known = serde_json::to_vec(&read::<K>(object)?).unwrap_or_default();
+        Ok(unknown_members(object, &known, &FieldPath::WHOLE))
     }
 }

@@ -14,7 +14,7 @@ pub(crate) fn check(spec: &StatefulSetSpec, errors: &mut ErrorList) {
     let list = SPEC.child("volumeClaimTemplates");
     for (i, template) in spec.volume_claim_templates.iter().flatten().enumerate() {
         let at = list.index(i);
-        let mut claim = super::write(template).unwrap_or_default();
+        let mut claim = serde_json::to_value(template).unwrap_or_default();
         // The claims get the namespace of the StatefulSet, which is validated there. Use any valid
         // name here.
         claim["metadata"]["namespace"] = json!("default");

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::error_list::ErrorList;
 use super::path::{FieldPath, SPEC};
 use super::volume::{check_host_path, check_nfs};
-use super::{name, scheduling, write};
+use super::{name, scheduling};
 use crate::defaults::{set_default, with};
 use crate::quantity;
 
@@ -94,7 +94,7 @@ fn source_of(spec: &PersistentVolumeSpec) -> Value {
         "volumeAttributesClassName",
         "volumeMode",
     ];
-    let mut source = write(spec).unwrap_or_default();
+    let mut source = serde_json::to_value(spec).unwrap_or_default();
     if let Some(fields) = source.as_object_mut() {
         fields.retain(|name, _| !OTHERS.contains(&name.as_str()));
     }

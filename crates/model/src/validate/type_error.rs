@@ -1,8 +1,8 @@
 //! Finds the field that has the wrong type when an object cannot be decoded. The error says only
 //! `invalid type: string "three", expected i32`, so smaller and smaller parts of the object are
 //! decoded: if `{"spec": {"replicas": "three"}}` fails with the same error as the whole object, the
-//! field is `spec.replicas` or below it. Decoding with paths in the first place would double the
-//! code of all kinds.
+//! field is `spec.replicas` or below it. Tracking the path while decoding would slow down every
+//! valid object.
 
 use serde_json::{Map, Value};
 

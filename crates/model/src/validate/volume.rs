@@ -14,7 +14,7 @@ use super::container::{
 use super::error_list::ErrorList;
 use super::path::FieldPath;
 use super::resources::check_quantity;
-use super::{meta, name, volume_claim, write};
+use super::{meta, name, volume_claim};
 
 const HOST_PATH_TYPES: &[&str] = &[
     "",
@@ -258,7 +258,7 @@ fn check_downward_api(at: &FieldPath<'_>, files: &[DownwardAPIVolumeFile], error
 
 /// The types that are set, such as `configMap`: all fields but the name.
 fn volume_types(volume: &Volume) -> Vec<String> {
-    match write(volume) {
+    match serde_json::to_value(volume) {
         Ok(Value::Object(map)) => map.into_iter().map(|(k, _)| k).filter(|k| k != "name").collect(),
         _ => Vec::new(),
     }

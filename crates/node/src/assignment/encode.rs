@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(ready["spec"], spec);
         let status = json!({ "addresses": addresses, "nodeInfo": { "bootID": "b" } });
         assert_eq!(ready["status"], status);
-        let received = Node::decode(ready.to_string().as_bytes()).unwrap();
+        let received = serde_json::from_str::<Node>(&ready.to_string()).unwrap();
         assert_eq!(received.status.unwrap().node_info.unwrap().boot_id, "b");
         let lost = json!([{ "type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown" }]);
         assert_eq!(sent(&lost)["status"]["conditions"], lost);

@@ -134,7 +134,7 @@ where
 }
 
 fn read<K: Typed>(raw: &RawValue) -> Option<Arc<K>> {
-    K::decode(raw.get().as_bytes())
+    serde_json::from_str(raw.get())
         .map(Arc::new)
         .inspect_err(
             |error| tracing::warn!(%error, "skipped an assigned object that cannot be decoded"),
