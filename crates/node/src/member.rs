@@ -29,7 +29,6 @@ mod trust;
 mod upgrade;
 mod volumes;
 
-use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -71,9 +70,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// A node that is running as a member of a cluster. Clones share it.
 #[derive(Clone)]
 pub(crate) struct ClusterMember {
-    /// Its type is hidden, or the compiler would check all parts of the member for `Send` again in
-    /// each future that holds one.
-    inner: Arc<dyn Deref<Target = MemberInner> + Send + Sync>,
+    inner: Arc<MemberInner>,
 }
 
 struct MemberInner {
@@ -209,7 +206,7 @@ impl ClusterMember {
             stop: stop.clone(),
             tasks,
         };
-        let member = Self { inner: Arc::new(Box::new(inner)) };
+        let member = Self { inner: Arc::new(inner) };
         member.spawn(receiver, images, node_api);
         Ok(member)
     }

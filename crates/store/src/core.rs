@@ -1,7 +1,6 @@
 //! The components of a store, which its handles and background tasks share.
 
 use std::collections::BTreeSet;
-use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,9 +24,8 @@ use crate::snapshot::SnapshotFiles;
 /// The components of a store.
 pub(crate) struct Core {
     pub(crate) config: StoreConfig,
-    /// The raft implementation, `openraft`. Its type is hidden, or the compiler would check all of
-    /// its parts for `Send` again in each future that holds a store.
-    pub(crate) engine: Box<dyn Deref<Target = RaftEngine> + Send + Sync>,
+    /// The raft implementation, `openraft`.
+    pub(crate) engine: RaftEngine,
     /// This member's copy of the state.
     pub(crate) replica: Arc<Replica>,
     /// The write-ahead log.

@@ -55,7 +55,7 @@ pub(crate) async fn open(
     let now = Instant::now();
     let core = Arc::new(Core {
         votes_from: if is_new { now } else { now + config.tuning.election_max },
-        engine: Box::new(Box::new(engine)),
+        engine,
         replica,
         health: log.health(),
         log,

@@ -19,7 +19,7 @@ use crate::integrity::{MemberFiles, MemberHash, StateHash};
 use crate::lease::{Lease, LeaseStatus};
 use crate::log::LogHealth;
 use crate::member::{Leadership, MemberChange, MemberId, MemberStatus, StoreMember};
-use crate::raft::{CallError, CallHandler, PeerCall, PeerResponse, PeerServer, RaftEngine};
+use crate::raft::{CallError, CallHandler, PeerCall, PeerResponse, PeerServer};
 use crate::range::{Range, RangeResponse, Read};
 use crate::retry::Retry;
 use crate::runtime::{self, blocking, watch};
@@ -88,7 +88,7 @@ impl Store {
         let server = PeerServer {
             me: self.core.me(),
             protocol: self.core.config.protocol,
-            engine: RaftEngine::clone(&self.core.engine),
+            engine: self.core.engine.clone(),
             snapshots: Arc::clone(&self.core.snapshots),
             votes_from: self.core.votes_from,
             calls: Arc::clone(&self.core) as Arc<dyn CallHandler>,
