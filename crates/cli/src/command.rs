@@ -36,25 +36,24 @@ use clap::CommandFactory;
 
 use crate::cli::{Cli, CliCommand, ServiceCommand};
 use crate::client::DaemonClient;
-use crate::daemon_functions::DaemonFunctions;
 use crate::output::Stdout;
 
 /// Runs a command.
 ///
 /// # Errors
 /// An error with a message for the user.
-pub(crate) async fn run(functions: DaemonFunctions, cli: Cli) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let global = cli.global;
     let client = DaemonClient::new(&global.run_dir);
     let output = global.output;
     match cli.command {
-        CliCommand::Daemon(options) => daemon::run(functions, &global, options).await?,
-        CliCommand::Up(options) => daemon::up(functions, &global, options).await?,
+        CliCommand::Daemon(options) => daemon::run(&global, options).await?,
+        CliCommand::Up(options) => daemon::up(&global, options).await?,
         CliCommand::Init(options) => cluster::init(&client, output, &options).await?,
         CliCommand::Join(options) => cluster::join(&client, output, &options).await?,
         CliCommand::Leave(options) => cluster::leave(&client, output, &options).await?,
         CliCommand::Install(options) => install::run(&global, options).await?,
-        CliCommand::Uninstall(options) => install::uninstall(functions, &global, &options).await?,
+        CliCommand::Uninstall(options) => install::uninstall(&global, &options).await?,
         CliCommand::Upgrade(options) => upgrade::run(&global, &options).await?,
         CliCommand::StopPods => cluster::stop_pods(&client, output).await?,
         CliCommand::JoinToken(options) => cluster::join_token(&client, output, &options).await?,
@@ -68,9 +67,7 @@ pub(crate) async fn run(functions: DaemonFunctions, cli: Cli) -> anyhow::Result<
         CliCommand::SecretsKey(command) => secrets_key::run(&client, output, command).await?,
         CliCommand::EtcdEnv(options) => etcd::env(&client, &global, &options).await?,
         CliCommand::Node(command) => node::run(&client, output, command).await?,
-        CliCommand::Store(command) => {
-            return store::run(functions, &global, &client, command).await;
-        }
+        CliCommand::Store(command) => return store::run(&global, &client, command).await,
         CliCommand::Kv(options) => kv::run(options, output).await?,
         CliCommand::Lock(options) => return lock::run(options).await,
         CliCommand::Acl(command) => acl::run(&client, output, &command).await?,

@@ -5,7 +5,6 @@ mod arguments;
 mod cli;
 mod client;
 mod command;
-mod daemon_functions;
 mod hello;
 mod output;
 mod terminal;
@@ -13,7 +12,6 @@ mod terminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
-pub use daemon_functions::{DaemonFunctions, OnReady};
 use pontoon_container::collect_free_memory;
 
 /// How long a thread for blocking calls waits for the next one. When many pods start or end at
@@ -22,7 +20,7 @@ use pontoon_container::collect_free_memory;
 const BLOCKING_THREAD_IDLE: Duration = Duration::from_secs(1);
 
 /// Dispatches on the program's name and arguments.
-pub fn main(functions: DaemonFunctions) -> ExitCode {
+pub fn main() -> ExitCode {
     // Container shims, the init of local machines and the launcher of check scripts are this same
     // executable. They must run before any thread is started.
     pontoon_container::shim::run_if_shim();
@@ -40,7 +38,7 @@ pub fn main(functions: DaemonFunctions) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return output::report_error(&anyhow::Error::new(error).context("start")),
     };
-    let result = runtime.block_on(command::run(functions, cli));
+    let result = runtime.block_on(command::run(cli));
     // A blocked read of the terminal must not delay the exit.
     runtime.shutdown_background();
     match result {

@@ -1,7 +1,6 @@
 //! The daemon's configuration, from its command line, and the paths of its files.
 
 mod audit;
-pub mod backup;
 mod consul;
 pub mod node_meta;
 pub mod registries;

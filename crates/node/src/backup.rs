@@ -3,6 +3,7 @@
 //! manager of its cluster.
 
 mod mounted;
+mod options;
 mod secrets;
 
 use std::ffi::OsString;
@@ -21,7 +22,6 @@ use pontoon_cluster::records::{
     node_key, put_tombstone, tombstone_key,
 };
 use pontoon_cluster::rpc::{RpcError, error_chain};
-use pontoon_config::backup::Restore;
 use pontoon_config::{
     DaemonConfig, etcd_client_in, images_in, lock_in, membership_in, secrets_keys_in, store_in,
 };
@@ -36,12 +36,17 @@ use rustix::io::Errno;
 use rustix::process::geteuid;
 use serde_json::{Value, json};
 
+pub use self::options::Restore;
 use crate::dialects;
 use crate::images::disk_cache::SharedImagesCache;
 use crate::images::records::{mark_restored, replace_images};
 use crate::join::check_name;
 use crate::lock::lock;
 use crate::secrets_keys;
+
+/// The response header that says whether a quorum confirmed that the snapshot has all acknowledged
+/// writes.
+pub const CONFIRMED: &str = "pontoon-confirmed";
 
 /// How often and at what interval opening the store is retried, while a store that is being closed
 /// still holds the lock.

@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, FutureExt};
+use futures::FutureExt;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::tls::provider;
 use pontoon_config::DaemonConfig;
@@ -48,14 +48,7 @@ impl Daemon {
     ///
     /// # Errors
     /// When another daemon uses the directories, or the state on disk is unusable.
-    pub fn start(
-        config: DaemonConfig,
-        stop: CancellationToken,
-    ) -> BoxFuture<'static, Result<Self, DaemonStartError>> {
-        Box::pin(Self::try_start(config, stop))
-    }
-
-    async fn try_start(
+    pub async fn start(
         config: DaemonConfig,
         stop: CancellationToken,
     ) -> Result<Self, DaemonStartError> {
@@ -103,13 +96,7 @@ impl Daemon {
     ///
     /// # Errors
     /// When its socket cannot be removed.
-    pub fn wait_until_stopped(self) -> BoxFuture<'static, Result<(), DaemonStartError>> {
-        // Not an async block, which would capture only the fields that it uses and release the
-        // locks at once.
-        Box::pin(self.wait_and_clean_up())
-    }
-
-    async fn wait_and_clean_up(self) -> Result<(), DaemonStartError> {
+    pub async fn wait_until_stopped(self) -> Result<(), DaemonStartError> {
         self.lifecycle.wait_and_stop().await;
         self.tasks.wait().await;
         tokio::task::spawn_blocking(audit::flush).await.ok();
@@ -130,11 +117,7 @@ impl Daemon {
     ///
     /// # Errors
     /// When a daemon runs, or something cannot be removed.
-    pub fn clear(config: &DaemonConfig) -> BoxFuture<'_, Result<(), DaemonStartError>> {
-        Box::pin(Self::try_clear(config))
-    }
-
-    async fn try_clear(config: &DaemonConfig) -> Result<(), DaemonStartError> {
+    pub async fn clear(config: &DaemonConfig) -> Result<(), DaemonStartError> {
         // A node without a cluster has created nothing.
         let Some(membership) = Membership::load(&config.membership_file())? else { return Ok(()) };
         drop(CryptoProvider::install_default(provider().as_ref().clone()));

@@ -6,14 +6,16 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use pontoon_config::node_meta::NodeMeta;
 use pontoon_config::{
     AuditLevel, AuditOptions, ConsulOptions, DaemonConfig, ETCD_PORT, EtcdListen, FIRST_PROTOCOL,
     Ports, audit_log_in, parse_address,
 };
 use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
+use pontoon_node::daemon::Daemon;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -25,20 +27,15 @@ use tracing_subscriber::{Layer as _, fmt};
 use super::cluster;
 use crate::cli::{self, AuditLevelName, EtcdPort, Global, LogFormat};
 use crate::client::DaemonClient;
-use crate::daemon_functions::{DaemonFunctions, OnReady};
 use crate::output::text;
 
 /// `pontoon daemon`: runs the daemon until a signal stops it.
 ///
 /// # Errors
 /// When the daemon cannot start.
-pub(super) async fn run(
-    functions: DaemonFunctions,
-    global: &Global,
-    options: cli::DaemonOptions,
-) -> anyhow::Result<()> {
+pub(super) async fn run(global: &Global, options: cli::DaemonOptions) -> anyhow::Result<()> {
     let on_ready = None;
-    run_with(functions, global, options, on_ready).await
+    run_with(global, options, on_ready).await
 }
 
 /// Runs the daemon until a signal stops it. `on_ready` starts when the daemon is ready; `pontoon
@@ -47,10 +44,9 @@ pub(super) async fn run(
 /// # Errors
 /// When the daemon cannot start, or `on_ready` fails.
 async fn run_with(
-    functions: DaemonFunctions,
     global: &Global,
     options: cli::DaemonOptions,
-    on_ready: Option<OnReady>,
+    on_ready: Option<BoxFuture<'static, anyhow::Result<()>>>,
 ) -> anyhow::Result<()> {
     // `pontoon up` is mostly started by hand.
     let prefers_text = std::io::stderr().is_terminal() || on_ready.is_some();
@@ -60,7 +56,15 @@ async fn run_with(
     let stop = CancellationToken::new();
     let mut signals = tokio::task::JoinSet::new();
     signals.spawn(stop_on_signal(stop.clone())?.boxed());
-    (functions.run)(config, stop, on_ready).await
+    let daemon = Daemon::start(config, stop.clone()).await.context("start the daemon")?;
+    if let Some(on_ready) = on_ready
+        && let Err(error) = on_ready.await
+    {
+        stop.cancel();
+        daemon.wait_until_stopped().await.ok();
+        return Err(error);
+    }
+    daemon.wait_until_stopped().await.context("run the daemon")
 }
 
 /// Builds the configuration from the options.
@@ -127,11 +131,7 @@ fn audit_options(options: cli::AuditLogOptions, data_dir: &Path) -> AuditOptions
 ///
 /// # Errors
 /// When the daemon cannot start, or the cluster rejects this node.
-pub(super) async fn up(
-    functions: DaemonFunctions,
-    global: &Global,
-    options: cli::UpOptions,
-) -> anyhow::Result<()> {
+pub(super) async fn up(global: &Global, options: cli::UpOptions) -> anyhow::Result<()> {
     let client = DaemonClient::new(&global.run_dir);
     let join = cluster::join_options(&options)?;
     let output = global.output;
@@ -161,7 +161,7 @@ pub(super) async fn up(
             }
         }
     };
-    run_with(functions, global, options.daemon, Some(Box::pin(join_or_init))).await
+    run_with(global, options.daemon, Some(Box::pin(join_or_init))).await
 }
 
 /// Checks that the requested range is that of the cluster, since it cannot be changed later.

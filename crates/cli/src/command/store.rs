@@ -9,14 +9,13 @@ use anyhow::{Context, bail};
 use http::{Method, header};
 use http_body_util::BodyExt;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
-use pontoon_config::backup::{CONFIRMED, Restore};
+use pontoon_node::backup::{self, CONFIRMED, Restore};
 use serde_json::{Value, json};
 
 use super::daemon::host_name;
 use super::new_file::NewFile;
 use crate::cli::{Global, OutputFormat, SnapshotCommand, StoreCommand};
 use crate::client::{DaemonClient, error_for_status, full, request};
-use crate::daemon_functions::DaemonFunctions;
 use crate::output::{self, TextTable, text};
 
 /// Runs a `pontoon store` command.
@@ -24,7 +23,6 @@ use crate::output::{self, TextTable, text};
 /// # Errors
 /// When a file cannot be read or written, a manager does not answer, or the verification fails.
 pub(super) async fn run(
-    functions: DaemonFunctions,
     global: &Global,
     client: &DaemonClient,
     command: StoreCommand,
@@ -32,11 +30,11 @@ pub(super) async fn run(
     let output = global.output;
     match command {
         StoreCommand::Snapshot(SnapshotCommand::Save { file }) => {
-            save(functions, client, output, &file).await?
+            save(client, output, &file).await?
         }
         StoreCommand::Snapshot(SnapshotCommand::Status { file }) => {
             let spinner = output::spinner("reading the snapshot …");
-            let snapshot = blocking(move || (functions.inspect_snapshot)(&file)).await?;
+            let snapshot = blocking(move || backup::inspect(&file)).await?;
             drop(spinner);
             print_snapshot(output, &snapshot)?;
         }
@@ -50,9 +48,9 @@ pub(super) async fn run(
             let node = node_name.map_or_else(host_name, Ok)?;
             let data_dir = global.data_dir.clone();
             let options = Restore { file, data_dir, node, address, secrets_keys, delete_secrets };
-            restore(functions, output, options).await?;
+            restore(output, options).await?;
         }
-        StoreCommand::Verify { offline: true } => return verify_files(functions, global).await,
+        StoreCommand::Verify { offline: true } => return verify_files(global).await,
         StoreCommand::Verify { offline: false } => return verify_managers(client, output).await,
     }
     Ok(ExitCode::SUCCESS)
@@ -66,19 +64,14 @@ async fn blocking<T: Send + 'static, E: std::error::Error + Send + Sync + 'stati
 }
 
 /// Saves a snapshot to a temporary file, verifies it and then renames it.
-async fn save(
-    functions: DaemonFunctions,
-    client: &DaemonClient,
-    output: OutputFormat,
-    file: &Path,
-) -> anyhow::Result<()> {
+async fn save(client: &DaemonClient, output: OutputFormat, file: &Path) -> anyhow::Result<()> {
     if file == Path::new("-") {
         bail!(
             "cannot save to standard output, because the snapshot is read back to verify it; give a file name (./- for a file \
              called -)"
         );
     }
-    let mut snapshot = save_to(functions, client, NewFile::create(file)?).await?;
+    let mut snapshot = save_to(client, NewFile::create(file)?).await?;
     snapshot["file"] = json!(file.display().to_string());
     print_snapshot(output, &snapshot)?;
     remind_of_key(client).await;
@@ -97,11 +90,7 @@ async fn remind_of_key(client: &DaemonClient) {
 }
 
 /// Downloads a snapshot, verifies it and gives it its name. Returns its description.
-async fn save_to(
-    functions: DaemonFunctions,
-    client: &DaemonClient,
-    new_file: NewFile,
-) -> anyhow::Result<Value> {
+async fn save_to(client: &DaemonClient, new_file: NewFile) -> anyhow::Result<Value> {
     let partial = new_file.partial.clone();
     let action = || format!("write {}", partial.display());
     let mut out = &new_file.file;
@@ -125,7 +114,7 @@ async fn save_to(
     bar.finish_and_clear();
     let spinner = output::spinner("verifying the snapshot …");
     let written = partial.clone();
-    let mut snapshot = blocking(move || (functions.inspect_snapshot)(&written)).await?;
+    let mut snapshot = blocking(move || backup::inspect(&written)).await?;
     drop(spinner);
     new_file.finish()?;
     if !is_confirmed {
@@ -158,11 +147,7 @@ fn print_snapshot(output: OutputFormat, snapshot: &Value) -> anyhow::Result<()> 
 }
 
 /// `pontoon store snapshot restore`.
-async fn restore(
-    functions: DaemonFunctions,
-    output: OutputFormat,
-    options: Restore,
-) -> anyhow::Result<()> {
+async fn restore(output: OutputFormat, options: Restore) -> anyhow::Result<()> {
     // Print the directory, because it may come from the environment.
     output::note(&format!(
         "restoring {} to the data directory {}",
@@ -170,7 +155,7 @@ async fn restore(
         options.data_dir.display()
     ));
     let spinner = output::spinner("reading the snapshot and writing the state …");
-    let restored = blocking(move || (functions.restore_snapshot)(&options)).await?;
+    let restored = blocking(move || backup::restore(&options)).await?;
     drop(spinner);
     let message = format!(
         "{dir} has the state of manager {node} at {address}, with {keys} keys.\n\
@@ -187,10 +172,10 @@ async fn restore(
 }
 
 /// `pontoon store verify --offline`: checks the files of this node.
-async fn verify_files(functions: DaemonFunctions, global: &Global) -> anyhow::Result<ExitCode> {
+async fn verify_files(global: &Global) -> anyhow::Result<ExitCode> {
     let dir = global.data_dir.clone();
     let spinner = output::spinner(format!("reading the state in {} …", dir.display()));
-    let report = blocking(move || (functions.verify_state)(&dir)).await?;
+    let report = blocking(move || backup::verify(&dir)).await?;
     drop(spinner);
     let torn_write = match report["tornBytes"].as_u64() {
         None | Some(0) => String::new(),

@@ -9,10 +9,10 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use pontoon_cluster::records::CLUSTER_KEY;
 use pontoon_cluster::rpc::{Body, RpcError, error_chain};
-use pontoon_config::backup::CONFIRMED;
 use pontoon_store::{MemberFiles, MemberHash, Range, Read, Store};
 use serde_json::{Value, json};
 
+use crate::backup::CONFIRMED;
 use crate::lifecycle::Lifecycle;
 
 /// Attempts to get comparable hashes. During a compaction, members may be compacted to different

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use pontoon_cluster::records::{decode, encode};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_config::backup::Restore;
 use pontoon_config::secrets_keys_in;
 use pontoon_model::resource::SECRETS;
 use pontoon_objects::{SECRETS_ENCRYPTION, SecretsEncryption, SecretsKey, key_id_of};
 use pontoon_store::{DeleteRange, DetachedState, Put, Range, Txn};
 
+use super::options::Restore;
 use crate::secrets_keys::{load, merge};
 
 /// Finds the keys of all Secrets in the state: in the data directory, and in the file given by

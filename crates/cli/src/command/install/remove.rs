@@ -6,6 +6,7 @@ use anyhow::{Context, bail};
 use clap::Parser;
 use pontoon_config::DaemonConfig;
 use pontoon_machine::has_local_machines;
+use pontoon_node::daemon::Daemon;
 use serde_json::json;
 
 use super::disk::{remove_dir, remove_file};
@@ -16,7 +17,6 @@ use crate::cli::{self, Cli, CliCommand, Global, OutputFormat};
 use crate::client::DaemonClient;
 use crate::command::upgrade::get_with_timeout;
 use crate::command::{cluster, daemon};
-use crate::daemon_functions::DaemonFunctions;
 use crate::output::{self, note};
 
 /// Removes the installation, and with `purge` also the node's data.
@@ -24,11 +24,7 @@ use crate::output::{self, note};
 /// # Errors
 /// When the cluster would lose its quorum without this node, unless forced, or when a file cannot
 /// be removed. It can be repeated.
-pub(crate) async fn uninstall(
-    functions: DaemonFunctions,
-    global: &Global,
-    options: &cli::Uninstall,
-) -> anyhow::Result<()> {
+pub(crate) async fn uninstall(global: &Global, options: &cli::Uninstall) -> anyhow::Result<()> {
     let root = options.root.clone().unwrap_or_else(|| "/".into());
     let Some(layout) = Layout::installed(&root)? else {
         bail!("Pontoon is not installed as a service here: {} not found", units::DAEMON);
@@ -57,7 +53,7 @@ pub(crate) async fn uninstall(
         systemd::run(&["disable", "--quiet", "--now", units::DAEMON])?;
     }
     // After a regular leave, the daemon has already done this.
-    (functions.clear)(&config).await?;
+    Daemon::clear(&config).await.context("clean up this node")?;
     let kept = match (kept_cluster, config.membership_file().exists()) {
         (Some(cluster), _) => RemainingData::Cluster(cluster),
         (None, true) => RemainingData::Membership,

@@ -1,11 +1,7 @@
-//! What the command line and the daemon's code share about backups.
+//! The options of a restore.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-
-/// The response header that says whether a quorum confirmed that the snapshot has all acknowledged
-/// writes.
-pub const CONFIRMED: &str = "pontoon-confirmed";
 
 /// The options of a restore.
 pub struct Restore {
