@@ -1,6 +1,5 @@
 //! A local machine and its record on disk.
 
-use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
@@ -108,15 +107,8 @@ impl Machine {
     /// Whether it is running, but its network link is down.
     #[must_use]
     pub fn is_disconnected(&self) -> bool {
-        /// The flag of `linux/if.h`.
-        const IFF_UP: u32 = 1;
-        // The text is a number such as `0x1003`.
-        let text = fs::read_to_string(format!("/sys/class/net/{}/flags", self.host_interface()));
-        let flags = text
-            .ok()
-            .and_then(|text| u32::from_str_radix(text.trim().trim_start_matches("0x"), 16).ok());
-        let link_is_down = flags.is_some_and(|flags| flags & IFF_UP == 0);
-        self.state() == MachineState::Running && link_is_down
+        self.state() == MachineState::Running
+            && pontoon_network::is_link_down(&self.host_interface()).unwrap_or(false)
     }
 
     /// The name of the host's end of the machine's veth pair, such as `pntm0-2`: the bridge, and

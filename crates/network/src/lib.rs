@@ -25,6 +25,7 @@ mod watch;
 pub use attachment::{Attached, Attachment, MachineLink};
 pub use error::NetworkError;
 pub use firewall::{BlockedTraffic, Firewall, RequiredTraffic};
+pub use links::is_link_down;
 pub use listeners::Listener;
 pub use netns::Netns;
 pub use network::Network;

@@ -106,6 +106,17 @@ impl Links {
     }
 }
 
+/// Whether the calling thread's namespace has a link of this name that is set down. `/sys/class/net`
+/// cannot tell: it shows the namespace of the process that mounted it.
+///
+/// # Errors
+/// If the kernel cannot be asked.
+pub fn is_link_down(name: &str) -> Result<bool> {
+    let links = Links::new("query")?;
+    let details = link::find(&mut links.socket(), name)?;
+    Ok(details.is_some_and(|details| !details.link.up))
+}
+
 fn check_name(name: &str) -> Result<()> {
     // The kernel replaces `%d` by a number.
     let is_allowed = |b: u8| b.is_ascii_graphic() && !b"/:%".contains(&b);
