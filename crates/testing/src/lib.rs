@@ -6,13 +6,36 @@
 mod grpc_health;
 mod silent_disk;
 
+use std::cell::Cell;
 use std::io::Write;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::PathBuf;
 use std::process::Command;
 
 #[cfg(feature = "grpc-health")]
 pub use grpc_health::serve_grpc_health;
 pub use silent_disk::SilentDisk;
+
+thread_local! {
+    /// Why the test of this thread was skipped.
+    static SKIP_REASON: Cell<Option<String>> = const { Cell::new(None) };
+}
+
+/// The path of a program in the `PATH` or in a directory of root's programs. If it is missing, the
+/// test is reported as skipped, or fails in CI.
+#[must_use]
+pub fn find_program(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let dirs = std::env::split_paths(&path).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
+    let is_executable = |file: &PathBuf| {
+        file.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+    };
+    let found = dirs.map(|dir| dir.join(name)).find(is_executable);
+    if found.is_none() {
+        skip_or_fail(&format!("{name} is not installed"));
+    }
+    found
+}
 
 /// Whether the test runs as root. If not, it is reported as skipped, or fails in CI.
 #[must_use]
@@ -32,9 +55,18 @@ pub fn is_root() -> bool {
 pub fn skip_or_fail(reason: &str) {
     let is_set = |value: std::ffi::OsString| !value.is_empty() && value != "false";
     assert!(!std::env::var_os("CI").is_some_and(is_set), "{reason}, and CI runs every test");
-    // The print macros would not do: the test harness captures their output. A test does not fail
-    // because standard error is closed.
-    std::io::stderr().write_all(format!("skipped: {reason}\n").as_bytes()).ok();
+    // The harness names the thread after the test, and would capture what the macros print. A test
+    // does not fail because standard error is closed.
+    let line =
+        format!("skipped: {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
+    std::io::stderr().write_all(line.as_bytes()).ok();
+    SKIP_REASON.set(Some(reason.to_owned()));
+}
+
+/// The reason of this thread's last [`skip_or_fail`], for a harness that reports skipped tests.
+#[must_use]
+pub fn take_skip_reason() -> Option<String> {
+    SKIP_REASON.take()
 }
 
 /// Runs the test `test` again in a child process, which is root of a new user namespace, as in an

@@ -10,7 +10,7 @@ use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::{Condvar, Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use pontoon_testing::skip_or_fail;
@@ -18,12 +18,7 @@ use rustix::fd::AsFd;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
 
-/// Maximum number of concurrent clusters, each on its own bridge. They mostly wait for timers.
-const CLUSTERS_MAX: usize = 4;
-/// The number of running clusters.
-static RUNNING: Mutex<usize> = Mutex::new(0);
-/// Notified when a cluster ends.
-static ENDED: Condvar = Condvar::new();
+use crate::harness::require;
 
 /// The time limit of any condition, also on a loaded machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
@@ -50,23 +45,6 @@ pub(crate) struct World {
     names: Vec<String>,
     /// The names and values of environment variables for the daemons.
     daemon_variables: Vec<(String, String)>,
-    _permit: Permit,
-}
-
-/// The permit for one of the concurrent clusters.
-pub(crate) struct Permit {
-    since: Instant,
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        // The harness names the thread after the test, and captures only what the macros print.
-        let (thread, seconds) = (std::thread::current(), self.since.elapsed().as_secs());
-        let line = format!("{}: {seconds} s\n", thread.name().unwrap_or_default());
-        std::io::stderr().write_all(line.as_bytes()).ok();
-        *RUNNING.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
-        ENDED.notify_one();
-    }
 }
 
 /// The result of a command that has exited.
@@ -105,28 +83,22 @@ pub(crate) fn machines_with_variable(names: &[&str], variable: &str, value: &str
     machines_with_variables(names, &[(variable, value)])
 }
 
-/// The permit for a test that creates machines without a [`World`]; `None` if the test is skipped.
-pub(crate) fn permit() -> Option<Permit> {
-    if !pontoon_testing::is_root() {
-        return None;
-    }
-    let count = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut count = ENDED
-        .wait_while(count, |count| *count >= CLUSTERS_MAX)
-        .unwrap_or_else(PoisonError::into_inner);
-    *count += 1;
-    Some(Permit { since: Instant::now() })
+/// Whether the test can create machines.
+pub(crate) fn permit() -> Option<()> {
+    pontoon_testing::is_root().then_some(())
 }
 
 /// Creates machines whose daemons have these environment variables, which can set options. Returns
 /// `None` if the test is skipped.
 pub(crate) fn machines_with_variables(names: &[&str], variables: &[(&str, &str)]) -> Option<World> {
-    let permit = permit()?;
+    if !pontoon_testing::is_root() {
+        return None;
+    }
     let dir = tempfile::Builder::new().prefix("pontoon-it-").tempdir_in("/tmp").unwrap().keep();
     let names_owned = names.iter().map(|name| (*name).to_owned()).collect();
     let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let daemon_variables = variables.collect();
-    let world = World { dir, names: names_owned, daemon_variables, _permit: permit };
+    let world = World { dir, names: names_owned, daemon_variables };
     let digest_file = |name: &str| world.data_dir(name).join(DIGEST_FILE);
     // Hashing the program would be a large part of each start.
     if let Some(digest) = PROGRAM_DIGEST.get() {
@@ -202,6 +174,7 @@ impl World {
 
     /// Runs a command inside a machine.
     pub(crate) fn run_inside(&self, machine: &str, args: &[&str]) -> CommandOutput {
+        require_first(args);
         let mut command_line = vec!["machine", "ssh", machine, "--"];
         command_line.extend(args);
         self.pontoon_on_host(&command_line)
@@ -209,6 +182,7 @@ impl World {
 
     /// Starts a command inside a machine. It is killed with the machine.
     pub(crate) fn spawn_inside(&self, machine: &str, args: &[&str]) -> Child {
+        require_first(args);
         let mut command = Command::new(program());
         command.arg("--data-dir").arg(&self.dir).args(["machine", "ssh", machine, "--"]);
         command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -254,7 +228,7 @@ impl World {
 
     /// The command of [`World::kubectl`].
     pub(crate) fn kubectl_command(&self, at: &str, args: &[&str]) -> Command {
-        let mut command = Command::new("kubectl");
+        let mut command = Command::new(require("kubectl"));
         command
             .arg("--kubeconfig")
             .arg(self.data_dir(at).join("admin.kubeconfig"))
@@ -525,6 +499,14 @@ pub(crate) fn in_network<T: Send + 'static>(pid: u64, f: impl FnOnce() -> T + Se
         f()
     });
     thread.join().unwrap()
+}
+
+/// Skips the test if the program of a command line for a machine is missing. Machines have the
+/// host's programs, and `pontoon`.
+fn require_first(args: &[&str]) {
+    if let Some(program) = args.first().filter(|name| **name != "pontoon" && !name.contains('/')) {
+        require(program);
+    }
 }
 
 fn run(mut command: Command) -> CommandOutput {
