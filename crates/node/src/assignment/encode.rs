@@ -118,7 +118,7 @@ fn raw(json: &[u8]) -> Option<Arc<RawValue>> {
 mod tests {
     use pontoon_controllers::Key;
     use pontoon_model::object::Object;
-    use pontoon_model::resource::{self, Typed};
+    use pontoon_model::resource;
     use pontoon_store::PROTOCOL;
     use serde_json::json;
 
