@@ -199,20 +199,24 @@ async fn watch(
 
 #[tokio::main]
 async fn main() -> Fallible<()> {
-    let a: Vec<String> = std::env::args().collect();
-    let g = |i: usize, d: &str| a.get(i).cloned().unwrap_or_else(|| d.into());
-    let endpoints: Vec<String> = g(2, "127.0.0.1:2379").split(',').map(|s| s.into()).collect();
-    let (n, c, s): (usize, usize, f64) =
-        (g(3, "16").parse()?, g(4, "4").parse()?, g(5, "5").parse()?);
-    match g(1, "").as_str() {
-        op @ ("put" | "lin" | "ser") => {
-            load(op.into(), endpoints, n, c.max(1), s, g(6, "10000").parse()?, g(7, "256").parse()?)
-                .await
+    let arguments: Vec<String> = std::env::args().collect();
+    let argument = |index: usize, default: &str| -> String {
+        arguments.get(index).cloned().unwrap_or_else(|| default.into())
+    };
+    let op = argument(1, "");
+    let endpoints: Vec<String> =
+        argument(2, "127.0.0.1:2379").split(',').map(String::from).collect();
+    let clients: usize = argument(3, "16").parse()?;
+    let connections = argument(4, "4").parse::<usize>()?.max(1);
+    let secs: f64 = argument(5, "5").parse()?;
+    match op.as_str() {
+        "put" | "lin" | "ser" => {
+            let (keys, value_bytes) = (argument(6, "10000").parse()?, argument(7, "256").parse()?);
+            load(op, endpoints, clients, connections, secs, keys, value_bytes).await
         }
-        "watch" => watch(endpoints, n, c.max(1), s, g(6, "0").parse()?).await,
+        "watch" => watch(endpoints, clients, connections, secs, argument(6, "0").parse()?).await,
         _ => {
-            eprintln!("usage: etcd-bench put|lin|ser|watch ENDPOINTS CLIENTS CONNS SECONDS [..]");
-            std::process::exit(2)
+            Err("usage: etcd-bench put|lin|ser|watch ENDPOINTS CLIENTS CONNECTIONS SECONDS".into())
         }
     }
 }
