@@ -325,6 +325,9 @@ pub(crate) enum CliCommand {
         /// The shell
         shell: clap_complete::Shell,
     },
+    /// Print the licences and copyright notices of the third-party software in this binary
+    #[command(after_help = "Examples:\n  pontoon licenses | less")]
+    Licenses,
     /// The program of the built-in image pontoon.local/hello
     #[command(
         subcommand_required = false,

@@ -17,6 +17,7 @@ mod import;
 mod install;
 mod kube;
 mod kv;
+mod licenses;
 mod lock;
 mod machine;
 mod new_file;
@@ -93,6 +94,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             clap_complete::generate(shell, &mut command, "pontoon", &mut script);
             Stdout.write_all(&script)?;
         }
+        CliCommand::Licenses => licenses::run(output)?,
         CliCommand::Hello(options) => return crate::hello::run(options).await,
     }
     Ok(ExitCode::SUCCESS)

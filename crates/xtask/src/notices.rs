@@ -1,0 +1,36 @@
+//! Generates the third-party notices, which `pontoon licenses` prints and the packages carry.
+//!
+//! They are made of the licence files of the linked crates, and of `packaging/notices`: an
+//! introduction, and a directory of texts for each library that is not a crate.
+
+mod crates;
+mod document;
+mod texts;
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+
+/// The generated file, relative to the repository's root.
+const NOTICES: &str = "THIRD-PARTY-NOTICES";
+
+/// Writes the notices. With `check`, only fails if they are out of date.
+pub(crate) fn run(root: &Path, check: bool) -> anyhow::Result<()> {
+    let sources = root.join("packaging/notices");
+    let introduction = texts::read(&sources.join("introduction.txt"))?;
+    let crates = crates::linked(root)?;
+    let mut texts = texts::of_libraries(&sources)?;
+    for linked in &crates {
+        texts.extend(texts::of_crate(linked, &root.join("LICENSE"))?);
+    }
+    let notices = document::render(&introduction, &crates, &texts);
+
+    let path = root.join(NOTICES);
+    if fs::read_to_string(&path).is_ok_and(|current| current == notices) {
+        // Writing the same text again would rebuild the binary.
+        return Ok(());
+    }
+    ensure!(!check, "{NOTICES} is out of date: run `cargo xtask notices`, and commit the file");
+    fs::write(&path, notices).with_context(|| format!("write {}", path.display()))
+}

@@ -1,0 +1,124 @@
+//! Finds and reads licence texts and copyright notices.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+
+use super::crates::LinkedCrate;
+
+/// How the names of such files begin, in lower case.
+const PREFIXES: [&str; 8] =
+    ["authors", "copying", "copyright", "licence", "license", "notice", "patents", "unlicense"];
+/// The extensions of source and configuration files, which may have such names, too.
+const CODE_EXTENSIONS: [&str; 6] = ["c", "h", "py", "rs", "sh", "toml"];
+/// The GPL, an alternative to Zstandard's BSD licence that Pontoon does not choose.
+const UNUSED_ALTERNATIVE: &str = "zstd/COPYING";
+
+/// A licence text or a copyright notice.
+pub(super) struct LicenseText {
+    /// Whose it is, and from which file.
+    pub origin: String,
+    pub text: String,
+}
+
+/// The texts in the subdirectories of `dir`, each of which is named after a library.
+pub(super) fn of_libraries(dir: &Path) -> anyhow::Result<Vec<LicenseText>> {
+    let mut texts = Vec::new();
+    for file in files_below(dir)? {
+        if let Some((library, name)) = file.strip_prefix(dir)?.to_string_lossy().split_once('/') {
+            texts.push(LicenseText { origin: format!("{library}: {name}"), text: read(&file)? });
+        }
+    }
+    Ok(texts)
+}
+
+/// The texts that a crate ships, with those of code that it bundles. If it ships none, but offers
+/// the Apache License, which needs no copyright line, the file `apache_license` stands in.
+pub(super) fn of_crate(
+    linked: &LinkedCrate,
+    apache_license: &Path,
+) -> anyhow::Result<Vec<LicenseText>> {
+    let LinkedCrate { name, license, dir, .. } = linked;
+    let mut texts = Vec::new();
+    for file in files_below(dir)?.iter().filter(|file| is_license_file(file)) {
+        let origin = format!("{name}: {}", file.strip_prefix(dir)?.display());
+        texts.push(LicenseText { origin, text: read(file)? });
+    }
+    if texts.is_empty() {
+        ensure!(
+            offers_apache_license(license),
+            "the crate {name} ({license}) ships no licence file, so its copyright notice is \
+             unknown: ask its authors to publish one, or use another crate"
+        );
+        let authors = match linked.authors.join(", ") {
+            authors if authors.is_empty() => "not named".to_owned(),
+            authors => authors,
+        };
+        let origin = format!(
+            "{name}, which ships no licence file. Its manifest offers this licence, whose \
+             standard text follows. Authors: {authors}"
+        );
+        texts.push(LicenseText { origin, text: read(apache_license)? });
+    }
+    Ok(texts)
+}
+
+fn is_license_file(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    let is_code =
+        file.extension().is_some_and(|ext| CODE_EXTENSIONS.iter().any(|code| ext == *code));
+    PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        && !is_code
+        && !file.ends_with(UNUSED_ALTERNATIVE)
+}
+
+/// Whether the Apache License alone satisfies an SPDX expression.
+fn offers_apache_license(expression: &str) -> bool {
+    !expression.contains(" AND ") && expression.split(" OR ").any(|choice| choice == "Apache-2.0")
+}
+
+/// All files below a directory, sorted.
+fn files_below(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir).with_context(|| format!("list {}", dir.display()))? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            files.extend(files_below(&entry.path())?);
+        } else {
+            files.push(entry.path());
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// Reads a text, without white space at the ends of lines, and without empty lines around it.
+pub(super) fn read(file: &Path) -> anyhow::Result<String> {
+    let text = fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
+    let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
+    Ok(lines.join("\n").trim_matches('\n').to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn license_files_are_known_by_their_names() {
+        for file in ["LICENCE.md", "LICENSE-Apache", "NOTICE", "zstd/LICENSE", "a/COPYING"] {
+            assert!(is_license_file(Path::new(file)), "{file}");
+        }
+        for file in ["licenserc.toml", "src/license.rs", "README.md", "a/zstd/COPYING"] {
+            assert!(!is_license_file(Path::new(file)), "{file}");
+        }
+    }
+
+    #[test]
+    fn the_apache_license_must_suffice() {
+        assert!(offers_apache_license("Apache-2.0"));
+        assert!(offers_apache_license("MIT OR Apache-2.0"));
+        assert!(!offers_apache_license("MIT"));
+        assert!(!offers_apache_license("(MIT OR Apache-2.0 OR ISC) AND Unicode-3.0"));
+    }
+}
