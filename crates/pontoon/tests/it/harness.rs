@@ -69,7 +69,7 @@ pub(crate) fn skip(reason: &str) -> ! {
 
 /// Runs the tests that the command line selects.
 pub(crate) fn main() -> ExitCode {
-    let mut arguments = Arguments::from_args();
+    let (filters, mut arguments) = command_line();
     let mut scenarios: Vec<Scenario> =
         inventory::iter::<Registration>().flat_map(|registration| registration.0()).collect();
     // The longest first, so that none is left to run alone at the end.
@@ -80,6 +80,13 @@ pub(crate) fn main() -> ExitCode {
         for index in 0..scenario.len() {
             let (sender, outcome) = mpsc::channel();
             let trial = reporting_trial(scenario.test_name(index), outcome);
+            let matches = |filter: &String| match arguments.exact {
+                true => trial.name() == filter,
+                false => trial.name().contains(filter),
+            };
+            if !filters.is_empty() && !filters.iter().any(matches) {
+                continue;
+            }
             if !arguments.is_filtered_out(&trial) && !arguments.is_ignored(&trial) {
                 selected.push((index, sender));
             }
@@ -90,7 +97,7 @@ pub(crate) fn main() -> ExitCode {
         }
     }
     // A trial only waits for its outcome, so all wait at once, and report as soon as they can.
-    let threads = arguments.test_threads.replace(trials.len()).unwrap_or(DEFAULT_THREADS);
+    let threads = arguments.test_threads.replace(trials.len().max(1)).unwrap_or(DEFAULT_THREADS);
     let queue = Mutex::new(queue.into_iter());
     let next = || queue.lock().unwrap().next();
     std::thread::scope(|scope| {
@@ -103,6 +110,14 @@ pub(crate) fn main() -> ExitCode {
         }
         libtest_mimic::run(&arguments, trials).exit_code()
     })
+}
+
+/// The filters before the first option, and the other arguments: `libtest_mimic` takes one filter.
+fn command_line() -> (Vec<String>, Arguments) {
+    let mut words: Vec<String> = std::env::args().collect();
+    let filter_count = words.iter().skip(1).take_while(|word| !word.starts_with('-')).count();
+    let filters = words.drain(1..=filter_count).collect();
+    (filters, Arguments::from_iter(words))
 }
 
 /// A trial that reports the outcome of a test which another thread runs.
