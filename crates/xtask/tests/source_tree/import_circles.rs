@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use super::{non_test_code, non_test_sources, root};
+use crate::tree::{non_test_code, non_test_sources, root};
 
 /// The most files in a circle.
 const CIRCLE_MAX: usize = 20;

@@ -2,26 +2,20 @@
 
 use std::fs;
 
-use super::{non_test_code, non_test_sources, root};
+use crate::tree::{non_test_code, product_sources, root};
 
 #[test]
 fn shared_names_are_constants() {
-    let crates = root().join("crates");
-    let definitions = crates.join("model/src/names.rs");
+    let definitions = root().join("crates/model/src/names.rs");
     let text = fs::read_to_string(&definitions).unwrap();
     // Other literals, such as `default`, have several meanings.
     let names: Vec<&str> = literals(&text).filter(|name| name.contains('/')).collect();
     assert!(!names.is_empty(), "this test no longer finds the names");
     let mut faults = Vec::new();
-    for entry in fs::read_dir(&crates).unwrap() {
-        for file in non_test_sources(&entry.unwrap().path().join("src")) {
-            if file == definitions {
-                continue;
-            }
-            let code = non_test_code(&file);
-            let copies = literals(&code).filter(|literal| names.contains(literal));
-            faults.extend(copies.map(|name| format!("{}: {name}", file.display())));
-        }
+    for file in product_sources().iter().filter(|file| **file != definitions) {
+        let code = non_test_code(file);
+        let copies = literals(&code).filter(|literal| names.contains(literal));
+        faults.extend(copies.map(|name| format!("{}: {name}", file.display())));
     }
     assert!(faults.is_empty(), "use the constants of {definitions:?}:\n{}", faults.join("\n"));
 }

@@ -1,7 +1,7 @@
 //! Checks that the daemon uses dialects only through their trait, so that a new one changes only
 //! the list of them.
 
-use super::{non_test_code, non_test_sources, root};
+use crate::tree::{non_test_code, non_test_sources, root};
 
 /// The modules of the dialects in `node`, except Docker's, which is also served without a cluster.
 const DIALECTS: [&str; 3] = ["consul", "etcd", "kube"];
