@@ -1,0 +1,33 @@
+//! `cargo xtask test`: gets what the tests need while they are compiled, and runs them all.
+
+mod libraries;
+mod runner;
+
+use std::thread;
+
+use self::runner::Runner;
+use crate::command::CommandExt;
+use crate::report::Report;
+use crate::tools;
+use crate::workspace::Workspace;
+
+/// Always the whole workspace: for fewer packages, their dependencies would have other features
+/// and be compiled again.
+const CARGO_TEST: [&str; 3] = ["test", "--workspace", "--locked"];
+
+/// `args` are for the test harness.
+pub(crate) fn run(workspace: &Workspace, report: &Report, args: &[String]) {
+    let (tools, built) = thread::scope(|scope| {
+        let tools = scope.spawn(|| report.step("setup", || tools::set_up(workspace, report)));
+        let build = || workspace.command("cargo").args(CARGO_TEST).arg("--no-run").run();
+        let built = report.step("build", build);
+        (tools.join().expect("the setup does not panic"), built)
+    });
+    let (Some(tools), Some(())) = (tools, built) else { return };
+    let runner = Runner::new(workspace, &tools, report);
+    report.step("tests", || {
+        let mut cargo = runner.command("cargo")?;
+        runner.run(cargo.args(CARGO_TEST).args(["--no-fail-fast", "--"]).args(args))
+    });
+    libraries::run(&runner, args);
+}

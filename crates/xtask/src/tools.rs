@@ -1,0 +1,127 @@
+//! Gets the clients and peers that the tests use. The product needs none of them.
+
+pub(crate) mod conda;
+mod debian;
+mod system;
+
+use std::ffi::OsString;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use anyhow::{Context, Result};
+
+use crate::command::{self, quote};
+use crate::report::Report;
+use crate::workspace::Workspace;
+
+/// Programs from conda-forge, which Debian lacks or has in too old a version.
+const CONDA_PROGRAMS: [(&str, conda::Package); 4] = [
+    ("docker", conda::Package { name: "docker-cli", version: "28.3.1" }),
+    ("helm", conda::Package { name: "kubernetes-helm", version: "4.2.0" }),
+    // The minor version of Kubernetes that Pontoon serves.
+    ("kubectl", conda::Package { name: "kubernetes-client", version: "1.32.3" }),
+    ("traefik", conda::Package { name: "traefik", version: "3.7.1" }),
+];
+
+/// Variables by which the tests find a program, and its path in the tools' directory. The tests
+/// look for Docker 20.10 beside Consul, so that path is not the link.
+const VARIABLES: [(&str, &str); 3] = [
+    ("PONTOON_CONSUL", "debian11/root/usr/bin/consul"),
+    ("PONTOON_HELM", "bin/helm"),
+    ("PONTOON_TRAEFIK", "bin/traefik"),
+];
+
+/// The environment in which the tests find their programs.
+pub(crate) struct Tools {
+    /// The directory with all of them, which goes first in PATH.
+    bin: PathBuf,
+    variables: Vec<(&'static str, OsString)>,
+}
+
+/// Gets what is missing. What cannot be had is reported as skipped: the tests can do without it.
+pub(crate) fn set_up(workspace: &Workspace, report: &Report) -> Result<Tools> {
+    let bin = workspace.tools("bin");
+    fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;
+    let attempt = |what: &str, result: Result<()>| {
+        if let Err(error) = result {
+            eprintln!("leaving out {what}: {error:#}");
+            report.skip(format!("{what}: {error:#}"));
+        }
+    };
+    attempt("system packages", system::install_missing());
+    attempt("Consul and Docker 20.10", debian::unpack_debian11(workspace, &bin));
+    attempt(
+        "busybox, docker-registry, etcd, protoc, sshd",
+        debian::unpack_debian12(workspace, &bin),
+    );
+    for (program, package) in CONDA_PROGRAMS {
+        let installed = package.install(workspace);
+        attempt(program, installed.and_then(|dir| link(&dir.join(program), &bin)));
+    }
+    // A variable that the user has set is kept.
+    let variables = VARIABLES.into_iter().filter_map(|(name, path)| {
+        let ours = Some(workspace.tools(path)).filter(|path| path.exists());
+        Some((name, env::var_os(name).or(ours.map(OsString::from))?))
+    });
+    Ok(Tools { bin, variables: variables.collect() })
+}
+
+impl Tools {
+    /// Whether the tests will find a program.
+    pub(crate) fn has(&self, program: &str) -> bool {
+        self.bin.join(program).exists() || command::is_installed(program)
+    }
+
+    /// Gives a command the environment.
+    pub(crate) fn add_to(&self, command: &mut Command) -> Result<()> {
+        put_first_in_path(command, &self.bin)?;
+        command.envs(self.variables.iter().cloned());
+        Ok(())
+    }
+
+    /// The environment, as commands for a shell.
+    pub(crate) fn shell_exports(&self) -> String {
+        let mut lines = format!("export PATH={}:\"$PATH\"\n", quote(&self.bin));
+        for (name, value) in &self.variables {
+            lines += &format!("export {name}={}\n", quote(value));
+        }
+        lines
+    }
+}
+
+pub(crate) fn put_first_in_path(command: &mut Command, dir: &Path) -> Result<()> {
+    let path = env::join_paths([dir.to_owned()].into_iter().chain(command::search_path()))
+        .with_context(|| format!("cannot put {} in PATH; set CARGO_TARGET_DIR", dir.display()))?;
+    command.env("PATH", path);
+    Ok(())
+}
+
+/// Links a program into `bin`.
+fn link(program: &Path, bin: &Path) -> Result<()> {
+    add_entry(program, bin, |entry| symlink(program, entry))
+}
+
+/// Writes a shell script that stands for a program into `bin`.
+fn wrap(program: &Path, bin: &Path, script: &str) -> Result<()> {
+    add_entry(program, bin, |entry| {
+        fs::write(entry, format!("#!/bin/sh\n{script}\n"))?;
+        fs::set_permissions(entry, fs::Permissions::from_mode(0o755))
+    })
+}
+
+/// Replaces the entry of a program in `bin` atomically, since tests may be running.
+fn add_entry(
+    program: &Path,
+    bin: &Path,
+    create: impl FnOnce(&Path) -> std::io::Result<()>,
+) -> Result<()> {
+    let name = program.file_name().filter(|_| program.exists()).with_context(|| {
+        format!("{} is missing; remove the directory of its package", program.display())
+    })?;
+    let (entry, new) = (bin.join(name), bin.join(format!(".new-{}", std::process::id())));
+    create(&new)
+        .and_then(|()| fs::rename(&new, &entry))
+        .with_context(|| format!("cannot write {}", entry.display()))
+}
