@@ -1,83 +1,143 @@
-//! Restores a backup of the first release, and reads its data through the APIs of Kubernetes and
-//! Consul. Then a manager of the current version joins that of the first one.
+//! What earlier releases stored is still there: daemons of this version open their data directories
+//! and backups, and every item is read through its API. `tests/data/README.md` describes the data.
+
+mod first;
+mod protocol_6;
+mod upgrade;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::{Value, json};
 
 use super::consul::get;
-use crate::world::{World, machines, text, wait_until};
+use crate::harness::require;
+use crate::world::{CommandOutput, World, machines, program, wait_until};
 
-/// A backup of the first release. `tests/data/README.md` describes its content.
-const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/679089c.snap");
+/// The name of the node in all data.
+const NODE: &str = "n1";
+/// Where the data directory was. It exists only in the machine's mount namespace.
+const DATA_DIR: &str = "/var/lib/pontoon-compat/data1";
+/// The variables with which a manager serves etcd's API to [`etcdctl`].
+const LOCAL_ETCD: [(&str, &str); 2] =
+    [("PONTOON_ETCD_LISTEN", "127.0.0.1"), ("PONTOON_ETCD_INSECURE", "true")];
 
-#[test]
-fn a_backup_of_the_first_release_can_be_restored() {
-    let Some(world) = machines(&["n1", "n2"]) else { return };
-    let new_address = world.address("n1").to_string();
-    world.kill("n1");
-    let data_dir = world.data_dir("n1");
-    let restore = [
-        "store",
-        "snapshot",
-        "restore",
-        BACKUP,
-        "--node-name",
-        "n1",
-        "--advertise-addr",
-        &new_address,
-    ];
-    world
-        .pontoon("n1", &[&restore[..], &["--data-dir", data_dir.to_str().unwrap()]].concat())
-        .expect_ok();
-    // The cluster keeps the protocol version of the first release, because the daemon offers no
-    // newer one.
-    world.start_with_variable("n1", "PONTOON_PROTOCOL", "1");
-
-    world.wait_for_nodes("n1", 1);
-    let status = world.json("n1", &["status"]);
-    assert_eq!(status["clusterProtocol"], 1, "{status}");
-    // The objects of the Kubernetes API.
-    world.wait_for_pods("n1", "hello", 2);
-    // The data of Consul's API: keys, a session that holds a lock, an external service and a
-    // prepared query.
-    let key = wait_until("Consul's API has the keys", || {
-        get(&world, "n1", "kv/group1/key1").as_array()?.first().cloned()
-    });
-    assert_eq!(key["Value"], "dmFsdWUx", "`value1` in base64");
-    assert_eq!(get(&world, "n1", "kv/bin")[0]["Flags"], 42);
-    let session = text(&get(&world, "n1", "kv/lock")[0]["Session"]);
-    assert_eq!(get(&world, "n1", &format!("session/info/{session}"))[0]["TTL"], "86400s");
-    assert_eq!(get(&world, "n1", "catalog/service/legacy")[0]["Node"], "outside");
-    assert_eq!(get(&world, "n1", "query")[0]["Name"], "near");
-    check_managers_of_two_versions(&world);
+/// The path of a file in `tests/data`.
+fn data_file(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(name)
 }
 
-/// Managers with the first and the newest protocol version work together, also after the upgrade of
-/// the first one. They use the first version for another hour.
-fn check_managers_of_two_versions(world: &World) {
-    world.join("n2", "n1", "manager").expect_ok();
-    let wait_for_managers = |have_same_version: bool| {
-        wait_until(&format!("both are managers (same version: {have_same_version})"), || {
-            let nodes = world.json_or_null("n2", &["node", "ls"]);
-            let [one, other] = nodes["nodes"].as_array()?.as_slice() else { return None };
-            let is_manager =
-                |status: &str| [one, other].iter().any(|n| n["managerStatus"] == status);
-            let has_same_version = one["protocol"] == other["protocol"];
-            let are_managers = is_manager("Leader") && is_manager("Reachable");
-            (are_managers && has_same_version == have_same_version).then_some(())
-        });
-        world.wait_for_nodes("n1", 2);
-    };
-    wait_for_managers(false);
-    world.pontoon("n2", &["run", "both", "--replicas", "2", "--port", "80:8080"]).expect_ok();
-    let pods = world.wait_for_pods("n1", "both", 2);
-    assert_ne!(pods[0].1, pods[1].1, "each node has a pod");
-    for (client, server) in [(0, 1), (1, 0)] {
-        wait_until("the pod of the other node responds", || {
-            let responding = world.responding_pods("n2", &pods[client].0, "http://both/", 10);
-            responding.contains(&pods[server].0).then_some(())
-        });
-    }
-    world.kill("n1");
-    world.start("n1");
-    wait_for_managers(true);
-    world.wait_for_pods("n1", "both", 2);
-    assert_eq!(world.json("n2", &["status"])["clusterProtocol"], 1);
+/// Unpacks the data directory of a release.
+fn unpack(release: &str, dir: &Path) {
+    let mut tar = Command::new("tar");
+    tar.args(["--xattrs", "--xattrs-include=*", "-xzf"]).arg(data_file(&format!("{release}.tgz")));
+    CommandOutput::from(tar.arg("-C").arg(dir).output().unwrap()).expect_ok();
+}
+
+/// The command that restores a backup into a data directory, for the node with this name.
+fn restore_command(program: &Path, backup: &Path, node: &str, data_dir: &Path) -> Command {
+    let mut command = Command::new(program);
+    command.args(["store", "snapshot", "restore"]).arg(backup).args(["--node-name", node]);
+    command.arg("--data-dir").arg(data_dir);
+    command
+}
+
+/// Runs a command, which must succeed.
+#[track_caller]
+fn run(command: &mut Command) {
+    CommandOutput::from(command.output().unwrap()).expect_ok();
+}
+
+/// A machine like the server that wrote the data: it has the address 10.91.0.1 and no route to any
+/// other network, and its data directory is at [`DATA_DIR`]. `fill` writes that directory.
+fn original_server(fill: impl FnOnce(&Path)) -> Option<World> {
+    let ip = require("ip");
+    let world = machines(&[NODE])?;
+    world.kill(NODE);
+    let (dir, data_dir) = (world.machine_dir(NODE), world.data_dir(NODE));
+    // The daemon runs outside of any cluster until the machine has its address.
+    fs::rename(&data_dir, dir.join("unused")).unwrap();
+    fs::create_dir(&data_dir).unwrap();
+    fill(&data_dir);
+    start_with_private_data_dir(&world);
+    world.keep_daemon_down(NODE);
+    let ip = ip.to_str().unwrap();
+    world.run_inside(NODE, &[ip, "address", "flush", "dev", "eth0"]).expect_ok();
+    world.run_inside(NODE, &[ip, "address", "add", "10.91.0.1/24", "dev", "eth0"]).expect_ok();
+    assert_eq!(world.run_inside(NODE, &[ip, "route", "show", "default"]).expect_ok().out, "");
+    world.run_inside(NODE, &["mount", "--bind", data_dir.to_str().unwrap(), DATA_DIR]).expect_ok();
+    world.let_daemon_restart(NODE);
+    world.wait_for_nodes(NODE, 1);
+    Some(world)
+}
+
+/// Starts the machine in a mount namespace in which its directory `unused` is at [`DATA_DIR`].
+/// Nothing else may start it afterwards, or its daemon would create that directory on the host.
+fn start_with_private_data_dir(world: &World) {
+    let dir = world.machine_dir(NODE);
+    let record_file = dir.join("machine.json");
+    let mut record: Value = serde_json::from_slice(&fs::read(&record_file).unwrap()).unwrap();
+    // This also drops `--default-registry`, which would give loaded images other full names.
+    record["args"] = json!(["--data-dir", DATA_DIR]);
+    fs::write(&record_file, record.to_string()).unwrap();
+    let script = format!(
+        "mkdir upper work
+         mount -t overlay -o lowerdir=/var/lib,upperdir=upper,workdir=work overlay /var/lib
+         mkdir -p {DATA_DIR}
+         mount --bind unused {DATA_DIR}
+         exec \"$0\" \"$@\""
+    );
+    let start = world.pontoon_on_host_command(&["machine", "start", NODE]);
+    let mut command = Command::new(require("unshare"));
+    command.args(["--mount", "--propagation", "private", "sh", "-ec", &script]).arg(program());
+    run(command.args(start.get_args()).envs(LOCAL_ETCD).current_dir(dir));
+}
+
+/// Reads an object or a list of Kubernetes' API.
+#[track_caller]
+fn object(world: &World, path: &str) -> Value {
+    let (code, response) = world.api_request(NODE, "GET", path, &Value::Null).unwrap();
+    assert_eq!(code, 200, "{path}: {response}");
+    response
+}
+
+/// Reads a key of Consul's API, which starts after the other APIs.
+fn consul_key(world: &World, key: &str) -> Value {
+    wait_until(&format!("Consul's API has the key {key}"), || {
+        get(world, NODE, &format!("kv/{key}")).as_array()?.first().cloned()
+    })
+}
+
+/// Runs etcdctl on a manager that has [`LOCAL_ETCD`]. `None` if it fails.
+fn etcdctl(world: &World, at: &str, args: &[&str]) -> Option<String> {
+    let result = world.run_inside(at, &[&["etcdctl"], args].concat());
+    result.ok.then_some(result.out)
+}
+
+/// Waits until an application has this number of pods that run since the daemon's start. The stored
+/// status says that they are ready, whether they run or not.
+fn wait_for_running_pods(world: &World, namespace: &str, prefix: &str, count: usize) {
+    wait_until(&format!("{count} pods of {prefix} run"), || {
+        let pods = world.api_get(NODE, &format!("/api/v1/namespaces/{namespace}/pods"))?;
+        let names = pods["items"].as_array()?.iter().filter_map(|p| p["metadata"]["name"].as_str());
+        let runs = |pod: &&str| {
+            world.pontoon(NODE, &["exec", "-n", namespace, pod, "--", "/pontoon", "--version"]).ok
+        };
+        (names.filter(|name| name.starts_with(prefix)).filter(runs).count() == count).then_some(())
+    });
+}
+
+/// The Secret and the key that both releases have.
+fn secret_and_consul_key(world: &World) {
+    let secret = object(world, "/api/v1/namespaces/shop/secrets/login");
+    assert_eq!(secret["data"], json!({"password": "czNjcmV0"}), "`s3cret` in base64");
+    assert_eq!(consul_key(world, "group1/key1")["Value"], "dmFsdWUx", "`value1` in base64");
+}
+
+fn the_store_is_intact_and_writable(world: &World) {
+    world.create_config_map(NODE, "new").unwrap();
+    assert!(world.config_map_names(NODE).unwrap().contains("new"));
+    let report = world.json(NODE, &["store", "verify"]);
+    assert_eq!(report["good"], true, "{report}");
 }
