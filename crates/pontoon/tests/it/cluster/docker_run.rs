@@ -2,43 +2,27 @@
 //! image `box:1`.
 
 use std::net::{SocketAddr, TcpStream};
-use std::path::PathBuf;
 use std::process::Command;
-use std::sync::OnceLock;
 use std::time::Duration;
 
-use pontoon_testing::skip_or_fail;
 use serde_json::Value;
 
-use super::kubectl::{BUSYBOX, box_archive, is_installed, split_words};
+use super::kubectl::clients::{DEADLINE, with_deadline};
+use super::kubectl::{box_archive, split_words};
 use crate::api::send_request;
+use crate::harness::{require, scenario};
 use crate::world::{CommandOutput, World, cluster_of_managers, run_with_input, wait_until};
 
 /// The timeout of a request to a container, also on a loaded machine.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The versions of `docker` on this computer: the installed one, and that of Debian 11, which CI
-/// has beside its Consul.
-pub(super) fn docker_programs() -> &'static [PathBuf] {
-    static PROGRAMS: OnceLock<Vec<PathBuf>> = OnceLock::new();
-    let works = |program: &PathBuf| {
-        let version = Command::new(program).arg("--version").output();
-        version.is_ok_and(|version| version.status.success())
-    };
-    PROGRAMS.get_or_init(|| {
-        let consul = std::env::var_os("PONTOON_CONSUL").map(PathBuf::from);
-        let of_debian = consul.map(|consul| consul.with_file_name("docker"));
-        [Some("docker".into()), of_debian].into_iter().flatten().filter(works).collect()
-    })
-}
-
 /// Runs `docker` with the node's socket. Arguments with spaces are in single quotes.
 fn docker_with_input(world: &World, line: &str, input: &str) -> CommandOutput {
-    let mut command = Command::new(&docker_programs()[0]);
+    let mut command = Command::new(require("docker"));
     let socket = world.run_dir("a").join("docker.sock");
     command.env("DOCKER_HOST", format!("unix://{}", socket.display()));
     command.args(split_words(line));
-    run_with_input(command, input)
+    run_with_input(with_deadline(&command, DEADLINE), input)
 }
 
 fn docker(world: &World, line: &str) -> CommandOutput {
@@ -51,33 +35,30 @@ fn output(world: &World, line: &str) -> String {
     docker(world, line).expect_ok().out
 }
 
-#[test]
-fn containers_run_as_in_docker() {
-    if !is_installed(BUSYBOX) {
-        return;
-    }
-    if docker_programs().is_empty() {
-        return skip_or_fail("`docker run` is not tested: docker is not installed");
-    }
-    let Some(world) = cluster_of_managers(&["a"]) else { return };
+scenario!(one_node: set_up => [
+    clients_get_output_and_exit_codes,
+    files_and_volumes_are_kept,
+    ports_and_names_are_reached,
+    states_change_and_outlive_the_daemon,
+    removed_containers_leave_no_pods (after
+        clients_get_output_and_exit_codes,
+        files_and_volumes_are_kept,
+        ports_and_names_are_reached,
+        states_change_and_outlive_the_daemon
+    ),
+]);
+
+fn set_up() -> Option<World> {
+    require("busybox");
+    require("docker");
+    let world = cluster_of_managers(&["a"])?;
     let imported = output(&world, &format!("import {} box:1", box_archive(&world)));
     assert!(imported.starts_with("sha256:"), "{imported}");
-    check_exit_codes(&world);
-    check_files(&world);
-    check_networks(&world);
-    check_states(&world);
-    let all = output(&world, "ps --all --quiet");
-    assert_eq!(all, "", "all containers were removed");
-    // Their pods, too.
-    wait_until("no pod is left", || {
-        let path = "/api/v1/namespaces/default/pods";
-        let (_, pods) = world.api_request("a", "GET", path, &Value::Null).ok()?;
-        pods["items"].as_array()?.is_empty().then_some(())
-    });
+    Some(world)
 }
 
 /// Clients get all output and the exit code, however short the program is.
-fn check_exit_codes(world: &World) {
+fn clients_get_output_and_exit_codes(world: &World) {
     for _ in 0..3 {
         let ended = docker(world, "run --rm box:1 sh -c 'echo out; echo err >&2; exit 7'");
         assert_eq!((ended.code, &*ended.out, &*ended.err), (Some(7), "out\n", "err\n"));
@@ -91,7 +72,7 @@ fn check_exit_codes(world: &World) {
 }
 
 /// A container keeps its files until it is removed, and a volume longer.
-fn check_files(world: &World) {
+fn files_and_volumes_are_kept(world: &World) {
     output(world, "run --detach --name files --volume data:/data box:1 sleep 600");
     let host_file = world.machine_dir("a").join("copied");
     std::fs::write(&host_file, "from the host\n").unwrap();
@@ -103,10 +84,8 @@ fn check_files(world: &World) {
     output(world, &format!("cp --follow-link files:/tmp/link {}.link", host_file.display()));
     assert!(host_file.with_extension("link").is_file());
     output(world, "kill files");
-    // Now the container is stopped.
-    wait_until("the container has ended", || {
-        output(world, "ps --all --filter status=exited").contains("files").then_some(())
-    });
+    let exited = output(world, "ps --all --filter status=exited");
+    assert!(exited.contains("files"), "`kill` waits for the end: {exited}");
     output(world, &format!("cp files:/tmp/copied {}.back", host_file.display()));
     let back = std::fs::read_to_string(host_file.with_extension("back")).unwrap();
     assert_eq!(back, "from the host\n");
@@ -117,7 +96,7 @@ fn check_files(world: &World) {
 }
 
 /// A published port is reached from outside, and a container by its name in their network.
-fn check_networks(world: &World) {
+fn ports_and_names_are_reached(world: &World) {
     output(world, "network create back");
     let serve = "'echo served > /tmp/index.html; exec busybox httpd -f -p 80 -h /tmp'";
     let options = "--detach --name server --network back --publish 8080:80";
@@ -139,7 +118,7 @@ fn check_networks(world: &World) {
     output(world, "rm --force server");
 }
 
-fn check_states(world: &World) {
+fn states_change_and_outlive_the_daemon(world: &World) {
     output(world, "create --name state box:1 sh -c 'echo started; exec sleep 600'");
     output(world, "start state");
     wait_until("the container has written its log", || {
@@ -166,4 +145,14 @@ fn check_states(world: &World) {
         (docker(world, "exec state echo again").out == "again\n").then_some(())
     });
     output(world, "rm --force state");
+}
+
+fn removed_containers_leave_no_pods(world: &World) {
+    let all = output(world, "ps --all --quiet");
+    assert_eq!(all, "", "all containers were removed");
+    wait_until("no pod is left", || {
+        let path = "/api/v1/namespaces/default/pods";
+        let (_, pods) = world.api_request("a", "GET", path, &Value::Null).ok()?;
+        pods["items"].as_array()?.is_empty().then_some(())
+    });
 }

@@ -5,15 +5,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 
-use pontoon_testing::skip_or_fail;
 use serde_json::Value;
 
 use super::failure::{other_names, wait_for_leader};
+use super::kubectl::clients::{DEADLINE, with_deadline};
 use super::kubectl::split_words;
-use crate::world::{
-    CommandOutput, World, cluster_of_managers, has_kubectl, run_with_input, text, wait_until,
-};
+use crate::harness::{require, scenario, skip};
+use crate::world::{CommandOutput, World, cluster_of_managers, run_with_input, text, wait_until};
 
 /// The directory with the charts.
 const CHARTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/charts");
@@ -24,16 +24,34 @@ const NAMESPACE: &str = "store";
 struct Helm {
     world: World,
     program: PathBuf,
+    /// The managers that are left, once the leader has been killed.
+    survivors: OnceLock<[&'static str; 2]>,
 }
 
 impl Helm {
     /// Creates a cluster with the managers a, b and c; `None` if the test is skipped.
     fn with_cluster() -> Option<Helm> {
-        let program = helm_program()?;
-        if !has_kubectl() {
-            return None;
-        }
-        Some(Helm { world: cluster_of_managers(&["a", "b", "c"])?, program })
+        let program = helm_program();
+        require("kubectl");
+        let world = cluster_of_managers(&["a", "b", "c"])?;
+        Some(Helm { world, program, survivors: OnceLock::new() })
+    }
+
+    /// Kills the leader, unless an earlier check has done that. Returns the other managers.
+    fn lose_leader(&self) -> [&'static str; 2] {
+        *self.survivors.get_or_init(|| {
+            let leader = wait_for_leader(&self.world, "a");
+            self.world.kill(&leader);
+            other_names(&leader)
+        })
+    }
+
+    /// The same, and waits until the loss is noticed: nobody would replace a hook's pod that was
+    /// assigned to the dead node.
+    fn wait_for_survivors(&self) -> [&'static str; 2] {
+        let survivors = self.lose_leader();
+        self.world.wait_for_nodes(survivors[0], survivors.len());
+        survivors
     }
 
     /// Runs a command as the user of a kubeconfig.
@@ -41,6 +59,7 @@ impl Helm {
         let home = self.world.machine_dir("a").join("helm");
         let mut command = Command::new(&self.program);
         command.args(split_words(line)).arg("--kubeconfig").arg(kubeconfig);
+        let mut command = with_deadline(&command, DEADLINE);
         command.env("HELM_NAMESPACE", NAMESPACE);
         for directory in ["HELM_CACHE_HOME", "HELM_CONFIG_HOME", "HELM_DATA_HOME", "KUBECACHEDIR"] {
             command.env(directory, &home);
@@ -74,11 +93,16 @@ impl Helm {
         history.as_array().unwrap().iter().map(|revision| text(&revision["status"])).collect()
     }
 
-    /// The output of a kubectl command in the namespace of the releases.
+    /// Runs a kubectl command in the namespace of the releases.
+    fn try_kubectl(&self, at: &str, line: &str) -> CommandOutput {
+        let args = [&["--namespace", NAMESPACE], &split_words(line)[..]].concat();
+        run_with_input(with_deadline(&self.world.kubectl_command(at, &args), DEADLINE), "")
+    }
+
+    /// The output of a kubectl command that must succeed.
     #[track_caller]
     fn kubectl(&self, at: &str, line: &str) -> String {
-        let args = [&["--namespace", NAMESPACE], &split_words(line)[..]].concat();
-        self.world.kubectl(at, &args).expect_ok().out
+        self.try_kubectl(at, line).expect_ok().out
     }
 
     /// A value in the ConfigMap of a release.
@@ -94,39 +118,31 @@ impl Helm {
     }
 }
 
-/// The program in `PONTOON_HELM`, or else `helm` in the PATH. `None` if that is not Helm 4, and the
-/// test is skipped.
-fn helm_program() -> Option<PathBuf> {
+/// The program in `PONTOON_HELM`, or else `helm` in the PATH. Skips the test if that is not Helm 4.
+fn helm_program() -> PathBuf {
     let program = std::env::var_os("PONTOON_HELM").map_or_else(|| "helm".into(), PathBuf::from);
     let version = Command::new(&program).args(["version", "--short"]).output();
     if version.is_ok_and(|output| output.stdout.starts_with(b"v4.")) {
-        return Some(program);
+        return program;
     }
-    skip_or_fail(
-        "Helm 4 is not installed: `crates/pontoon/tests/clients/helm DIR` gets it, and PONTOON_HELM=DIR/helm names it",
-    );
-    None
+    skip("Helm 4 is not installed: `cargo xtask test` gets it, or PONTOON_HELM names it")
 }
 
-#[test]
-fn helm_works_through_any_manager() {
-    let Some(helm) = Helm::with_cluster() else { return };
-    check_install(&helm);
-    check_upgrade_by_user(&helm);
-    check_conflict(&helm);
-    let leader = wait_for_leader(&helm.world, "a");
-    helm.world.kill(&leader);
-    let managers = other_names(&leader);
-    check_rollback(&helm, managers);
-    check_kubectl(&helm, managers);
-    check_hooks(&helm, managers);
-    check_failures(&helm, managers);
-    check_created_chart(&helm, managers);
-    check_uninstall(&helm, managers);
-}
+scenario!(releases: Helm::with_cluster => [
+    a_chart_is_installed,
+    a_user_upgrades (after a_chart_is_installed),
+    a_conflict_stops_an_upgrade (after a_user_upgrades),
+    a_rollback_works_without_the_leader (after a_conflict_stops_an_upgrade),
+    permissions_and_conflicts_outlive_the_leader (after a_rollback_works_without_the_leader),
+    hooks_run_in_order,
+    failures_are_rolled_back,
+    a_created_chart_passes_its_test,
+    uninstall_leaves_nothing
+        (after a_chart_is_installed, hooks_run_in_order, failures_are_rolled_back),
+]);
 
 /// Installs the chart `shop` with its dependency `cart`. Its pods may list pods.
-fn check_install(helm: &Helm) {
+fn a_chart_is_installed(helm: &Helm) {
     let notes = helm.run("a", "install web ./shop --create-namespace --wait");
     assert!(notes.contains("web is red."), "{notes}");
     let status: Value = serde_json::from_str(&helm.run("b", "status web -o json")).unwrap();
@@ -144,7 +160,7 @@ fn check_install(helm: &Helm) {
 
 /// A user with the role `admin` in the namespace upgrades the release, and switches the dependency
 /// off. In other namespaces, the user may do nothing.
-fn check_upgrade_by_user(helm: &Helm) {
+fn a_user_upgrades(helm: &Helm) {
     let add = ["user", "add", "kim", "--role", "admin", "--namespace", NAMESPACE];
     let kubeconfig = helm.world.machine_dir("b").join("kim.kubeconfig");
     fs::write(&kubeconfig, helm.world.pontoon("b", &add).expect_ok().out).unwrap();
@@ -162,7 +178,7 @@ fn check_upgrade_by_user(helm: &Helm) {
 }
 
 /// Helm does not overwrite what somebody else has changed, unless it is told to.
-fn check_conflict(helm: &Helm) {
+fn a_conflict_stops_an_upgrade(helm: &Helm) {
     helm.kubectl("c", r#"patch configmap web -p {"data":{"colour":"blue"}}"#);
     let upgrade = "upgrade web ./shop --wait --set colour=yellow,cart.enabled=false";
     helm.expect_error("a", upgrade, r#"conflict with "kubectl-patch""#);
@@ -173,7 +189,8 @@ fn check_conflict(helm: &Helm) {
 
 /// Brings the first revision back, with the dependency, while the pods of the dead leader are
 /// replaced.
-fn check_rollback(helm: &Helm, [first, second]: [&str; 2]) {
+fn a_rollback_works_without_the_leader(helm: &Helm) {
+    let [first, second] = helm.lose_leader();
     helm.run(first, "rollback web 1 --wait");
     assert_eq!(helm.setting(second, "web", "colour"), "red");
     assert_eq!(helm.deployments(second), ["deployment.apps/web", "deployment.apps/web-cart"]);
@@ -183,7 +200,8 @@ fn check_rollback(helm: &Helm, [first, second]: [&str; 2]) {
 }
 
 /// Rights, conflicts of server-side apply and tokens in pods do not depend on the former leader.
-fn check_kubectl(helm: &Helm, managers: [&str; 2]) {
+fn permissions_and_conflicts_outlive_the_leader(helm: &Helm) {
+    let managers = helm.wait_for_survivors();
     let apply = |at: &str, colour: &str| {
         let line = format!("apply --server-side --field-manager={colour}-team -f -");
         let manifest = format!(
@@ -196,20 +214,20 @@ fn check_kubectl(helm: &Helm, managers: [&str; 2]) {
     let error = apply(second, "blue").expect_error();
     assert!(error.contains(r#"conflict with "red-team""#), "{error}");
     let pods = format!("/api/v1/namespaces/{NAMESPACE}/pods");
-    let list_pods =
-        ["-n", NAMESPACE, "exec", "deploy/web", "--", "/pontoon", "hello", "api", &pods];
+    let list_pods = format!("exec deploy/web -- /pontoon hello api {pods}");
     for at in managers {
         assert_eq!(helm.kubectl(at, "auth can-i create deployments --as=kim"), "yes\n");
         wait_until("a program in a pod lists the pods", || {
-            helm.world.kubectl(at, &list_pods).out.contains("PodList").then_some(())
+            helm.try_kubectl(at, &list_pods).out.contains("PodList").then_some(())
         });
     }
 }
 
 /// The hooks of the chart `steps` run in the order of their weights, before and after the
 /// installation, and as its tests. Helm waits for its Jobs.
-fn check_hooks(helm: &Helm, [first, second]: [&str; 2]) {
-    helm.run(first, "install steps ./steps --wait --wait-for-jobs");
+fn hooks_run_in_order(helm: &Helm) {
+    let [first, second] = helm.wait_for_survivors();
+    helm.run(first, "install steps ./steps --create-namespace --wait --wait-for-jobs");
     let succeeded =
         "get jobs -o 'jsonpath={range .items[*]}{.metadata.name}={.status.succeeded};{end}'";
     assert_eq!(helm.kubectl(second, succeeded), "steps-load=2;steps-migrate=1;");
@@ -227,8 +245,9 @@ fn check_hooks(helm: &Helm, [first, second]: [&str; 2]) {
 }
 
 /// An upgrade that fails half-way is rolled back, and such an installation is removed.
-fn check_failures(helm: &Helm, [first, second]: [&str; 2]) {
-    helm.run(first, "install frail ./frail --wait");
+fn failures_are_rolled_back(helm: &Helm) {
+    let [first, second] = helm.wait_for_survivors();
+    helm.run(first, "install frail ./frail --create-namespace --wait");
     let upgrade = "upgrade frail ./frail --rollback-on-failure --set edition=second,port=0";
     helm.expect_error(second, upgrade, "has been rolled back");
     assert_eq!(helm.setting(first, "frail", "edition"), "first");
@@ -242,7 +261,8 @@ fn check_failures(helm: &Helm, [first, second]: [&str; 2]) {
 
 /// The chart that `helm create` makes runs with the values in `docs/kubernetes.md`, and passes its
 /// own test. For the `wget` in that, which needs a registry, the built-in image steps in.
-fn check_created_chart(helm: &Helm, [first, second]: [&str; 2]) {
+fn a_created_chart_passes_its_test(helm: &Helm) {
+    let [first, second] = helm.wait_for_survivors();
     let chart = helm.world.machine_dir("a").join("made");
     helm.run(first, &format!("create {}", chart.display()));
     let test = chart.join("templates/tests/test-connection.yaml");
@@ -259,14 +279,16 @@ fn check_created_chart(helm: &Helm, [first, second]: [&str; 2]) {
     }
     fs::write(&test, template).unwrap();
     let values = "image.repository=pontoon.local/hello,image.tag=latest,service.port=8080";
-    helm.run(first, &format!("install made {} --wait --set {values}", chart.display()));
+    let options = format!("--create-namespace --wait --set {values}");
+    helm.run(first, &format!("install made {} {options}", chart.display()));
     let results = helm.run(second, "test made --logs");
     assert!(results.contains("Succeeded") && results.contains(r#""path":"/""#), "{results}");
     helm.run(first, "uninstall made --wait");
 }
 
 /// Removes all releases, with their history, which Helm keeps in Secrets.
-fn check_uninstall(helm: &Helm, [first, second]: [&str; 2]) {
+fn uninstall_leaves_nothing(helm: &Helm) {
+    let [first, second] = helm.wait_for_survivors();
     assert_eq!(helm.run(second, "list --short"), "frail\nsteps\nweb\n");
     helm.run(first, "uninstall frail steps web --wait");
     assert_eq!(helm.run(second, "list --short"), "");

@@ -6,70 +6,94 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::kubectl::{BUSYBOX, box_archive, is_installed};
+use super::kubectl::box_archive;
+use crate::harness::{require, scenario};
 use crate::world::{World, cluster_of_managers, text, wait_until};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-#[test]
-fn a_loaded_image_reaches_all_nodes_and_survives_its_origin() {
-    if !is_installed(BUSYBOX) {
-        return;
-    }
-    let Some(world) = cluster_of_managers(&["a", "b", "c"]) else { return };
-    let archive = box_archive(&world);
-    // Imports an image with this entrypoint, and returns its digest.
-    let import = |at: &str, entrypoint: &str| {
-        let args = ["image", "import", &archive, "box:1", "--entrypoint", entrypoint];
-        let result = world.pontoon(at, &args).expect_ok();
-        assert_eq!(result.err, "", "it would warn if no other node had a copy yet");
-        digest_of_box(&world, at).unwrap()
-    };
-    let first_digest = import("a", "/bin/sleep");
-    run_on(&world, "b", "box:1");
-    let container = wait_until("the pod runs on b", || running_container(&world, "on-b"));
-    assert!(text(&container["imageID"]).ends_with(&first_digest));
+scenario!(three_nodes: set_up => [
+    an_imported_image_reaches_another_node,
+    a_new_image_takes_over_the_name (after an_imported_image_reaches_another_node),
+    a_failed_pull_is_reported,
+    the_built_in_image_is_recreated,
+    images_survive_their_origin (after a_new_image_takes_over_the_name),
+]);
+
+/// Three managers without `box:1`.
+struct Cluster {
+    world: World,
+    /// The path of a tar file with the files of that image.
+    archive: String,
+}
+
+fn set_up() -> Option<Cluster> {
+    require("busybox");
+    let world = cluster_of_managers(&["a", "b", "c"])?;
+    Some(Cluster { archive: box_archive(&world), world })
+}
+
+/// Imports `box:1` with this entrypoint, and returns its digest.
+fn import(world: &World, at: &str, archive: &str, entrypoint: &str) -> String {
+    let args = ["image", "import", archive, "box:1", "--entrypoint", entrypoint];
+    let result = world.pontoon(at, &args).expect_ok();
+    assert_eq!(result.err, "", "it would warn if no other node had a copy yet");
+    digest_of_box(world, at).unwrap()
+}
+
+fn an_imported_image_reaches_another_node(Cluster { world, archive }: &Cluster) {
+    let digest = import(world, "a", archive, "/bin/sleep");
+    run_on(world, "b", "box:1");
+    let container = wait_until("the pod runs on b", || running_container(world, "on-b"));
+    assert!(text(&container["imageID"]).ends_with(&digest));
     let (path, no_body) = (format!("{PODS}/on-b"), Value::Null);
     world.api_request("a", "DELETE", &path, &no_body).unwrap();
     wait_until("the pod is deleted", || {
         let (code, _) = world.api_request("a", "GET", &path, &no_body).ok()?;
         (code == 404).then_some(())
     });
-    // Import another image under the same name on another manager. All nodes use it, by the short
-    // name or with the default registry, which is 127.0.0.1:9 in these tests.
-    let second_digest = import("c", "/bin/busybox");
+}
+
+/// Imports another image under the same name on another manager. All nodes use it, by the short
+/// name or with the default registry, which is 127.0.0.1:9 in these tests.
+fn a_new_image_takes_over_the_name(Cluster { world, archive }: &Cluster) {
+    let first_digest = digest_of_box(world, "a").unwrap();
+    let second_digest = import(world, "c", archive, "/bin/busybox");
     assert_ne!(first_digest, second_digest);
     for (node, name) in [("a", "box:1"), ("b", "127.0.0.1:9/box:1")] {
-        run_on(&world, node, name);
+        run_on(world, node, name);
         let container = wait_until(&format!("the pod runs on {node}"), || {
-            running_container(&world, &format!("on-{node}"))
+            running_container(world, &format!("on-{node}"))
         });
         let id = text(&container["imageID"]);
         assert!(id.ends_with(&second_digest), "{node} runs {id} instead of {second_digest}");
     }
-    check_failed_pull(&world);
-    // Save the image on b, and remove it from all nodes. c is off, on which it was imported. The
-    // archive brings it back.
+}
+
+/// Saves `box:1` on b, and removes it from all nodes while c is off, on which it was imported. The
+/// archive brings it back. Another image of c runs without that node.
+fn images_survive_their_origin(Cluster { world, archive }: &Cluster) {
+    let digest = digest_of_box(world, "a").unwrap();
+    assert_eq!(digest_of_box(world, "b").as_ref(), Some(&digest));
     let saved_archive = world.machine_dir("b").join("saved.tar");
     let saved_archive = saved_archive.to_str().unwrap();
     world.pontoon("b", &["image", "save", "box:1", "--file", saved_archive]).expect_ok();
-    check_built_in_image(&world);
-    import_late_image(&world, &archive);
+    import_late_image(world, archive);
     world.kill("c");
     wait_until("the remaining managers have a quorum", || {
         world.pontoon("a", &["image", "rm", "box:1"]).ok.then_some(())
     });
     for node in ["a", "b"] {
         let pod = format!("late-{node}");
-        run(&world, &pod, node, "late:1");
+        run(world, &pod, node, "late:1");
         let condition = format!("{node} runs the image that was imported on c");
-        wait_until(&condition, || running_container(&world, &pod));
+        wait_until(&condition, || running_container(world, &pod));
     }
     wait_until("the other nodes have removed the image", || {
-        ["a", "b"].iter().all(|node| digest_of_box(&world, node).is_none()).then_some(())
+        ["a", "b"].iter().all(|node| digest_of_box(world, node).is_none()).then_some(())
     });
     world.pontoon("a", &["image", "load", saved_archive]).expect_ok();
-    assert_eq!(digest_of_box(&world, "a"), Some(second_digest), "the archive has the same image");
+    assert_eq!(digest_of_box(world, "a"), Some(digest), "the archive has the same image");
 }
 
 /// Imports the image `late:1` on c. Its layer is that of `archive` with another file, so that no
@@ -86,7 +110,7 @@ fn import_late_image(world: &World, archive: &str) {
 
 /// A failed pull of an image that does not exist here is reported at once, since the default
 /// registry does not respond.
-fn check_failed_pull(world: &World) {
+fn a_failed_pull_is_reported(Cluster { world, .. }: &Cluster) {
     let error = world.pontoon("a", &["run", "web", "--image", "nginx"]).expect_error();
     for text in ["web was not started", "ErrImagePull", "127.0.0.1:9", "pontoon image load"] {
         assert!(error.contains(text), "{error}");
@@ -109,7 +133,7 @@ fn check_failed_pull(world: &World) {
 
 /// The built-in image `pontoon.local/hello` is recreated after a removal, and never pulled. There
 /// is no other image below `pontoon.local/`.
-fn check_built_in_image(world: &World) {
+fn the_built_in_image_is_recreated(Cluster { world, .. }: &Cluster) {
     world.pontoon("b", &["image", "rm", "pontoon.local/hello"]).expect_ok();
     let pod = |name: &str, image: &str| {
         json!({

@@ -2,6 +2,7 @@
 //! `kubectl.run("get pods -l 'app in (web)'")`, and expect that they succeed without warnings.
 
 mod changes;
+pub(super) mod clients;
 mod nodes;
 mod pod_problems;
 mod pods;
@@ -16,15 +17,13 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use pontoon_testing::skip_or_fail;
 use serde_json::Value;
 
-use crate::world::{
-    CommandOutput, World, cluster_of_managers, has_kubectl, run_with_input, wait_until,
-};
+use crate::harness::require;
+use crate::world::{CommandOutput, World, cluster_of_managers, run_with_input, wait_until};
+use clients::{Background, DEADLINE, TIMED_OUT, with_deadline};
 
-/// A static program with a shell, which the built-in image lacks.
-pub(super) const BUSYBOX: &str = "/bin/busybox";
+/// The programs of the image `box:1`, which has a shell unlike the built-in image.
 const APPLETS: [&str; 12] =
     ["cat", "echo", "env", "id", "ls", "rm", "seq", "sh", "sleep", "tail", "tar", "touch"];
 
@@ -56,26 +55,33 @@ impl Kubectl {
 
     /// Creates a cluster with these machines as managers; `None` if the test is skipped.
     fn with_cluster(names: &[&str]) -> Option<Kubectl> {
-        if !has_kubectl() {
-            return None;
-        }
+        require("kubectl");
         Some(Kubectl::new(cluster_of_managers(names)?))
     }
 
     /// The same as [`Kubectl::with_cluster`], also with the image `box:1`, which has a shell.
     fn with_box_image(names: &[&str]) -> Option<Kubectl> {
-        if !is_installed(BUSYBOX) {
-            return None;
-        }
+        require("busybox");
         let kubectl = Kubectl::with_cluster(names)?;
         let archive = box_archive(&kubectl.world);
         kubectl.world.pontoon("a", &["image", "import", &archive, "box:1"]).expect_ok();
         Some(kubectl)
     }
 
+    /// A command for the next server, with a deadline.
+    fn command(&self, line: &str) -> Command {
+        let command = self.world.kubectl_command(self.next_server(), &split_words(line));
+        with_deadline(&command, DEADLINE)
+    }
+
+    /// Starts a command that runs beside the test.
+    fn spawn(&self, line: &str) -> Background {
+        Background::start(self.command(line))
+    }
+
     /// Runs a command that may fail.
     fn try_run(&self, line: &str) -> CommandOutput {
-        self.world.kubectl(self.next_server(), &split_words(line))
+        CommandOutput::from(self.command(line).output().unwrap())
     }
 
     /// Runs a command that must succeed, though with warnings, and returns its output.
@@ -98,12 +104,13 @@ impl Kubectl {
     fn expect_error(&self, line: &str) -> String {
         let result = self.try_run(line);
         assert!(!result.ok, "{line} should have failed, but printed: {}", result.out);
+        assert_ne!(result.code, TIMED_OUT, "{line}: {}", result.err);
         result.err
     }
 
     /// Runs a command with this standard input.
     fn run_with_input(&self, line: &str, input: &str) -> CommandOutput {
-        run_with_input(self.world.kubectl_command(self.next_server(), &split_words(line)), input)
+        run_with_input(self.command(line), input)
     }
 
     /// Applies a manifest without warnings.
@@ -137,7 +144,8 @@ impl Kubectl {
     fn wait_for_field(&self, object: &str, path: &str, expected: &str) {
         wait_until(&format!("{path} of {object} is {expected}"), || {
             let line = format!("get {object} -o jsonpath={{{path}}}");
-            (self.try_run(&line).out == expected).then_some(())
+            let result = self.try_run(&line);
+            (result.ok && result.out == expected).then_some(())
         });
     }
 
@@ -156,22 +164,18 @@ impl Kubectl {
     /// message.
     #[track_caller]
     fn wait_for_event(&self, reason: &str, object_name: &str) -> String {
-        let line = format!(
-            "get events --field-selector=reason={reason},involvedObject.name={object_name} -o jsonpath={{.items[*].message}}"
-        );
-        wait_until(&format!("there is an event {reason} for {object_name}"), || {
+        self.wait_for_event_with(&format!("reason={reason},involvedObject.name={object_name}"))
+    }
+
+    /// Waits for an Event that matches a field selector, and returns its message.
+    #[track_caller]
+    fn wait_for_event_with(&self, fields: &str) -> String {
+        let line =
+            format!("get events --field-selector={fields} -o jsonpath={{.items[*].message}}");
+        wait_until(&format!("there is an event with {fields}"), || {
             Some(self.try_run(&line).out).filter(|out| !out.is_empty())
         })
     }
-}
-
-/// Whether the program at this path is installed; reports the skipped test otherwise.
-pub(super) fn is_installed(path: &str) -> bool {
-    let is_installed = Path::new(path).exists();
-    if !is_installed {
-        skip_or_fail(&format!("{path} is not installed"));
-    }
-    is_installed
 }
 
 /// Packs the files of the image `box:1`, busybox and its applets, into a tar file for
@@ -187,11 +191,11 @@ pub(super) fn box_archive(world: &World) -> String {
     archive.to_str().unwrap().to_owned()
 }
 
-/// Adds busybox and these applets to a root file system.
+/// Adds busybox, which must be static, and these applets to a root file system.
 pub(super) fn install_busybox(root: &Path, applets: &[&str]) {
     let programs = root.join("bin");
     std::fs::create_dir_all(&programs).unwrap();
-    std::fs::copy(BUSYBOX, programs.join("busybox")).unwrap();
+    std::fs::copy(require("busybox"), programs.join("busybox")).unwrap();
     for applet in applets {
         std::os::unix::fs::symlink("busybox", programs.join(applet)).unwrap();
     }

@@ -14,48 +14,61 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use pontoon_testing::skip_or_fail;
 use serde_json::json;
 
-use super::docker_run::docker_programs;
-use super::kubectl::{BUSYBOX, is_installed, split_words};
+use super::kubectl::clients::{DEADLINE, with_deadline};
+use super::kubectl::split_words;
+use crate::harness::{require, scenario};
 use crate::terminal::{Size, Terminal};
-use crate::world::{CommandOutput, WAIT_TIMEOUT, World, machines, run_with_input, wait_until};
+use crate::world::{CommandOutput, World, machines, run_with_input, wait_until};
 use requests::{WebAnswer, WebLoad, get};
 
 const NODES: [&str; 3] = ["a", "b", "c"];
-/// The port of the service `web` on all nodes.
-const PORT: u16 = 8080;
+/// The port of the service `web` on all nodes. None of the stacks has it.
+const PORT: u16 = 8090;
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
-#[test]
-fn the_docker_command_drives_a_cluster() {
-    let Some(swarm) = Swarm::start() else { return };
-    stacks::check(&swarm);
+scenario!(three_nodes: set_up => [
+    all_nodes_balance_a_published_port,
+    daily::the_cluster_is_described,
+    daily::a_new_container_has_a_terminal,
+    daily::a_log_is_followed_to_its_end,
+    stacks::published_stacks_run,
+    tasks_are_entered_and_resolved,
+    stacks::removed_stacks_leave_no_networks (after stacks::published_stacks_run),
+    a_deployment_is_scaled,
+    traefik::a_service_is_found_by_its_labels,
+    updates_lose_no_request,
+    nodes_are_drained_and_paused,
+    jobs::jobs_complete_and_run_by_schedule,
+    tasks_answer_after_nodes_are_lost,
+]);
+
+/// The cluster with the service `web`, which has three tasks of version 1.
+fn set_up() -> Option<Swarm> {
+    let swarm = Swarm::start()?;
     jobs::start(&swarm);
     create_web(&swarm);
-    check_published_port(&swarm);
-    daily::check(&swarm);
-    check_tasks(&swarm);
-    stacks::check_removal(&swarm);
-    check_deployment(&swarm);
-    traefik::check(&swarm);
-    let load = WebLoad::new(swarm.world.address("a"));
-    load.during(|| {
-        load.wait_for(1);
-        check_updates(&swarm);
-        check_availability(&swarm);
-        jobs::check(&swarm);
-        load.wait_for(1);
-        check_lost_nodes(&swarm, &load);
-    });
+    Some(swarm)
+}
+
+/// The versions of `docker` on this computer: the installed one, and that of Debian 11 if it is
+/// beside Consul.
+fn docker_programs() -> Vec<PathBuf> {
+    let works = |program: &PathBuf| {
+        let version = Command::new(program).arg("--version").output();
+        version.is_ok_and(|version| version.status.success())
+    };
+    let consul = std::env::var_os("PONTOON_CONSUL").map(PathBuf::from);
+    let of_debian = consul.map(|consul| consul.with_file_name("docker")).filter(works);
+    [require("docker")].into_iter().chain(of_debian).collect()
 }
 
 /// The machines, and the commands that use them.
 struct Swarm {
     world: World,
     /// Versions of `docker`, which take turns.
-    programs: &'static [PathBuf],
+    programs: Vec<PathBuf>,
     command_count: AtomicUsize,
 }
 
@@ -70,19 +83,13 @@ struct RunningTask {
 impl Swarm {
     /// Makes the cluster, with the images; `None` if the test is skipped.
     fn start() -> Option<Self> {
-        if !is_installed(BUSYBOX) {
-            return None;
-        }
+        require("busybox");
         let programs = docker_programs();
-        if programs.is_empty() {
-            skip_or_fail("`docker swarm` is not tested: docker is not installed");
-            return None;
-        }
         let swarm = Self { world: machines(&NODES)?, programs, command_count: AtomicUsize::new(0) };
         let manager = format!("{}:2377", swarm.world.address("a"));
         let created = swarm.init(&manager);
         assert!(created.contains("docker swarm join --token SWMTKN-1-"), "{created}");
-        let program = programs[0].to_str().unwrap();
+        let program = swarm.programs[0].to_str().unwrap();
         for (name, role) in [("b", "manager"), ("c", "worker")] {
             let token = swarm.docker(&format!("swarm join-token --quiet {role}"));
             // There, `docker` uses the machine's own API.
@@ -109,18 +116,16 @@ impl Swarm {
         shell.env("VARIABLES", variables.expect_ok().out);
         shell.args(["-c", r#"eval $VARIABLES; exec "$0" "$@""#]).arg(&self.programs[0]);
         shell.args(["swarm", "init", "--advertise-addr", address]);
-        run_with_input(shell, "").expect_ok().out
+        run_with_input(with_deadline(&shell, DEADLINE), "").expect_ok().out
     }
 
     /// A command of the next version of `docker`, for a machine. Some wait as long as a service
     /// does not converge, so they are ended after a while.
     fn command(&self, at: &str, words: &[&str]) -> Command {
         let count = self.command_count.fetch_add(1, Ordering::Relaxed);
-        let mut command = Command::new("timeout");
-        command.arg("--foreground").arg(WAIT_TIMEOUT.as_secs().to_string());
-        command.arg(&self.programs[count % self.programs.len()]);
+        let mut command = Command::new(&self.programs[count % self.programs.len()]);
         command.arg("--host").arg(format!("unix://{}", self.socket(at))).args(words);
-        command
+        with_deadline(&command, DEADLINE)
     }
 
     /// The path of a machine's Docker API.
@@ -186,6 +191,26 @@ impl Swarm {
         })
     }
 
+    /// Gives `web` this number of tasks, whatever earlier checks have left, and returns them.
+    #[track_caller]
+    fn scale_web(&self, count: usize) -> Vec<RunningTask> {
+        if self.tasks("web").len() != count {
+            self.docker(&format!("service scale web={count}"));
+        }
+        self.wait_for_tasks("web", count, &NODES)
+    }
+
+    /// Sends requests to `web` at machine a while `changes` runs. None may fail.
+    fn under_load(&self, changes: impl FnOnce(&WebLoad)) {
+        self.wait_for_answers("a", PORT, self.tasks("web").len(), "1");
+        let load = WebLoad::new(self.world.address("a"));
+        load.during(|| {
+            load.wait_for(1);
+            changes(&load);
+            load.wait_for(1);
+        });
+    }
+
     /// Runs a command in a task.
     fn exec(&self, task: &RunningTask, command: &str) -> CommandOutput {
         self.try_docker("a", &format!("exec {} {command}", task.container))
@@ -237,7 +262,7 @@ fn create_web(swarm: &Swarm) {
 
 /// All nodes have the port, and balance over all tasks. These see the address of the client, which
 /// is that of this computer in the machines' network.
-fn check_published_port(swarm: &Swarm) {
+fn all_nodes_balance_a_published_port(swarm: &Swarm) {
     let [first, second, third, _] = swarm.world.address("a").octets();
     for node in NODES {
         swarm.wait_for_answers(node, PORT, 3, "1");
@@ -247,9 +272,8 @@ fn check_published_port(swarm: &Swarm) {
 }
 
 /// Tasks can be entered from a manager, and their logs read, on whichever node they run.
-fn check_tasks(swarm: &Swarm) {
-    swarm.docker("service scale web=4");
-    let tasks = swarm.wait_for_tasks("web", 4, &NODES);
+fn tasks_are_entered_and_resolved(swarm: &Swarm) {
+    let tasks = swarm.scale_web(4);
     for node in NODES {
         let task = tasks.iter().find(|task| task.node == node).unwrap();
         let ended = swarm.exec(task, "sh -c 'echo $VERSION; exit 6'");
@@ -276,7 +300,7 @@ fn check_tasks(swarm: &Swarm) {
 }
 
 /// `docker service scale` changes the number of a Deployment's replicas, and leaves its sidecar.
-fn check_deployment(swarm: &Swarm) {
+fn a_deployment_is_scaled(swarm: &Swarm) {
     let labels = json!({ "app": "front" });
     let main = json!({ "name": "main", "image": "pontoon.local/hello" });
     let port = json!({ "name": "PORT", "value": "8081" });
@@ -297,8 +321,9 @@ fn check_deployment(swarm: &Swarm) {
 
 /// A rolling update of the image and the files, and the way back. The image's health check says
 /// when a task counts.
-fn check_updates(swarm: &Swarm) {
-    let check_version = |version: &str| {
+fn updates_lose_no_request(swarm: &Swarm) {
+    swarm.scale_web(4);
+    let assert_version = |version: &str| {
         swarm.wait_for_answers("b", PORT, 4, version);
         let files = "busybox cat /file /run/secrets/file";
         let content = swarm.exec(&swarm.tasks("web")[0], files).expect_ok().out;
@@ -307,43 +332,51 @@ fn check_updates(swarm: &Swarm) {
     let options = "--update-parallelism 2 --update-delay 100ms --config-rm config-1 \
                    --config-add source=config-2,target=/file --secret-rm secret-1 \
                    --secret-add source=secret-2,target=file";
-    swarm.docker(&format!("service update --quiet --image web:2 {options} web"));
-    check_version("2");
-    swarm.docker("service rollback --quiet web");
-    check_version("1");
+    swarm.under_load(|_| {
+        swarm.docker(&format!("service update --quiet --image web:2 {options} web"));
+        assert_version("2");
+        swarm.docker("service rollback --quiet web");
+        assert_version("1");
+    });
 }
 
 /// Tasks leave a drained node, and stay on a paused one, which gets no others.
-fn check_availability(swarm: &Swarm) {
+fn nodes_are_drained_and_paused(swarm: &Swarm) {
     let on_b = |tasks: Vec<RunningTask>| -> BTreeSet<RunningTask> {
         tasks.into_iter().filter(|task| task.node == "b").collect()
     };
-    swarm.docker("node update --availability drain c");
-    let before = on_b(swarm.wait_for_tasks("web", 4, &["a", "b"]));
-    swarm.docker("node update --availability active c");
-    swarm.docker("node update --availability pause b");
-    swarm.docker("service scale web=6");
-    assert_eq!(on_b(swarm.wait_for_tasks("web", 6, &NODES)), before);
-    swarm.docker("node update --availability active b");
+    swarm.scale_web(4);
+    swarm.under_load(|_| {
+        swarm.docker("node update --availability drain c");
+        let before = on_b(swarm.wait_for_tasks("web", 4, &["a", "b"]));
+        swarm.docker("node update --availability active c");
+        swarm.docker("node update --availability pause b");
+        swarm.docker("service scale web=6");
+        assert_eq!(on_b(swarm.wait_for_tasks("web", 6, &NODES)), before);
+        swarm.docker("node update --availability active b");
+    });
 }
 
 /// First the worker loses power, and then the second manager, so that nothing can be changed any
 /// more. The tasks that are left go on answering, and accept all connections. The client repeats a
 /// request only if its task is lost meanwhile.
-fn check_lost_nodes(swarm: &Swarm, load: &WebLoad) {
-    load.be_patient();
-    swarm.world.kill("c");
-    swarm.wait_for_tasks("web", 6, &["a", "b"]);
-    swarm.wait_for_output("node ls --format '{{.Hostname}} {{.Status}}'", |out| {
-        out.contains("c Down")
+fn tasks_answer_after_nodes_are_lost(swarm: &Swarm) {
+    swarm.scale_web(6);
+    swarm.under_load(|load| {
+        load.be_patient();
+        swarm.world.kill("c");
+        swarm.wait_for_tasks("web", 6, &["a", "b"]);
+        swarm.wait_for_output("node ls --format '{{.Hostname}} {{.Status}}'", |out| {
+            out.contains("c Down")
+        });
+        swarm.world.kill("b");
+        let missing_quorum = "2 managers, 1 reachable; 2 are needed for a quorum";
+        wait_until("the manager knows that the quorum is lost", || {
+            let status = swarm.world.json_or_null("a", &["status"]);
+            status["problem"].as_str()?.contains(missing_quorum).then_some(())
+        });
+        let refused = swarm.try_docker("a", "service scale --detach web=1").expect_error();
+        assert!(refused.contains(missing_quorum), "{refused}");
+        load.wait_for(20);
     });
-    swarm.world.kill("b");
-    let missing_quorum = "2 managers, 1 reachable; 2 are needed for a quorum";
-    wait_until("the manager knows that the quorum is lost", || {
-        let status = swarm.world.json_or_null("a", &["status"]);
-        status["problem"].as_str()?.contains(missing_quorum).then_some(())
-    });
-    let refused = swarm.try_docker("a", "service scale --detach web=1").expect_error();
-    assert!(refused.contains(missing_quorum), "{refused}");
-    load.wait_for(20);
 }

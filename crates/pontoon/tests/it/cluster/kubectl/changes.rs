@@ -3,8 +3,8 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use super::reads::check_reads;
-use super::{Kubectl, assert_contains};
+use super::{Kubectl, assert_contains, reads};
+use crate::harness::scenario;
 use crate::world::CommandOutput;
 
 /// The namespace `shop` with three objects.
@@ -40,20 +40,31 @@ metadata: {name: api, namespace: shop}
 spec: {selector: {app: api}, ports: [{port: 80, targetPort: http}]}
 ";
 
-#[test]
-fn kubectl_reads_and_changes_objects() {
-    let Some(kubectl) = Kubectl::with_cluster(&["a"]) else { return };
-    check_reads(&kubectl);
-    // Each check continues with the objects of the one before.
-    check_apply(&kubectl);
-    check_patch(&kubectl);
-    check_edit(&kubectl);
-    check_other_changes(&kubectl);
-    check_invalid_manifests(&kubectl);
-    check_delete(&kubectl);
+scenario!(objects: set_up => [
+    reads::discovery_lists_the_kinds,
+    reads::get_selects_and_formats,
+    reads::a_watch_begins_with_existing_pods,
+    reads::describe_knows_each_kind,
+    reads::explain_shows_schemas,
+    reads::auth_shows_users_and_permissions,
+    reads::events_and_raw_paths_are_served,
+    reads::port_forward_reaches_a_service,
+    invalid_manifests_are_refused,
+    apply_creates_and_updates,
+    all_patch_types_work (after apply_creates_and_updates),
+    edit_saves_valid_changes (after apply_creates_and_updates),
+    labels_and_annotations_change (after apply_creates_and_updates),
+    scale_set_and_expose_work (after apply_creates_and_updates),
+    delete_removes_objects_and_namespaces (after apply_creates_and_updates),
+]);
+
+fn set_up() -> Option<Kubectl> {
+    let kubectl = Kubectl::with_cluster(&["a"])?;
+    reads::create_objects(&kubectl);
+    Some(kubectl)
 }
 
-fn check_apply(kubectl: &Kubectl) {
+fn apply_creates_and_updates(kubectl: &Kubectl) {
     // kubectl prints a line such as `namespace/shop created` for each object.
     for result in ["created", "unchanged"] {
         let output = kubectl.apply(SHOP);
@@ -76,7 +87,7 @@ fn check_apply(kubectl: &Kubectl) {
     assert_contains(&kubectl.expect_error("get deploy dry"), "not found");
 }
 
-fn check_patch(kubectl: &Kubectl) {
+fn all_patch_types_work(kubectl: &Kubectl) {
     let assert_replicas = |expected: &str| {
         assert_eq!(kubectl.field("deploy api -n shop", ".spec.replicas"), expected);
     };
@@ -96,8 +107,12 @@ fn check_patch(kubectl: &Kubectl) {
     let names =
         kubectl.field("deploy api -n shop", ".spec.template.spec.containers[0].env[*].name");
     assert_eq!(names, "C B", "lists are merged by their keys");
-    let failing_test = r#"'[{"op":"test","path":"/spec/replicas","value":9}]'"#;
-    kubectl.expect_error(&format!("patch deploy api -n shop --type=json -p {failing_test}"));
+    let test = |replicas: u32| {
+        let operation = format!(r#"[{{"op":"test","path":"/spec/replicas","value":{replicas}}}]"#);
+        format!("patch deploy api -n shop --type=json -p {operation}")
+    };
+    kubectl.run(&test(1));
+    assert_contains(&kubectl.expect_error(&test(9)), "/spec/replicas");
 }
 
 /// Runs `kubectl edit` for an object with an editor that applies a sed expression.
@@ -105,12 +120,11 @@ fn edit(kubectl: &Kubectl, object: &str, expression: &str) -> CommandOutput {
     let editor = kubectl.world.machine_dir("a").join("editor");
     std::fs::write(&editor, format!("#!/bin/sh\nsed -i '{expression}' \"$1\"\n")).unwrap();
     std::fs::set_permissions(&editor, std::fs::Permissions::from_mode(0o755)).unwrap();
-    let args = ["edit", object, "-n", "shop"];
-    let mut command = kubectl.world.kubectl_command("a", &args);
+    let mut command = kubectl.command(&format!("edit {object} -n shop"));
     CommandOutput::from(command.env("KUBE_EDITOR", editor).output().unwrap())
 }
 
-fn check_edit(kubectl: &Kubectl) {
+fn edit_saves_valid_changes(kubectl: &Kubectl) {
     let result = edit(kubectl, "deploy/api", "s/replicas: 1$/replicas: 2/").expect_ok();
     assert_contains(&result.out, "edited");
     assert_eq!(kubectl.field("deploy api -n shop", ".spec.replicas"), "2");
@@ -120,8 +134,7 @@ fn check_edit(kubectl: &Kubectl) {
     assert_contains(&error, "is invalid");
 }
 
-/// `label`, `annotate`, `scale`, `set` and `expose`.
-fn check_other_changes(kubectl: &Kubectl) {
+fn labels_and_annotations_change(kubectl: &Kubectl) {
     kubectl.run("label deploy api tier=front -n shop");
     assert_contains(
         &kubectl.expect_error("label deploy api tier=back -n shop"),
@@ -134,6 +147,11 @@ fn check_other_changes(kubectl: &Kubectl) {
     kubectl.run("annotate deploy api note=hi -n shop");
     kubectl.run("annotate deploy api note- -n shop");
     assert_eq!(kubectl.field("deploy api -n shop", ".metadata.annotations.note"), "");
+    let outdated = kubectl.expect_error("label deploy api z=1 --resource-version=1 -n shop");
+    assert_contains(&outdated, "the object has been modified");
+}
+
+fn scale_set_and_expose_work(kubectl: &Kubectl) {
     kubectl.run("scale deploy api --replicas=3 -n shop");
     assert_contains(
         &kubectl.expect_error("scale deploy api --replicas=1 --current-replicas=9 -n shop"),
@@ -148,14 +166,14 @@ fn check_other_changes(kubectl: &Kubectl) {
     kubectl.run("rollout status deploy/api -n shop");
     kubectl.run("expose deploy api --name=api2 --port=81 --target-port=8080 -n shop");
     kubectl.run("wait --for=jsonpath={.subsets[0].ports[0].port}=8080 endpoints/api2 -n shop");
-    let outdated = kubectl.expect_error("label deploy api z=1 --resource-version=1 -n shop");
-    assert_contains(&outdated, "the object has been modified");
 }
 
-fn check_invalid_manifests(kubectl: &Kubectl) {
+fn invalid_manifests_are_refused(kubectl: &Kubectl) {
     let pod = |spec: &str| {
         format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: x}}\nspec: {{{spec}}}\n")
     };
+    let valid = pod("containers: [{name: a, image: b}]");
+    kubectl.run_with_input("apply --dry-run=server -f -", &valid).expect_ok();
     for (manifest, expected_error) in [
         (pod("containers: []"), "spec.containers: Required value"),
         (
@@ -192,7 +210,7 @@ fn check_invalid_manifests(kubectl: &Kubectl) {
     }
 }
 
-fn check_delete(kubectl: &Kubectl) {
+fn delete_removes_objects_and_namespaces(kubectl: &Kubectl) {
     let forced =
         kubectl.run_with_warnings("delete pods -l app=api --force --grace-period=0 -n shop");
     assert_contains(&forced, "force deleted");

@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use super::rollout::check_rolling_updates;
-use super::{Kubectl, assert_contains, is_installed};
+use super::{Kubectl, assert_contains, rollout};
 use crate::cluster::misuse::{ListenerProtocol, occupy_port};
+use crate::harness::{require, scenario};
 use crate::world::wait_until;
 
 /// A DaemonSet, which runs a pod on each node.
@@ -22,15 +22,32 @@ spec:
       containers: [{name: main, image: pontoon.local/hello}]
 ";
 
-#[test]
-fn rolling_updates_lose_no_request_and_nodes_can_be_drained() {
-    let Some(kubectl) = Kubectl::with_cluster(&["a", "b"]) else { return };
-    check_rolling_updates(&kubectl);
-    check_leases(&kubectl);
-    check_api_service(&kubectl);
+scenario!(two_nodes: set_up => [
+    rollout::updates_lose_no_request,
+    rollout::a_deployment_is_rolled_back_and_paused (after rollout::updates_lose_no_request),
+    leases_are_renewed,
+    the_api_has_a_service,
+    the_api_proxies_to_pods_and_services,
+    a_daemon_set_is_updated,
+    a_daemon_set_is_rolled_back (after a_daemon_set_is_updated),
+    nodes_are_cordoned_and_drained,
+    a_taint_evicts_pods,
+    selectors_and_requests_restrict_nodes,
+    a_host_port_belongs_to_one_pod,
+    a_pod_waits_for_a_used_host_port,
+    read_only_cgroups_make_a_node_unready,
+    a_strict_firewall_makes_a_node_unready,
+]);
+
+/// The managers a and b, with [`MONITOR`].
+fn set_up() -> Option<Kubectl> {
+    let kubectl = Kubectl::with_cluster(&["a", "b"])?;
     kubectl.apply(MONITOR);
     kubectl.run("rollout status ds/monitor");
-    check_proxies(&kubectl);
+    Some(kubectl)
+}
+
+fn a_daemon_set_is_updated(kubectl: &Kubectl) {
     // Two changes of the DaemonSet: a variable, and the annotation by which `restart` works.
     kubectl.run("set env ds/monitor X=1");
     kubectl.run("rollout status ds/monitor");
@@ -40,23 +57,17 @@ fn rolling_updates_lose_no_request_and_nodes_can_be_drained() {
         &kubectl.run("describe ds monitor"),
         "Number of Nodes Scheduled with Available Pods: 2",
     );
-    check_revisions(&kubectl);
-    check_cordon_and_drain(&kubectl);
-    check_taints(&kubectl);
-    check_scheduling(&kubectl);
-    check_host_ports(&kubectl);
-    check_firewall(&kubectl);
-    check_cgroups(&kubectl);
 }
 
 /// The API server proxies requests to pods on all nodes, and to the pods of a service. The pods
 /// respond with a description of the request.
-fn check_proxies(kubectl: &Kubectl) {
+fn the_api_proxies_to_pods_and_services(kubectl: &Kubectl) {
     let get = |path: &str| {
         let response = kubectl.run(&format!("get --raw /api/v1/namespaces/default/{path}"));
         serde_json::from_str::<serde_json::Value>(&response).unwrap()
     };
     let pods = kubectl.run("get pods -l app=monitor -o jsonpath={.items[*].metadata.name}");
+    assert_eq!(pods.split_whitespace().count(), 2, "{pods}");
     for pod in pods.split_whitespace() {
         let response = get(&format!("pods/{pod}:8080/proxy/a/b?c=d"));
         assert_eq!((&response["pod"], &response["path"]), (&pod.into(), &"/a/b?c=d".into()));
@@ -70,7 +81,7 @@ fn check_proxies(kubectl: &Kubectl) {
 
 /// The DaemonSet has three revisions: the manifest, the variable `X`, and the restart. It can be
 /// rolled back to each.
-fn check_revisions(kubectl: &Kubectl) {
+fn a_daemon_set_is_rolled_back(kubectl: &Kubectl) {
     let history = kubectl.run("rollout history ds/monitor");
     // A line begins with the number of its revision.
     for line in ["\n1 ", "\n2 ", "\n3 "] {
@@ -91,11 +102,10 @@ fn check_revisions(kubectl: &Kubectl) {
 
 /// A node whose firewall drops pods' packets is not ready and gets no new pods, but keeps those
 /// that it has.
-fn check_firewall(kubectl: &Kubectl) {
-    let nft = "/usr/sbin/nft";
-    if !is_installed(nft) {
-        return;
-    }
+fn a_strict_firewall_makes_a_node_unready(kubectl: &Kubectl) {
+    let nft = require("nft");
+    let nft = nft.to_str().unwrap();
+    run_pod_on_b(kubectl, "kept");
     let run_nft = |command: &str| {
         kubectl.world.run_inside("b", &[nft, command]).expect_ok();
     };
@@ -111,27 +121,31 @@ fn check_firewall(kubectl: &Kubectl) {
     let nodes = nodes["nodes"].as_array().unwrap();
     let node = nodes.iter().find(|node| node["name"] == "b").unwrap();
     assert!(node["status"] == "NotReady" && node["keepsPods"] == true, "{node}");
-    assert_eq!(kubectl.field("pod choosy", &format!("{ready}.status")), "True", "it runs on b");
+    assert_eq!(kubectl.field("pod kept", &format!("{ready}.status")), "True");
     run_nft("delete table inet strict");
     kubectl.wait_for_field("node b", &format!("{ready}.status"), "True");
     kubectl.wait_for_field("node b", ".spec.taints[*].effect", "");
 }
 
 /// A node whose cgroups are read-only is not ready, and recovers when they are writable.
-fn check_cgroups(kubectl: &Kubectl) {
+fn read_only_cgroups_make_a_node_unready(kubectl: &Kubectl) {
     // With cgroup v1, each controller has its own mount.
     let memory = "/sys/fs/cgroup/memory";
     let mount = if Path::new(memory).exists() { memory } else { "/sys/fs/cgroup" };
     let remount = |mode: &str| {
         let mode = format!("remount,bind,{mode}");
-        kubectl.world.run_inside("b", &["/bin/mount", "-o", &mode, mount]).expect_ok();
+        kubectl.world.run_inside("b", &["mount", "-o", &mode, mount]).expect_ok();
     };
     let ready = ".status.conditions[?(@.type==\"Ready\")]";
     remount("ro");
     kubectl.wait_for_field("node b", &format!("{ready}.reason"), "CgroupsNotReady");
     assert_contains(&kubectl.field("node b", &format!("{ready}.message")), "mount -o remount,rw");
-    // A pod that only b can run: `check_scheduling` has given b the label `disk=ssd`.
-    kubectl.run("run late --image=pontoon.local/hello --overrides={\"spec\":{\"nodeSelector\":{\"disk\":\"ssd\"}}}");
+    // The taint follows the condition, and only the taint keeps pods away.
+    let taint = r#".spec.taints[?(@.effect=="NoSchedule")].key"#;
+    wait_until("the node has a taint", || {
+        kubectl.field("node b", taint).contains("node.kubernetes.io/not-ready").then_some(())
+    });
+    kubectl.apply(&pod_on_b("late", ""));
     assert_contains(
         &kubectl.wait_for_event("FailedScheduling", "late"),
         "node.kubernetes.io/not-ready",
@@ -142,14 +156,16 @@ fn check_cgroups(kubectl: &Kubectl) {
 }
 
 /// The service `kubernetes` leads to the managers, and its address is in their certificates.
-fn check_api_service(kubectl: &Kubectl) {
+fn the_api_has_a_service(kubectl: &Kubectl) {
     // It has the first address of the service range.
     kubectl.wait_for_field("svc kubernetes", ".spec.clusterIP", "10.96.0.1");
     let managers = kubectl.field("nodes", ".items[*].status.addresses[0].address");
     kubectl.wait_for_field("endpoints kubernetes", ".subsets[0].addresses[*].ip", &managers);
     let config = kubectl.world.data_dir("a").join("admin.kubeconfig");
+    let program = require("kubectl");
+    let program = program.to_str().unwrap();
     let get_readyz = |server: &str| {
-        let args = ["kubectl", "--kubeconfig", config.to_str().unwrap(), "--server", server];
+        let args = [program, "--kubeconfig", config.to_str().unwrap(), "--server", server];
         kubectl.world.run_inside("b", &[&args[..], &["get", "--raw", "/readyz"]].concat())
     };
     wait_until("the service has a manager as endpoint", || {
@@ -158,7 +174,7 @@ fn check_api_service(kubectl: &Kubectl) {
 }
 
 /// The leader renews a Lease for every node that is alive.
-fn check_leases(kubectl: &Kubectl) {
+fn leases_are_renewed(kubectl: &Kubectl) {
     for node in ["a", "b"] {
         let described = wait_until("the node has a lease", || {
             let described = kubectl.run(&format!("describe node {node}"));
@@ -175,7 +191,7 @@ fn check_leases(kubectl: &Kubectl) {
     }
 }
 
-fn check_cordon_and_drain(kubectl: &Kubectl) {
+fn nodes_are_cordoned_and_drained(kubectl: &Kubectl) {
     kubectl.run("cordon b");
     assert_contains(&kubectl.run("get nodes"), "Ready,SchedulingDisabled");
     kubectl.run("create deployment web --image=pontoon.local/hello --replicas=2");
@@ -195,7 +211,7 @@ fn check_cordon_and_drain(kubectl: &Kubectl) {
 }
 
 /// A taint evicts the DaemonSet's pod from a node until the DaemonSet tolerates it.
-fn check_taints(kubectl: &Kubectl) {
+fn a_taint_evicts_pods(kubectl: &Kubectl) {
     kubectl.run("taint node a keep=out:NoExecute");
     kubectl.wait_for_field("pods -l app=monitor", ".items[*].spec.nodeName", "b");
     assert_contains(
@@ -211,7 +227,7 @@ fn check_taints(kubectl: &Kubectl) {
 }
 
 /// Node selectors and resource requests restrict where pods run.
-fn check_scheduling(kubectl: &Kubectl) {
+fn selectors_and_requests_restrict_nodes(kubectl: &Kubectl) {
     let pod = "
 apiVersion: v1
 kind: Pod
@@ -237,27 +253,33 @@ spec:
 }
 
 /// A pod with these ports, which may run only on b.
-fn pod_with_ports(name: &str, ports: &str) -> String {
+fn pod_on_b(name: &str, ports: &str) -> String {
     format!(
         "
 apiVersion: v1
 kind: Pod
 metadata: {{name: {name}}}
 spec:
-  nodeSelector: {{disk: ssd}}
+  nodeSelector: {{kubernetes.io/hostname: b}}
   containers: [{{name: main, image: pontoon.local/hello, ports: [{ports}]}}]
 "
     )
 }
 
+/// Starts a pod on b, and waits until it is ready.
+fn run_pod_on_b(kubectl: &Kubectl, name: &str) {
+    kubectl.apply(&pod_on_b(name, ""));
+    kubectl.run(&format!("wait --for=condition=Ready pod/{name} --timeout=60s"));
+}
+
 /// A host port belongs to one pod of a node, and port 53 does not keep other pods from using the
 /// cluster's DNS.
-fn check_host_ports(kubectl: &Kubectl) {
+fn a_host_port_belongs_to_one_pod(kubectl: &Kubectl) {
     let ports = "{containerPort: 8080, hostPort: 18080}, {containerPort: 5353, hostPort: 53}, \
                  {containerPort: 5353, hostPort: 53, protocol: UDP}";
-    kubectl.apply(&pod_with_ports("port1", ports));
+    kubectl.apply(&pod_on_b("port1", ports));
     kubectl.run("wait --for=condition=Ready pod/port1 --timeout=60s");
-    kubectl.apply(&pod_with_ports("port2", ports));
+    kubectl.apply(&pod_on_b("port2", ports));
     assert_contains(
         &kubectl.wait_for_event("FailedScheduling", "port2"),
         "1 node(s) didn't have free ports",
@@ -269,18 +291,18 @@ fn check_host_ports(kubectl: &Kubectl) {
         let result = kubectl.world.run_inside("a", &[program, "hello", "get", &url]);
         result.out.contains("\"pod\":\"port1\"").then_some(())
     });
+    run_pod_on_b(kubectl, "neighbour");
     kubectl.run("create service clusterip monitor --tcp=80:8080");
     wait_until("another pod on b finds a service by its name", || {
-        kubectl.world.responding_pod("a", "choosy", "http://monitor/").map(drop)
+        kubectl.world.responding_pod("a", "neighbour", "http://monitor/").map(drop)
     });
     kubectl.run("delete service monitor");
-    check_used_host_port(kubectl);
 }
 
 /// A pod waits for a host port that a program of the host uses.
-fn check_used_host_port(kubectl: &Kubectl) {
+fn a_pod_waits_for_a_used_host_port(kubectl: &Kubectl) {
     let occupied = occupy_port(&kubectl.world, "b", 18081, ListenerProtocol::Tcp).unwrap();
-    kubectl.apply(&pod_with_ports("port3", "{containerPort: 8080, hostPort: 18081}"));
+    kubectl.apply(&pod_on_b("port3", "{containerPort: 8080, hostPort: 18081}"));
     let message = kubectl.wait_for_event("FailedCreatePodSandBox", "port3");
     assert_contains(&message, "18081/tcp is in use by");
     drop(occupied);

@@ -1,6 +1,8 @@
-//! Failures of pods are reported, and pods recover when the cause is corrected.
+//! Failures of pods are reported, and pods recover when the cause is corrected. The image
+//! `box:1` has a shell.
 
 use super::{Kubectl, assert_contains};
+use crate::world::wait_until;
 
 /// The manifest of a pod with one container, which has these fields.
 fn pod(name: &str, container_fields: &str) -> String {
@@ -9,8 +11,17 @@ fn pod(name: &str, container_fields: &str) -> String {
     )
 }
 
-/// The image `box:1` has a shell.
-pub(super) fn check_problems(kubectl: &Kubectl) {
+/// Deletes the pods with these names, whose restarts would take time from the next checks.
+fn delete_pods(kubectl: &Kubectl, names: &str) {
+    kubectl.run_with_warnings(&format!("delete pods {names} --force --grace-period=0"));
+    kubectl.run(&format!("wait --for=delete pod {names} --timeout=60s"));
+}
+
+/// The field with the reason why a container does not run.
+const WAITING_REASON: &str = ".status.containerStatuses[0].state.waiting.reason";
+
+/// The program exits, is killed, or does not exist.
+pub(super) fn exits_are_reported(kubectl: &Kubectl) {
     let pods = [
         pod("crash", "image: 'box:1', command: [sh, -c, 'echo run; exit 3']"),
         // `tail` needs unlimited memory for this endless line.
@@ -18,10 +29,41 @@ pub(super) fn check_problems(kubectl: &Kubectl) {
             "memory",
             "image: 'box:1', command: [tail, /dev/zero], resources: {limits: {memory: 16Mi}}",
         ),
+        pod("noprogram", "image: 'box:1', command: [/nosuch]"),
+    ];
+    kubectl.apply(&pods.concat());
+    kubectl.wait_for_event("BackOff", "crash");
+    kubectl.wait_for_field("pod crash", WAITING_REASON, "CrashLoopBackOff");
+    assert_eq!(kubectl.run("logs crash -p"), "run\n");
+    let last_exit = ".status.containerStatuses[0].lastState.terminated";
+    assert_eq!(kubectl.field("pod crash", &format!("{last_exit}.exitCode")), "3");
+    kubectl.wait_for_field("pod memory", &format!("{last_exit}.reason"), "OOMKilled");
+    assert_contains(&kubectl.wait_for_event("Failed", "noprogram"), "cannot run \"/nosuch\"");
+    delete_pods(kubectl, "crash memory noprogram");
+}
+
+pub(super) fn image_errors_are_reported(kubectl: &Kubectl) {
+    let pods = [
         pod("noimage", "image: 'registry.invalid/nosuch:1'"),
         pod("badname", "image: 'Not/A/Name:'"),
         pod("never", "image: nosuch, imagePullPolicy: Never"),
-        pod("noprogram", "image: 'box:1', command: [/nosuch]"),
+    ];
+    kubectl.apply(&pods.concat());
+    assert_contains(&kubectl.wait_for_event("Failed", "noimage"), "Failed to pull image");
+    kubectl.wait_for_event("BackOff", "noimage");
+    kubectl.wait_for_field("pod noimage", WAITING_REASON, "ImagePullBackOff");
+    kubectl.wait_for_field("pod badname", WAITING_REASON, "InvalidImageName");
+    kubectl.wait_for_field("pod never", WAITING_REASON, "ErrImageNeverPull");
+    // The rest of the message depends on whether the next attempt to pull has started.
+    assert_contains(&kubectl.expect_error("logs noimage"), "is waiting to start: ");
+    // A corrected image is pulled.
+    kubectl.run("set image pod/noimage main=pontoon.local/hello");
+    kubectl.run("wait --for=condition=Ready pod/noimage --timeout=90s");
+    delete_pods(kubectl, "noimage badname never");
+}
+
+pub(super) fn configuration_errors_are_reported(kubectl: &Kubectl) {
+    let pods = [
         // The ConfigMap `settings` does not exist yet.
         pod(
             "noconfig",
@@ -35,53 +77,8 @@ pub(super) fn check_problems(kubectl: &Kubectl) {
             "asroot",
             "image: 'box:1', command: [sleep, '1000'], securityContext: {runAsNonRoot: true}",
         ),
-        // Nothing listens on port 9.
-        pod(
-            "notlive",
-            "image: pontoon.local/hello, livenessProbe: {tcpSocket: {port: 9}, periodSeconds: 1, failureThreshold: 1}",
-        ),
-        pod(
-            "notstarted",
-            "image: pontoon.local/hello, startupProbe: {httpGet: {path: /, port: 9}, periodSeconds: 1, failureThreshold: 1}",
-        ),
     ];
     kubectl.apply(&pods.concat());
-    check_exits(kubectl);
-    check_image_errors(kubectl);
-    check_configuration_errors(kubectl);
-    check_probes(kubectl);
-    kubectl.run_with_warnings("delete pods --all --force --grace-period=0");
-    kubectl.run("wait --for=delete pod --all --timeout=60s");
-}
-
-/// The field with the reason why a container does not run.
-const WAITING_REASON: &str = ".status.containerStatuses[0].state.waiting.reason";
-
-/// The program exits, is killed, or does not exist.
-fn check_exits(kubectl: &Kubectl) {
-    kubectl.wait_for_event("BackOff", "crash");
-    kubectl.wait_for_field("pod crash", WAITING_REASON, "CrashLoopBackOff");
-    assert_eq!(kubectl.run("logs crash -p"), "run\n");
-    let last_exit = ".status.containerStatuses[0].lastState.terminated";
-    assert_eq!(kubectl.field("pod crash", &format!("{last_exit}.exitCode")), "3");
-    kubectl.wait_for_field("pod memory", &format!("{last_exit}.reason"), "OOMKilled");
-    assert_contains(&kubectl.wait_for_event("Failed", "noprogram"), "cannot run \"/nosuch\"");
-}
-
-fn check_image_errors(kubectl: &Kubectl) {
-    assert_contains(&kubectl.wait_for_event("Failed", "noimage"), "Failed to pull image");
-    kubectl.wait_for_event("BackOff", "noimage");
-    kubectl.wait_for_field("pod noimage", WAITING_REASON, "ImagePullBackOff");
-    kubectl.wait_for_field("pod badname", WAITING_REASON, "InvalidImageName");
-    kubectl.wait_for_field("pod never", WAITING_REASON, "ErrImageNeverPull");
-    // The rest of the message depends on whether the next attempt to pull has started.
-    assert_contains(&kubectl.expect_error("logs noimage"), "is waiting to start: ");
-    // A corrected image is pulled.
-    kubectl.run("set image pod/noimage main=pontoon.local/hello");
-    kubectl.run("wait --for=condition=Ready pod/noimage --timeout=90s");
-}
-
-fn check_configuration_errors(kubectl: &Kubectl) {
     assert_contains(
         &kubectl.wait_for_event("Failed", "noconfig"),
         "configmap \"settings\" not found",
@@ -94,30 +91,50 @@ fn check_configuration_errors(kubectl: &Kubectl) {
     kubectl.wait_for_event("FailedMount", "nosecret");
     let error = kubectl.world.pontoon("a", &["logs", "nosecret"]).expect_error();
     assert_contains(&error, "FailedMount: ");
+    delete_pods(kubectl, "noconfig nosecret asroot");
 }
 
-fn check_probes(kubectl: &Kubectl) {
+pub(super) fn failed_probes_are_reported(kubectl: &Kubectl) {
+    let pods = [
+        // Nothing listens on port 9.
+        pod(
+            "notlive",
+            "image: pontoon.local/hello, livenessProbe: {tcpSocket: {port: 9}, periodSeconds: 1, failureThreshold: 1}",
+        ),
+        pod(
+            "notstarted",
+            "image: pontoon.local/hello, startupProbe: {httpGet: {path: /, port: 9}, periodSeconds: 1, failureThreshold: 1}",
+        ),
+    ];
+    kubectl.apply(&pods.concat());
     assert_contains(&kubectl.wait_for_event("Unhealthy", "notlive"), "Liveness probe failed");
     assert_contains(
         &kubectl.wait_for_event("Killing", "notlive"),
         "failed liveness probe, will be restarted",
     );
     assert_contains(&kubectl.wait_for_event("Unhealthy", "notstarted"), "Startup probe failed");
-    // A pod belongs to its service only while its readiness probe succeeds: as long as a file
-    // exists.
+    delete_pods(kubectl, "notlive notstarted");
+}
+
+/// A pod belongs to its service only while its readiness probe succeeds: as long as a file exists.
+pub(super) fn readiness_decides_on_endpoints(kubectl: &Kubectl) {
     kubectl.apply(&pod(
         "probed",
         "image: 'box:1', command: [sleep, '1000'], readinessProbe: {exec: {command: [cat, /tmp/ready]}, periodSeconds: 1, failureThreshold: 1}",
     ));
     kubectl.run("expose pod probed --port=80");
     assert_contains(&kubectl.wait_for_event("Unhealthy", "probed"), "Readiness probe failed");
+    let pod_ip = wait_until("the pod has an address", || {
+        Some(kubectl.field("pod probed", ".status.podIP")).filter(|ip| !ip.is_empty())
+    });
+    kubectl.wait_for_field("endpoints probed", ".subsets[*].notReadyAddresses[*].ip", &pod_ip);
     let addresses = ".subsets[*].addresses[*].ip";
     assert_eq!(kubectl.field("endpoints probed", addresses), "");
     kubectl.run("exec probed -- touch /tmp/ready");
     kubectl.run("wait --for=condition=Ready pod/probed --timeout=60s");
-    let pod_ip = kubectl.field("pod probed", ".status.podIP");
     kubectl.wait_for_field("endpoints probed", addresses, &pod_ip);
     kubectl.run("exec probed -- rm /tmp/ready");
     kubectl.run("wait --for=condition=Ready=false pod/probed --timeout=60s");
     kubectl.wait_for_field("endpoints probed", addresses, "");
+    delete_pods(kubectl, "probed");
 }

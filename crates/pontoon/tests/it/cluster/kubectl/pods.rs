@@ -2,15 +2,14 @@
 //! with pods that fail.
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
-use pontoon_testing::skip_or_fail;
-
-use super::pod_problems::check_problems;
-use super::streams::check_streams;
-use super::{Kubectl, assert_contains};
+use super::clients::{DEADLINE, with_deadline};
+use super::{Kubectl, assert_contains, pod_problems, streams};
+use crate::harness::{require, scenario};
 use crate::terminal::{Size, Terminal};
-use crate::world::{CommandOutput, program, wait_until};
+use crate::world::{program, wait_until};
 
 /// The pod `box` with the containers `main` and `bound`. The first has every kind of variable and
 /// volume; the second runs as a restricted user. `HOST` stands for a directory of the host. The
@@ -67,26 +66,49 @@ spec:
   - {name: all, projected: {sources: [{configMap: {name: conf}}, {downwardAPI: {items: [{path: labels, fieldRef: {fieldPath: metadata.labels}}]}}]}}
 ";
 
-#[test]
-fn kubectl_works_with_running_and_failing_pods() {
-    let Some(kubectl) = Kubectl::with_box_image(&["a"]) else { return };
-    let host_dir = kubectl.world.machine_dir("a").join("host");
-    kubectl.apply(&BOX.replace("HOST", host_dir.to_str().unwrap()));
+scenario!(one_node: set_up => [
+    logs_are_selected_and_limited,
+    exec_passes_streams_and_exit_codes,
+    exec_provides_a_terminal,
+    cp_copies_both_ways,
+    variables_and_volumes_are_provided,
+    volumes_of_api_objects_are_read_only,
+    any_user_listens_on_port_80,
+    limits_and_restrictions_apply,
+    streams::exec_works_over_spdy,
+    streams::port_forward_works_over_both_protocols (after any_user_listens_on_port_80),
+    streams::clients_attach_to_a_pod,
+    streams::debug_enters_a_pod_and_a_node,
+    volumes_follow_their_objects,
+    run_removes_its_pod,
+    logs_follow_a_pod_to_its_end,
+    pod_problems::exits_are_reported,
+    pod_problems::image_errors_are_reported,
+    pod_problems::configuration_errors_are_reported,
+    pod_problems::failed_probes_are_reported,
+    pod_problems::readiness_decides_on_endpoints,
+    the_daemon_is_killed_last,
+]);
+
+/// One node with [`BOX`], whose containers have written their first lines.
+fn set_up() -> Option<Kubectl> {
+    let kubectl = Kubectl::with_box_image(&["a"])?;
+    kubectl.apply(&BOX.replace("HOST", host_dir(&kubectl).to_str().unwrap()));
     kubectl.run("wait --for=condition=Ready pod/box --timeout=60s");
-    check_logs(&kubectl);
-    check_exec(&kubectl);
-    check_cp(&kubectl);
-    check_variables_and_volumes(&kubectl);
-    shell(&kubectl, "main", "echo by the pod > /host/made");
-    assert_eq!(fs::read_to_string(host_dir.join("made")).unwrap(), "by the pod\n");
-    check_limits(&kubectl);
-    check_streams(&kubectl);
-    check_live_updates(&kubectl);
-    check_deletion(&kubectl);
-    check_problems(&kubectl);
+    // Without a probe, a container is ready before its program has done anything.
+    wait_until("both containers have written their logs", || {
+        let logs = kubectl.run("logs box --all-containers");
+        (logs.contains("line 3\n") && logs.contains("other\n")).then_some(())
+    });
+    Some(kubectl)
 }
 
-fn check_logs(kubectl: &Kubectl) {
+/// The directory of the volume `host`.
+fn host_dir(kubectl: &Kubectl) -> PathBuf {
+    kubectl.world.machine_dir("a").join("host")
+}
+
+fn logs_are_selected_and_limited(kubectl: &Kubectl) {
     assert_eq!(kubectl.run("logs box -c main"), "line 1\nline 2\nline 3\n");
     assert_eq!(kubectl.run("logs box -c main --tail=1"), "line 3\n");
     assert_eq!(kubectl.run("logs box -c main --since=1h --limit-bytes=6"), "line 1");
@@ -105,7 +127,7 @@ fn check_logs(kubectl: &Kubectl) {
     assert_contains(&kubectl.expect_error("logs nosuch"), "not found");
 }
 
-fn check_exec(kubectl: &Kubectl) {
+fn exec_passes_streams_and_exit_codes(kubectl: &Kubectl) {
     assert_eq!(kubectl.run("exec box -c main -- echo hi"), "hi\n");
     let failed = kubectl.try_run("exec box -c main -- sh -c 'echo out; echo err >&2; exit 7'");
     assert_eq!((failed.out.as_str(), failed.code), ("out\n", Some(7)), "{}", failed.err);
@@ -125,38 +147,27 @@ fn check_exec(kubectl: &Kubectl) {
     let ignored =
         kubectl.run_with_input("exec -i box -c main -- echo deaf", &large_input).expect_ok();
     assert_eq!(ignored.out, "deaf\n");
-    check_terminal(kubectl);
 }
 
 /// `exec -t` provides a terminal and returns the exit code.
-fn check_terminal(kubectl: &Kubectl) {
-    let mut command_line = vec!["kubectl".to_owned()];
-    let global_options = kubectl.world.kubectl_command("a", &[]);
-    command_line.extend(global_options.get_args().map(|word| word.to_str().unwrap().to_owned()));
-    command_line
-        .push("exec -it box -c main -- sh -c 'test -t 0 && echo on a terminal; exit 3'".to_owned());
-    // kubectl itself must run on a terminal. The program `script` provides one.
-    let script =
-        Command::new("script").args(["-qec", &command_line.join(" "), "/dev/null"]).output();
-    let Ok(output) = script else {
-        return skip_or_fail("script is not installed");
-    };
-    let result = CommandOutput::from(output);
-    assert_contains(&result.out, "on a terminal");
-    assert_eq!(result.code, Some(3));
+fn exec_provides_a_terminal(kubectl: &Kubectl) {
+    let line = "exec -it box -c main -- sh -c 'test -t 0 && echo on a terminal; exit 3'";
+    let terminal = Terminal::spawn(&kubectl.command(line), Size { columns: 80, rows: 24 });
+    terminal.wait_for("on a terminal");
+    assert_eq!(terminal.exit_code(), Some(3));
     // `pontoon exec` has the same arguments and uses the same API.
     let exec = ["exec", "-it", "box", "-c", "main"];
     let mut pontoon_exec = Command::new(program());
     pontoon_exec.arg("--run-dir").arg(kubectl.world.run_dir("a")).args(exec);
     for mut command in [pontoon_exec, kubectl.world.kubectl_command("a", &exec)] {
         command.args(["--", "sh", "-c", "while busybox stty size; do sleep 0.2; done"]);
-        check_terminal_size(&command);
+        assert_terminal_size(&with_deadline(&command, DEADLINE));
     }
 }
 
 /// Runs a command in a container that prints the size of its terminal again and again, rows first.
 /// It must always be the size of the user's terminal, and Ctrl-C must end the program.
-fn check_terminal_size(command: &Command) {
+fn assert_terminal_size(command: &Command) {
     let terminal = Terminal::spawn(command, Size { columns: 77, rows: 33 });
     terminal.wait_for("33 77");
     terminal.resize(Size { columns: 101, rows: 44 });
@@ -167,7 +178,7 @@ fn check_terminal_size(command: &Command) {
     assert_eq!(terminal.exit_code(), ended_by_sigint);
 }
 
-fn check_cp(kubectl: &Kubectl) {
+fn cp_copies_both_ways(kubectl: &Kubectl) {
     let dir = kubectl.world.machine_dir("a");
     let (source, copy) = (dir.join("there"), dir.join("back"));
     fs::write(&source, "some text").unwrap();
@@ -188,7 +199,7 @@ fn shell(kubectl: &Kubectl, container: &str, line: &str) -> String {
 }
 
 /// The pod has the variables and volumes of its manifest, [`BOX`].
-fn check_variables_and_volumes(kubectl: &Kubectl) {
+fn variables_and_volumes_are_provided(kubectl: &Kubectl) {
     let (main, bound) =
         (|line: &str| shell(kubectl, "main", line), |line: &str| shell(kubectl, "bound", line));
     let variables = main("echo $COLOR $PW $NODE $MEMORY $BOTH $all_color $pw");
@@ -197,45 +208,68 @@ fn check_variables_and_volumes(kubectl: &Kubectl) {
     assert_eq!(main("cat /data/first /conf/file.txt"), "made\nhello");
     assert_contains(&main("cat /all/labels"), "app=\"box\"");
     assert_contains(&main("cat /etc/hosts /etc/resolv.conf"), "default.svc.cluster.local");
-    assert_contains(&main("head -n 1 /etc/hosts"), "# Kubernetes-managed hosts file.");
+    assert_contains(&main("busybox head -n 1 /etc/hosts"), "# Kubernetes-managed hosts file.");
     // Both containers have the group 2000 (`fsGroup`), to which the files of the volume belong.
     main("umask 027; echo in memory > /memory/file");
     assert_eq!(bound("cat /memory/file"), "in memory\n");
-    // Volumes with the files of API objects are read-only, even if the mount does not ask for it.
+    main("echo by the pod > /host/made");
+    assert_eq!(fs::read_to_string(host_dir(kubectl).join("made")).unwrap(), "by the pod\n");
+}
+
+/// They are read-only even if the mount does not ask for it.
+fn volumes_of_api_objects_are_read_only(kubectl: &Kubectl) {
+    let write = |file: &str| format!("exec box -c main -- sh -c 'echo new > {file}'");
+    kubectl.run(&write("/data/writable"));
     for file in ["/sec/pw", "/conf/color", "/all/labels"] {
-        assert_eq!(main(&format!("echo no > {file} || echo kept")), "kept\n", "{file}");
+        assert_contains(&kubectl.expect_error(&write(file)), "Read-only file system");
     }
 }
 
+/// The server keeps running.
+fn any_user_listens_on_port_80(kubectl: &Kubectl) {
+    assert_eq!(shell(kubectl, "bound", "busybox httpd -p 80 -h /data && echo serves"), "serves\n");
+}
+
 /// The resource limits and security settings of the pod's containers.
-fn check_limits(kubectl: &Kubectl) {
+fn limits_and_restrictions_apply(kubectl: &Kubectl) {
     let (main, bound) =
         (|line: &str| shell(kubectl, "main", line), |line: &str| shell(kubectl, "bound", line));
-    // All users may listen on port 80, and ping.
-    assert_eq!(bound("busybox httpd -p 80 -h /data && echo serves"), "serves\n");
+    // All users may ping.
     assert_eq!(bound("cat /proc/sys/net/ipv4/ping_group_range"), "0\t2147483647\n");
     // As in Kubernetes, a container without a memory request is killed early when memory runs out.
     assert_eq!(bound("cat /proc/1/oom_score_adj; ulimit -n"), "999\n1024\n");
-    // The daemon, which the machine's first process has started, is killed last.
-    let script = "cat /proc/$(pgrep -P 1 -f 'pontoon daemon')/oom_score_adj";
-    let score = kubectl.world.run_inside("a", &["sh", "-c", script]).expect_ok();
-    let log = fs::read_to_string(kubectl.world.machine_dir("a").join("machine.log")).unwrap();
-    // Some virtual machines let not even root lower a score.
-    let is_refused = log.contains("failed to lower the OOM score");
-    assert_eq!(score.out, if is_refused { "0\n" } else { "-999\n" });
     // The file of cgroup v2, or that of v1.
     let print_memory_limit =
         "cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes 2>/dev/null";
     assert_contains(&main(print_memory_limit), "67108864");
-    assert_eq!(bound("id -u; touch /x || echo cannot"), "1000\ncannot\n");
+    assert_eq!(bound("id -u"), "1000\n");
+    // The reason matters: this user could not write to a writable root directory either.
+    kubectl.run("exec box -c bound -- touch /data/x");
+    assert_contains(
+        &kubectl.expect_error("exec box -c bound -- touch /x"),
+        "Read-only file system",
+    );
     assert_contains(&bound("cat /proc/1/status"), "CapEff:\t0000000000000000");
     assert_contains(&bound("cat /proc/1/status"), "NoNewPrivs:\t1");
     let seccomp_filter = "Seccomp:\t2";
     assert_contains(&main("cat /proc/1/status"), seccomp_filter);
 }
 
+/// When memory runs out, the kernel kills containers first.
+fn the_daemon_is_killed_last(kubectl: &Kubectl) {
+    let pgrep = require("pgrep");
+    // The machine's first process has started the daemon.
+    let script = r#"cat /proc/$("$0" -P 1 -f 'pontoon daemon')/oom_score_adj"#;
+    let score =
+        kubectl.world.run_inside("a", &["sh", "-c", script, pgrep.to_str().unwrap()]).expect_ok();
+    let log = fs::read_to_string(kubectl.world.machine_dir("a").join("machine.log")).unwrap();
+    // Some virtual machines let not even root lower a score.
+    let is_refused = log.contains("failed to lower the OOM score");
+    assert_eq!(score.out, if is_refused { "0\n" } else { "-999\n" });
+}
+
 /// Changes of a ConfigMap, a Secret and labels reach the volumes of the running pod.
-fn check_live_updates(kubectl: &Kubectl) {
+fn volumes_follow_their_objects(kubectl: &Kubectl) {
     kubectl.run(r#"patch cm conf -p '{"data":{"color":"blue"}}'"#);
     kubectl.run(r#"patch secret sec -p '{"stringData":{"pw":"new"}}'"#);
     kubectl.run("label pod box extra=1");
@@ -252,16 +286,18 @@ fn check_live_updates(kubectl: &Kubectl) {
     }
 }
 
-/// `logs -f` shows what a deleted pod prints until its end, and `run --rm` deletes the pod itself.
-fn check_deletion(kubectl: &Kubectl) {
-    let log = std::thread::scope(|scope| {
-        let log = scope.spawn(|| kubectl.run("logs -f box -c main"));
-        kubectl.run("delete pod box");
-        log.join().unwrap()
-    });
-    assert_contains(&log, "line 1");
+/// `logs -f` shows what a deleted pod prints until its end.
+fn logs_follow_a_pod_to_its_end(kubectl: &Kubectl) {
+    let mut following = kubectl.spawn("logs -f box -c main");
+    assert_eq!(following.next_line(), "line 1\n");
+    kubectl.run("delete pod box");
+    let log = following.wait().expect_ok();
+    assert_eq!(log.err, "");
     // The container prints this after a SIGTERM.
-    assert_contains(&log, "bye");
+    assert_contains(&log.out, "bye");
+}
+
+fn run_removes_its_pod(kubectl: &Kubectl) {
     // An attached client gets no earlier output, so the program waits for its input.
     let line = "run once --image=box:1 --restart=Never --rm -i -- cat";
     let once = kubectl.run_with_input(line, "out\n").expect_ok();

@@ -1,15 +1,18 @@
 //! A registry that requires a password: only pods with the pull secret can pull images from it.
 
 use std::fs;
+use std::net::TcpStream;
 use std::path::Path;
+use std::process::Child;
 
 use serde_json::Value;
 
-use super::{BUSYBOX, Kubectl, assert_contains, is_installed};
-use crate::world::{CommandOutput, has_kubectl, machines_with_variable, text, wait_until};
+use super::{Kubectl, assert_contains};
+use crate::harness::{require, scenario};
+use crate::world::{CommandOutput, World, in_network, machines_with_variable, text, wait_until};
 
 /// The program of the registry, from Debian's package of this name. It runs inside the machine.
-const REGISTRY_PROGRAM: &str = "/usr/bin/docker-registry";
+const REGISTRY_PROGRAM: &str = "docker-registry";
 const REGISTRY_ADDRESS: &str = "127.0.0.1:5000";
 /// The image in the registry.
 const IMAGE: &str = "127.0.0.1:5000/team/box:1";
@@ -68,11 +71,46 @@ fn fill_registry(registry_dir: &Path, image_store: &Path, manifest_digest: &str)
     write_link(&format!("_manifests/tags/1/index/sha256/{manifest_hex}"), manifest_digest);
 }
 
-/// A single-node cluster that may use the registry over plain HTTP, and the registry's files with
-/// [`IMAGE`]. The registry is not started yet. `None` if the test is skipped.
-fn cluster_with_registry() -> Option<Kubectl> {
-    if !has_kubectl() || !is_installed(REGISTRY_PROGRAM) || !is_installed(BUSYBOX) {
-        return None;
+scenario!(registry: set_up => [
+    a_manual_pull_needs_the_password,
+    a_pod_needs_a_pull_secret,
+    a_service_account_provides_the_secret (after a_pod_needs_a_pull_secret),
+    plain_http_stays_allowed_after_a_restart,
+]);
+
+/// A single-node cluster that may use its registry over plain HTTP.
+struct Cluster {
+    registry: Registry,
+    kubectl: Kubectl,
+}
+
+/// The process of the registry, which has [`IMAGE`].
+struct Registry(Child);
+
+impl Registry {
+    /// Starts it, and waits until it listens.
+    fn start(world: &World) -> Self {
+        let (program, config) =
+            (require(REGISTRY_PROGRAM), world.machine_dir("a").join("registry.yml"));
+        let serve = [program.to_str().unwrap(), "serve", config.to_str().unwrap()];
+        let registry = Self(world.spawn_inside("a", &serve));
+        wait_until("the registry listens", || {
+            in_network(world.pid("a"), || TcpStream::connect(REGISTRY_ADDRESS).ok())
+        });
+        registry
+    }
+}
+
+impl Drop for Registry {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
+fn set_up() -> Option<Cluster> {
+    for program in ["kubectl", "busybox", REGISTRY_PROGRAM] {
+        require(program);
     }
     let world = machines_with_variable(&["a"], "PONTOON_INSECURE_REGISTRY", REGISTRY_ADDRESS)?;
     world.pontoon("a", &["init"]).expect_ok();
@@ -92,32 +130,17 @@ fn cluster_with_registry() -> Option<Kubectl> {
         dir.display()
     );
     fs::write(dir.join("registry.yml"), config).unwrap();
-    Some(kubectl)
+    Some(Cluster { registry: Registry::start(&kubectl.world), kubectl })
 }
 
-#[test]
-fn private_images_require_a_pull_secret() {
-    let Some(kubectl) = cluster_with_registry() else { return };
-    let config = kubectl.world.machine_dir("a").join("registry.yml");
-    let start_registry =
-        || kubectl.world.spawn_inside("a", &[REGISTRY_PROGRAM, "serve", config.to_str().unwrap()]);
-    let mut registry = start_registry();
-    check_manual_pull(&kubectl);
-    check_pull_secret(&kubectl);
-    check_service_account(&kubectl);
+/// The option `--insecure-registry` still applies after a restart of the machine.
+fn plain_http_stays_allowed_after_a_restart(Cluster { kubectl, registry }: &mut Cluster) {
     kubectl.run_with_warnings("delete pods --all --force --grace-period=0");
-    registry.kill().ok();
-    registry.wait().unwrap();
-    // The option `--insecure-registry`, which allows plain HTTP, still applies after a restart of
-    // the machine.
     kubectl.world.pontoon_on_host(&["machine", "stop", "a"]).expect_ok();
     kubectl.world.start("a");
-    let mut registry = start_registry();
-    wait_until("an image can be pulled over plain HTTP", || {
-        pull(&kubectl, "open sesame\n").ok.then_some(())
-    });
-    registry.kill().ok();
-    registry.wait().unwrap();
+    *registry = Registry::start(&kubectl.world);
+    kubectl.world.wait_for_nodes("a", 1);
+    pull(kubectl, "open sesame\n").expect_ok();
 }
 
 /// Pulls the image with `pontoon image pull`, as the user `me`. The line with the password is the
@@ -129,11 +152,9 @@ fn pull(kubectl: &Kubectl, password_line: &str) -> CommandOutput {
 
 /// `pontoon image pull` with a wrong password, without credentials, without a password, and with
 /// the right one. Removes the image again.
-fn check_manual_pull(kubectl: &Kubectl) {
-    // Until the registry listens, there is another error.
-    let pull_error = wait_until("the registry responds", || {
-        Some(pull(kubectl, "wrong\n").expect_error()).filter(|error| error.contains("denies"))
-    });
+fn a_manual_pull_needs_the_password(Cluster { kubectl, .. }: &Cluster) {
+    let pull_error = pull(kubectl, "wrong\n").expect_error();
+    assert_contains(&pull_error, "denies");
     assert_contains(&pull_error, "asked as \"me\"");
     assert_contains(
         &kubectl.world.pontoon("a", &["image", "pull", IMAGE]).expect_error(),
@@ -147,7 +168,7 @@ fn check_manual_pull(kubectl: &Kubectl) {
 }
 
 /// A pod pulls the image with the secret `key`, which is created after the first attempt.
-fn check_pull_secret(kubectl: &Kubectl) {
+fn a_pod_needs_a_pull_secret(Cluster { kubectl, .. }: &Cluster) {
     kubectl.apply(&pod("without-secret", "IfNotPresent"));
     assert_contains(
         &kubectl.wait_for_event("Failed", "without-secret"),
@@ -170,7 +191,7 @@ fn check_pull_secret(kubectl: &Kubectl) {
 }
 
 /// New pods get the pull secret of their service account.
-fn check_service_account(kubectl: &Kubectl) {
+fn a_service_account_provides_the_secret(Cluster { kubectl, .. }: &Cluster) {
     kubectl.run(r#"patch serviceaccount default -p '{"imagePullSecrets":[{"name":"key"}]}'"#);
     kubectl.apply(&pod("new", "Always"));
     assert_eq!(kubectl.field("pod new", ".spec.imagePullSecrets[0].name"), "key");

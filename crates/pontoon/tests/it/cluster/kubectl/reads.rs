@@ -3,12 +3,23 @@
 use super::streams::{StreamProtocol, get_by_port_forward};
 use super::{Kubectl, assert_contains};
 
-pub(super) fn check_reads(kubectl: &Kubectl) {
+/// Creates what all checks read, and waits for what the controllers add to it.
+pub(super) fn create_objects(kubectl: &Kubectl) {
     kubectl.run("create deployment web --image=pontoon.local/hello --replicas=2 --port=8080");
     kubectl.run("expose deployment web --port=80 --target-port=8080");
     kubectl.run("rollout status deployment web");
     kubectl.run("create configmap conf --from-literal=color=red");
     kubectl.run("create secret generic sec --from-literal=pw=s3cret");
+    kubectl.wait_for_field("endpoints web", ".subsets[0].ports[0].port", "8080");
+    kubectl.wait_for_field("endpointslices -l app=web", ".items[0].ports[0].port", "8080");
+    kubectl.wait_for_event("ScalingReplicaSet", "web");
+    let pod = kubectl.field("pods", ".items[0].metadata.name");
+    for reason in ["Scheduled", "Started"] {
+        kubectl.wait_for_event(reason, &pod);
+    }
+}
+
+pub(super) fn discovery_lists_the_kinds(kubectl: &Kubectl) {
     assert_contains(&kubectl.run("version"), "Server Version: v1.32");
     let resources = kubectl.run("api-resources");
     for kind in [
@@ -29,12 +40,9 @@ pub(super) fn check_reads(kubectl: &Kubectl) {
     ] {
         assert_contains(&resources, kind);
     }
-    check_get(kubectl);
-    check_describe(kubectl);
-    check_other_reads(kubectl);
 }
 
-fn check_get(kubectl: &Kubectl) {
+pub(super) fn get_selects_and_formats(kubectl: &Kubectl) {
     // The first node has the first /24 of the pods' addresses.
     let pod_ip_prefix = "10.244.0.";
     assert_contains(&kubectl.run("get deployments"), "2/2");
@@ -55,9 +63,6 @@ fn check_get(kubectl: &Kubectl) {
         &kubectl.run("get deploy,rs,svc,endpoints,endpointslices -l app=web"),
         "service/web",
     );
-    // The timeout ends the watch, which shows the existing pods first.
-    let watched = kubectl.run("get pods -w --request-timeout=1s");
-    assert_eq!(watched.lines().count(), 3, "the headings and two pods: {watched}");
     assert_contains(&kubectl.expect_error("get pod nosuch"), "pods \"nosuch\" not found");
     assert_contains(&kubectl.expect_error("get nosuch"), "doesn't have a resource type");
     assert_contains(
@@ -66,8 +71,20 @@ fn check_get(kubectl: &Kubectl) {
     );
 }
 
+pub(super) fn a_watch_begins_with_existing_pods(kubectl: &Kubectl) {
+    let mut watch = kubectl.spawn("get pods -w");
+    for start in ["NAME", "web-", "web-"] {
+        let line = watch.next_line();
+        assert!(line.starts_with(start), "{line}");
+    }
+    // The server ends this watch. `--request-timeout` would also end the requests of a slow client.
+    let path = "/api/v1/namespaces/default/pods?watch=true&timeoutSeconds=1";
+    let events = kubectl.run(&format!("get --raw {path}"));
+    assert_eq!(events.lines().count(), 2, "one for each pod: {events}");
+}
+
 /// The description of each kind contains what is particular to it.
-fn check_describe(kubectl: &Kubectl) {
+pub(super) fn describe_knows_each_kind(kubectl: &Kubectl) {
     for (object, expected) in [
         ("node a", "control-plane"),
         ("namespace default", "Active"),
@@ -86,21 +103,30 @@ fn check_describe(kubectl: &Kubectl) {
     }
 }
 
-/// Schemas, permissions, events and raw paths; and the error for the Metrics API, which is not
-/// served.
-fn check_other_reads(kubectl: &Kubectl) {
+pub(super) fn explain_shows_schemas(kubectl: &Kubectl) {
     assert_contains(&kubectl.run("explain deployment.spec.replicas"), "Number of desired pods");
     assert_contains(&kubectl.run("explain pod.spec.containers.livenessProbe"), "failureThreshold");
+}
+
+pub(super) fn auth_shows_users_and_permissions(kubectl: &Kubectl) {
     assert_contains(&kubectl.run("auth whoami"), "admin");
     assert_eq!(kubectl.run("auth can-i create pods"), "yes\n");
     assert_contains(&kubectl.run("auth whoami --as=eve"), "eve");
+    kubectl.run("get pods");
     assert_contains(&kubectl.expect_error("get pods --as=eve"), "cannot list resource \"pods\"");
+}
+
+/// A node has metrics, but the Metrics API is not served.
+pub(super) fn events_and_raw_paths_are_served(kubectl: &Kubectl) {
     assert_contains(&kubectl.run("events --for deployment/web"), "ScalingReplicaSet");
     assert_eq!(kubectl.run("get --raw /readyz"), "ok");
     let metrics = kubectl.run("get --raw /api/v1/nodes/a/proxy/metrics/resource");
     let of_web = r#"memory_working_set_bytes{container="hello",namespace="default",pod="web-"#;
     assert_contains(&metrics, of_web);
     assert_contains(&kubectl.expect_error("top nodes"), "Metrics API not available");
+}
+
+pub(super) fn port_forward_reaches_a_service(kubectl: &Kubectl) {
     let response = get_by_port_forward(kubectl, "service/web :80", "/x", StreamProtocol::WebSocket);
     assert_contains(&response, r#""path":"/x""#);
 }

@@ -42,39 +42,38 @@ spec:
     resources: {limits: {cpu: 200m}}
 ";
 
-/// Removes the Deployment and the client at the end.
-pub(super) fn check_rolling_updates(kubectl: &Kubectl) {
+pub(super) fn updates_lose_no_request(kubectl: &Kubectl) {
     kubectl.apply(FRONT);
     kubectl.run("rollout status deploy/front");
     kubectl.apply(CLIENT);
-    wait_until("the service responds", || has_responses(kubectl, 1));
+    wait_until("the service responds", || response_count(kubectl).filter(|count| *count > 0));
     kubectl.run("rollout restart deploy/front");
     kubectl.run("rollout status deploy/front");
     kubectl.run("set env deploy/front X=1");
     kubectl.run("rollout status deploy/front");
     kubectl.run("scale deploy/front --replicas=1");
     kubectl.run("wait --for=jsonpath={.status.replicas}=1 deploy/front --timeout=60s");
-    wait_until("the service still responds", || has_responses(kubectl, 50));
+    let before = response_count(kubectl).expect("the client has a log");
+    wait_until("the service still responds", || {
+        response_count(kubectl).filter(|count| *count >= before + 50)
+    });
     let log = kubectl.run("logs client --tail=-1");
     let is_error = |line: &&str| line.starts_with("error");
     // The client may have been faster than the service at first.
     let errors: Vec<&str> = log.lines().skip_while(is_error).filter(is_error).collect();
     assert!(errors.is_empty(), "{errors:?}");
     kubectl.run("delete pod client");
-    check_revisions(kubectl);
-    kubectl.run("delete deploy,svc front");
 }
 
-/// `Some` when the client pod has got at least this number of responses.
-fn has_responses(kubectl: &Kubectl, count_min: usize) -> Option<()> {
-    let log = kubectl.try_run("logs client").out;
-    (log.lines().filter(|line| line.contains("\"pod\":\"front-")).count() >= count_min)
-        .then_some(())
+/// The number of responses that the client pod has got. `None` until it has a log.
+fn response_count(kubectl: &Kubectl) -> Option<usize> {
+    let log = kubectl.try_run("logs client");
+    log.ok.then(|| log.out.lines().filter(|line| line.contains("\"pod\":\"front-")).count())
 }
 
 /// The Deployment has three revisions: the manifest, the restart, and the change `X=1`. It can be
 /// rolled back, and paused.
-fn check_revisions(kubectl: &Kubectl) {
+pub(super) fn a_deployment_is_rolled_back_and_paused(kubectl: &Kubectl) {
     let value_of_x =
         || kubectl.field("deploy front", ".spec.template.spec.containers[0].env[*].value");
     let history = kubectl.run("rollout history deploy/front");
@@ -96,4 +95,5 @@ fn check_revisions(kubectl: &Kubectl) {
     kubectl.run("rollout status deploy/front");
     let values_in_pods = kubectl.run("get pods -l app=front --field-selector=status.phase=Running -o jsonpath={.items[*].spec.containers[0].env[0].value}");
     assert_contains(&values_in_pods, "2");
+    kubectl.run("delete deploy,svc front");
 }

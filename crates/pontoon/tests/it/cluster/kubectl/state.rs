@@ -8,45 +8,52 @@ mod queue;
 mod sets;
 
 use super::Kubectl;
-use crate::world::{cluster_of_managers, has_kubectl, wait_until};
-use blog::Blog;
-use sets::Sets;
+use crate::harness::scenario;
+use crate::world::wait_until;
 
 /// The manager that gets all commands, and never fails.
 const SERVER: &str = "c";
 
-/// A cluster of the managers a, b and c. `None` if the test is skipped.
-fn cluster() -> Option<Kubectl> {
-    if !has_kubectl() {
-        return None;
-    }
-    Some(Kubectl::with_servers(cluster_of_managers(&["a", "b", SERVER])?, &[SERVER]))
+scenario!(three_managers: set_up => [
+    blog::a_volume_survives_a_restart_and_grows,
+    blog::a_volume_is_backed_up_moved_and_restored,
+    blog::copies_are_scheduled (after blog::a_volume_is_backed_up_moved_and_restored),
+    queue::workers_do_each_task_once,
+    by_hand::volumes_are_bound_and_retained,
+    sets::an_ordinal_keeps_its_data,
+    blog::a_scheduled_copy_is_made (after blog::copies_are_scheduled),
+    a_power_loss_keeps_copied_data (after blog::a_scheduled_copy_is_made),
+    a_partition_starts_no_ordinal_twice,
+    blog::a_cron_job_saves_the_posts,
+    blog::a_claim_outlives_its_pods,
+    sets::claims_are_deleted_with_their_set (after blog::a_claim_outlives_its_pods),
+    nothing_stays_terminating (after sets::claims_are_deleted_with_their_set),
+]);
+
+/// The managers a, b and c, with the blog and the StatefulSets.
+fn set_up() -> Option<Kubectl> {
+    let world = Kubectl::with_cluster(&["a", "b", SERVER])?.world;
+    let kubectl = Kubectl::with_servers(world, &[SERVER]);
+    blog::start(&kubectl);
+    sets::start(&kubectl);
+    Some(kubectl)
 }
 
-#[test]
-fn volumes_jobs_and_stateful_sets_survive_moves_a_power_loss_and_a_partition() {
-    let Some(kubectl) = cluster() else { return };
-    let blog = Blog::start(&kubectl);
-    let sets = Sets::start(&kubectl);
-    blog.check_volume();
-    blog.check_backup_and_move();
-    // The leader looks for due copies twice a minute. Meanwhile there is other work.
-    blog.schedule_copies();
-    queue::check(&kubectl);
-    by_hand::check(&kubectl);
-    sets.check_scaling();
-    blog.check_copies();
-
+fn a_power_loss_keeps_copied_data(kubectl: &Kubectl) {
     // It has the database, and leads the managers, unless another one was faster.
     kubectl.world.kill("a");
     // This also declares that the node is off.
-    blog.restore_lost_volume();
-    sets.check_lost_node("a");
-    sets.check_partition("b");
+    blog::restore_lost_volume(kubectl);
+    sets::bring_back_lost_node(kubectl, "a");
+}
 
-    blog.check_nightly_backup();
-    blog.check_removal();
-    sets.check_removal();
+fn a_partition_starts_no_ordinal_twice(kubectl: &Kubectl) {
+    let posts = blog::posts(kubectl);
+    sets::partition_and_reconnect(kubectl, "b");
+    assert_eq!(blog::posts(kubectl), posts);
+}
+
+fn nothing_stays_terminating(kubectl: &Kubectl) {
     wait_until("nothing is terminating", || {
         let deletions =
             "get pods,jobs,pvc,pv,deploy,sts -A -o jsonpath={.items[*].metadata.deletionTimestamp}";

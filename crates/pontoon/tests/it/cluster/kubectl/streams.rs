@@ -1,11 +1,12 @@
 //! kubectl connected to running pods: `exec` over SPDY, `attach`, `port-forward` and `debug`.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use super::{Kubectl, assert_contains, split_words};
-use crate::world::{run_with_input, wait_until};
+use super::clients::Background;
+use super::{Kubectl, assert_contains};
+use crate::world::{WAIT_TIMEOUT, run_with_input, wait_until};
 
 /// How kubectl connects. Before version 1.31 it uses SPDY.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -25,7 +26,7 @@ spec:
 ";
 
 fn command(kubectl: &Kubectl, line: &str, protocol: StreamProtocol) -> Command {
-    let mut command = kubectl.world.kubectl_command("a", &split_words(line));
+    let mut command = kubectl.command(line);
     let uses_websockets = (protocol == StreamProtocol::WebSocket).to_string();
     command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", &uses_websockets);
     command.env("KUBECTL_PORT_FORWARD_WEBSOCKETS", &uses_websockets);
@@ -40,25 +41,20 @@ pub(super) fn get_by_port_forward(
     protocol: StreamProtocol,
 ) -> String {
     let line = format!("port-forward --address=127.0.0.1 {target}");
-    let mut forwarding = command(kubectl, &line, protocol).stdout(Stdio::piped()).spawn().unwrap();
-    // The output stays open, since kubectl prints more than this line:
+    let mut forwarding = Background::start(command(kubectl, &line, protocol));
     // `Forwarding from 127.0.0.1:41234 -> 80`
-    let mut output = BufReader::new(forwarding.stdout.take().unwrap());
-    let mut first_line = String::new();
-    output.read_line(&mut first_line).unwrap();
+    let first_line = forwarding.next_line();
     let address = first_line.split(' ').nth(2).expect("kubectl prints the address");
     let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let request = format!("GET {path} HTTP/1.0\r\nhost: {address}\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
-    forwarding.kill().unwrap();
-    forwarding.wait().unwrap();
     response
 }
 
-/// Needs the pod `box`, whose container `bound` serves the volume `data` on port 80.
-pub(super) fn check_streams(kubectl: &Kubectl) {
+pub(super) fn exec_works_over_spdy(kubectl: &Kubectl) {
     // Far more than a window of SPDY.
     let input: String = (0..100_000).map(|n| format!("{n}\n")).collect();
     let cat = command(kubectl, "exec -i box -c main -- cat", StreamProtocol::Spdy);
@@ -66,15 +62,17 @@ pub(super) fn check_streams(kubectl: &Kubectl) {
     assert!(echoed.out == input, "{} bytes of {}", echoed.out.len(), input.len());
     let failing = command(kubectl, "exec box -c main -- sh -c 'exit 7'", StreamProtocol::Spdy);
     assert_eq!(run_with_input(failing, "").code, Some(7));
+}
+
+/// Needs the server in the container `bound`, which has the volume `data` on port 80.
+pub(super) fn port_forward_works_over_both_protocols(kubectl: &Kubectl) {
     for protocol in [StreamProtocol::WebSocket, StreamProtocol::Spdy] {
         let response = get_by_port_forward(kubectl, "box :80", "/first", protocol);
         assert!(response.ends_with("\r\n\r\nmade\n"), "{protocol:?}: {response}");
     }
-    check_attach(kubectl);
-    check_debug(kubectl);
 }
 
-fn check_attach(kubectl: &Kubectl) {
+pub(super) fn clients_attach_to_a_pod(kubectl: &Kubectl) {
     // `kubectl run` sets `stdinOnce`: the program sees the end of the input.
     let line = "run fed --image=box:1 --restart=Never --rm -i -- cat";
     let fed = kubectl.run_with_input(line, "to the pod\n").expect_ok();
@@ -82,23 +80,17 @@ fn check_attach(kubectl: &Kubectl) {
     // Without it the input stays open for the next client, and all clients get the output.
     kubectl.apply(SHARED);
     kubectl.run("wait --for=condition=Ready pod/shared --timeout=60s");
-    let mut reading = command(kubectl, "attach -q shared", StreamProtocol::Spdy)
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let output = BufReader::new(reading.stdout.take().unwrap());
-    let first_line = std::thread::spawn(move || output.lines().next());
+    let mut reading = Background::start(command(kubectl, "attach -q shared", StreamProtocol::Spdy));
+    let first_line = std::thread::spawn(move || reading.next_line());
     wait_until("a client gets the response to the input of another", || {
         kubectl.run_with_input("attach -q -i shared", "tick\n").expect_ok();
         first_line.is_finished().then_some(())
     });
-    assert_eq!(first_line.join().unwrap().unwrap().unwrap(), "tick");
-    reading.kill().unwrap();
-    reading.wait().unwrap();
+    assert_eq!(first_line.join().unwrap(), "tick\n");
     kubectl.run("delete pod shared");
 }
 
-fn check_debug(kubectl: &Kubectl) {
+pub(super) fn debug_enters_a_pod_and_a_node(kubectl: &Kubectl) {
     let options = "--image=box:1 --profile=general --attach=false --quiet";
     // The first process of the target has `bye` in its arguments.
     let find_target = "sh -c 'busybox grep -q by[e] /proc/1/cmdline && echo joined'";

@@ -1,16 +1,16 @@
 //! Commands of every day that the other checks leave out.
 
 use super::Swarm;
+use crate::cluster::kubectl::clients::Background;
 use crate::terminal::{Size, Terminal};
 
-/// Runs them on the first manager, while the service `web` is there.
-pub(super) fn check(swarm: &Swarm) {
+pub(super) fn the_cluster_is_described(swarm: &Swarm) {
     assert_eq!(swarm.docker("info --format '{{.Swarm.Nodes}} {{.Swarm.Managers}}'"), "3 2\n");
-    for _ in swarm.programs {
-        let warnings = swarm.try_docker("a", "info").err;
+    for _ in &swarm.programs {
+        let warnings = swarm.try_docker("a", "info").expect_ok().err;
         assert!(!warnings.contains("WARNING: No"), "{warnings}");
     }
-    for _ in swarm.programs {
+    for _ in &swarm.programs {
         let usage = swarm.docker("system df --format '{{.Type}}'");
         assert!(usage.starts_with("Images\nContainers\nLocal Volumes\n"), "{usage}");
     }
@@ -22,21 +22,26 @@ pub(super) fn check(swarm: &Swarm) {
                   --format '{{.Action}} {{.Actor.Attributes.name}}'";
     let events = swarm.docker(events);
     assert!(events.contains("create web\n"), "{events}");
-    check_containers(swarm);
 }
 
-/// A shell in a new container, and a log that is followed until its container ends.
-fn check_containers(swarm: &Swarm) {
+pub(super) fn a_new_container_has_a_terminal(swarm: &Swarm) {
     let shell = ["run", "--rm", "-it", "--entrypoint", "sh", "web:1"];
     let terminal = Terminal::spawn(&swarm.command("a", &shell), Size { columns: 80, rows: 24 });
     terminal.wait_for("# ");
     terminal.write_input(b"echo $((40 + 2)); exit 3\n");
     terminal.wait_for("42");
     assert_eq!(terminal.exit_code(), Some(3));
-    let script = "'echo one; sleep 1; echo two; sleep 1'";
+}
+
+pub(super) fn a_log_is_followed_to_its_end(swarm: &Swarm) {
+    let script = "'echo one; until test -e /go; do sleep 0.1; done; echo two'";
     swarm.docker(&format!("run --detach --name short --entrypoint sh web:1 -c {script}"));
     let stats = swarm.docker("stats --no-stream --format '{{.Name}} {{.PIDs}}' short");
     assert!(stats.starts_with("short "), "{stats}");
-    assert_eq!(swarm.docker("logs --follow short"), "one\ntwo\n");
+    let mut following = Background::start(swarm.command("a", &["logs", "--follow", "short"]));
+    assert_eq!(following.next_line(), "one\n");
+    // This may fail: the end of the container can kill `touch` before it has exited.
+    let touched = swarm.try_docker("a", "exec short touch /go");
+    assert_eq!(following.wait().expect_ok().out, "one\ntwo\n", "{touched:?}");
     swarm.docker("rm short");
 }

@@ -14,7 +14,7 @@ const STACKS: [&str; 4] = ["voting", "wordpress", "traefik", "portainer"];
 const SERVICES: usize = 12;
 
 /// Deploys all of them, and removes them again.
-pub(super) fn check(swarm: &Swarm) {
+pub(super) fn published_stacks_run(swarm: &Swarm) {
     for stack in STACKS {
         deploy(swarm, stack);
     }
@@ -23,12 +23,14 @@ pub(super) fn check(swarm: &Swarm) {
         replicas.is_some_and(|(running, desired)| running == desired && desired != "0")
     };
     swarm.wait_for_output("service ls --format '{{.Name}} {{.Replicas}}'", |out| {
-        out.lines().count() == SERVICES && out.lines().all(is_complete)
+        let is_of_stack = |line: &&str| STACKS.iter().any(|stack| line.starts_with(stack));
+        let services: Vec<&str> = out.lines().filter(is_of_stack).collect();
+        services.len() == SERVICES && services.into_iter().all(is_complete)
     });
     for (client, stack, other) in
         [("voting_worker", "voting", "wordpress"), ("wordpress_wordpress", "wordpress", "voting")]
     {
-        check_database(swarm, &task(swarm, client), stack, other);
+        assert_own_database(swarm, &task(swarm, client), stack, other);
     }
     let tasks = swarm.docker("stack ps --format '{{.Name}}' voting");
     assert!(tasks.contains("voting_db.1\n"), "{tasks}");
@@ -46,7 +48,7 @@ pub(super) fn check(swarm: &Swarm) {
 }
 
 /// Waits until the networks are gone, too, without another command.
-pub(super) fn check_removal(swarm: &Swarm) {
+pub(super) fn removed_stacks_leave_no_networks(swarm: &Swarm) {
     let networks = "network ls --filter type=custom --format '{{.Name}}'";
     swarm.wait_for_output(networks, |out| out == "demo-network\n");
 }
@@ -74,7 +76,7 @@ fn task(swarm: &Swarm, service: &str) -> RunningTask {
 }
 
 /// The name `db` leads to that of the client's own stack, and that of the other stack is unknown.
-fn check_database(swarm: &Swarm, client: &RunningTask, stack: &str, other: &str) {
+fn assert_own_database(swarm: &Swarm, client: &RunningTask, stack: &str, other: &str) {
     let database = task(swarm, &format!("{stack}_db"));
     let host = swarm.exec(&database, "hostname").expect_ok().out;
     wait_until(&format!("{client:?} reaches the database of its stack"), || {
@@ -82,5 +84,9 @@ fn check_database(swarm: &Swarm, client: &RunningTask, stack: &str, other: &str)
         let answer = swarm.exec(client, &format!("fetch {address}")).out;
         answer.contains(host.trim_end()).then_some(())
     });
-    assert!(swarm.resolve(client, &format!("{other}_db")).is_empty(), "{client:?}");
+    assert!(!swarm.resolve(client, &format!("{stack}_db")).is_empty(), "{client:?}");
+    // The name server has responded, and without an address.
+    let lookup = swarm.exec(client, &format!("nslookup {other}_db"));
+    let is_unknown = lookup.out.contains(&format!("server can't find {other}_db"));
+    assert!(is_unknown && !lookup.out.contains("Address: "), "{client:?}: {lookup:?}");
 }

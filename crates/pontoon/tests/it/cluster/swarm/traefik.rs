@@ -2,20 +2,18 @@
 
 use std::path::Path;
 
-use pontoon_testing::skip_or_fail;
-
 use super::Swarm;
+use crate::harness::skip;
 
 /// The port of the proxy on all nodes.
 const PROXY_PORT: u16 = 8088;
 
 /// Traefik finds the service `web` by its labels, and balances over its tasks.
-pub(super) fn check(swarm: &Swarm) {
+pub(super) fn a_service_is_found_by_its_labels(swarm: &Swarm) {
     let Some(program) = std::env::var_os("PONTOON_TRAEFIK") else {
-        return skip_or_fail(
-            "Traefik is not tested: `crates/pontoon/tests/clients/traefik DIR` gets it, and PONTOON_TRAEFIK=DIR/traefik names it",
-        );
+        skip("Traefik is not installed: `cargo xtask test` gets it, or PONTOON_TRAEFIK names it");
     };
+    swarm.scale_web(4);
     let labels = [
         "--label-add traefik.enable=true",
         "--label-add traefik.http.services.web.loadbalancer.server.port=80",

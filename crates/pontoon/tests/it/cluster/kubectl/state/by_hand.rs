@@ -56,7 +56,7 @@ spec:
   - {name: mounts, persistentVolumeClaim: {claimName: mounts}}
 ";
 
-pub(super) fn check(kubectl: &Kubectl) {
+pub(super) fn volumes_are_bound_and_retained(kubectl: &Kubectl) {
     let dir = kubectl.world.machine_dir("a").join("by-hand");
     fs::create_dir_all(dir.join("disk")).unwrap();
     fs::create_dir_all(dir.join("mounts")).unwrap();

@@ -41,7 +41,7 @@ spec:
 ";
 
 /// Three workers share the tasks of a queue, and each task is done once.
-pub(super) fn check(kubectl: &Kubectl) {
+pub(super) fn workers_do_each_task_once(kubectl: &Kubectl) {
     kubectl.apply(QUEUE);
     kubectl.run("rollout status deploy/queue");
     let tasks = 0..20_u64;

@@ -4,7 +4,9 @@
 use std::process::Command;
 
 use crate::cluster::etcd::address;
-use crate::cluster::kubectl::{Kubectl, assert_contains, split_words};
+use crate::cluster::kubectl::clients::{DEADLINE, with_deadline};
+use crate::cluster::kubectl::{Kubectl, assert_contains};
+use crate::harness::require;
 use crate::world::{CommandOutput, wait_until};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -42,7 +44,7 @@ impl Robot<'_> {
     /// Lists the pods by curl.
     fn curl(&self) -> String {
         let server = address(&self.kubectl.world, self.kubectl.next_server());
-        let mut curl = Command::new("curl");
+        let mut curl = Command::new(require("curl"));
         curl.args(["-sS", "--max-time", "60", "--cacert", &self.authority])
             .args(["-H", &format!("Authorization: Bearer {}", self.token)])
             .arg(format!("https://{server}:6443{PODS}"));
@@ -55,13 +57,13 @@ impl Robot<'_> {
         let url = format!("https://{}:6443", address(&self.kubectl.world, server));
         let options = ["--kubeconfig", "/dev/null", "--server", &url, "--token", &self.token];
         let get = ["--certificate-authority", &self.authority, "get", "pods", "-o", "yaml"];
-        output(self.kubectl.world.kubectl_command(server, &[&options[..], &get].concat()))
+        let command = self.kubectl.world.kubectl_command(server, &[&options[..], &get].concat());
+        output(with_deadline(&command, DEADLINE))
     }
 
     /// Runs a command in the pod.
     fn in_pod(&self, command: &str) -> String {
-        let line = format!("exec robot -- {command}");
-        output(self.kubectl.world.kubectl_command(self.kubectl.next_server(), &split_words(&line)))
+        output(self.kubectl.command(&format!("exec robot -- {command}")))
     }
 
     /// Lists the pods from the pod, as client libraries do that know the API's name, and do not
@@ -87,16 +89,10 @@ fn output(mut command: Command) -> String {
     out + &err
 }
 
-/// The path of kubectl, which is a static program.
-fn kubectl_path() -> String {
-    let directories = std::env::var_os("PATH").unwrap();
-    let mut files = std::env::split_paths(&directories).map(|dir| dir.join("kubectl"));
-    let file = files.find(|file| file.is_file()).unwrap();
-    file.canonicalize().unwrap().display().to_string()
-}
-
-pub(super) fn check(kubectl: &Kubectl) {
-    kubectl.apply(&MANIFEST.replace("KUBECTL", &kubectl_path()));
+pub(super) fn a_token_has_the_permissions_of_its_account(kubectl: &Kubectl) {
+    // kubectl is a static program, so it runs in any image.
+    let program = require("kubectl").canonicalize().unwrap();
+    kubectl.apply(&MANIFEST.replace("KUBECTL", program.to_str().unwrap()));
     kubectl.run("wait --for=condition=Ready pod/robot --timeout=60s");
     let authority = kubectl.world.machine_dir("a").join("ca.crt");
     let certificate = kubectl.field("configmap kube-root-ca.crt", r".data.ca\.crt");

@@ -2,6 +2,7 @@
 //! pruning, and `diff`.
 
 use crate::cluster::kubectl::{Kubectl, assert_contains};
+use crate::harness::require;
 
 /// A ConfigMap with this data, written as a YAML mapping.
 fn config_map(name: &str, data: &str) -> String {
@@ -10,16 +11,8 @@ fn config_map(name: &str, data: &str) -> String {
     )
 }
 
-pub(super) fn check(kubectl: &Kubectl) {
-    check_conflicts(kubectl);
-    check_change_of_method(kubectl);
-    check_diff(kubectl);
-    check_kustomization(kubectl);
-    check_pruning(kubectl);
-}
-
 /// Two managers of fields want different values.
-fn check_conflicts(kubectl: &Kubectl) {
+pub(super) fn field_managers_conflict(kubectl: &Kubectl) {
     let apply = |manager: &str, options: &str, data: &str| {
         let line = format!("apply --server-side --field-manager={manager} {options} -f -");
         kubectl.run_with_input(&line, &config_map("shared", data))
@@ -43,7 +36,7 @@ fn check_conflicts(kubectl: &Kubectl) {
 }
 
 /// An object that was applied by the client can be applied on the server, and the other way round.
-fn check_change_of_method(kubectl: &Kubectl) {
+pub(super) fn client_and_server_take_turns(kubectl: &Kubectl) {
     let steps = [
         ("apply", "{colour: red, size: '1'}"),
         ("apply --server-side", "{colour: green, size: '1'}"),
@@ -57,18 +50,20 @@ fn check_change_of_method(kubectl: &Kubectl) {
     assert_eq!(kubectl.field("cm moved", ".data"), r#"{"colour":"blue"}"#);
 }
 
-fn check_diff(kubectl: &Kubectl) {
-    let diff = |data: &str| kubectl.run_with_input("diff -f -", &config_map("moved", data));
+pub(super) fn diff_shows_changes(kubectl: &Kubectl) {
+    require("diff");
+    kubectl.apply(&config_map("compared", "{colour: blue}"));
+    let diff = |data: &str| kubectl.run_with_input("diff -f -", &config_map("compared", data));
     let unchanged = diff("{colour: blue}").expect_ok();
     assert_eq!(unchanged.out, "");
     let changed = diff("{colour: red}");
     assert_eq!(changed.code, Some(1), "{changed:?}");
     assert_contains(&changed.out, "\n-  colour: blue\n+  colour: red\n");
-    assert_eq!(kubectl.field("cm moved", ".data.colour"), "blue", "`diff` changes nothing");
+    assert_eq!(kubectl.field("cm compared", ".data.colour"), "blue", "`diff` changes nothing");
 }
 
 /// Applies a directory whose kustomization prefixes names and generates a ConfigMap.
-fn check_kustomization(kubectl: &Kubectl) {
+pub(super) fn a_kustomization_is_applied(kubectl: &Kubectl) {
     let directory = kubectl.world.machine_dir("a").join("kustomization");
     std::fs::create_dir(&directory).unwrap();
     let kustomization = "
@@ -84,7 +79,7 @@ configMapGenerator: [{name: generated, literals: [colour=red]}]
 }
 
 /// Deletes what was applied before and is no longer in the manifest.
-fn check_pruning(kubectl: &Kubectl) {
+pub(super) fn prune_deletes_what_is_left_out(kubectl: &Kubectl) {
     let manifest = |name: &str| config_map(name, "{}").replace("applied", "pruned");
     kubectl.apply(&(manifest("kept") + &manifest("dropped")));
     let applied = kubectl.run_with_input("apply --prune -l set=pruned -f -", &manifest("kept"));

@@ -17,16 +17,14 @@ fn job(name: &str, fields: &str, command: &str) -> String {
     )
 }
 
-/// Creates a CronJob that runs every minute, of which [`check`] expects a run.
+/// Creates a CronJob that runs every minute, of which [`a_cron_job_runs`] expects a run.
 pub(super) fn start(kubectl: &Kubectl) {
     kubectl.run("create namespace batch");
     let options = "--image=box:1 --schedule '* * * * *' --namespace batch";
     kubectl.run(&format!("create cronjob clock {options} -- echo tick"));
 }
 
-/// Indexed, failing and suspended Jobs, one that is deleted when it has ended, and those of a
-/// CronJob.
-pub(super) fn check(kubectl: &Kubectl) {
+pub(super) fn indexed_jobs_complete(kubectl: &Kubectl) {
     let jobs = [
         job(
             "squares",
@@ -34,10 +32,6 @@ pub(super) fn check(kubectl: &Kubectl) {
             "echo index $JOB_COMPLETION_INDEX",
         ),
         job("enough", SUCCESS_POLICY, "exit $JOB_COMPLETION_INDEX"),
-        job("broken", "backoffLimit: 0", "exit 3"),
-        job("hopeless", FAILURE_POLICY, "exit 3"),
-        job("later", "suspend: true", "true"),
-        job("brief", "ttlSecondsAfterFinished: 0", "true"),
     ];
     kubectl.apply(&jobs.concat());
     kubectl.run(
@@ -51,7 +45,12 @@ pub(super) fn check(kubectl: &Kubectl) {
     let mut lines: Vec<&str> = logs.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, ["index 0", "index 1", "index 2"]);
+}
 
+pub(super) fn failed_jobs_have_reasons(kubectl: &Kubectl) {
+    let jobs =
+        [job("broken", "backoffLimit: 0", "exit 3"), job("hopeless", FAILURE_POLICY, "exit 3")];
+    kubectl.apply(&jobs.concat());
     kubectl
         .run("wait --for=condition=failed job/broken job/hopeless --namespace batch --timeout=60s");
     for (name, expected) in [("broken", "BackoffLimitExceeded"), ("hopeless", "PodFailurePolicy")] {
@@ -59,12 +58,23 @@ pub(super) fn check(kubectl: &Kubectl) {
         let reason = kubectl.field(&format!("job {name} --namespace batch"), reason);
         assert_eq!(reason, expected, "{name}");
     }
+}
+
+pub(super) fn jobs_are_suspended_and_expire(kubectl: &Kubectl) {
+    let jobs =
+        [job("later", "suspend: true", "true"), job("brief", "ttlSecondsAfterFinished: 0", "true")];
+    kubectl.apply(&jobs.concat());
     kubectl.run("wait --for=delete job/brief --namespace batch --timeout=60s");
+    kubectl.run("wait --for=condition=suspended job/later --namespace batch --timeout=60s");
     assert_contains(&kubectl.run("get job later --namespace batch"), "Suspended");
     kubectl.run(r#"patch job later --namespace batch -p {"spec":{"suspend":false}}"#);
+    kubectl.run("wait --for=condition=complete job/later --namespace batch --timeout=60s");
+}
 
+/// It runs by hand, and by its schedule. Deletes the namespace with all Jobs.
+pub(super) fn a_cron_job_runs(kubectl: &Kubectl) {
     kubectl.run("create job now --from=cronjob/clock --namespace batch");
-    kubectl.run("wait --for=condition=complete job/later job/now --namespace batch --timeout=60s");
+    kubectl.run("wait --for=condition=complete job/now --namespace batch --timeout=60s");
     assert_eq!(kubectl.run("logs job/now --namespace batch"), "tick\n");
     // The schedule has started another Job, which has the name of the CronJob.
     wait_until("the CronJob has run", || {

@@ -3,14 +3,15 @@
 
 use crate::cluster::kubectl::{Kubectl, assert_contains};
 
-/// A priority class, and a namespace for one pod. Its containers get a CPU limit unless they have
-/// one.
-const POLICIES: &str = "
+const PRIORITY_CLASS: &str = "
 apiVersion: scheduling.k8s.io/v1
 kind: PriorityClass
 metadata: {name: high}
 value: 1000
----
+";
+
+/// A namespace for one pod. Its containers get a CPU limit unless they have one.
+const TEAM: &str = "
 apiVersion: v1
 kind: Namespace
 metadata: {name: team}
@@ -26,8 +27,8 @@ metadata: {name: usual, namespace: team}
 spec: {limits: [{type: Container, default: {cpu: 200m}, defaultRequest: {cpu: 10m}}]}
 ";
 
-/// A pod on the node c that needs a port of which there is only one.
-fn pod(name: &str, class: &str) -> String {
+/// A pod on the node c that needs this port of the host.
+fn pod(name: &str, class: &str, host_port: u16) -> String {
     format!(
         "
 apiVersion: v1
@@ -40,39 +41,34 @@ spec:
   containers:
   - name: main
     image: pontoon.local/hello
-    ports: [{{containerPort: 8080, hostPort: 18080}}]
+    ports: [{{containerPort: 8080, hostPort: {host_port}}}]
     resources: {{requests: {{cpu: 10m}}, limits: {{cpu: 200m}}}}
 "
     )
 }
 
-pub(super) fn check(kubectl: &Kubectl) {
-    kubectl.apply(POLICIES);
-    kubectl.apply(&pod("low", ""));
-    kubectl.run("wait --for=condition=Ready pod/low --timeout=60s");
-    check_resize(kubectl);
-    check_preemption(kubectl);
-    check_budget(kubectl);
-    check_quota(kubectl);
-}
-
-fn check_resize(kubectl: &Kubectl) {
+pub(super) fn a_pod_is_resized_in_place(kubectl: &Kubectl) {
+    kubectl.apply(&pod("resized", "", 18081));
+    kubectl.run("wait --for=condition=Ready pod/resized --timeout=60s");
     let limit =
         r#"{"spec":{"containers":[{"name":"main","resources":{"limits":{"cpu":"300m"}}}]}}"#;
-    kubectl.run(&format!("patch pod low --subresource=resize -p {limit}"));
+    kubectl.run(&format!("patch pod resized --subresource=resize -p {limit}"));
     let container = ".status.containerStatuses[0]";
-    kubectl.wait_for_field("pod low", &format!("{container}.resources.limits.cpu"), "300m");
-    assert_eq!(kubectl.field("pod low", &format!("{container}.restartCount")), "0");
+    kubectl.wait_for_field("pod resized", &format!("{container}.resources.limits.cpu"), "300m");
+    assert_eq!(kubectl.field("pod resized", &format!("{container}.restartCount")), "0");
 }
 
-fn check_preemption(kubectl: &Kubectl) {
-    kubectl.apply(&pod("high", "high"));
+pub(super) fn an_important_pod_preempts_another(kubectl: &Kubectl) {
+    kubectl.apply(PRIORITY_CLASS);
+    kubectl.apply(&pod("low", "", 18080));
+    kubectl.run("wait --for=condition=Ready pod/low --timeout=60s");
+    kubectl.apply(&pod("high", "high", 18080));
     kubectl.run("wait --for=condition=Ready pod/high --timeout=60s");
     assert_contains(&kubectl.wait_for_event("Preempted", "low"), "on node c");
     assert_contains(&kubectl.expect_error("get pod low"), "not found");
 }
 
-fn check_budget(kubectl: &Kubectl) {
+pub(super) fn a_budget_holds_up_a_drain(kubectl: &Kubectl) {
     kubectl.run("create deployment guarded --image=pontoon.local/hello --replicas=3");
     kubectl.run("rollout status deploy/guarded");
     kubectl.run("create pdb guarded --selector=app=guarded --min-available=3");
@@ -87,7 +83,9 @@ fn check_budget(kubectl: &Kubectl) {
 }
 
 /// A second pod exceeds the quota until the first one is deleted. Its Deployment says so.
-fn check_quota(kubectl: &Kubectl) {
+pub(super) fn a_quota_limits_pods(kubectl: &Kubectl) {
+    kubectl.apply(TEAM);
+    kubectl.wait_for_field("quota small -n team", ".status.used.pods", "0");
     kubectl.run("run one --image=pontoon.local/hello -n team");
     let used = ".status.used";
     assert_eq!(kubectl.field("quota small -n team", used), r#"{"limits.cpu":"200m","pods":"1"}"#);

@@ -1,9 +1,10 @@
 //! Users with roles: what they may do, what others see of it, and how their access ends.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use serde_json::json;
 
+use crate::cluster::kubectl::clients::{Background, DEADLINE, with_deadline};
 use crate::cluster::kubectl::{Kubectl, assert_contains, split_words};
 use crate::world::{CommandOutput, wait_until};
 
@@ -39,18 +40,24 @@ rules: [{apiGroups: [''], resources: [configmaps], verbs: [get, list]}]
 ";
 
 /// The user ann, whose commands go to the managers in turn, too.
-pub(super) struct Ann<'k> {
+struct Ann<'k> {
     kubectl: &'k Kubectl,
     kubeconfig: String,
 }
 
-impl Ann<'_> {
+impl<'k> Ann<'k> {
+    fn new(kubectl: &'k Kubectl) -> Self {
+        let kubeconfig = kubectl.world.machine_dir("a").join("ann.kubeconfig");
+        Self { kubectl, kubeconfig: kubeconfig.display().to_string() }
+    }
+
     fn command(&self, line: &str) -> Command {
         let server = self.kubectl.next_server();
         let context = format!("ann@pontoon-{server}");
         // Of two options `--kubeconfig`, the last one counts.
         let options = ["--kubeconfig", &self.kubeconfig, "--context", &context];
-        self.kubectl.world.kubectl_command(server, &[&options, &split_words(line)[..]].concat())
+        let args = [&options, &split_words(line)[..]].concat();
+        with_deadline(&self.kubectl.world.kubectl_command(server, &args), DEADLINE)
     }
 
     fn run(&self, line: &str) -> CommandOutput {
@@ -67,7 +74,7 @@ impl Ann<'_> {
 }
 
 /// Creates the namespace `shop`, and the user ann, who may read it.
-pub(super) fn add(kubectl: &Kubectl) -> Ann<'_> {
+pub(super) fn add(kubectl: &Kubectl) {
     kubectl.apply(SHOP);
     kubectl.run("wait --for=condition=Ready pod/web -n shop --timeout=60s");
     let world = &kubectl.world;
@@ -77,25 +84,20 @@ pub(super) fn add(kubectl: &Kubectl) -> Ann<'_> {
         kubectl.servers.iter().all(has_context).then_some(())
     });
     let add = ["user", "add", "ann", "--role", "view", "--namespace", "shop"];
-    let kubeconfig = world.machine_dir("a").join("ann.kubeconfig");
-    std::fs::write(&kubeconfig, world.pontoon("a", &add).expect_ok().out).unwrap();
-    let ann = Ann { kubectl, kubeconfig: kubeconfig.display().to_string() };
+    let ann = Ann::new(kubectl);
+    std::fs::write(&ann.kubeconfig, world.pontoon("a", &add).expect_ok().out).unwrap();
     ann.wait_until("ann may list pods", |response| response.ok);
-    ann
 }
 
-/// Checks what ann and others may do, and removes her.
-pub(super) fn check(ann: &Ann<'_>) {
-    let users = ann.kubectl.world.json("b", &["user", "ls"]);
+pub(super) fn a_user_is_listed_with_her_role(kubectl: &Kubectl) {
+    let users = kubectl.world.json("b", &["user", "ls"]);
     assert_eq!(users["users"][0]["name"], "ann");
     assert_eq!(users["users"][0]["roles"], json!([{"name": "view", "namespace": "shop"}]));
-    check_view(ann);
-    check_reviews(ann.kubectl);
-    check_removal(ann);
 }
 
 /// Ann may read everything in the namespace `shop` except Secrets, and nothing else.
-fn check_view(ann: &Ann<'_>) {
+pub(super) fn a_viewer_only_reads(kubectl: &Kubectl) {
+    let ann = Ann::new(kubectl);
     for line in ["get configmap conf", "logs web", "get all"] {
         // Her kubeconfig names the namespace.
         ann.run(line).expect_ok();
@@ -124,7 +126,7 @@ fn check_view(ann: &Ann<'_>) {
 }
 
 /// An administrator asks what others may do, and acts in their name.
-fn check_reviews(kubectl: &Kubectl) {
+pub(super) fn an_administrator_reviews_permissions(kubectl: &Kubectl) {
     assert_contains(&kubectl.run("auth can-i --list"), "*.*");
     assert_eq!(kubectl.run("auth can-i list pods --as=ann -n shop"), "yes\n");
     let denied = kubectl.try_run("auth can-i create pods --as=ann -n shop");
@@ -133,6 +135,9 @@ fn check_reviews(kubectl: &Kubectl) {
     assert_contains(&kubectl.expect_error("get pods --as=ann"), r#"User "ann" cannot list"#);
     let eve = kubectl.run("auth whoami --as=eve --as-group=team -o yaml");
     assert!(eve.contains("username: eve") && eve.contains("- team"), "{eve}");
+}
+
+pub(super) fn reconcile_extends_a_role(kubectl: &Kubectl) {
     let reconciled = kubectl.run_with_input("auth reconcile -f -", READER).expect_ok().out;
     assert_contains(&reconciled, "role.rbac.authorization.k8s.io/reader reconciled");
     let wider = READER.replace("[configmaps]", "[configmaps, services]");
@@ -141,12 +146,14 @@ fn check_reviews(kubectl: &Kubectl) {
 }
 
 /// The access of a removed user ends at once, also for open requests, and her role is taken away.
-fn check_removal(ann: &Ann<'_>) {
-    let world = &ann.kubectl.world;
-    let mut watch = ann.command("get pods -n shop --watch");
-    let mut watch = watch.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+pub(super) fn a_removed_user_loses_access(kubectl: &Kubectl) {
+    let (ann, world) = (Ann::new(kubectl), &kubectl.world);
+    // The watch itself prints this event, so it is open before the removal.
+    let pods = "/api/v1/namespaces/shop/pods?watch=true";
+    let mut watch = Background::start(ann.command(&format!("get --raw {pods}")));
+    assert_contains(&watch.next_line(), "ADDED");
     world.pontoon("b", &["user", "rm", "ann"]).expect_ok();
-    wait_until("the watch of the removed user ends", || watch.try_wait().unwrap());
+    watch.wait();
     ann.wait_until("the removed user is refused", |response| response.err.contains("Unauthorized"));
     assert_eq!(world.kubectl_get("a", &["rolebindings", "-n", "shop"])["items"], json!([]));
     let error = world.pontoon("a", &["user", "rm", "ann"]).expect_error();

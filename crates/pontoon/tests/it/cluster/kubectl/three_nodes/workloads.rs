@@ -4,7 +4,7 @@
 use crate::cluster::kubectl::{Kubectl, assert_contains};
 use crate::world::wait_until;
 
-const MANIFEST: &str = "
+const RING: &str = "
 apiVersion: v1
 kind: Service
 metadata: {name: ring}
@@ -30,7 +30,9 @@ spec:
       - name: main
         image: pontoon.local/hello
         envFrom: [{configMapRef: {name: ring}}]
----
+";
+
+const REPLICATION_CONTROLLER: &str = "
 apiVersion: v1
 kind: ReplicationController
 metadata: {name: old}
@@ -78,21 +80,17 @@ driverName: stored
 parameters: {speed: high}
 ";
 
-pub(super) fn check(kubectl: &Kubectl) {
-    kubectl.apply(MANIFEST);
+pub(super) fn stateful_pods_have_names(kubectl: &Kubectl) {
+    kubectl.apply(RING);
     kubectl.run("rollout status sts/ring");
     assert_contains(&kubectl.run("get sts ring"), "2/2");
     wait_until("ring-0 gets a response of ring-1 by its name", || {
         let get = "exec ring-0 -- /pontoon hello get http://ring-1.ring:8080/";
         kubectl.try_run(get).out.contains(r#""pod":"ring-1""#).then_some(())
     });
-    check_restart_on_change(kubectl);
-    check_revisions(kubectl);
-    check_replication_controller(kubectl);
-    check_stored_kinds(kubectl);
 }
 
-fn check_restart_on_change(kubectl: &Kubectl) {
+pub(super) fn a_new_config_replaces_pods(kubectl: &Kubectl) {
     let uid = || kubectl.field("pod ring-0", ".metadata.uid");
     let first_uid = uid();
     kubectl.run(r#"patch configmap ring -p '{"data":{"colour":"blue"}}'"#);
@@ -103,7 +101,7 @@ fn check_restart_on_change(kubectl: &Kubectl) {
 
 /// The StatefulSet has a revision for each pod template: that of the manifest, the one after the
 /// change of the ConfigMap, and `X=1`. That one reaches ring-0 only without a partition.
-fn check_revisions(kubectl: &Kubectl) {
+pub(super) fn a_stateful_set_has_revisions(kubectl: &Kubectl) {
     let set_partition = |partition: u32| {
         let strategy = format!(r#"{{"rollingUpdate":{{"partition":{partition}}}}}"#);
         kubectl.run(&format!(r#"patch sts ring -p {{"spec":{{"updateStrategy":{strategy}}}}}"#));
@@ -131,7 +129,8 @@ fn check_revisions(kubectl: &Kubectl) {
     kubectl.run("delete sts ring");
 }
 
-fn check_replication_controller(kubectl: &Kubectl) {
+pub(super) fn a_replication_controller_scales(kubectl: &Kubectl) {
+    kubectl.apply(REPLICATION_CONTROLLER);
     kubectl.wait_for_field("rc old", ".status.readyReplicas", "2");
     kubectl.run("scale rc/old --replicas=1");
     kubectl.wait_for_field("rc old", ".status.replicas", "1");
@@ -139,7 +138,7 @@ fn check_replication_controller(kubectl: &Kubectl) {
     kubectl.run("wait --for=delete pod -l app=old --timeout=60s");
 }
 
-fn check_stored_kinds(kubectl: &Kubectl) {
+pub(super) fn other_kinds_are_stored(kubectl: &Kubectl) {
     kubectl.apply(STORED);
     let kinds = "podtemplates,csidrivers,csinodes,csistoragecapacities,volumeattachments,volumeattributesclasses";
     let names = kubectl.run(&format!("get {kinds} -o name"));
