@@ -2,16 +2,20 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
-use pontoon_testing::skip_or_fail;
-
+use crate::harness::{require, tests};
 use crate::world::{CommandOutput, program};
 
-/// Whether a program is installed.
-fn is_installed(name: &str) -> bool {
-    Command::new(name).arg("--version").output().is_ok_and(|out| out.status.success())
-}
+tests![
+    install_and_uninstall_support_a_root_directory,
+    a_local_machine_refuses_an_upgrade,
+    licenses_prints_the_notices,
+    deb_and_tar_packages_are_built,
+];
+
+/// The third-party notices in the source tree.
+const NOTICES: &str = include_str!("../../../../THIRD-PARTY-NOTICES");
 
 /// Runs a command that must succeed, and returns its standard output.
 fn run(command: &mut Command) -> String {
@@ -35,11 +39,9 @@ fn verify_units(root: &Path) {
     assert!(out.status.success() && errors.is_empty(), "{errors}");
 }
 
-#[test]
 fn install_and_uninstall_support_a_root_directory() {
-    if !is_installed("systemd-analyze") {
-        return skip_or_fail("systemd-analyze is not installed");
-    }
+    require("systemd-analyze");
+    require("find");
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path().to_str().unwrap();
     let install = ["install", "--root", root, "--node-name", "a"];
@@ -64,7 +66,6 @@ fn install_and_uninstall_support_a_root_directory() {
 
 /// A local machine shares the files of the host, so an upgrade there would replace the host's
 /// program. The variable `PONTOON_MACHINE` marks commands inside a local machine.
-#[test]
 fn a_local_machine_refuses_an_upgrade() {
     let mut command = Command::new(program());
     command.args(["upgrade", "/nonexistent"]).env("PONTOON_MACHINE", "a");
@@ -72,10 +73,22 @@ fn a_local_machine_refuses_an_upgrade() {
     assert!(error.contains("a is a local machine"), "{error}");
 }
 
-#[test]
+fn licenses_prints_the_notices() {
+    assert!(run(Command::new(program()).arg("licenses")) == NOTICES);
+    let json = run(Command::new(program()).args(["licenses", "--output", "json"]));
+    assert!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["notices"] == NOTICES);
+    // As in `pontoon licenses | head`. The text is longer than a pipe's buffer.
+    let mut command = Command::new(program());
+    command.arg("licenses").stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    drop(child.stdout.take());
+    let output = child.wait_with_output().unwrap();
+    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+}
+
 fn deb_and_tar_packages_are_built() {
-    if !is_installed("dpkg-deb") || !is_installed("systemd-analyze") {
-        return skip_or_fail("dpkg-deb or systemd-analyze is not installed");
+    for program in ["bash", "dpkg", "dpkg-deb", "gzip", "systemd-analyze"] {
+        require(program);
     }
     let temp = tempfile::tempdir().unwrap();
     // Packing is quicker without symbols and compression.
@@ -91,13 +104,44 @@ fn deb_and_tar_packages_are_built() {
     // It prints the path of each package.
     let packages = run(&mut command);
     let [tarball, deb] = packages.lines().collect::<Vec<_>>()[..] else { panic!("{packages}") };
-    let files = run(Command::new("tar").args(["-tf", tarball]));
-    assert!(files.lines().any(|file| file.ends_with("/pontoon")), "{files}");
+    check_checksums(temp.path(), [tarball, deb]);
+    let unpacked = temp.path().join("unpacked");
+    fs::create_dir(&unpacked).unwrap();
+    run(Command::new("tar").args(["-xf", tarball, "--strip-components=1", "-C"]).arg(&unpacked));
+    assert!(unpacked.join("pontoon").exists() && unpacked.join("LICENSE").exists());
+    check_notices(&unpacked);
     let root = temp.path().join("root");
     run(Command::new("dpkg-deb").args(["--raw-extract", deb]).arg(&root));
     verify_units(&root);
+    check_notices(&root.join("usr/share/doc/pontoon"));
     assert!(!root.join("etc").exists(), "the file with the options does not belong to the package");
     check_dpkg(deb, &temp.path().join("system"));
+}
+
+/// Checks that `SHA256SUMS` in `dir` has the right checksums of exactly these packages.
+fn check_checksums(dir: &Path, packages: [&str; 2]) {
+    let mut command = Command::new("sha256sum");
+    command.args(["--check", "--strict", "SHA256SUMS"]).current_dir(dir).env("LC_ALL", "C");
+    let verdict = |package: &str| format!("{}: OK\n", package.rsplit('/').next().unwrap());
+    assert_eq!(run(&mut command), packages.map(verdict).concat());
+}
+
+/// Checks the notices in a directory of an unpacked package.
+fn check_notices(dir: &Path) {
+    let notices = fs::read_to_string(dir.join("THIRD-PARTY-NOTICES")).unwrap();
+    assert!(notices == NOTICES, "{} has other notices than the source tree", dir.display());
+    let obligations = [
+        "GNU LESSER GENERAL PUBLIC LICENSE",
+        "Mozilla Public License Version 2.0",
+        "the crate imbl ",
+        "The Kubernetes Authors",
+    ];
+    for text in obligations {
+        assert!(notices.contains(text), "the notices lack {text:?}");
+    }
+    // The package must not claim this machine's glibc for a binary that was built elsewhere.
+    let build_info = fs::read_to_string(dir.join("BUILD-INFO")).unwrap();
+    assert!(build_info.contains("glibc are not known"), "{build_info}");
 }
 
 /// Installs, removes and purges the package with dpkg below `root`. `srv/data` stands for the data
