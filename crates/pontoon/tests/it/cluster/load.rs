@@ -5,13 +5,13 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::world::{World, pod_in_response};
+use crate::world::{World, pod_in_response, wait_until};
 
 /// The number of requests that one command sends, one after the other.
 const BURST: usize = 20;
-/// The pause after a write and after a burst of requests. The load must not take the time that the
-/// cluster needs to recover.
-const PAUSE: Duration = Duration::from_millis(150);
+/// The pause after a write and after a burst of requests. It leaves the cluster time to recover,
+/// but must be short: the load does not notice an outage between two bursts.
+const PAUSE: Duration = Duration::from_millis(50);
 /// The number of loads so far, for unique object names.
 static LOAD_COUNT: AtomicUsize = AtomicUsize::new(0);
 
@@ -104,6 +104,16 @@ impl<'w> ClusterLoad<'w> {
             }
             std::thread::park_timeout(PAUSE);
         }
+    }
+
+    /// Waits until further requests have succeeded. A burst whose command fails sends none, so
+    /// the absence of failures alone proves nothing.
+    pub(super) fn wait_for_responses(&self, when: &str) {
+        // The first of them may be from a burst that has already begun.
+        let goal = self.counts().succeeded + 2 * BURST;
+        wait_until(&format!("requests succeed {when}"), || {
+            (self.counts().succeeded >= goal).then_some(())
+        });
     }
 
     /// From now on, requests also count for [`ClusterLoad::counts_since_mark`].
