@@ -3,10 +3,10 @@
 
 use std::io::{self, BufRead, BufReader};
 use std::net::SocketAddr;
-use std::process::{Command, Output, Stdio};
-use std::sync::Arc;
+use std::pin::Pin;
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::{Arc, mpsc};
 
-use futures::future::BoxFuture;
 use pontoon_api_consul::cluster::{self, ClusterCatalog, ClusterNode};
 use pontoon_api_consul::{AuditedWrite, Caller, ClusterBackend, ConsulServer, ConsulSettings};
 use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
@@ -15,6 +15,21 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
+
+use crate::harness::tests;
+use crate::world::WAIT_TIMEOUT;
+
+tests![
+    watch_prints_each_new_value,
+    kv_commands_read_and_write_keys,
+    lock_runs_a_program_while_holding_the_lock,
+    a_semaphore_has_a_limited_number_of_holders,
+    losing_a_semaphore_slot_ends_the_program,
+    losing_the_lock_ends_the_program,
+    script_checks_do_not_inherit_the_daemons_limits,
+];
+
+type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The revision of the cluster's catalog, which never changes.
 const CATALOG_INDEX: u64 = 1;
@@ -100,7 +115,9 @@ fn start_server() -> ConsulApiServer {
             .bootstrap(StoreMember { id: raft_id, name: "one".to_owned(), address })
             .await
             .unwrap();
-        store.leadership().wait_for(|now| now.is_me).await.unwrap();
+        let mut leadership = store.leadership();
+        let elected = tokio::time::timeout(WAIT_TIMEOUT, leadership.wait_for(|now| now.is_me));
+        drop(elected.await.expect("the only member becomes the leader").unwrap());
         let settings = ConsulSettings { datacenter: "dc1".to_owned(), node: "one".to_owned() };
         let server = ConsulServer::new(store, Arc::new(single_node()), settings);
         for task in server.background_tasks(watch::Sender::new(None)) {
@@ -136,14 +153,15 @@ impl ConsulApiServer {
     }
 }
 
-#[test]
 fn watch_prints_each_new_value() {
     let server = start_server();
     server.output(&["kv", "put", "color", "blue"]);
-    let mut child =
-        server.command(&["kv", "watch", "color"]).stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let mut next_line = || lines.next().unwrap().unwrap();
+    let mut command = server.command(&["kv", "watch", "color"]);
+    let mut child = KillOnDrop(command.stdout(Stdio::piped()).spawn().unwrap());
+    let mut lines = BufReader::new(child.0.stdout.take().unwrap()).lines();
+    let (sender, printed) = mpsc::channel();
+    std::thread::spawn(move || lines.try_for_each(|line| sender.send(line.unwrap())).is_ok());
+    let next_line = || printed.recv_timeout(WAIT_TIMEOUT).expect("the command prints a line");
     assert_eq!(next_line(), "blue");
     // A change of another key prints nothing.
     server.output(&["kv", "put", "other", "1"]);
@@ -151,11 +169,18 @@ fn watch_prints_each_new_value() {
         server.output(&["kv", "put", "color", color]);
         assert_eq!(next_line(), color);
     }
-    child.kill().unwrap();
-    child.wait().unwrap();
 }
 
-#[test]
+/// A process that ends with the test, also after a panic.
+struct KillOnDrop(Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
 fn kv_commands_read_and_write_keys() {
     let server = start_server();
     // One key. Its name may begin with a slash, which is ignored.
@@ -195,7 +220,6 @@ fn assert_no_keys(server: &ConsulApiServer) {
     assert_eq!(server.output(&["kv", "ls", "--separator", ""]), "");
 }
 
-#[test]
 fn lock_runs_a_program_while_holding_the_lock() {
     let server = start_server();
     let address = format!("http://{}", server.address);
@@ -220,7 +244,6 @@ fn lock_runs_a_program_while_holding_the_lock() {
     );
 }
 
-#[test]
 fn a_semaphore_has_a_limited_number_of_holders() {
     let server = start_server();
     let lock = format!("{} lock --http-addr {}", env!("CARGO_BIN_EXE_pontoon"), server.address);
@@ -242,10 +265,11 @@ fn a_semaphore_has_a_limited_number_of_holders() {
 
 /// Runs a program with `pontoon lock` and these arguments, the last of which is the lock `a`. The
 /// program deletes the key that says who holds the lock. Checks that the program is ended then.
-fn check_lost_lock(lock_args: &[&str]) {
+fn assert_lost_lock_ends_the_program(lock_args: &[&str]) {
     let server = start_server();
     let delete_key = format!(
-        "{} kv delete a/.lock --http-addr {} >/dev/null; exec sleep 60",
+        "{} kv delete a/.lock --http-addr {} >/dev/null
+         for _ in $(seq 600); do sleep 0.1; done; echo survived",
         env!("CARGO_BIN_EXE_pontoon"),
         server.address
     );
@@ -253,22 +277,20 @@ fn check_lost_lock(lock_args: &[&str]) {
     assert_eq!(result.status.code(), Some(1));
     let errors = String::from_utf8_lossy(&result.stderr).into_owned();
     assert!(errors.contains("the lock was lost"), "{errors}");
+    assert_eq!(String::from_utf8_lossy(&result.stdout), "", "the program is ended");
 }
 
-#[test]
 fn losing_a_semaphore_slot_ends_the_program() {
-    check_lost_lock(&["-n", "2", "a"]);
+    assert_lost_lock_ends_the_program(&["-n", "2", "a"]);
 }
 
-#[test]
 fn losing_the_lock_ends_the_program() {
-    check_lost_lock(&["a"]);
+    assert_lost_lock_ends_the_program(&["a"]);
 }
 
 /// A daemon starts a script check by executing itself under the name `pontoon-check`, with the
 /// check's command as arguments. That process resets the daemon's OOM score and its limit on open
 /// files, and then executes the command. Here bash stands for the daemon.
-#[test]
 fn script_checks_do_not_inherit_the_daemons_limits() {
     let with_daemon_limits =
         "echo 7 > /proc/self/oom_score_adj; ulimit -Sn 512; exec -a pontoon-check \"$0\" \"$@\"";

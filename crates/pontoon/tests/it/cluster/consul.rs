@@ -10,12 +10,13 @@ use std::io;
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use hickory_proto::op::{Message, Query};
+use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use serde_json::Value;
 
 use super::certificates::check_plaintext_access;
 use crate::api::send_request;
+use crate::harness::{require, scenario, tests};
 use crate::world::{
     CommandOutput, World, cluster_of_managers, in_network, is_ready, machines_with_variables, text,
     wait_until,
@@ -24,7 +25,7 @@ use crate::world::{
 pub(super) const NAMES: [&str; 3] = ["a", "b", "c"];
 /// Where each machine serves Consul's API.
 const API: &str = "127.0.0.1:8500";
-/// Longer than any blocking query of the tests.
+/// The time limit of a request, also of a blocking query.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Runs curl inside a machine. Consul's API listens there on its usual port 8500.
@@ -79,28 +80,40 @@ pub(super) fn catalog_nodes(world: &World, at: &str) -> Vec<String> {
     nodes.as_array().into_iter().flatten().map(|node| text(&node["Node"])).collect()
 }
 
-#[test]
-fn managers_share_keys_locks_dns_and_the_catalog() {
-    let Some(world) = consul_cluster() else { return };
-    check_key_format(&world);
-    let leaders: Vec<Value> = NAMES.map(|name| get(&world, name, "status/leader")).into();
-    assert!(leaders[0].is_string() && leaders.iter().all(|leader| *leader == leaders[0]));
-    assert_eq!(get(&world, "b", "status/peers").as_array().unwrap().len(), 3);
-    check_lock(&world);
+scenario!(managers: consul_cluster => [
+    keys_have_consuls_format,
+    all_report_the_same_leader,
+    sessions_compete_for_a_lock,
+    a_write_wakes_a_blocking_query,
+    dns_has_services_and_nodes,
+    nodes_have_coordinates,
+    ready_pods_are_instances,
+    command::members_and_operator,
+    command::kv_and_lock,
+    command::watch_and_event,
+    command::services_and_maint,
+    command::rtt,
+    command::snapshot,
+    a_dead_node_fails_and_is_removed (after ready_pods_are_instances),
+    all_but_the_last_can_leave (after keys_have_consuls_format, a_dead_node_fails_and_is_removed),
+]);
+
+tests![ports_of_consul_and_etcd_follow_their_options];
+
+fn all_report_the_same_leader(world: &World) {
+    let leaders = NAMES.map(|name| text(&get(world, name, "status/leader")));
+    assert!(!leaders[0].is_empty() && leaders.iter().all(|leader| *leader == leaders[0]));
+    assert_eq!(get(world, "b", "status/peers").as_array().unwrap().len(), 3);
+}
+
+fn a_write_wakes_a_blocking_query(world: &World) {
     let (writer, waiter) = ("c", "b");
-    check_blocking_query(&world, writer, waiter);
-    check_dns(&world);
-    check_coordinates(&world);
-    // The original `consul` command, if it is installed.
-    command::check_all(&world);
-    check_instances(&world);
-    check_dead_node(&world);
-    check_leave(&world);
+    assert_blocking_query_wakes(world, writer, waiter);
 }
 
 /// A key written at one manager is read at another, exactly in Consul's format, with the value
 /// `value1` in base64.
-fn check_key_format(world: &World) {
+fn keys_have_consuls_format(world: &World) {
     let put = curl(world, "a", &["-X", "PUT", "-d", "value1", "127.0.0.1:8500/v1/kv/group1/key1"]);
     assert_eq!(put.expect_ok().out.trim_end(), "true");
     let response = curl(world, "b", &["127.0.0.1:8500/v1/kv/group1/key1"]).expect_ok().out;
@@ -121,29 +134,31 @@ pub(super) fn create_session(world: &World, at: &str) -> String {
 }
 
 /// Two sessions compete for a lock at different managers.
-fn check_lock(world: &World) {
+fn sessions_compete_for_a_lock(world: &World) {
     let (first, second) = (create_session(world, "a"), create_session(world, "c"));
     let acquire = |at: &str, session: &str| {
-        put(world, at, &format!("kv/lock?acquire={session}"), at).trim_end() == "true"
+        put(world, at, &format!("kv/lock?acquire={session}"), at).trim_end().to_owned()
     };
-    assert!(acquire("b", &first));
-    assert!(!acquire("c", &second), "another session holds the lock");
+    assert_eq!(acquire("b", &first), "true");
+    assert_eq!(acquire("c", &second), "false", "another session holds the lock");
     assert_eq!(text(&get(world, "c", "kv/lock")[0]["Session"]), first);
     put(world, "b", &format!("session/destroy/{first}"), "");
-    assert!(acquire("c", &second));
+    assert_eq!(acquire("c", &second), "true");
     let lock = &get(world, "a", "kv/lock")[0];
     assert_eq!(text(&lock["Session"]), second);
     assert_eq!(lock["LockIndex"], 2, "the lock was acquired twice");
 }
 
 /// A write at one node wakes a blocking query at another.
-pub(super) fn check_blocking_query(world: &World, writer: &str, waiter: &str) {
+pub(super) fn assert_blocking_query_wakes(world: &World, writer: &str, waiter: &str) {
+    require("ss");
     put(world, writer, "kv/awaited", "old");
     let index = wait_until("the key is readable", || {
         get(world, waiter, "kv/awaited")[0]["ModifyIndex"].as_u64()
     });
     std::thread::scope(|scope| {
-        let path = format!("kv/awaited?index={index}&wait=80s");
+        // Longer than `TIMEOUT`: a query whose time is up returns the new value, too.
+        let path = format!("kv/awaited?index={index}&wait=10m");
         let query = scope.spawn(move || get(world, waiter, &path));
         // No other client is connected to the port of Consul's API then.
         wait_until("the blocking query is open", || {
@@ -157,24 +172,29 @@ pub(super) fn check_blocking_query(world: &World, writer: &str, waiter: &str) {
     });
 }
 
-/// A service that is registered at one manager is in the DNS of another, and so are the nodes. This
-/// service is on the node `outside`, which is not in the cluster.
-fn check_dns(world: &World) {
+/// Registers the service `web` on the node `outside`, which is not in the cluster.
+fn register_external_service(world: &World) {
     let body =
         r#"{"Node": "outside", "Address": "192.0.2.7", "Service": {"Service": "web", "Port": 80}}"#;
     assert_eq!(put(world, "a", "catalog/register", body).trim_end(), "true");
+}
+
+/// A service that is registered at one manager is in the DNS of another, and so are the nodes.
+fn dns_has_services_and_nodes(world: &World) {
+    register_external_service(world);
     wait_until("c's DNS has the service", || {
-        (lookup(world, "c", "web.service.consul.") == ["192.0.2.7"]).then_some(())
+        (lookup(world, "c", "web.service.consul.")? == ["192.0.2.7"]).then_some(())
     });
     let address_of_b = text(&world.json("b", &["status"])["address"]);
     wait_until("the nodes are in DNS", || {
-        (lookup(world, "a", "b.node.consul.") == [&*address_of_b]).then_some(())
+        (lookup(world, "a", "b.node.consul.")? == [&*address_of_b]).then_some(())
     });
 }
 
 /// Nodes measure their network coordinates, from which Consul estimates the round-trip time between
 /// two nodes. A client can set those of the external node `outside`. All managers know all of them.
-fn check_coordinates(world: &World) {
+fn nodes_have_coordinates(world: &World) {
+    register_external_service(world);
     let nodes_with_coordinates = |at: &str| {
         let coordinates = get(world, at, "coordinate/nodes");
         coordinates
@@ -199,20 +219,21 @@ fn check_coordinates(world: &World) {
     assert_eq!(by_distance_from_b[3]["Node"], "outside");
 }
 
-/// Looks up a name in Consul's DNS of a machine, from that machine. Returns the addresses.
-pub(super) fn lookup(world: &World, machine: &str, name: &str) -> Vec<String> {
+/// Looks up a name in Consul's DNS of a machine, from that machine. Returns the addresses, or
+/// `None` if the server fails.
+pub(super) fn lookup(world: &World, machine: &str, name: &str) -> Option<Vec<String>> {
     query_dns(world, machine, "127.0.0.1:8600", name, RecordType::A)
 }
 
-/// Sends a DNS query from a machine, and returns the data of the records. There are none if the
-/// server does not respond.
+/// Sends a DNS query from a machine, and returns the data of the records. `None` if the server does
+/// not respond, or reports a failure.
 fn query_dns(
     world: &World,
     machine: &str,
     server: &str,
     name: &str,
     record_type: RecordType,
-) -> Vec<String> {
+) -> Option<Vec<String>> {
     let mut query = Message::query();
     query.add_query(Query::query(Name::from_ascii(name).unwrap(), record_type));
     let (query, server) = (query.to_vec().unwrap(), server.to_owned());
@@ -225,8 +246,10 @@ fn query_dns(
         let length = socket.recv(&mut buffer).unwrap_or(0);
         buffer[..length].to_vec()
     });
-    let response = Message::from_vec(&response).ok().into_iter();
-    response.flat_map(|response| response.answers).map(|record| record.data.to_string()).collect()
+    let response = Message::from_vec(&response).ok()?;
+    let code = response.metadata.response_code;
+    let records = response.answers.iter().map(|record| record.data.to_string());
+    matches!(code, ResponseCode::NoError | ResponseCode::NXDomain).then(|| records.collect())
 }
 
 /// An instance of a service in the catalog.
@@ -273,7 +296,7 @@ fn expected_instances(world: &World, app: &str) -> Vec<CatalogInstance> {
 }
 
 /// Each ready pod of a Service is an instance of the service in the catalog.
-fn check_instances(world: &World) {
+fn ready_pods_are_instances(world: &World) {
     world.pontoon("a", &["run", "hello", "--replicas", "6", "--port", "80:8080"]).expect_ok();
     let (deleted_pod, _) = world.wait_for_pods("a", "hello", 6).remove(0);
     for name in NAMES {
@@ -283,7 +306,8 @@ fn check_instances(world: &World) {
         });
     }
     let path = format!("/api/v1/namespaces/default/pods/{deleted_pod}");
-    world.api_request("a", "DELETE", &path, &Value::Null).unwrap();
+    let (code, response) = world.api_request("a", "DELETE", &path, &Value::Null).unwrap();
+    assert_eq!(code, 200, "{response}");
     wait_until("the pod is replaced", || {
         let instances = passing_instances(world, "b", "hello");
         let is_of_deleted_pod = |instance: &CatalogInstance| instance.id.ends_with(&deleted_pod);
@@ -294,7 +318,7 @@ fn check_instances(world: &World) {
 
 /// When node c dies, its checks become critical and its session ends. `consul force-leave`, or else
 /// its request, removes the node.
-fn check_dead_node(world: &World) {
+fn a_dead_node_fails_and_is_removed(world: &World) {
     let session_of_c = create_session(world, "c");
     assert_eq!(text(&get(world, "a", &format!("session/info/{session_of_c}"))[0]["Node"]), "c");
     world.kill("c");
@@ -335,7 +359,7 @@ fn wait_for_removal(world: &World, node: &str, at: &str) {
 
 /// `consul leave`, or else its request, makes a node leave the cluster, unless it is the last
 /// manager. That has all keys.
-fn check_leave(world: &World) {
+fn all_but_the_last_can_leave(world: &World) {
     let url = "127.0.0.1:8500/v1/agent/leave";
     let leave = ["-w", "%{http_code}", "-X", "PUT", url];
     match command::output(world, "b", &["leave"]) {
@@ -376,7 +400,7 @@ impl DbRecord {
     pub(super) fn wait_for(&self, world: &World) {
         for server in [self.node_dns.as_str(), "127.0.0.1:8600"] {
             wait_until(&format!("{server} responds with the last known records"), || {
-                let addresses = query_dns(world, "b", server, "db.service.consul.", RecordType::A);
+                let addresses = query_dns(world, "b", server, "db.service.consul.", RecordType::A)?;
                 (addresses == [&*self.address]).then_some(())
             });
         }
@@ -385,7 +409,7 @@ impl DbRecord {
 
 /// Pods on the worker b resolve names in Consul's domain. The service `hello` has pods on b and on
 /// the manager a. Returns a record that b has saved.
-pub(super) fn check_dns_of_pods(world: &World) -> DbRecord {
+pub(super) fn assert_dns_of_pods(world: &World) -> DbRecord {
     // A pod on the worker b sends requests, and one on a responds to those for `db`.
     let instances = expected_instances(world, "hello");
     let pod_on = |node: &str| {
@@ -406,12 +430,13 @@ pub(super) fn check_dns_of_pods(world: &World) -> DbRecord {
     // The node's DNS server, which pods use, has the first address of the node's pod range.
     let (pod_range, _) = client_ip.rsplit_once('.').unwrap();
     let node_dns = format!("{pod_range}.1:53");
-    let srv_records = query_dns(world, "b", &node_dns, "_db._tcp.service.consul.", RecordType::SRV);
+    let srv_records =
+        query_dns(world, "b", &node_dns, "_db._tcp.service.consul.", RecordType::SRV).unwrap();
     // An SRV record begins with the priority, the weight and the port.
     assert!(srv_records.len() == 1 && srv_records[0].starts_with("1 1 8080 "), "{srv_records:?}");
     register_db(world, db_ip, "critical", "v1");
     wait_until("an unhealthy instance is not in DNS", || {
-        query_dns(world, "b", &node_dns, "db.service.consul.", RecordType::A)
+        query_dns(world, "b", &node_dns, "db.service.consul.", RecordType::A)?
             .is_empty()
             .then_some(())
     });
@@ -428,8 +453,8 @@ pub(super) fn check_dns_of_pods(world: &World) -> DbRecord {
 
 /// With the option `--client-addr 0.0.0.0`, other machines can use Consul's API. While its port is
 /// taken, the node works without it. Etcd's plaintext API is only for root.
-#[test]
 fn ports_of_consul_and_etcd_follow_their_options() {
+    require("curl");
     let variables = [
         ("PONTOON_CLIENT_ADDR", "0.0.0.0"),
         ("PONTOON_ETCD_LISTEN", "127.0.0.1"),

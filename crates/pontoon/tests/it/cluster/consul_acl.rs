@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::consul::command::consul_program;
 use super::consul::{NAMES, consul_cluster, curl, get, lookup, put};
+use crate::harness::{require, scenario};
 use crate::world::{World, text, wait_until};
 
 /// Sends a request to Consul's API as an unprivileged user of a machine. Returns the status code
@@ -16,6 +17,7 @@ pub(super) fn unprivileged_request(
     path: &str,
 ) -> (String, String) {
     let url = format!("127.0.0.1:8500/v1/{path}");
+    require("curl");
     let setpriv = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
     let curl = ["curl", "-s", "--max-time", "60", "-w", "\n%{http_code}", "-X", method, &url];
     // curl prints the status code in the last line.
@@ -33,43 +35,88 @@ pub(super) fn status_code(world: &World, at: &str, path: &str, token: &str) -> S
     curl(world, at, &["-o", "/dev/null", "-w", "%{http_code}", "-H", &header, &url]).out
 }
 
-#[test]
-fn acls_are_enabled_for_the_whole_cluster() {
-    let Some(world) = consul_cluster() else { return };
-    check_disabled_acls(&world);
+scenario!(managers: start_cluster => [
+    without_acls_only_root_changes_nodes,
+    enabling_denies_by_default,
+    only_root_bootstraps (after enabling_denies_by_default),
+    the_default_policy_changes (after enabling_denies_by_default),
+    dns_has_the_anonymous_permissions (after only_root_bootstraps),
+    pods_are_registered_without_a_token (after only_root_bootstraps),
+    a_restarted_server_denies_at_once (after enabling_denies_by_default),
+    root_sets_a_management_token (after enabling_denies_by_default),
+    disabling_allows_again (after enabling_denies_by_default),
+]);
+
+/// Three managers with the key `shared`.
+struct Cluster {
+    world: World,
+    /// Empty until [`only_root_bootstraps`] has run.
+    management_token: String,
+}
+
+fn start_cluster() -> Option<Cluster> {
+    require("curl");
+    let world = consul_cluster()?;
+    put(&world, "a", "kv/shared", "");
+    // The controls: without ACLs, the key and the nodes' names can be read.
+    for name in NAMES {
+        wait_for_anonymous_read(&world, name, "200");
+    }
+    wait_for_node_addresses(&world, 1);
+    Some(Cluster { world, management_token: String::new() })
+}
+
+fn enabling_denies_by_default(Cluster { world, .. }: &Cluster) {
     world.pontoon("b", &["acl", "enable"]).expect_ok();
     for name in NAMES {
-        wait_for_anonymous_read(&world, name, "403");
+        wait_for_anonymous_read(world, name, "403");
     }
     let acl = &world.json("c", &["status"])["consulAcl"];
     assert_eq!(*acl, json!({ "enabled": true, "defaultPolicy": "deny" }));
-    // Only root may bootstrap ACLs.
-    let (code, _) = unprivileged_request(&world, "a", "PUT", "acl/bootstrap");
-    assert_eq!(code, "403");
-    let management_token = bootstrap(&world);
-    assert_eq!(status_code(&world, "c", "kv/shared", &management_token), "200");
-    // The default policy can be changed, and `deny` is the default of the command.
+}
+
+fn only_root_bootstraps(Cluster { world, management_token }: &mut Cluster) {
+    let (code, body) = unprivileged_request(world, "a", "PUT", "acl/bootstrap");
+    assert!(code == "403" && body.contains("only root"), "{code} {body}");
+    *management_token = bootstrap(world);
+    assert_eq!(status_code(world, "c", "kv/shared", management_token), "200");
+}
+
+/// The default policy can be changed, and `deny` is the default of the command.
+fn the_default_policy_changes(Cluster { world, .. }: &Cluster) {
     world.pontoon("b", &["acl", "enable", "--default-policy", "allow"]).expect_ok();
-    wait_for_anonymous_read(&world, "a", "200");
-    check_default_allow(&world);
+    wait_for_anonymous_read(world, "a", "200");
+    assert_default_allow(world);
     world.pontoon("b", &["acl", "enable"]).expect_ok();
-    wait_for_anonymous_read(&world, "a", "403");
-    check_dns(&world, &management_token);
-    check_cluster_services(&world, &management_token);
-    // A restarted server applies ACLs from its first response on.
+    for name in NAMES {
+        wait_for_anonymous_read(world, name, "403");
+    }
+}
+
+/// A restarted server applies ACLs from its first response on.
+fn a_restarted_server_denies_at_once(Cluster { world, .. }: &Cluster) {
     world.kill_daemon("a");
     let first_code = wait_until("a responds again", || {
-        let code = status_code(&world, "a", "kv/shared", NO_TOKEN);
+        let code = status_code(world, "a", "kv/shared", NO_TOKEN);
         (code != "000").then_some(code)
     });
     assert_eq!(first_code, "403");
-    replace_management_token(&world);
+}
+
+fn disabling_allows_again(Cluster { world, .. }: &Cluster) {
     world.pontoon("c", &["acl", "disable"]).expect_ok();
-    wait_for_anonymous_read(&world, "a", "200");
+    wait_for_anonymous_read(world, "a", "200");
+}
+
+/// Waits until the DNS server of b responds with this number of addresses for the node a.
+fn wait_for_node_addresses(world: &World, count: usize) {
+    wait_until(&format!("the node a has {count} addresses in DNS"), || {
+        (lookup(world, "b", "a.node.consul.")?.len() == count).then_some(())
+    });
 }
 
 /// Waits until reading the key `shared` without a token has this status code: 200 if it is allowed,
-/// or 403. [`check_default_allow`] has created the key.
+/// or 403.
 fn wait_for_anonymous_read(world: &World, at: &str, expected_code: &str) {
     wait_until(&format!("a read without a token at {at} has status {expected_code}"), || {
         (status_code(world, at, "kv/shared", NO_TOKEN) == expected_code).then_some(())
@@ -77,21 +124,23 @@ fn wait_for_anonymous_read(world: &World, at: &str, expected_code: &str) {
 }
 
 /// While ACLs are disabled, only root may save a snapshot, and requests of web pages are refused.
-fn check_disabled_acls(world: &World) {
-    check_default_allow(world);
-    let (code, _) = unprivileged_request(world, "a", "GET", "snapshot");
-    assert_eq!(code, "403");
+fn without_acls_only_root_changes_nodes(Cluster { world, .. }: &Cluster) {
+    assert_default_allow(world);
+    let (code, body) = unprivileged_request(world, "a", "GET", "snapshot");
+    assert!(code == "403" && body.contains("only root"), "{code} {body}");
     let save_snapshot = ["-o", "/dev/null", "-w", "%{http_code}", "127.0.0.1:8500/v1/snapshot"];
     assert_eq!(curl(world, "a", &save_snapshot).expect_ok().out, "200");
     // DNS rebinding: the host name of a web page resolves to this server.
     let foreign_host = ["-H", "Host: evil.example:8500", "127.0.0.1:8500/v1/kv/shared"];
     assert!(curl(world, "a", &foreign_host).expect_ok().out.contains("Permission denied"));
+    let own_host = ["-f", "-H", "Host: localhost:8500", "127.0.0.1:8500/v1/kv/shared"];
+    curl(world, "a", &own_host).expect_ok();
     assert_eq!(world.json("a", &["status"])["consulAcl"]["enabled"], false);
 }
 
 /// While ACLs are disabled or allow everything by default, all users may write keys, but only root
 /// may change nodes.
-fn check_default_allow(world: &World) {
+fn assert_default_allow(world: &World) {
     let (code, _) = unprivileged_request(world, "a", "PUT", "kv/shared");
     assert_eq!(code, "200");
     for path in ["agent/leave", "agent/force-leave/b", "agent/maintenance?enable=true"] {
@@ -99,8 +148,10 @@ fn check_default_allow(world: &World) {
         assert!(code == "403" && body.contains("only root"), "{path}: {code} {body}");
     }
     // As root.
-    put(world, "a", "agent/maintenance?enable=true", "");
-    put(world, "a", "agent/maintenance?enable=false", "");
+    for enable in [true, false] {
+        let url = format!("127.0.0.1:8500/v1/agent/maintenance?enable={enable}");
+        curl(world, "a", &["-f", "-X", "PUT", &url]).expect_ok();
+    }
 }
 
 /// Bootstraps ACLs with the `consul` command, which is also tested with other tokens; or else, if
@@ -126,10 +177,9 @@ fn bootstrap(world: &World) -> String {
         let error = consul("c", denied).expect_error();
         assert!(error.contains("Permission denied"), "{denied:?}: {error}");
     }
-    assert!(
-        !consul("c", &["members"]).out.contains("alive"),
-        "no member is listed without a token"
-    );
+    // The command exits with 2 if the list is empty, and with 1 after an error.
+    let without_token = consul("c", &["members"]);
+    assert!(without_token.code == Some(2) && without_token.out.is_empty(), "{without_token:?}");
     let members = consul("c", &["members", &management]).expect_ok().out;
     assert_eq!(members.lines().count(), 4, "the headings and three members: {members}");
     management_secret
@@ -143,10 +193,8 @@ fn secret(output: &str) -> String {
 }
 
 /// DNS queries have the permissions of the anonymous token, which may read nothing at first.
-fn check_dns(world: &World, management_token: &str) {
-    wait_until("no node is in DNS", || {
-        lookup(world, "b", "a.node.consul.").is_empty().then_some(())
-    });
+fn dns_has_the_anonymous_permissions(Cluster { world, management_token }: &Cluster) {
+    wait_for_node_addresses(world, 0);
     let header = format!("X-Consul-Token: {management_token}");
     let put = |path: &str, body: &str| {
         let url = format!("127.0.0.1:8500/v1/{path}");
@@ -156,13 +204,11 @@ fn check_dns(world: &World, management_token: &str) {
     // Consul always gives the anonymous token this id.
     let anonymous_token = "acl/token/00000000-0000-0000-0000-000000000002";
     put(anonymous_token, r#"{"Policies":[{"Name":"names"}]}"#);
-    wait_until("the nodes are in DNS", || {
-        (lookup(world, "b", "a.node.consul.").len() == 1).then_some(())
-    });
+    wait_for_node_addresses(world, 1);
 }
 
 /// Pods get into the catalog without a token, because the cluster's own components need none.
-fn check_cluster_services(world: &World, management_token: &str) {
+fn pods_are_registered_without_a_token(Cluster { world, management_token }: &Cluster) {
     world.pontoon("a", &["run", "hello", "--port", "80:8080"]).expect_ok();
     world.wait_for_pods("a", "hello", 1);
     let header = format!("X-Consul-Token: {management_token}");
@@ -177,8 +223,9 @@ fn check_cluster_services(world: &World, management_token: &str) {
 }
 
 /// Root can set another management token at any time. The command reads it from its standard input.
-fn replace_management_token(world: &World) {
+fn root_sets_a_management_token(Cluster { world, .. }: &Cluster) {
     let new_token = "7b1c9a52-6f0e-4c39-9f6b-0d6b3c3d2e11";
+    assert_eq!(status_code(world, "b", "acl/tokens", new_token), "403");
     let enable = ["acl", "enable", "--initial-management", "-"];
     world.pontoon_with_input("b", &enable, &format!("{new_token}\n")).expect_ok();
     wait_until("the token is accepted", || {

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 
 use super::consul::{get, put};
+use super::consul_worker::Cluster;
 use crate::world::{World, text, wait_until};
 
 /// A directory with definition files, which all machines use.
@@ -27,35 +28,39 @@ impl DefinitionFiles {
     fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
+}
 
-    /// The files register services on the manager a and the worker w, and keep them registered.
-    pub(super) fn check(&self, world: &World) {
-        // The check of the service `db` passes while the file `ready` exists.
-        let command = format!(r#"["test", "-e", "{}"]"#, self.path("ready").display());
-        let check = format!(r#"check {{ args = {command} interval = "1s" }}"#);
-        fs::write(self.path("db.hcl"), format!(r#"service {{ name = "db" {check} }}"#)).unwrap();
-        // The directory of a Consul agent often contains its settings, too, which are ignored.
-        let settings = "datacenter = \"dc1\"\nlog_level = \"INFO\"\n";
-        fs::write(self.path("agent.hcl"), settings).unwrap();
-        // `test` exits with 1, which is a warning in Consul.
-        wait_for_checks(world, &[("a", "warning"), ("w", "warning")]);
-        fs::write(self.path("ready"), "").unwrap();
-        wait_for_checks(world, &[("a", "passing"), ("w", "passing")]);
-        check_repair(world);
-        // A service that is removed from the files is deregistered: on a while its daemon runs, and
-        // on w when its daemon starts again.
-        world.keep_daemon_down("w");
-        fs::remove_file(self.path("db.hcl")).unwrap();
-        wait_for_checks(world, &[("w", "passing")]);
-        world.let_daemon_restart("w");
-        wait_for_checks(world, &[]);
-        // An invalid file is a warning in the status.
-        fs::write(self.path("bad.json"), "{").unwrap();
-        wait_until("the problem is reported", || {
-            let status = world.json_or_null("a", &["status"]);
-            status["warning"].as_str()?.contains("bad.json").then_some(())
-        });
-    }
+/// The files register services on the manager a and the worker w.
+pub(super) fn services_are_registered(Cluster { world, files }: &Cluster) {
+    // The check of the service `db` passes while the file `ready` exists.
+    let command = format!(r#"["test", "-e", "{}"]"#, files.path("ready").display());
+    let check = format!(r#"check {{ args = {command} interval = "1s" }}"#);
+    fs::write(files.path("db.hcl"), format!(r#"service {{ name = "db" {check} }}"#)).unwrap();
+    // The directory of a Consul agent often contains its settings, too, which are ignored.
+    let settings = "datacenter = \"dc1\"\nlog_level = \"INFO\"\n";
+    fs::write(files.path("agent.hcl"), settings).unwrap();
+    // `test` exits with 1, which is a warning in Consul.
+    wait_for_checks(world, &[("a", "warning"), ("w", "warning")]);
+    fs::write(files.path("ready"), "").unwrap();
+    wait_for_checks(world, &[("a", "passing"), ("w", "passing")]);
+}
+
+/// A service that is removed from the files is deregistered: on a while its daemon runs, and on w
+/// when its daemon starts again.
+pub(super) fn removed_services_are_deregistered(Cluster { world, files }: &Cluster) {
+    world.keep_daemon_down("w");
+    fs::remove_file(files.path("db.hcl")).unwrap();
+    wait_for_checks(world, &[("w", "passing")]);
+    world.let_daemon_restart("w");
+    wait_for_checks(world, &[]);
+}
+
+pub(super) fn an_invalid_file_is_a_warning(Cluster { world, files }: &Cluster) {
+    fs::write(files.path("bad.json"), "{").unwrap();
+    wait_until("the problem is reported", || {
+        let status = world.json_or_null("a", &["status"]);
+        status["warning"].as_str()?.contains("bad.json").then_some(())
+    });
 }
 
 /// Waits until the service `db` is registered on exactly these nodes, with these states of its
@@ -73,9 +78,10 @@ fn wait_for_checks(world: &World, expected: &[(&str, &str)]) {
 
 /// A check that a client deregisters is registered again within a minute. That does not end the
 /// maintenance of the service, which is a second check, and was enabled by a client.
-fn check_repair(world: &World) {
+pub(super) fn a_deregistered_check_returns(world: &World) {
     put(world, "a", "agent/service/maintenance/db?enable=true", "");
-    put(world, "a", "agent/check/deregister/service:db", "");
+    let error = put(world, "a", "agent/check/deregister/service:db", "");
+    assert_eq!(error, "", "the check is deregistered");
     wait_until("the check is registered again", || {
         let checks = get(world, "a", "agent/checks");
         (checks["service:db"]["Status"] == "passing").then_some(())

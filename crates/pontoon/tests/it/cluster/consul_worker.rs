@@ -2,14 +2,16 @@
 //! checks.
 
 use std::fs;
+use std::ops::Deref;
 
 use serde_json::Value;
 
-use super::consul::command::consul_program;
-use super::consul::{catalog_nodes, check_blocking_query, curl, get, put};
+use super::consul::command::{consul_program, require_consul};
+use super::consul::{assert_blocking_query_wakes, catalog_nodes, curl, get, put};
 use super::consul_acl::{NO_TOKEN, status_code, unprivileged_request};
-use super::consul_files::DefinitionFiles;
-use super::hostile::{check_false_gossip, check_worker_permissions};
+use super::consul_files::{self, DefinitionFiles};
+use super::hostile;
+use crate::harness::{require, scenario, tests};
 use crate::world::{CommandOutput, World, machines_with_variables, program, text, wait_until};
 
 /// A cluster of these managers and the worker `w`, which serves Consul's API. The daemons have
@@ -28,35 +30,67 @@ fn with_worker(managers: &[&str], variables: &[(&str, &str)]) -> Option<World> {
     Some(world)
 }
 
-#[test]
-fn a_worker_serves_the_consul_agent_api_and_definition_files() {
+scenario!(agent: start_cluster => [
+    responses_are_those_of_a_manager,
+    writes_are_in_the_managers_audit_log,
+    a_write_wakes_a_blocking_query,
+    hostile::false_gossip_does_no_harm,
+    hostile::a_workers_certificate_opens_no_api,
+    hostile::a_workers_certificate_opens_no_raft_stream,
+    services_belong_to_the_workers_agent,
+    the_consul_command_works,
+    without_acls_root_changes_only_the_worker,
+    with_acls_tokens_are_required,
+    leaving_removes_the_services (after services_belong_to_the_workers_agent),
+    consul_files::services_are_registered,
+    consul_files::a_deregistered_check_returns (after consul_files::services_are_registered),
+    consul_files::removed_services_are_deregistered (after consul_files::services_are_registered),
+    consul_files::an_invalid_file_is_a_warning,
+]);
+
+tests![checks_on_a_worker_survive_manager_outages];
+
+/// The manager a and the worker w, at which the key `color` was written.
+pub(super) struct Cluster {
+    pub(super) world: World,
+    pub(super) files: DefinitionFiles,
+}
+
+/// Most checks need only the machines.
+impl Deref for Cluster {
+    type Target = World;
+
+    fn deref(&self) -> &World {
+        &self.world
+    }
+}
+
+fn start_cluster() -> Option<Cluster> {
+    require("curl");
     let files = DefinitionFiles::new();
-    let config_dir = [("PONTOON_CONSUL_CONFIG_DIR", files.dir())];
-    let Some(world) = with_worker(&["a"], &config_dir) else { return };
-    put(&world, "w", "kv/color", "blue");
-    check_same_responses(&world);
-    check_audit_log(&world);
-    let (manager, worker) = ("a", "w");
-    check_blocking_query(&world, manager, worker);
-    check_false_gossip(&world, manager, worker);
-    check_worker_permissions(&world, worker, manager);
-    // A service that is registered at w is a service of its agent only, and in the catalog of all.
-    put(&world, "w", "agent/service/register", r#"{"Name": "db", "Check": {"TTL": "300s"}}"#);
-    put(&world, "w", "agent/check/pass/service:db", "");
-    assert_eq!(get(&world, "w", "agent/services")["db"]["Service"], "db");
-    assert_eq!(get(&world, "a", "agent/services"), serde_json::json!({}));
-    assert_eq!(get(&world, "a", "health/service/db?passing")[0]["Node"]["Node"], "w");
-    assert_eq!(get(&world, "w", "catalog/nodes?near=_agent")[0]["Node"], "w");
-    check_consul_command(&world);
-    check_disabled_acls(&world);
-    check_enabled_acls(&world);
-    check_leave(&world);
-    files.check(&world);
+    let world = with_worker(&["a"], &[("PONTOON_CONSUL_CONFIG_DIR", files.dir())])?;
+    assert_eq!(put(&world, "w", "kv/color", "blue").trim_end(), "true");
+    Some(Cluster { world, files })
+}
+
+fn a_write_wakes_a_blocking_query(world: &World) {
+    let (writer, waiter) = ("a", "w");
+    assert_blocking_query_wakes(world, writer, waiter);
+}
+
+/// A service that is registered at w is a service of its agent only, and in the catalog of all.
+fn services_belong_to_the_workers_agent(world: &World) {
+    put(world, "w", "agent/service/register", r#"{"Name": "cache", "Check": {"TTL": "300s"}}"#);
+    put(world, "w", "agent/check/pass/service:cache", "");
+    assert_eq!(get(world, "w", "agent/services")["cache"]["Service"], "cache");
+    assert_eq!(get(world, "a", "agent/services"), serde_json::json!({}));
+    assert_eq!(get(world, "a", "health/service/cache?passing")[0]["Node"]["Node"], "w");
+    assert_eq!(get(world, "w", "catalog/nodes?near=_agent")[0]["Node"], "w");
 }
 
 /// `consul leave`, or else its request, makes the worker leave the cluster. When it joins again,
 /// its old services are gone.
-fn check_leave(world: &World) {
+fn leaving_removes_the_services(world: &World) {
     match consul_program("`consul leave` is not tested") {
         Some(consul) => {
             let output =
@@ -79,12 +113,12 @@ fn check_leave(world: &World) {
     wait_until("w is in the catalog again", || {
         (catalog_nodes(world, "a").len() == 2).then_some(())
     });
-    assert_eq!(get(world, "a", "catalog/service/db"), serde_json::json!([]));
+    assert_eq!(get(world, "a", "catalog/service/cache"), serde_json::json!([]));
 }
 
 /// A worker's responses are the same as a manager's, also to requests that the API does not
 /// support.
-fn check_same_responses(world: &World) {
+fn responses_are_those_of_a_manager(world: &World) {
     for path in [
         "v1/kv/color",
         "v1/kv/color?raw",
@@ -111,7 +145,7 @@ fn check_same_responses(world: &World) {
 }
 
 /// The manager's audit log has the write of the key `color`, which a client sent to the worker.
-fn check_audit_log(world: &World) {
+fn writes_are_in_the_managers_audit_log(world: &World) {
     let is_write = |line: &Value| {
         line["user"] == "anonymous"
             && line["verb"] == "PUT"
@@ -128,10 +162,8 @@ fn check_audit_log(world: &World) {
 }
 
 /// The original `consul` command works as on a manager.
-fn check_consul_command(world: &World) {
-    let Some(consul) = consul_program("the `consul` command is not tested on a worker") else {
-        return;
-    };
+fn the_consul_command_works(world: &World) {
+    let consul = require_consul();
     let run = |args: &[&str]| -> CommandOutput {
         world.run_inside("w", &[&[consul.to_str().unwrap()], args].concat())
     };
@@ -158,7 +190,7 @@ fn check_consul_command(world: &World) {
 }
 
 /// While ACLs are disabled, a worker may change only itself, and only for root.
-fn check_disabled_acls(world: &World) {
+fn without_acls_root_changes_only_the_worker(world: &World) {
     let (code, _) = unprivileged_request(world, "w", "PUT", "kv/shared");
     assert_eq!(code, "200");
     for path in ["agent/leave", "agent/maintenance?enable=true"] {
@@ -176,10 +208,15 @@ fn check_disabled_acls(world: &World) {
     // DNS rebinding: the host name of a web page resolves to this server.
     let foreign_host = ["-H", "Host: evil.example:8500", "127.0.0.1:8500/v1/kv/shared"];
     assert!(curl(world, "w", &foreign_host).expect_ok().out.contains("another host"));
+    let own_host = ["-f", "-H", "Host: localhost:8500", "127.0.0.1:8500/v1/kv/shared"];
+    curl(world, "w", &own_host).expect_ok();
+    // The control: root on the manager may save a snapshot.
+    assert_eq!(status_code(world, "a", "snapshot", NO_TOKEN), "200");
 }
 
 /// While ACLs are enabled, tokens are required, and only root on a manager may bootstrap them.
-fn check_enabled_acls(world: &World) {
+fn with_acls_tokens_are_required(world: &World) {
+    require("cmp");
     world.pontoon("a", &["acl", "enable"]).expect_ok();
     wait_until("tokens are required", || {
         (status_code(world, "w", "kv/color", NO_TOKEN) == "403").then_some(())
@@ -189,7 +226,7 @@ fn check_enabled_acls(world: &World) {
     let bootstrap: Value = serde_json::from_str(&put(world, "a", "acl/bootstrap", "")).unwrap();
     let token = text(&bootstrap["SecretID"]);
     assert_eq!(status_code(world, "w", "kv/color", &token), "200");
-    check_snapshot(world, &token);
+    assert_large_snapshot_restores(world, &token);
     world.pontoon("a", &["acl", "disable"]).expect_ok();
     wait_until("no token is required", || {
         (status_code(world, "w", "kv/color", NO_TOKEN) == "200").then_some(())
@@ -197,7 +234,7 @@ fn check_enabled_acls(world: &World) {
 }
 
 /// Saves and restores a large snapshot: 12 MB of random data, which cannot be compressed.
-fn check_snapshot(world: &World, token: &str) {
+fn assert_large_snapshot_restores(world: &World, token: &str) {
     let file = world.data_dir("w").join("consul.snap").display().to_string();
     let curl = format!("curl -sf --max-time 90 -H 'X-Consul-Token: {token}'");
     let url = "127.0.0.1:8500/v1";
@@ -216,8 +253,8 @@ fn check_snapshot(world: &World, token: &str) {
 
 /// The three managers lose power one after the other. The worker's checks go on as long as there is
 /// a quorum, then it only serves stale reads, and at last only errors.
-#[test]
 fn checks_on_a_worker_survive_manager_outages() {
+    require("curl");
     let Some(world) = with_worker(&["a", "b", "c"], &[]) else { return };
     // The server that the checks probe, on port 8080 of w. Other machines have none, so the checks
     // can pass only if w runs them.
@@ -247,7 +284,7 @@ fn checks_on_a_worker_survive_manager_outages() {
     let [second_lost, last_manager] = remaining[..] else { panic!("{remaining:?}") };
     world.kill(&first_lost);
     world.run_inside("w", &["pkill", "-f", "pontoon hello"]).expect_ok();
-    server.wait().unwrap();
+    wait_until("the server has ended", || server.try_wait().unwrap());
     wait_for_checks(second_lost, "critical");
     wait_until("another manager accepts a write of w", || {
         (put(&world, "w", "kv/color", "blue").trim_end() == "true").then_some(())
@@ -267,7 +304,7 @@ fn checks_on_a_worker_survive_manager_outages() {
     assert_eq!(get(&world, "w", "agent/members").as_array().map(Vec::len), Some(4));
     assert_eq!(get(&world, "w", "agent/services")["web"]["Service"], "web");
     let peers = get_with_code(&world, last_manager, "operator/raft/configuration");
-    assert!(peers.ends_with("500"), "there is no leader");
+    assert!(peers.contains("No cluster leader") && peers.ends_with("500"), "{peers}");
     let stale_peers = get_with_code(&world, last_manager, "operator/raft/configuration?stale");
     assert!(
         stale_peers.ends_with("200") && !stale_peers.contains(r#""Leader":true"#),

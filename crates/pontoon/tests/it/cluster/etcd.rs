@@ -4,10 +4,9 @@
 //! `ID, STATUS, NAME, PEER-URLS, CLIENT-URLS, IS-LEARNER`. Both `etcdctl` and the tests address
 //! members by this id.
 
-use std::process::{Child, Command};
+use std::process::Child;
 
-use pontoon_testing::skip_or_fail;
-
+use crate::harness::{require, scenario};
 use crate::world::{CommandOutput, World, machines_with_variables, text, wait_until};
 
 /// Machines whose managers serve etcd's API; `None` if the test is skipped.
@@ -17,10 +16,7 @@ pub(super) fn machines_with_etcd(names: &[&str]) -> Option<World> {
 
 /// The same as [`machines_with_etcd`], with further environment variables for the daemons.
 pub(super) fn machines_with_etcd_and(names: &[&str], variables: &[(&str, &str)]) -> Option<World> {
-    if Command::new("etcdctl").arg("version").output().is_err() {
-        skip_or_fail("etcdctl is not installed (Debian's package etcd-client)");
-        return None;
-    }
+    require("etcdctl");
     let listen = ("PONTOON_ETCD_LISTEN", "0.0.0.0");
     machines_with_variables(names, &[&[listen], variables].concat())
 }
@@ -60,58 +56,74 @@ fn members(world: &World) -> Vec<(String, String)> {
     serving.map(|fields| (fields[2].to_owned(), fields[0].to_owned())).collect()
 }
 
-#[test]
-fn etcdctl_adds_moves_and_removes_members_with_etcds_errors() {
-    let Some(world) = machines_with_etcd(&["a", "b", "c"]) else { return };
+scenario!(members: start_cluster => [
+    clients_see_only_kubernetes_objects,
+    clients_need_a_certificate,
+    errors_are_those_of_etcd,
+    only_a_node_can_become_a_member,
+    a_voter_is_added_leads_and_is_removed,
+    a_learner_is_promoted_and_removes_itself,
+    an_unreachable_manager_is_removed,
+]);
+
+/// The manager a and the worker b. The machine c is not in the cluster.
+fn start_cluster() -> Option<World> {
+    let world = machines_with_etcd(&["a", "b", "c"])?;
     world.pontoon("a", &["init"]).expect_ok();
     // Wait until the cluster accepts writes.
     world.create_config_map("a", "first").unwrap();
     wait_until("a serves", || etcdctl(&world, &["a"], &["get", "k"]).ok.then_some(()));
-    check_errors(&world);
     world.join("b", "a", "worker").expect_ok();
     world.wait_for_nodes("a", 2);
     etcdctl(&world, &["a"], &["put", "k", "v"]).expect_ok();
-    // Clients see the Kubernetes objects, but not Pontoon's own data.
-    let keys = etcdctl(&world, &["a"], &["get", "--prefix", "/", "--keys-only"]).expect_ok().out;
-    assert!(keys.contains("/registry/") && !keys.contains("/pontoon/"), "{keys}");
-    check_authentication(&world);
-    // Only a node of the cluster can become a member.
-    let add_unknown = ["member", "add", "c", "--peer-urls", "https://192.0.2.77:2380"];
-    let error = etcdctl(&world, &["a"], &add_unknown).expect_error();
-    assert!(error.contains("join-token manager"), "{error}");
+    Some(world)
+}
 
-    // b becomes a member, gets the leadership, and is removed.
-    let id_of_b = add_b_as_voter(&world);
-    let status = etcdctl(&world, &["a", "b"], &["endpoint", "status"]).expect_ok().out;
+/// Clients see the Kubernetes objects, but not Pontoon's own data.
+fn clients_see_only_kubernetes_objects(world: &World) {
+    let keys = etcdctl(world, &["a"], &["get", "--prefix", "/", "--keys-only"]).expect_ok().out;
+    assert!(keys.contains("/registry/") && !keys.contains("/pontoon/"), "{keys}");
+}
+
+fn only_a_node_can_become_a_member(world: &World) {
+    let add_unknown = ["member", "add", "c", "--peer-urls", "https://192.0.2.77:2380"];
+    let error = etcdctl(world, &["a"], &add_unknown).expect_error();
+    assert!(error.contains("join-token manager"), "{error}");
+}
+
+/// b becomes a member, gets the leadership, and is removed.
+fn a_voter_is_added_leads_and_is_removed(world: &World) {
+    let id_of_b = add_b_as_voter(world);
+    let status = etcdctl(world, &["a", "b"], &["endpoint", "status"]).expect_ok().out;
     assert_eq!(status.lines().count(), 2, "{status}");
     // A line is `ENDPOINT, HASH`.
-    let output =
-        etcdctl(&world, &["a", "b"], &["endpoint", "hashkv", "--rev", "5"]).expect_ok().out;
+    let output = etcdctl(world, &["a", "b"], &["endpoint", "hashkv", "--rev", "5"]).expect_ok().out;
     let hashes: Vec<&str> = output.lines().filter_map(|line| line.split(", ").nth(1)).collect();
     assert!(hashes.len() == 2 && hashes[0] == hashes[1], "{output}");
-    let moved = etcdctl(&world, &["a", "b"], &["move-leader", &id_of_b]).expect_ok().out;
+    let moved = etcdctl(world, &["a", "b"], &["move-leader", &id_of_b]).expect_ok().out;
     assert!(moved.contains("Leadership transferred"), "{moved}");
-    etcdctl(&world, &["a"], &["member", "remove", &id_of_b]).expect_ok();
-    wait_for_worker(&world, "b");
-    etcdctl(&world, &["a"], &["put", "k", "w"]).expect_ok();
+    etcdctl(world, &["a"], &["member", "remove", &id_of_b]).expect_ok();
+    wait_for_worker(world, "b");
+    etcdctl(world, &["a"], &["put", "k", "w"]).expect_ok();
+}
 
-    // Again with a learner, which is promoted. The removal is requested from b itself.
-    let id_of_b = add_b_as_learner(&world);
+/// b becomes a learner, and is promoted. The removal is requested from b itself.
+fn a_learner_is_promoted_and_removes_itself(world: &World) {
+    let id_of_b = add_b_as_learner(world);
     let promote = ["member", "promote", &id_of_b];
-    etcdctl(&world, &["a"], &promote).expect_ok();
-    let second_promotion = etcdctl(&world, &["a"], &promote).expect_error();
+    etcdctl(world, &["a"], &promote).expect_ok();
+    let second_promotion = etcdctl(world, &["a"], &promote).expect_error();
     assert!(second_promotion.contains("can only promote a learner member"), "{second_promotion}");
-    assert_eq!(manager_status(&world, "b"), "Reachable");
-    etcdctl(&world, &["b"], &["member", "remove", &id_of_b]).expect_ok();
-    wait_for_worker(&world, "b");
-    etcdctl(&world, &["a"], &["put", "k", "x"]).expect_ok();
-    let missing = etcdctl(&world, &["a"], &["member", "remove", &id_of_b]).expect_error();
+    assert_eq!(manager_status(world, "b"), "Reachable");
+    etcdctl(world, &["b"], &["member", "remove", &id_of_b]).expect_ok();
+    wait_for_worker(world, "b");
+    etcdctl(world, &["a"], &["put", "k", "x"]).expect_ok();
+    let missing = etcdctl(world, &["a"], &["member", "remove", &id_of_b]).expect_error();
     assert!(missing.contains("etcdserver: member not found"), "{missing}");
-    check_unreachable_manager(&world);
 }
 
 /// Clients need a certificate, for gRPC and for `/health`. Only managers issue them.
-fn check_authentication(world: &World) {
+fn clients_need_a_certificate(world: &World) {
     let files = certificate_dir(world);
     let [ca, cert, key] = ["ca", "cert", "key"].map(|name| format!("{files}/{name}.pem"));
     let endpoint = format!("https://{}:2379", address(world, "a"));
@@ -184,7 +196,7 @@ fn wait_for_worker(world: &World, name: &str) {
 }
 
 /// The worker b becomes a manager, and is removed while its daemon is down.
-fn check_unreachable_manager(world: &World) {
+fn an_unreachable_manager_is_removed(world: &World) {
     world.pontoon("a", &["node", "promote", "b"]).expect_ok();
     world.join("c", "a", "manager").expect_ok();
     world.wait_for_nodes("a", 3);
@@ -198,7 +210,9 @@ fn check_unreachable_manager(world: &World) {
     let error = etcdctl(world, &["a"], &["member", "remove", &id_of_c]).expect_error();
     assert!(error.contains("not enough started members"), "{error}");
     etcdctl(world, &["a"], &["member", "remove", &id_of_b]).expect_ok();
-    assert_eq!(member_id(world, "b"), None);
+    let mut names: Vec<String> = members(world).into_iter().map(|(name, _)| name).collect();
+    names.sort();
+    assert_eq!(names, ["a", "c"]);
     world.let_daemon_restart("b");
     wait_for_worker(world, "b");
     world.wait_for_nodes("a", 3);
@@ -254,10 +268,7 @@ fn error_line(result: &CommandOutput) -> Option<String> {
 
 /// Runs the same commands with Pontoon and with a real etcd, each with one member. Both must print
 /// the same error, or succeed.
-fn check_errors(world: &World) {
-    if Command::new("etcd").arg("--version").output().is_err() {
-        return skip_or_fail("etcd is not installed (Debian's package etcd-server)");
-    }
+fn errors_are_those_of_etcd(world: &World) {
     let etcd = RealEtcd::start(world);
     let with_pontoon = |args: &[&str]| etcdctl(world, &["a"], args);
     let our_member = ListedMember::from_list(with_pontoon(&["member", "list"]));

@@ -2,12 +2,14 @@
 //! application `hello`.
 
 use std::collections::BTreeSet;
-use std::process::{Command, Stdio};
+use std::fs::{self, File};
+use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use super::load::{ClusterLoad, LoadCounts};
-use super::rollout::{check_completed_rollout, run_front, start_rollout};
-use super::traffic::{check_services, run_hello, run_hello_again};
+use super::rollout::{assert_completed_rollout, run_front, start_rollout};
+use super::traffic::{self, run_hello, spread_hello};
+use crate::harness::scenario;
 use crate::world::{ContainerStart, World, cluster_of_managers, program, wait_until};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -29,40 +31,81 @@ pub(super) fn other_names(name: &str) -> [&'static str; 2] {
     others.try_into().unwrap()
 }
 
-#[test]
-fn the_cluster_survives_losing_its_leader_during_a_rollout_and_a_worker() {
-    let Some(world) = cluster_of_managers(&NAMES) else { return };
-    let pods = run_hello(&world, "a");
-    run_front(&world, "a");
-    let lost = wait_for_leader(&world, "a");
+scenario!(one_machine: cluster_with_hello => [
+    a_rollout_survives_losing_the_leader,
+    the_pods_of_a_lost_worker_are_replaced,
+]);
+
+scenario!(all_machines: cluster_with_hello => [
+    traffic::a_service_balances_in_turn,
+    traffic::pods_are_reachable_by_address_and_name (after traffic::a_service_balances_in_turn),
+    traffic::a_node_port_is_open_on_all_nodes,
+    objects_and_pods_survive_a_power_loss,
+]);
+
+/// Three managers, each with two pods of `hello`. `None` if the test is skipped.
+pub(super) fn cluster_with_hello() -> Option<World> {
+    let world = cluster_of_managers(&NAMES)?;
+    run_hello(&world, "a");
+    Some(world)
+}
+
+fn a_rollout_survives_losing_the_leader(world: &World) {
+    let pods = spread_hello(world, "a");
+    run_front(world, "a");
+    let lost = wait_for_leader(world, "a");
     let [remaining, _] = other_names(&lost);
     let mut replica_sets = Vec::new();
-    check_power_loss(&world, &lost, &pods, || replica_sets = start_rollout(&world, remaining));
-    check_completed_rollout(&world, remaining, &replica_sets);
-    // The same machine is lost again, now as a worker.
-    world.pontoon(remaining, &["node", "demote", &lost]).expect_ok();
+    cut_power_and_recover(world, &lost, &pods, || replica_sets = start_rollout(world, remaining));
+    assert_completed_rollout(world, remaining, &replica_sets);
+}
+
+fn the_pods_of_a_lost_worker_are_replaced(world: &World) {
+    // If a machine was lost before, it has no pods. The same one is lost again, now as a worker.
+    let pods = world.wait_for_pods("a", "hello", 6);
+    let has_no_pods = |name: &&str| pods.iter().all(|(_, node)| node != name);
+    let lost = NAMES.into_iter().find(has_no_pods).unwrap_or("c");
+    let [remaining, _] = other_names(lost);
+    world.pontoon(remaining, &["node", "demote", lost]).expect_ok();
     wait_until("it is a worker", || {
-        (world.json_or_null(&lost, &["status"])["role"] == "worker").then_some(())
+        (world.json_or_null(lost, &["status"])["role"] == "worker").then_some(())
     });
     world.wait_for_nodes(remaining, 3);
-    let pods = run_hello_again(&world, remaining);
-    check_power_loss(&world, &lost, &pods, || {});
+    let pods = spread_hello(world, remaining);
+    cut_power_and_recover(world, lost, &pods, || {});
+}
+
+/// Starts `pontoon logs -f` at a manager, and waits until it prints the pod's log.
+fn follow_logs(world: &World, at: &str, pod: &str) -> Child {
+    let file = world.machine_dir(at).join(format!("{pod}.log"));
+    let mut command = Command::new(program());
+    command.arg("--run-dir").arg(world.run_dir(at)).args(["logs", "-f", pod]);
+    let child = command.stdout(File::create(&file).unwrap()).stderr(Stdio::null()).spawn().unwrap();
+    wait_until("`logs -f` prints the log", || {
+        fs::read_to_string(&file).unwrap().contains("listening").then_some(())
+    });
+    child
 }
 
 /// Cuts the power of a machine under load, and checks that its pods are replaced and that requests
 /// succeed again. `pods` has the names and nodes of the pods of `hello`. `prepare` runs just
 /// before.
-fn check_power_loss(world: &World, lost: &str, pods: &[(String, String)], prepare: impl FnOnce()) {
+fn cut_power_and_recover(
+    world: &World,
+    lost: &str,
+    pods: &[(String, String)],
+    prepare: impl FnOnce(),
+) {
     let [remaining, _] = other_names(lost);
     let (client_pod, _) = pods.iter().find(|(_, node)| node == remaining).unwrap();
     let (lost_pod, _) = pods.iter().find(|(_, node)| node == lost).unwrap();
-    let mut follow_logs = Command::new(program());
-    follow_logs.arg("--run-dir").arg(world.run_dir(remaining)).args(["logs", "-f", lost_pod]);
-    let mut follow_logs = follow_logs.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let mut logs = follow_logs(world, remaining, lost_pod);
     let load = ClusterLoad::new(world, remaining, client_pod);
     let longest_write_gap = load.during(|| {
-        wait_until("requests succeed", || (load.counts().succeeded > 20).then_some(()));
+        load.wait_for_responses("at first");
+        assert!(ready_endpoint_count(world, remaining, lost) > Some(0), "{lost} has no endpoint");
         prepare();
+        assert_eq!(logs.try_wait().unwrap(), None, "`logs -f` has ended early");
         let power_off = Instant::now();
         world.kill(lost);
         wait_until("the EndpointSlices have no endpoint on the lost machine", || {
@@ -79,7 +122,7 @@ fn check_power_loss(world: &World, lost: &str, pods: &[(String, String)], prepar
             pods_now.iter().all(|(pod, _)| pod != lost_pod),
             "{lost_pod} is listed as a running pod"
         );
-        wait_until("`logs -f` ends", || follow_logs.try_wait().unwrap());
+        wait_until("`logs -f` ends", || logs.try_wait().unwrap());
         println!("{lost} is off: `logs -f` ended after {:?}", power_off.elapsed());
         let LoadCounts { succeeded, failed } = load.counts();
         println!("{lost} is off: {failed} requests failed by then, {succeeded} succeeded");
@@ -113,17 +156,14 @@ fn ready_endpoint_count(world: &World, at: &str, node: &str) -> Option<usize> {
     Some(endpoints.filter(|e| e["nodeName"] == node && e["conditions"]["ready"] == true).count())
 }
 
-#[test]
-fn services_reach_pods_on_all_nodes_also_after_all_have_lost_power() {
-    let Some(world) = cluster_of_managers(&NAMES) else { return };
-    let pods_before = run_hello(&world, "a");
-    check_services(&world, &pods_before);
+/// All machines lose power at once. Then the same pods run again, and services reach them.
+fn objects_and_pods_survive_a_power_loss(world: &World) {
+    let pods_before = world.wait_for_pods("a", "hello", 6);
     world.create_config_map("b", "kept").unwrap();
-    let objects_before = persistent_objects(&world, "a").unwrap();
+    let objects_before = persistent_objects(world, "a").unwrap();
     let starts_before = world.container_starts("a", "hello");
     std::thread::scope(|scope| {
         for name in NAMES {
-            let world = &world;
             scope.spawn(move || world.kill(name));
         }
     });
@@ -158,7 +198,7 @@ fn services_reach_pods_on_all_nodes_also_after_all_have_lost_power() {
         });
     }
     for name in NAMES {
-        assert_eq!(persistent_objects(&world, name).as_ref(), Some(&objects_before), "at {name}");
+        assert_eq!(persistent_objects(world, name).as_ref(), Some(&objects_before), "at {name}");
     }
 }
 

@@ -18,12 +18,12 @@ use serde_json::Value;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_util::sync::CancellationToken;
 
 use super::consul::{create_session, curl, get, put};
 use super::joining::cgroups;
 use super::outage::gossip_status;
-use crate::world::{World, in_network, text, wait_until};
+use crate::harness::require;
+use crate::world::{WAIT_TIMEOUT, World, in_network, text, wait_until};
 
 /// The membership file of a node.
 fn membership(world: &World, node: &str) -> Value {
@@ -52,43 +52,70 @@ fn announce_false_leave(world: &World, manager: &str, node: &str) {
     in_network(world.pid(manager), move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let stop = CancellationToken::new();
-            let gossip = Gossip::start(config, stop.clone()).await.unwrap();
+            // It is never cancelled: its tasks end with the runtime.
+            let gossip = Gossip::start(config, Default::default()).await.unwrap();
             assert_eq!(gossip.join(&[seed]).await.unwrap(), 1, "the manager answers");
             gossip.leave().await.unwrap();
-            stop.cancel();
         });
     });
 }
 
-/// A worker's certificate gives no access to a manager's node API, Kubernetes API and raft streams.
-pub(super) fn check_worker_permissions(world: &World, worker: &str, manager: &str) {
-    let membership_of_worker = membership(world, worker);
-    let [cert, key] = ["certificate_pem", "key_pem"].map(|field| {
-        let file = world.machine_dir(worker).join(field);
-        fs::write(&file, text(&membership_of_worker["credentials"][field])).unwrap();
-        file.display().to_string()
+/// Requests a URL from the worker w with this certificate and key in PEM. Returns the body of the
+/// response, and directly after it the status code.
+fn get_with_certificate(world: &World, url: &str, pem: &[u8]) -> String {
+    let file = world.machine_dir("w").join("client.pem").display().to_string();
+    fs::write(&file, pem).unwrap();
+    curl(world, "w", &["-k", "-w", "%{http_code}", "--cert", &file, url]).expect_ok().out
+}
+
+/// The certificate of the worker w gives no access to the node API and the Kubernetes API of the
+/// manager a.
+pub(super) fn a_workers_certificate_opens_no_api(world: &World) {
+    let [of_worker, of_manager] = ["w", "a"].map(|node| {
+        let credentials = &membership(world, node)["credentials"];
+        ["certificate_pem", "key_pem"].map(|field| text(&credentials[field])).join("\n")
     });
-    let address = text(&membership(world, manager)["advertise"]);
-    let node_api = format!("https://{address}:10250/ready");
-    let kubernetes_api = format!("https://{address}:6443/api/v1/secrets");
-    for (url, error) in [(node_api, "only managers may ask a node"), (kubernetes_api, "Forbidden")]
-    {
-        let response = curl(world, worker, &["-k", "--cert", &cert, "--key", &key, &url]).out;
-        assert!(response.contains(error), "{url}: {response}");
+    let kubeconfig = fs::read_to_string(world.data_dir("a").join("admin.kubeconfig")).unwrap();
+    let of_admin = ["client-certificate-data: ", "client-key-data: "].map(|field| {
+        let value = kubeconfig.lines().find_map(|line| line.trim().strip_prefix(field));
+        STANDARD.decode(value.unwrap()).unwrap()
+    });
+    let address = world.address("a");
+    for (port_and_path, of_permitted, error) in [
+        ("10250/ready", of_manager.into_bytes(), "only managers may ask a node"),
+        ("6443/api/v1/secrets", of_admin.join(&b'\n'), "Forbidden"),
+    ] {
+        let url = format!("https://{address}:{port_and_path}");
+        let control = get_with_certificate(world, &url, &of_permitted);
+        assert!(control.ends_with("200"), "{url}: {control}");
+        let response = get_with_certificate(world, &url, of_worker.as_bytes());
+        assert!(response.contains(error) && response.ends_with("403"), "{url}: {response}");
     }
-    let tls = raft_connector(&membership_of_worker["credentials"]);
-    in_network(world.pid(worker), move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            let stream = TcpStream::connect(format!("{address}:2377")).await.unwrap();
+}
+
+/// The manager a closes a raft stream with the certificate of the worker w.
+pub(super) fn a_workers_certificate_opens_no_raft_stream(world: &World) {
+    let [of_worker, of_manager] =
+        ["w", "a"].map(|node| raft_connector(&membership(world, node)["credentials"]));
+    let address = world.address("a");
+    in_network(world.pid("w"), move || {
+        let open = async |tls: TlsConnector| {
+            let stream = TcpStream::connect((address, 2377)).await.unwrap();
             let manager = ServerName::try_from("manager.pontoon.internal").unwrap();
-            let mut stream = tls.connect(manager, stream).await.unwrap();
-            // A manager that accepts the stream waits for the first message.
-            let read = tokio::time::timeout(Duration::from_secs(3), stream.read_u8()).await;
-            let end = read.expect("the manager closes the stream").unwrap_err();
+            tls.connect(manager, stream).await.unwrap()
+        };
+        let compare = async {
+            // A manager that accepts a stream waits for the first message. The control is the
+            // older stream, so a timeout would end it first.
+            let mut control = open(of_manager).await;
+            let end = open(of_worker).await.read_u8().await.unwrap_err();
             assert_eq!(end.kind(), ErrorKind::UnexpectedEof, "the certificate is valid: {end}");
-        });
+            let read = tokio::time::timeout(Duration::from_millis(200), control.read_u8()).await;
+            assert!(read.is_err(), "a manager's stream is closed, too: {read:?}");
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let result = runtime.block_on(async { tokio::time::timeout(WAIT_TIMEOUT, compare).await });
+        result.expect("the manager closes the worker's stream");
     });
 }
 
@@ -111,9 +138,10 @@ fn raft_connector(credentials: &Value) -> TlsConnector {
     TlsConnector::from(Arc::new(config))
 }
 
-/// False gossip about `node` ends neither its sessions in Consul's API nor its pods, because the
-/// leader connects to the node to confirm it.
-pub(super) fn check_false_gossip(world: &World, manager: &str, node: &str) {
+/// False gossip about the worker w ends neither its sessions in Consul's API nor its pods, because
+/// the leader connects to the node to confirm it.
+pub(super) fn false_gossip_does_no_harm(world: &World) {
+    let (manager, node) = ("a", "w");
     // A session of the node holds the lock `held`.
     let session = create_session(world, node);
     assert_eq!(put(world, node, &format!("kv/held?acquire={session}"), "").trim(), "true");
@@ -134,7 +162,8 @@ pub(super) fn check_false_gossip(world: &World, manager: &str, node: &str) {
 /// By default, the pods of a node cannot connect to the cloud's metadata service, or start any
 /// number of processes. What the node's filter does is tested in the crate `network`.
 pub(super) fn check_restrictions_of_pods(world: &World, node: &str) {
-    let list = || Command::new("nft").args(["list", "table", "ip", "pontoon-forward"]).output();
+    let nft = require("nft");
+    let list = || Command::new(nft).args(["list", "table", "ip", "pontoon-forward"]).output();
     let filter = String::from_utf8(in_network(world.pid(node), list).unwrap().stdout).unwrap();
     assert!(filter.contains("ip daddr 169.254.169.254"), "{filter}");
 

@@ -18,6 +18,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pontoon_api_etcd::proto::{
@@ -29,9 +30,9 @@ use rand::{RngExt, SeedableRng};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
 
 use super::small_disk;
+use crate::harness::{require, tests};
 use crate::world::{WAIT_TIMEOUT, World, machines_with_variable, wait_until};
 use client::{GROUPS, NemesisClient, PREFIX, WRITE_ONCE_PREFIX};
 use connector::{Connector, header_revision, prefix_end};
@@ -87,8 +88,10 @@ struct NemesisRun<'w> {
     goal: watch::Sender<Option<u64>>,
 }
 
-#[test]
+tests![etcd_clients_see_a_linearizable_history_during_faults];
+
 fn etcd_clients_see_a_linearizable_history_during_faults() {
+    require("pkill");
     let Some(world) = managers() else { return };
     let seed = number_in_variable("PONTOON_NEMESIS_SEED")
         .unwrap_or_else(|| RandomState::new().hash_one(0) % 1_000_000);
@@ -103,7 +106,7 @@ fn etcd_clients_see_a_linearizable_history_during_faults() {
     // Read the final state, and let the watchers catch up with it.
     world.wait_for_nodes("a", NAMES.len());
     run.read_all();
-    let newest_revision = run.check_equal_states();
+    let newest_revision = run.assert_equal_states();
     run.goal.send_replace(Some(newest_revision));
     let mut logs: Vec<WatchLog> =
         watchers.into_iter().map(|watcher| run.finish_watcher(watcher)).collect();
@@ -127,7 +130,7 @@ fn etcd_clients_see_a_linearizable_history_during_faults() {
             log.prefix
         );
     }
-    check_history(seed, &history, &logs);
+    assert_valid_history(seed, &history, &logs);
     // The check means something only if all of this has happened.
     let log_of_late_watcher = logs.last().unwrap();
     assert!(
@@ -145,7 +148,7 @@ fn etcd_clients_see_a_linearizable_history_during_faults() {
 
 /// Checks the history and the watchers' logs. If there is an anomaly, prints the affected calls,
 /// saves everything to a file, and panics.
-fn check_history(seed: u64, history: &History, watches: &[WatchLog]) {
+fn assert_valid_history(seed: u64, history: &History, watches: &[WatchLog]) {
     let Err(anomaly) = pontoon_history::check(history, watches) else { return };
     let file = std::env::temp_dir().join(format!("pontoon-nemesis-{seed}.txt"));
     let mut report = related_operations(history, &anomaly);
@@ -216,11 +219,11 @@ impl<'w> NemesisRun<'w> {
     /// Injects faults for this time while clients make calls, and compacts the store between them.
     /// Returns the numbers of faults by kind, as text, and the number of compactions.
     fn inject_faults(&mut self, length: Duration) -> (String, u64) {
-        let stop = CancellationToken::new();
+        let is_stopping = Arc::new(AtomicBool::new(false));
         let clients: Vec<_> = (0..CLIENTS)
             .map(|number| {
                 let client = self.client(number % GROUPS);
-                self.runtime.spawn(client.run(stop.clone()))
+                self.runtime.spawn(client.run(Arc::clone(&is_stopping)))
             })
             .collect();
         let random = self.random_generator();
@@ -229,7 +232,7 @@ impl<'w> NemesisRun<'w> {
         nemesis.run(length, |random| compactions += u64::from(self.compact(random)));
         let faults = format!("{:?}", nemesis.injected);
         drop(nemesis);
-        stop.cancel();
+        is_stopping.store(true, Ordering::Relaxed);
         for client in clients {
             self.runtime.block_on(client).unwrap();
         }
@@ -275,7 +278,7 @@ impl<'w> NemesisRun<'w> {
 
     /// Checks that every manager has all acknowledged writes to write-once keys and the same state
     /// at the newest revision, which is returned.
-    fn check_equal_states(&self) -> u64 {
+    fn assert_equal_states(&self) -> u64 {
         let newest = wait_until("the newest revision is read", || self.newest_revision());
         let acknowledged = self.record.acknowledged_write_once_keys();
         assert!(!acknowledged.is_empty(), "no write-once key was written");

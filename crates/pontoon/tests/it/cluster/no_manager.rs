@@ -1,13 +1,14 @@
 //! DNS and services on a worker, also when its daemon restarts while no manager runs.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::consul::check_dns_of_pods;
+use super::consul::{DbRecord, assert_dns_of_pods};
 use super::joining::{NFTABLES_TABLES, nftables_tables};
-use crate::world::{machines, text, wait_until};
+use crate::harness::{require, scenario};
+use crate::world::{World, machines, text, wait_until};
 
 /// A pod on b that sends requests to the service `hello` continuously, but not as many as it could.
 const CLIENT_POD: &str = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"client"},"spec":{"nodeName":"b","containers":[
@@ -42,15 +43,41 @@ fn nodes_of_hello(saved_assignments: &Path) -> Option<Vec<Value>> {
     Some(ready.map(|endpoint| endpoint["nodeName"].clone()).collect())
 }
 
-#[test]
-fn dns_and_services_on_a_worker_also_work_after_a_restart_without_managers() {
-    let Some(world) = machines(&["a", "b"]) else { return };
+scenario!(worker: start_cluster => [
+    pods_resolve_consul_names,
+    names_and_services_survive_a_restart (after pods_resolve_consul_names),
+    no_pod_starts_after_a_reboot (after names_and_services_survive_a_restart),
+    leaving_deletes_the_saved_names (after no_pod_starts_after_a_reboot),
+]);
+
+/// The manager a and the worker b, with four pods of `hello`.
+struct Cluster {
+    world: World,
+    /// The record that [`pods_resolve_consul_names`] has registered.
+    db_record: Option<DbRecord>,
+}
+
+/// The file in which the worker saves what it needs for DNS and services.
+fn saved_assignments(world: &World) -> PathBuf {
+    world.data_dir("b").join("names.json")
+}
+
+fn start_cluster() -> Option<Cluster> {
+    let world = machines(&["a", "b"])?;
     world.pontoon("a", &["init"]).expect_ok();
     world.join("b", "a", "worker").expect_ok();
     world.wait_for_nodes("a", 2);
     world.pontoon("a", &["run", "hello", "--replicas", "4", "--port", "80:8080"]).expect_ok();
     world.wait_for_pods("a", "hello", 4);
-    let db_record = check_dns_of_pods(&world);
+    Some(Cluster { world, db_record: None })
+}
+
+fn pods_resolve_consul_names(cluster: &mut Cluster) {
+    cluster.db_record = Some(assert_dns_of_pods(&cluster.world));
+}
+
+/// The manager is lost, and stays off. Then the worker's daemon restarts.
+fn names_and_services_survive_a_restart(Cluster { world, db_record }: &Cluster) {
     // From now on all pods run on the worker b.
     world.pontoon("a", &["node", "drain", "a"]).expect_ok();
     wait_until("four pods run on b", || {
@@ -62,10 +89,8 @@ fn dns_and_services_on_a_worker_also_work_after_a_restart_without_managers() {
     let client_pod_dir =
         world.data_dir("b").join("pods").join(text(&client_pod["metadata"]["uid"]));
     wait_until("the service answers", || (success_count(&client_pod_dir) > 2).then_some(()));
-    // The worker saves what it needs for DNS and services, among that the endpoints of all pods.
-    let saved_assignments = world.data_dir("b").join("names.json");
     wait_until("the endpoints are saved", || {
-        let nodes = nodes_of_hello(&saved_assignments)?;
+        let nodes = nodes_of_hello(&saved_assignments(world))?;
         (nodes.len() == 4 && nodes.iter().all(|node| node == "b")).then_some(())
     });
     world.kill("a");
@@ -76,24 +101,40 @@ fn dns_and_services_on_a_worker_also_work_after_a_restart_without_managers() {
     wait_until("DNS and the service work", || {
         (success_count(&client_pod_dir) > count_before + 5).then_some(())
     });
-    db_record.wait_for(&world);
-    // After a reboot without managers the network is set up, but no pod starts, because it may have
-    // been replaced by one on another node.
+    db_record.as_ref().unwrap().wait_for(world);
+    assert!(has_pod_processes(world), "the pods keep running");
+}
+
+/// Whether a process of a pod runs on b.
+fn has_pod_processes(world: &World) -> bool {
+    let result = world.run_inside("b", &["pgrep", "-f", "pontoon hello"]);
+    // pgrep exits with 1 if it finds none.
+    assert!(result.ok || (result.code == Some(1) && result.err.is_empty()), "{result:?}");
+    result.ok
+}
+
+/// After a reboot without managers the network is set up, but no pod starts, because it may have
+/// been replaced by one on another node.
+fn no_pod_starts_after_a_reboot(Cluster { world, .. }: &Cluster) {
+    require("nft");
     world.kill("b");
     world.start("b");
     wait_until("the node's network is set up", || {
         let links = world.run_inside("b", &["ip", "-o", "link"]).out;
-        let has_tables = nftables_tables(&world, "b") == NFTABLES_TABLES;
+        let has_tables = nftables_tables(world, "b") == NFTABLES_TABLES;
         (links.contains("pontoon-vx") && has_tables).then_some(())
     });
-    assert_eq!(world.run_inside("b", &["pgrep", "-f", "pontoon hello"]).out, "", "no pod runs");
+    assert!(!has_pod_processes(world), "no pod runs");
     world.start("a");
     // Until b reaches it again, the manager shows the state from before.
-    wait_until("pods run again", || {
-        (!world.run_inside("b", &["pgrep", "-f", "pontoon hello"]).out.is_empty()).then_some(())
-    });
+    wait_until("pods run again", || has_pod_processes(world).then_some(()));
     world.wait_for_nodes("a", 2);
     world.wait_for_pods("a", "hello", 4);
+}
+
+fn leaving_deletes_the_saved_names(Cluster { world, .. }: &Cluster) {
+    let file = saved_assignments(world);
+    wait_until("the names are saved", || file.exists().then_some(()));
     world.pontoon("b", &["leave"]).expect_ok();
-    assert!(!saved_assignments.exists(), "leaving deletes the file");
+    assert!(!file.exists(), "leaving deletes the file");
 }

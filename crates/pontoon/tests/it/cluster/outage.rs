@@ -1,27 +1,26 @@
 //! Daemons that are down while their machines run: pods keep running, and are replaced only after a
 //! long outage.
 
-use super::failure::{leader_seen_by, other_names, wait_for_leader};
+use super::failure::{cluster_with_hello, other_names, wait_for_leader};
 use super::load::{ClusterLoad, LoadCounts};
 use super::partition::assigned_pod_count;
 use super::traffic::run_hello;
-use crate::world::{
-    World, cluster_of_managers, machines, pod_in_response, program, text, wait_until,
-};
+use crate::harness::{scenario, tests};
+use crate::world::{World, machines, pod_in_response, program, text, wait_until};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-#[test]
-fn pods_survive_a_short_daemon_outage_and_move_after_a_long_one() {
-    let Some(world) = cluster_of_managers(&NAMES) else { return };
-    // Two pods run on each node.
-    let pods = run_hello(&world, "a");
-    check_short_outage(&world, &wait_for_leader(&world, "a"), &pods);
-    check_long_outage(&world);
-}
+scenario!(daemon_down: cluster_with_hello => [
+    pods_survive_a_short_outage,
+    pods_move_after_a_long_outage,
+]);
 
-/// The leader's daemon is down for a short time. `pods` has the names and nodes of the pods.
-fn check_short_outage(world: &World, down: &str, pods: &[(String, String)]) {
+tests![a_worker_rebooted_without_a_leader_leaves_the_services];
+
+/// The leader's daemon is down for a short time.
+fn pods_survive_a_short_outage(world: &World) {
+    let pods = world.wait_for_pods("a", "hello", 6);
+    let down = &wait_for_leader(world, "a");
     // This manager serves requests meanwhile.
     let [_, up] = other_names(down);
     let (client_pod, _) = pods.iter().find(|(_, node)| node == up).unwrap();
@@ -30,6 +29,7 @@ fn check_short_outage(world: &World, down: &str, pods: &[(String, String)]) {
     assert_eq!(processes_before.len(), 2, "on {down}");
     let load = ClusterLoad::new(world, up, client_pod);
     let longest_write_gap = load.during(|| {
+        load.wait_for_responses("at first");
         world.keep_daemon_down(down);
         wait_until("the node's Ready condition says that the daemon is down", || {
             let (status, reason) = ready_condition(world, up, down)?;
@@ -38,6 +38,7 @@ fn check_short_outage(world: &World, down: &str, pods: &[(String, String)]) {
         wait_until("gossip has noticed", || {
             (gossip_status(world, up, down)? == "failed").then_some(())
         });
+        load.wait_for_responses("while the daemon is down");
         // Keep the daemon down until its pods become unready, because nobody probes them.
         wait_until("its two pods are unready", || {
             (world.ready_pods(up, "hello").len() == 4).then_some(())
@@ -49,6 +50,7 @@ fn check_short_outage(world: &World, down: &str, pods: &[(String, String)]) {
         world.wait_for_nodes(up, 3);
         world.wait_for_pods(up, "hello", 6);
         world.wait_for_adoption(up, starts_before.keys());
+        load.wait_for_responses("under the next daemon");
     });
     println!("{down}'s daemon was down: no write for {longest_write_gap:?}");
     let LoadCounts { succeeded, failed } = load.counts();
@@ -60,7 +62,7 @@ fn check_short_outage(world: &World, down: &str, pods: &[(String, String)]) {
 }
 
 /// The daemon of a follower is down until its pods are replaced.
-fn check_long_outage(world: &World) {
+fn pods_move_after_a_long_outage(world: &World) {
     let leader_name = wait_for_leader(world, "a");
     let leader = leader_name.as_str();
     let [down, _] = other_names(leader);
@@ -97,7 +99,6 @@ fn all_requests_succeed(world: &World, machine: &str, url: &str) -> bool {
 
 /// Of the managers a and b, a is lost, so that there is no leader. Then the worker c reboots. Its
 /// pods are not started again without a manager, though gossip finds the node alive.
-#[test]
 fn a_worker_rebooted_without_a_leader_leaves_the_services() {
     let Some(world) = machines(&NAMES) else { return };
     world.pontoon("a", &["init"]).expect_ok();
@@ -109,7 +110,9 @@ fn a_worker_rebooted_without_a_leader_leaves_the_services() {
     assert!(has_pod("b") && has_pod("c"), "{pods:?}");
     let url = service_url(&world, "b");
     world.kill("a");
-    wait_until("there is no leader", || leader_seen_by(&world, "b").is_none().then_some(()));
+    wait_until("there is no leader", || {
+        (world.json_or_null("b", &["status"])["leader"] == "none").then_some(())
+    });
     wait_until("only running pods get requests", || {
         all_requests_succeed(&world, "b", &url).then_some(())
     });

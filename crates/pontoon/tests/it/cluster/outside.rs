@@ -4,7 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::world::{WAIT_TIMEOUT, in_network, machine_pid, machines, program};
+use crate::harness::tests;
+use crate::world::{CommandOutput, WAIT_TIMEOUT, in_network, machine_pid, machines, program};
 
 /// A local machine `z` that stands for an external host. The machines of each data directory have a
 /// bridge of their own, so it cannot be reached directly. Removed when the test ends.
@@ -16,25 +17,27 @@ impl ExternalHost {
     fn create() -> Self {
         let dir = tempfile::Builder::new().prefix("pontoon-it-").tempdir_in("/tmp").unwrap();
         let external_host = ExternalHost { data_dir: dir.keep() };
-        external_host.run_pontoon(&["machine", "create", "z"]);
+        external_host.run_pontoon(&["machine", "create", "z"]).expect_ok();
         external_host
     }
 
-    fn run_pontoon(&self, args: &[&str]) {
+    fn run_pontoon(&self, args: &[&str]) -> CommandOutput {
         let mut command = Command::new(program());
-        let output = command.arg("--data-dir").arg(&self.data_dir).args(args).output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        command.arg("--data-dir").arg(&self.data_dir).args(args).output().unwrap().into()
     }
 }
 
 impl Drop for ExternalHost {
     fn drop(&mut self) {
-        self.run_pontoon(&["machine", "rm", "z"]);
+        let removal = self.run_pontoon(&["machine", "rm", "z"]);
         std::fs::remove_dir_all(&self.data_dir).ok();
+        // A second panic would abort all tests.
+        assert!(removal.ok || std::thread::panicking(), "{}", removal.err);
     }
 }
 
-#[test]
+tests![machines_reach_external_hosts_through_their_host];
+
 fn machines_reach_external_hosts_through_their_host() {
     let Some(world) = machines(&["a"]) else { return };
     let external_host = ExternalHost::create();

@@ -1,36 +1,65 @@
 //! Network partitions between one node of three and the others, in one or both directions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::time::Instant;
 
 use pontoon_network::Partitions;
 use serde_json::json;
 
+use super::consul::curl;
 use super::failure::{other_names, wait_for_leader};
-use super::traffic::{run_hello, run_hello_again};
+use super::traffic::{run_hello, spread_hello};
+use crate::harness::{require, scenario};
 use crate::world::{World, cluster_of_managers, text, wait_until};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-#[test]
-fn a_partitioned_leader_follower_and_worker_recover() {
-    let Some(world) = cluster_of_managers(&NAMES) else { return };
+scenario!(three_nodes: start_cluster => [
+    a_partitioned_leader_recovers,
+    a_follower_that_cannot_send_recovers,
+    a_partitioned_worker_recovers,
+]);
+
+/// Three managers with the application `hello`.
+struct Cluster {
+    world: World,
+    /// A pod for requests to services, by node.
+    client_pods: BTreeMap<String, String>,
+}
+
+fn start_cluster() -> Option<Cluster> {
+    let world = cluster_of_managers(&NAMES)?;
     let client_pods = start_client_pods(&world);
     run_hello(&world, "a");
-    partition_and_heal(&world, &wait_for_leader(&world, "a"), &client_pods);
-    run_hello_again(&world, "a");
-    check_one_way_partition(&world, &client_pods);
+    Some(Cluster { world, client_pods })
+}
+
+fn a_partitioned_leader_recovers(Cluster { world, client_pods }: &Cluster) {
+    require("curl");
+    let leader = wait_for_leader(world, "a");
+    assert_eq!(anonymous_readiness(world, &leader), "ok200");
+    partition_and_heal(world, &leader, client_pods);
+}
+
+fn a_partitioned_worker_recovers(Cluster { world, client_pods }: &Cluster) {
     world.pontoon("a", &["node", "demote", "c"]).expect_ok();
     wait_until("c is a worker", || {
         (world.json_or_null("c", &["status"])["role"] == "worker").then_some(())
     });
     world.wait_for_nodes("a", 3);
-    run_hello_again(&world, "a");
-    partition_and_heal(&world, "c", &client_pods);
+    partition_and_heal(world, "c", client_pods);
+}
+
+/// The response to `/readyz` for a client without a certificate: the body, and directly after it
+/// the status code.
+fn anonymous_readiness(world: &World, at: &str) -> String {
+    curl(world, at, &["-k", "-w", "%{http_code}", "https://127.0.0.1:6443/readyz"]).expect_ok().out
 }
 
 /// Disconnects a node, and checks that the others replace its pods and that it recovers.
 fn partition_and_heal(world: &World, lost: &str, client_pods: &BTreeMap<String, String>) {
+    spread_hello(world, "a");
     let role = text(&world.json(lost, &["status"])["role"]);
     let [remaining, _] = other_names(lost);
     world.pontoon_on_host(&["machine", "disconnect", lost]).expect_ok();
@@ -57,11 +86,11 @@ fn partition_and_heal(world: &World, lost: &str, client_pods: &BTreeMap<String, 
     );
     let is_manager = role == "manager";
     if is_manager {
-        check_refused_writes(world, lost);
+        assert_refused_writes(world, lost);
     }
     world.pontoon_on_host(&["machine", "connect", lost]).expect_ok();
     let connected_at = Instant::now();
-    check_recovery(world, lost, client_pods);
+    wait_for_recovery(world, lost, client_pods);
     println!(
         "{lost} is connected again: all nodes have recovered after {:?}",
         connected_at.elapsed()
@@ -76,7 +105,7 @@ fn partition_and_heal(world: &World, lost: &str, client_pods: &BTreeMap<String, 
 }
 
 /// A manager without a quorum refuses writes with the reason.
-fn check_refused_writes(world: &World, lost: &str) {
+fn assert_refused_writes(world: &World, lost: &str) {
     wait_until("it has noticed the partition", || {
         (world.json_or_null(lost, &["status"])["leader"] == "none").then_some(())
     });
@@ -85,9 +114,8 @@ fn check_refused_writes(world: &World, lost: &str) {
     assert!(error.contains(missing_quorum), "{error}");
     assert!(error.contains("can be neither read nor changed"), "{error}");
     // Clients without a certificate get no information about the managers.
-    let kubectl = ["kubectl", "--insecure-skip-tls-verify", "--server", "https://127.0.0.1:6443"];
-    let result = world.run_inside(lost, &[&kubectl[..], &["get", "--raw", "/readyz"]].concat());
-    let message = result.expect_error();
+    let message = anonymous_readiness(world, lost);
+    assert!(message.ends_with("500") || message.ends_with("503"), "{message}");
     assert!(!message.contains("managers") && !message.contains("reachable"), "{message}");
     let status = world.json(lost, &["status"]);
     assert!(text(&status["problem"]).contains(missing_quorum), "{status}");
@@ -101,7 +129,7 @@ fn check_refused_writes(world: &World, lost: &str) {
 
 /// Checks that the node that was lost runs exactly its assigned pods, and not those that were
 /// replaced; and that requests to the service from every node reach exactly the ready pods.
-fn check_recovery(world: &World, lost: &str, client_pods: &BTreeMap<String, String>) {
+fn wait_for_recovery(world: &World, lost: &str, client_pods: &BTreeMap<String, String>) {
     let [manager, _] = other_names(lost);
     world.wait_for_nodes(manager, 3);
     wait_until("the replaced pods are gone", || {
@@ -147,18 +175,15 @@ fn start_client_pods(world: &World) -> BTreeMap<String, String> {
 
 /// Packets of one follower, `muted`, do not reach the other nodes, but it receives theirs. The
 /// others must replace its pods, and still accept writes.
-fn check_one_way_partition(world: &World, client_pods: &BTreeMap<String, String>) {
+fn a_follower_that_cannot_send_recovers(Cluster { world, client_pods }: &Cluster) {
+    spread_hello(world, "a");
     let leader_name = wait_for_leader(world, "a");
     let [muted, _] = other_names(&leader_name);
     // Packets from the first to the second address of each pair are dropped. Those in the other
     // direction arrive.
     let dropped_pairs =
         other_names(muted).map(|other| (world.address(muted), world.address(other)));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    // The nftables table of this test on the host, through which the packets of machines pass.
-    let table = format!("pontoon-it-{}", std::process::id());
-    let partitions = Partitions::new(&table).unwrap();
-    runtime.block_on(partitions.set(BTreeSet::from(dropped_pairs))).unwrap();
+    let partition = OneWayPartition::start(dropped_pairs.into());
     wait_until("the pods run on connected nodes", || {
         let pods = world.ready_pods(&leader_name, "hello");
         (pods.len() == 6 && pods.iter().all(|(_, node)| node != muted)).then_some(())
@@ -167,12 +192,37 @@ fn check_one_way_partition(world: &World, client_pods: &BTreeMap<String, String>
     let revision_before = revision();
     world.pontoon(&leader_name, &["run", "more"]).expect_ok();
     assert!(revision() > revision_before, "the store accepts writes");
-    let no_pairs = BTreeSet::new();
-    runtime.block_on(partitions.set(no_pairs)).unwrap();
+    drop(partition);
     let connected_at = Instant::now();
-    check_recovery(world, muted, client_pods);
+    wait_for_recovery(world, muted, client_pods);
     println!(
         "{muted} is connected again: all nodes have recovered after {:?}",
         connected_at.elapsed()
     );
+}
+
+/// Packet filter rules on the host, through which the packets of machines pass. They are removed
+/// when this is dropped.
+struct OneWayPartition {
+    runtime: tokio::runtime::Runtime,
+    partitions: Partitions,
+}
+
+impl OneWayPartition {
+    fn start(dropped_pairs: BTreeSet<(Ipv4Addr, Ipv4Addr)>) -> Self {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        // Other tests of this process have tables, too, and each replaces its whole table.
+        let table = format!("pontoon-it-one-way-{}", std::process::id());
+        let partitions = Partitions::new(&table).unwrap();
+        runtime.block_on(partitions.set(dropped_pairs)).unwrap();
+        OneWayPartition { runtime, partitions }
+    }
+}
+
+impl Drop for OneWayPartition {
+    fn drop(&mut self) {
+        if let Err(error) = self.runtime.block_on(self.partitions.set(BTreeSet::new())) {
+            eprintln!("remove the packet filter rules: {error}");
+        }
+    }
 }

@@ -70,10 +70,14 @@ pub(super) fn run_front(world: &World, at: &str) {
 /// names.
 pub(super) fn start_rollout(world: &World, at: &str) -> Vec<String> {
     let path = format!("{DEPLOYMENTS}/front");
-    let mut deployment = world.api_get(at, &path).unwrap();
-    deployment["spec"] = front("2")["spec"].clone();
-    let (code, updated) = world.api_request(at, "PUT", &path, &deployment).unwrap();
-    assert_eq!(code, 200, "{updated}");
+    wait_until("the Deployment is updated", || {
+        let mut deployment = world.api_get(at, &path).unwrap();
+        deployment["spec"] = front("2")["spec"].clone();
+        let (code, updated) = world.api_request(at, "PUT", &path, &deployment).unwrap();
+        // There is a conflict if the controller has written the status meanwhile.
+        assert!(code == 200 || code == 409, "{updated}");
+        (code == 200).then_some(())
+    });
     let sets = wait_until("the rollout has started", || {
         let sets = replica_sets(world, at)?;
         (sets.len() == 2 && sets.iter().all(|set| (1..6).contains(&set.replicas))).then_some(sets)
@@ -82,7 +86,7 @@ pub(super) fn start_rollout(world: &World, at: &str) -> Vec<String> {
 }
 
 /// Checks that the rollout is completed with the ReplicaSets that existed when it had started.
-pub(super) fn check_completed_rollout(world: &World, at: &str, names_before: &[String]) {
+pub(super) fn assert_completed_rollout(world: &World, at: &str, names_before: &[String]) {
     let deployment = wait_for_rollout(world, at);
     // Each change of the pod template increases it.
     assert_eq!(deployment["metadata"]["annotations"]["deployment.kubernetes.io/revision"], "2");

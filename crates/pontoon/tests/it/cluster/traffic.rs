@@ -15,7 +15,7 @@ pub(super) fn run_hello(world: &World, at: &str) -> Vec<(String, String)> {
 
 /// Removes the application and runs it again, because its pods do not return to a node that was
 /// lost.
-pub(super) fn run_hello_again(world: &World, at: &str) -> Vec<(String, String)> {
+fn run_hello_again(world: &World, at: &str) -> Vec<(String, String)> {
     world.pontoon(at, &["service", "rm", "hello"]).expect_ok();
     wait_until("its pods are removed", || {
         let pods =
@@ -25,9 +25,22 @@ pub(super) fn run_hello_again(world: &World, at: &str) -> Vec<(String, String)> 
     run_hello(world, at)
 }
 
-/// The service `hello` balances over pods on all nodes, and other nodes and names work, too. `pods`
-/// has the names and nodes of the pods.
-pub(super) fn check_services(world: &World, pods: &[(String, String)]) {
+/// Makes sure that each of three nodes has two pods of `hello`, and returns their names and nodes.
+pub(super) fn spread_hello(world: &World, at: &str) -> Vec<(String, String)> {
+    let is_spread = |pods: &[(String, String)]| {
+        NAMES.iter().all(|name| pods.iter().filter(|(_, node)| node == name).count() == 2)
+    };
+    let mut pods = world.wait_for_pods(at, "hello", 6);
+    if !is_spread(&pods) {
+        pods = run_hello_again(world, at);
+    }
+    assert!(is_spread(&pods), "{pods:?}");
+    pods
+}
+
+/// The service `hello` balances over its pods on all nodes.
+pub(super) fn a_service_balances_in_turn(world: &World) {
+    let pods = &world.wait_for_pods("a", "hello", 6);
     let mut pods_per_node: BTreeMap<&str, usize> = BTreeMap::new();
     for (_, node) in pods {
         *pods_per_node.entry(node).or_default() += 1;
@@ -49,8 +62,6 @@ pub(super) fn check_services(world: &World, pods: &[(String, String)]) {
             assert_eq!(round, first_round, "the pods do not respond in turn: {responders:?}");
         }
     }
-    check_pod_network(world, pods);
-    check_node_port(world);
 }
 
 /// Picks one pod of each node. `pods` has their names and nodes.
@@ -60,8 +71,9 @@ fn one_pod_per_node(pods: &[(String, String)]) -> Vec<String> {
 }
 
 /// Every pod is reachable from every node, by its address and by its name in DNS; and the service
-/// is reachable by each of its names. `pods` has the names and nodes of the pods.
-fn check_pod_network(world: &World, pods: &[(String, String)]) {
+/// is reachable by each of its names.
+pub(super) fn pods_are_reachable_by_address_and_name(world: &World) {
+    let pods = &world.wait_for_pods("a", "hello", 6);
     let pod_list = world.json("a", &["ps"]);
     let addresses: Vec<(String, String)> = pod_list["items"]
         .as_array()
@@ -87,7 +99,7 @@ fn check_pod_network(world: &World, pods: &[(String, String)]) {
 }
 
 /// The service `open` has a NodePort, which is reachable at every node's address from every node.
-fn check_node_port(world: &World) {
+pub(super) fn a_node_port_is_open_on_all_nodes(world: &World) {
     world.pontoon("a", &["run", "open", "--port", "80:8080", "--node-port"]).expect_ok();
     world.wait_for_pods("a", "open", 1);
     let services = world.json("a", &["service", "ls"]);

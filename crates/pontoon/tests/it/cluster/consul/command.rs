@@ -1,6 +1,4 @@
-//! The original `consul` command with real managers. The checks run in a fixed order and build on
-//! each other: the key `app/color` is blue at first, then green, and the snapshot brings green
-//! back.
+//! The original `consul` command with the managers a, b and c.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -8,16 +6,20 @@ use std::process::Command;
 use pontoon_testing::skip_or_fail;
 
 use super::{NAMES, get};
+use crate::harness::skip;
 use crate::world::{CommandOutput, World, wait_until};
 
 /// The values of `app/color` in JSON, in base64.
 const BLUE: &str = "Ymx1ZQ==";
 const GREEN: &str = "Z3JlZW4=";
 
+/// The reason for skipping what needs the command.
+const NOT_INSTALLED: &str =
+    "consul 1.8.7 (Debian 11's package) is not installed; PONTOON_CONSUL can name it";
+
 /// The path of the `consul` command, version 1.8.7: the one in `PONTOON_CONSUL`, or else in the
-/// PATH. If it is not installed, reports the skipped test with a message that begins with
-/// `untested`: what is not tested for this reason.
-pub(in crate::cluster) fn consul_program(untested: &str) -> Option<PathBuf> {
+/// PATH.
+fn find_consul() -> Option<PathBuf> {
     let from_environment = std::env::var_os("PONTOON_CONSUL").map(PathBuf::from);
     let program = from_environment.clone().unwrap_or_else(|| "consul".into());
     let version = Command::new(&program).arg("version").output();
@@ -25,9 +27,22 @@ pub(in crate::cluster) fn consul_program(untested: &str) -> Option<PathBuf> {
         return Some(program);
     }
     assert!(from_environment.is_none(), "PONTOON_CONSUL={} is not Consul 1.8.7", program.display());
-    let reason = "consul 1.8.7 (Debian 11's package) is not installed; PONTOON_CONSUL can name it";
-    skip_or_fail(&format!("{untested}: {reason}"));
     None
+}
+
+/// The path of the `consul` command. Skips the test if it is not installed.
+pub(in crate::cluster) fn require_consul() -> PathBuf {
+    find_consul().unwrap_or_else(|| skip(NOT_INSTALLED))
+}
+
+/// The path of the `consul` command, for a test that can go on without it. If it is not installed,
+/// reports that with a message that begins with `untested`: what is not tested for this reason.
+pub(in crate::cluster) fn consul_program(untested: &str) -> Option<PathBuf> {
+    let program = find_consul();
+    if program.is_none() {
+        skip_or_fail(&format!("{untested}: {NOT_INSTALLED}"));
+    }
+    program
 }
 
 /// Runs the `consul` command in machines.
@@ -36,7 +51,12 @@ struct ConsulCli<'w> {
     program: String,
 }
 
-impl ConsulCli<'_> {
+impl<'w> ConsulCli<'w> {
+    /// Skips the test if the command is not installed.
+    fn new(world: &'w World) -> Self {
+        ConsulCli { world, program: require_consul().display().to_string() }
+    }
+
     /// Runs `consul` inside a machine.
     fn run(&self, at: &str, args: &[&str]) -> CommandOutput {
         self.world.run_inside(at, &[&[self.program.as_str()], args].concat())
@@ -57,22 +77,11 @@ pub(super) fn output(world: &World, at: &str, args: &[&str]) -> Option<String> {
     Some(ConsulCli { world, program }.output(at, args))
 }
 
-/// Runs the checks with the managers a, b and c.
-pub(super) fn check_all(world: &World) {
-    let Some(program) = consul_program("the `consul` command is not tested") else { return };
-    let consul = ConsulCli { world, program: program.display().to_string() };
-    check_cluster(&consul);
-    check_keys(&consul);
-    check_watches(&consul);
-    check_services(&consul);
-    check_coordinates(&consul);
-    check_snapshots(&consul);
-}
-
 /// `consul members`, `info` and `operator`. `pontoon members` can print the same list.
-fn check_cluster(consul: &ConsulCli<'_>) {
+pub(super) fn members_and_operator(world: &World) {
+    let consul = ConsulCli::new(world);
     let members = consul.output("a", &["members"]);
-    let our_members = consul.world.pontoon("b", &["members", "--format", "consul"]).expect_ok().out;
+    let our_members = world.pontoon("b", &["members", "--format", "consul"]).expect_ok().out;
     assert_eq!(our_members, members);
     // A line is `NODE  ADDRESS  STATUS  TYPE  BUILD …`, aligned with spaces.
     let alive = members.lines().filter(|line| line.contains("  alive   server  1.8.7  "));
@@ -88,7 +97,8 @@ fn check_cluster(consul: &ConsulCli<'_>) {
 
 /// `consul kv` and `consul lock`. `pontoon kv export` prints the same, and `pontoon lock` respects
 /// the locks of `consul lock`.
-fn check_keys(consul: &ConsulCli<'_>) {
+pub(super) fn kv_and_lock(world: &World) {
+    let consul = ConsulCli::new(world);
     consul.output("a", &["kv", "put", "app/color", "blue"]);
     assert_eq!(consul.output("c", &["kv", "get", "app/color"]), "blue\n");
     assert_eq!(consul.output("b", &["kv", "get", "-recurse", "app"]), "app/color:blue\n");
@@ -97,7 +107,7 @@ fn check_keys(consul: &ConsulCli<'_>) {
     assert!(consul.run("b", &put_at_old_index).expect_error().contains("CAS failed"));
     let export = consul.output("a", &["kv", "export", "app"]);
     let pontoon = crate::world::program().to_str().unwrap();
-    let our_export = consul.world.run_inside("b", &[pontoon, "kv", "export", "app"]);
+    let our_export = world.run_inside("b", &[pontoon, "kv", "export", "app"]);
     assert_eq!(our_export.expect_ok().out, export);
     consul.output("c", &["kv", "delete", "-recurse", "app"]);
     assert_eq!(consul.output("a", &["kv", "import", &export]), "Imported: app/color\n");
@@ -109,7 +119,7 @@ fn check_keys(consul: &ConsulCli<'_>) {
     let third_lock = format!("{pontoon} lock -n 2 --timeout 1 app/places true; echo over");
     let second_lock = format!("{} lock -n=2 app/places \"{third_lock}\"", consul.program);
     let first_lock = [pontoon, "lock", "-n", "2", "app/places", "sh", "-c", &second_lock];
-    let result = consul.world.run_inside("b", &first_lock);
+    let result = world.run_inside("b", &first_lock);
     assert!(
         result.out.contains("over") && result.err.contains("--timeout has expired"),
         "{result:?}"
@@ -117,7 +127,9 @@ fn check_keys(consul: &ConsulCli<'_>) {
 }
 
 /// `consul watch` and `consul event`.
-fn check_watches(consul: &ConsulCli<'_>) {
+pub(super) fn watch_and_event(world: &World) {
+    let consul = ConsulCli::new(world);
+    consul.output("a", &["kv", "put", "app/color", "blue"]);
     // Without a handler, `consul watch` prints the current state as JSON and exits.
     let watch_once = |args: &[&str]| consul.output("b", &[&["watch"], args].concat());
     let blue_value = format!(r#""Value": "{BLUE}""#);
@@ -132,10 +144,10 @@ fn check_watches(consul: &ConsulCli<'_>) {
     assert!(watch_once(&["-type=event", "-name=deploy"]).contains(id));
     // With a handler, it runs until it is killed. It runs the handler for each new state, which is
     // the handler's input. This one appends its input to a file.
-    let states_file = consul.world.data_dir("b").join("states");
+    let states_file = world.data_dir("b").join("states");
     let handler = format!("cat >> {}; echo >> {0}", states_file.display());
     let args = [&consul.program, "watch", "-type=key", "-key=app/color", &handler];
-    let mut watch = consul.world.spawn_inside("b", &args);
+    let mut watch = world.spawn_inside("b", &args);
     let states = || std::fs::read_to_string(&states_file).unwrap_or_default();
     wait_until("the handler has got the value", || states().contains(BLUE).then_some(()));
     consul.output("c", &["kv", "put", "app/color", "green"]);
@@ -145,7 +157,8 @@ fn check_watches(consul: &ConsulCli<'_>) {
 }
 
 /// `consul services`, `catalog` and `maint`, with the service `db` on node a.
-fn check_services(consul: &ConsulCli<'_>) {
+pub(super) fn services_and_maint(world: &World) {
+    let consul = ConsulCli::new(world);
     consul.output("a", &["services", "register", "-name=db", "-port=5432", "-tag=main"]);
     // Each line has a service and its tags.
     let services = consul.output("b", &["catalog", "services", "-tags"]);
@@ -163,7 +176,7 @@ fn check_services(consul: &ConsulCli<'_>) {
     let maintenance = consul.output("a", &["maint"]);
     assert!(maintenance.contains("ID:     db") && maintenance.contains("repair"), "{maintenance}");
     wait_until("the other nodes show the maintenance", || {
-        let critical_checks = get(consul.world, "b", "health/state/critical").to_string();
+        let critical_checks = get(world, "b", "health/state/critical").to_string();
         critical_checks.contains("repair").then_some(())
     });
     consul.output("a", &["maint", "-disable", "-service=db"]);
@@ -177,14 +190,20 @@ fn check_services(consul: &ConsulCli<'_>) {
     assert!(acl_error.contains("ACL support disabled"), "{acl_error}");
 }
 
-fn check_coordinates(consul: &ConsulCli<'_>) {
-    let output = consul.output("c", &["rtt", "a", "b"]);
+pub(super) fn rtt(world: &World) {
+    let consul = ConsulCli::new(world);
+    let output = wait_until("the round-trip times are measured", || {
+        let result = consul.run("c", &["rtt", "a", "b"]);
+        result.ok.then_some(result.out)
+    });
     assert!(output.starts_with("Estimated a <-> b rtt: ") && output.contains(" ms "), "{output}");
 }
 
 /// A restored snapshot reverts the writes since it was saved.
-fn check_snapshots(consul: &ConsulCli<'_>) {
-    let file = consul.world.data_dir("a").join("consul.snap").display().to_string();
+pub(super) fn snapshot(world: &World) {
+    let consul = ConsulCli::new(world);
+    consul.output("a", &["kv", "put", "app/color", "green"]);
+    let file = world.data_dir("a").join("consul.snap").display().to_string();
     consul.output("a", &["snapshot", "save", &file]);
     let inspected = consul.output("a", &["snapshot", "inspect", &file]);
     assert!(inspected.contains("Version      1"), "{inspected}");

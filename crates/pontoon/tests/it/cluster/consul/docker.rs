@@ -2,38 +2,45 @@
 //! exchange images through a Pontoon node. A third one runs beside that node. The last engine with
 //! this feature is Debian 11's. It must be unpacked beside that release's `consul`.
 
-use std::path::{Path, PathBuf};
-
-use pontoon_testing::skip_or_fail;
+use std::path::PathBuf;
 
 use super::{command, get};
-use crate::cluster::kubectl::{BUSYBOX, box_archive, is_installed};
+use crate::cluster::kubectl::box_archive;
+use crate::harness::{require, scenario, skip};
 use crate::world::{
     CommandOutput, World, machines_with_variable, pod_in_response, program, text, wait_until,
 };
 
-/// The directory to which the packages were unpacked; `None` if the test is skipped.
-fn unpacked_packages() -> Option<PathBuf> {
-    let untested = "Docker's engine is not tested";
-    let consul = command::consul_program(untested)?;
+scenario!(engines: start_engines => [
+    share_an_overlay_network,
+    containers_reach_each_other (after share_an_overlay_network),
+    exchange_images_through_a_node,
+    a_firewall_lets_pods_through,
+    a_network_is_removed_from_both (after share_an_overlay_network),
+]);
+
+/// The arguments of `docker` that create the overlay network.
+const CREATE_NETWORK: &str =
+    "network create --driver overlay --subnet 192.168.10.0/24 demo-network";
+
+/// The directory to which the packages were unpacked. Skips the test if there is none.
+fn unpacked_packages() -> PathBuf {
+    let consul = command::require_consul();
     // `consul` is PACKAGES/usr/bin/consul.
-    let packages =
-        consul.ancestors().nth(3).filter(|packages| packages.join("usr/sbin/dockerd").exists());
-    if packages.is_none() {
-        let consul = consul.display();
-        skip_or_fail(&format!("{untested}: {consul} is not unpacked beside Debian 11's docker.io"));
+    match consul.ancestors().nth(3) {
+        Some(packages) if packages.join("usr/sbin/dockerd").exists() => packages.to_owned(),
+        _ => skip(&format!("{} is not unpacked beside Debian 11's docker.io", consul.display())),
     }
-    packages.map(Path::to_owned)
 }
 
 /// Docker engines inside machines.
-struct Engines<'w> {
-    world: &'w World,
+struct Engines {
+    world: World,
     /// See [`unpacked_packages`].
     packages: PathBuf,
 }
 
-impl Engines<'_> {
+impl Engines {
     /// The URL of an engine's socket.
     fn socket_url(&self, machine: &str) -> String {
         format!("unix://{}", self.world.data_dir(machine).join("docker.sock").display())
@@ -81,17 +88,13 @@ impl Engines<'_> {
     }
 }
 
-#[test]
-fn docker_engines_use_the_consul_api_and_exchange_images() {
-    let Some(packages) = unpacked_packages() else { return };
-    if !is_installed(BUSYBOX) {
-        return;
-    }
+/// The node a, and engines in b and c that have the image `box:1`.
+fn start_engines() -> Option<Engines> {
+    let packages = unpacked_packages();
+    require("busybox");
     let names = ["a", "b", "c"];
     // The engines in b and c use Consul's API of a, which by default is not open to other machines.
-    let Some(world) = machines_with_variable(&names, "PONTOON_CLIENT_ADDR", "0.0.0.0") else {
-        return;
-    };
+    let world = machines_with_variable(&names, "PONTOON_CLIENT_ADDR", "0.0.0.0")?;
     // By default, an engine drops what its host forwards, unless that was a router before.
     world.run_inside("a", &["sysctl", "-w", "net.ipv4.ip_forward=0"]).expect_ok();
     world.pontoon("a", &["init"]).expect_ok();
@@ -100,24 +103,29 @@ fn docker_engines_use_the_consul_api_and_exchange_images() {
         let leader = get(&world, "a", "status/leader");
         leader.as_str().filter(|leader| !leader.is_empty()).map(drop)
     });
-    let engines = Engines { world: &world, packages };
+    let engines = Engines { world, packages };
     let options = format!(
         "--iptables=false --bridge none --cluster-store {cluster_store} --cluster-advertise eth0:2376"
     );
     for name in ["b", "c"] {
         engines.start(name, &options);
     }
+    let archive = box_archive(&engines.world);
     for name in ["b", "c"] {
         engines.wait_for(name);
+        engines.docker(name, &format!("import {archive} box:1")).expect_ok();
     }
-    let create = "network create --driver overlay --subnet 192.168.10.0/24 demo-network";
-    engines.docker("b", create).expect_ok();
+    Some(engines)
+}
+
+fn share_an_overlay_network(engines: &Engines) {
+    engines.docker("b", CREATE_NETWORK).expect_ok();
     wait_until("the other engine has the network", || engines.has_demo_network("c").then_some(()));
-    let error = engines.docker("c", create).expect_error();
+    let error = engines.docker("c", CREATE_NETWORK).expect_error();
     assert!(error.contains("already exists"), "{error}");
-    check_containers(&engines);
-    check_images(&engines);
-    check_firewall(&engines);
+}
+
+fn a_network_is_removed_from_both(engines: &Engines) {
     // An engine that cannot read the list of networks in time does not find the network.
     wait_until("the network is removed", || {
         engines.docker("c", "network rm demo-network").ok.then_some(())
@@ -128,11 +136,7 @@ fn docker_engines_use_the_consul_api_and_exchange_images() {
 }
 
 /// Containers of different engines reach each other by name. They run busybox.
-fn check_containers(engines: &Engines<'_>) {
-    let archive = box_archive(engines.world);
-    for name in ["b", "c"] {
-        engines.docker(name, &format!("import {archive} box:1")).expect_ok();
-    }
+fn containers_reach_each_other(engines: &Engines) {
     let busybox = "--network demo-network box:1 /bin/busybox";
     engines.docker("b", &format!("run --detach --name one {busybox} sleep 600")).expect_ok();
     wait_until("the other engine's container responds", || {
@@ -142,8 +146,8 @@ fn check_containers(engines: &Engines<'_>) {
 }
 
 /// The Pontoon node a loads an archive of one engine, and saves an archive for the other.
-fn check_images(engines: &Engines<'_>) {
-    let world = engines.world;
+fn exchange_images_through_a_node(engines: &Engines) {
+    let world = &engines.world;
     let file = |name: &str| world.machine_dir("a").join(name).display().to_string();
     let (docker_archive, pontoon_archive) = (file("docker.tar"), file("pontoon.tar"));
     engines.docker("b", "tag box:1 box:2").expect_ok();
@@ -158,8 +162,9 @@ fn check_images(engines: &Engines<'_>) {
 }
 
 /// The firewall of an engine on the node a does not drop the packets of the node's pods.
-fn check_firewall(engines: &Engines<'_>) {
-    let world = engines.world;
+fn a_firewall_lets_pods_through(engines: &Engines) {
+    require("iptables");
+    let world = &engines.world;
     world.pontoon("a", &["run", "hello", "--publish", "80:8080", "--replicas", "2"]).expect_ok();
     let pods = world.wait_for_pods("a", "hello", 2);
     let default_options = "";

@@ -5,13 +5,13 @@
 //! generation. In addition there are write-once keys, `/nemesis/kept/VALUE`.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pontoon_history::{ClientCall, Completion, KeyCondition, KeyOp, Operation};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use tokio_util::sync::CancellationToken;
 
 use super::connector::{CallOutcome, Connector, ManagerConnection};
 use super::record::NemesisRecord;
@@ -92,8 +92,8 @@ impl NemesisClient {
     }
 
     /// Makes calls until it is stopped.
-    pub(super) async fn run(mut self, stop: CancellationToken) {
-        while !stop.is_cancelled() {
+    pub(super) async fn run(mut self, is_stopping: Arc<AtomicBool>) {
+        while !is_stopping.load(Ordering::Relaxed) {
             let generation = self.record.call_count() / CALLS_PER_GENERATION;
             if self.generation != generation {
                 (self.generation, self.seen, self.leases) = (generation, Vec::new(), Vec::new());

@@ -120,7 +120,8 @@ impl<'w> Nemesis<'w> {
         record: Arc<NemesisRecord>,
         random: StdRng,
     ) -> Self {
-        let partitions = Partitions::new(&format!("pontoon-it-{}", std::process::id())).unwrap();
+        let table = format!("pontoon-it-nemesis-{}", std::process::id());
+        let partitions = Partitions::new(&table).unwrap();
         let addresses = super::addresses(world);
         let (next_kinds, injected) = (Vec::new(), BTreeMap::new());
         Nemesis { world, runtime, record, random, partitions, addresses, next_kinds, injected }
