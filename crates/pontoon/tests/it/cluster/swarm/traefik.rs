@@ -7,6 +7,8 @@ use crate::harness::skip;
 
 /// The port of the proxy on all nodes.
 const PROXY_PORT: u16 = 8088;
+/// The dynamic loaders of the host. The Traefik of conda-forge needs one, though no library.
+const LOADERS: [&str; 2] = ["/lib64/ld-linux-x86-64.so.2", "/lib/ld-linux-aarch64.so.1"];
 
 /// Traefik finds the service `web` by its labels, and balances over its tasks.
 pub(super) fn a_service_is_found_by_its_labels(swarm: &Swarm) {
@@ -20,10 +22,13 @@ pub(super) fn a_service_is_found_by_its_labels(swarm: &Swarm) {
         "--label-add 'traefik.http.routers.web.rule=PathPrefix(`/`)'",
     ];
     swarm.docker(&format!("service update --detach {} web", labels.join(" ")));
-    let mounts = [
+    let mut mounts = vec![
         format!("--mount type=bind,source={},target=/run/docker.sock", swarm.socket("a")),
         format!("--mount type=bind,source={},target=/traefik", Path::new(&program).display()),
     ];
+    for loader in LOADERS.into_iter().filter(|loader| Path::new(loader).exists()) {
+        mounts.push(format!("--mount type=bind,source={loader},target={loader},readonly"));
+    }
     let options = format!(
         "--network demo-network --publish {PROXY_PORT}:88 --constraint node.role==manager \
          --no-healthcheck --entrypoint /traefik {}",
