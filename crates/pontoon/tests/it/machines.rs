@@ -2,22 +2,37 @@
 //! concurrent commands (several starts, and a removal during a start).
 
 use std::fs;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::Command;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::world::{CommandOutput, World, has_kubectl, machines, wait_until};
+use crate::harness::{require, scenario};
+use crate::terminal::Background;
+use crate::world::{CommandOutput, World, machines, wait_until};
+
+scenario!(concurrent_commands: two_machines => [
+    several_starts_start_a_machine_once,
+    a_removal_during_starts_leaves_nothing,
+    a_start_completes_an_interrupted_stop,
+]);
+
+scenario!(limits: small_machine => [
+    more_cpus_than_the_host_has_are_refused,
+    the_node_has_the_requested_capacity,
+    cpu_time_is_limited,
+    variables_are_set_and_unset,
+    variables_lead_to_the_docker_api,
+    variables_lead_to_the_kubernetes_api,
+    scp_copies_from_the_disk,
+    memory_is_limited,
+    the_disk_is_limited,
+    the_disk_survives_power_loss,
+]);
 
 /// Starts a `pontoon machine` command in the background.
-fn spawn(world: &World, args: &[&str]) -> Child {
-    let mut command = world.pontoon_on_host_command(&[&["machine"], args].concat());
-    command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
-}
-
-/// Waits until a command exits.
-fn finish(child: Child) -> Output {
-    child.wait_with_output().unwrap()
+fn spawn(world: &World, args: &[&str]) -> Background {
+    Background::spawn(&mut world.pontoon_on_host_command(&[&["machine"], args].concat()))
 }
 
 /// The number of keepers of a machine. A keeper is the process `pontoon machine-keeper NAME …` that
@@ -33,24 +48,19 @@ fn keeper_count(name: &str) -> usize {
         .count()
 }
 
-#[test]
-fn concurrent_commands_start_a_machine_once_and_remove_all_of_it() {
-    // No other test uses this name: `keeper_count` sees the processes of all.
-    let name = format!("racer-{}", std::process::id());
-    let Some(world) = machines(&["other", &name]) else { return };
-    // Two rounds of each, because a race does not show each time.
-    for round in 0..2 {
-        check_starts(&world, &name, round);
-    }
-    check_removal(&world, &name, ["start", "rm", "start"]);
-    world.pontoon_on_host(&["machine", "create", &name]).expect_ok();
-    check_removal(&world, &name, ["rm", "start", "start"]);
-    assert!(world.is_up("other"), "the other machine was not touched");
-    check_interrupted_stop(&world, "other");
+/// The machine that gets concurrent commands. No other test uses this name: [`keeper_count`] sees
+/// the processes of all.
+fn racer() -> String {
+    format!("racer-{}", std::process::id())
+}
+
+fn two_machines() -> Option<World> {
+    machines(&["other", &racer()])
 }
 
 /// Starts a machine whose shutdown has begun, though the command that began it was killed.
-fn check_interrupted_stop(world: &World, name: &str) {
+fn a_start_completes_an_interrupted_stop(world: &World) {
+    let name = "other";
     let init = world.pid(name);
     // It cannot shut the machine down before it continues.
     world.signal_init(name, Signal::STOP);
@@ -60,38 +70,48 @@ fn check_interrupted_stop(world: &World, name: &str) {
         let record: Value = serde_json::from_slice(&fs::read(&record).unwrap()).unwrap();
         (record["is_stopping"] == true).then_some(())
     });
-    stop.kill().unwrap();
-    stop.wait().unwrap();
+    stop.child.kill().unwrap();
+    stop.finish();
     world.signal_init(name, Signal::CONT);
     world.start(name);
     assert!(world.is_up(name));
     assert_ne!(world.pid(name), init, "it was shut down before it was started");
 }
 
-/// Starts a machine several times at once.
-fn check_starts(world: &World, name: &str, round: usize) {
-    world.kill(name);
-    assert_eq!(keeper_count(name), 0, "there was one keeper before round {round}");
-    let starts: Vec<Child> = (0..4).map(|_| spawn(world, &["start", name])).collect();
-    for start in starts {
-        let output = finish(start);
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+fn several_starts_start_a_machine_once(world: &World) {
+    let name = &racer();
+    // Two rounds, because a race does not show each time.
+    for round in 0..2 {
+        world.kill(name);
+        assert_eq!(keeper_count(name), 0, "there was one keeper before round {round}");
+        let starts: Vec<Background> = (0..4).map(|_| spawn(world, &["start", name])).collect();
+        for start in starts {
+            start.finish().expect_ok();
+        }
+        assert_eq!(keeper_count(name), 1, "round {round}");
+        assert!(world.is_up(name));
     }
-    assert_eq!(keeper_count(name), 1, "round {round}");
-    assert!(world.is_up(name));
+}
+
+fn a_removal_during_starts_leaves_nothing(world: &World) {
+    let name = &racer();
+    assert_removed_by(world, name, ["start", "rm", "start"]);
+    world.pontoon_on_host(&["machine", "create", name]).expect_ok();
+    assert_removed_by(world, name, ["rm", "start", "start"]);
+    assert!(world.is_up("other"), "the other machine was not touched");
 }
 
 /// Runs these commands at the same time. Whatever their order, the machine is removed in the end.
-fn check_removal(world: &World, name: &str, commands: [&str; 3]) {
+fn assert_removed_by(world: &World, name: &str, commands: [&str; 3]) {
+    assert_eq!(keeper_count(name), 1, "{commands:?}");
     world.kill(name);
     let children = commands.map(|command| (command, spawn(world, &[command, name])));
     for (command, child) in children {
-        let output = finish(child);
-        let message = String::from_utf8_lossy(&output.stderr);
+        let CommandOutput { ok, err: message, .. } = child.finish();
         // Only a start may fail, if the machine is removed before or during it.
         let was_removed = command == "start"
             && (message.contains("not found") || message.contains("switched off"));
-        assert!(output.status.success() || was_removed, "{command}: {message}");
+        assert!(ok || was_removed, "{command}: {message}");
     }
     assert_eq!(keeper_count(name), 0, "{commands:?}");
     assert!(!world.machine_dir(name).exists(), "{commands:?}");
@@ -102,14 +122,21 @@ fn check_removal(world: &World, name: &str, commands: [&str; 3]) {
     assert!(files.iter().all(|file| !file.to_string_lossy().starts_with(name)), "{files:?}");
 }
 
-#[test]
-fn a_machine_is_as_large_as_requested() {
-    let Some(mut world) = machines(&["plain"]) else { return };
-    let error = world.create("giant", &["--cpus", "4096"]).expect_error();
-    assert!(error.contains("--cpus 4096 is too large: this computer has"), "{error}");
+/// The machine `small` is a cluster of one node.
+fn small_machine() -> Option<World> {
+    let mut world = machines(&["plain"])?;
     world.create("small", &["--cpus", "1", "--memory", "640", "--disk", "600"]).expect_ok();
     world.run_inside("small", &["pontoon", "init"]).expect_ok();
     world.wait_for_nodes("small", 1);
+    Some(world)
+}
+
+fn more_cpus_than_the_host_has_are_refused(world: &mut World) {
+    let error = world.create("giant", &["--cpus", "4096"]).expect_error();
+    assert!(error.contains("--cpus 4096 is too large: this computer has"), "{error}");
+}
+
+fn the_node_has_the_requested_capacity(world: &World) {
     let node = world.api_get("small", "/api/v1/nodes/small").unwrap();
     let capacity = &node["status"]["capacity"];
     assert_eq!(capacity["cpu"], "1");
@@ -120,7 +147,9 @@ fn a_machine_is_as_large_as_requested() {
         None => disk.trim_end_matches("Ki").parse::<u64>().unwrap() >> 10,
     };
     assert!((500..=600).contains(&disk_mb), "{capacity}");
+}
 
+fn cpu_time_is_limited(world: &World) {
     // A period's time of one CPU, in microseconds. Only v1 of cgroups has a file with only the
     // quota.
     let group = world.cgroup_parent("small");
@@ -131,52 +160,82 @@ fn a_machine_is_as_large_as_requested() {
     let machine = world.pontoon_on_host(&["machine", "inspect", "small"]).expect_ok().out;
     let machine: Value = serde_json::from_str(&machine).unwrap();
     assert_eq!((&machine["cpus"], &machine["state"]), (&json!(1), &json!("running")));
+}
 
-    check_environment(&world);
-    let inside = |script: &str| world.run_inside("small", &["sh", "-c", script]);
+/// Runs a script in the machine `small`, in its data directory.
+fn inside(world: &World, script: &str) -> CommandOutput {
+    let script = format!("cd {} && {script}", world.data_dir("small").display());
+    world.run_inside("small", &["sh", "-c", &script])
+}
+
+fn memory_is_limited(world: &World) {
     // `tail` keeps all that it reads until the first end of a line.
-    assert!(!inside("head -c 900M /dev/zero | tail").ok, "it has 640 MB of memory");
+    let allocate = |size| inside(world, &format!("head -c {size} /dev/zero | tail > /dev/null"));
+    allocate("50M").expect_ok();
+    let too_much = allocate("900M");
+    let ended_by_sigkill = Some(137);
+    assert_eq!(too_much.code, ended_by_sigkill, "it has 640 MB of memory: {too_much:?}");
     assert!(world.is_up("small"));
-    let data = world.data_dir("small").display().to_string();
-    let error = inside(&format!("fallocate -l 700M {data}/large")).expect_error();
+}
+
+fn the_disk_is_limited(world: &World) {
+    inside(world, "fallocate -l 10M large").expect_ok();
+    let error = inside(world, "fallocate -l 700M large").expect_error();
     assert!(error.contains("No space left"), "{error}");
     // It keeps what it could allocate.
-    inside(&format!("rm {data}/large")).expect_ok();
-    // Its disk is there again after a power failure, and its own.
-    inside(&format!("echo kept > {data}/file")).expect_ok();
-    assert!(!world.data_dir("small").join("file").exists());
+    inside(world, "rm large").expect_ok();
+}
+
+fn the_disk_survives_power_loss(world: &World) {
+    inside(world, "echo kept > file").expect_ok();
+    assert!(!world.data_dir("small").join("file").exists(), "the disk is the machine's own");
     for _ in 0..2 {
         world.kill("small");
         world.start("small");
-        assert_eq!(inside(&format!("cat {data}/file")).expect_ok().out, "kept\n");
+        assert_eq!(inside(world, "cat file").expect_ok().out, "kept\n");
     }
-    let copy = world.machine_dir("small").join("copy").display().to_string();
-    let scp = ["machine", "scp", "-q", &format!("small:{data}/file"), &copy];
-    world.pontoon_on_host(&scp).expect_ok();
-    assert_eq!(fs::read_to_string(copy).unwrap(), "kept\n");
 }
 
-/// A shell gets the variables with which clients use the machine `small`.
-fn check_environment(world: &World) {
+fn scp_copies_from_the_disk(world: &World) {
+    require("scp");
+    inside(world, "echo copied > original").expect_ok();
+    let original = format!("small:{}/original", world.data_dir("small").display());
+    let copy = world.machine_dir("small").join("copy").display().to_string();
+    world.pontoon_on_host(&["machine", "scp", "-q", &original, &copy]).expect_ok();
+    assert_eq!(fs::read_to_string(copy).unwrap(), "copied\n");
+}
+
+/// Runs a script on the host with the variables for the clients of the machine `small`, and returns
+/// its output. `eval $UNSET` removes them.
+fn run_with_variables(world: &World, script: &str) -> String {
     let lines = |option: &str| {
         let command_line = ["machine", "env", option, "--shell", "bash"];
         world.pontoon_on_host(&command_line).expect_ok().out
     };
-    let run = |script: &str| {
-        let mut shell = Command::new("sh");
-        shell.arg("-c").arg(format!("eval $SET; {script}"));
-        shell.env("SET", lines("small")).env("UNSET", lines("--unset"));
-        CommandOutput::from(shell.output().unwrap()).expect_ok().out
-    };
-    let info = run("curl -s --unix-socket ${DOCKER_HOST#unix://} http://docker/info");
-    let info: Value = serde_json::from_str(&info).unwrap();
-    assert_eq!(info["NCPU"], 1);
-    assert_eq!(info["MemTotal"], 640 << 20);
-    if has_kubectl() {
-        assert_eq!(run("kubectl get nodes --output name"), "node/small\n");
-    }
+    let mut shell = Command::new("sh");
+    shell.arg("-c").arg(format!("eval $SET; {script}"));
+    shell.env("SET", lines("small")).env("UNSET", lines("--unset"));
+    // kubectl has its cache there.
+    shell.env("HOME", world.machine_dir("small"));
+    Background::spawn(&mut shell).finish().expect_ok().out
+}
+
+fn variables_are_set_and_unset(world: &World) {
     // Inside, `docker` uses the same API.
     let inside = world.run_inside("small", &["printenv", "DOCKER_HOST"]).expect_ok().out;
-    assert_eq!(run("echo $DOCKER_HOST"), inside);
-    assert_eq!(run("eval $UNSET; echo $DOCKER_HOST$KUBECONFIG"), "\n");
+    assert_eq!(run_with_variables(world, "echo $DOCKER_HOST"), inside);
+    assert_eq!(run_with_variables(world, "eval $UNSET; echo $DOCKER_HOST$KUBECONFIG"), "\n");
+}
+
+fn variables_lead_to_the_docker_api(world: &World) {
+    require("curl");
+    let curl = "curl -s --unix-socket ${DOCKER_HOST#unix://} http://docker/info";
+    let info: Value = serde_json::from_str(&run_with_variables(world, curl)).unwrap();
+    assert_eq!(info["NCPU"], 1);
+    assert_eq!(info["MemTotal"], 640 << 20);
+}
+
+fn variables_lead_to_the_kubernetes_api(world: &World) {
+    require("kubectl");
+    assert_eq!(run_with_variables(world, "kubectl get nodes --output name"), "node/small\n");
 }

@@ -9,11 +9,22 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use pontoon_testing::skip_or_fail;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::world::{CommandOutput, Permit, in_network, permit, program, text, wait_until};
+use crate::harness::{require, scenario};
+use crate::world::{CommandOutput, WAIT_TIMEOUT, in_network, program, text, wait_until};
+
+scenario!(one_server: set_up => [
+    machines_are_listed,
+    a_name_is_used_once,
+    the_docker_api_comes_to_the_client,
+    the_kubeconfig_comes_to_the_client,
+    commands_and_files_arrive_unchanged,
+    the_node_is_stopped_and_started,
+    removal_ends_the_node (after the_kubeconfig_comes_to_the_client),
+    a_node_is_installed_upgraded_and_uninstalled (after removal_ends_the_node),
+]);
 
 /// A server with sshd, and a client in its network.
 struct SshServer {
@@ -21,17 +32,17 @@ struct SshServer {
     dir: TempDir,
     /// The process that keeps its namespaces.
     keeper: Child,
-    _permit: Permit,
 }
 
 impl SshServer {
     /// Starts it; `None` if the test is skipped.
     fn start() -> Option<Self> {
-        if !Path::new("/usr/sbin/sshd").exists() {
-            skip_or_fail("openssh-server is not installed");
+        if !pontoon_testing::is_root() {
             return None;
         }
-        let permit = permit()?;
+        for program in ["sshd", "ssh", "scp", "ssh-keygen", "ip"] {
+            require(program);
+        }
         let dir = tempfile::tempdir().unwrap();
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/ssh/server");
         let keeper = Command::new("unshare")
@@ -41,9 +52,10 @@ impl SshServer {
             .stdin(Stdio::null())
             .spawn()
             .unwrap();
-        let server = Self { dir, keeper, _permit: permit };
+        let mut server = Self { dir, keeper };
         server.write_client();
         wait_until("the server listens", || {
+            assert!(server.is_running(), "the server has exited");
             let pid = server.pid();
             let known_hosts = server.dir.path().join("known_hosts");
             let connect = || std::net::TcpStream::connect("127.0.0.1:2222").ok().map(drop);
@@ -56,13 +68,18 @@ impl SshServer {
     fn write_client(&self) {
         let known_hosts = self.dir.path().join("known_hosts");
         let script = format!(
-            "#!/bin/sh\nexec /usr/bin/ssh -F none -o UserKnownHostsFile={} \"$@\"\n",
+            "#!/bin/sh\nexec {} -F none -o UserKnownHostsFile={} \"$@\"\n",
+            require("ssh").display(),
             known_hosts.display()
         );
         fs::create_dir(self.dir.path().join("bin")).unwrap();
         let path = self.dir.path().join("bin/ssh");
         fs::write(&path, script).unwrap();
         fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+
+    fn is_running(&mut self) -> bool {
+        matches!(self.keeper.try_wait(), Ok(None))
     }
 
     fn pid(&self) -> u64 {
@@ -120,45 +137,58 @@ impl SshServer {
 
 impl Drop for SshServer {
     fn drop(&mut self) {
+        // The client's relay to Docker's API, and the node's cgroups, would outlive the server.
+        if self.is_running() && self.data_dir().join("machines/far").exists() {
+            self.machine(&["rm", "--purge", "--force", "far"]);
+        }
         self.keeper.kill().ok();
         self.keeper.wait().ok();
     }
 }
 
-#[test]
-fn a_server_is_a_machine_until_it_is_removed() {
-    let Some(server) = SshServer::start() else { return };
+/// The server is the machine `far`, and also the machine `same`.
+fn set_up() -> Option<SshServer> {
+    let server = SshServer::start()?;
     let created = server.create("far").expect_ok();
     assert!(created.out.contains("far runs at 127.0.0.1"), "{}", created.out);
     let same = server.create("same").expect_ok();
     assert!(same.out.contains("Pontoon runs on same already"), "{}", same.out);
+    Some(server)
+}
+
+fn a_name_is_used_once(server: &SshServer) {
     assert!(server.create("far").expect_error().contains("already exists"));
+}
+
+fn machines_are_listed(server: &SshServer) {
     assert_eq!(server.state("far"), "running");
     assert_eq!(server.machine(&["ls", "--quiet"]).expect_ok().out, "far\nsame\n");
     assert_eq!(server.machine(&["ip", "far"]).expect_ok().out, "127.0.0.1\n");
+}
 
-    check_clients(&server);
-    check_files(&server);
-
+fn the_node_is_stopped_and_started(server: &SshServer) {
     server.machine(&["stop", "far"]).expect_ok();
     assert_eq!(server.state("far"), "stopped");
     server.machine(&["start", "far"]).expect_ok();
     assert_eq!(server.state("far"), "running");
     assert!(server.machine(&["kill", "far"]).expect_error().contains("only local machines"));
+}
 
+fn removal_ends_the_node(server: &SshServer) {
     // It is the only manager, so it does not leave its cluster without being forced.
     assert!(server.machine(&["rm", "far"]).expect_error().contains("--force"));
     server.machine(&["rm", "--purge", "far"]).expect_ok();
     // The server has no node any more.
     assert_eq!(server.state("same"), "stopped");
-    server.machine(&["rm", "same"]).expect_error();
+    let error = server.machine(&["rm", "same"]).expect_error();
+    assert!(error.contains("--force"), "{error}");
     server.machine(&["rm", "--force", "same"]).expect_ok();
     assert!(!server.data_dir().join("machines").exists());
-    check_installation(&server);
 }
 
 /// Installs a node by hand, upgrades it, returns to the previous program, and removes it.
-fn check_installation(server: &SshServer) {
+fn a_node_is_installed_upgraded_and_uninstalled(server: &SshServer) {
+    require("cmp");
     let current = program().display();
     let install = format!("{current} install --node-name far --advertise-addr 192.0.2.7");
     let installed = server.run(&install).expect_ok().out;
@@ -193,13 +223,11 @@ fn check_installation(server: &SshServer) {
     server.run("test ! -e /usr/local/bin/pontoon && test -e /var/lib/pontoon").expect_ok();
 }
 
-/// Docker's API and the kubeconfig of the machine `far` come to the client.
-fn check_clients(server: &SshServer) {
-    let environment = server.json(&["env", "far"]);
-    assert!(environment["KUBECONFIG"].is_null(), "it is in no cluster yet");
-    let docker_host = text(&environment["DOCKER_HOST"]);
+fn the_docker_api_comes_to_the_client(server: &SshServer) {
+    let docker_host = text(&server.json(&["env", "far"])["DOCKER_HOST"]);
     let ping = || {
         let mut stream = UnixStream::connect(docker_host.strip_prefix("unix://").unwrap()).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         stream.write_all(b"GET /_ping HTTP/1.0\r\nHost: docker\r\n\r\n").unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).unwrap();
@@ -209,6 +237,13 @@ fn check_clients(server: &SshServer) {
         let response = ping();
         assert!(response.contains(" 200 OK") && response.ends_with("OK"), "{response}");
     }
+}
+
+/// Makes the server the only manager of a cluster.
+fn the_kubeconfig_comes_to_the_client(server: &SshServer) {
+    let environment = server.json(&["env", "far"]);
+    assert!(environment["KUBECONFIG"].is_null(), "it is in no cluster yet");
+    let docker_host = text(&environment["DOCKER_HOST"]);
     let init = ["ssh", "far", "--", "pontoon", "init", "--advertise-addr", "192.0.2.7"];
     server.machine(&init).expect_ok();
     let environment = server.json(&["env", "far"]);
@@ -217,8 +252,7 @@ fn check_clients(server: &SshServer) {
     assert!(kubeconfig.contains("https://192.0.2.7:6443"), "{kubeconfig}");
 }
 
-/// Commands and files reach the machine `far` as they are.
-fn check_files(server: &SshServer) {
+fn commands_and_files_arrive_unchanged(server: &SshServer) {
     let file = server.dir.path().join("a file");
     fs::write(&file, "content").unwrap();
     server.machine(&["scp", "-q", file.to_str().unwrap(), "far:/root/a copy"]).expect_ok();

@@ -1,14 +1,90 @@
-//! A pseudo-terminal with a command, for tests of interactive commands.
+//! Commands that run while a test goes on: with pipes, or in a pseudo-terminal. Each wait for their
+//! output or their end has a deadline.
 
 use std::fs::File;
-use std::io::{Read, Write};
-use std::process::{Child, Command};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
 
+use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
-use crate::world::wait_until;
+use crate::world::{CommandOutput, WAIT_TIMEOUT, wait_until};
+
+/// A command without input. If it still runs when this is dropped, it gets SIGTERM.
+pub(crate) struct Background {
+    pub child: Child,
+    /// Standard output.
+    pub out: Lines,
+    /// Standard error.
+    pub err: Lines,
+}
+
+impl Background {
+    pub(crate) fn spawn(command: &mut Command) -> Self {
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let out = Lines::read(child.stdout.take().unwrap());
+        let err = Lines::read(child.stderr.take().unwrap());
+        Self { child, out, err }
+    }
+
+    pub(crate) fn is_running(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(None))
+    }
+
+    /// Waits until the command exits. The result has the lines that were not read before.
+    #[track_caller]
+    pub(crate) fn finish(mut self) -> CommandOutput {
+        let status = wait_for_exit(&mut self.child);
+        let (out, err) = (self.out.remaining(), self.err.remaining());
+        CommandOutput { ok: status.success(), out, err, code: status.code() }
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        if self.is_running() {
+            kill_process(Pid::from_child(&self.child), Signal::TERM).ok();
+        }
+    }
+}
+
+/// The lines of a pipe. A thread reads them, so that the writer never blocks.
+pub(crate) struct Lines(Receiver<String>);
+
+impl Lines {
+    fn read(pipe: impl Read + Send + 'static) -> Self {
+        let (sender, receiver) = mpsc::channel();
+        std::thread::spawn(move || {
+            for line in BufReader::new(pipe).split(b'\n').map_while(Result::ok) {
+                sender.send(String::from_utf8_lossy(&line).into_owned()).ok();
+            }
+        });
+        Self(receiver)
+    }
+
+    /// Waits for the next line. `None` if the pipe is closed.
+    #[track_caller]
+    pub(crate) fn next_line(&self) -> Option<String> {
+        let line = self.0.recv_timeout(WAIT_TIMEOUT);
+        assert!(line != Err(RecvTimeoutError::Timeout), "waited {WAIT_TIMEOUT:?} for a line");
+        line.ok()
+    }
+
+    /// All lines until the pipe is closed.
+    pub(crate) fn remaining(&self) -> String {
+        std::iter::from_fn(|| self.next_line()).map(|line| line + "\n").collect()
+    }
+}
+
+/// Waits until a command exits.
+#[track_caller]
+pub(crate) fn wait_for_exit(child: &mut Child) -> ExitStatus {
+    wait_until("the command exits", || child.try_wait().unwrap())
+}
 
 /// A pseudo-terminal, and the command whose controlling terminal it is.
 pub(crate) struct Terminal {
@@ -75,8 +151,9 @@ impl Terminal {
     }
 
     /// Waits for the command and returns its exit code.
+    #[track_caller]
     pub(crate) fn exit_code(mut self) -> Option<i32> {
-        self.child.wait().unwrap().code()
+        wait_for_exit(&mut self.child).code()
     }
 }
 

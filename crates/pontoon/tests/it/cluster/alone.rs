@@ -4,29 +4,30 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use crate::harness::tests;
 use crate::world::{World, machines_with_variable, wait_until};
+
+tests![no_other_program_is_executed];
 
 /// The pause between two lists.
 const LIST_INTERVAL: Duration = Duration::from_millis(20);
 
-#[test]
 fn no_other_program_is_executed() {
     let Some(world) = machines_with_variable(&["a", "b"], "PATH", "") else { return };
     let inits = ["a", "b"].map(|machine| init_pid(&world, machine));
     let pontoon_bytes = fs::metadata(format!("/proc/{}/exe", inits[0])).unwrap().len();
-    let (executed, is_over) = (Mutex::new(BTreeSet::new()), AtomicBool::new(false));
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            while !is_over.load(Ordering::Relaxed) {
-                for init in inits {
-                    executed.lock().unwrap().extend(programs_in(init));
-                }
-                std::thread::park_timeout(LIST_INTERVAL);
+    let executed = std::thread::scope(|scope| {
+        // The thread ends when `working` is dropped, which a panic does, too.
+        let (working, work) = mpsc::channel::<()>();
+        let lister = scope.spawn(move || {
+            let mut executed = BTreeSet::new();
+            while work.recv_timeout(LIST_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                executed.extend(inits.into_iter().flat_map(programs_in));
             }
+            executed
         });
         // Meanwhile, let the daemons do as much as possible.
         world.pontoon("a", &["init"]).expect_ok();
@@ -39,9 +40,9 @@ fn no_other_program_is_executed() {
         });
         world.pontoon("b", &["leave"]).expect_ok();
         world.pontoon("a", &["leave", "--force"]).expect_ok();
-        is_over.store(true, Ordering::Relaxed);
+        drop(working);
+        lister.join().unwrap()
     });
-    let executed = executed.into_inner().unwrap();
     // The pods run `/pontoon hello` of the built-in image.
     assert!(
         executed.iter().any(|program| program.path.starts_with("/pontoon")),

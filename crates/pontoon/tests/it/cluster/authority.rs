@@ -3,13 +3,66 @@
 //! `pontoon ca rotate --finish`. The same with the key that signs tokens.
 
 use std::fs;
-use std::io::Read;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use serde_json::Value;
 
 use super::etcd::{address, etcdctl, machines_with_etcd};
-use crate::world::{World, has_kubectl, text, wait_until};
+use crate::harness::{require, scenario};
+use crate::terminal::Background;
+use crate::world::{CommandOutput, World, text, wait_until};
+
+scenario!(rotation: set_up => [
+    finishing_needs_a_rotation,
+    a_rotation_starts,
+    old_and_new_credentials_are_accepted (after a_rotation_starts),
+    pods_trust_both_cas (after a_rotation_starts),
+    old_and_new_tokens_join (after a_rotation_starts),
+    finishing_is_refused_while_a_node_is_off (after old_and_new_tokens_join),
+    finishing_ends_the_trust_in_the_old_ca (after old_and_new_tokens_join),
+    nodes_and_pods_use_the_new_ca (after finishing_ends_the_trust_in_the_old_ca),
+    force_finishes_without_a_manager (after finishing_ends_the_trust_in_the_old_ca),
+    force_finishes_without_a_worker (after force_finishes_without_a_manager),
+    the_key_of_tokens_is_replaced (after force_finishes_without_a_worker),
+]);
+
+/// The managers a and b, the machine c in no cluster, and credentials from the first CA.
+struct Cluster {
+    world: World,
+    /// The names and nodes of the pods of the service `hello`.
+    pods: Vec<(String, String)>,
+    /// The path of a kubeconfig.
+    old_kubeconfig: String,
+    /// The output of `pontoon join-token`.
+    old_token: Value,
+    old_certificate: NodeCertificate,
+}
+
+fn set_up() -> Option<Cluster> {
+    require("kubectl");
+    require("curl");
+    let world = machines_with_etcd(&["a", "b", "c"])?;
+    world.pontoon("a", &["init"]).expect_ok();
+    world.join("b", "a", "manager").expect_ok();
+    world.wait_for_nodes("a", 2);
+    world.pontoon("a", &["run", "hello", "--replicas", "2", "--port", "80:8080"]).expect_ok();
+    let pods = world.wait_for_pods("a", "hello", 2);
+    wait_for_service(&world, &pods);
+    wait_for_api_in_pods(&world, &pods);
+    let old_kubeconfig = save_kubeconfig(&world, "old");
+    let old_token = world.json("a", &["join-token", "worker"]);
+    let old_certificate = save_certificate_of_b(&world, "old");
+    assert_certificate_accepted(&world, &old_certificate);
+    Some(Cluster { world, pods, old_kubeconfig, old_token, old_certificate })
+}
+
+/// Waits until the first of these pods reaches the service `hello`.
+fn wait_for_service(world: &World, pods: &[(String, String)]) {
+    let (client_pod, _) = &pods[0];
+    wait_until("the service answers", || {
+        world.responding_pod("a", client_pod, "http://hello/").map(drop)
+    });
+}
 
 /// Saves the current kubeconfig of manager a under this file name, and returns the path. Its client
 /// certificate is from the CA of that time.
@@ -19,25 +72,30 @@ fn save_kubeconfig(world: &World, file_name: &str) -> String {
     path
 }
 
-/// Node c joins with a token from before the rotation, and again with a new one. They differ,
-/// because a token contains the digest of the CA certificate. `old_token` has the token and the
-/// address.
-fn join_with_old_and_new_token(world: &World, old_token: &Value) {
-    let (token, address) = (text(&old_token["token"]), text(&old_token["address"]));
-    world.pontoon("c", &["join", "--token", &token, &address]).expect_ok();
-    world.pontoon("c", &["leave"]).expect_ok();
-    assert_ne!(text(&world.json("a", &["join-token", "worker"])["token"]), token);
-    world.join("c", "b", "worker").expect_ok();
+/// `kubectl get nodes` with this kubeconfig, at a manager.
+fn get_nodes(world: &World, kubeconfig: &str, manager: &str, options: &[&str]) -> Background {
+    let context = format!("pontoon-{manager}");
+    let mut kubectl = Command::new(require("kubectl"));
+    kubectl.args(["--kubeconfig", kubeconfig, "--context", &context, "get", "nodes"]).args(options);
+    Background::spawn(kubectl.env("HOME", world.machine_dir("a")))
 }
 
-/// Whether the managers a and b accept this kubeconfig.
-fn is_kubeconfig_accepted(world: &World, kubeconfig: &str) -> [bool; 2] {
-    ["a", "b"].map(|manager| {
-        let context = format!("pontoon-{manager}");
-        let mut kubectl = Command::new("kubectl");
-        kubectl.args(["--kubeconfig", kubeconfig, "--context", &context, "get", "nodes"]);
-        kubectl.env("HOME", world.machine_dir("a")).output().unwrap().status.success()
-    })
+/// The managers a and b accept this kubeconfig.
+#[track_caller]
+fn assert_kubeconfig_accepted(world: &World, kubeconfig: &str, options: &[&str]) {
+    for manager in ["a", "b"] {
+        get_nodes(world, kubeconfig, manager, options).finish().expect_ok();
+    }
+}
+
+/// Waits until `kubectl` fails at the managers a and b, for this reason.
+fn wait_for_refusal(world: &World, kubeconfig: &str, options: &[&str], reason: &str) {
+    for manager in ["a", "b"] {
+        wait_until(&format!("kubectl fails at {manager} with {reason:?}"), || {
+            let result = get_nodes(world, kubeconfig, manager, options).finish();
+            (!result.ok && result.err.contains(reason)).then_some(())
+        });
+    }
 }
 
 /// The files of a node certificate.
@@ -46,24 +104,30 @@ struct NodeCertificate {
     key_file: String,
 }
 
-/// Copies the current certificate of node b to files.
-fn save_certificate_of_b(world: &World) -> NodeCertificate {
+/// Copies the current certificate of node b to files whose names have this prefix.
+fn save_certificate_of_b(world: &World, prefix: &str) -> NodeCertificate {
     let node = fs::read(world.data_dir("b").join("node.json")).unwrap();
     let node: Value = serde_json::from_slice(&node).unwrap();
     let [certificate_file, key_file] = ["certificate_pem", "key_pem"].map(|field| {
-        let path = world.machine_dir("a").join(field);
+        let path = world.machine_dir("a").join(format!("{prefix}_{field}"));
         fs::write(&path, text(&node["credentials"][field])).unwrap();
         path.display().to_string()
     });
     NodeCertificate { certificate_file, key_file }
 }
 
-/// Whether the node API of a accepts this certificate.
-fn is_certificate_accepted(world: &World, certificate: &NodeCertificate) -> bool {
+/// Sends a request to the node API of a, with this certificate.
+fn request_node_api(world: &World, certificate: &NodeCertificate) -> CommandOutput {
     let url = format!("https://{}:10250/ready", address(world, "a"));
     let NodeCertificate { certificate_file, key_file } = certificate;
-    let curl = ["curl", "-sk", "--cert", certificate_file, "--key", key_file, &url];
-    world.run_inside("a", &curl).out.contains("version")
+    let curl = ["curl", "-sSk", "--cert", certificate_file, "--key", key_file, &url];
+    world.run_inside("a", &curl)
+}
+
+#[track_caller]
+fn assert_certificate_accepted(world: &World, certificate: &NodeCertificate) {
+    let response = request_node_api(world, certificate).expect_ok().out;
+    assert!(response.contains("version"), "{response}");
 }
 
 /// Waits until `pontoon ca status` shows that a node is ready for the end of the rotation.
@@ -95,75 +159,84 @@ fn wait_for_api_in_pods(world: &World, pods: &[(String, String)]) {
     }
 }
 
-#[test]
-fn the_ca_and_the_key_of_tokens_can_be_replaced_in_a_running_cluster() {
-    let Some(world) = machines_with_etcd(&["a", "b", "c"]).filter(|_| has_kubectl()) else {
-        return;
-    };
-    world.pontoon("a", &["init"]).expect_ok();
-    world.join("b", "a", "manager").expect_ok();
-    world.wait_for_nodes("a", 2);
-    world.pontoon("a", &["run", "hello", "--replicas", "2", "--port", "80:8080"]).expect_ok();
-    let pods = world.wait_for_pods("a", "hello", 2);
-    let (client_pod, _) = &pods[0];
-    let wait_for_service = || {
-        wait_until("the service answers", || {
-            world.responding_pod("a", client_pod, "http://hello/").map(drop)
-        });
-    };
-    wait_for_service();
-    wait_for_api_in_pods(&world, &pods);
-    let old_kubeconfig = save_kubeconfig(&world, "old");
-    let old_token = world.json("a", &["join-token", "worker"]);
-    let old_certificate = save_certificate_of_b(&world);
-    assert!(is_certificate_accepted(&world, &old_certificate));
+fn finishing_needs_a_rotation(Cluster { world, .. }: &Cluster) {
     let error = world.pontoon("a", &["ca", "rotate", "--finish"]).expect_error();
     assert!(error.contains("`pontoon ca rotate` starts"), "{error}");
+}
 
-    // During the rotation, everything from before is still accepted.
+fn a_rotation_starts(Cluster { world, .. }: &Cluster) {
     world.pontoon("a", &["ca", "rotate"]).expect_ok();
-    ["a", "b"].iter().for_each(|node| wait_until_ready_to_finish(&world, node));
+    ["a", "b"].iter().for_each(|node| wait_until_ready_to_finish(world, node));
     let second_error = world.pontoon("b", &["ca", "rotate"]).expect_error();
     assert!(second_error.contains("is in progress already"), "{second_error}");
     let warning = text(&world.json("b", &["status"])["warning"]);
     assert!(warning.contains("pontoon ca rotate --finish"), "{warning}");
-    let new_kubeconfig = save_kubeconfig(&world, "new");
-    assert_eq!(is_kubeconfig_accepted(&world, &old_kubeconfig), [true; 2]);
-    assert_eq!(is_kubeconfig_accepted(&world, &new_kubeconfig), [true; 2]);
-    assert!(is_certificate_accepted(&world, &old_certificate));
-    etcdctl(&world, &["a", "b"], &["get", "a"]).expect_ok();
-    wait_for_service();
-    wait_for_trusted_cas(&world, 2);
-    wait_for_api_in_pods(&world, &pods);
+}
 
-    join_with_old_and_new_token(&world, &old_token);
-    check_refusal_while_c_is_off(&world);
+fn old_and_new_credentials_are_accepted(cluster: &Cluster) {
+    let Cluster { world, old_kubeconfig, old_certificate, .. } = cluster;
+    assert_kubeconfig_accepted(world, old_kubeconfig, &[]);
+    assert_kubeconfig_accepted(world, &save_kubeconfig(world, "new"), &[]);
+    assert_certificate_accepted(world, old_certificate);
+    etcdctl(world, &["a", "b"], &["get", "a"]).expect_ok();
+}
 
-    // Afterwards nothing of the old CA is accepted, not even on a connection that is open.
-    let mut watch = open_watch(&world, &old_kubeconfig);
+fn pods_trust_both_cas(Cluster { world, pods, .. }: &Cluster) {
+    wait_for_service(world, pods);
+    wait_for_trusted_cas(world, 2);
+    wait_for_api_in_pods(world, pods);
+}
+
+/// Node c joins with a token from before the rotation, and again with a new one. They differ,
+/// because a token contains the digest of the CA certificate.
+fn old_and_new_tokens_join(Cluster { world, old_token, .. }: &Cluster) {
+    let (token, address) = (text(&old_token["token"]), text(&old_token["address"]));
+    world.pontoon("c", &["join", "--token", &token, &address]).expect_ok();
+    world.pontoon("c", &["leave"]).expect_ok();
+    assert_ne!(text(&world.json("a", &["join-token", "worker"])["token"]), token);
+    world.join("c", "b", "worker").expect_ok();
+    wait_until_ready_to_finish(world, "c");
+}
+
+/// Nothing of the old CA is accepted afterwards, not even on a connection that is open.
+fn finishing_ends_the_trust_in_the_old_ca(cluster: &Cluster) {
+    let Cluster { world, old_kubeconfig, old_certificate, .. } = cluster;
+    let new_kubeconfig = save_kubeconfig(world, "new");
+    // Without this option kubectl refuses the server, which then never sees its certificate.
+    let any_server = ["--insecure-skip-tls-verify"];
+    assert_kubeconfig_accepted(world, old_kubeconfig, &any_server);
+    let mut watch = get_nodes(world, old_kubeconfig, "a", &["--watch"]);
+    assert!(watch.out.next_line().is_some() && watch.is_running(), "{:?}", watch.finish());
     world.pontoon("b", &["ca", "rotate", "--finish"]).expect_ok();
-    wait_until("the watch ends", || watch.try_wait().unwrap());
-    wait_until("the old kubeconfig is refused", || {
-        (is_kubeconfig_accepted(&world, &old_kubeconfig) == [false; 2]).then_some(())
-    });
-    assert!(!is_certificate_accepted(&world, &old_certificate));
-    assert_eq!(is_kubeconfig_accepted(&world, &new_kubeconfig), [true; 2]);
-    etcdctl(&world, &["a", "b"], &["get", "a"]).expect_ok();
-    wait_for_service();
+    watch.finish();
+    wait_for_refusal(world, old_kubeconfig, &[], "x509: certificate signed by unknown authority");
+    wait_for_refusal(
+        world,
+        old_kubeconfig,
+        &any_server,
+        "remote error: tls: unknown certificate authority",
+    );
+    assert_kubeconfig_accepted(world, &new_kubeconfig, &[]);
+    let refusal = request_node_api(world, old_certificate);
+    // The exit codes of curl for a connection that the server ends during or after the handshake.
+    assert!(matches!(refusal.code, Some(35 | 55 | 56)) && refusal.out.is_empty(), "{refusal:?}");
+    assert_certificate_accepted(world, &save_certificate_of_b(world, "new"));
+    etcdctl(world, &["a", "b"], &["get", "a"]).expect_ok();
+}
+
+fn nodes_and_pods_use_the_new_ca(Cluster { world, pods, .. }: &Cluster) {
+    wait_for_service(world, pods);
     world.kill_daemon("b");
     world.wait_for_nodes("b", 3);
     world.pontoon("a", &["run", "more", "--replicas", "3"]).expect_ok();
     let more_pods = world.wait_for_pods("a", "more", 3);
-    wait_for_trusted_cas(&world, 1);
-    wait_for_api_in_pods(&world, &[pods, more_pods].concat());
-
-    check_rotations_without_c(&world);
+    wait_for_trusted_cas(world, 1);
+    wait_for_api_in_pods(world, pods);
+    wait_for_api_in_pods(world, &more_pods);
 }
 
-/// Two more rotations, which are finished while c is off. In the first, c is a manager, and the
-/// other two managers have a quorum without it. In the second, c is a worker, and the only manager
-/// signs its own certificate.
-fn check_rotations_without_c(world: &World) {
+/// The other two managers have a quorum without c.
+fn force_finishes_without_a_manager(Cluster { world, .. }: &Cluster) {
     world.pontoon("a", &["node", "promote", "c"]).expect_ok();
     wait_until("c is a voting manager", || {
         let nodes = world.json_or_null("a", &["node", "ls"]);
@@ -171,17 +244,20 @@ fn check_rotations_without_c(world: &World) {
         (entry["managerStatus"] == "Reachable").then_some(())
     });
     finish_without_c(world, &["a", "b"]);
+}
+
+/// The only manager signs its own certificate.
+fn force_finishes_without_a_worker(Cluster { world, .. }: &Cluster) {
     world.pontoon("b", &["leave"]).expect_ok();
     finish_without_c(world, &["a"]);
     world.pontoon("a", &["run", "again", "--replicas", "2"]).expect_ok();
     let pods = world.wait_for_pods("a", "again", 2);
     assert!(pods.iter().any(|(_, node)| node == "c"), "{pods:?}");
-    check_token_key(world, &pods);
 }
 
-/// The key that signs tokens is replaced in the cluster of the manager a and the worker c. `pods`
-/// has the names and nodes of pods, which keep access to the API.
-fn check_token_key(world: &World, pods: &[(String, String)]) {
+/// The pods of the manager a and the worker c keep access to the API meanwhile.
+fn the_key_of_tokens_is_replaced(Cluster { world, .. }: &Cluster) {
+    let pods = &world.wait_for_pods("a", "again", 2);
     wait_for_api_in_pods(world, pods);
     let rotation = world.json("a", &["ca", "rotate", "--token-key"]);
     assert_eq!(rotation["tokenKeys"].as_array().unwrap().len(), 2, "{rotation}");
@@ -199,23 +275,12 @@ fn check_token_key(world: &World, pods: &[(String, String)]) {
 }
 
 /// The rotation cannot be finished while node c is off, because c may lack the new CA.
-fn check_refusal_while_c_is_off(world: &World) {
-    wait_until_ready_to_finish(world, "c");
+fn finishing_is_refused_while_a_node_is_off(Cluster { world, .. }: &Cluster) {
     world.kill("c");
     let error = world.pontoon("a", &["ca", "rotate", "--finish"]).expect_error();
     assert!(error.contains("c does not answer") && error.contains("--force"), "{error}");
     world.start("c");
     wait_until_ready_to_finish(world, "c");
-}
-
-/// Starts `kubectl get nodes --watch`, and waits until it has printed something.
-fn open_watch(world: &World, kubeconfig: &str) -> Child {
-    let mut command = Command::new("kubectl");
-    command.args(["--kubeconfig", kubeconfig, "get", "nodes", "--watch"]).stdout(Stdio::piped());
-    let mut watch = command.env("HOME", world.machine_dir("a")).spawn().unwrap();
-    let mut first_byte = [0];
-    watch.stdout.as_mut().unwrap().read_exact(&mut first_byte).unwrap();
-    watch
 }
 
 /// A rotation is finished by force while node c is off. c does not trust the new CA then, but its

@@ -2,14 +2,26 @@
 
 use std::fs;
 use std::os::unix::net::UnixStream;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use serde_json::{Value, json};
 
 use super::consul::put;
 use super::etcd::{address, etcdctl, machines_with_etcd_and};
 use crate::api::send_request;
-use crate::world::{World, has_kubectl, run_with_input, text, wait_until};
+use crate::harness::{require, scenario};
+use crate::terminal::Background;
+use crate::world::{CommandOutput, World, run_with_input, text, wait_until};
+
+scenario!(two_managers: set_up => [
+    each_api_accepts_writes,
+    the_audit_log_has_each_write (after each_api_accepts_writes),
+    the_audit_log_has_objects_and_reads (after each_api_accepts_writes),
+    an_unknown_certificate_is_not_revoked,
+    a_revoked_certificate_is_refused,
+    the_daemon_logs_writes (after each_api_accepts_writes, a_revoked_certificate_is_refused),
+    all_certificates_are_revoked_and_replaced,
+]);
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// The user that a token of the service account `default` authenticates.
@@ -41,9 +53,9 @@ spec:
 /// A kubectl command for the manager `at`, with the kubeconfig at the path `config`.
 fn kubectl(world: &World, at: &str, config: &str, args: &[&str]) -> Command {
     let server = format!("https://{}:6443", address(world, at));
-    let mut command = Command::new("kubectl");
+    let mut command = Command::new(require("kubectl"));
     command.args(["--kubeconfig", config, "--server", &server]).args(args);
-    command.env("HOME", world.machine_dir("a")).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.env("HOME", world.machine_dir("a"));
     command
 }
 
@@ -58,87 +70,124 @@ fn serial_number(world: &World, manager: &str) -> Option<String> {
     Some(text(&valid["serial"]))
 }
 
-/// Saves the administrator's current kubeconfig of manager a under this path.
-fn save_kubeconfig(world: &World, path: &str) {
-    fs::write(path, world.pontoon("a", &["kubeconfig"]).expect_ok().out).unwrap();
+/// Saves the administrator's current kubeconfig of manager a under this name, and returns the path.
+fn save_kubeconfig(world: &World, file_name: &str) -> String {
+    let path = world.machine_dir("a").join(file_name).display().to_string();
+    fs::write(&path, world.pontoon("a", &["kubeconfig"]).expect_ok().out).unwrap();
+    path
 }
 
-/// A user has a copy of the kubeconfig of manager a, and its certificate is revoked.
-#[test]
-fn a_revoked_certificate_is_refused_by_all_managers() {
-    let log_all = [("PONTOON_AUDIT_LEVEL", "request")];
-    let world = machines_with_etcd_and(&["a", "b"], &log_all).filter(|_| has_kubectl());
-    let Some(world) = world else { return };
+/// The managers a and b, and a user with copies of the administrator's credentials of a.
+struct Cluster {
+    world: World,
+    /// The path of the user's kubeconfig.
+    kubeconfig: String,
+    /// The serial number of its certificate.
+    serial: String,
+    /// The directory with the same credentials from `pontoon etcd-env`.
+    etcd_files: String,
+}
+
+fn set_up() -> Option<Cluster> {
+    require("kubectl");
+    require("curl");
+    let world = machines_with_etcd_and(&["a", "b"], &[("PONTOON_AUDIT_LEVEL", "request")])?;
     world.pontoon("a", &["init"]).expect_ok();
     world.join("b", "a", "manager").expect_ok();
     world.wait_for_nodes("a", 2);
-    let copy = world.machine_dir("a").join("copied.kubeconfig").display().to_string();
-    save_kubeconfig(&world, &copy);
-    let is_accepted =
-        |at: &str| kubectl(&world, at, &copy, &["get", "nodes"]).output().unwrap().status.success();
-    assert!(is_accepted("a") && is_accepted("b"));
-    let mut open_requests = start_open_requests(&world, &copy);
-    // Etcd's API accepts the same certificate.
-    let files = world.machine_dir("a").join("etcd-client").display().to_string();
-    world.pontoon("a", &["etcd-env", "--dir", &files]).expect_ok();
-    let [ca, cert, key] = ["ca", "cert", "key"].map(|name| format!("{files}/{name}.pem"));
-    let url = format!("https://{}:2379/health", address(&world, "b"));
-    let etcd_health = ["curl", "-s", "--cacert", &ca, "--cert", &cert, "--key", &key, &url];
-    assert!(world.run_inside("a", &etcd_health).expect_ok().out.contains("true"));
-    write_by_each_api(&world, &copy, &ca);
-
-    let revoked_serial = wait_until("a's certificate is listed", || serial_number(&world, "a"));
+    let serial = wait_until("a's certificate is listed", || serial_number(&world, "a"));
     wait_until("b's certificate is listed", || serial_number(&world, "b"));
-    assert!(open_requests.iter_mut().all(|kubectl| kubectl.try_wait().unwrap().is_none()));
-    let unknown = world.pontoon("b", &["cert", "revoke", "12345"]).expect_error();
-    assert!(unknown.contains("see `pontoon cert ls`"), "{unknown}");
-    // The beginning of the serial number is enough.
-    world.pontoon("b", &["cert", "revoke", &revoked_serial[..16]]).expect_ok();
-    for kubectl in &mut open_requests {
-        wait_until("open connections are closed", || kubectl.try_wait().unwrap());
-    }
+    let kubeconfig = save_kubeconfig(&world, "copied.kubeconfig");
+    assert_accepted(&world, &kubeconfig);
+    let etcd_files = world.machine_dir("a").join("copied-etcd-client").display().to_string();
+    world.pontoon("a", &["etcd-env", "--dir", &etcd_files]).expect_ok();
+    Some(Cluster { world, kubeconfig, serial, etcd_files })
+}
+
+fn get_nodes(world: &World, at: &str, kubeconfig: &str) -> CommandOutput {
+    Background::spawn(&mut kubectl(world, at, kubeconfig, &["get", "nodes"])).finish()
+}
+
+/// Both managers accept a kubeconfig.
+#[track_caller]
+fn assert_accepted(world: &World, kubeconfig: &str) {
     for at in ["a", "b"] {
-        wait_until("the revoked certificate is refused", || {
-            let result = kubectl(&world, at, &copy, &["get", "nodes"]).output().unwrap();
-            String::from_utf8_lossy(&result.stderr).contains("Unauthorized").then_some(())
+        get_nodes(world, at, kubeconfig).expect_ok();
+    }
+}
+
+/// Waits until both managers refuse the certificate of a kubeconfig.
+fn wait_for_refusal(world: &World, kubeconfig: &str) {
+    for at in ["a", "b"] {
+        wait_until(&format!("{at} refuses the revoked certificate"), || {
+            get_nodes(world, at, kubeconfig).err.contains("Unauthorized").then_some(())
         });
     }
+}
+
+/// Waits until the kubeconfig that a manager keeps for itself works.
+fn wait_for_new_certificate(world: &World, at: &str) {
+    wait_until(&format!("{at} has a new certificate"), || {
+        world.kubectl(at, &["get", "nodes"]).ok.then_some(())
+    });
+}
+
+fn an_unknown_certificate_is_not_revoked(Cluster { world, .. }: &Cluster) {
+    let unknown = world.pontoon("b", &["cert", "revoke", "12345"]).expect_error();
+    assert!(unknown.contains("see `pontoon cert ls`"), "{unknown}");
+}
+
+fn a_revoked_certificate_is_refused(cluster: &Cluster) {
+    let Cluster { world, kubeconfig, serial, etcd_files } = cluster;
+    let mut open_requests = start_open_requests(world, kubeconfig);
+    // Etcd's API accepts the same certificate.
+    let [ca, cert, key] = ["ca", "cert", "key"].map(|name| format!("{etcd_files}/{name}.pem"));
+    let url = format!("https://{}:2379/health", address(world, "b"));
+    let etcd_health = ["curl", "-s", "--cacert", &ca, "--cert", &cert, "--key", &key, &url];
+    assert!(world.run_inside("a", &etcd_health).expect_ok().out.contains("true"));
+    assert!(open_requests.iter_mut().all(Background::is_running));
+
+    // The beginning of the serial number is enough.
+    world.pontoon("b", &["cert", "revoke", &serial[..16]]).expect_ok();
+    for kubectl in open_requests {
+        kubectl.finish();
+    }
+    wait_for_refusal(world, kubeconfig);
     // Etcd's API refuses it, too, and recommends `pontoon etcd-env`.
     assert!(world.run_inside("a", &etcd_health).out.contains("etcd-env"));
     // The certificate of b is still valid, and a has a new one, which the user can copy.
     world.kubectl("b", &["get", "nodes"]).expect_ok();
-    save_kubeconfig(&world, &copy);
-    assert!(is_accepted("a") && is_accepted("b"));
+    assert_accepted(world, &save_kubeconfig(world, "new.kubeconfig"));
+}
 
-    // Revoke the certificates of all managers, which then create new ones.
+fn all_certificates_are_revoked_and_replaced(Cluster { world, .. }: &Cluster) {
+    let kubeconfig = save_kubeconfig(world, "current.kubeconfig");
+    assert_accepted(world, &kubeconfig);
     world.pontoon("a", &["cert", "revoke", "--all"]).expect_ok();
-    wait_until("the new certificate is refused, too", || (!is_accepted("b")).then_some(()));
+    wait_for_refusal(world, &kubeconfig);
     for at in ["a", "b"] {
-        wait_until("the managers have new certificates", || {
-            world.kubectl(at, &["get", "nodes"]).ok.then_some(())
-        });
+        wait_for_new_certificate(world, at);
     }
-    check_daemon_log(&world, &revoked_serial);
-    check_audit_log(&world, &revoked_serial);
 }
 
 /// Starts two requests to manager b that stay open: a watch, and `exec` with a server in a pod.
-fn start_open_requests(world: &World, kubeconfig: &str) -> [Child; 2] {
+fn start_open_requests(world: &World, kubeconfig: &str) -> [Background; 2] {
     world.pontoon("a", &["run", "hello"]).expect_ok();
     let (pod, _) = world.wait_for_pods("a", "hello", 1).remove(0);
-    let watch = ["get", "nodes", "--watch-only"];
-    let exec = ["exec", &pod, "--", "/pontoon", "hello", "--port", "8081"];
-    let requests =
-        [&watch[..], &exec].map(|args| kubectl(world, "b", kubeconfig, args).spawn().unwrap());
+    let start = |args: &[&str]| Background::spawn(&mut kubectl(world, "b", kubeconfig, args));
+    // It prints the events of the watch itself, and no list before it.
+    let watch = start(&["get", "--raw", "/api/v1/nodes?watch=true"]);
+    let exec = start(&["exec", &pod, "--", "/pontoon", "hello", "--port", "8081"]);
+    assert!(watch.out.next_line().is_some(), "{:?}", watch.finish());
     wait_until("the server in the pod responds", || {
         world.responding_pod("a", &pod, "http://127.0.0.1:8081/").map(drop)
     });
-    requests
+    [watch, exec]
 }
 
-/// Sends writes to each API of manager b, for the audit log. `authority` is the path of the
-/// cluster's certificate authority.
-fn write_by_each_api(world: &World, kubeconfig: &str, authority: &str) {
+/// Sends writes to each API of manager b, for its logs.
+fn each_api_accepts_writes(Cluster { world, kubeconfig, etcd_files, .. }: &Cluster) {
+    let authority = &format!("{etcd_files}/ca.pem");
     run_with_input(kubectl(world, "b", kubeconfig, &["create", "-f", "-"]), AUDITED).expect_ok();
     etcdctl(world, &["b"], &["put", "made", "hidden"]).expect_ok();
     put(world, "b", "kv/made", "hidden");
@@ -158,14 +207,23 @@ fn write_by_each_api(world: &World, kubeconfig: &str, authority: &str) {
     assert!(refused.contains("cannot create resource"), "{refused}");
 }
 
+fn audit_log(world: &World) -> String {
+    fs::read_to_string(world.data_dir("b").join("audit.log")).unwrap()
+}
+
+/// Waits for an event in the audit log of manager b, which may write it after the response.
+fn wait_for_event(world: &World, name: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
+    wait_until(&format!("{name} is in the audit log"), || {
+        let log = audit_log(world);
+        // The last line may be incomplete: the manager still writes.
+        let lines = log.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        lines.map(|line| serde_json::from_str(line).unwrap()).find(&is_expected)
+    })
+}
+
 /// The audit log of manager b has the requests to each API, with user, address and result, but
 /// never the content `hidden`.
-fn check_audit_log(world: &World, revoked_serial: &str) {
-    let log = fs::read_to_string(world.data_dir("b").join("audit.log")).unwrap();
-    assert!(!log.contains("hidden"), "{log}");
-    // The last line may be incomplete: the manager still writes.
-    let lines = log.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-    let events: Vec<Value> = lines.map(|line| serde_json::from_str(line).unwrap()).collect();
+fn the_audit_log_has_each_write(Cluster { world, serial, .. }: &Cluster) {
     // The API, the user, the verb, the URI without its query, and the code of the response.
     for expected in [
         ["kubernetes", "admin", "create", CONFIG_MAPS, "201"],
@@ -175,7 +233,7 @@ fn check_audit_log(world: &World, revoked_serial: &str) {
         ["docker", "root", "create", "/volumes/create", "201"],
         ["socket", "root", "post", "/pontoon/v1/join-token", "200"],
     ] {
-        let is_expected = |event: &&Value| {
+        let is_expected = |event: &Value| {
             let uri = text(&event["requestURI"]);
             let [api, user, verb] = [
                 &event["annotations"]["pontoon.io/api"],
@@ -186,8 +244,7 @@ fn check_audit_log(world: &World, revoked_serial: &str) {
             let code = event["responseStatus"]["code"].to_string();
             [&*api, &*user, &*verb, uri.split('?').next().unwrap(), &*code] == expected
         };
-        let event = events.iter().find(is_expected);
-        let event = event.unwrap_or_else(|| panic!("{expected:?} is not in the audit log: {log}"));
+        let event = wait_for_event(world, &expected.join(" "), is_expected);
         assert_eq!(event["apiVersion"], "audit.k8s.io/v1");
         // The clients of the sockets have no address.
         let has_address = !["docker", "socket"].contains(&expected[0]);
@@ -199,10 +256,11 @@ fn check_audit_log(world: &World, revoked_serial: &str) {
         } else if expected[0] == "kubernetes" {
             assert_eq!(event["objectRef"]["resource"], "configmaps", "{event}");
             assert_eq!(event["objectRef"]["name"], "made", "{event}");
-            assert_eq!(event["annotations"]["pontoon.io/certificate"], *revoked_serial, "{event}");
+            assert_eq!(event["annotations"]["pontoon.io/certificate"], *serial, "{event}");
         }
     }
-    check_logged_objects(&events);
+    let log = audit_log(world);
+    assert!(!log.contains("hidden"), "{log}");
     // `pontoon audit` finds the same event.
     let arguments = ["audit", "--user", "admin", "--verb", "create", "--since", "1h"];
     let printed = world.pontoon("b", &arguments).expect_ok().out;
@@ -210,12 +268,11 @@ fn check_audit_log(world: &World, revoked_serial: &str) {
 }
 
 /// With the level `request`, the log has the objects that clients sent, except Secrets; and reads.
-fn check_logged_objects(events: &[Value]) {
+fn the_audit_log_has_objects_and_reads(Cluster { world, .. }: &Cluster) {
     let find = |verb: &str, resource: &str| {
-        let is_found =
-            |event: &&Value| event["verb"] == verb && event["objectRef"]["resource"] == resource;
-        let found = events.iter().find(is_found);
-        found.unwrap_or_else(|| panic!("{verb} {resource} is not in the audit log"))
+        wait_for_event(world, &format!("{verb} {resource}"), |event| {
+            event["verb"] == verb && event["objectRef"]["resource"] == resource
+        })
     };
     let (deployment, secret) = (find("create", "deployments"), find("create", "secrets"));
     assert_eq!(deployment["level"], "Request");
@@ -227,11 +284,11 @@ fn check_logged_objects(events: &[Value]) {
 /// The daemon's log of manager b has the writes by all APIs: a ConfigMap and a key, with the serial
 /// number of the user's certificate and without their content `hidden`; and the revocation of the
 /// certificate through the daemon's socket.
-fn check_daemon_log(world: &World, revoked_serial: &str) {
+fn the_daemon_logs_writes(Cluster { world, serial, .. }: &Cluster) {
     let log = fs::read_to_string(world.machine_dir("b").join("machine.log")).unwrap();
     let lines: Vec<Value> =
         log.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
-    let (admin, root) = ((json!("admin"), json!(revoked_serial)), (json!("root"), Value::Null));
+    let (admin, root) = ((json!("admin"), json!(serial)), (json!("root"), Value::Null));
     for (api, verb, object, code, (user, certificate)) in [
         ("kubernetes", "create", "/api/v1/namespaces/default/configmaps", 201, &admin),
         ("etcd", "Put", "made", 0, &admin),
@@ -254,6 +311,7 @@ fn check_daemon_log(world: &World, revoked_serial: &str) {
 
 /// Etcd's plaintext API of machine a is for root only, by default.
 pub(super) fn check_plaintext_access(world: &World) {
+    require("curl");
     let response_to_user = |user_id: &str| {
         let setpriv = ["setpriv", "--reuid", user_id, "--clear-groups"];
         let curl = ["curl", "-s", "http://127.0.0.1:2379/health"];

@@ -3,22 +3,50 @@
 mod compose;
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use super::saved_images;
-use crate::world::{CommandOutput, World, cluster_of_managers, permit, program, text, wait_until};
+use crate::harness::{require, scenario, tests};
+use crate::terminal::{Background, wait_for_exit};
+use crate::world::{CommandOutput, World, cluster_of_managers, program, text, wait_until};
 
-#[test]
+tests![the_demo_succeeds_and_cleans_up, an_interrupted_demo_cleans_up];
+
+scenario!(one_node: set_up => [
+    run_refuses_a_name_in_use,
+    logs_prints_the_last_line,
+    node_inspect_prints_the_object,
+    the_demo_refuses_json,
+    completion_has_the_commands,
+    clients_use_the_options_of_the_daemon,
+    missing_objects_are_reported_with_advice,
+    exec_has_the_exit_codes_of_a_shell,
+    closed_pipes_are_no_error,
+    kubeconfig_prints_and_saves_credentials,
+    ssh_keeps_the_working_directory,
+    ssh_hides_tokens,
+    images_are_loaded_tagged_and_removed,
+    compose::convert_prints_objects_for_kubectl,
+    compose::a_project_runs_and_is_removed,
+    compose::a_port_is_published_once,
+    compose::a_service_that_is_left_is_removed,
+    a_restarted_machine_runs_the_same_pod,
+    service_rm_removes_the_pods,
+    pods_run_again_after_an_interrupted_stop,
+    all_machines_are_removed,
+]);
+
 fn the_demo_succeeds_and_cleans_up() {
-    let Some(_permit) = permit() else { return };
-    let mut command = Command::new(program());
-    command.args(["demo", "--once"]).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let demo = command.spawn().unwrap();
+    if !pontoon_testing::is_root() {
+        return;
+    }
+    let demo = Background::spawn(Command::new(program()).args(["demo", "--once"]));
     let temp_dir = temp_dir_of_demo(&demo);
-    let result = CommandOutput::from(demo.wait_with_output().unwrap()).expect_ok();
+    // Each step has the usual time limit, which all together may exceed.
+    let progress = demo.err.remaining();
+    let result = CommandOutput { err: progress, ..demo.finish() }.expect_ok();
     let output = format!("{}{}", result.out, result.err);
     for text in [
         "a cluster of three managers",
@@ -34,63 +62,72 @@ fn the_demo_succeeds_and_cleans_up() {
 }
 
 /// The directory in which a running `pontoon demo` has its machines.
-fn temp_dir_of_demo(demo: &Child) -> PathBuf {
-    std::env::temp_dir().join(format!("pontoon-demo-{}", demo.id()))
+fn temp_dir_of_demo(demo: &Background) -> PathBuf {
+    std::env::temp_dir().join(format!("pontoon-demo-{}", demo.child.id()))
 }
 
-#[test]
 fn an_interrupted_demo_cleans_up() {
-    let Some(_permit) = permit() else { return };
-    let mut command = Command::new(program());
-    command.arg("demo").stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut demo = command.spawn().unwrap();
+    if !pontoon_testing::is_root() {
+        return;
+    }
+    let demo = Background::spawn(Command::new(program()).arg("demo"));
     let temp_dir = temp_dir_of_demo(&demo);
-    let mut lines = BufReader::new(demo.stderr.take().unwrap()).lines();
-    let mut next_line = || lines.next().map(Result::unwrap);
-    assert_eq!(next_line().as_deref(), Some("creating three machines …"));
+    assert_eq!(demo.err.next_line().as_deref(), Some("creating three machines …"));
     wait_until("a machine exists", || temp_dir.join("machines/demo-a/run").exists().then_some(()));
-    let demo_pid = rustix::process::Pid::from_child(&demo);
+    let demo_pid = rustix::process::Pid::from_child(&demo.child);
     // Its terminal was closed.
     rustix::process::kill_process(demo_pid, rustix::process::Signal::HUP).unwrap();
-    let remaining_lines: Vec<String> = std::iter::from_fn(next_line).collect();
-    assert!(demo.wait().unwrap().success(), "{remaining_lines:?}");
-    assert_eq!(remaining_lines.last().map(String::as_str), Some("removed all machines"));
+    let progress = demo.finish().expect_ok().err;
+    assert_eq!(progress.lines().last(), Some("removed all machines"), "{progress}");
     assert!(!temp_dir.exists(), "{} is left", temp_dir.display());
 }
 
-#[test]
-fn commands_report_results_and_errors() {
-    let Some(world) = cluster_of_managers(&["a"]) else { return };
+/// The only manager a, with the service `hello`.
+struct OneNode {
+    world: World,
+    /// The name of the service's pod.
+    pod: String,
+}
+
+fn set_up() -> Option<OneNode> {
+    let world = cluster_of_managers(&["a"])?;
     world.pontoon("a", &["run", "hello", "--port", "80:8080"]).expect_ok();
     let (pod, _) = world.wait_for_pods("a", "hello", 1).remove(0);
+    Some(OneNode { world, pod })
+}
+
+fn run_refuses_a_name_in_use(OneNode { world, .. }: &OneNode) {
     let exists = world.pontoon("a", &["run", "hello"]).expect_error();
     assert!(exists.contains("`pontoon service rm hello` removes it"), "{exists}");
+}
+
+fn logs_prints_the_last_line(OneNode { world, pod }: &OneNode) {
     let log = wait_until("the pod has a log", || {
-        Some(world.pontoon("a", &["logs", &pod, "--tail", "1"]).out).filter(|out| !out.is_empty())
+        Some(world.pontoon("a", &["logs", pod, "--tail", "1"]).out).filter(|out| !out.is_empty())
     });
     assert!(log.contains("8080"), "{log}");
+}
+
+fn node_inspect_prints_the_object(OneNode { world, .. }: &OneNode) {
     let node = world.json("a", &["node", "inspect", "a"]);
     assert_eq!((text(&node["kind"]), text(&node["metadata"]["name"])), ("Node".into(), "a".into()));
+}
+
+fn the_demo_refuses_json(OneNode { world, .. }: &OneNode) {
     let demo_error = world.pontoon_on_host(&["demo", "--output", "json"]).expect_error();
     assert!(demo_error.contains("prints text only"), "{demo_error}");
+}
+
+fn completion_has_the_commands(OneNode { world, .. }: &OneNode) {
     for shell in ["bash", "zsh", "fish"] {
         let script = world.pontoon_on_host(&["completion", shell]).expect_ok().out;
         assert!(script.contains("join-token"), "{shell}: {script}");
     }
-    check_daemon_options(&world);
-    check_not_found_errors(&world);
-    check_exec(&world, &pod);
-    check_closed_pipes(&world);
-    check_kubeconfig(&world);
-    check_ssh(&world);
-    check_images(&world);
-    compose::check(&world, &pod);
-    check_machine_restart(&world, &pod);
 }
 
 /// Clients find the daemon by its option `--run-dir` in `PONTOON_OPTIONS`, and ignore its other
 /// options there. The systemd service that runs `pontoon stop-pods` relies on that.
-fn check_daemon_options(world: &World) {
+fn clients_use_the_options_of_the_daemon(OneNode { world, .. }: &OneNode) {
     let mut status = world.pontoon_on_host_command(&["status"]);
     let dir = world.run_dir("a");
     status.env("PONTOON_OPTIONS", format!("--max-pods 9 '--run-dir={}'", dir.display()));
@@ -98,7 +135,7 @@ fn check_daemon_options(world: &World) {
 }
 
 /// If an object does not exist, the error recommends the command that lists the existing ones.
-fn check_not_found_errors(world: &World) {
+fn missing_objects_are_reported_with_advice(OneNode { world, .. }: &OneNode) {
     for (command, kind, list_command) in [
         ("logs nobody", "pod", "ps -A"),
         ("exec nobody -- true", "pod", "ps -A"),
@@ -119,7 +156,7 @@ fn check_not_found_errors(world: &World) {
 
 /// `pontoon kubeconfig` prints the administrator's credentials, with the manager itself or another
 /// address as the server.
-fn check_kubeconfig(world: &World) {
+fn kubeconfig_prints_and_saves_credentials(OneNode { world, .. }: &OneNode) {
     let config = world.pontoon("a", &["kubeconfig"]).expect_ok().out;
     assert!(config.contains("client-key-data:") && config.contains(":6443"), "{config}");
     // The certificates and the key are those of the file that the manager keeps for its own use.
@@ -134,7 +171,8 @@ fn check_kubeconfig(world: &World) {
         with_server.contains("https://api.example.org:6443") && with_server.contains("pontoon-a")
     );
     // A server without a domain must be a manager.
-    world.pontoon("a", &["kubeconfig", "--server", "nobody"]).expect_error();
+    let error = world.pontoon("a", &["kubeconfig", "--server", "nobody"]).expect_error();
+    assert!(error.contains("is neither a manager"), "{error}");
     assert_eq!(text(&world.json("a", &["kubeconfig"])["kubeconfig"]), config);
     // With `--file` only its owner can read it, also if the file had another mode.
     let file = world.machine_dir("a").join("copied.kubeconfig");
@@ -148,14 +186,16 @@ fn check_kubeconfig(world: &World) {
     assert!(error.contains("is not a file"), "{error}");
 }
 
-/// `pontoon machine ssh` keeps the working directory, and hides tokens on its command line, which
-/// others can read in `/proc`.
-fn check_ssh(world: &World) {
+fn ssh_keeps_the_working_directory(OneNode { world, .. }: &OneNode) {
     let dir = world.machine_dir("a").canonicalize().unwrap();
     let mut command = world.pontoon_on_host_command(&["machine", "ssh", "a", "--", "pwd"]);
     let result = CommandOutput::from(command.current_dir(&dir).output().unwrap()).expect_ok();
     assert_eq!(result.out.trim_end(), dir.display().to_string());
+}
 
+/// Others can read the command line of `pontoon machine ssh` in `/proc`.
+fn ssh_hides_tokens(OneNode { world, .. }: &OneNode) {
+    let pgrep = require("pgrep");
     let token = "PNTN-1-a-b";
     let args = ["machine", "ssh", "a", "--", "sh", "-c", "read line", "sh", "--token", token];
     let mut command = world.pontoon_on_host_command(&args);
@@ -163,16 +203,16 @@ fn check_ssh(world: &World) {
     // The process that enters the machine is a child of the command.
     let parent = child.id().to_string();
     wait_until("the token is hidden", || {
-        let result = Command::new("pgrep").args(["-a", "-P", &parent]).output().unwrap();
+        let result = Command::new(&pgrep).args(["-a", "-P", &parent]).output().unwrap();
         let processes = String::from_utf8_lossy(&result.stdout).into_owned();
         (processes.contains("machine-enter") && processes.contains("--token *")).then_some(())
     });
     drop(child.stdin.take());
-    child.wait().unwrap();
+    wait_for_exit(&mut child);
 }
 
 /// The exit codes of `exec` are those of a shell, and `-t` requires a terminal.
-fn check_exec(world: &World, pod: &str) {
+fn exec_has_the_exit_codes_of_a_shell(OneNode { world, pod }: &OneNode) {
     let missing = world.pontoon("a", &["exec", pod, "--", "/nothing"]);
     assert_eq!(missing.code, Some(127), "{}", missing.err);
     assert!(
@@ -194,7 +234,7 @@ fn check_exec(world: &World, pod: &str) {
 }
 
 /// Commands succeed if the reader of their output has closed the pipe.
-fn check_closed_pipes(world: &World) {
+fn closed_pipes_are_no_error(OneNode { world, .. }: &OneNode) {
     for command_line in
         [&["node", "ls"][..], &["node", "ls", "-o", "json"], &["completion", "bash"]]
     {
@@ -228,7 +268,7 @@ fn closed_pipe() -> Stdio {
 
 /// `pontoon image` commands with the image `web:1` from an archive, and with the built-in image
 /// `hello`.
-fn check_images(world: &World) {
+fn images_are_loaded_tagged_and_removed(OneNode { world, .. }: &OneNode) {
     let archive = docker_archive(world);
     let loaded = world.pontoon("a", &["image", "load", &archive]).expect_ok().out;
     assert!(loaded.contains("web:1"), "{loaded}");
@@ -241,13 +281,15 @@ fn check_images(world: &World) {
     world.pontoon("a", &["image", "tag", "web:1", "web:stable"]).expect_ok();
     // Built-in images, below `pontoon.local/`, cannot be tagged or replaced. Nor can a tag be a
     // digest.
-    for (source, target) in [
-        ("hello", "mine:1"),
-        ("pontoon.local/hello", "mine:1"),
-        ("web:1", "pontoon.local/web"),
-        ("web:1", &format!("web@sha256:{}", "0".repeat(64))),
+    for (source, target, reason) in [
+        // Here the short name does not stand for the built-in image.
+        ("hello", "mine:1", "not found"),
+        ("pontoon.local/hello", "mine:1", "built in"),
+        ("web:1", "pontoon.local/web", "built in"),
+        ("web:1", &format!("web@sha256:{}", "0".repeat(64)), "cannot have a digest"),
     ] {
-        world.pontoon("a", &["image", "tag", source, target]).expect_error();
+        let error = world.pontoon("a", &["image", "tag", source, target]).expect_error();
+        assert!(error.contains(reason), "{source} as {target}: {error}");
     }
     world.pontoon("a", &["image", "rm", "web:1"]).expect_ok();
     assert!(!has_image("web:1") && has_image("web:stable"), "only this name is removed");
@@ -259,7 +301,8 @@ fn check_images(world: &World) {
     let truncated = format!("{archive}.cut");
     let bytes = fs::read(&archive).unwrap();
     fs::write(&truncated, &bytes[..bytes.len() / 2]).unwrap();
-    world.pontoon("a", &["image", "load", &truncated]).expect_error();
+    let load_error = world.pontoon("a", &["image", "load", &truncated]).expect_error();
+    assert!(load_error.contains("archive"), "{load_error}");
     assert!(!has_image("web:1"), "a truncated archive is refused");
     // `image import` is for the files of a root filesystem.
     let import_error = world.pontoon("a", &["image", "import", &archive, "box:1"]).expect_error();
@@ -274,9 +317,7 @@ fn docker_archive(world: &World) -> String {
     saved_images::save(&root, &[(&["web:1"], serde_json::json!({ "Cmd": ["/file"] }))])
 }
 
-/// A machine that is shut down and started again runs the same pod of `hello`. Removes the machine
-/// at the end.
-fn check_machine_restart(world: &World, pod: &str) {
+fn a_restarted_machine_runs_the_same_pod(OneNode { world, pod }: &OneNode) {
     let machine_state = || {
         let list = world.pontoon_on_host(&["machine", "ls", "--output", "json"]).expect_ok().out;
         let list: serde_json::Value = serde_json::from_str(&list).unwrap();
@@ -295,21 +336,28 @@ fn check_machine_restart(world: &World, pod: &str) {
     world.start("a");
     world.wait_for_nodes("a", 1);
     world.wait_for_pods("a", "hello", 1);
-    world.wait_for_adoption("a", [&pod.to_owned()]);
+    world.wait_for_adoption("a", [pod]);
     // The pod's program prints `stopped` when it exits after a SIGTERM.
     let previous_log = world.pontoon("a", &["logs", "--previous", pod]).expect_ok().out;
     assert!(previous_log.contains("stopped"), "the program was stopped gracefully: {previous_log}");
+}
+
+fn service_rm_removes_the_pods(OneNode { world, .. }: &OneNode) {
     let removed = world.pontoon("a", &["service", "rm", "hello"]).expect_ok().out;
     assert_eq!(removed, "removed hello (service, deployment)\n");
-    wait_until("its pods are removed", || world.ready_pods("a", "hello").is_empty().then_some(()));
-    check_interrupted_stop(world);
+    wait_until("its pods are removed", || {
+        world.container_starts("a", "hello").is_empty().then_some(())
+    });
+}
+
+fn all_machines_are_removed(OneNode { world, .. }: &OneNode) {
     world.pontoon_on_host(&["machine", "rm", "--all"]).expect_ok();
     let machine_list = world.pontoon_on_host(&["machine", "ls"]).expect_ok().out;
     assert_eq!(machine_list.lines().count(), 1, "only the headings: {machine_list}");
 }
 
 /// `pontoon machine stop` says what it waits for. If it is interrupted, the pods run again.
-fn check_interrupted_stop(world: &World) {
+fn pods_run_again_after_an_interrupted_stop(OneNode { world, .. }: &OneNode) {
     world.pontoon("a", &["run", "slow"]).expect_ok();
     let (pod, _) = world.wait_for_pods("a", "slow", 1).remove(0);
     let signal_pods = |option: &str| {
@@ -317,13 +365,11 @@ fn check_interrupted_stop(world: &World) {
     };
     // The program cannot exit before it continues.
     signal_pods("-STOP");
-    let mut command = world.pontoon_on_host_command(&["machine", "stop", "a"]);
-    let mut stop = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut line = String::new();
-    BufReader::new(stop.stderr.take().unwrap()).read_line(&mut line).unwrap();
-    assert_eq!(line, "stopping the pods of a, which have up to 30 s to end …\n");
-    stop.kill().unwrap();
-    stop.wait().unwrap();
+    let mut stop = Background::spawn(&mut world.pontoon_on_host_command(&["machine", "stop", "a"]));
+    let line = stop.err.next_line();
+    assert_eq!(line.as_deref(), Some("stopping the pods of a, which have up to 30 s to end …"));
+    stop.child.kill().unwrap();
+    stop.finish();
     world.start("a");
     signal_pods("-CONT");
     wait_until("the pod was restarted", || {

@@ -5,11 +5,41 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::disaster::check_verification;
-use super::durability::check_killed_manager;
+use serde_json::json;
+
+use super::disaster::{
+    MANAGERS, create_config_maps, flip_bit, kept_names, verification_finds_a_flipped_bit,
+    wait_for_write,
+};
+use super::durability::acknowledged_writes_survive_kills;
+use crate::harness::{scenario, tests};
 use crate::world::{World, cluster_of_managers, wait_until};
 
-const NAMES: [&str; 3] = ["a", "b", "c"];
+// A manager gets what its store lacks from the others.
+scenario!(three_managers: set_up_three => [
+    verification_finds_a_flipped_bit,
+    a_truncated_log_is_completed,
+    a_manager_with_a_damaged_log_joins_again,
+    a_manager_with_a_damaged_vote_joins_again,
+]);
+
+// A single manager has no other to get its data from, so it must keep its damaged store.
+scenario!(one_manager: set_up_one => [
+    a_damaged_log_is_kept_until_it_is_repaired,
+    a_torn_write_is_cut_off,
+    a_damaged_membership_is_reported,
+    acknowledged_writes_survive_kills,
+]);
+
+tests![a_full_disk_refuses_writes_without_data_loss];
+
+fn set_up_three() -> Option<World> {
+    cluster_of_managers(&MANAGERS).inspect(create_config_maps)
+}
+
+fn set_up_one() -> Option<World> {
+    cluster_of_managers(&["a"]).inspect(create_config_maps)
+}
 
 /// The problem in a node's status, if there is one.
 fn reported_problem(world: &World, machine: &str) -> Option<String> {
@@ -21,12 +51,11 @@ fn wait_for_problem(world: &World, machine: &str) -> String {
     wait_until(&format!("{machine} reports a problem"), || reported_problem(world, machine))
 }
 
-/// Creates ConfigMaps, which must survive the damage, and returns their names.
-fn create_config_maps(world: &World) -> BTreeSet<String> {
-    for number in 0..20 {
-        world.create_config_map_of_size("a", &format!("kept-{number}"), 1000).unwrap();
-    }
-    world.config_map_names("a").unwrap()
+/// Waits until a node responds, and reports no problem.
+fn wait_for_recovery(world: &World, machine: &str) {
+    wait_until(&format!("{machine} has no problem"), || {
+        world.json_or_null(machine, &["status"]).get("problem")?.is_null().then_some(())
+    });
 }
 
 /// The newest segment of a manager's raft log, whose name sorts last. A segment is allocated in
@@ -37,13 +66,6 @@ fn newest_log_segment(world: &World, machine: &str) -> PathBuf {
     files.filter(|path| path.extension().is_some_and(|e| e == "log")).max().unwrap()
 }
 
-/// Flips a bit of a file. A second call restores it.
-fn flip_bit(path: &Path, offset: usize) {
-    let mut bytes = fs::read(path).unwrap();
-    bytes[offset] ^= 0x10;
-    fs::write(path, bytes).unwrap();
-}
-
 /// The entries of a log segment, without the zeros at its end.
 fn log_entries(segment: &Path) -> Vec<u8> {
     let mut bytes = fs::read(segment).unwrap();
@@ -52,33 +74,31 @@ fn log_entries(segment: &Path) -> Vec<u8> {
 }
 
 /// The offset of the middle of a log segment's entries. It is in an entry that is not the last.
-fn middle_of_entries(segment: &Path) -> usize {
-    log_entries(segment).len() / 2
+fn middle_of_entries(segment: &Path) -> u64 {
+    log_entries(segment).len() as u64 / 2
 }
 
-#[test]
-fn a_manager_gets_what_its_damaged_or_truncated_store_lacks_from_the_others() {
-    let Some(world) = cluster_of_managers(&NAMES) else { return };
-    let created = create_config_maps(&world);
-    check_verification(&world);
-    check_truncated_log(&world, &created);
+fn a_manager_with_a_damaged_log_joins_again(world: &World) {
     world.kill("c");
-    let segment = newest_log_segment(&world, "c");
+    let segment = newest_log_segment(world, "c");
     flip_bit(&segment, middle_of_entries(&segment));
-    check_rejoining(&world, &segment, &created);
-    // Now damage the file with raft's term and vote. It has two slots of 512 bytes, which are
-    // written in turn. Damage both, since it does not matter here which is the newer one.
+    assert_rejoins(world, &segment);
+}
+
+/// The file with raft's term and vote has two slots of 512 bytes, which are written in turn. Both
+/// are damaged, since it does not matter here which is the newer one.
+fn a_manager_with_a_damaged_vote_joins_again(world: &World) {
     world.kill("c");
     let vote_file = world.data_dir("c").join("store/vote");
     for slot_start in [0, 512] {
         flip_bit(&vote_file, slot_start + 30);
     }
-    check_rejoining(&world, &vote_file, &created);
+    assert_rejoins(world, &vote_file);
 }
 
 /// Starts manager c, which is off and has a damaged file. It does not use its store, but recommends
 /// to leave the cluster and to join again. Then it gets all data from the others.
-fn check_rejoining(world: &World, damaged_file: &Path, created: &BTreeSet<String>) {
+fn assert_rejoins(world: &World, damaged_file: &Path) {
     world.start("c");
     let problem = wait_for_problem(world, "c");
     println!("{problem}");
@@ -90,16 +110,18 @@ fn check_rejoining(world: &World, damaged_file: &Path, created: &BTreeSet<String
     assert!(join_error.contains("pontoon leave"), "{join_error}");
     let written_without_c =
         format!("without-c-{}", damaged_file.file_name().unwrap().to_str().unwrap());
-    world.create_config_map("a", &written_without_c).unwrap();
+    // The other two may have to elect a leader first.
+    wait_for_write(world, "a", &written_without_c);
     world.pontoon("c", &["leave"]).expect_ok();
     world.join("c", "a", "manager").expect_ok();
     world.wait_for_nodes("a", 3);
     let names = wait_until("c responds", || world.config_map_names("c"));
-    assert!(names.is_superset(created) && names.contains(&written_without_c), "{names:?}");
+    assert!(names.is_superset(&kept_names()) && names.contains(&written_without_c), "{names:?}");
 }
 
-/// Manager c, which is off, has lost the newest entries of its log, and gets them from the others.
-fn check_truncated_log(world: &World, created: &BTreeSet<String>) {
+/// Manager c has lost the newest entries of its log, and gets them from the others.
+fn a_truncated_log_is_completed(world: &World) {
+    world.kill("c");
     let segment = newest_log_segment(world, "c");
     let entries = log_entries(&segment);
     fs::write(&segment, &entries[..entries.len() / 2]).unwrap();
@@ -111,22 +133,19 @@ fn check_truncated_log(world: &World, created: &BTreeSet<String>) {
     // Now c is needed for the quorum.
     world.kill("a");
     let names = wait_until("b and c answer", || world.config_map_names("c"));
-    assert!(names.is_superset(created), "{names:?}");
+    assert!(names.is_superset(&kept_names()), "{names:?}");
     world.start("a");
+    wait_until("a responds", || world.config_map_names("a"));
     world.wait_for_nodes("c", 3);
 }
 
-/// A single manager has no other to get its data from, so it must keep its damaged store.
-#[test]
-fn a_single_manager_survives_kills_and_torn_writes_but_refuses_damage() {
-    let Some(world) = cluster_of_managers(&["a"]) else { return };
-    let created = create_config_maps(&world);
+fn a_damaged_log_is_kept_until_it_is_repaired(world: &World) {
     world.kill("a");
-    let segment = newest_log_segment(&world, "a");
+    let segment = newest_log_segment(world, "a");
     let offset = middle_of_entries(&segment);
     flip_bit(&segment, offset);
     world.start("a");
-    let problem = wait_for_problem(&world, "a");
+    let problem = wait_for_problem(world, "a");
     let path = segment.to_str().unwrap();
     assert!(problem.contains(path) && problem.contains("at byte"), "{problem}");
     let leave_error = world.pontoon("a", &["leave"]).expect_error();
@@ -135,17 +154,19 @@ fn a_single_manager_survives_kills_and_torn_writes_but_refuses_damage() {
     assert!(init_error.contains("already"), "{init_error}");
     // When the file is repaired, the daemon recovers without a restart.
     flip_bit(&segment, offset);
-    wait_until("the daemon recovers", || reported_problem(&world, "a").is_none().then_some(()));
-    assert_eq!(wait_until("a responds", || world.config_map_names("a")), created);
-    check_torn_write(&world, &created);
-    check_damaged_membership(&world);
-    check_killed_manager(&world);
+    wait_for_recovery(world, "a");
+    assert_eq!(wait_until("a responds", || world.config_map_names("a")), kept_names());
 }
 
 /// Unlike damage in the middle of the log, an incomplete last entry is normal after a crash, and is
 /// cut off. An invalid snapshot does no harm either, because the log has everything.
-fn check_torn_write(world: &World, created: &BTreeSet<String>) {
+fn a_torn_write_is_cut_off(world: &World) {
+    // The last entry is this one or a later one, and none of those that must be kept.
+    let last = json!({ "metadata": { "name": "may-be-lost" } });
+    world.api_create("a", "/api/v1/namespaces/default/configmaps", &last);
     world.kill("a");
+    let torn_writes = || daemon_log(world).matches("cut off a torn write").count();
+    let torn_writes_before = torn_writes();
     let invalid_snapshot =
         world.data_dir("a").join("store/snapshots/00000000000fffff-0000000000000009.snap");
     fs::write(&invalid_snapshot, b"no snapshot").unwrap();
@@ -154,23 +175,27 @@ fn check_torn_write(world: &World, created: &BTreeSet<String>) {
     let missing_bytes = 7;
     fs::write(&segment, &entries[..entries.len() - missing_bytes]).unwrap();
     world.start("a");
-    // The last entry was written after the ConfigMaps, for example a status.
     let names = wait_until("a responds", || world.config_map_names("a"));
-    assert_eq!(names, *created);
+    assert_eq!(names, kept_names());
     assert!(!invalid_snapshot.exists(), "the invalid snapshot is renamed");
-    let daemon_log = fs::read_to_string(world.machine_dir("a").join("machine.log")).unwrap();
-    assert!(daemon_log.contains("cut off a torn write"), "the daemon logs it");
+    assert!(torn_writes() > torn_writes_before, "the daemon logs it");
+}
+
+fn daemon_log(world: &World) -> String {
+    fs::read_to_string(world.machine_dir("a").join("machine.log")).unwrap()
 }
 
 /// With a truncated `node.json`, the daemon exits with an error, and is started again and again.
-fn check_damaged_membership(world: &World) {
+fn a_damaged_membership_is_reported(world: &World) {
+    // A daemon that runs could write the file again.
+    world.keep_daemon_down("a");
+    wait_until("the daemon is down", || (!world.is_up("a")).then_some(()));
     let path = world.data_dir("a").join("node.json");
     let valid_bytes = fs::read(&path).unwrap();
     fs::write(&path, &valid_bytes[..valid_bytes.len() / 2]).unwrap();
-    world.kill_daemon("a");
-    let daemon_log = || fs::read_to_string(world.machine_dir("a").join("machine.log")).unwrap();
+    world.let_daemon_restart("a");
     wait_until("the daemon reports the problem", || {
-        daemon_log().contains("node.json: it is damaged").then_some(())
+        daemon_log(world).contains("node.json: it is damaged").then_some(())
     });
     fs::write(&path, &valid_bytes).unwrap();
     wait_until("the daemon recovers", || {
@@ -180,7 +205,6 @@ fn check_damaged_membership(world: &World) {
 }
 
 /// The store is on a disk of 4 MB, a file system in memory, which is enlarged at the end.
-#[test]
 fn a_full_disk_refuses_writes_without_data_loss() {
     let Some(world) = crate::world::machines(&["a"]) else { return };
     let store = world.data_dir("a").join("store");
@@ -215,8 +239,8 @@ fn a_full_disk_refuses_writes_without_data_loss() {
     let names = wait_until("the daemon starts with a full disk", || world.config_map_names("a"));
     assert!(names.is_superset(&acknowledged), "{names:?}");
     world.run_inside("a", &["mount", "-o", "remount,size=64m", store]).expect_ok();
-    wait_until("writes succeed", || world.create_config_map("a", "after").ok());
-    wait_until("the problem is solved", || reported_problem(&world, "a").is_none().then_some(()));
+    wait_for_write(&world, "a", "after");
+    wait_for_recovery(&world, "a");
     let names = world.config_map_names("a").unwrap();
     assert!(names.is_superset(&acknowledged) && names.contains("after"), "{names:?}");
 }

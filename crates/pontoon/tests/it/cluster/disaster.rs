@@ -8,19 +8,58 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::encryption::{check_encryption, check_secret};
+use super::encryption::{self, assert_secret_readable};
 use super::etcd::address;
 use super::images::digest_of_box;
 use super::moving::change_address_of_stopped;
 use super::small_disk;
+use crate::harness::{scenario, tests};
 use crate::world::{World, cluster_of_managers, machines, text, wait_until};
 
-/// Creates some ConfigMaps, which must survive the disaster, and returns their names.
-fn create_config_maps(world: &World, at: &str) -> BTreeSet<String> {
-    for number in 0..20 {
-        world.create_config_map_of_size(at, &format!("kept-{number}"), 1000).unwrap();
+scenario!(backup: set_up => [
+    encryption::secrets_are_stored_encrypted,
+    encryption::the_key_is_rotated (after encryption::secrets_are_stored_encrypted),
+    a_backup_file_is_described_kept_and_verified,
+    a_backup_restores_the_cluster (after encryption::the_key_is_rotated),
+    lost_managers_join_again (after a_backup_restores_the_cluster),
+    newer_images_are_kept (after lost_managers_join_again),
+]);
+
+tests![
+    a_worker_can_be_pointed_to_a_new_manager,
+    a_restored_store_is_not_deleted_by_a_daemon_without_cluster,
+    one_manager_of_three_can_be_forced_to_continue,
+    a_majority_survives_a_forced_manager,
+    a_manager_with_a_full_disk_cannot_be_forced,
+];
+
+pub(super) const MANAGERS: [&str; 3] = ["a", "b", "c"];
+
+/// The names of the ConfigMaps that must survive a disaster.
+pub(super) fn kept_names() -> BTreeSet<String> {
+    (0..20).map(|number| format!("kept-{number}")).collect()
+}
+
+/// Creates the ConfigMaps with the [`kept_names`] at manager a.
+pub(super) fn create_config_maps(world: &World) {
+    for name in kept_names() {
+        world.create_config_map_of_size("a", &name, 1000).unwrap();
     }
-    world.config_map_names(at).unwrap()
+}
+
+/// Waits until a ConfigMap with a new name is created. An attempt that timed out may have done it.
+pub(super) fn wait_for_write(world: &World, at: &str, name: &str) {
+    wait_until(&format!("{at} accepts writes"), || match world.create_config_map(at, name) {
+        Ok(()) => Some(()),
+        Err(error) => error.contains("already exists").then_some(()),
+    });
+}
+
+/// A write to manager a fails, because the other two managers do not respond.
+#[track_caller]
+fn assert_no_quorum(world: &World) {
+    let error = world.create_config_map("a", "without-a-quorum").unwrap_err();
+    assert!(error.contains("no quorum") || error.contains("no leader"), "{error}");
 }
 
 /// Deletes a node's identity and store, as if its disk was lost.
@@ -68,7 +107,7 @@ fn save_image(world: &World, at: &str, file_name: &str) -> String {
 }
 
 /// Flips a bit of a file that may be in use. A second call restores it.
-fn flip_bit(path: &Path, offset: u64) {
+pub(super) fn flip_bit(path: &Path, offset: u64) {
     let file = fs::File::options().read(true).write(true).open(path).unwrap();
     let mut byte = [0];
     file.read_exact_at(&mut byte, offset).unwrap();
@@ -82,9 +121,8 @@ fn oldest_log_segment(world: &World, machine: &str) -> PathBuf {
     files.filter(|path| path.extension().is_some_and(|e| e == "log")).min().unwrap()
 }
 
-/// A flipped bit in the store of the manager c is found online and offline. At the end, c is off,
-/// with an intact store.
-pub(super) fn check_verification(world: &World) {
+/// A flipped bit in the store of the manager c is found online and offline.
+pub(super) fn verification_finds_a_flipped_bit(world: &World) {
     verify_stores(world, "b", 3);
     // Damage an entry of the log of c. The states in memory still agree.
     let segment = oldest_log_segment(world, "c");
@@ -114,38 +152,50 @@ pub(super) fn check_verification(world: &World) {
     // c is still off.
     let unreachable = world.pontoon("a", &["store", "verify"]).expect_error();
     assert!(unreachable.contains("c: "), "{unreachable}");
+    world.start("c");
+    wait_until("c responds", || world.config_map_names("c"));
 }
 
-#[test]
-fn a_cluster_is_restored_from_a_backup() {
-    let Some(world) = machines(&["a", "b", "c", "w"]) else { return };
+/// The [`MANAGERS`] and the worker w, with ConfigMaps and four pods of `hello`.
+pub(super) struct Cluster {
+    pub world: World,
+    /// The digest of the image that was imported after the backup, once that has happened.
+    newer_digest: Option<String>,
+}
+
+fn set_up() -> Option<Cluster> {
+    let world = machines(&["a", "b", "c", "w"])?;
     world.pontoon("a", &["init"]).expect_ok();
     for (name, role) in [("b", "manager"), ("c", "manager"), ("w", "worker")] {
         world.join(name, "a", role).expect_ok();
     }
     world.wait_for_nodes("a", 4);
-    let created = create_config_maps(&world, "a");
-    check_encryption(&world, ["a", "b", "c"]);
+    create_config_maps(&world);
     world.pontoon("a", &["run", "hello", "--replicas", "4"]).expect_ok();
     world.wait_for_pods("a", "hello", 4);
+    Some(Cluster { world, newer_digest: None })
+}
+
+fn a_backup_restores_the_cluster(cluster: &mut Cluster) {
+    let world = &cluster.world;
     // The backup has the older of two images with the same name.
-    let older_digest = import_image(&world, "a", "/older");
-    let (backup, description) = save_backup(&world, "b");
-    let newer_digest = import_image(&world, "a", "/newer");
+    let older_digest = import_image(world, "a", "/older");
+    let (backup, _) = save_backup(world, "b");
+    let newer_digest = import_image(world, "a", "/newer");
     assert_ne!(older_digest, newer_digest);
-    let damaged_backup = check_backup(&world, &backup, &description);
+    cluster.newer_digest = Some(newer_digest);
 
     // All managers lose their disks. The backup is restored on a, which has another address, as a
     // new server would.
-    for name in ["a", "b", "c"] {
+    for name in MANAGERS {
         world.kill(name);
-        lose_disk(&world, name);
+        lose_disk(world, name);
     }
-    let new_address = change_address_of_stopped(&world, "a", 201);
-    restore_backup(&world, &backup, &damaged_backup, &new_address);
+    let new_address = change_address_of_stopped(world, "a", 201);
+    restore_backup(world, &backup, &new_address);
     world.start("a");
     let names = wait_until("a responds", || world.config_map_names("a"));
-    assert!(names.is_superset(&created), "{names:?}");
+    assert!(names.is_superset(&kept_names()), "{names:?}");
     // The worker finds the new address.
     world.wait_for_nodes("a", 2);
     // At first pods are still bound to the nodes in the backup.
@@ -154,44 +204,55 @@ fn a_cluster_is_restored_from_a_backup() {
         pods.iter().all(|(_, node)| node == "a" || node == "w").then_some(())
     });
     world.create_config_map("a", "after").unwrap();
-    // Nodes that lost their disks join again.
+}
+
+fn lost_managers_join_again(Cluster { world, .. }: &Cluster) {
     for name in ["b", "c"] {
         world.start(name);
         world.join(name, "a", "manager").expect_ok();
     }
     world.wait_for_nodes("a", 4);
-    verify_stores(&world, "b", 3);
+    verify_stores(world, "b", 3);
     assert!(wait_until("c responds", || world.config_map_names("c")).contains("after"));
-    for name in ["a", "b", "c"] {
-        check_secret(&world, name);
-    }
-    // The image that was imported after the backup is not lost, because the nodes still had it.
-    save_image(&world, "w", "saved.tar");
-    for name in ["a", "w"] {
-        assert_eq!(digest_of_box(&world, name).as_ref(), Some(&newer_digest), "{name}");
+    for name in MANAGERS {
+        assert_secret_readable(world, name);
     }
 }
 
-/// The commands for a backup file: its description can be read again, it is not overwritten, and
-/// damage is found. Returns the path of a damaged copy.
-fn check_backup(world: &World, backup: &Path, description: &Value) -> PathBuf {
+/// The image that was imported after the backup is not lost, because the nodes still had it.
+fn newer_images_are_kept(Cluster { world, newer_digest }: &Cluster) {
+    let newer_digest = newer_digest.as_ref().unwrap();
+    save_image(world, "w", "saved.tar");
+    for name in ["a", "w"] {
+        assert_eq!(digest_of_box(world, name).as_ref(), Some(newer_digest), "{name}");
+    }
+}
+
+/// Copies a backup with a flipped bit, and returns the path of the copy.
+fn damaged_copy(backup: &Path) -> PathBuf {
+    let damaged = backup.with_extension("damaged");
+    let length = fs::copy(backup, &damaged).unwrap();
+    flip_bit(&damaged, length / 2);
+    damaged
+}
+
+/// The description of a backup can be read again, its file is not overwritten, and damage is found.
+fn a_backup_file_is_described_kept_and_verified(Cluster { world, .. }: &Cluster) {
+    let (backup, description) = &save_backup(world, "c");
     let path = backup.to_str().unwrap();
     assert_eq!(world.json("b", &["store", "snapshot", "status", path]), *description);
     let bytes = fs::read(backup).unwrap();
     let error = world.pontoon("b", &["store", "snapshot", "save", path]).expect_error();
     assert!(error.contains("exists") && fs::read(backup).unwrap() == bytes, "{error}");
-    let damaged = backup.with_extension("damaged");
-    fs::write(&damaged, &bytes).unwrap();
-    flip_bit(&damaged, bytes.len() as u64 / 2);
+    let damaged = damaged_copy(backup);
     let status = ["store", "snapshot", "status", damaged.to_str().unwrap()];
     let damage = world.pontoon("b", &status).expect_error();
     assert!(damage.contains("at byte") && damage.contains("checksum"), "{damage}");
-    damaged
 }
 
 /// Restores a backup in the data directory of machine a, which is off. Before and after that, it is
 /// refused for several reasons.
-fn restore_backup(world: &World, backup: &Path, damaged_backup: &Path, new_address: &str) {
+fn restore_backup(world: &World, backup: &Path, new_address: &str) {
     let data_dir = world.data_dir("a");
     let dir = data_dir.to_str().unwrap();
     let restore = |file: &Path, node: &str, options: &[&str]| {
@@ -200,7 +261,7 @@ fn restore_backup(world: &World, backup: &Path, damaged_backup: &Path, new_addre
         world.pontoon("a", &[&args, options].concat())
     };
     let no_options: &[&str] = &[];
-    let damage = restore(damaged_backup, "a", no_options).expect_error();
+    let damage = restore(&damaged_copy(backup), "a", no_options).expect_error();
     assert!(damage.contains("checksum") && !data_dir.join("store").exists(), "{damage}");
     // The backup has the addresses of its nodes, but z is none of them.
     let unknown_node = restore(backup, "z", no_options).expect_error();
@@ -220,7 +281,6 @@ fn restore_backup(world: &World, backup: &Path, damaged_backup: &Path, new_addre
 
 /// A worker does not find a backup that was restored on another node, so `pontoon join` tells it
 /// the address. Then the new manager gets the images from the worker.
-#[test]
 fn a_worker_can_be_pointed_to_a_new_manager() {
     let Some(world) = machines(&["a", "b", "w"]) else { return };
     world.pontoon("a", &["init"]).expect_ok();
@@ -273,7 +333,6 @@ fn a_worker_can_be_pointed_to_a_new_manager() {
 
 /// Before a daemon creates or joins a cluster, it deletes what an interrupted attempt has left. It
 /// must not take a store that was restored there for that.
-#[test]
 fn a_restored_store_is_not_deleted_by_a_daemon_without_cluster() {
     let Some(world) = machines(&["a", "b"]) else { return };
     world.pontoon("a", &["init"]).expect_ok();
@@ -308,10 +367,10 @@ fn a_restored_store_is_not_deleted_by_a_daemon_without_cluster() {
     assert!(used_dir.join("node.json").exists());
 }
 
-#[test]
 fn one_manager_of_three_can_be_forced_to_continue() {
     let Some(world) = cluster_of_managers(&["a", "b", "c"]) else { return };
-    let created = create_config_maps(&world, "a");
+    create_config_maps(&world);
+    let created = kept_names();
     world.pontoon("a", &["run", "hello", "--replicas", "3"]).expect_ok();
     world.wait_for_pods("a", "hello", 3);
     // Not while there is a quorum, and not without `--yes`.
@@ -325,11 +384,11 @@ fn one_manager_of_three_can_be_forced_to_continue() {
         world.kill(name);
         lose_disk(&world, name);
     }
-    assert!(world.create_config_map("a", "without-a-quorum").is_err());
+    assert_no_quorum(&world);
     world.pontoon("a", &force).expect_ok();
     let config_maps = wait_until("a responds", || world.config_map_names("a"));
     assert!(config_maps.is_superset(&created), "{config_maps:?}");
-    wait_until("writes succeed", || world.create_config_map("a", "after").ok());
+    wait_for_write(&world, "a", "after");
     let nodes = world.json("a", &["node", "ls"]);
     let node_names: Vec<String> =
         nodes["nodes"].as_array().unwrap().iter().map(|node| text(&node["name"])).collect();
@@ -359,23 +418,23 @@ fn one_manager_of_three_can_be_forced_to_continue() {
 
 /// A manager is forced to continue alone, though it was only partitioned from the other two. These
 /// must keep their cluster, and warn about the forced one.
-#[test]
 fn a_majority_survives_a_forced_manager() {
     let Some(world) = cluster_of_managers(&["a", "b", "c"]) else { return };
+    world.create_config_map("a", "with-a-quorum").unwrap();
     world.pontoon_on_host(&["machine", "disconnect", "a"]).expect_ok();
-    wait_until("a has lost the quorum", || {
-        world.create_config_map("a", "lost").is_err().then_some(())
-    });
+    assert_no_quorum(&world);
     world.pontoon("a", &["init", "--force-new-cluster", "--yes"]).expect_ok();
-    wait_until("b and c accept writes", || world.create_config_map("b", "kept").ok());
+    wait_for_write(&world, "b", "kept");
     world.pontoon_on_host(&["machine", "connect", "a"]).expect_ok();
-    let warns_about_a = |at: &str, command: &[&str]| {
-        let response = world.json_or_null(at, command);
+    let warns_about_a = |response: Value| {
         response["warning"].as_str().is_some_and(|warning| warning.contains("a was forced"))
     };
-    wait_until("c warns about a", || warns_about_a("c", &["status"]).then_some(()));
-    wait_until("b warns about a", || warns_about_a("b", &["node", "ls"]).then_some(()));
-    assert!(!warns_about_a("a", &["status"]));
+    for (at, command) in [("c", &["status"][..]), ("b", &["node", "ls"])] {
+        wait_until(&format!("{at} warns about a"), || {
+            warns_about_a(world.json_or_null(at, command)).then_some(())
+        });
+    }
+    assert!(!warns_about_a(world.json("a", &["status"])));
     // Without a leader, b asks the other managers whether it is still in the cluster. a claims that
     // b was removed, but b does not believe it, because no majority agrees.
     world.kill("c");
@@ -386,18 +445,17 @@ fn a_majority_survives_a_forced_manager() {
     world.start("c");
     let config_maps = wait_until("b and c respond again", || world.config_map_names("b"));
     assert!(config_maps.contains("kept"), "{config_maps:?}");
-    wait_until("writes succeed again", || world.create_config_map("c", "after").ok());
+    wait_for_write(&world, "c", "after");
     // The commands that the warning recommends bring a back.
     world.pontoon("b", &["node", "rm", "a", "--force"]).expect_ok();
     world.pontoon("a", &["leave", "--force"]).expect_ok();
     world.join("a", "b", "manager").expect_ok();
     world.wait_for_nodes("c", 3);
-    assert!(!warns_about_a("b", &["node", "ls"]));
+    assert!(!warns_about_a(world.json("b", &["node", "ls"])));
     assert!(wait_until("a responds", || world.config_map_names("a")).contains("kept"));
 }
 
 /// The manager c cannot write because of its full disk, but the other two still have a quorum.
-#[test]
 fn a_manager_with_a_full_disk_cannot_be_forced() {
     let Some(world) = machines(&["a", "b", "c"]) else { return };
     small_disk::mount(&world, "c");
@@ -408,7 +466,7 @@ fn a_manager_with_a_full_disk_cannot_be_forced() {
     world.wait_for_nodes("a", 3);
     let (writer, name_prefix) = ("a", "filling");
     small_disk::fill(&world, "c", writer, name_prefix);
-    wait_until("the other managers accept writes", || world.create_config_map("a", "after").ok());
+    wait_for_write(&world, "a", "after");
     let error = world.pontoon("c", &["init", "--force-new-cluster", "--yes"]).expect_error();
     // Either c itself still sees a quorum, or the other managers report that they have one.
     let names_quorum =

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, TryRecvError};
 use std::time::Duration;
 
 use crate::world::{World, wait_until};
@@ -18,18 +18,19 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Kills the daemon of the only manager a, which restarts at once, while threads create ConfigMaps.
 /// Checks that each ConfigMap whose creation was acknowledged exists at the end.
-pub(super) fn check_killed_manager(world: &World) {
+pub(super) fn acknowledged_writes_survive_kills(world: &World) {
     let acknowledged = Mutex::new(BTreeSet::new());
     let acknowledged_count = || acknowledged.lock().unwrap().len();
-    let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
+        // A writer ends when its sender is dropped: at the end of this closure, or by a panic.
+        let mut senders = Vec::new();
         for writer in 0..WRITERS {
-            let (acknowledged, is_over) = (&acknowledged, &is_over);
+            let (sender, receiver) = mpsc::channel::<()>();
+            senders.push(sender);
+            let acknowledged = &acknowledged;
             scope.spawn(move || {
-                for number in 0.. {
-                    if is_over.load(Ordering::Relaxed) {
-                        return;
-                    }
+                for number in (0..).take_while(|_| receiver.try_recv() == Err(TryRecvError::Empty))
+                {
                     let name = format!("w{writer}-{number}");
                     match world.create_config_map("a", &name) {
                         Ok(()) => drop(acknowledged.lock().unwrap().insert(name)),
@@ -50,7 +51,7 @@ pub(super) fn check_killed_manager(world: &World) {
             world.kill_daemon("a");
         }
         wait_for_writes(50);
-        is_over.store(true, Ordering::Relaxed);
+        drop(senders);
     });
     let acknowledged = acknowledged.into_inner().unwrap();
     let names = wait_until("a responds", || world.config_map_names("a"));

@@ -6,10 +6,31 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use serde_json::Value;
 
-use super::up::{CreatedByUp, check_second_daemon, join_target};
-use crate::world::{World, in_network, machines, text, wait_until};
+use super::up::{CreatedByUp, assert_second_daemon_joins, join_target};
+use crate::harness::{require, scenario};
+use crate::terminal::Background;
+use crate::world::{CommandOutput, World, in_network, machines, text, wait_until};
+
+scenario!(tokens: two_clusters => [
+    a_machine_without_cluster_has_no_token,
+    invalid_tokens_are_refused,
+    addresses_without_a_manager_are_refused,
+    only_the_newest_token_joins,
+    a_worker_stays_a_worker_of_its_cluster (after only_the_newest_token_joins),
+    up_joins_a_cluster (after only_the_newest_token_joins),
+    the_daemon_continues_what_up_created,
+]);
+
+// The machine b joins again after each of these interruptions.
+scenario!(rejoining: one_manager => [
+    after_a_lost_response,
+    after_a_lost_disk,
+    after_an_interrupted_cleanup,
+    under_the_old_name,
+]);
 
 /// The token and the address with which a machine joins the cluster of a manager.
 fn join_token(world: &World, manager: &str, role: &str) -> (String, String) {
@@ -17,17 +38,30 @@ fn join_token(world: &World, manager: &str, role: &str) -> (String, String) {
     (text(&response["token"]), text(&response["address"]))
 }
 
-#[test]
-fn nodes_join_with_valid_tokens_by_join_and_up() {
-    let Some(world) = machines(&["a", "b", "other"]) else { return };
+/// The machines a and `other` each have a cluster, and b has none.
+struct TwoClusters {
+    world: World,
+    /// What runs the node a, until its own daemon takes over.
+    up: Option<CreatedByUp>,
+}
+
+fn two_clusters() -> Option<TwoClusters> {
+    require("pkill");
+    let world = machines(&["a", "b", "other"])?;
+    let up = Some(CreatedByUp::start(&world, "a"));
+    world.pontoon("other", &["init"]).expect_ok();
+    Some(TwoClusters { world, up })
+}
+
+fn a_machine_without_cluster_has_no_token(TwoClusters { world, .. }: &TwoClusters) {
     let error = world.pontoon("b", &["join-token", "worker"]).expect_error();
     assert!(error.contains("pontoon init"), "{error}");
-    let cluster_of_a = CreatedByUp::start(&world, "a");
-    world.pontoon("other", &["init"]).expect_ok();
-    check_invalid_tokens(&world);
-    // The tokens of each role are rotated separately.
-    let (old_worker_token, address) = join_token(&world, "a", "worker");
-    let (old_manager_token, _) = join_token(&world, "a", "manager");
+}
+
+/// The tokens of each role are rotated separately. At the end, b is a worker in the cluster of a.
+fn only_the_newest_token_joins(TwoClusters { world, .. }: &TwoClusters) {
+    let (old_worker_token, address) = join_token(world, "a", "worker");
+    let (old_manager_token, _) = join_token(world, "a", "manager");
     let worker_token = world.json("a", &["join-token", "worker", "--rotate"]);
     world.pontoon("a", &["join-token", "manager", "--rotate"]).expect_ok();
     let join = |token: &str| world.pontoon("b", &["join", "--token", token, &address]);
@@ -37,14 +71,18 @@ fn nodes_join_with_valid_tokens_by_join_and_up() {
     }
     join(&text(&worker_token["token"])).expect_ok();
     world.wait_for_nodes("a", 2);
-    check_commands_of_member(&world);
-    world.pontoon("b", &["leave"]).expect_ok();
-    check_second_daemon(&world, &join_target(&world, "other", "worker"));
-    cluster_of_a.replace_by_daemon();
 }
 
-/// b cannot join with these tokens, nor at these addresses.
-fn check_invalid_tokens(world: &World) {
+fn up_joins_a_cluster(TwoClusters { world, .. }: &TwoClusters) {
+    world.pontoon("b", &["leave"]).expect_ok();
+    assert_second_daemon_joins(world, &join_target(world, "other", "worker"));
+}
+
+fn the_daemon_continues_what_up_created(TwoClusters { world, up }: &mut TwoClusters) {
+    up.take().unwrap().replace_by_daemon(world);
+}
+
+fn invalid_tokens_are_refused(TwoClusters { world, .. }: &TwoClusters) {
     let (token, address) = join_token(world, "a", "worker");
     let (token_of_other_cluster, _) = join_token(world, "other", "worker");
     // The last 25 characters of a token are its secret.
@@ -60,7 +98,10 @@ fn check_invalid_tokens(world: &World) {
         let status = world.json("b", &["status"]);
         assert!(status["cluster"].is_null(), "partly joined after {reason}: {status}");
     }
-    // No manager listens there.
+}
+
+fn addresses_without_a_manager_are_refused(TwoClusters { world, .. }: &TwoClusters) {
+    let (token, address) = join_token(world, "a", "worker");
     let unreachable_error =
         world.pontoon("b", &["join", "--token", &token, "127.0.0.1:1"]).expect_error();
     assert!(unreachable_error.contains("no manager answers"), "{unreachable_error}");
@@ -70,8 +111,7 @@ fn check_invalid_tokens(world: &World) {
     assert!(wrong_port_error.contains("managers have that at 2377"), "{wrong_port_error}");
 }
 
-/// What b, a worker in the cluster of a, may not do.
-fn check_commands_of_member(world: &World) {
+fn a_worker_stays_a_worker_of_its_cluster(TwoClusters { world, .. }: &TwoClusters) {
     let second_join = world.join("b", "a", "manager").expect_ok();
     assert!(second_join.out.contains("already a worker of that cluster"), "{}", second_join.out);
     let other_cluster_error = world.join("b", "other", "worker").expect_error();
@@ -86,32 +126,30 @@ fn check_commands_of_member(world: &World) {
     assert_eq!(members["members"].as_array().unwrap().len(), 2, "{members}");
 }
 
-/// The worker b joins again after each of these interruptions.
-#[test]
-fn a_node_rejoins_after_interrupted_joins_and_leaves_and_a_lost_disk() {
-    let Some(world) = machines(&["a", "b"]) else { return };
+fn one_manager() -> Option<World> {
+    let world = machines(&["a", "b"])?;
     world.pontoon("a", &["init"]).expect_ok();
-    check_lost_response(&world);
-    check_lost_disk(&world);
-    check_interrupted_cleanup(&world);
-    check_old_name(&world);
-    world.pontoon("a", &["run", "last", "--replicas", "2"]).expect_ok();
-    let pods = world.wait_for_pods("a", "last", 2);
-    assert!(pods.iter().any(|(_, node)| node == "b"), "{pods:?}");
+    Some(world)
+}
+
+/// Makes b a worker in the cluster of a, unless it is one already.
+fn join_b(world: &World) {
+    world.join("b", "a", "worker").expect_ok();
+    world.wait_for_nodes("a", 2);
 }
 
 /// A node saves its certificate request in a file before it joins. If the response is lost, it
 /// sends the same request again, by which the manager recognizes the node: the name is not taken by
 /// another.
-fn check_lost_response(world: &World) {
+fn after_a_lost_response(world: &World) {
     let (old_token, address) = join_token(world, "a", "worker");
     world.pontoon("a", &["join-token", "worker", "--rotate"]).expect_ok();
     // This attempt fails because of the old token, and its request stays in the file.
-    world.pontoon("b", &["join", "--token", &old_token, &address]).expect_error();
+    let error = world.pontoon("b", &["join", "--token", &old_token, &address]).expect_error();
+    assert!(error.contains("rotated"), "{error}");
     let request_file = world.data_dir("b").join("joining.json");
     let request = fs::read(&request_file).expect("the request is saved until joining succeeds");
-    world.join("b", "a", "worker").expect_ok();
-    world.wait_for_nodes("a", 2);
+    join_b(world);
     assert!(!request_file.exists(), "the file is deleted after success");
     // Simulate a daemon that crashed before it saved the response: it has no membership, but the
     // request.
@@ -119,12 +157,12 @@ fn check_lost_response(world: &World) {
     fs::remove_file(world.data_dir("b").join("node.json")).unwrap();
     fs::write(&request_file, request).unwrap();
     world.start("b");
-    world.join("b", "a", "worker").expect_ok();
-    world.wait_for_nodes("a", 2);
+    join_b(world);
 }
 
 /// A node that lost its disk must be removed first.
-fn check_lost_disk(world: &World) {
+fn after_a_lost_disk(world: &World) {
+    join_b(world);
     world.kill("b");
     fs::remove_dir_all(world.data_dir("b")).unwrap();
     world.start("b");
@@ -136,34 +174,54 @@ fn check_lost_disk(world: &World) {
     world.keep_daemon_down("b");
     wait_until("the daemon is down", || (!world.is_up("b")).then_some(()));
     let join_target = join_target(world, "a", "worker");
-    let up =
-        ["pontoon", "up", "--node-name", "z", "--cgroup-parent", "unused", "--join", &join_target];
-    let error = world.run_inside("b", &up).expect_error();
+    let mut up = world.pontoon_on_host_command(&["machine", "ssh", "b", "--", "pontoon", "up"]);
+    up.args(["--node-name", "z", "--cgroup-parent", "unused", "--join", &join_target]);
+    let error = Background::spawn(&mut up).finish().expect_error();
     assert!(error.contains("is the address of node b"), "{error}");
     world.let_daemon_restart("b");
     wait_until("its daemon is back", || world.is_up("b").then_some(()));
     assert!(world.json("b", &["status"])["cluster"].is_null(), "the node has not partly joined");
     world.pontoon("a", &["node", "rm", "b", "--force"]).expect_ok();
-    world.join("b", "a", "worker").expect_ok();
-    world.wait_for_nodes("a", 2);
+    join_b(world);
+}
+
+/// Nobody can delete a directory until this is dropped.
+struct Immutable(fs::File);
+
+impl Immutable {
+    fn new(dir: &Path) -> Self {
+        let dir = fs::File::open(dir).unwrap();
+        ioctl_setflags(&dir, ioctl_getflags(&dir).unwrap() | IFlags::IMMUTABLE).unwrap();
+        Self(dir)
+    }
+}
+
+impl Drop for Immutable {
+    fn drop(&mut self) {
+        if let Ok(flags) = ioctl_getflags(&self.0) {
+            ioctl_setflags(&self.0, flags - IFlags::IMMUTABLE).ok();
+        }
+    }
 }
 
 /// The cleanup of a node that has left continues until it is complete.
-fn check_interrupted_cleanup(world: &World) {
+fn after_an_interrupted_cleanup(world: &World) {
+    join_b(world);
     world.pontoon("a", &["run", "hello", "--replicas", "4"]).expect_ok();
     world.wait_for_pods("a", "hello", 4);
+    assert!(!world.pod_processes("b").is_empty(), "b has pods");
     // The daemon cannot delete an immutable directory. So b leaves the cluster, but its cleanup
     // fails.
     let stuck_dir = world.data_dir("b").join("pods/stuck");
     fs::create_dir(&stuck_dir).unwrap();
-    let path = stuck_dir.to_str().unwrap();
-    world.run_inside("b", &["chattr", "+i", path]).expect_ok();
+    let immutable = Immutable::new(&stuck_dir);
     let error = world.pontoon("b", &["leave"]).expect_error();
     assert!(error.contains("pods") && error.contains("`pontoon leave`"), "{error}");
     assert!(world.pod_processes("b").is_empty(), "everything else is removed");
     let nodes = world.json("a", &["node", "ls"]);
     assert_eq!(nodes["nodes"].as_array().unwrap().len(), 1, "{nodes}");
-    world.pontoon("b", &["leave"]).expect_error();
+    let second_error = world.pontoon("b", &["leave"]).expect_error();
+    assert!(second_error.contains("pods"), "{second_error}");
     world.kill_daemon("b");
     wait_until("the next daemon continues leaving", || {
         let status = world.json_or_null("b", &["status"]);
@@ -171,17 +229,18 @@ fn check_interrupted_cleanup(world: &World) {
     });
     // Without the attribute, the cleanup succeeds. The daemon also retries it, and if that was
     // earlier, this command fails, because b is in no cluster.
-    world.run_inside("b", &["chattr", "-i", path]).expect_ok();
+    drop(immutable);
     world.pontoon("b", &["leave"]);
     wait_until("the node has left", || {
         world.json_or_null("b", &["status"]).get("cluster")?.is_null().then_some(())
     });
     assert!(!stuck_dir.exists());
+    join_b(world);
 }
 
 /// b leaves as a worker, as a manager, and directly after its demotion. At last it is removed while
 /// it is off. That also deletes its Lease.
-fn check_old_name(world: &World) {
+fn under_the_old_name(world: &World) {
     let node_count =
         || world.json("a", &["node", "ls"])["nodes"].as_array().map(Vec::len).unwrap_or_default();
     for (role, is_demoted_first) in [("worker", false), ("manager", false), ("manager", true)] {
@@ -193,8 +252,7 @@ fn check_old_name(world: &World) {
         world.pontoon("b", &["leave"]).expect_ok();
         assert_eq!(node_count(), 1);
     }
-    world.join("b", "a", "worker").expect_ok();
-    world.wait_for_nodes("a", 2);
+    join_b(world);
     let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/b";
     wait_until("b has a Lease", || world.api_get("a", lease).map(drop));
     let error = world.pontoon("a", &["node", "rm", "b"]).expect_error();
@@ -212,8 +270,10 @@ fn check_old_name(world: &World) {
     wait_until("b has noticed its removal", || {
         world.json_or_null("b", &["status"]).get("cluster")?.is_null().then_some(())
     });
-    world.join("b", "a", "worker").expect_ok();
-    world.wait_for_nodes("a", 2);
+    join_b(world);
+    world.pontoon("a", &["run", "last", "--replicas", "2"]).expect_ok();
+    let pods = world.wait_for_pods("a", "last", 2);
+    assert!(pods.iter().any(|(_, node)| node == "b"), "{pods:?}");
 }
 
 /// The paths of a node's cgroups on a machine, one in each hierarchy. Terminating processes keep
@@ -233,8 +293,9 @@ pub(super) const NFTABLES_TABLES: [&str; 4] =
 
 /// Which of [`NFTABLES_TABLES`] exist on a machine.
 pub(super) fn nftables_tables(world: &World, machine: &str) -> Vec<&'static str> {
-    let list = || Command::new("nft").args(["list", "tables"]).output().unwrap();
-    let listed = String::from_utf8(in_network(world.pid(machine), list).stdout).unwrap();
+    let nft = require("nft");
+    let list = || Command::new(nft).args(["list", "tables"]).output().unwrap();
+    let listed = CommandOutput::from(in_network(world.pid(machine), list)).expect_ok().out;
     let is_listed = |name: &&str| listed.lines().any(|line| line == format!("table {name}"));
     NFTABLES_TABLES.into_iter().filter(is_listed).collect()
 }
@@ -244,7 +305,7 @@ pub(super) fn nftables_tables(world: &World, machine: &str) -> Vec<&'static str>
 /// `ip: default via 10.200.3.1 dev eth0`, the name of a link or an nftables table, or a path.
 pub(super) fn host_state(world: &World, machine: &str) -> BTreeSet<String> {
     let output_lines = |args: &[&str]| {
-        let out = world.run_inside(machine, args).out;
+        let out = world.run_inside(machine, args).expect_ok().out;
         let lines = out.lines().map(|line| format!("{}: {line}", args[0]));
         lines.collect::<Vec<_>>()
     };

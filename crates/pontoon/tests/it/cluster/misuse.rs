@@ -3,9 +3,21 @@
 
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
-use std::process::{Child, Command};
+use std::process::Command;
 
+use crate::harness::{require, scenario};
+use crate::terminal::Background;
 use crate::world::{World, in_network, machines, program, wait_until};
+
+scenario!(two_machines: set_up => [
+    a_second_daemon_is_refused,
+    init_refuses_invalid_ranges,
+    init_refuses_taken_ports,
+    init_names_the_program_with_the_port,
+    a_node_waits_for_dns_and_vxlan_ports,
+    a_restarted_member_waits_for_its_port (after a_node_waits_for_dns_and_vxlan_ports),
+    join_refuses_a_taken_port (after a_node_waits_for_dns_and_vxlan_ports),
+]);
 
 /// TCP ports that a manager needs.
 const MANAGER_PORTS: [u16; 4] = [2377, 6443, 7946, 10250];
@@ -41,33 +53,29 @@ struct OtherProgram<'w> {
     world: &'w World,
     machine: &'static str,
     port: &'static str,
-    process: Child,
+    process: Background,
 }
 
 impl<'w> OtherProgram<'w> {
     /// Starts it with a port such as `53/udp`.
     fn start(world: &'w World, machine: &'static str, port: &'static str) -> Self {
-        // It tries again and again, because the check below uses the port for a moment.
-        let script = "my ($port, $protocol) = split '/', $ARGV[0]; my $socket; \
+        let script = "my ($port, $protocol) = split '/', $ARGV[0]; \
                       my @listen = $protocol eq 'tcp' ? (Listen => 1) : (); \
-                      $socket = IO::Socket::INET->new(Proto => $protocol, LocalPort => $port, @listen) until $socket; \
-                      sleep";
-        let process =
-            world.spawn_inside(machine, &["perl", "-MIO::Socket::INET", "-e", script, port]);
-        let (number, protocol) = port.split_once('/').unwrap();
-        let protocol =
-            if protocol == "tcp" { ListenerProtocol::Tcp } else { ListenerProtocol::Udp };
-        wait_until(&format!("perl uses port {port}"), || {
-            let occupied = occupy_port(world, machine, number.parse().unwrap(), protocol);
-            occupied.is_none().then_some(())
-        });
+                      my $socket = IO::Socket::INET->new(Proto => $protocol, LocalPort => $port, \
+                      @listen) or die $@; \
+                      $| = 1; print qq(bound\\n); sleep";
+        require("perl");
+        require("pkill");
+        let mut perl = world.pontoon_on_host_command(&["machine", "ssh", machine, "--", "perl"]);
+        let process = Background::spawn(perl.args(["-MIO::Socket::INET", "-e", script, port]));
+        assert!(process.out.next_line().is_some(), "{port}: {:?}", process.finish());
         Self { world, machine, port, process }
     }
 
-    fn stop(mut self) {
+    fn stop(self) {
         let command_line = format!("^perl .* {}$", self.port);
         self.world.run_inside(self.machine, &["pkill", "-f", &command_line]).expect_ok();
-        self.process.wait().unwrap();
+        self.process.finish();
     }
 }
 
@@ -94,27 +102,12 @@ fn wait_until_healthy(world: &World) {
     });
 }
 
-#[test]
-fn taken_ports_and_invalid_ranges_are_refused_or_waited_for() {
-    let Some(world) = machines(&["a", "b"]) else { return };
-    check_second_daemon(&world);
-    check_address_ranges(&world);
-    check_init_with_taken_ports(&world);
-    let dns_program = check_dns_and_vxlan_ports(&world);
-    // With these ranges, a pod reaches itself by the service. It finds the name although another
-    // program has port 53.
-    world.pontoon("a", &["run", "hello", "--port", "80:8080"]).expect_ok();
-    let (pod, _) = world.wait_for_pods("a", "hello", 1).remove(0);
-    wait_until("the service answers", || {
-        (world.responding_pod("a", &pod, "http://hello/")? == pod).then_some(())
-    });
-    dns_program.stop();
-    check_restart_with_taken_port(&world);
-    check_join_with_taken_port(&world);
+fn set_up() -> Option<World> {
+    machines(&["a", "b"])
 }
 
 /// `pontoon init` refuses a taken port, and changes nothing.
-fn check_init_with_taken_ports(world: &World) {
+fn init_refuses_taken_ports(world: &World) {
     let files_before = names_in(&world.data_dir("a"));
     let tcp_ports = MANAGER_PORTS.map(|port| (port, ListenerProtocol::Tcp));
     // Gossip uses its port with both protocols.
@@ -129,14 +122,16 @@ fn check_init_with_taken_ports(world: &World) {
         assert_eq!(names_in(&world.data_dir("a")), files_before, "{port}");
         drop(occupied);
     }
+}
+
+fn init_names_the_program_with_the_port(world: &World) {
     let program = OtherProgram::start(world, "a", "2377/tcp");
     let error = world.pontoon("a", &["init"]).expect_error();
     assert!(error.contains("in use by perl (process "), "{error}");
     program.stop();
 }
 
-/// The same with `join`.
-fn check_join_with_taken_port(world: &World) {
+fn join_refuses_a_taken_port(world: &World) {
     let occupied = occupy_port(world, "b", 10250, ListenerProtocol::Tcp).unwrap();
     let error = world.join("b", "a", "worker").expect_error();
     assert!(error.contains("10250"), "{error}");
@@ -148,8 +143,7 @@ fn check_join_with_taken_port(world: &World) {
     world.wait_for_nodes("a", 2);
 }
 
-/// A restarting member waits for its port.
-fn check_restart_with_taken_port(world: &World) {
+fn a_restarted_member_waits_for_its_port(world: &World) {
     world.keep_daemon_down("a");
     // The kernel closes the killed daemon's sockets a moment later.
     let occupied =
@@ -161,9 +155,9 @@ fn check_restart_with_taken_port(world: &World) {
     wait_until_healthy(world);
 }
 
-/// A node waits for the ports of DNS and VXLAN, and names the programs that use them. Returns the
-/// program that keeps port 53: the node needs only one of two ports for DNS.
-fn check_dns_and_vxlan_ports(world: &World) -> OtherProgram<'_> {
+/// The node a creates its cluster, and names the programs that use these ports. It needs only one
+/// of two ports for DNS.
+fn a_node_waits_for_dns_and_vxlan_ports(world: &World) {
     let vxlan_program = OtherProgram::start(world, "a", "4789/udp");
     let dns_program = OtherProgram::start(world, "a", "53/udp");
     let second_dns_program = OtherProgram::start(world, "a", "20053/tcp");
@@ -181,18 +175,23 @@ fn check_dns_and_vxlan_ports(world: &World) -> OtherProgram<'_> {
     world.wait_for_nodes("a", 1);
     second_dns_program.stop();
     wait_until_healthy(world);
-    dns_program
+    // With these ranges, a pod reaches itself by the service. It finds the name although another
+    // program has port 53.
+    world.pontoon("a", &["run", "hello", "--port", "80:8080"]).expect_ok();
+    let (pod, _) = world.wait_for_pods("a", "hello", 1).remove(0);
+    wait_until("the service answers", || {
+        (world.responding_pod("a", &pod, "http://hello/")? == pod).then_some(())
+    });
+    dns_program.stop();
 }
 
 /// Two daemons cannot have the same directory, nor can one have a very long path.
-fn check_second_daemon(world: &World) {
+fn a_second_daemon_is_refused(world: &World) {
     // Starts a second daemon, which must fail, and returns its error message.
     let daemon_error = |data_dir: &std::path::Path, run_dir: &std::path::Path| {
         let mut command = Command::new(program());
         command.arg("--data-dir").arg(data_dir).arg("--run-dir").arg(run_dir);
-        let output = command.args(["daemon", "--node-name", "second"]).output().unwrap();
-        assert!(!output.status.success());
-        String::from_utf8(output.stderr).unwrap()
+        Background::spawn(command.args(["daemon", "--node-name", "second"])).finish().expect_error()
     };
     let free_dir = tempfile::tempdir().unwrap();
     for (data_dir, run_dir) in [
@@ -213,8 +212,7 @@ fn check_second_daemon(world: &World) {
 const VALID_RANGES: [&str; 4] =
     ["--cluster-cidr", "10.50.0.0/20", "--service-cidr", "10.51.0.0/24"];
 
-/// `pontoon init` refuses these ranges and addresses.
-fn check_address_ranges(world: &World) {
+fn init_refuses_invalid_ranges(world: &World) {
     let [first, second, third, _] = world.address("a").octets();
     let machine_network = format!("{first}.{second}.{third}.0/24");
     for (option, value, reason) in [

@@ -8,7 +8,17 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::etcd::{address, etcdctl, machines_with_etcd, member_id};
-use crate::world::{World, machines, text, wait_until};
+use crate::harness::{require, scenario, tests};
+use crate::world::{CommandOutput, World, machines, text, wait_until};
+
+tests![nodes_follow_address_changes];
+
+scenario!(three_managers: set_up => [
+    an_update_to_a_foreign_address_is_refused,
+    etcdctl_updates_the_address,
+    a_clone_does_not_take_over,
+    a_manager_restarts_with_another_address,
+]);
 
 /// An IPv4 address with another last byte.
 fn with_last_byte(address: &str, last_byte: u8) -> String {
@@ -47,8 +57,8 @@ fn wait_for_address(world: &World, manager: &str, node: &str, address: &str) {
     });
 }
 
-#[test]
 fn nodes_follow_address_changes() {
+    require("ip");
     let Some(world) = machines(&["a", "b"]) else { return };
     world.pontoon("a", &["init"]).expect_ok();
     world.join("b", "a", "worker").expect_ok();
@@ -107,52 +117,68 @@ fn clone_disk(world: &World, node: &str, to: &str) {
     world.start(to);
 }
 
-/// The address of manager b changes by `etcdctl member update`, and later by the daemon's option
-/// `--advertise-addr`. The machine d only serves as a clone of b.
-#[test]
-fn a_manager_changes_its_address_in_a_running_cluster() {
-    let Some(world) = machines_with_etcd(&["a", "b", "c", "d"]) else { return };
+/// Three managers, of which b changes its address. The machine d only serves as a clone of b.
+fn set_up() -> Option<World> {
+    let world = machines_with_etcd(&["a", "b", "c", "d"])?;
     world.pontoon("a", &["init"]).expect_ok();
     for name in ["b", "c"] {
         world.join(name, "a", "manager").expect_ok();
     }
     world.wait_for_nodes("a", 3);
-    let id_of_b = wait_until("b is a member", || member_id(&world, "b"));
-    let update_address_of_b = |ip: &str| {
-        let url = format!("--peer-urls=https://{ip}:2377");
-        etcdctl(&world, &["a"], &["member", "update", &id_of_b, &url])
-    };
-    // Addresses that b does not have are refused. Then b gets a second address, and is updated.
-    let old_address = address(&world, "b");
+    for name in ["a", "b", "c"] {
+        wait_until(&format!("{name} is a member"), || member_id(&world, name));
+    }
+    Some(world)
+}
+
+fn update_address_of_b(world: &World, address: &str) -> CommandOutput {
+    let id_of_b = member_id(world, "b").unwrap();
+    let url = format!("--peer-urls=https://{address}:2377");
+    etcdctl(world, &["a"], &["member", "update", &id_of_b, &url])
+}
+
+fn an_update_to_a_foreign_address_is_refused(world: &World) {
+    let old_address = address(world, "b");
     let new_address = with_last_byte(&old_address, 203);
-    let error = update_address_of_b(&new_address).expect_error();
+    let error = update_address_of_b(world, &new_address).expect_error();
     assert!(error.contains("its machine does not have that address"), "{error}");
-    let taken_error = update_address_of_b(&address(&world, "c")).expect_error();
+    let taken_error = update_address_of_b(world, &address(world, "c")).expect_error();
     assert!(taken_error.contains("is the address of node c"), "{taken_error}");
-    assert_eq!(address(&world, "b"), old_address);
+    assert_eq!(address(world, "b"), old_address);
+}
+
+/// b gets a second address, and is updated.
+fn etcdctl_updates_the_address(world: &World) {
+    let new_address = with_last_byte(&address(world, "b"), 203);
     world
         .run_inside("b", &["ip", "address", "add", &format!("{new_address}/24"), "dev", "eth0"])
         .expect_ok();
-    update_address_of_b(&new_address).expect_ok();
-    wait_for_address(&world, "a", "b", &new_address);
-    let listed = etcdctl(&world, &["a"], &["member", "list"]).expect_ok().out;
+    update_address_of_b(world, &new_address).expect_ok();
+    wait_for_address(world, "a", "b", &new_address);
+    let listed = etcdctl(world, &["a"], &["member", "list"]).expect_ok().out;
     assert!(listed.contains(&format!("https://{new_address}:2377")), "{listed}");
-    // A clone of b at another address must not take over.
-    clone_disk(&world, "b", "d");
+}
+
+fn a_clone_does_not_take_over(world: &World) {
+    let listed = etcdctl(world, &["a"], &["member", "list"]).expect_ok().out;
+    clone_disk(world, "b", "d");
     wait_until("the clone reports the conflict", || {
         let status = world.json_or_null("d", &["status"]);
         status["problem"].as_str()?.contains("has a copy of its disk").then_some(())
     });
-    let listed_later = etcdctl(&world, &["a"], &["member", "list"]).expect_ok().out;
+    let listed_later = etcdctl(world, &["a"], &["member", "list"]).expect_ok().out;
     assert_eq!(listed_later, listed, "the clone has not taken the address of b over");
     world.kill("d");
-    // b restarts with another address. c is off, so a needs b for the quorum that stores the new
-    // address. Therefore a must find b there before it is stored.
+}
+
+/// c is off, so a needs b for the quorum that stores the new address. Therefore a must find b there
+/// before it is stored.
+fn a_manager_restarts_with_another_address(world: &World) {
     world.kill("b");
-    let third_address = change_address_of_stopped(&world, "b", 204);
+    let new_address = change_address_of_stopped(world, "b", 204);
     world.kill("c");
-    world.start_with_variable("b", "PONTOON_ADVERTISE_ADDR", &third_address);
-    wait_for_address(&world, "a", "b", &third_address);
-    etcdctl(&world, &["a"], &["put", "k", "v"]).expect_ok();
+    world.start_with_variable("b", "PONTOON_ADVERTISE_ADDR", &new_address);
+    wait_for_address(world, "a", "b", &new_address);
+    etcdctl(world, &["a"], &["put", "k", "v"]).expect_ok();
     assert_eq!(text(&world.json("b", &["status"])["role"]), "manager");
 }

@@ -10,7 +10,16 @@ use serde_json::Value;
 use super::hostile::check_restrictions_of_pods;
 use super::joining::{NFTABLES_TABLES, cgroups, host_state, nftables_tables};
 use super::outage::gossip_status;
+use crate::harness::{require, scenario};
 use crate::world::{World, machines, text, wait_until};
+
+scenario!(two_nodes: set_up => [
+    a_node_has_tables_and_cgroups,
+    pods_are_restricted,
+    a_worker_that_leaves_cleans_up,
+    a_partitioned_worker_cleans_up_later (after a_worker_that_leaves_cleans_up),
+    the_last_manager_leaves_by_force (after a_worker_that_leaves_cleans_up),
+]);
 
 /// Waits until a node knows that it was removed, and checks that its status says so.
 pub(super) fn wait_for_removal(world: &World, machine: &str) {
@@ -38,47 +47,72 @@ fn run_pods(world: &World, app: &str) {
     assert!(pods.iter().any(|(_, node)| node == "b"), "{pods:?}");
 }
 
-/// `pontoon members` shows meanwhile how the machine that is asked, here a, sees the others.
-#[test]
-fn nodes_that_leave_or_are_removed_clean_up_their_hosts() {
-    let Some(world) = machines(&["a", "b"]) else { return };
-    let clean_states = ["a", "b"].map(|machine| host_state(&world, machine));
-    let [clean_state_of_a, clean_state_of_b] = &clean_states;
+/// The manager a and the worker b with pods of `hello`, and their [`host_state`] before that.
+struct Cluster {
+    world: World,
+    clean_state_of_a: BTreeSet<String>,
+    clean_state_of_b: BTreeSet<String>,
+}
+
+fn set_up() -> Option<Cluster> {
+    for program in ["ip", "nft", "ps"] {
+        require(program);
+    }
+    let world = machines(&["a", "b"])?;
+    let [clean_state_of_a, clean_state_of_b] = ["a", "b"].map(|name| host_state(&world, name));
     world.pontoon("a", &["init"]).expect_ok();
     world.join("b", "a", "worker").expect_ok();
     world.wait_for_nodes("a", 2);
     run_pods(&world, "hello");
-    assert_eq!(nftables_tables(&world, "b"), NFTABLES_TABLES);
-    check_restrictions_of_pods(&world, "b");
+    Some(Cluster { world, clean_state_of_a, clean_state_of_b })
+}
+
+/// [`host_state`] sees each kind of thing that a node must remove later.
+fn a_node_has_tables_and_cgroups(Cluster { world, clean_state_of_b, .. }: &Cluster) {
+    assert_eq!(nftables_tables(world, "b"), NFTABLES_TABLES);
+    assert!(!cgroups(world, "b").is_empty());
+    let state = host_state(world, "b");
+    let added: Vec<&String> = state.difference(clean_state_of_b).collect();
+    for command in ["ip: ", "cat: ", "ps: "] {
+        assert!(added.iter().any(|line| line.starts_with(command)), "{command}{added:?}");
+    }
+}
+
+fn pods_are_restricted(Cluster { world, .. }: &Cluster) {
+    check_restrictions_of_pods(world, "b");
+}
+
+/// `pontoon members` shows how the machine that is asked, here a, sees the others.
+fn a_worker_that_leaves_cleans_up(Cluster { world, clean_state_of_b, .. }: &Cluster) {
     world.pontoon("b", &["leave"]).expect_ok();
-    check_cleaned_host(&world, "b", clean_state_of_b);
+    assert_clean_host(world, "b", clean_state_of_b);
     assert!(world.json("b", &["status"])["cluster"].is_null());
-    wait_until("b has left", || (gossip_status(&world, "a", "b")? == "left").then_some(()));
+    wait_until("b has left", || (gossip_status(world, "a", "b")? == "left").then_some(()));
     wait_until("the pods run on the remaining node", || {
         let pods = world.ready_pods("a", "hello");
         (pods.len() == 4 && pods.iter().all(|(_, node)| node == "a")).then_some(())
     });
     let nodes = world.json("a", &["node", "ls"]);
     assert_eq!(nodes["nodes"].as_array().unwrap().len(), 1, "{nodes}");
+}
 
-    check_removal_while_partitioned(&world, clean_state_of_b);
-
-    // The last manager leaves only by force, because the cluster ends with it.
+/// The last manager leaves only by force, because the cluster ends with it.
+fn the_last_manager_leaves_by_force(Cluster { world, clean_state_of_a, .. }: &Cluster) {
     let last_manager_error = world.pontoon("a", &["leave"]).expect_error();
     assert!(last_manager_error.contains("last manager"), "{last_manager_error}");
     world.pontoon("a", &["leave", "--force"]).expect_ok();
-    check_cleaned_host(&world, "a", clean_state_of_a);
+    assert_clean_host(world, "a", clean_state_of_a);
 }
 
 /// Checks that only what was there before is left on a machine.
-fn check_cleaned_host(world: &World, machine: &str, clean_state: &BTreeSet<String>) {
+fn assert_clean_host(world: &World, machine: &str, clean_state: &BTreeSet<String>) {
     wait_until("the cgroups are removed", || cgroups(world, machine).is_empty().then_some(()));
     assert_eq!(host_state(world, machine), *clean_state);
 }
 
 /// The worker b joins, and is removed while it is partitioned: its pods keep running, and it cannot
 /// learn that. Once it reaches a manager again, it cleans up.
-fn check_removal_while_partitioned(world: &World, clean_state: &BTreeSet<String>) {
+fn a_partitioned_worker_cleans_up_later(Cluster { world, clean_state_of_b, .. }: &Cluster) {
     world.join("b", "a", "worker").expect_ok();
     world.wait_for_nodes("a", 2);
     run_pods(world, "more");
@@ -104,7 +138,8 @@ fn check_removal_while_partitioned(world: &World, clean_state: &BTreeSet<String>
     world.pontoon_on_host(&["machine", "connect", "b"]).expect_ok();
     wait_for_removal(world, "b");
     wait_until("its pods are removed", || cgroups(world, "b").is_empty().then_some(()));
-    let remaining: Vec<String> = host_state(world, "b").difference(clean_state).cloned().collect();
+    let remaining: Vec<String> =
+        host_state(world, "b").difference(clean_state_of_b).cloned().collect();
     // Only this file remains. From it the status reports the removal, also after a restart.
     let removal_file = world.data_dir("b").join("removed.json").display().to_string();
     assert_eq!(remaining, [removal_file]);

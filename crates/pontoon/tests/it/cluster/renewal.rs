@@ -3,13 +3,23 @@
 
 use std::fs;
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use pontoon_store::{BoxedStream, Range, Read, Store, StoreConfig, StoreMember, Transport};
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair, date_time_ymd};
-use serde_json::Value;
+use serde_json::{Value, json};
+use x509_parser::extensions::GeneralName;
+use x509_parser::pem::parse_x509_pem;
 
+use crate::harness::scenario;
 use crate::world::{World, machines, text, wait_until};
+
+scenario!(two_nodes: set_up => [
+    certificates_that_are_due_are_renewed,
+    expired_certificates_are_renewed,
+    a_worker_joins_again_long_after_the_expiry,
+]);
 
 /// The store's connections to other managers, when a test opens the store itself: there are none.
 struct NoPeers;
@@ -18,35 +28,53 @@ impl Transport for NoPeers {
     fn connect<'a>(
         &'a self,
         _: &'a StoreMember,
-    ) -> futures::future::BoxFuture<'a, io::Result<BoxedStream>> {
+    ) -> Pin<Box<dyn Future<Output = io::Result<BoxedStream>> + Send + 'a>> {
         Box::pin(async move { Err(io::ErrorKind::NotConnected.into()) })
     }
 }
 
-#[test]
-fn valid_and_recently_expired_certificates_are_renewed_automatically() {
-    let Some(world) = machines(&["a", "b"]) else { return };
+/// The manager a and the worker b, which are off before and after each check.
+struct Cluster {
+    world: World,
+    /// The cluster's CA with its key.
+    authority: Value,
+}
+
+fn set_up() -> Option<Cluster> {
+    let world = machines(&["a", "b"])?;
     world.pontoon("a", &["init"]).expect_ok();
     world.join("b", "a", "worker").expect_ok();
     world.wait_for_nodes("a", 2);
     switch_off(&world);
     let authority = read_authority(&world, "a");
+    Some(Cluster { world, authority })
+}
+
+fn certificates_that_are_due_are_renewed(Cluster { world, authority }: &Cluster) {
     for machine in ["a", "b"] {
         // A valid certificate is due for renewal after two thirds of its validity.
-        let old_certificate = replace_certificate(&world, machine, &authority, |params| {
+        let old_certificate = replace_certificate(world, machine, authority, |params| {
             params.not_before = date_time_ymd(1980, 1, 1);
             params.not_after = date_time_ymd(2046, 1, 1);
         });
         world.start(machine);
-        wait_for_renewal(&world, machine, &old_certificate);
+        wait_for_renewal(world, machine, &old_certificate);
     }
     world.wait_for_nodes("a", 2);
     // The manager and the worker accept each other's new certificates: a connects to b for `exec`.
-    world.pontoon("a", &["run", "hello", "--replicas", "2"]).expect_ok();
-    let pods = world.wait_for_pods("a", "hello", 2);
-    let (pod_on_b, _) = pods.iter().find(|(_, node)| node == "b").unwrap();
-    world.pontoon("a", &["exec", pod_on_b, "--", "/pontoon", "--version"]).expect_ok();
-    check_expired_certificates(&world, &authority);
+    // The pod names its node: b may still be listed as ready from before its restart, and then as
+    // not ready for a moment.
+    let pod = json!({
+        "metadata": { "name": "hello", "labels": { "app": "hello" } },
+        "spec": {
+            "nodeName": "b",
+            "containers": [{ "name": "main", "image": "pontoon.local/hello" }],
+        },
+    });
+    world.api_create("a", "/api/v1/namespaces/default/pods", &pod);
+    world.wait_for_pods("a", "hello", 1);
+    world.pontoon("a", &["exec", "hello", "--", "/pontoon", "--version"]).expect_ok();
+    switch_off(world);
 }
 
 fn switch_off(world: &World) {
@@ -55,30 +83,36 @@ fn switch_off(world: &World) {
     }
 }
 
-fn check_expired_certificates(world: &World, authority: &Value) {
+/// Gives a stopped node a certificate that expired this number of days ago, and returns it.
+fn set_expired_certificate(world: &World, machine: &str, authority: &Value, days: i64) -> String {
     let days_ago = |days: i64| {
         let date = jiff::Zoned::now().date().saturating_sub(jiff::Span::new().days(days));
         let (month, day) = (u8::try_from(date.month()).unwrap(), u8::try_from(date.day()).unwrap());
         date_time_ymd(i32::from(date.year()), month, day)
     };
-    let set_expired_certificate = |machine: &str, days_since_expiry: i64| {
-        replace_certificate(world, machine, authority, |params| {
-            params.not_before = days_ago(days_since_expiry + 90);
-            params.not_after = days_ago(days_since_expiry);
-        })
-    };
-    switch_off(world);
+    replace_certificate(world, machine, authority, |params| {
+        params.not_before = days_ago(days + 90);
+        params.not_after = days_ago(days);
+    })
+}
+
+fn expired_certificates_are_renewed(Cluster { world, authority }: &Cluster) {
     // A manager has the CA and can renew its certificate at any time. A worker needs a manager,
     // which accepts its certificate for 30 days after the expiry.
     for (machine, days_since_expiry) in [("a", 400), ("b", 20)] {
-        let old_certificate = set_expired_certificate(machine, days_since_expiry);
+        let old_certificate = set_expired_certificate(world, machine, authority, days_since_expiry);
         world.start(machine);
         wait_for_renewal(world, machine, &old_certificate);
     }
     world.wait_for_nodes("a", 2);
-    // After 40 days, b has to leave and join again, as its status recommends.
-    world.kill("b");
-    set_expired_certificate("b", 40);
+    switch_off(world);
+}
+
+/// After 40 days, b has to leave and join again, as its status recommends.
+fn a_worker_joins_again_long_after_the_expiry(Cluster { world, authority }: &Cluster) {
+    world.start("a");
+    wait_until("a responds", || world.config_map_names("a"));
+    set_expired_certificate(world, "b", authority, 40);
     world.start("b");
     let problem = wait_until("b reports the expired certificate", || {
         let status = world.json_or_null("b", &["status"]);
@@ -92,6 +126,7 @@ fn check_expired_certificates(world: &World, authority: &Value) {
     world.pontoon("b", &["leave", "--force"]).expect_ok();
     world.join("b", "a", "worker").expect_ok();
     world.wait_for_nodes("a", 2);
+    switch_off(world);
 }
 
 /// Waits until a node has another certificate than this.
@@ -131,14 +166,11 @@ fn replace_certificate(
     authority: &Value,
     set_validity: impl FnOnce(&mut CertificateParams),
 ) -> String {
-    let mut node = membership(world, machine);
-    let cluster = text(&node["cluster"]);
-    let mut authority_params = CertificateParams::default();
-    authority_params.distinguished_name.push(DnType::CommonName, format!("pontoon-ca-{cluster}"));
-    authority_params.distinguished_name.push(DnType::OrganizationName, cluster);
     let authority_key = KeyPair::from_pem(&text(&authority["key_pem"])).unwrap();
-    let issuer = Issuer::new(authority_params, authority_key);
-    let mut params = certificate_params(&node);
+    let authority_certificate = text(&authority["certificate_pem"]);
+    let issuer = Issuer::from_ca_cert_pem(&authority_certificate, authority_key).unwrap();
+    let mut node = membership(world, machine);
+    let mut params = certificate_params(&text(&node["credentials"]["certificate_pem"]));
     set_validity(&mut params);
     let key = KeyPair::generate().unwrap();
     let certificate = params.signed_by(&key, &issuer).unwrap().pem();
@@ -148,20 +180,19 @@ fn replace_certificate(
     certificate
 }
 
-/// The names and the subject that a node's certificate has. `node` is its membership file.
-fn certificate_params(node: &Value) -> CertificateParams {
-    let (name, role) = (text(&node["node"]), text(&node["role"]));
-    let mut dns_names = vec![format!("{name}.node.pontoon.internal")];
-    if role == "manager" {
-        dns_names.push("manager.pontoon.internal".to_owned());
+/// The DNS names and the subject of a certificate.
+fn certificate_params(pem: &str) -> CertificateParams {
+    let (_, pem) = parse_x509_pem(pem.as_bytes()).unwrap();
+    let certificate = pem.parse_x509().unwrap();
+    let names = &certificate.subject_alternative_name().unwrap().unwrap().value.general_names;
+    let dns_names = names.iter().filter_map(|name| match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        _ => None,
+    });
+    let mut params = CertificateParams::new(dns_names.collect::<Vec<_>>()).unwrap();
+    for attribute in certificate.subject().iter_attributes() {
+        let oid: Vec<u64> = attribute.attr_type().iter().unwrap().collect();
+        params.distinguished_name.push(DnType::from_oid(&oid), attribute.as_str().unwrap());
     }
-    let mut params = CertificateParams::new(dns_names).unwrap();
-    let node_id = format!("{:x}", node["member"].as_u64().unwrap());
-    params.distinguished_name.push(DnType::CommonName, name);
-    params.distinguished_name.push(DnType::OrganizationName, text(&node["cluster"]));
-    params.distinguished_name.push(DnType::OrganizationalUnitName, format!("pontoon-{role}"));
-    // The attribute `serialNumber` of X.520, which rcgen has no name for.
-    let serial_number = DnType::CustomDnType(vec![2, 5, 4, 5]);
-    params.distinguished_name.push(serial_number, node_id);
     params
 }

@@ -1,45 +1,67 @@
 //! Promotion, demotion and removal of managers, and pods that move from and to nodes.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader};
-use std::process::Stdio;
 
 use serde_json::json;
 
 use super::removal::{gossip_key, wait_for_removal};
-use crate::world::{World, cluster_of_managers, machines_with_variable, text, wait_until};
+use crate::harness::{require, scenario};
+use crate::terminal::Background;
+use crate::world::{
+    ContainerStart, World, cluster_of_managers, machines_with_variable, text, wait_until,
+};
 
-#[test]
-fn pods_stay_during_role_changes_and_move_when_nodes_are_drained_and_return() {
-    // This is the only test in which pods are rebalanced.
-    let Some(world) = machines_with_variable(&["a", "b", "c"], "PONTOON_NO_REBALANCE", "false")
-    else {
-        return;
-    };
+scenario!(two_workers: set_up_workers => [
+    an_unknown_node_is_reported,
+    a_promoted_worker_keeps_its_pods,
+    a_demoted_manager_keeps_its_pods (after a_promoted_worker_keeps_its_pods),
+    a_drain_waits_for_the_disruption_budget,
+    an_activated_node_gets_pods (after a_drain_waits_for_the_disruption_budget),
+]);
+
+scenario!(three_managers: set_up_managers => [
+    the_first_manager_is_demoted_and_promoted,
+    a_dead_manager_is_replaced,
+    the_last_manager_is_not_demoted,
+]);
+
+/// The manager a and the workers b and c, with five pods of `hello`.
+struct Cluster {
+    world: World,
+    /// The first starts of the pods.
+    starts: BTreeMap<String, ContainerStart>,
+    /// The ids of their processes on b.
+    processes: Vec<String>,
+}
+
+fn set_up_workers() -> Option<Cluster> {
+    require("pgrep");
+    // This is the only cluster in which pods are rebalanced.
+    let world = machines_with_variable(&["a", "b", "c"], "PONTOON_NO_REBALANCE", "false")?;
     world.pontoon("a", &["init"]).expect_ok();
     for worker in ["b", "c"] {
         world.join(worker, "a", "worker").expect_ok();
     }
     world.wait_for_nodes("a", 3);
-    check_role_changes(&world);
-    check_drain(&world);
-}
-
-/// The worker b becomes a manager, and a worker again, without interrupting its pods.
-fn check_role_changes(world: &World) {
     world.pontoon("a", &["run", "hello", "--replicas", "5", "--port", "80:8080"]).expect_ok();
     world.wait_for_pods("a", "hello", 5);
-    let starts_before = world.container_starts("a", "hello");
-    assert_eq!(starts_before.len(), 5);
-    let processes_before = world.pod_processes("b");
-    assert!(!processes_before.is_empty());
-    let check_same_pods = |at: &str| {
-        world.wait_for_pods(at, "hello", 5);
-        world.wait_for_adoption(at, starts_before.keys());
-        assert_eq!(world.container_starts(at, "hello"), starts_before, "a container was restarted");
-        assert_eq!(world.pod_processes("b"), processes_before);
-    };
-    check_unknown_node(world);
+    let starts = world.container_starts("a", "hello");
+    assert_eq!(starts.len(), 5);
+    let processes = world.pod_processes("b");
+    assert!(!processes.is_empty());
+    Some(Cluster { world, starts, processes })
+}
+
+/// No pod was interrupted, as this manager sees it.
+fn assert_same_pods(Cluster { world, starts, processes }: &Cluster, at: &str) {
+    world.wait_for_pods(at, "hello", 5);
+    world.wait_for_adoption(at, starts.keys());
+    assert_eq!(world.container_starts(at, "hello"), *starts, "a container was restarted");
+    assert_eq!(world.pod_processes("b"), *processes);
+}
+
+fn a_promoted_worker_keeps_its_pods(cluster: &Cluster) {
+    let world = &cluster.world;
     world.pontoon("a", &["node", "promote", "b"]).expect_ok();
     wait_until("b is a manager", || {
         (world.json_or_null("b", &["node", "ls"])["nodes"].as_array()?.len() == 3).then_some(())
@@ -48,7 +70,7 @@ fn check_role_changes(world: &World) {
         (node(world, "b")?["managerStatus"] == "Reachable").then_some(())
     });
     world.wait_for_nodes("b", 3);
-    check_same_pods("b");
+    assert_same_pods(cluster, "b");
     // b does the work of a manager: it accepts writes, and has an administrator's kubeconfig.
     assert_eq!(world.create_config_map("b", "created-at-b"), Ok(()));
     let kubeconfig = world.pontoon("b", &["kubeconfig", "--server", "a"]).expect_ok().out;
@@ -58,13 +80,17 @@ fn check_role_changes(world: &World) {
     let status = world.json("a", &["status"]);
     assert!(text(&status["warning"]).contains("two managers"), "{status}");
     assert_eq!(status["managers"][1]["reachable"], true, "{status}");
+}
+
+fn a_demoted_manager_keeps_its_pods(cluster: &Cluster) {
+    let world = &cluster.world;
     let demoted = world.pontoon("a", &["node", "demote", "b"]).expect_ok();
     assert!(demoted.err.contains("warning: one manager is left"), "{}", demoted.err);
     wait_until("b is a worker", || {
         (world.json_or_null("b", &["status"])["role"] == "worker").then_some(())
     });
     world.wait_for_nodes("a", 3);
-    check_same_pods("a");
+    assert_same_pods(cluster, "a");
     assert!(!world.data_dir("b").join("store").exists(), "a worker has no store");
     let error = world.pontoon("a", &["node", "demote", "a"]).expect_error();
     assert!(error.contains("only manager"), "{error}");
@@ -72,7 +98,7 @@ fn check_role_changes(world: &World) {
 }
 
 /// All commands for a node report an unknown name in the same way.
-fn check_unknown_node(world: &World) {
+fn an_unknown_node_is_reported(Cluster { world, .. }: &Cluster) {
     for command in ["promote", "demote", "drain", "activate", "inspect", "rm"] {
         let result = world.pontoon("a", &["node", command, "nobody"]);
         assert_eq!(result.code, Some(1));
@@ -82,7 +108,7 @@ fn check_unknown_node(world: &World) {
 }
 
 /// `pontoon node drain` names the disruption budget that it waits for.
-fn drain_with_budget(world: &World) {
+fn a_drain_waits_for_the_disruption_budget(Cluster { world, .. }: &Cluster) {
     let budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
     let budget = json!({
         "apiVersion": "policy/v1",
@@ -93,23 +119,25 @@ fn drain_with_budget(world: &World) {
     world.api_create("a", budgets, &budget);
     let mut command = world.pontoon_on_host_command(&["--run-dir"]);
     command.arg(world.run_dir("a")).args(["node", "drain", "b"]);
-    let mut drain = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut errors = BufReader::new(drain.stderr.take().unwrap()).lines().map(Result::unwrap);
-    assert!(errors.any(|line| line.contains("The disruption budget all ")));
-    let no_body = json!(null);
-    world.api_request("a", "DELETE", &format!("{budgets}/all"), &no_body).unwrap();
-    assert!(drain.wait().unwrap().success());
-}
-
-/// A drained node gets no pods until it is activated. Then it gets new pods, and also running ones,
-/// which are rebalanced when all nodes have been ready for a minute.
-fn check_drain(world: &World) {
-    drain_with_budget(world);
+    let drain = Background::spawn(&mut command);
+    wait_until("the drain names the budget", || {
+        let line = drain.err.next_line().expect("the drain waits");
+        line.contains("The disruption budget all ").then_some(())
+    });
+    let (code, response) =
+        world.api_request("a", "DELETE", &format!("{budgets}/all"), &json!(null)).unwrap();
+    assert_eq!(code, 200, "{response}");
+    drain.finish().expect_ok();
     wait_until("all pods run on a and c", || {
         let pods = world.ready_pods("a", "hello");
         (pods.len() == 5 && pods.iter().all(|(_, node)| node != "b")).then_some(())
     });
     wait_until("b is drained", || (node(world, "b")?["availability"] == "Drained").then_some(()));
+}
+
+/// A drained node gets no pods until it is activated. Then it gets new pods, and also running ones,
+/// which are rebalanced when all nodes have been ready for a minute.
+fn an_activated_node_gets_pods(Cluster { world, .. }: &Cluster) {
     world.pontoon("a", &["node", "activate", "b"]).expect_ok();
     world.pontoon("a", &["run", "more", "--replicas", "4"]).expect_ok();
     for app in ["more", "hello"] {
@@ -119,11 +147,11 @@ fn check_drain(world: &World) {
     }
 }
 
-#[test]
-fn managers_can_be_replaced_but_not_below_a_quorum() {
-    let Some(world) = cluster_of_managers(&["a", "b", "c"]) else { return };
-    check_first_manager(&world);
-    check_dead_manager(&world);
+fn set_up_managers() -> Option<World> {
+    cluster_of_managers(&["a", "b", "c"])
+}
+
+fn the_last_manager_is_not_demoted(world: &World) {
     wait_until("b can be demoted", || {
         world.pontoon("a", &["node", "demote", "b"]).ok.then_some(())
     });
@@ -132,10 +160,8 @@ fn managers_can_be_replaced_but_not_below_a_quorum() {
     });
     // Demote the last two managers at the same time. One of them must remain.
     let [is_a_demoted, is_c_demoted] = std::thread::scope(|scope| {
-        let threads = ["a", "c"].map(|name| {
-            let world = &world;
-            scope.spawn(move || world.pontoon("a", &["node", "demote", name]).ok)
-        });
+        let threads = ["a", "c"]
+            .map(|name| scope.spawn(move || world.pontoon("a", &["node", "demote", name]).ok));
         threads.map(|thread| thread.join().unwrap())
     });
     assert!(!(is_a_demoted && is_c_demoted), "both were demoted");
@@ -148,7 +174,7 @@ fn managers_can_be_replaced_but_not_below_a_quorum() {
 
 /// The first manager is demoted, and promoted again. The first log entry has a raft membership with
 /// only that manager. If it rejoined with its old raft id and an empty log, it would elect itself.
-fn check_first_manager(world: &World) {
+fn the_first_manager_is_demoted_and_promoted(world: &World) {
     world.pontoon("a", &["run", "hello", "--replicas", "6"]).expect_ok();
     let pods = world.wait_for_pods("a", "hello", 6);
     let has_role =
@@ -183,7 +209,7 @@ fn check_first_manager(world: &World) {
 
 /// While c is off, b is needed for the quorum. c is removed, deletes its store when it returns, and
 /// joins again.
-fn check_dead_manager(world: &World) {
+fn a_dead_manager_is_replaced(world: &World) {
     let old_key = gossip_key(world, "a");
     world.kill("c");
     wait_until("c is not ready", || (node(world, "c")?["status"] == "NotReady").then_some(()));
@@ -194,6 +220,8 @@ fn check_dead_manager(world: &World) {
     wait_until("the dead manager is removed", || {
         world.pontoon("a", &["node", "rm", "c"]).ok.then_some(())
     });
+    assert!(world.data_dir("c").join("store").exists());
+    assert!(world.data_dir("c").join("admin.kubeconfig").exists());
     world.start("c");
     wait_for_removal(world, "c");
     assert!(!world.data_dir("c").join("store").exists(), "the store is deleted");

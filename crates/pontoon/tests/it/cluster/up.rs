@@ -2,22 +2,24 @@
 //! with other ports. In most cases it is a second daemon in a machine, with the node name `second`.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use super::misuse::{ListenerProtocol, occupy_port};
-use crate::world::{CommandOutput, World, has_kubectl, machines_with_variables, text, wait_until};
+use crate::harness::{require, tests};
+use crate::terminal::Background;
+use crate::world::{World, machines_with_variables, text, wait_until};
+
+tests![a_node_can_join_with_other_ports];
 
 /// `pontoon up` instead of a machine's own daemon.
-pub(super) struct CreatedByUp<'w> {
-    world: &'w World,
+pub(super) struct CreatedByUp {
     machine: &'static str,
-    process: Child,
+    process: Background,
 }
 
-impl<'w> CreatedByUp<'w> {
+impl CreatedByUp {
     /// Creates a cluster with a range of its own for pods.
-    pub(super) fn start(world: &'w World, machine: &'static str) -> Self {
+    pub(super) fn start(world: &World, machine: &'static str) -> Self {
         world.keep_daemon_down(machine);
         wait_until("the daemon is down", || (!world.is_up(machine)).then_some(()));
         let cgroup = world.cgroup_parent(machine);
@@ -25,19 +27,18 @@ impl<'w> CreatedByUp<'w> {
         let up = ["machine", "ssh", machine, "--", "pontoon", "up", "--node-name", machine];
         let options = ["--cgroup-parent", &cgroup, "--cluster-cidr", pod_range];
         let mut up = world.pontoon_on_host_command(&[&up[..], &options].concat());
-        let mut process = up.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-        let mut line = String::new();
-        BufReader::new(process.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        let process = Background::spawn(&mut up);
+        let line = process.out.next_line().unwrap_or_else(|| process.err.remaining());
         assert!(line.contains(&format!("This node ({machine}) is the first manager")), "{line}");
         assert_eq!(world.json(machine, &["status"])["clusterCidr"], pod_range);
-        Self { world, machine, process }
+        Self { machine, process }
     }
 
     /// Ends it. The machine's own daemon, which runs `pontoon daemon`, continues with its state.
-    pub(super) fn replace_by_daemon(self) {
-        let Self { world, machine, process } = self;
+    pub(super) fn replace_by_daemon(self, world: &World) {
+        let Self { machine, process } = self;
         world.run_inside(machine, &["pkill", "-TERM", "-f", "pontoon.* up"]).expect_ok();
-        CommandOutput::from(process.wait_with_output().unwrap()).expect_ok();
+        process.finish().expect_ok();
         world.let_daemon_restart(machine);
         wait_until("the daemon leads the cluster", || {
             (world.json_or_null(machine, &["status"])["leader"] == machine).then_some(())
@@ -61,7 +62,6 @@ fn up(world: &World, machine: &str, join_target: &str) -> Command {
     command.arg(second_data_dir).arg("--run-dir").arg(second_run_dir);
     command.args(["up", "--node-name", "second", "--cgroup-parent"]);
     command.arg(world.cgroup_parent(machine)).args(["--join", join_target]);
-    command.stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
@@ -74,18 +74,14 @@ fn stop_second_daemon(world: &World, machine: &str) {
 /// line. Checks meanwhile that the join token is not in the process list, and afterwards that the
 /// log is readable text.
 fn first_line(world: &World, machine: &str, mut up: Command) -> String {
-    let mut child = up.spawn().unwrap();
-    let mut stderr = child.stderr.take().unwrap();
-    let log_reader = std::thread::spawn(move || std::io::read_to_string(&mut stderr));
-    let mut line = String::new();
-    BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+    let daemon = Background::spawn(&mut up);
+    let Some(line) = daemon.out.next_line() else { panic!("{:?}", daemon.finish()) };
     // The daemon replaces the token in its command line. Otherwise all users could see it.
     let processes = world.run_inside(machine, &["pgrep", "-a", "-f", "up --node-name second"]);
     let token_prefix = "PNTN-";
     assert!(!processes.expect_ok().out.contains(token_prefix), "the token is in the process list");
     stop_second_daemon(world, machine);
-    child.wait().unwrap();
-    let log = log_reader.join().unwrap().unwrap();
+    let log = daemon.finish().err;
     assert!(log.contains(" INFO the daemon listens"), "{log}");
     assert!(!log.contains('{') && !log.contains("Some("), "the log has JSON or Rust values: {log}");
     line
@@ -93,7 +89,7 @@ fn first_line(world: &World, machine: &str, mut up: Command) -> String {
 
 /// A second daemon in b, which itself is in no cluster, joins the cluster of a by `up`, and reports
 /// its membership when it is started again. `other_cluster` is the [`join_target`] of another one.
-pub(super) fn check_second_daemon(world: &World, other_cluster: &str) {
+pub(super) fn assert_second_daemon_joins(world: &World, other_cluster: &str) {
     let cluster_of_a = join_target(world, "a", "worker");
     let joined = first_line(world, "b", up(world, "b", &cluster_of_a));
     assert!(joined.contains("(second) is a worker of the cluster."), "{joined}");
@@ -110,9 +106,9 @@ pub(super) fn check_second_daemon(world: &World, other_cluster: &str) {
     let result = world.pontoon_with_input("b", &join, "hello\n");
     assert!(result.expect_error().contains("must begin with PNTN-1-"));
     // A member of one cluster cannot join another.
-    let output = up(world, "b", other_cluster).output().unwrap();
-    let message = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{message}");
+    let output = Background::spawn(&mut up(world, "b", other_cluster)).finish();
+    let message = output.err;
+    assert_eq!(output.code, Some(1), "{message}");
     assert!(
         message.contains("another cluster's") && message.contains("pontoon leave"),
         "{message}"
@@ -121,8 +117,8 @@ pub(super) fn check_second_daemon(world: &World, other_cluster: &str) {
 
 /// Some ports are the same on all nodes, such as those of the Kubernetes API and of VXLAN. Each
 /// node can have its own ports for managers, gossip and the node API.
-#[test]
 fn a_node_can_join_with_other_ports() {
+    require("pkill");
     let variables = [("PONTOON_KUBE_PORT", "16443"), ("PONTOON_VXLAN_PORT", "14789")];
     let Some(world) = machines_with_variables(&["a", "b"], &variables) else { return };
     world.pontoon("a", &["init"]).expect_ok();
@@ -133,17 +129,15 @@ fn a_node_can_join_with_other_ports() {
     let _occupied_by_udp = occupy_port(&world, "b", 4789, ListenerProtocol::Udp).unwrap();
     let ports = ["--manager-port", "12377", "--gossip-port", "17946", "--node-api-port", "11250"];
     let vxlan_port = ["--vxlan-port", "4789"];
-    let output = up(&world, "b", &cluster_of_a).args(ports).args(vxlan_port).output();
-    let message = String::from_utf8(output.unwrap().stderr).unwrap();
+    let refused = Background::spawn(up(&world, "b", &cluster_of_a).args(ports).args(vxlan_port));
+    let message = refused.finish().expect_error();
     assert!(
         message.contains("--vxlan-port 4789: all nodes of this cluster use port 14789"),
         "{message}"
     );
     assert_eq!(world.json("a", &["node", "ls"])["nodes"].as_array().unwrap().len(), 1);
 
-    let mut command = up(&world, "b", &cluster_of_a);
-    command.args(ports).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut second_daemon = command.spawn().unwrap();
+    let second_daemon = Background::spawn(up(&world, "b", &cluster_of_a).args(ports));
     world.wait_for_nodes("a", 2);
     wait_until("it is a manager with the protocol version of the other", || {
         let nodes = world.json_or_null("a", &["node", "ls"]);
@@ -162,10 +156,8 @@ fn a_node_can_join_with_other_ports() {
         let responding = world.responding_pods("a", &pods[0].0, "http://hello/", 10);
         responding.contains(&pods[1].0).then_some(())
     });
-    if has_kubectl() {
-        let endpoints = world.kubectl_get("a", &["endpoints", "kubernetes"]);
-        assert_eq!(endpoints["subsets"][0]["ports"][0]["port"], 16443);
-    }
+    let endpoints = world.api_get("a", "/api/v1/namespaces/default/endpoints/kubernetes").unwrap();
+    assert_eq!(endpoints["subsets"][0]["ports"][0]["port"], 16443);
     stop_second_daemon(&world, "b");
-    second_daemon.wait().unwrap();
+    second_daemon.finish();
 }

@@ -2,9 +2,10 @@
 
 use std::fs;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::world::{World, has_kubectl, run_with_input, text, wait_until};
+use super::OneNode;
+use crate::world::{CommandOutput, World, run_with_input, text, wait_until};
 
 /// The client finds `web` by a name that only their network has, and ends. It tries again if the
 /// name is not known yet.
@@ -18,46 +19,53 @@ services:
     depends_on: {web: {condition: service_healthy}}
 ";
 
-/// Runs a project and an application, and reaches them at the ports that they publish.
-pub(super) fn check(world: &World, pod: &str) {
+/// Runs `pontoon compose` with the file [`COMPOSE`].
+fn compose(world: &World, args: &[&str]) -> CommandOutput {
     let file = world.machine_dir("a").join("compose.yaml");
     fs::write(&file, COMPOSE).unwrap();
-    let file = file.display().to_string();
-    let compose =
-        |args: &[&str]| world.pontoon("a", &[&["compose", "-f", file.as_str()][..], args].concat());
-    let get = |port: u16| {
-        let url = format!("http://{}:{port}/", world.address("a"));
-        let command = ["exec", pod, "--", "/pontoon", "hello", "get", url.as_str()];
-        wait_until("the published port responds", || {
-            (world.pontoon("a", &command).code == Some(0)).then_some(())
-        });
-    };
-    if has_kubectl() {
-        let objects = compose(&["convert"]).expect_ok().out;
-        let apply = world.kubectl_command("a", &["apply", "--dry-run=client", "-f", "-"]);
-        let applied = run_with_input(apply, &objects).expect_ok().out;
-        let is_accepted = |line: &str| line.ends_with("created (dry run)");
-        assert!(!applied.is_empty() && applied.lines().all(is_accepted), "{applied}");
-    }
-    compose(&["up"]).expect_ok();
-    get(88);
-    let tasks = world.json("a", &["compose", "-f", &file, "ps"]);
+    world.pontoon("a", &[&["compose", "-f", file.to_str().unwrap()], args].concat())
+}
+
+/// Waits until a pod gets a response from this port of the node.
+fn wait_for_port(world: &World, pod: &str, port: u16) {
+    let url = format!("http://{}:{port}/", world.address("a"));
+    let command = ["exec", pod, "--", "/pontoon", "hello", "get", url.as_str()];
+    wait_until("the published port responds", || world.pontoon("a", &command).ok.then_some(()));
+}
+
+pub(super) fn convert_prints_objects_for_kubectl(OneNode { world, .. }: &OneNode) {
+    let objects = compose(world, &["convert"]).expect_ok().out;
+    let apply = world.kubectl_command("a", &["apply", "--dry-run=client", "-f", "-"]);
+    let applied = run_with_input(apply, &objects).expect_ok().out;
+    let is_accepted = |line: &str| line.ends_with("created (dry run)");
+    assert!(!applied.is_empty() && applied.lines().all(is_accepted), "{applied}");
+}
+
+pub(super) fn a_project_runs_and_is_removed(OneNode { world, pod }: &OneNode) {
+    compose(world, &["up"]).expect_ok();
+    wait_for_port(world, pod, 88);
+    let tasks = compose(world, &["ps", "--output", "json"]).expect_ok().out;
+    let tasks: Value = serde_json::from_str(&tasks).unwrap();
     let states = tasks["tasks"].as_array().unwrap().iter();
     let states: Vec<_> = states.map(|task| (text(&task["task"]), text(&task["state"]))).collect();
     let expected = [("client.1", "complete"), ("web.1", "running")];
     assert_eq!(states, expected.map(|(task, state)| (task.to_owned(), state.to_owned())));
-    let log = compose(&["logs", "client"]).expect_ok().out;
+    let log = compose(world, &["logs", "client"]).expect_ok().out;
     assert!(log.starts_with("client.1 | "), "{log}");
-    compose(&["down"]).expect_ok();
-    let removed = compose(&["ps"]).expect_error();
+    compose(world, &["down"]).expect_ok();
+    let removed = compose(world, &["ps"]).expect_error();
     assert!(removed.contains("shop has no services"), "{removed}");
+}
 
+pub(super) fn a_port_is_published_once(OneNode { world, pod }: &OneNode) {
     world.pontoon("a", &["run", "open", "--publish", "89:8080"]).expect_ok();
-    get(89);
+    wait_for_port(world, pod, 89);
     let taken = world.pontoon("a", &["run", "late", "--publish", "89:8080"]).expect_error();
     assert!(taken.contains("late was not started") && taken.contains("89"), "{taken}");
     world.pontoon("a", &["service", "rm", "open"]).expect_ok();
+}
 
+pub(super) fn a_service_that_is_left_is_removed(OneNode { world, .. }: &OneNode) {
     // As after `docker service rm`, which keeps a Service that it has not created.
     let service = json!({ "metadata": { "name": "left" }, "spec": { "ports": [{ "port": 80 }] } });
     world.api_create("a", "/api/v1/namespaces/default/services", &service);
