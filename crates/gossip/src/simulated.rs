@@ -158,14 +158,19 @@ mod tests {
         let simulated = SimulatedMembers::new(&members, &meta, &key);
         let answering = tokio::spawn(Arc::clone(&simulated).run(port, gossip.local_addr()));
         let mut seen = gossip.members();
-        seen.wait_for(|members| count(members, GossipStatus::Alive) == 41).await.unwrap();
-        // The real member probes one after the other. Each answer has raised the incarnation.
-        while simulated.incarnation.load(Ordering::Relaxed) < 4 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let probed = async {
+            seen.wait_for(|members| count(members, GossipStatus::Alive) == 41).await.unwrap();
+            // The real member probes one after the other. Each answer has raised the incarnation.
+            while simulated.incarnation.load(Ordering::Relaxed) < 4 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let limit = Duration::from_secs(120);
+        timeout(limit, probed).await.expect("the members are seen and probed");
         assert_eq!(count(&seen.borrow(), GossipStatus::Failed), 0);
         answering.abort();
-        seen.wait_for(|members| count(members, GossipStatus::Failed) > 0).await.unwrap();
+        let failed = seen.wait_for(|members| count(members, GossipStatus::Failed) > 0);
+        timeout(limit, failed).await.expect("a failure is detected").unwrap();
         stop.cancel();
     }
 }

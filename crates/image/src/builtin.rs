@@ -305,6 +305,7 @@ mod tests {
         if !pontoon_testing::is_root() {
             return;
         }
+        let Some(chroot) = pontoon_testing::find_program("chroot") else { return };
         let mut cat =
             Command::new("cat").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         // Once it responds, all its libraries are mapped.
@@ -318,7 +319,7 @@ mod tests {
         drop(cat.stdin.take());
         cat.wait().unwrap();
         let output =
-            Command::new("chroot").arg(&image.layers[0]).args(["/pontoon", "/etc/passwd"]).output();
+            Command::new(chroot).arg(&image.layers[0]).args(["/pontoon", "/etc/passwd"]).output();
         assert_eq!(String::from_utf8(output.unwrap().stdout).unwrap(), PASSWD);
     }
 

@@ -239,6 +239,7 @@ mod tests {
 
     #[test]
     fn e2fsck_finds_no_fault() {
+        let Some(e2fsck) = pontoon_testing::find_program("e2fsck") else { return };
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("disk");
         // One group; a short last group, which is left out; and groups with several blocks of
@@ -247,9 +248,7 @@ mod tests {
             let file = File::create(&path).unwrap();
             file.set_len(u64::from(mebibytes) << 20).unwrap();
             format(&file, mebibytes, [7; 16], 1_700_000_000).unwrap();
-            let Ok(check) = Command::new("e2fsck").args(["-f", "-n"]).arg(&path).output() else {
-                return pontoon_testing::skip_or_fail("e2fsck is not installed");
-            };
+            let check = Command::new(&e2fsck).args(["-f", "-n"]).arg(&path).output().unwrap();
             let report = String::from_utf8_lossy(&check.stdout);
             assert!(check.status.success(), "{mebibytes} MiB: {report}");
         }

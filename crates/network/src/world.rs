@@ -10,6 +10,7 @@ use crate::{
     VirtualService, Vxlan,
 };
 use ipnet::Ipv4Net;
+use pontoon_testing::{find_program, is_root};
 use rustix::net::RecvFlags;
 use std::collections::BTreeSet;
 use std::fs;
@@ -284,6 +285,11 @@ impl Drop for EchoServer {
     }
 }
 
+/// Whether the test runs as root and has these programs. If not, it is reported as skipped.
+pub(crate) fn is_root_with(programs: &[&str]) -> bool {
+    is_root() && programs.iter().all(|program| find_program(program).is_some())
+}
+
 /// Runs a shell command in a namespace; returns its output.
 pub(crate) fn shell(netns: &Netns, line: &str) -> String {
     shell_with_input(netns, line, "")
@@ -291,9 +297,10 @@ pub(crate) fn shell(netns: &Netns, line: &str) -> String {
 
 /// Runs a shell command that reads this input.
 pub(crate) fn shell_with_input(netns: &Netns, line: &str, input: &str) -> String {
+    let script = format!("PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin\n{line}");
     let run = || {
         let mut command = Command::new("sh");
-        command.args(["-c", line]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.args(["-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
         child.wait_with_output().unwrap()

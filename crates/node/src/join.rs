@@ -411,9 +411,11 @@ mod tests {
         if !pontoon_testing::is_root() {
             return;
         }
+        let Some(ip) = pontoon_testing::find_program("ip") else { return };
         let join = || {
-            let add_address = "ip link set lo up && ip address add 192.0.2.1/32 dev lo";
-            assert!(Command::new("sh").args(["-c", add_address]).status().unwrap().success());
+            for line in ["link set lo up", "address add 192.0.2.1/32 dev lo"] {
+                assert!(Command::new(&ip).args(line.split(' ')).status().unwrap().success());
+            }
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             runtime.enable_all().build().unwrap().block_on(join_with_another_address());
         };

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::testing::{StoreCluster, member, run, used_bytes, with_etcd_trailer};
+use crate::testing::{StoreCluster, member, run, used_bytes, wait_until, with_etcd_trailer};
 use crate::{
     DetachedState, FileReport, MemberError, MemberId, OpenError, Put, Range, Read, StoreTuning,
     Txn, WatchError, WatchRequest, inspect_snapshot, store_member, verify_store,
@@ -28,12 +28,13 @@ async fn save_backup(cluster: &StoreCluster, path: &Path) {
 
 /// Reads the state of a killed member; retries while its lock is still held.
 fn read_store(dir: &Path) -> DetachedState {
-    loop {
-        match DetachedState::from_store(dir) {
-            Err(OpenError::InUse { .. }) => std::thread::yield_now(),
-            other => return other.expect("read"),
-        }
-    }
+    when_unlocked(|| DetachedState::from_store(dir)).expect("read")
+}
+
+/// Repeats an attempt while the lock of the store is still held.
+fn when_unlocked<T>(attempt: impl Fn() -> Result<T, OpenError>) -> Result<T, OpenError> {
+    let is_locked = |result: &Result<T, OpenError>| matches!(result, Err(OpenError::InUse { .. }));
+    wait_until("the store is unlocked", || Some(attempt()).filter(|result| !is_locked(result)))
 }
 
 #[test]
@@ -138,12 +139,7 @@ fn verification_reports_damage_and_changes_nothing() {
         let dir = cluster.dir(1);
         assert!(matches!(verify_store(&dir), Err(OpenError::InUse { .. })));
         cluster.kill(1).await;
-        let report = loop {
-            match verify_store(&dir) {
-                Err(OpenError::InUse { .. }) => std::thread::yield_now(),
-                other => break other.expect("the files are verified"),
-            }
-        };
+        let report = when_unlocked(|| verify_store(&dir)).expect("the files are verified");
         assert!(report.problems.is_empty(), "{:?}", report.problems);
         assert_eq!((report.member, report.torn_bytes), (Some(1), 0));
         assert_eq!(report.snapshots[0].1.keys, 30);
@@ -257,9 +253,7 @@ fn verification_finds_every_flipped_bit() {
         cluster.store(1).snapshot().await.expect("a snapshot");
         cluster.kill(1).await;
         let dir = cluster.dir(1);
-        while matches!(verify_store(&dir), Err(OpenError::InUse { .. })) {
-            std::thread::yield_now();
-        }
+        drop(when_unlocked(|| verify_store(&dir)));
         let good = verify_store(&dir).expect("the files are verified");
         assert!(good.problems.is_empty() && good.torn_bytes == 0, "{good:?}");
         for path in [oldest(&dir.join("log"), "log"), oldest(&dir.join("snapshots"), "snap")] {

@@ -41,6 +41,20 @@ pub(crate) async fn pause() {
     tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
+/// Polls until there is a result, and blocks the thread meanwhile. The time limit of [`run`] cannot
+/// end a loop that never awaits.
+#[track_caller]
+pub(crate) fn wait_until<T>(condition: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let deadline = std::time::Instant::now() + TEST_TIMEOUT;
+    loop {
+        if let Some(result) = poll() {
+            return result;
+        }
+        assert!(std::time::Instant::now() < deadline, "waited in vain until {condition}");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
 /// The network between members.
 #[derive(Default)]
 pub(crate) struct TestNetwork {

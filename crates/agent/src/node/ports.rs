@@ -161,6 +161,7 @@ mod tests {
         if !pontoon_testing::is_root() {
             return;
         }
+        let Some(ip) = pontoon_testing::find_program("ip") else { return };
         let pod_range = "10.244.0.0/16".parse().unwrap();
         let check = async || {
             let network = Network::new("test").unwrap();
@@ -200,7 +201,7 @@ mod tests {
         };
         // In a new network namespace, no other program uses these ports.
         let in_namespace = || {
-            let up = std::process::Command::new("ip").args(["link", "set", "lo", "up"]).status();
+            let up = std::process::Command::new(&ip).args(["link", "set", "lo", "up"]).status();
             assert!(up.unwrap().success());
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             runtime.enable_all().build().unwrap().block_on(check());

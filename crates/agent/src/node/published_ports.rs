@@ -226,6 +226,7 @@ mod tests {
         if !pontoon_testing::is_root() {
             return;
         }
+        let Some(ip) = pontoon_testing::find_program("ip") else { return };
         let check = async || {
             let config = AgentConfig::new("n1", [192, 0, 2, 1].into(), "/nowhere", "/nowhere");
             let network = NodeNetwork::new(Network::new("test").unwrap(), config).unwrap();
@@ -252,7 +253,7 @@ mod tests {
         };
         // In a new network namespace, no other program uses these ports.
         let in_namespace = || {
-            let up = std::process::Command::new("ip").args(["link", "set", "lo", "up"]).status();
+            let up = std::process::Command::new(&ip).args(["link", "set", "lo", "up"]).status();
             assert!(up.unwrap().success());
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             runtime.enable_all().build().unwrap().block_on(check());

@@ -39,9 +39,12 @@ async fn start_queries<U: AsRef<str>>(
             queries.push(tokio::spawn(async move { fixture.get_after(&uri, index).await }));
         }
     }
-    while blocking_queries.blocked_clients() < already_blocked + queries.len() {
-        sleep(Duration::from_millis(1)).await;
-    }
+    let blocked = async {
+        while blocking_queries.blocked_clients() < already_blocked + queries.len() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, blocked).await.expect("the queries block");
     queries
 }
 
@@ -161,9 +164,12 @@ async fn queries_of_disconnected_clients_are_removed() {
     for query in start_queries(&fixture, &["/v1/health/service/web"], 10).await {
         query.abort();
     }
-    while fixture.server.inner.blocking_queries.distinct_queries() > 0 {
-        sleep(Duration::from_millis(1)).await;
-    }
+    let ended = async {
+        while fixture.server.inner.blocking_queries.distinct_queries() > 0 {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, ended).await.expect("the shared query ends");
     // Equal queries still work afterwards.
     let queries = start_queries(&fixture, &["/v1/health/service/web"], 1).await;
     register(&fixture, "web", 81).await;

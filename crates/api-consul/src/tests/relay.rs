@@ -193,13 +193,16 @@ async fn disconnecting_cancels_forwarded_queries() {
     let query = format!("GET /v1/catalog/nodes?index={index} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     client.write_all(query.as_bytes()).await.unwrap();
     let blocking_queries = &fixture.server.inner.blocking_queries;
-    while blocking_queries.blocked_clients() == 0 {
-        yield_now().await;
-    }
+    let until_blocked = async |count| {
+        while blocking_queries.blocked_clients() != count {
+            yield_now().await;
+        }
+    };
+    // Less than the five minutes after which the query would end by itself.
+    let limit = std::time::Duration::from_secs(60);
+    tokio::time::timeout(limit, until_blocked(1)).await.expect("the query blocks");
     drop(client);
-    while blocking_queries.blocked_clients() > 0 {
-        yield_now().await;
-    }
+    tokio::time::timeout(limit, until_blocked(0)).await.expect("the query ends with its client");
 }
 
 #[tokio::test]

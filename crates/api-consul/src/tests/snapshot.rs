@@ -9,7 +9,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{Request, StatusCode};
@@ -214,9 +214,12 @@ async fn watchers_and_queries_see_a_large_restore_as_one_change() {
 /// Opens a store, and bootstraps it if it is new. A command that another test is just starting may
 /// hold the lock of the previous process until its `execve`.
 async fn open_store(dir: &Path) -> Store {
+    let deadline = Instant::now() + Duration::from_secs(60);
     let store = loop {
         match Store::open(StoreConfig::new(dir, 1), Arc::new(NoTransport)).await {
-            Err(OpenError::InUse { .. }) => tokio::task::yield_now().await,
+            Err(OpenError::InUse { .. }) if Instant::now() < deadline => {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
             opened => break opened.unwrap(),
         }
     };

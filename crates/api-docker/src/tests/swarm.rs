@@ -47,9 +47,14 @@ async fn a_node_outside_of_a_cluster_creates_or_joins_one() {
     // The host creates the cluster while the request waits.
     let membership = &node.host.membership;
     let create = async {
-        while node.host.requests.lock().unwrap().is_empty() {
-            tokio::task::yield_now().await;
-        }
+        let requested = async {
+            while node.host.requests.lock().unwrap().is_empty() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), requested)
+            .await
+            .expect("the host gets the request");
         *membership.lock().unwrap() = member.clone();
     };
     let (answer, ()) =

@@ -16,7 +16,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pontoon_testing::skip_or_fail;
+use pontoon_testing::find_program;
 use prost::Message;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
@@ -44,7 +44,7 @@ async fn start_etcd() -> Option<EtcdProcess> {
     let free_address = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let (address, peer) = (free_address(), free_address());
     let dir = tempfile::tempdir().unwrap();
-    let child = Command::new("etcd")
+    let child = Command::new(find_program("etcd")?)
         .arg("--data-dir")
         .arg(dir.path())
         .args(["--listen-client-urls", &format!("http://{address}")])
@@ -55,11 +55,8 @@ async fn start_etcd() -> Option<EtcdProcess> {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .kill_on_drop(true)
-        .spawn();
-    let Ok(child) = child else {
-        skip_or_fail("etcd is not installed (Debian's package etcd-server)");
-        return None;
-    };
+        .spawn()
+        .unwrap();
     let listening = async {
         while tokio::net::TcpStream::connect(address).await.is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -1,20 +1,19 @@
 //! Runs the installed `kubectl` against the cluster of a test.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 
-use pontoon_testing::skip_or_fail;
+use pontoon_testing::find_program;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
 use super::cluster::TestCluster;
 
-const KUBECTL: &str = "/usr/bin/kubectl";
-
 /// `kubectl` with its own home directory.
 pub(super) struct ClusterKubectl {
+    program: PathBuf,
     pub(super) cluster: Arc<TestCluster>,
     pub(super) home: TempDir,
     /// Whether it uses WebSockets. Otherwise it uses SPDY, as older versions do.
@@ -39,16 +38,13 @@ impl ClusterKubectl {
     pub(super) async fn start_in(
         cluster: impl Future<Output = TestCluster>,
     ) -> Option<ClusterKubectl> {
-        if !Path::new(KUBECTL).exists() {
-            skip_or_fail(&format!("{KUBECTL} is not installed"));
-            return None;
-        }
+        let program = find_program("kubectl")?;
         let cluster = Arc::new(cluster.await);
-        Some(ClusterKubectl { cluster, home: TempDir::new().unwrap(), websockets: true })
+        Some(ClusterKubectl { program, cluster, home: TempDir::new().unwrap(), websockets: true })
     }
 
     fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(KUBECTL);
+        let mut command = Command::new(&self.program);
         command
             .arg(format!("--server=http://{}", self.cluster.address))
             .args(args)
@@ -58,7 +54,8 @@ impl ClusterKubectl {
             .env("GOGC", "400")
             .env("HOME", self.home.path())
             .env("KUBECONFIG", self.home.path().join("none"))
-            .env("KUBE_EDITOR", self.home.path().join("editor"))
+            // Executing it would fail while a child of another test has it open for writing.
+            .env("KUBE_EDITOR", format!("sh {}", self.home.path().join("editor").display()))
             .env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", self.websockets.to_string())
             .env("KUBECTL_PORT_FORWARD_WEBSOCKETS", self.websockets.to_string())
             .stdin(Stdio::piped())

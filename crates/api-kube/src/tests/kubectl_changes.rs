@@ -1,8 +1,6 @@
 //! Commands that change objects: create, apply, edit, patch, label, annotate, scale, expose,
 //! rollout, delete.
 
-use std::os::unix::fs::PermissionsExt;
-
 use pontoon_model::resource::{DEPLOYMENTS, SERVICES};
 use pontoon_objects::{WriteOptions, WrittenPart};
 use serde_json::{Value, json};
@@ -124,10 +122,8 @@ async fn edit_patch_label_and_annotate() {
     kubectl.ok_with("create -f -", MANIFEST).await;
     // `kubectl edit` runs this script, to which KUBE_EDITOR is set.
     let editor = kubectl.home.path().join("editor");
-    let script =
-        "#!/bin/sh\nsed -i -e 's/replicas: 2/replicas: 3/' -e 's/hello:1/hello:9/' \"$1\"\n";
+    let script = "sed -i -e 's/replicas: 2/replicas: 3/' -e 's/hello:1/hello:9/' \"$1\"\n";
     std::fs::write(&editor, script).unwrap();
-    std::fs::set_permissions(&editor, std::fs::Permissions::from_mode(0o755)).unwrap();
     assert_eq!(kubectl.ok("edit deployment web").await, "deployment.apps/web edited\n");
     let edited = deployment(&kubectl).await;
     assert_eq!(edited["spec"]["replicas"], 3);

@@ -67,12 +67,15 @@ async fn join_failure_and_leave_over_real_sockets() {
 
 /// Sends commands until one fails. After gossip has stopped, the queue still accepts some.
 async fn first_error(gossip: &Gossip) -> GossipError {
-    loop {
-        if let Err(error) = gossip.set_meta(MemberMeta::default()).await {
-            return error;
+    let failed = async {
+        loop {
+            if let Err(error) = gossip.set_meta(MemberMeta::default()).await {
+                return error;
+            }
+            tokio::task::yield_now().await;
         }
-        tokio::task::yield_now().await;
-    }
+    };
+    tokio::time::timeout(Duration::from_secs(60), failed).await.expect("a command fails")
 }
 
 #[tokio::test]

@@ -10,9 +10,9 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use base64::Engine as _;
-use pontoon_testing::skip_or_fail;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -202,7 +202,13 @@ fn app(address: SocketAddr) -> ImageReference {
 
 /// A configuration in which this registry is insecure.
 fn plain(address: SocketAddr) -> RegistryConfig {
-    RegistryConfig { plain_http: vec![address.to_string()], ..RegistryConfig::default() }
+    RegistryConfig { plain_http: vec![address.to_string()], ..with_other_ca() }
+}
+
+/// Trusts a CA that has signed nothing, so that a client can be built on a machine without any.
+fn with_other_ca() -> RegistryConfig {
+    let other = rcgen::generate_simple_self_signed(["other.example".to_owned()]).unwrap();
+    RegistryConfig { ca_pem: vec![other.cert.pem().into_bytes()], ..RegistryConfig::default() }
 }
 
 #[tokio::test]
@@ -297,7 +303,7 @@ async fn errors_say_which_credentials_were_tried_and_what_to_do() {
     assert!(!format!("{config:?}").contains("secret"));
 
     // The registry is not configured as insecure.
-    let refused = pull(&app, &RegistryConfig::default()).await.unwrap_err().to_string();
+    let refused = pull(&app, &with_other_ca()).await.unwrap_err().to_string();
     assert!(refused.contains(&format!("--insecure-registry {address}")), "{refused}");
     // The image does not exist.
     let absent = pull(&format!("{address}/team/none:1"), &config).await.unwrap_err();
@@ -448,11 +454,7 @@ impl DockerRegistry {
 
     /// Starts it with these lines below `http:` at the end of its configuration.
     async fn start_with(dir: &Path, extra: &str) -> Option<Self> {
-        let binary = Path::new("/usr/bin/docker-registry");
-        if !binary.exists() {
-            skip_or_fail("the package docker-registry is not installed");
-            return None;
-        }
+        let binary = pontoon_testing::find_program("docker-registry")?;
         let address = free_port().await;
         let root = dir.join("registry");
         let config = format!(
@@ -469,10 +471,13 @@ impl DockerRegistry {
             .spawn()
             .unwrap();
         let mut registry = Self { child, address };
-        while TcpStream::connect(address).await.is_err() {
-            assert!(registry.child.try_wait().unwrap().is_none(), "the registry did not start");
-            tokio::task::yield_now().await;
-        }
+        let listening = async {
+            while TcpStream::connect(address).await.is_err() {
+                assert!(registry.child.try_wait().unwrap().is_none(), "the registry did not start");
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), listening).await.expect("it listens");
         Some(registry)
     }
 
@@ -521,7 +526,7 @@ async fn plain_http_is_used_only_for_insecure_registries() {
     let layers = vec![tar_of(&[("d/", b""), ("d/gone", b"x")]), tar_of(&[("d/.wh.gone", b"")])];
     registry.push(&Sample::new(layers)).await;
     let reference = app(registry.address);
-    let unlisted = RegistryConfig::default();
+    let unlisted = with_other_ca();
     assert!(fixture.store.pull(&reference, &unlisted, Progress::none()).await.is_err());
     let listed = plain(registry.address);
     let image = fixture.store.pull(&reference, &listed, Progress::none()).await.unwrap();
@@ -550,7 +555,7 @@ async fn tls_registries_need_a_trusted_ca() {
     let tls = Some((certificate_path.as_path(), key_path.as_path()));
     let Some(registry) = DockerRegistry::start(dir, tls).await else { return };
     let reference = app(registry.address);
-    let untrusted = RegistryConfig::default();
+    let untrusted = with_other_ca();
     let refused = fixture.store.pull(&reference, &untrusted, Progress::none()).await.unwrap_err();
     assert!(refused.to_string().contains("certificate"), "{refused}");
     let trusting = RegistryConfig { ca_pem: vec![certificate.into_bytes()], ..untrusted };

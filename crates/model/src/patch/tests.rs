@@ -75,17 +75,35 @@ fn the_size_of_copies_is_limited() {
 }
 
 #[test]
-fn long_lists_are_merged_quickly() {
+fn the_work_of_a_merge_is_proportional_to_the_length_of_a_list() {
+    let short_lists: u64 = (0..60).map(|_| ticks_to_merge(500)).sum();
+    let long_list = ticks_to_merge(30_000);
+    // Comparing each item with all others would be 60 times the work.
+    assert!(long_list < 10 * (short_lists + 2), "{long_list} ticks, and {short_lists} in parts");
+}
+
+/// Deletes half of a list, keeps the other half, and adds as many items. Returns the work.
+fn ticks_to_merge(length: u32) -> u64 {
     let names = |range: std::ops::Range<u32>| range.map(|number| format!("v{number}"));
     let items = |range| names(range).map(|name| json!({"name": name})).collect::<Vec<_>>();
-    let mut object = json!({"spec": {"containers": items(0..30_000)}});
-    let deletions = names(0..15_000).map(|name| json!({"$patch": "delete", "name": name}));
-    let patched: Vec<Value> = deletions.chain(items(15_000..45_000)).collect();
+    let half = length / 2;
+    let mut object = json!({"spec": {"containers": items(0..length)}});
+    let deletions = names(0..half).map(|name| json!({"$patch": "delete", "name": name}));
+    let patched: Vec<Value> = deletions.chain(items(half..length + half)).collect();
     let patch = json!({"spec": {"containers": patched}});
-    let started = std::time::Instant::now();
+    let before = user_ticks();
     super::strategic(resource::PODS, &mut object, &patch).unwrap();
-    assert!(started.elapsed().as_secs() < 5, "it took {:?}", started.elapsed());
-    assert_eq!(object["spec"]["containers"], json!(items(15_000..45_000)));
+    let ticks = user_ticks() - before;
+    assert_eq!(object["spec"]["containers"], json!(items(half..length + half)));
+    ticks
+}
+
+/// The clock ticks in which this thread has computed. Waiting for a busy processor does not count.
+fn user_ticks() -> u64 {
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+    // `utime` is the twelfth field after the thread's name.
+    let (_, fields) = stat.rsplit_once(") ").unwrap();
+    fields.split(' ').nth(11).unwrap().parse().unwrap()
 }
 
 /// Up to five distinct names in any order.

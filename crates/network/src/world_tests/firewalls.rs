@@ -3,11 +3,11 @@
 //! automatically.
 
 use crate::world::{
-    EchoServer, NetworkWorld, PORT, WorldNode, WorldPod, exchange, request, shell,
+    EchoServer, NetworkWorld, PORT, WorldNode, WorldPod, exchange, is_root_with, request, shell,
     shell_with_input, table, udp_socket,
 };
 use crate::{BlockedTraffic, DockerUser, Firewall, RequiredTraffic};
-use pontoon_testing::is_root;
+use pontoon_testing::find_program;
 use std::net::SocketAddrV4;
 use std::process::Command;
 
@@ -29,11 +29,7 @@ struct FirewalledHost {
 impl FirewalledHost {
     /// `None` if this machine lacks root or the program.
     async fn new(program: &str) -> Option<Self> {
-        if !is_root() {
-            return None;
-        }
-        if Command::new(program).arg("--version").output().is_err() {
-            pontoon_testing::skip_or_fail(&format!("{program} is missing"));
+        if !is_root_with(&[program]) {
             return None;
         }
         let world = NetworkWorld::new(2).await;
@@ -209,8 +205,8 @@ async fn the_reported_nft_commands_allow_pods_traffic() {
 async fn the_reported_iptables_legacy_commands_allow_pods_traffic() {
     let Some(host) = FirewalledHost::new("iptables-legacy").await else { return };
     let netns = &host.node().netns;
-    let set_policy =
-        || Command::new("iptables-legacy").args(["-P", "FORWARD", "DROP"]).output().unwrap();
+    let program = find_program("iptables-legacy").unwrap();
+    let set_policy = || Command::new(&program).args(["-P", "FORWARD", "DROP"]).output().unwrap();
     if !netns.run(set_policy).unwrap().status.success() {
         pontoon_testing::skip_or_fail("this kernel has no iptables-legacy");
         return;

@@ -3,8 +3,8 @@
 use super::frames::{Datagram, vxlan};
 use crate::world::{
     EchoServer, IP_FORWARD, NetworkWorld, OUTSIDE, PORT, TABLE, WorldNode, WorldPod,
-    default_forwarding, exchange, open_connection, request, server_name, service, shell, table,
-    udp_socket,
+    default_forwarding, exchange, is_root_with, open_connection, request, server_name, service,
+    shell, table, udp_socket,
 };
 use crate::{
     Bridge, ForwardingSettings, HostForwarding, HostPortForward, MachineLink, Netns, Network,
@@ -92,7 +92,7 @@ async fn add_pod_with_ports(world: &NetworkWorld) -> WorldPod {
 
 #[tokio::test]
 async fn other_hosts_reach_pods_only_by_node_ports_and_host_ports() {
-    if !is_root() {
+    if !is_root_with(&["ip", "nft"]) {
         return;
     }
     let world = NetworkWorld::new(2).await;
@@ -130,7 +130,7 @@ async fn other_hosts_reach_pods_only_by_node_ports_and_host_ports() {
 
 #[tokio::test]
 async fn pods_cannot_reach_the_metadata_service_unless_allowed() {
-    if !is_root() {
+    if !is_root_with(&["ip"]) {
         return;
     }
     let world = NetworkWorld::new(1).await;
@@ -193,7 +193,7 @@ async fn machine(node: &WorldNode, [network, number]: [u8; 2]) -> Netns {
 
 #[tokio::test]
 async fn a_node_connects_the_hosts_networks_only_if_the_host_is_a_router() {
-    if !is_root() {
+    if !is_root_with(&["ip"]) {
         return;
     }
     let world = NetworkWorld::new(1).await;
@@ -296,7 +296,7 @@ async fn forwarding_that_the_host_has_enabled_itself_is_preserved() {
 /// The kernel copies a new default to links that have never had an address.
 #[tokio::test]
 async fn links_without_an_address_keep_their_own_forwarding() {
-    if !is_root() {
+    if !is_root_with(&["ip"]) {
         return;
     }
     let netns = Netns::create().unwrap();

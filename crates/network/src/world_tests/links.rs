@@ -1,7 +1,10 @@
 //! The overlay, attachments of pods, the default address, partitions, masquerading of machines, and
 //! cleanup. `pod1-2` is the pod with the address 10.244.1.2, on the first node.
 
-use crate::world::{EchoServer, NetworkWorld, OUTSIDE, exchange, request, server_name, udp_socket};
+use crate::world::{
+    EchoServer, NetworkWorld, OUTSIDE, exchange, is_root_with, request, server_name, shell,
+    udp_socket,
+};
 use crate::{Bridge, LinkKind, Masquerade, Netns, Network, OverlayPeer, Partitions, Vxlan};
 use pontoon_testing::is_root;
 use std::collections::BTreeSet;
@@ -231,7 +234,7 @@ async fn machines_reach_other_networks_by_masquerade() {
 
 #[tokio::test]
 async fn packets_between_machines_are_not_masqueraded() {
-    if !is_root() {
+    if !is_root_with(&["ip"]) {
         return;
     }
     // Here the switch is the host. New namespaces have `br_netfilter` enabled if the kernel has it.
@@ -240,8 +243,8 @@ async fn packets_between_machines_are_not_masqueraded() {
     world.switch.run(masquerade).unwrap().ensure().await.unwrap();
     let _server = EchoServer::start(&world.outside, "outside");
     let machine = &world.nodes[0].netns;
-    crate::world::shell(&world.outside, "ip address add 198.18.0.1/32 dev eth0");
-    crate::world::shell(machine, &format!("ip route add 198.18.0.1 via {OUTSIDE}"));
+    shell(&world.outside, "ip address add 198.18.0.1/32 dev eth0");
+    shell(machine, &format!("ip route add 198.18.0.1 via {OUTSIDE}"));
     let to = SocketAddrV4::new([198, 18, 0, 1].into(), crate::world::PORT);
     assert_eq!(request(machine, to).unwrap(), "outside 172.30.0.1");
 }

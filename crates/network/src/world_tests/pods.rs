@@ -6,7 +6,7 @@ use super::return_paths::{NODE_PORT, published, set_return_paths};
 use crate::segments::{PodGuard, PodGuardRules};
 use crate::world::{
     EchoServer, NetworkWorld, OUTSIDE, PORT, TABLE, WorldNode, WorldPod, cluster_cidr, exchange,
-    request, server_name, service, shell, table, udp_socket,
+    is_root_with, request, server_name, service, shell, table, udp_socket,
 };
 use crate::{HostPortForward, Netns, TransportProtocol, VirtualService, mac};
 use pontoon_testing::is_root;
@@ -40,7 +40,7 @@ fn check_refused(from: &Netns, to: SocketAddrV4) {
 
 #[tokio::test]
 async fn isolated_pods_accept_nodes_and_published_ports_but_no_pods() {
-    if !is_root() {
+    if !is_root_with(&["nft"]) {
         return;
     }
     let world = NetworkWorld::new(2).await;

@@ -3,10 +3,10 @@
 
 use super::frames::{ArpRequest, Datagram, keep_order, link_local, send, tagged};
 use crate::world::{
-    NetworkWorld, WorldNode, WorldPod, exchange, request, server_name, shell, udp_socket,
+    NetworkWorld, WorldNode, WorldPod, exchange, is_root_with, request, server_name, shell,
+    udp_socket,
 };
 use crate::{Bridge, mac};
-use pontoon_testing::is_root;
 use std::net::{SocketAddrV4, UdpSocket};
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ fn check_received(
 
 #[tokio::test]
 async fn ip_packets_from_spoofed_addresses_are_dropped() {
-    if !is_root() {
+    if !is_root_with(&["nft"]) {
         return;
     }
     keep_order();
@@ -110,7 +110,7 @@ async fn ip_packets_from_spoofed_addresses_are_dropped() {
 
 #[tokio::test]
 async fn arp_packets_with_spoofed_addresses_are_dropped() {
-    if !is_root() {
+    if !is_root_with(&["ip"]) {
         return;
     }
     keep_order();
@@ -152,7 +152,7 @@ async fn arp_packets_with_spoofed_addresses_are_dropped() {
 /// A bridge learns MACs from link-local frames before any filter sees them. So that is disabled.
 #[tokio::test]
 async fn bridges_learn_no_macs_from_link_local_frames() {
-    if !is_root() {
+    if !is_root_with(&["bridge", "ip"]) {
         return;
     }
     keep_order();

@@ -2,11 +2,10 @@
 //! connections survive.
 
 use crate::world::{
-    EchoServer, NetworkWorld, OUTSIDE, PORT, TABLE, exchange, open_connection, request, request_on,
-    server_name, service, shell, shell_with_input, table, udp_socket,
+    EchoServer, NetworkWorld, OUTSIDE, PORT, TABLE, exchange, is_root_with, open_connection,
+    request, request_on, server_name, service, shell, shell_with_input, table, udp_socket,
 };
 use crate::{Bridge, FirewallWatch, NetworkWatch};
-use pontoon_testing::is_root;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +20,7 @@ async fn wait_for_change(watch: &NetworkWatch) {
 
 #[tokio::test]
 async fn a_flushed_ruleset_is_restored_and_connections_survive() {
-    if !is_root() {
+    if !is_root_with(&["nft"]) {
         return;
     }
     let world = NetworkWorld::new(2).await;
@@ -58,7 +57,7 @@ async fn a_flushed_ruleset_is_restored_and_connections_survive() {
 
 #[tokio::test]
 async fn udp_clients_that_sent_while_the_table_was_missing_are_served_again() {
-    if !is_root() {
+    if !is_root_with(&["nft"]) {
         return;
     }
     let world = NetworkWorld::new(1).await;
@@ -82,7 +81,7 @@ async fn udp_clients_that_sent_while_the_table_was_missing_are_served_again() {
 
 #[tokio::test]
 async fn conntrack_entries_of_a_removed_service_are_deleted_even_if_the_update_fails() {
-    if !is_root() {
+    if !is_root_with(&["nft"]) {
         return;
     }
     let world = NetworkWorld::new(1).await;
@@ -101,7 +100,7 @@ async fn conntrack_entries_of_a_removed_service_are_deleted_even_if_the_update_f
 
 #[tokio::test]
 async fn pods_are_attached_to_a_recreated_bridge() {
-    if !is_root() {
+    if !is_root_with(&["ip"]) {
         return;
     }
     let world = NetworkWorld::new(1).await;
@@ -127,7 +126,7 @@ async fn pods_are_attached_to_a_recreated_bridge() {
 
 #[tokio::test]
 async fn changes_of_other_programs_objects_are_ignored() {
-    if !is_root() {
+    if !is_root_with(&["ip", "nft"]) {
         return;
     }
     let world = NetworkWorld::new(2).await;

@@ -1,8 +1,8 @@
 //! Return paths: pods see the addresses of clients that connect by another node.
 
 use crate::world::{
-    NetworkWorld, OUTSIDE, TABLE, WorldNode, WorldPod, exchange, request, service, shell, table,
-    udp_socket,
+    NetworkWorld, OUTSIDE, TABLE, WorldNode, WorldPod, exchange, is_root_with, request, service,
+    shell, table, udp_socket,
 };
 use crate::{NetworkWatch, OverlayPeer, TransportProtocol, VirtualService};
 use pontoon_testing::is_root;
@@ -56,7 +56,7 @@ async fn a_pod_sees_the_clients_address_whichever_node_it_connects_to() {
 
 #[tokio::test]
 async fn return_paths_are_restored_and_removed() {
-    if !is_root() {
+    if !is_root_with(&["ip", "nft"]) {
         return;
     }
     let world = NetworkWorld::new(2).await;

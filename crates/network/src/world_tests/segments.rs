@@ -5,8 +5,8 @@ use super::frames::{Datagram, keep_order, send_by, vxlan};
 use super::return_paths::{NODE_PORT, published, set_return_paths};
 use crate::segments::{SegmentPort, SegmentSpec, Segments};
 use crate::world::{
-    NetworkWorld, OUTSIDE, PORT, WorldNode, WorldPod, exchange, key, open_connection, request,
-    request_on, server_name, service, shell, table, udp_socket,
+    NetworkWorld, OUTSIDE, PORT, WorldNode, WorldPod, exchange, is_root_with, key, open_connection,
+    request, request_on, server_name, service, shell, table, udp_socket,
 };
 use crate::{Netns, ServiceTable, VirtualService, mac};
 use ipnet::Ipv4Net;
@@ -121,7 +121,7 @@ fn services(subnet: &str, service: VirtualService) -> Arc<ServiceTable> {
 
 #[tokio::test]
 async fn members_on_two_nodes_connect_directly_and_by_a_virtual_ip() {
-    if !is_root() {
+    if !is_root_with(&["ip"]) {
         return;
     }
     let world = NetworkWorld::new(2).await;
@@ -188,7 +188,7 @@ async fn a_virtual_ip_for_all_ports_leads_to_the_port_that_was_asked_for() {
 
 #[tokio::test]
 async fn connections_by_a_virtual_ip_to_a_member_that_has_left_are_reset() {
-    if !is_root() {
+    if !is_root_with(&["ip"]) {
         return;
     }
     let world = NetworkWorld::new(2).await;
@@ -262,7 +262,7 @@ async fn networks_with_the_same_subnet_are_isolated() {
 
 #[tokio::test]
 async fn segments_are_found_and_repaired_after_a_restart() {
-    if !is_root() {
+    if !is_root_with(&["ip", "nft"]) {
         return;
     }
     let world = NetworkWorld::new(2).await;
@@ -324,7 +324,7 @@ async fn segments_are_found_and_repaired_after_a_restart() {
 
 #[tokio::test]
 async fn pods_are_moved_and_segments_removed() {
-    if !is_root() {
+    if !is_root_with(&["ip", "nft"]) {
         return;
     }
     let world = NetworkWorld::new(1).await;
@@ -403,7 +403,7 @@ fn received_texts(listener: &UdpSocket) -> Vec<String> {
 
 #[tokio::test]
 async fn members_send_only_from_their_own_addresses() {
-    if !is_root() {
+    if !is_root_with(&["nft"]) {
         return;
     }
     keep_order();

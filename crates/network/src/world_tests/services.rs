@@ -3,8 +3,8 @@
 //! 10.244.1.2, on the first node.
 
 use crate::world::{
-    EchoServer, NetworkWorld, OUTSIDE, PORT, WorldPod, exchange, open_connection, request,
-    request_on, server_name, service, shell, table, udp_socket,
+    EchoServer, NetworkWorld, OUTSIDE, PORT, WorldPod, exchange, is_root_with, open_connection,
+    request, request_on, server_name, service, shell, table, udp_socket,
 };
 use crate::{HostPortForward, Netns, TransportProtocol};
 use pontoon_testing::is_root;
@@ -100,7 +100,7 @@ async fn a_pod_can_connect_to_itself_by_its_service_and_host_port() {
 
 #[tokio::test]
 async fn host_ports_lead_to_their_pod_and_preserve_the_client_address() {
-    if !is_root() {
+    if !is_root_with(&["ip"]) {
         return;
     }
     let world = NetworkWorld::new(1).await;
@@ -358,8 +358,11 @@ async fn a_host_port_at_127_0_0_1_is_reachable_only_from_the_node() {
         server_name(request(&node.netns, SocketAddrV4::new(Ipv4Addr::LOCALHOST, 8000))),
         pod.name
     );
+    let _server = EchoServer::start(&node.netns, "node");
     for from in [&node.netns, &world.outside] {
-        assert!(request(from, SocketAddrV4::new(node.underlay, 8000)).is_err());
+        assert_eq!(server_name(request(from, SocketAddrV4::new(node.underlay, PORT))), "node");
+        let refused = request(from, SocketAddrV4::new(node.underlay, 8000)).unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
     }
 }
 
@@ -424,7 +427,7 @@ async fn node_ports_and_host_ports_work_at_127_0_0_1() {
 
 #[tokio::test]
 async fn pods_cannot_reach_the_nodes_loopback_address() {
-    if !is_root() {
+    if !is_root_with(&["ip"]) {
         return;
     }
     let world = NetworkWorld::new(1).await;
@@ -446,6 +449,10 @@ async fn pods_cannot_reach_the_nodes_loopback_address() {
     let mut received = [0; 16];
     let length = socket.recv(&mut received).unwrap();
     assert_eq!(&received[..length], b"own");
+    assert!(node.service_rules.remove().await.unwrap());
+    udp_socket(&pod.netns, at).send(b"stranger").unwrap();
+    let length = socket.recv(&mut received).unwrap();
+    assert_eq!(&received[..length], b"stranger", "without the table");
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 use crate::world::{NetworkWorld, TABLE, key, request, server_name, service, table};
 use crate::{HostPortForward, Netns, ServiceRules, ServiceTable, TransportProtocol};
 use pontoon_testing::is_root;
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::process::Command;
 use std::sync::Arc;
@@ -13,17 +14,10 @@ const VIP: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(10, 96, 0, 10), 80);
 
 /// Runs `nft`, if it is installed.
 fn nft(netns: &Netns, arguments: &[&str]) -> Option<String> {
-    let run = || Command::new("nft").args(arguments).output();
-    match netns.run(run).unwrap() {
-        Ok(output) => {
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-            Some(String::from_utf8_lossy(&output.stdout).into_owned())
-        }
-        Err(error) => {
-            pontoon_testing::skip_or_fail(&format!("nft is not installed: {error}"));
-            None
-        }
-    }
+    let program = pontoon_testing::find_program("nft")?;
+    let output = netns.run(|| Command::new(&program).args(arguments).output()).unwrap().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 #[tokio::test]
@@ -39,12 +33,14 @@ async fn a_restarted_daemon_replaces_the_table() {
         ("removed", service([10, 96, 0, 99], &[&old])),
     ]);
     node.service_rules.sync(Arc::new(stale)).await.unwrap();
+    let removed = SocketAddrV4::new(Ipv4Addr::new(10, 96, 0, 99), 80);
+    assert_eq!(server_name(request(&node.netns, removed)), old.name);
     // The daemon is killed here; the next one has no state.
     let tables = node.netns.run(|| ServiceRules::new(TABLE).unwrap()).unwrap();
     let desired = Arc::new(table([("hello", service(VIP.ip().octets(), &[&new]))]));
     tables.sync(Arc::clone(&desired)).await.unwrap();
     assert_eq!(server_name(request(&node.netns, VIP)), new.name);
-    assert!(request(&node.netns, SocketAddrV4::new(Ipv4Addr::new(10, 96, 0, 99), 80)).is_err());
+    assert_eq!(request(&node.netns, removed).unwrap_err().kind(), ErrorKind::ConnectionRefused);
     assert_eq!(tables.sync(desired).await.unwrap().changes, 0);
 }
 
@@ -59,6 +55,7 @@ async fn a_table_that_another_program_removed_or_replaced_is_restored() {
     let desired = Arc::new(table([("hello", service(VIP.ip().octets(), &[&one]))]));
     node.service_rules.sync(Arc::clone(&desired)).await.unwrap();
     let other_program = node.netns.run(|| ServiceRules::new(TABLE).unwrap()).unwrap();
+    assert_eq!(server_name(request(&node.netns, VIP)), one.name);
     assert!(other_program.remove().await.unwrap());
     assert!(request(&node.netns, VIP).is_err());
     node.service_rules.sync(Arc::clone(&desired)).await.unwrap();

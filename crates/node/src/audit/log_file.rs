@@ -268,7 +268,9 @@ mod tests {
         // Nothing can be written to a directory.
         fs::create_dir(dir.path().join("audit.log")).unwrap();
         let (log, path) = log(dir.path(), 1 << 20);
+        let deadline = std::time::Instant::now() + Duration::from_secs(60);
         while log.problem().is_none() {
+            assert!(std::time::Instant::now() < deadline, "the problem is not reported");
             std::thread::sleep(Duration::from_millis(1));
         }
         assert!(log.problem().unwrap().contains("audit.log"));

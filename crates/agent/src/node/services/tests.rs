@@ -4,7 +4,7 @@ use super::*;
 use crate::node::firewall::FirewallKeeper;
 use crate::node::networks::tests::FakeKernel;
 use pontoon_network::{Netns, Network};
-use pontoon_testing::is_root;
+use pontoon_testing::{find_program, is_root};
 use serde_json::json;
 use std::process::Command;
 
@@ -60,9 +60,15 @@ fn connections_are_reset_to_other_nodes_that_are_lost() {
 /// A condition that does not become true within this time fails the test.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Whether the test runs as root and has its programs. If not, it is reported as skipped.
+fn can_run() -> bool {
+    is_root() && ["ip", "nft"].iter().all(|program| find_program(program).is_some())
+}
+
 /// Runs a shell command and returns its output.
 fn run(line: &str) -> String {
-    let output = Command::new("sh").args(["-c", line]).output().unwrap();
+    let script = format!("PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin\n{line}");
+    let output = Command::new("sh").args(["-c", &script]).output().unwrap();
     assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -162,18 +168,20 @@ impl HostFixture {
 
 #[test]
 fn devices_addresses_routes_and_tables_are_restored_after_removal() {
-    if !is_root() {
+    if !can_run() {
         return;
     }
     with_node(async |host| {
         let expected_routes = ["10.244.1.0/24", "10.244.2.0/24", "10.96.0.0/16"];
         // Wait until the node has set up everything.
+        let deadline = Instant::now() + TIMEOUT;
         let complete_state = loop {
             let state = host.kernel_state().await;
             let has_route = |route: &&str| state.routes.iter().any(|found| found == *route);
             if state.has_service_table && expected_routes.iter().all(has_route) {
                 break state;
             }
+            assert!(Instant::now() < deadline, "incomplete: {state:?}");
             tokio::task::yield_now().await;
         };
         for line in [
@@ -202,7 +210,7 @@ fn devices_addresses_routes_and_tables_are_restored_after_removal() {
 
 #[test]
 fn the_anti_spoofing_filter_has_a_pods_port_until_it_is_detached() {
-    if !is_root() {
+    if !can_run() {
         return;
     }
     with_node(async |host| {
@@ -242,7 +250,7 @@ fn the_anti_spoofing_filter_has_a_pods_port_until_it_is_detached() {
 
 #[test]
 fn a_firewall_that_drops_pods_packets_is_a_problem_until_it_is_opened() {
-    if !is_root() {
+    if !can_run() {
         return;
     }
     with_node(async |host| {

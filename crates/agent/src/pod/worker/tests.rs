@@ -556,7 +556,10 @@ async fn an_evicted_pod_fails_with_a_reason_and_without_volumes() {
     assert!(!fixture.calls().contains(&"kill a.0 15".to_owned()), "it gets no grace period");
     assert!(fixture.events().contains(&"Evicted".to_owned()));
     assert!(!handle.is_finished(), "the pod's object still exists");
+    // Paused time does not advance while this task yields.
+    let deadline = std::time::Instant::now() + Duration::from_secs(60);
     while volume.exists() {
+        assert!(std::time::Instant::now() < deadline, "the volume is not removed");
         tokio::task::yield_now().await;
     }
 }

@@ -243,8 +243,11 @@ mod tests {
         let pid: i32 = fs::read_to_string(file).unwrap().trim().parse().unwrap();
         let stat = format!("/proc/{pid}/stat");
         // Waits until that process has ended. It may remain as a zombie.
-        while fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let ended = async {
+            while fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), ended).await.expect("the process ends");
     }
 }

@@ -71,7 +71,10 @@ mod tests {
     fn incompatible_versions_are_refused_with_advice() {
         let root = tempfile::tempdir().unwrap();
         let program = root.path().join("pontoon");
-        fs::write(&program, FIRST_RELEASE).unwrap();
+        // A child writes it. A command that another test starts would inherit a descriptor of this
+        // process, and a file cannot be executed while it is open for writing.
+        let write = ["-c", "printf %s \"$0\" > \"$1\"", FIRST_RELEASE];
+        assert!(Command::new("sh").args(write).arg(&program).status().unwrap().success());
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
         fs::create_dir_all(root.path().join("etc/default")).unwrap();
         let layout = Layout::new(root.path(), Path::new("/usr/local"));

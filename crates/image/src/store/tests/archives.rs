@@ -158,6 +158,7 @@ async fn attestations_are_saved_with_their_image() {
 
 #[tokio::test]
 async fn sparse_and_xz_compressed_archives_are_accepted() {
+    let Some(xz) = pontoon_testing::find_program("xz") else { return };
     let Some(fixture) = fixture() else { return };
     let root = fixture.temp.path().join("root");
     fs::create_dir_all(&root).unwrap();
@@ -186,7 +187,7 @@ async fn sparse_and_xz_compressed_archives_are_accepted() {
     assert!(matches!(refused, Err(ImageError::TooLarge { .. })), "{refused:?}");
     let mut packed = fixture.temp.path().join("image.tar");
     fs::write(&packed, Sample::small("x").docker_archive("web:1")).unwrap();
-    assert!(Command::new("xz").arg(&packed).status().unwrap().success());
+    assert!(Command::new(xz).arg(&packed).status().unwrap().success());
     packed.as_mut_os_string().push(".xz");
     assert_eq!(fixture.load(fs::read(&packed).unwrap()).await.unwrap(), [name("web:1")]);
 }

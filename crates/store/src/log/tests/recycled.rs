@@ -10,6 +10,7 @@ use super::{MEMBER, append, copy_store, read_all, record, segments, tuning_with,
 use crate::error::OpenError;
 use crate::log::segment::SEGMENT_HEADER;
 use crate::log::{LogRecord, Position, RaftLog};
+use crate::testing::wait_until;
 
 const SEGMENT: u64 = 4096;
 /// The offset of the first record in a segment.
@@ -43,9 +44,7 @@ fn recycled_log() -> RecycledLog {
     let inodes_before = inodes(dir.path());
     // Purge the first segment, and wait until it is zeroed.
     wait_for(log.purge(Position { term: 1, index: 0 }, u64::MAX));
-    while log.recycled_ready() == 0 {
-        std::thread::yield_now();
-    }
+    wait_until("a segment is zeroed", || (log.recycled_ready() > 0).then_some(()));
     let start = log.size().bytes;
     let groups = [
         vec![record(3, 1, 40)],
@@ -173,9 +172,7 @@ fn the_recycle_pool_is_limited_and_cleared_when_the_disk_is_full() {
         wait_for(log.purge(Position { term: 1, index }, u64::MAX));
         assert!(files_in_pool() <= 2, "`tuning_with` allows two");
     }
-    while log.recycled_ready() == 0 {
-        std::thread::yield_now();
-    }
+    wait_until("a segment is zeroed", || (log.recycled_ready() > 0).then_some(()));
     log.shared().faults.leave_space(10);
     let (sender, receiver) = std::sync::mpsc::channel();
     log.append(vec![record(20, 1, 100)], Box::new(move |result| sender.send(result).unwrap()));

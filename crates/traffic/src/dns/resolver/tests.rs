@@ -293,7 +293,12 @@ async fn names_in_the_clients_networks_come_first() {
     // The order of several addresses differs between queries.
     let first = async || ask_udp(server.address, "peers.").await.answers[0].data.to_string();
     let before = first().await;
-    while first().await == before {}
+    for _ in 0..100 {
+        if first().await != before {
+            return;
+        }
+    }
+    panic!("{before} is always the first address");
 }
 
 #[tokio::test]

@@ -212,8 +212,13 @@ async fn interfaces_keep_their_names_under_a_restarted_daemon() {
     drop(handle);
     let before = fixture.calls().len();
     let _handle = fixture.restart_daemon("u-1", &pod_in(&[2]));
-    while fixture.calls().len() < before + 2 {
-        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-    }
+    let called = async {
+        while fixture.calls().len() < before + 2 {
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(3600), called)
+        .await
+        .expect("the pod is adopted");
     assert_eq!(fixture.calls()[before..], ["join u-1", "connect u-1 net-2:eth2"]);
 }

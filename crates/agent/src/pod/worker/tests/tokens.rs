@@ -40,9 +40,14 @@ fn current_token(fixture: &WorkerFixture) -> String {
 
 /// Waits until the volume has this token.
 async fn until_token(fixture: &WorkerFixture, expected: &str) {
-    while current_token(fixture) != expected {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
+    let written = async {
+        while current_token(fixture) != expected {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(24 * 3600), written)
+        .await
+        .expect("the volume gets the token");
 }
 
 #[tokio::test(start_paused = true)]
