@@ -49,7 +49,7 @@ pub(crate) fn object_name(name: &str) -> String {
         derived.insert(0, 'd');
     }
     derived.truncate(NAME_MAX - HASH_DIGITS - 1);
-    let hash = format!("{:x}", Sha256::digest(name.as_bytes()));
+    let hash = crate::id::hex(&Sha256::digest(name.as_bytes()));
     format!("{}-{}", derived.trim_end_matches('-'), &hash[..HASH_DIGITS])
 }
 
