@@ -1,8 +1,10 @@
 //! File operations that several crates need: removing directory trees that containers or images
-//! have filled, and durable atomic writes.
+//! have filled, durable atomic writes, and locks.
 
+mod lock;
 mod remove;
 mod write;
 
+pub use lock::LockedFile;
 pub use remove::remove_tree;
 pub use write::write_private;

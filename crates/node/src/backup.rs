@@ -25,7 +25,7 @@ use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_config::{
     DaemonConfig, etcd_client_in, images_in, lock_in, membership_in, secrets_keys_in, store_in,
 };
-use pontoon_files::write_private;
+use pontoon_files::{LockedFile, write_private};
 use pontoon_model::resource;
 use pontoon_store::{
     DeleteRange, DetachedState, OpenError, Put, Range, SnapshotSummary, StoreMember, StoreReport,
@@ -250,7 +250,7 @@ fn unknown_file(dir: &Path) -> Result<Option<OsString>, RpcError> {
 ///
 /// # Errors
 /// When a daemon uses the directory, or the directory has a node's data or unknown files.
-fn lock_for_restore(dir: &Path) -> Result<File, RpcError> {
+fn lock_for_restore(dir: &Path) -> Result<LockedFile, RpcError> {
     let path = dir.display();
     if let Some(file) = unknown_file(dir)? {
         return Err(RpcError::conflict(format!(

@@ -4,7 +4,7 @@
 mod error;
 mod process_setup;
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use futures::FutureExt;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::tls::provider;
 use pontoon_config::DaemonConfig;
+use pontoon_files::LockedFile;
 use rustls::crypto::CryptoProvider;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
@@ -39,7 +40,7 @@ pub struct Daemon {
     /// Removed when this is dropped.
     _docker_symlink: Option<DockerSymlink>,
     /// The locks of its directories, held until this is dropped.
-    _locks: Vec<File>,
+    _locks: Vec<LockedFile>,
 }
 
 impl Daemon {

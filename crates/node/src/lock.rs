@@ -4,13 +4,13 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 
 use pontoon_config::lock_in;
+use pontoon_files::LockedFile;
 
 /// Locks the directory until the returned file is closed.
 ///
 /// # Errors
 /// When another process holds the lock, or the file cannot be created.
-pub(crate) fn lock(dir: &Path) -> Result<File, TryLockError> {
+pub(crate) fn lock(dir: &Path) -> Result<LockedFile, TryLockError> {
     let file = File::create(lock_in(dir)).map_err(TryLockError::Error)?;
-    file.try_lock()?;
-    Ok(file)
+    LockedFile::try_lock(file)
 }

@@ -71,6 +71,8 @@ impl Drop for NewFile {
         if !self.is_finished {
             fs::remove_file(&self.partial).ok();
         }
+        // Closing is not enough: a child process shares the lock between `fork` and `exec`.
+        self.file.unlock().ok();
     }
 }
 

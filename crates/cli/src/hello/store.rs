@@ -13,6 +13,7 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
+use pontoon_files::LockedFile;
 use serde_json::{Value, json};
 
 use super::{json_response, pod_name, serve};
@@ -55,8 +56,7 @@ async fn respond(
 struct ListStore {
     file: PathBuf,
     lists: BTreeMap<String, VecDeque<Value>>,
-    /// Unlocked when they are closed.
-    _locks: Vec<File>,
+    _locks: Vec<LockedFile>,
 }
 
 impl ListStore {
@@ -119,10 +119,10 @@ impl ListStore {
 }
 
 /// Locks a file. If another store has the lock, adds the name of this pod to `FILE.refused`.
-fn lock(path: &Path) -> anyhow::Result<File> {
+fn lock(path: &Path) -> anyhow::Result<LockedFile> {
     let file = File::create(path).with_context(|| format!("open {}", path.display()))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
+    match LockedFile::try_lock(file) {
+        Ok(locked) => Ok(locked),
         Err(TryLockError::WouldBlock) => {
             let refused = format!("{}.refused", path.display());
             let mut refused = File::options().create(true).append(true).open(refused)?;

@@ -16,7 +16,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use pontoon_files::remove_tree;
+use pontoon_files::{LockedFile, remove_tree};
 
 use crate::digest::Digest;
 use crate::error::{ImageError, Result};
@@ -26,7 +26,7 @@ pub(crate) struct ImageStoreFiles {
     dir: PathBuf,
     /// The number in the next temporary path.
     next: AtomicU64,
-    _lock: File,
+    _lock: LockedFile,
 }
 
 impl ImageStoreFiles {
@@ -42,11 +42,11 @@ impl ImageStoreFiles {
         }
         let path = dir.join("lock");
         let lock = File::create(&path).map_err(ImageError::io("create", &path))?;
-        match lock.try_lock() {
-            Ok(()) => {}
+        let lock = match LockedFile::try_lock(lock) {
+            Ok(lock) => lock,
             Err(fs::TryLockError::WouldBlock) => return Err(ImageError::Locked(dir)),
             Err(fs::TryLockError::Error(error)) => return Err(ImageError::io("lock", path)(error)),
-        }
+        };
         let files = Self { dir, next: AtomicU64::new(0), _lock: lock };
         files.empty_tmp()?;
         Ok(files)

@@ -1,11 +1,12 @@
 //! Process setup before the daemon starts: resource limits, OOM score, core dumps, exclusive locks
 //! on its directories, and the image store.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, TryLockError};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use pontoon_config::{DaemonConfig, lock_in};
+use pontoon_files::LockedFile;
 use pontoon_image::ImageStore;
 
 use super::DaemonStartError;
@@ -58,7 +59,7 @@ pub(super) fn open_images(config: &DaemonConfig) -> Result<Images, DaemonStartEr
 }
 
 /// Locks the directory until the returned file is closed.
-pub(super) fn lock_dir(dir: &Path) -> Result<File, DaemonStartError> {
+pub(super) fn lock_dir(dir: &Path) -> Result<LockedFile, DaemonStartError> {
     lock(dir).map_err(|error| match error {
         TryLockError::WouldBlock => DaemonStartError::InUse(dir.to_owned()),
         TryLockError::Error(source) => {

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{anyhow, bail};
 use clap::CommandFactory;
 use clap_complete::Shell;
+use pontoon_files::LockedFile;
 
 use super::disk::{copy_program, is_same, read, remove_dir, remove_file, replace};
 use super::settings::EnvironmentFile;
@@ -136,13 +137,11 @@ impl Layout {
     ///
     /// # Errors
     /// When another command holds the lock, or the directory of units cannot be opened.
-    pub(crate) fn lock(&self) -> anyhow::Result<File> {
+    pub(crate) fn lock(&self) -> anyhow::Result<LockedFile> {
         let dir = self.path(Path::new(LOCAL_UNITS));
         let lock = || {
             fs::create_dir_all(&dir)?;
-            let file = File::open(&dir)?;
-            file.try_lock()?;
-            Ok::<_, io::Error>(file)
+            Ok::<_, io::Error>(LockedFile::try_lock(File::open(&dir)?)?)
         };
         lock().map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => {
