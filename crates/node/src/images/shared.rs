@@ -297,6 +297,8 @@ impl Images {
             // The list has another image of this name, but no node has that image. After a restore,
             // the list may be outdated, and this node may have the last copy of the newer image.
             (Origin::Shared, Some(known)) if !self.is_available(&known.digest).await => Ok(()),
+            // The default registry has changed since the image was loaded. It may be the only copy.
+            (Origin::Shared, None) if is_listed_as_written(shared, image) => Ok(()),
             // The image was replaced or removed in the list.
             (Origin::Shared, _) => {
                 tracing::info!(image = %image.reference, digest = %image.digest, "deleting an image that was removed from the cluster or replaced");
@@ -438,6 +440,15 @@ async fn with_manifest(peer: &BlobPeer, digest: &Digest) -> Option<KnownManifest
     }
 }
 
+/// Whether the list has the image with the name that its user gave it, whichever registry that name
+/// stood for then.
+fn is_listed_as_written(shared: &SharedImages, image: &Image) -> bool {
+    shared
+        .images
+        .values()
+        .any(|known| known.reference == image.reference && image.is(&known.digest))
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -469,6 +480,24 @@ mod tests {
         assert_eq!(origins(), [Origin::Shared; 2], "the image was removed after the restore");
         keep_newer_images(&store, &shared, 90).await;
         assert_eq!(origins(), [Origin::Shared, Origin::Loaded], "the backup lacks the image");
+    }
+
+    #[tokio::test]
+    async fn an_image_that_was_loaded_with_another_default_registry_is_still_listed() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = ImageStore::open(dir.path()).unwrap();
+        let name: ImageReference = "note:1".parse().unwrap();
+        let tar = std::io::Cursor::new(vec![0; 1024]);
+        let image = store.import(tar, &name, ImportChanges::default(), Progress::none());
+        let image = image.await.unwrap();
+        let is_listed = |reference: &str, digest| {
+            let listed = SharedImage { reference: reference.parse().unwrap(), digest };
+            let images = [("former.example/note:1".parse().unwrap(), listed)].into();
+            is_listed_as_written(&SharedImages { revision: 1, restored: 0, images }, &image)
+        };
+        assert!(is_listed("note:1", image.digest));
+        assert!(!is_listed("note:1", digest(1)), "it was replaced");
+        assert!(!is_listed("former.example/note:1", image.digest), "that is another tag of it");
     }
 
     fn digest(image: u32) -> Digest {
