@@ -85,6 +85,13 @@ struct Subnet {
     address: Ipv4Net,
 }
 
+/// The cgroup of a new machine. Bridges are unique only in their network namespace, and cgroups on
+/// the whole host, so the name has the namespace's number.
+fn cgroup_parent(bridge: &str, name: &str) -> String {
+    let namespace = rustix::fs::stat("/proc/self/ns/net").map_or(0, |stat| stat.st_ino);
+    format!("{bridge}-{name}-{namespace:x}")
+}
+
 impl Machines {
     /// The machines below `dir`, which need not exist yet.
     ///
@@ -166,7 +173,7 @@ impl Machines {
             name: name.to_owned(),
             address,
             gateway,
-            cgroup_parent: format!("{}-{name}", subnet.bridge),
+            cgroup_parent: cgroup_parent(&subnet.bridge, name),
             bridge: subnet.bridge,
             args: args.to_vec(),
             size,
