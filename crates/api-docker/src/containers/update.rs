@@ -1,8 +1,10 @@
 //! `docker update` and `docker rename`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::{Response, StatusCode};
+use k8s_openapi::api::core::v1::Pod;
 use pontoon_model::docker::{ContainerSettings, annotation};
 use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_DOCKER_NAME, ANNOTATION_RESTART};
 use serde_json::{Value, json};
@@ -25,6 +27,12 @@ use crate::spec::change_resources;
 const RESOURCES: [&str; 7] =
     ["CpuPeriod", "CpuQuota", "CpuShares", "Memory", "MemoryReservation", "MemorySwap", "NanoCpus"];
 
+/// How long a request waits until the container has its new limits, and how often it looks.
+const RESIZE_TIMEOUT: Duration = Duration::from_secs(10);
+const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The warning if that takes longer.
+const RESIZE_PENDING: &str = "The new limits are not applied yet, and are tried again: the events of the container's pod say why";
+
 /// Changes the limits and the restart policy of a container, also while it runs.
 pub(super) async fn update(
     server: &DockerServer,
@@ -41,10 +49,12 @@ pub(super) async fn update(
         let message = format!("Cannot update container {}: {}", container.id, error.message);
         if error.status == StatusCode::CONFLICT { DockerError { message, ..error } } else { error }
     })?;
+    let mut warnings = None;
     if let Some(pod) = run.pod.as_ref().filter(|_| run.is_active()) {
         let pod = pod.identity();
         if host.resources != before.resources {
-            change_limits(server, &pod, &host.resources).await?;
+            let is_applied = change_limits(server, &pod, &host.resources).await?;
+            warnings = (!is_applied).then_some([RESIZE_PENDING]);
         }
         if host.restart_policy != before.restart_policy {
             let annotation =
@@ -54,7 +64,7 @@ pub(super) async fn update(
     }
     container.change(|record| record.request = Arc::new(request));
     record_event(server, &FoundContainer::Own(Arc::clone(container)), "update", &[]);
-    respond::json(&json!({"Warnings": null}))
+    respond::json(&json!({"Warnings": warnings}))
 }
 
 /// Applies the changes in a request to a host configuration, and checks the result.
@@ -113,13 +123,14 @@ fn check_conflicts(present: &HostConfig, wanted: &HostConfig) -> DockerResult<()
     conflict.map_or(Ok(()), |(_, why)| Err(DockerError::conflict(why)))
 }
 
-/// Changes the limits of a running container, in its pod.
+/// Changes the limits of a running container, in its pod. Returns whether it got them in time.
 async fn change_limits(
     server: &DockerServer,
     pod: &PodIdentity,
     resources: &ContainerResources,
-) -> DockerResult<()> {
-    let pods = server.host.agent().await?.pods();
+) -> DockerResult<bool> {
+    let agent = server.host.agent().await?;
+    let pods = agent.pods();
     let present = pods.iter().find(|other| other.metadata.uid.as_deref() == Some(pod.uid.as_str()));
     let present = present.and_then(|pod| pod.metadata.annotations.as_ref());
     let before: ContainerSettings = annotation(present, ANNOTATION_CONTAINER)
@@ -130,7 +141,24 @@ async fn change_limits(
         let annotation = (ANNOTATION_CONTAINER.to_owned(), Some(text(&settings)));
         server.host.annotate_pod(pod, vec![annotation]).await?;
     }
-    server.host.resize_pod(pod, resources).await.map(drop)
+    let wanted = server.host.resize_pod(pod, resources).await?;
+    // The agent shows the pod with its old limits until the container has the new ones.
+    let applied = async {
+        while agent.pod(&pod.uid).is_some_and(|present| !has_same_limits(&present, &wanted)) {
+            tokio::time::sleep(RESIZE_POLL_INTERVAL).await;
+        }
+    };
+    Ok(tokio::time::timeout(RESIZE_TIMEOUT, applied).await.is_ok())
+}
+
+fn has_same_limits(one: &Pod, other: &Pod) -> bool {
+    let limits = |pod: &Pod| {
+        let settings: Option<ContainerSettings> =
+            annotation(pod.metadata.annotations.as_ref(), ANNOTATION_CONTAINER);
+        let container = pod.spec.as_ref().and_then(|spec| spec.containers.first());
+        (settings, container.and_then(|container| container.resources.clone()))
+    };
+    limits(one) == limits(other)
 }
 
 pub(super) async fn rename(

@@ -131,10 +131,8 @@ fn states_change_and_outlive_the_daemon(world: &World) {
     assert_eq!(docker(world, "exec state sh -c 'exit 6'").code, Some(6));
     assert!(output(world, "top state").contains("sleep 600"));
     output(world, "update --memory 64m --memory-swap 96m --pids-limit 50 state");
-    wait_until("the running container has its first limits", || {
-        let usage = output(world, "stats --no-stream --format '{{.MemUsage}}' state");
-        usage.contains("/ 64MiB").then_some(())
-    });
+    let usage = output(world, "stats --no-stream --format '{{.MemUsage}}' state");
+    assert!(usage.contains("/ 64MiB"), "{usage}");
     // The container goes on while the daemon does not run, and is known afterwards.
     let id = output(world, "ps --quiet --no-trunc");
     world.kill_daemon("a");
