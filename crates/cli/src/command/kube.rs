@@ -175,7 +175,7 @@ pub(super) async fn evict_all(client: &DaemonClient, node: &str) -> anyhow::Resu
             .flatten()
             .filter(|pod| pod["metadata"]["ownerReferences"][0]["kind"] != "DaemonSet")
             .collect();
-        if remaining.is_empty() {
+        if remaining.is_empty() && !is_listed_with_pods(client, node).await? {
             return Ok(());
         }
         if remaining.len() < least {
@@ -199,6 +199,14 @@ pub(super) async fn evict_all(client: &DaemonClient, node: &str) -> anyhow::Resu
         let pause = if refusal.is_some() { REFUSED_INTERVAL } else { EVICTION_INTERVAL };
         tokio::time::sleep(pause).await;
     }
+}
+
+/// Whether `pontoon node ls` shows the node as cordoned but not drained. It counts pods in a cache,
+/// which is a moment behind the API.
+async fn is_listed_with_pods(client: &DaemonClient, node: &str) -> anyhow::Result<bool> {
+    let list = client.get("/pontoon/v1/nodes").await?;
+    let mut nodes = list["nodes"].as_array().into_iter().flatten();
+    Ok(nodes.any(|listed| listed["name"] == node && listed["availability"] == "Cordoned"))
 }
 
 /// Evicts a pod; one that was deleted meanwhile is not an error. Returns the reason if its

@@ -128,11 +128,11 @@ fn a_drain_waits_for_the_disruption_budget(Cluster { world, .. }: &Cluster) {
         world.api_request("a", "DELETE", &format!("{budgets}/all"), &json!(null)).unwrap();
     assert_eq!(code, 200, "{response}");
     drain.finish().expect_ok();
+    assert_eq!(node(world, "b").unwrap()["availability"], "Drained");
     wait_until("all pods run on a and c", || {
         let pods = world.ready_pods("a", "hello");
         (pods.len() == 5 && pods.iter().all(|(_, node)| node != "b")).then_some(())
     });
-    wait_until("b is drained", || (node(world, "b")?["availability"] == "Drained").then_some(()));
 }
 
 /// A drained node gets no pods until it is activated. Then it gets new pods, and also running ones,
