@@ -1,7 +1,8 @@
 //! The cluster's roles and bindings in memory, kept current by an informer. A change counts within
 //! milliseconds on every manager; no request reads the store for it.
 
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -9,7 +10,7 @@ use pontoon_model::resource::{
     CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES, Resource,
 };
 use pontoon_model::status::Status;
-use pontoon_objects::{Informer, InformerUpdate, ObjectChange, Objects};
+use pontoon_objects::{Informer, InformerUpdate, ListOptions, ObjectChange, Objects};
 use pontoon_rbac::RoleIndex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -18,9 +19,14 @@ const WATCHED: &[&Resource] = &[CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDI
 /// How long a request waits for the first list of roles, which needs a leader.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The resource versions of objects by resource, namespace and name.
+type Versions = HashMap<(&'static str, Option<String>, String), u64>;
+
 /// The roles and bindings.
 pub(crate) struct Roles {
     index: Arc<RwLock<RoleIndex>>,
+    /// What the index was made of.
+    versions: Arc<Mutex<Versions>>,
     /// Whether all of them have been listed once.
     synced: watch::Receiver<bool>,
 }
@@ -31,8 +37,24 @@ impl Roles {
         let index = Arc::new(RwLock::new(RoleIndex::default()));
         let (synced_sender, synced) = watch::channel(false);
         let informer = Informer::of(objects, WATCHED, shutdown);
-        tokio::spawn(follow(informer, Arc::clone(&index), synced_sender).boxed());
-        Roles { index, synced }
+        let versions = Arc::default();
+        let following = follow(informer, Arc::clone(&index), Arc::clone(&versions), synced_sender);
+        tokio::spawn(following.boxed());
+        Roles { index, versions, synced }
+    }
+
+    /// Whether the index has what a linearizable read finds.
+    pub(crate) async fn are_current(&self, objects: &Objects) -> Result<bool, Status> {
+        let mut stored = Versions::new();
+        for resource in WATCHED {
+            let list = objects.list(resource, None, &ListOptions::default()).await?;
+            stored.extend(list.items.iter().map(|object| {
+                let meta = &object.meta;
+                let key = (resource.plural, meta.namespace.clone(), meta.name.clone());
+                (key, meta.resource_version)
+            }));
+        }
+        Ok(*self.versions.lock().unwrap_or_else(PoisonError::into_inner) == stored)
     }
 
     /// Waits until the roles are known; 503 if that takes too long.
@@ -60,12 +82,22 @@ impl Roles {
 async fn follow(
     mut informer: Informer,
     index: Arc<RwLock<RoleIndex>>,
+    versions: Arc<Mutex<Versions>>,
     synced: watch::Sender<bool>,
 ) {
     while let Some(update) = informer.next().await {
         match update {
             InformerUpdate::Registry(_) => {}
-            InformerUpdate::Change(change) => apply(&index, &change),
+            InformerUpdate::Change(change) => {
+                apply(&index, &change);
+                let ObjectChange { resource, namespace, name, object, .. } = change;
+                let key = (resource.plural, namespace, name);
+                let mut versions = versions.lock().unwrap_or_else(PoisonError::into_inner);
+                match object {
+                    Some(object) => versions.insert(key, object.meta.resource_version),
+                    None => versions.remove(&key),
+                };
+            }
             InformerUpdate::Synced => {
                 synced.send_replace(true);
             }

@@ -94,6 +94,14 @@ impl ApiServer {
         self
     }
 
+    /// Whether requests are authorized by the roles and bindings that the store has now.
+    ///
+    /// # Errors
+    /// When they cannot be listed.
+    pub async fn has_current_roles(&self) -> Result<bool, Status> {
+        self.shared.roles.are_current(&self.shared.objects).await
+    }
+
     /// Issues a token for a volume of a pod. `node` is the node that asks: it gets only those of
     /// its own pods.
     pub fn pod_token(

@@ -20,7 +20,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 use pontoon_api_kube::Identity;
 use pontoon_cluster::listen;
-use pontoon_cluster::rpc::{Body, RpcError, json};
+use pontoon_cluster::rpc::{Body, RpcError, json, read_json};
 use pontoon_http::{UrlQuery, percent};
 use serde_json::Value;
 use tokio::net::UnixListener;
@@ -65,7 +65,12 @@ async fn handle_audited(
         Some(path) => {
             let path = path.to_owned();
             let (parts, body) = request.into_parts();
-            route(&lifecycle, &path, &parts, body).await
+            match route(&lifecycle, &path, &parts, body).await {
+                Ok(response) if changes_access(&parts.method, &path) => {
+                    when_enforced(&lifecycle, response).await
+                }
+                response => response,
+            }
         }
         // The Kubernetes API.
         None => match lifecycle.with_member(async |member| Ok(member.manager()?.clone())).await {
@@ -74,6 +79,30 @@ async fn handle_audited(
         },
     };
     response.unwrap_or_else(RpcError::into_response)
+}
+
+/// Whether a request changes who has access to the cluster. `path` is the part after [`PREFIX`].
+fn changes_access(method: &Method, path: &str) -> bool {
+    let subject = path.split('/').next().unwrap_or_default();
+    method != Method::GET && ["acl", "authority", "certificates", "users"].contains(&subject)
+}
+
+/// Holds back the response to such a request until the managers enforce the change. Adds a warning
+/// if some do not confirm that.
+async fn when_enforced(
+    lifecycle: &Arc<Lifecycle>,
+    response: Response<Body>,
+) -> Result<Response<Body>, RpcError> {
+    let member = lifecycle.member().await.filter(|_| response.status().is_success());
+    let Some(member) = member else { return Ok(response) };
+    let Some(warning) = member.wait_until_access_is_enforced().await else { return Ok(response) };
+    let mut result: serde_json::Map<String, Value> = read_json(response.into_body()).await?;
+    let warning = match result.get("warning").and_then(Value::as_str) {
+        Some(earlier) => format!("{earlier}; {warning}"),
+        None => warning,
+    };
+    result.insert("warning".to_owned(), warning.into());
+    Ok(json(&result))
 }
 
 /// Streams values as JSON lines.

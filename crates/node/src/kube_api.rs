@@ -53,6 +53,14 @@ impl KubeApi {
         self.server.pod_token(node, request).await.map_err(rpc_error)
     }
 
+    /// Whether requests are authorized by the roles and bindings that the store has now.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub(crate) async fn has_current_roles(&self) -> Result<bool, RpcError> {
+        self.server.has_current_roles().await.map_err(rpc_error)
+    }
+
     /// Handles a request.
     pub(crate) async fn handle(
         self,

@@ -2,8 +2,10 @@
 //! on a manager also the store and the API servers. They start and stop together. A change of role
 //! restarts them; pods keep running.
 
+mod access;
 pub(crate) mod advertise;
 mod clients;
+mod confirm_access;
 pub(crate) mod docker;
 mod encryption;
 mod follow;

@@ -42,6 +42,9 @@ async fn add(
     });
     let response = client.post(PATH, &body).await?;
     let config = response["kubeconfig"].as_str().context("read the daemon's response")?;
+    if file.is_some() || output != OutputFormat::Json {
+        output::print_warning(&response);
+    }
     let other_groups: Vec<String> =
         response["otherGroups"].as_array().into_iter().flatten().map(text).collect();
     if !other_groups.is_empty() {

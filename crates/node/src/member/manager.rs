@@ -29,6 +29,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::access::Access;
 use super::listeners::listeners;
 use super::manager_api::{JOINS_MAX, ManagerService};
 use super::store_threads::StoreThreads;
@@ -63,7 +64,7 @@ pub(crate) struct Manager {
     pub(super) report_handler: ReportHandler,
     /// The runtime of the store. It runs until this is dropped.
     threads: Arc<StoreThreads>,
-    pub(crate) admins: Admins,
+    pub(super) access: Access,
 }
 
 impl Manager {
@@ -115,7 +116,14 @@ impl Manager {
         let (cluster_cidr, members) = (membership.cluster_cidr, gossip.members());
         let proxy = NodeApiProxy { tls: tls.clone(), node_records, members, cluster_cidr };
         let kube = KubeApi::new(objects.clone(), proxy, token_keys.clone(), &quorum, stop);
-        let admins = Admins::new(stop.clone());
+        let access = Access::new(&records, &kube, &token_keys, context);
+        let senders = RecordSenders {
+            node_records: records_sender,
+            gossip_keys: keys_sender,
+            authorities: authorities_sender,
+            token_keys: token_keys_sender,
+            admins: access.admins.clone(),
+        };
         let manager = Self {
             store,
             records,
@@ -128,24 +136,22 @@ impl Manager {
             kube,
             report_handler,
             threads,
-            admins: admins.clone(),
+            access,
         };
         context.spawn_until_stop(manager.secrets_keys.clone().run(context.client.clone()));
         tasks.spawn(manager.view.clone().run(manager.objects.clone(), stop.clone()).boxed());
-        let senders = RecordSenders {
-            node_records: records_sender,
-            gossip_keys: keys_sender,
-            authorities: authorities_sender,
-            token_keys: token_keys_sender,
-            admins: admins.clone(),
-        };
         tasks.spawn(manager.records.clone().publish_changes(senders, stop.clone()).boxed());
         let contact = manager.records.clone().monitor_leader_contact(contact_sender, stop.clone());
         tasks.spawn(contact.boxed());
         let leader = manager.leader(context, recorder, gossip_keys, token_keys);
         tasks.spawn(leader.run(manager.store.leadership(), stop.clone()).boxed());
-        tasks.spawn(manager.clone().serve_managers(socket, dialects.clone(), tls, stop).boxed());
+        tasks.spawn(manager.clone().serve_managers(socket, dialects.clone(), stop).boxed());
         Ok(manager)
+    }
+
+    /// The certificates of administrators and users, and their connections.
+    pub(crate) fn admins(&self) -> &Admins {
+        &self.access.admins
     }
 
     /// What this manager needs while it is the leader.
@@ -179,7 +185,7 @@ impl Manager {
             node_records: self.assignment_source.node_records.clone(),
             quorum: self.quorum.clone(),
             leader_contact: LeaderContact(self.assignment_source.leader_contact.clone()),
-            admins: self.admins.clone(),
+            admins: self.admins().clone(),
             removal: self.removal.clone(),
         }
     }
@@ -197,15 +203,16 @@ impl Manager {
         self,
         listener: TcpListener,
         dialects: Dialects,
-        tls: &Tls,
         stop: &CancellationToken,
     ) -> impl Future<Output = ()> + use<> {
+        let tls = self.access.tls.clone();
         let service = Arc::new(ManagerService {
             records: ClusterRecords::new(self.store.clone()),
             store: self.store,
             leader_contact: LeaderContact(self.assignment_source.leader_contact.clone()),
             assignment_source: self.assignment_source,
             kube: self.kube,
+            access: self.access,
             secrets_keys: self.secrets_keys,
             reports: self.report_handler,
             report_limiter: ReportLimiter::default(),
@@ -216,7 +223,7 @@ impl Manager {
             threads: self.threads,
             joins: Semaphore::new(JOINS_MAX),
         });
-        let (tls, stop) = (tls.clone(), stop.clone());
+        let stop = stop.clone();
         async move {
             listen::serve_tls(listener, tls, &[ALPN_STORE, ALPN_H2], stop, move |stream, peer| {
                 service.clone().serve(stream, peer)

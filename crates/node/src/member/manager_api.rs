@@ -41,6 +41,7 @@ use crate::images::records::ImageRecords;
 use crate::images::shared;
 use crate::join::{JoinRequest, admit};
 use crate::kube_api::KubeApi;
+use crate::member::access::{self, Access};
 use crate::member::store_threads::StoreThreads;
 use crate::node_removal::NodeRemoval;
 use crate::secrets_keys::{self, SecretsKeys};
@@ -65,6 +66,7 @@ pub(crate) struct ManagerService {
     pub records: ClusterRecords,
     pub assignment_source: AssignmentSource,
     pub kube: KubeApi,
+    pub access: Access,
     pub secrets_keys: SecretsKeys,
     pub reports: report::ReportHandler,
     pub report_limiter: ReportLimiter,
@@ -217,6 +219,10 @@ impl ManagerService {
                 self.leader_contact.check()?;
                 let list = shared::stream_list(ImageRecords(self.store.clone()));
                 Ok(lines::stream_response(list, self.leader_contact.wait_until_lost()))
+            }
+            (&Method::GET, access::PATH) => {
+                check_manager(&node)?;
+                Ok(json(&self.access.catch_up().await?))
             }
             (&Method::GET, secrets_keys::PATH) => {
                 check_manager(&node)?;

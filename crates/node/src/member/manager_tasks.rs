@@ -98,7 +98,7 @@ impl Manager {
 
     /// See [`Self::refresh_kubeconfig`].
     async fn write_kubeconfig(&self, member: &ClusterMember) -> Result<(), RpcError> {
-        let _lock = self.admins.lock_kubeconfig().await;
+        let _lock = self.admins().lock_kubeconfig().await;
         let (path, node) = (member.inner.config.kubeconfig(), member.membership().node);
         let existing = tokio::fs::read_to_string(&path).await.unwrap_or_default();
         let now = jiff::Timestamp::now().as_second();

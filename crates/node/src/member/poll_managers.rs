@@ -79,6 +79,18 @@ impl ClusterMember {
         timeout: Duration,
         filter: impl Fn(Result<(), RpcError>) -> bool,
     ) -> Vec<String> {
+        let requests = self.other_managers().into_iter().map(async |other: ManagerAddress| {
+            let name = other.name.clone();
+            let client = self.inner.client.for_manager(other);
+            let response =
+                tokio::time::timeout(timeout, client.probe(Method::GET, path)).await.ok()?;
+            filter(response).then_some(name)
+        });
+        join_all(requests).await.into_iter().flatten().collect()
+    }
+
+    /// The other members of the store; none on a worker.
+    pub(super) fn other_managers(&self) -> Vec<ManagerAddress> {
         let Ok(manager) = self.manager() else { return Vec::new() };
         let me = self.membership().raft_id;
         let others = manager.store.members().into_iter().map(|status| status.member);
@@ -89,14 +101,7 @@ impl ClusterMember {
             address: member.address,
             gossip_port: GOSSIP_PORT,
         });
-        let requests = others.map(async |other: ManagerAddress| {
-            let name = other.name.clone();
-            let client = self.inner.client.for_manager(other);
-            let response =
-                tokio::time::timeout(timeout, client.probe(Method::GET, path)).await.ok()?;
-            filter(response).then_some(name)
-        });
-        join_all(requests).await.into_iter().flatten().collect()
+        others.collect()
     }
 }
 

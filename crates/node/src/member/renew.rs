@@ -30,7 +30,7 @@ pub(super) async fn run(member: ClusterMember) {
     let mut backoff = URGENT_BACKOFF;
     // On a manager: the certificate in its kubeconfig may be among those that are revoked.
     let mut admin_certificates =
-        member.inner.manager.as_ref().map(|manager| manager.admins.subscribe());
+        member.inner.manager.as_ref().map(|manager| manager.admins().subscribe());
     loop {
         let check = async {
             let is_accepted_by_all = renew_if_due(&member).await;

@@ -88,13 +88,11 @@ fn assert_kubeconfig_accepted(world: &World, kubeconfig: &str, options: &[&str])
     }
 }
 
-/// Waits until `kubectl` fails at the managers a and b, for this reason.
-fn wait_for_refusal(world: &World, kubeconfig: &str, options: &[&str], reason: &str) {
+/// `kubectl` fails at the managers a and b, for this reason.
+fn assert_refused(world: &World, kubeconfig: &str, options: &[&str], reason: &str) {
     for manager in ["a", "b"] {
-        wait_until(&format!("kubectl fails at {manager} with {reason:?}"), || {
-            let result = get_nodes(world, kubeconfig, manager, options).finish();
-            (!result.ok && result.err.contains(reason)).then_some(())
-        });
+        let error = get_nodes(world, kubeconfig, manager, options).finish().expect_error();
+        assert!(error.contains(reason), "{manager}: {error}");
     }
 }
 
@@ -209,8 +207,8 @@ fn finishing_ends_the_trust_in_the_old_ca(cluster: &Cluster) {
     assert!(watch.out.next_line().is_some() && watch.is_running(), "{:?}", watch.finish());
     world.pontoon("b", &["ca", "rotate", "--finish"]).expect_ok();
     watch.finish();
-    wait_for_refusal(world, old_kubeconfig, &[], "x509: certificate signed by unknown authority");
-    wait_for_refusal(
+    assert_refused(world, old_kubeconfig, &[], "x509: certificate signed by unknown authority");
+    assert_refused(
         world,
         old_kubeconfig,
         &any_server,

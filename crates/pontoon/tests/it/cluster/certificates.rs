@@ -116,12 +116,12 @@ fn assert_accepted(world: &World, kubeconfig: &str) {
     }
 }
 
-/// Waits until both managers refuse the certificate of a kubeconfig.
-fn wait_for_refusal(world: &World, kubeconfig: &str) {
+/// Both managers refuse the certificate of a kubeconfig.
+#[track_caller]
+fn assert_refused(world: &World, kubeconfig: &str) {
     for at in ["a", "b"] {
-        wait_until(&format!("{at} refuses the revoked certificate"), || {
-            get_nodes(world, at, kubeconfig).err.contains("Unauthorized").then_some(())
-        });
+        let error = get_nodes(world, at, kubeconfig).expect_error();
+        assert!(error.contains("Unauthorized"), "{at}: {error}");
     }
 }
 
@@ -148,11 +148,12 @@ fn a_revoked_certificate_is_refused(cluster: &Cluster) {
     assert!(open_requests.iter_mut().all(Background::is_running));
 
     // The beginning of the serial number is enough.
-    world.pontoon("b", &["cert", "revoke", &serial[..16]]).expect_ok();
+    let revoked = world.pontoon("b", &["cert", "revoke", &serial[..16]]).expect_ok();
+    assert_refused(world, kubeconfig);
+    assert_eq!(revoked.err, "", "both managers confirm it");
     for kubectl in open_requests {
         kubectl.finish();
     }
-    wait_for_refusal(world, kubeconfig);
     // Etcd's API refuses it, too, and recommends `pontoon etcd-env`.
     assert!(world.run_inside("a", &etcd_health).out.contains("etcd-env"));
     // The certificate of b is still valid, and a has a new one, which the user can copy.
@@ -164,7 +165,7 @@ fn all_certificates_are_revoked_and_replaced(Cluster { world, .. }: &Cluster) {
     let kubeconfig = save_kubeconfig(world, "current.kubeconfig");
     assert_accepted(world, &kubeconfig);
     world.pontoon("a", &["cert", "revoke", "--all"]).expect_ok();
-    wait_for_refusal(world, &kubeconfig);
+    assert_refused(world, &kubeconfig);
     for at in ["a", "b"] {
         wait_for_new_certificate(world, at);
     }
@@ -310,7 +311,7 @@ fn the_daemon_logs_writes(Cluster { world, serial, .. }: &Cluster) {
 }
 
 /// Etcd's plaintext API of machine a is for root only, by default.
-pub(super) fn check_plaintext_access(world: &World) {
+pub(super) fn assert_plaintext_access(world: &World) {
     require("curl");
     let response_to_user = |user_id: &str| {
         let setpriv = ["setpriv", "--reuid", user_id, "--clear-groups"];

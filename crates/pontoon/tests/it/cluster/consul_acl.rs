@@ -60,7 +60,9 @@ fn start_cluster() -> Option<Cluster> {
     put(&world, "a", "kv/shared", "");
     // The controls: without ACLs, the key and the nodes' names can be read.
     for name in NAMES {
-        wait_for_anonymous_read(&world, name, "200");
+        wait_until(&format!("the key can be read at {name}"), || {
+            (status_code(&world, name, "kv/shared", NO_TOKEN) == "200").then_some(())
+        });
     }
     wait_for_node_addresses(&world, 1);
     Some(Cluster { world, management_token: String::new() })
@@ -69,7 +71,7 @@ fn start_cluster() -> Option<Cluster> {
 fn enabling_denies_by_default(Cluster { world, .. }: &Cluster) {
     world.pontoon("b", &["acl", "enable"]).expect_ok();
     for name in NAMES {
-        wait_for_anonymous_read(world, name, "403");
+        assert_anonymous_read(world, name, "403");
     }
     let acl = &world.json("c", &["status"])["consulAcl"];
     assert_eq!(*acl, json!({ "enabled": true, "defaultPolicy": "deny" }));
@@ -85,11 +87,11 @@ fn only_root_bootstraps(Cluster { world, management_token }: &mut Cluster) {
 /// The default policy can be changed, and `deny` is the default of the command.
 fn the_default_policy_changes(Cluster { world, .. }: &Cluster) {
     world.pontoon("b", &["acl", "enable", "--default-policy", "allow"]).expect_ok();
-    wait_for_anonymous_read(world, "a", "200");
+    assert_anonymous_read(world, "a", "200");
     assert_default_allow(world);
     world.pontoon("b", &["acl", "enable"]).expect_ok();
     for name in NAMES {
-        wait_for_anonymous_read(world, name, "403");
+        assert_anonymous_read(world, name, "403");
     }
 }
 
@@ -105,7 +107,7 @@ fn a_restarted_server_denies_at_once(Cluster { world, .. }: &Cluster) {
 
 fn disabling_allows_again(Cluster { world, .. }: &Cluster) {
     world.pontoon("c", &["acl", "disable"]).expect_ok();
-    wait_for_anonymous_read(world, "a", "200");
+    assert_anonymous_read(world, "a", "200");
 }
 
 /// Waits until the DNS server of b responds with this number of addresses for the node a.
@@ -115,12 +117,10 @@ fn wait_for_node_addresses(world: &World, count: usize) {
     });
 }
 
-/// Waits until reading the key `shared` without a token has this status code: 200 if it is allowed,
-/// or 403.
-fn wait_for_anonymous_read(world: &World, at: &str, expected_code: &str) {
-    wait_until(&format!("a read without a token at {at} has status {expected_code}"), || {
-        (status_code(world, at, "kv/shared", NO_TOKEN) == expected_code).then_some(())
-    });
+/// Reading the key `shared` without a token has this status code: 200 if it is allowed, or 403.
+#[track_caller]
+fn assert_anonymous_read(world: &World, at: &str, expected_code: &str) {
+    assert_eq!(status_code(world, at, "kv/shared", NO_TOKEN), expected_code, "at {at}");
 }
 
 /// While ACLs are disabled, only root may save a snapshot, and requests of web pages are refused.

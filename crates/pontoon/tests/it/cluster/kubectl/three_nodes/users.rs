@@ -64,12 +64,9 @@ impl<'k> Ann<'k> {
         CommandOutput::from(self.command(line).output().unwrap())
     }
 
-    /// Waits until all managers respond in this way when ann lists pods.
-    fn wait_until(&self, condition: &str, is_expected: impl Fn(&CommandOutput) -> bool) {
-        wait_until(condition, || {
-            let mut responses = self.kubectl.servers.iter().map(|_| self.run("get pods -n shop"));
-            responses.all(|response| is_expected(&response)).then_some(())
-        });
+    /// The response of each manager when ann lists pods.
+    fn list_pods(&self) -> impl Iterator<Item = CommandOutput> {
+        self.kubectl.servers.iter().map(|_| self.run("get pods -n shop"))
     }
 }
 
@@ -86,7 +83,9 @@ pub(super) fn add(kubectl: &Kubectl) {
     let add = ["user", "add", "ann", "--role", "view", "--namespace", "shop"];
     let ann = Ann::new(kubectl);
     std::fs::write(&ann.kubeconfig, world.pontoon("a", &add).expect_ok().out).unwrap();
-    ann.wait_until("ann may list pods", |response| response.ok);
+    for response in ann.list_pods() {
+        response.expect_ok();
+    }
 }
 
 pub(super) fn a_user_is_listed_with_her_role(kubectl: &Kubectl) {
@@ -153,8 +152,10 @@ pub(super) fn a_removed_user_loses_access(kubectl: &Kubectl) {
     let mut watch = Background::start(ann.command(&format!("get --raw {pods}")));
     assert_contains(&watch.next_line(), "ADDED");
     world.pontoon("b", &["user", "rm", "ann"]).expect_ok();
+    for response in ann.list_pods() {
+        assert_contains(&response.expect_error(), "Unauthorized");
+    }
     watch.wait();
-    ann.wait_until("the removed user is refused", |response| response.err.contains("Unauthorized"));
     assert_eq!(world.kubectl_get("a", &["rolebindings", "-n", "shop"])["items"], json!([]));
     let error = world.pontoon("a", &["user", "rm", "ann"]).expect_error();
     assert_contains(&error, "user \"ann\" not found");
