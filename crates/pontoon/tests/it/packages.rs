@@ -104,22 +104,22 @@ fn deb_and_tar_packages_are_built() {
     // It prints the path of each package.
     let packages = run(&mut command);
     let [tarball, deb] = packages.lines().collect::<Vec<_>>()[..] else { panic!("{packages}") };
-    check_checksums(temp.path(), [tarball, deb]);
+    assert_checksums(temp.path(), [tarball, deb]);
     let unpacked = temp.path().join("unpacked");
     fs::create_dir(&unpacked).unwrap();
     run(Command::new("tar").args(["-xf", tarball, "--strip-components=1", "-C"]).arg(&unpacked));
     assert!(unpacked.join("pontoon").exists() && unpacked.join("LICENSE").exists());
-    check_notices(&unpacked);
+    assert_notices(&unpacked);
     let root = temp.path().join("root");
     run(Command::new("dpkg-deb").args(["--raw-extract", deb]).arg(&root));
     verify_units(&root);
-    check_notices(&root.join("usr/share/doc/pontoon"));
+    assert_notices(&root.join("usr/share/doc/pontoon"));
     assert!(!root.join("etc").exists(), "the file with the options does not belong to the package");
-    check_dpkg(deb, &temp.path().join("system"));
+    assert_dpkg_cycle(deb, &temp.path().join("system"));
 }
 
 /// Checks that `SHA256SUMS` in `dir` has the right checksums of exactly these packages.
-fn check_checksums(dir: &Path, packages: [&str; 2]) {
+fn assert_checksums(dir: &Path, packages: [&str; 2]) {
     let mut command = Command::new("sha256sum");
     command.args(["--check", "--strict", "SHA256SUMS"]).current_dir(dir).env("LC_ALL", "C");
     let verdict = |package: &str| format!("{}: OK\n", package.rsplit('/').next().unwrap());
@@ -127,7 +127,7 @@ fn check_checksums(dir: &Path, packages: [&str; 2]) {
 }
 
 /// Checks the notices in a directory of an unpacked package.
-fn check_notices(dir: &Path) {
+fn assert_notices(dir: &Path) {
     let notices = fs::read_to_string(dir.join("THIRD-PARTY-NOTICES")).unwrap();
     assert!(notices == NOTICES, "{} has other notices than the source tree", dir.display());
     let obligations = [
@@ -147,7 +147,7 @@ fn check_notices(dir: &Path) {
 /// Installs, removes and purges the package with dpkg below `root`. `srv/data` stands for the data
 /// directory, which only purging deletes, and `srv/other` for a directory of another program, which
 /// nothing deletes.
-fn check_dpkg(deb: &str, root: &Path) {
+fn assert_dpkg_cycle(deb: &str, root: &Path) {
     // dpkg needs the first two directories and the file `status`.
     for dir in ["var/lib/dpkg/info", "var/lib/dpkg/updates", "etc/default", "srv/data", "srv/other"]
     {

@@ -10,10 +10,9 @@ use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::OnceLock;
+use std::sync::{OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
-use pontoon_testing::skip_or_fail;
 use rustix::fd::AsFd;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
@@ -22,6 +21,8 @@ use crate::harness::require;
 
 /// The time limit of any condition, also on a loaded machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
+/// The time limit of a command. It is longer than what any of them waits for itself.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(360);
 /// The shortest and the longest pause between two polls.
 const POLL_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// The pause to which that of quick polls grows.
@@ -81,11 +82,6 @@ pub(crate) fn machines(names: &[&str]) -> Option<World> {
 /// Creates machines whose daemons have this environment variable, which can set an option.
 pub(crate) fn machines_with_variable(names: &[&str], variable: &str, value: &str) -> Option<World> {
     machines_with_variables(names, &[(variable, value)])
-}
-
-/// Whether the test can create machines.
-pub(crate) fn permit() -> Option<()> {
-    pontoon_testing::is_root().then_some(())
 }
 
 /// Creates machines whose daemons have these environment variables, which can set options. Returns
@@ -509,17 +505,26 @@ fn require_first(args: &[&str]) {
     }
 }
 
-fn run(mut command: Command) -> CommandOutput {
-    CommandOutput::from(command.output().unwrap())
+fn run(command: Command) -> CommandOutput {
+    run_with_input(command, "")
 }
 
-/// Runs a command with this standard input.
+/// Runs a command with this standard input. One that does not end is killed, and fails the test.
 pub(crate) fn run_with_input(mut command: Command, input: &str) -> CommandOutput {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
-    // A command that fails early does not read it; its error message matters more.
-    child.stdin.take().unwrap().write_all(input.as_bytes()).ok();
-    CommandOutput::from(child.wait_with_output().unwrap())
+    let (pid, input) = (rustix::process::Pid::from_child(&child), input.to_owned());
+    let (sender, output) = mpsc::channel();
+    std::thread::spawn(move || {
+        // A command that fails early does not read it; its error message matters more.
+        child.stdin.take().unwrap().write_all(input.as_bytes()).ok();
+        sender.send(child.wait_with_output()).ok();
+    });
+    let Ok(output) = output.recv_timeout(COMMAND_TIMEOUT) else {
+        rustix::process::kill_process(pid, rustix::process::Signal::KILL).ok();
+        panic!("{command:?} did not end in {} s", COMMAND_TIMEOUT.as_secs());
+    };
+    CommandOutput::from(output.unwrap())
 }
 
 /// The pod's name in a line of `pontoon hello get`, which prints the response to each request:
@@ -559,13 +564,4 @@ pub(crate) fn is_ready(pod: &Value) -> bool {
     let conditions = pod["status"]["conditions"].as_array();
     pod["metadata"]["deletionTimestamp"].is_null()
         && conditions.into_iter().flatten().any(|c| c["type"] == "Ready" && c["status"] == "True")
-}
-
-/// Whether kubectl is installed; reports the skipped test otherwise.
-pub(crate) fn has_kubectl() -> bool {
-    let is_installed = Command::new("kubectl").args(["version", "--client"]).output().is_ok();
-    if !is_installed {
-        skip_or_fail("kubectl is not installed");
-    }
-    is_installed
 }

@@ -14,7 +14,7 @@ use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use serde_json::Value;
 
-use super::certificates::check_plaintext_access;
+use super::certificates::assert_plaintext_access;
 use crate::api::send_request;
 use crate::harness::{require, scenario, tests};
 use crate::world::{
@@ -478,5 +478,5 @@ fn ports_of_consul_and_etcd_follow_their_options() {
     let status = world.json("a", &["status"]);
     assert!(text(&status["warning"]).contains("neither TLS nor access control"), "{status}");
     assert_eq!(status["consul"], "http://0.0.0.0:8500");
-    check_plaintext_access(&world);
+    assert_plaintext_access(&world);
 }

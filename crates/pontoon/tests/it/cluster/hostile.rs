@@ -161,7 +161,7 @@ pub(super) fn false_gossip_does_no_harm(world: &World) {
 
 /// By default, the pods of a node cannot connect to the cloud's metadata service, or start any
 /// number of processes. What the node's filter does is tested in the crate `network`.
-pub(super) fn check_restrictions_of_pods(world: &World, node: &str) {
+pub(super) fn assert_pods_are_restricted(world: &World, node: &str) {
     let nft = require("nft");
     let list = || Command::new(nft).args(["list", "table", "ip", "pontoon-forward"]).output();
     let filter = String::from_utf8(in_network(world.pid(node), list).unwrap().stdout).unwrap();

@@ -7,7 +7,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use super::hostile::check_restrictions_of_pods;
+use super::hostile::assert_pods_are_restricted;
 use super::joining::{NFTABLES_TABLES, cgroups, host_state, nftables_tables};
 use super::outage::gossip_status;
 use crate::harness::{require, scenario};
@@ -79,7 +79,7 @@ fn a_node_has_tables_and_cgroups(Cluster { world, clean_state_of_b, .. }: &Clust
 }
 
 fn pods_are_restricted(Cluster { world, .. }: &Cluster) {
-    check_restrictions_of_pods(world, "b");
+    assert_pods_are_restricted(world, "b");
 }
 
 /// `pontoon members` shows how the machine that is asked, here a, sees the others.
@@ -106,7 +106,8 @@ fn the_last_manager_leaves_by_force(Cluster { world, clean_state_of_a, .. }: &Cl
 
 /// Checks that only what was there before is left on a machine.
 fn assert_clean_host(world: &World, machine: &str, clean_state: &BTreeSet<String>) {
-    wait_until("the cgroups are removed", || cgroups(world, machine).is_empty().then_some(()));
+    let cgroups = cgroups(world, machine);
+    assert!(cgroups.is_empty(), "{cgroups:?}");
     assert_eq!(host_state(world, machine), *clean_state);
 }
 
