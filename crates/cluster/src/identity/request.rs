@@ -4,6 +4,7 @@ use rcgen::SubjectPublicKeyInfo;
 use rustls::pki_types::CertificateSigningRequestDer;
 use rustls::pki_types::pem::PemObject;
 use x509_parser::error::X509Error;
+use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
 use x509_parser::prelude::{FromDer, X509CertificationRequest};
 
 /// Why a certificate request was refused.
@@ -27,6 +28,10 @@ pub(crate) fn requested_key(pem: &str) -> Result<SubjectPublicKeyInfo, RequestEr
 fn key_in(der: &[u8]) -> Result<SubjectPublicKeyInfo, RequestError> {
     let (_, request) =
         X509CertificationRequest::from_der(der).map_err(|_| RequestError::Malformed)?;
+    // With SHA-1, the library would also accept RSA keys of 1,024 bits.
+    if [OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA].contains(&request.signature_algorithm.algorithm) {
+        return Err(RequestError::Algorithm);
+    }
     request.verify_signature().map_err(|error| match error {
         X509Error::SignatureUnsupportedAlgorithm => RequestError::Algorithm,
         _ => RequestError::Signature,
@@ -77,6 +82,17 @@ m4QSzUKNecuYiNgOzmAaV3b7G3CUi6DC8TKSejFKUoRSkYIRJ2aFEzcB7HXWXKGK
 cREIzfei+dV6J+zdr8HbNbaEHD9vhtqRwUVtSjs+u8Mzts/qREOte1FxZ/3lyrD7
 dvnvwlWWimHZVRZXH9sHY94NUIYYl+UKkh2gzx9l45HTXzTNL64MYVbAuw/4D+I1
 7aFJUNR40mUMLH/3W969TKmjnB76
+-----END CERTIFICATE REQUEST-----";
+
+    /// The same with `-newkey rsa:1024 -sha1`.
+    const WEAK_REQUEST: &str = "-----BEGIN CERTIFICATE REQUEST-----
+MIIBSzCBtQIBADAMMQowCAYDVQQDDAFuMIGfMA0GCSqGSIb3DQEBAQUAA4GNADCB
+iQKBgQCb6JrPc3lB1KDmSNdVF2M9ECOCyMTXFkTCyVEbp8GfKX9oKEE0oUAWduIY
+C11KDdNGz0cd3Wwp3X6S+qbmTeF0uJZKyDGa9AWpBli2H3VIdNEO++U+e1RHDZDm
+DAcdEb/g0M8mGDyWUUJX8IqdQZwx6vC4cIgaV28+kFGt4p+LlwIDAQABoAAwDQYJ
+KoZIhvcNAQEFBQADgYEAR9YKigZLvSOT5ajOuSt6fqB+OuVNxUNmjjTL2p3BGotD
+Ycmnw7wC0ZlnTM3/iIVEhv9xEyZN/ljT7EIZ8+f2//28IzaWtV/gI7jWSJAfTua7
+4l8g80wKgAK3Ms84ZHkED/S4t/8QkTTYagS8Ln5yTO3kps7dg0axAjutoB51zq8=
 -----END CERTIFICATE REQUEST-----";
 
     fn node(role: NodeRole) -> Subject<'static> {
@@ -175,7 +191,8 @@ dvnvwlWWimHZVRZXH9sHY94NUIYYl+UKkh2gzx9l45HTXzTNL64MYVbAuw/4D+I1
     }
 
     #[test]
-    fn a_request_of_openssl_is_signed_and_an_empty_one_refused() {
+    fn a_request_of_openssl_is_signed_and_a_weak_or_empty_one_refused() {
+        assert_eq!(requested_key(WEAK_REQUEST).err(), Some(RequestError::Algorithm));
         let authority = Authority::create("c").unwrap();
         let certificate = signed(&authority, RSA_REQUEST, &Subject::Admin);
         let (_, parsed) = X509Certificate::from_der(&certificate).unwrap();
