@@ -27,11 +27,11 @@ use crate::spec::change_resources;
 const RESOURCES: [&str; 7] =
     ["CpuPeriod", "CpuQuota", "CpuShares", "Memory", "MemoryReservation", "MemorySwap", "NanoCpus"];
 
-/// How long a request waits until the container has its new limits, and how often it looks.
-const RESIZE_TIMEOUT: Duration = Duration::from_secs(10);
-const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a request waits until a running container has its new settings, and how often it looks.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The warning if that takes longer.
-const RESIZE_PENDING: &str = "The new limits are not applied yet, and are tried again: the events of the container's pod say why";
+const NOT_APPLIED: &str = "The update has not been applied yet and will be retried; see the events of the container's pod";
 
 /// Changes the limits and the restart policy of a container, also while it runs.
 pub(super) async fn update(
@@ -49,22 +49,27 @@ pub(super) async fn update(
         let message = format!("Cannot update container {}: {}", container.id, error.message);
         if error.status == StatusCode::CONFLICT { DockerError { message, ..error } } else { error }
     })?;
-    let mut warnings = None;
+    let mut is_applied = true;
     if let Some(pod) = run.pod.as_ref().filter(|_| run.is_active()) {
         let pod = pod.identity();
         if host.resources != before.resources {
-            let is_applied = change_limits(server, &pod, &host.resources).await?;
-            warnings = (!is_applied).then_some([RESIZE_PENDING]);
+            let wanted = change_limits(server, &pod, &host.resources).await?;
+            is_applied &= is_seen(server, &pod, |seen| has_same_limits(seen, &wanted)).await?;
         }
         if host.restart_policy != before.restart_policy {
-            let annotation =
-                (ANNOTATION_RESTART.to_owned(), Some(text(&restart(&host.restart_policy))));
+            let policy = text(&restart(&host.restart_policy));
+            let annotation = (ANNOTATION_RESTART.to_owned(), Some(policy.clone()));
             server.host.annotate_pod(&pod, vec![annotation]).await?;
+            let has_policy = |seen: &Pod| {
+                let annotations = seen.metadata.annotations.as_ref();
+                annotations.and_then(|all| all.get(ANNOTATION_RESTART)) == Some(&policy)
+            };
+            is_applied &= is_seen(server, &pod, has_policy).await?;
         }
     }
     container.change(|record| record.request = Arc::new(request));
     record_event(server, &FoundContainer::Own(Arc::clone(container)), "update", &[]);
-    respond::json(&json!({"Warnings": warnings}))
+    respond::json(&json!({"Warnings": (!is_applied).then_some([NOT_APPLIED])}))
 }
 
 /// Applies the changes in a request to a host configuration, and checks the result.
@@ -123,14 +128,13 @@ fn check_conflicts(present: &HostConfig, wanted: &HostConfig) -> DockerResult<()
     conflict.map_or(Ok(()), |(_, why)| Err(DockerError::conflict(why)))
 }
 
-/// Changes the limits of a running container, in its pod. Returns whether it got them in time.
+/// Changes the limits of a running container, in its pod. Returns the changed pod.
 async fn change_limits(
     server: &DockerServer,
     pod: &PodIdentity,
     resources: &ContainerResources,
-) -> DockerResult<bool> {
-    let agent = server.host.agent().await?;
-    let pods = agent.pods();
+) -> DockerResult<Pod> {
+    let pods = server.host.agent().await?.pods();
     let present = pods.iter().find(|other| other.metadata.uid.as_deref() == Some(pod.uid.as_str()));
     let present = present.and_then(|pod| pod.metadata.annotations.as_ref());
     let before: ContainerSettings = annotation(present, ANNOTATION_CONTAINER)
@@ -141,14 +145,23 @@ async fn change_limits(
         let annotation = (ANNOTATION_CONTAINER.to_owned(), Some(text(&settings)));
         server.host.annotate_pod(pod, vec![annotation]).await?;
     }
-    let wanted = server.host.resize_pod(pod, resources).await?;
-    // The agent shows the pod with its old limits until the container has the new ones.
-    let applied = async {
-        while agent.pod(&pod.uid).is_some_and(|present| !has_same_limits(&present, &wanted)) {
-            tokio::time::sleep(RESIZE_POLL_INTERVAL).await;
+    server.host.resize_pod(pod, resources).await
+}
+
+/// Waits until the agent runs the pod with a change, or not at all. It shows new limits only once
+/// the container has them. Returns false if that takes too long.
+async fn is_seen(
+    server: &DockerServer,
+    pod: &PodIdentity,
+    has_change: impl Fn(&Pod) -> bool,
+) -> DockerResult<bool> {
+    let agent = server.host.agent().await?;
+    let seen = async {
+        while agent.pod(&pod.uid).is_some_and(|present| !has_change(&present)) {
+            tokio::time::sleep(APPLY_POLL_INTERVAL).await;
         }
     };
-    Ok(tokio::time::timeout(RESIZE_TIMEOUT, applied).await.is_ok())
+    Ok(tokio::time::timeout(APPLY_TIMEOUT, seen).await.is_ok())
 }
 
 fn has_same_limits(one: &Pod, other: &Pod) -> bool {

@@ -130,7 +130,8 @@ fn states_change_and_outlive_the_daemon(world: &World) {
     output(world, "unpause state");
     assert_eq!(docker(world, "exec state sh -c 'exit 6'").code, Some(6));
     assert!(output(world, "top state").contains("sleep 600"));
-    output(world, "update --memory 64m --memory-swap 96m --pids-limit 50 state");
+    let update = "update --memory 64m --memory-swap 96m --pids-limit 50 --restart on-failure state";
+    assert_eq!(output(world, update).trim(), "state", "no warning follows the name");
     let usage = output(world, "stats --no-stream --format '{{.MemUsage}}' state");
     assert!(usage.contains("/ 64MiB"), "{usage}");
     // The container goes on while the daemon does not run, and is known afterwards.
