@@ -43,18 +43,32 @@ impl Roles {
         Roles { index, versions, synced }
     }
 
-    /// Whether the index has what a linearizable read finds.
+    /// Whether the index is at least as new as what a linearizable read finds.
     pub(crate) async fn are_current(&self, objects: &Objects) -> Result<bool, Status> {
-        let mut stored = Versions::new();
         for resource in WATCHED {
-            let list = objects.list(resource, None, &ListOptions::default()).await?;
-            stored.extend(list.items.iter().map(|object| {
-                let meta = &object.meta;
-                let key = (resource.plural, meta.namespace.clone(), meta.name.clone());
-                (key, meta.resource_version)
-            }));
+            let (list, damaged) =
+                objects.list_intact(resource, None, &ListOptions::default()).await?;
+            let mut stored: Versions = (list.items.iter().map(|object| &object.meta))
+                .map(|meta| {
+                    let key = (resource.plural, meta.namespace.clone(), meta.name.clone());
+                    (key, meta.resource_version)
+                })
+                .collect();
+            let versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut deleted = 0;
+            for (key, known) in versions.iter().filter(|(key, _)| key.0 == resource.plural) {
+                match stored.remove(key) {
+                    Some(version) if *known < version => return Ok(false),
+                    None if *known <= list.revision => deleted += 1,
+                    _ => {}
+                }
+            }
+            // The informer keeps a damaged object as it was, and the list leaves it out.
+            if !stored.is_empty() || deleted > damaged.len() {
+                return Ok(false);
+            }
         }
-        Ok(*self.versions.lock().unwrap_or_else(PoisonError::into_inner) == stored)
+        Ok(true)
     }
 
     /// Waits until the roles are known; 503 if that takes too long.

@@ -6,7 +6,7 @@ use std::path::Path;
 use pontoon_config::lock_in;
 use pontoon_files::LockedFile;
 
-/// Locks the directory until the returned file is closed.
+/// Locks the directory until the result is dropped.
 ///
 /// # Errors
 /// When another process holds the lock, or the file cannot be created.

@@ -59,6 +59,7 @@ pub(super) async fn run(
     name_silent_nodes(client).await;
     let spinner = output::spinner("rotating the certificate authority …");
     let mut state = client.post("/pontoon/v1/authority/rotate", &body).await?;
+    let warning = state["warning"].take();
     // Show the state after the nodes have reacted.
     for _ in 0..CHECKS_MAX {
         let mut nodes = state["nodes"].as_array().into_iter().flatten();
@@ -69,6 +70,7 @@ pub(super) async fn run(
         state = client.get("/pontoon/v1/authority").await?;
     }
     drop(spinner);
+    state["warning"] = warning;
     output::print_result(output, &state, if finish { FINISHED } else { STARTED })
 }
 

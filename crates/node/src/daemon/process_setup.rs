@@ -58,7 +58,7 @@ pub(super) fn open_images(config: &DaemonConfig) -> Result<Images, DaemonStartEr
     Ok(Images::new(store.map_err(DaemonStartError::Images)?, registries))
 }
 
-/// Locks the directory until the returned file is closed.
+/// Locks the directory until the result is dropped.
 pub(super) fn lock_dir(dir: &Path) -> Result<LockedFile, DaemonStartError> {
     lock(dir).map_err(|error| match error {
         TryLockError::WouldBlock => DaemonStartError::InUse(dir.to_owned()),

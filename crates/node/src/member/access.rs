@@ -51,15 +51,15 @@ impl Access {
     /// Waits until they agree with the store.
     ///
     /// # Errors
-    /// When the store cannot be read, or they stay behind.
+    /// When that takes too long.
     pub(super) async fn catch_up(&self) -> Result<(), RpcError> {
         let caught_up = timeout(TIMEOUT, async {
-            while !self.is_current().await? {
+            // A read fails while a leader is elected.
+            while !self.is_current().await.unwrap_or(false) {
                 sleep(PAUSE).await;
             }
-            Ok(())
         });
-        caught_up.await.map_err(|_| RpcError::unavailable("this manager is behind the store"))?
+        caught_up.await.map_err(|_| RpcError::unavailable("this manager is behind the store"))
     }
 
     /// The reads are linearizable, so they also bring this manager's copy of the store up to date,

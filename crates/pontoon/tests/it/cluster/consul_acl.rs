@@ -228,9 +228,7 @@ fn root_sets_a_management_token(Cluster { world, .. }: &Cluster) {
     assert_eq!(status_code(world, "b", "acl/tokens", new_token), "403");
     let enable = ["acl", "enable", "--initial-management", "-"];
     world.pontoon_with_input("b", &enable, &format!("{new_token}\n")).expect_ok();
-    wait_until("the token is accepted", || {
-        (status_code(world, "a", "acl/tokens", new_token) == "200").then_some(())
-    });
+    assert_eq!(status_code(world, "a", "acl/tokens", new_token), "200");
     let error = world.pontoon_with_input("b", &enable, "short\n").expect_error();
     assert!(error.contains("UUID"), "{error}");
 }
