@@ -28,7 +28,7 @@ impl Package {
         ensure!(
             command::is_installed("micromamba"),
             "needs micromamba to get {name} {version} from conda-forge; put it in PATH \
-             (\"Micromamba Installation\" in the documentation of mamba) and run this again"
+             (README.md has a link) and run this again"
         );
         eprintln!("getting {name} {version} from conda-forge");
         if prefix.exists() {

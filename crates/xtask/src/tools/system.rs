@@ -34,9 +34,23 @@ pub(super) fn install_missing() -> Result<()> {
     if let Err(error) = apt_get().arg("update").read() {
         eprintln!("going on with the old package lists: {error:#}");
     }
-    let plan = apt_install(&missing).arg("--simulate").read()?;
-    eprintln!("installing system packages: {}", planned_packages(&plan).join(", "));
-    apt_install(&missing).read()?;
+    // A package that needs a newer version of an installed one is left to the machine's owner.
+    let (mut installable, mut upgrading) = (Vec::new(), Vec::new());
+    for package in missing {
+        let is_new = plan(&[package])?.iter().all(|planned| !planned.is_upgrade);
+        if is_new { installable.push(package) } else { upgrading.push(package) }
+    }
+    if !installable.is_empty() {
+        let names: Vec<String> =
+            plan(&installable)?.into_iter().map(|planned| planned.name).collect();
+        eprintln!("installing system packages: {}", names.join(", "));
+        apt_install(&installable).read()?;
+    }
+    ensure!(
+        upgrading.is_empty(),
+        "this would upgrade installed packages; if you agree, run: apt-get install --no-install-recommends {}",
+        upgrading.join(" ")
+    );
     Ok(())
 }
 
@@ -56,14 +70,26 @@ fn apt_install(packages: &[&str]) -> Command {
     apt
 }
 
-/// The packages in the output of `apt-get --simulate`, which includes the dependencies.
-fn planned_packages(plan: &str) -> Vec<String> {
-    let changes = plan.lines().filter_map(|line| line.strip_prefix("Inst ")?.split_once(' '));
+/// A package that apt would install.
+#[derive(Debug, PartialEq)]
+struct Planned {
+    name: String,
+    is_upgrade: bool,
+}
+
+/// What apt would install for these packages, with their dependencies.
+fn plan(packages: &[&str]) -> Result<Vec<Planned>> {
+    Ok(parse_plan(&apt_install(packages).arg("--simulate").read()?))
+}
+
+fn parse_plan(output: &str) -> Vec<Planned> {
+    let changes = output.lines().filter_map(|line| line.strip_prefix("Inst ")?.split_once(' '));
     // The version of an installed package follows its name in brackets.
-    let describe = |(name, versions): (&str, &str)| {
-        if versions.starts_with('[') { format!("{name} (upgrade)") } else { name.to_owned() }
+    let planned = |(name, versions): (&str, &str)| Planned {
+        name: name.to_owned(),
+        is_upgrade: versions.starts_with('['),
     };
-    changes.map(describe).collect()
+    changes.map(planned).collect()
 }
 
 #[cfg(test)]
@@ -76,6 +102,7 @@ mod tests {
                     Inst libsystemd0 [252.1] (252.2 Debian:12 [amd64])\n\
                     Inst systemd (252.2 Debian:12 [amd64])\n\
                     Conf systemd (252.2 Debian:12 [amd64])\n";
-        assert_eq!(planned_packages(plan), ["libsystemd0 (upgrade)", "systemd"]);
+        let planned = |name: &str, is_upgrade| Planned { name: name.to_owned(), is_upgrade };
+        assert_eq!(parse_plan(plan), [planned("libsystemd0", true), planned("systemd", false)]);
     }
 }
