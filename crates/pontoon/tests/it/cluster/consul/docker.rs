@@ -56,13 +56,22 @@ impl Engines {
     /// Starts an engine with these options. It is killed with its machine.
     fn start(&self, machine: &str, options: &str) {
         let dir = self.world.data_dir(machine).join("docker").display().to_string();
+        // An engine writes to these directories, which machines share with the host.
+        let overlays = ["etc", "opt"].map(|name| {
+            let (upper, work) = (format!("{dir}-{name}/upper"), format!("{dir}-{name}/work"));
+            format!(
+                "mkdir -p {upper} {work} && mount -t overlay overlay \
+                 -o lowerdir=/{name},upperdir={upper},workdir={work} /{name}"
+            )
+        });
         let command = format!(
-            "{} --host {} --data-root {dir} --exec-root {dir}/run --pidfile {dir}.pid --storage-driver vfs \
-             {options} > {dir}.log 2>&1",
+            "exec > {dir}.log 2>&1; {} && mount -t tmpfs tmpfs /run && \
+             {} --host {} --data-root {dir} --exec-root {dir}/run --pidfile {dir}.pid --storage-driver vfs {options}",
+            overlays.join(" && "),
             self.program("dockerd"),
             self.socket_url(machine)
         );
-        drop(self.world.spawn_inside(machine, &["sh", "-c", &command]));
+        drop(self.world.spawn_inside(machine, &["unshare", "--mount", "sh", "-c", &command]));
     }
 
     /// Waits until an engine responds.
