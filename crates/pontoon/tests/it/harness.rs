@@ -38,12 +38,16 @@ pub(crate) use tests;
 /// ```
 ///
 /// They run in this order. A check must pass after any of the earlier ones, and alone: then only
-/// those that it names in `after` run before it.
+/// those that it names in `after` run before it. With `, if CONDITION` after the list, the scenario
+/// exists only on that condition.
 macro_rules! scenario {
     ($name:ident: $set_up:expr => [$(
         $($check:ident)::+ $((after $($($earlier:ident)::+),+ $(,)?))?
-    ),+ $(,)?]) => {
+    ),+ $(,)?] $(, if $condition:expr)?) => {
         inventory::submit!($crate::harness::Registration(|| {
+            $(if !$condition {
+                return Vec::new();
+            })?
             let state = $crate::harness::State::new($set_up);
             let checks = vec![$($crate::harness::Check {
                 name: [$(stringify!($check)),+].join("::"),

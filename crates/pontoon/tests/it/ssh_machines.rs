@@ -98,7 +98,7 @@ impl SshServer {
         command.env("PATH", format!("{}/bin:{path}", self.dir.path().display()));
         command.arg("--data-dir").arg(self.data_dir()).arg("machine").args(args);
         command.stdin(Stdio::null());
-        in_network(self.pid(), move || CommandOutput::from(command.output().unwrap()))
+        in_network(self.pid(), move || crate::world::run(command))
     }
 
     /// Runs a script on the server.
@@ -107,7 +107,7 @@ impl SshServer {
         let mut command = Command::new(dir.join("bin/ssh"));
         command.arg("-i").arg(dir.join("key")).args(["-p", "2222", "root@127.0.0.1", script]);
         command.stdin(Stdio::null());
-        in_network(self.pid(), move || CommandOutput::from(command.output().unwrap()))
+        in_network(self.pid(), move || crate::world::run(command))
     }
 
     /// The JSON output of `pontoon machine`.

@@ -505,7 +505,8 @@ fn require_first(args: &[&str]) {
     }
 }
 
-fn run(command: Command) -> CommandOutput {
+/// Runs a command without input.
+pub(crate) fn run(command: Command) -> CommandOutput {
     run_with_input(command, "")
 }
 

@@ -1,9 +1,10 @@
 //! Managers of an older program and of this one in one cluster. `PONTOON_PREVIOUS` is the path of
-//! the older program. Without it these tests are skipped, also in CI.
+//! the older program. Without it there are no such tests.
 //!
 //! The managers a, b and c are upgraded in the order c, b, a.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,7 +22,7 @@ scenario!(three_managers: old_cluster_with_one_new_manager => [
     a_new_leader_sends_a_snapshot_to_an_old_manager,
     an_old_and_a_new_manager_elect_a_leader,
     the_others_are_upgraded,
-]);
+], if previous_program().is_some());
 
 struct MixedCluster {
     world: World,
@@ -33,9 +34,13 @@ struct MixedCluster {
     attempts: usize,
 }
 
+fn previous_program() -> Option<OsString> {
+    std::env::var_os("PONTOON_PREVIOUS").filter(|path| !path.is_empty())
+}
+
 fn old_cluster_with_one_new_manager() -> Option<MixedCluster> {
-    let previous = std::env::var_os("PONTOON_PREVIOUS").filter(|path| !path.is_empty())?;
-    let previous = fs::canonicalize(previous).expect("PONTOON_PREVIOUS is the path of a program");
+    let previous =
+        fs::canonicalize(previous_program()?).expect("PONTOON_PREVIOUS is the path of a program");
     require("etcdctl");
     let world = machines_with_variables(&MANAGERS, &LOCAL_ETCD)?;
     let mut cluster = MixedCluster { world, previous, written: BTreeSet::new(), attempts: 0 };
