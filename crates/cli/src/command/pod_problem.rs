@@ -31,11 +31,12 @@ pub(super) async fn look_up_reason(client: &DaemonClient, pod: &Value) -> Option
     last_sandbox_failure(&client.get(&path).await.ok()?)
 }
 
-/// Whether the pod's node has not set up its volumes and network yet.
+/// Whether the pod's node has not reported that its volumes and network are set up. An event can
+/// arrive before the first status.
 fn waits_for_sandbox(pod: &Value) -> bool {
     let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
     pod["status"]["phase"] == "Pending"
-        && conditions.any(|c| c["type"] == "PodReadyToStartContainers" && c["status"] == "False")
+        && !conditions.any(|c| c["type"] == "PodReadyToStartContainers" && c["status"] == "True")
 }
 
 /// The newest failure to set up the sandbox in a list of events.
@@ -171,6 +172,7 @@ mod tests {
             json!({ "status": { "phase": phase, "conditions": [condition] } })
         };
         assert!(waits_for_sandbox(&pod("Pending", "False")));
+        assert!(waits_for_sandbox(&json!({ "status": { "phase": "Pending" } })));
         assert!(!waits_for_sandbox(&pod("Pending", "True")));
         assert!(!waits_for_sandbox(&pod("Succeeded", "False")));
         let event = |reason: &str, second: u8| {
