@@ -4,16 +4,19 @@ mod host;
 mod settings;
 mod view;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use http::{Method, Response, StatusCode};
+use k8s_openapi::api::core::v1::Node;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::call::{Body, DockerCall};
 use crate::error::{DockerError, DockerResult};
-use crate::nodes::Availability;
+use crate::host::ClusterAccess;
+use crate::nodes::{Availability, node_state};
 use crate::respond;
 use crate::server::{DockerServer, Routed};
 
@@ -25,6 +28,8 @@ pub(crate) use view::{info, tls_info};
 
 /// How long `init` and `join` wait. Joining goes on in the background then.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long `docker swarm init` then waits until the node is ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a join in the background waits for the node's ID.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often they check whether the node has its id.
@@ -137,7 +142,18 @@ async fn init(server: &DockerServer, call: &mut DockerCall) -> DockerResult<Resp
     let access = server.host.cluster().await?;
     settings::write(&access, &settings, None).await?;
     server.host.set_availability(availability.as_str()).await?;
+    // The swarm exists even if something keeps the node from running tasks.
+    tokio::time::timeout(READY_TIMEOUT, wait_until_ready(server, &access)).await.ok();
     respond::json(&node_id)
+}
+
+/// Waits until this manager lists its node as ready.
+async fn wait_until_ready(server: &DockerServer, access: &ClusterAccess) {
+    let name = server.host.swarm_membership().node;
+    let is_starting = |node: &Arc<Node>| node_state(node) != "ready";
+    while access.view.read().get::<Node>(None, &name).is_some_and(is_starting) {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
 }
 
 /// Waits until the node has its Node object, whose id clients ask for next.
