@@ -101,7 +101,6 @@ fn a_manager_with_a_damaged_vote_joins_again(world: &World) {
 fn assert_rejoins(world: &World, damaged_file: &Path) {
     world.start("c");
     let problem = wait_for_problem(world, "c");
-    println!("{problem}");
     assert!(problem.contains(damaged_file.to_str().unwrap()), "no file name: {problem}");
     assert!(problem.contains("leave"), "no advice: {problem}");
     let error = world.pontoon("c", &["ps"]).expect_error();
@@ -229,7 +228,6 @@ fn a_full_disk_refuses_writes_without_data_loss() {
         attempt += 1;
         world.create_config_map("a", &format!("small-{attempt}")).err()
     });
-    println!("after {} writes: {error}", acknowledged.len());
     assert!(error.contains("disk") && error.contains("full"), "{error}");
     let problem = wait_for_problem(&world, "a");
     assert!(problem.contains("full"), "{problem}");

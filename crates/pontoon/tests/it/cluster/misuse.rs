@@ -115,7 +115,6 @@ fn init_refuses_taken_ports(world: &World) {
     for (port, protocol) in tcp_ports.into_iter().chain([gossip_udp_port]) {
         let occupied = occupy_port(world, "a", port, protocol).unwrap();
         let error = world.pontoon("a", &["init"]).expect_error();
-        println!("{error}");
         assert!(error.contains(&port.to_string()), "{port}: {error}");
         assert!(error.contains("taken") || error.contains("in use"), "{port}: {error}");
         assert!(world.json("a", &["status"])["cluster"].is_null(), "{port}");
@@ -163,10 +162,9 @@ fn a_node_waits_for_dns_and_vxlan_ports(world: &World) {
     let second_dns_program = OtherProgram::start(world, "a", "20053/tcp");
     world.pontoon("a", &[&["init"][..], &VALID_RANGES].concat()).expect_ok();
     let wait_for_problem = |text: &str| {
-        let problem = wait_until(&format!("the status reports {text:?}"), || {
+        wait_until(&format!("the status reports {text:?}"), || {
             reported_problem(world).filter(|problem| problem.contains(text))
         });
-        println!("{problem}");
     };
     wait_for_problem("cannot set up the node's network: host port 4789/udp is in use by perl");
     vxlan_program.stop();
