@@ -91,8 +91,12 @@ fn assert_kubeconfig_accepted(world: &World, kubeconfig: &str, options: &[&str])
 /// `kubectl` fails at the managers a and b, for this reason.
 fn assert_refused(world: &World, kubeconfig: &str, options: &[&str], reason: &str) {
     for manager in ["a", "b"] {
-        let error = get_nodes(world, kubeconfig, manager, options).finish().expect_error();
-        assert!(error.contains(reason), "{manager}: {error}");
+        // Every attempt must fail. In TLS 1.3 the client writes before the server has checked its
+        // certificate, so some attempts end with a broken pipe instead of the server's alert.
+        wait_until(&format!("kubectl fails at {manager} with {reason:?}"), || {
+            let error = get_nodes(world, kubeconfig, manager, options).finish().expect_error();
+            error.contains(reason).then_some(())
+        });
     }
 }
 

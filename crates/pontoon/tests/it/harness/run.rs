@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
 use std::sync::mpsc::Sender;
 use std::time::Instant;
 
@@ -108,7 +109,10 @@ impl Scenario {
         let outcome = in_thread(&name, || drop(progress)).err().unwrap_or(outcome);
         let seconds = started.elapsed().as_secs();
         if seconds > 0 {
-            eprintln!("{}: {seconds} s", if self.len() == 1 { &name } else { &self.path });
+            print_line(format!(
+                "{}: {seconds} s",
+                if self.len() == 1 { &name } else { &self.path }
+            ));
         }
         last_sender.send(outcome).ok();
     }
@@ -126,7 +130,7 @@ impl Scenario {
         let mut needed = [None].into_iter().chain(steps.iter().copied().map(Some));
         if let Some((step, outcome)) = needed.find_map(|step| Some((step, ended.get(&step)?))) {
             if let Outcome::Skipped(reason) = outcome {
-                eprintln!("skipped: {name}: {reason}");
+                print_line(format!("skipped: {name}: {reason}"));
             }
             return Err(self.inherited(step, outcome));
         }
@@ -176,6 +180,11 @@ impl Scenario {
         }
         steps
     }
+}
+
+/// Prints to standard error in one write, so that other threads cannot interrupt the line.
+fn print_line(line: String) {
+    std::io::stderr().write_all((line + "\n").as_bytes()).ok();
 }
 
 /// Runs a part of a test in a thread with the test's name, which the message of a panic has.
