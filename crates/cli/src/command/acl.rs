@@ -46,7 +46,7 @@ pub(super) async fn run(
     let body = json!({ "defaultPolicy": policy, "initialManagement": secret });
     let response = client.post("/pontoon/v1/acl", &body).await?;
     let message = format!(
-        "Consul ACLs are enabled on all managers. Requests that no policy rule matches are {unmatched}. {token_advice}"
+        "Consul ACLs are enabled. Requests that no policy rule matches are {unmatched}. {token_advice}"
     );
     output::print_result(output, &response, &message)
 }

@@ -29,7 +29,7 @@ pub(super) async fn run(
         false => revoked.join(" and "),
     };
     let message = format!(
-        "All managers reject {revoked} from now on. Whoever has a kubeconfig with such a certificate needs a new one: \
+        "Revoked {revoked}. Whoever has a kubeconfig with such a certificate needs a new one: \
          `pontoon kubeconfig` prints the administrator's, `pontoon user add` those of others. Users keep their roles until \
          `pontoon user rm`."
     );

@@ -69,7 +69,7 @@ async fn add(
 async fn remove(client: &DaemonClient, output: OutputFormat, name: &str) -> anyhow::Result<()> {
     let path = format!("{PATH}/{}", encode(name));
     let response = client.call(Method::DELETE, &path, None).await?;
-    let mut message = format!("removed user {name}: all managers reject the certificates");
+    let mut message = format!("removed user {name}, whose certificates are revoked");
     let others: Vec<String> =
         response["otherBindings"].as_array().into_iter().flatten().map(text).collect();
     if !others.is_empty() {

@@ -29,7 +29,7 @@ impl ClusterMember {
             .collect();
         (!unconfirmed.is_empty()).then(|| {
             let unconfirmed = unconfirmed.join(", ");
-            format!("the change is stored, but may not be enforced everywhere yet: {unconfirmed}")
+            format!("{unconfirmed}; a manager enforces the change only once it has caught up with the others")
         })
     }
 
