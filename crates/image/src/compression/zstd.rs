@@ -46,9 +46,11 @@ impl Operation for Decoder {
 /// The crate passes on only the name of zstd's error code.
 fn with_kind(error: io::Error) -> io::Error {
     let too_large = ZSTD_ErrorCode::ZSTD_error_frameParameter_windowTooLarge as usize;
-    let is_too_large = error.to_string() == get_error_name(too_large.wrapping_neg());
-    let kind = if is_too_large { io::ErrorKind::OutOfMemory } else { io::ErrorKind::InvalidData };
-    io::Error::new(kind, error)
+    if error.to_string() != get_error_name(too_large.wrapping_neg()) {
+        return io::Error::new(io::ErrorKind::InvalidData, error);
+    }
+    let advice = "its zstd window is larger than 128 MiB; compress it with --long=27 at most";
+    io::Error::new(io::ErrorKind::OutOfMemory, advice)
 }
 
 #[cfg(test)]
