@@ -32,7 +32,7 @@ pub fn find_program(name: &str) -> Option<PathBuf> {
     };
     let found = dirs.map(|dir| dir.join(name)).find(is_executable);
     if found.is_none() {
-        skip_or_fail(&format!("{name} is not installed"));
+        skip_or_fail(&format!("{name} is not installed; `cargo xtask test` gets it"));
     }
     found
 }

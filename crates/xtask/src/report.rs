@@ -18,6 +18,7 @@ pub(crate) struct Report {
 struct State {
     /// The summary's line for each finished step.
     steps: Vec<String>,
+    notes: Vec<String>,
     failed: Vec<String>,
     skipped: BTreeSet<String>,
 }
@@ -48,6 +49,16 @@ impl Report {
         result.ok()
     }
 
+    /// Adds a line to the summary.
+    pub(crate) fn note(&self, line: String) {
+        self.state().notes.push(line);
+    }
+
+    /// Whether anything was left out.
+    pub(crate) fn has_skipped(&self) -> bool {
+        !self.state().skipped.is_empty()
+    }
+
     /// Notes what was left out and why, as `WHAT: REASON`.
     pub(crate) fn skip(&self, what_and_why: impl Into<String>) {
         self.state().skipped.insert(what_and_why.into());
@@ -57,8 +68,8 @@ impl Report {
     pub(crate) fn finish(&self) -> Result<()> {
         let state = self.state();
         eprintln!("\n== summary, after {} s", self.began.elapsed().as_secs());
-        for step in &state.steps {
-            eprintln!("{step}");
+        for line in state.steps.iter().chain(&state.notes) {
+            eprintln!("{line}");
         }
         if state.skipped.is_empty() {
             eprintln!("Nothing was skipped.");

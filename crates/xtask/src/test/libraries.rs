@@ -32,8 +32,8 @@ const TESTS: [LibraryTest; 3] = [
     },
 ];
 
-/// Runs those that the arguments for the test harness select.
-pub(super) fn run(runner: &Runner<'_>, args: &[String]) {
+/// Runs those that the arguments for the test harness select. Returns whether there are any.
+pub(super) fn run(runner: &Runner<'_>, args: &[String]) -> bool {
     let Runner { workspace, tools, report, .. } = runner;
     let mut tests = Vec::new();
     for test in TESTS.iter().filter(|test| is_selected(test.name, args)) {
@@ -53,12 +53,13 @@ pub(super) fn run(runner: &Runner<'_>, args: &[String]) {
         build.arg("libraries").run()
     };
     if tests.is_empty() || report.step("build the client libraries", build).is_none() {
-        return;
+        return !tests.is_empty();
     }
     for test in tests {
         let script = workspace.root.join(test.script);
         report.step(test.name, || runner.run(&mut runner.command(script)?));
     }
+    true
 }
 
 /// Whether the test harness would run a test of this name. Filters come before the options.

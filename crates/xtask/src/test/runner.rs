@@ -54,29 +54,63 @@ impl<'a> Runner<'a> {
         Ok(command)
     }
 
-    /// Runs a command, shows its output, and reports the tests that it skips.
-    pub(super) fn run(&self, command: &mut Command) -> Result<()> {
-        let child = command.stderr(Stdio::piped()).spawn();
+    /// Runs a command, shows its output, and reports the tests that it skips. Returns how many
+    /// tests it says have passed.
+    pub(super) fn run(&self, command: &mut Command) -> Result<usize> {
+        let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child = child.with_context(|| command::cannot_start(command))?;
-        let stderr = child.stderr.take().expect("it is piped");
-        let (sender, skips) = mpsc::channel();
-        thread::spawn(move || forward(stderr, io::stderr(), &sender));
+        let (stdout, stderr) =
+            child.stdout.take().zip(child.stderr.take()).expect("they are piped");
+        let (sender, results) = mpsc::channel();
+        let second_sender = sender.clone();
+        thread::spawn(move || forward(stdout, io::stdout(), &sender));
+        thread::spawn(move || forward(stderr, io::stderr(), &second_sender));
         let status = child.wait().context("cannot wait for the tests")?;
         let deadline = Instant::now() + DRAIN_TIME;
-        while let Ok(skip) = skips.recv_timeout(deadline.saturating_duration_since(Instant::now()))
-        {
-            self.report.skip(skip);
+        let remaining = || deadline.saturating_duration_since(Instant::now());
+        let (mut passed, mut failed) = (0, Vec::new());
+        while let Ok(result) = results.recv_timeout(remaining()) {
+            match result {
+                TestResult::Skipped(what_and_why) => self.report.skip(what_and_why),
+                TestResult::Failed(name) => failed.push(name),
+                TestResult::Passed(count) => passed += count,
+            }
+        }
+        for name in &failed {
+            self.report.note(format!("failed: {name}"));
         }
         ensure!(status.success(), "{status}; the failures are above");
-        Ok(())
+        Ok(passed)
     }
 }
 
-/// Copies the output of tests, and sends the rest of each line that begins with `skipped: `.
-fn forward(output: impl Read, mut copy: impl Write, skips: &mpsc::Sender<String>) {
+/// What a line of output says about tests.
+#[derive(Debug, PartialEq)]
+enum TestResult {
+    Skipped(String),
+    Failed(String),
+    Passed(usize),
+}
+
+impl TestResult {
+    fn of(line: &str) -> Option<Self> {
+        if let Some(what_and_why) = line.strip_prefix("skipped: ") {
+            return Some(Self::Skipped(what_and_why.to_owned()));
+        }
+        if line.starts_with("test result: ") {
+            let (before, _) = line.split_once(" passed;")?;
+            return before.rsplit(' ').next()?.parse().ok().map(Self::Passed);
+        }
+        let name = line.strip_prefix("test ")?.strip_suffix("... FAILED")?;
+        Some(Self::Failed(name.trim_end().to_owned()))
+    }
+}
+
+/// Copies the output of tests, and sends the results in it.
+fn forward(output: impl Read, mut copy: impl Write, results: &mpsc::Sender<TestResult>) {
     for mut line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
-        if let Some(skip) = line.strip_prefix(b"skipped: ") {
-            skips.send(String::from_utf8_lossy(skip).into_owned()).ok();
+        if let Some(result) = TestResult::of(&String::from_utf8_lossy(&line)) {
+            results.send(result).ok();
         }
         line.push(b'\n');
         // The tests go on if nobody reads their output.
@@ -89,12 +123,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_output_is_copied_and_skips_are_collected() {
-        let output = b"Running a\nskipped: a::b: needs root\n\xff not skipped: c\n";
-        let (sender, skips) = mpsc::channel();
+    fn all_output_is_copied_and_results_are_collected() {
+        let output = b"Running a\nskipped: a::b: needs root\n\xff not skipped: c\ntest d ... ok\n\
+                       test e   ... FAILED\ntest result: FAILED. 12 passed; 1 failed; 0 ignored\n";
+        let (sender, results) = mpsc::channel();
         let mut copy = Vec::new();
         forward(&output[..], &mut copy, &sender);
         assert_eq!(copy, output);
-        assert_eq!(skips.try_iter().collect::<Vec<_>>(), ["a::b: needs root"]);
+        let expected = [
+            TestResult::Skipped("a::b: needs root".to_owned()),
+            TestResult::Failed("e".to_owned()),
+            TestResult::Passed(12),
+        ];
+        assert_eq!(results.try_iter().collect::<Vec<_>>(), expected);
     }
 }
