@@ -35,7 +35,7 @@ use crate::node::network::NodeNetwork;
 use crate::node::networks::{KernelSegments, NetworkKeeper, NodeNetworks};
 use crate::node::services::ServiceUpdater;
 use crate::node::status::{
-    ReportedProblems, dns_event, equals_without_heartbeat, labels, node_status,
+    ReportedProblems, condition_events, equals_without_heartbeat, labels, node_status,
 };
 use crate::pod::record::PodRecord;
 use crate::pod::spec::{PodId, uses_host_network};
@@ -241,6 +241,7 @@ impl Agent {
             report_queue: inner.report_queue.clone(),
             assignments,
             pod_ports: watch::Sender::default(),
+            ledger: watch::Sender::default(),
             waiting_clients: inner.waiting_clients.clone(),
             clock: Box::new(Timestamp::now),
             node_cpu_millis: i64::try_from(facts.cpus).unwrap_or(1).saturating_mul(1000),
@@ -470,7 +471,7 @@ impl Agent {
                 age >= HEARTBEAT || !equals_without_heartbeat(old, &status)
             });
             if is_due {
-                if let Some(event) = dns_event(config, last_status, &status, now) {
+                for event in condition_events(config, last_status, &status, now) {
                     self.inner.report_queue.put(Report::Event(Box::new(event)));
                 }
                 let report = Report::NodeStatus {

@@ -58,7 +58,7 @@ pub struct NodeEvent {
     /// Whether the type is `Warning`, not `Normal`.
     pub warning: bool,
     /// The reason in CamelCase, such as `BackOff`.
-    pub reason: &'static str,
+    pub reason: std::borrow::Cow<'static, str>,
     /// The message.
     pub message: String,
     /// The event's time.
@@ -389,7 +389,7 @@ mod tests {
         Report::Event(Box::new(NodeEvent {
             regarding: ObjectReference::default(),
             warning: false,
-            reason,
+            reason: reason.into(),
             message: String::new(),
             at: Timestamp::UNIX_EPOCH,
         }))

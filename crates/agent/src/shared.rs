@@ -14,6 +14,7 @@ use crate::assignments::Assignments;
 use crate::config::AgentConfig;
 use crate::container::PodContext;
 use crate::images::ImageManager;
+use crate::pod::admission::ledger::Ledger;
 use crate::pod::worker::WaitingClients;
 use crate::pod_network::{PodMembership, PodNetwork};
 use crate::report::ReportQueue;
@@ -45,6 +46,8 @@ pub(crate) struct WorkerContext {
     pub assignments: watch::Receiver<Arc<Assignments>>,
     /// Workers publish their pods' host ports here, for the service table.
     pub pod_ports: watch::Sender<PodPorts>,
+    /// What the pods hold of the node, for the admission of new ones.
+    pub ledger: watch::Sender<Ledger>,
     /// The clients of `docker run`.
     pub waiting_clients: Arc<WaitingClients>,
     pub clock: Box<dyn Fn() -> Timestamp + Send + Sync>,

@@ -62,6 +62,13 @@ pub fn of_pod(spec: &PodSpec, list: RequestsOrLimits) -> Amounts {
     total
 }
 
+/// The containers that run as long as the pod, and whose ports count: the main ones, then the
+/// sidecars.
+pub fn lasting_containers(spec: &PodSpec) -> impl Iterator<Item = &Container> {
+    let is_sidecar = |init: &&Container| init.restart_policy.as_deref() == Some("Always");
+    spec.containers.iter().chain(spec.init_containers.iter().flatten().filter(is_sidecar))
+}
+
 /// Adds the amounts of `more`.
 pub fn add(total: &mut Amounts, more: &Amounts) {
     for (name, amount) in more {

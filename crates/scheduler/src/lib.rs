@@ -28,7 +28,7 @@ pub use explanation::Explanation;
 pub use node_info::{HostPort, NodeInfo, Taint, TaintEffect};
 pub use pod_info::{NodeTerm, PodInfo, Spread, Tolerance};
 pub use pod_term::PodTerm;
-pub use resources::Resources;
+pub use resources::{Resources, Shortage};
 pub use schedule::{Placement, SchedulingOutcome, schedule};
 pub use snapshot::{ClusterSnapshot, Move, Preemption, Victim, is_movable, preempt, rebalance};
 pub use task_refusal::TaskRefusal;

@@ -5,6 +5,7 @@ use pontoon_model::names::{
     ANNOTATION_VOLUMES_DIRECTORY, RESOURCE_VOLUMES, TAINT_NOT_READY, TAINT_UNREACHABLE,
     TAINT_UNSCHEDULABLE,
 };
+use pontoon_model::pod_resources::lasting_containers;
 
 use crate::fnv::FnvMap;
 use crate::pod_info::Tolerance;
@@ -60,10 +61,10 @@ impl HostPort {
         Some(Self { address, protocol, port: number })
     }
 
-    /// The host ports of a pod, sorted and without duplicates.
+    /// The host ports of a pod's containers and sidecars, sorted and without duplicates.
     pub fn of_pod(pod: &Pod) -> Vec<Self> {
         let Some(spec) = &pod.spec else { return Vec::new() };
-        let container_ports = spec.containers.iter().flat_map(|c| c.ports.iter().flatten());
+        let container_ports = lasting_containers(spec).flat_map(|c| c.ports.iter().flatten());
         let mut ports: Vec<Self> = container_ports.filter_map(Self::of).collect();
         ports.sort();
         ports.dedup();
@@ -71,7 +72,7 @@ impl HostPort {
     }
 
     /// Whether both cannot be used on one node.
-    fn collides(&self, other: &Self) -> bool {
+    pub fn collides(&self, other: &Self) -> bool {
         let has_all_addresses = self.address.is_empty() || other.address.is_empty();
         let share_address = has_all_addresses || self.address == other.address;
         self.port == other.port && self.protocol == other.protocol && share_address

@@ -131,17 +131,15 @@ impl Resources {
         self.extended.get(name).copied().unwrap_or(0)
     }
 
-    /// Why `requested` does not fit into these allocatable amounts, of which `used` is taken, in
-    /// the words of kube-scheduler.
-    pub fn shortages(&self, used: &Self, requested: &Self) -> Vec<String> {
-        let is_short = |allocatable: i64, used: i64, requested: i64| {
-            requested > 0 && requested > allocatable.saturating_sub(used)
-        };
-        let mut reasons = Vec::new();
-        if is_short(self.pods, used.pods, requested.pods) {
-            reasons.push("Too many pods".to_owned());
-        }
-        let amounts = [
+    /// The resources of which these allocatable amounts, of which `used` is taken, lack what is
+    /// `requested`.
+    pub fn lacking<'a>(
+        &'a self,
+        used: &'a Self,
+        requested: &'a Self,
+    ) -> impl Iterator<Item = Shortage<'a>> {
+        let basic = [
+            ("pods", self.pods, used.pods, requested.pods),
             ("cpu", self.cpu_millis, used.cpu_millis, requested.cpu_millis),
             ("memory", self.memory_bytes, used.memory_bytes, requested.memory_bytes),
             (
@@ -151,18 +149,36 @@ impl Resources {
                 requested.ephemeral_bytes,
             ),
         ];
-        for (name, allocatable, used, requested) in amounts {
-            if is_short(allocatable, used, requested) {
-                reasons.push(format!("Insufficient {name}"));
-            }
-        }
-        for (name, amount) in &requested.extended {
-            if is_short(self.extended_amount(name), used.extended_amount(name), *amount) {
-                reasons.push(format!("Insufficient {name}"));
-            }
-        }
-        reasons
+        let extended = requested.extended.iter().map(|(name, amount)| {
+            (name.as_str(), self.extended_amount(name), used.extended_amount(name), *amount)
+        });
+        let all = basic.into_iter().chain(extended);
+        all.map(|(name, allocatable, used, requested)| Shortage {
+            name,
+            allocatable,
+            used,
+            requested,
+        })
+        .filter(|it| it.requested > 0 && it.requested > it.allocatable.saturating_sub(it.used))
     }
+
+    /// The same in the words of kube-scheduler.
+    pub fn shortages(&self, used: &Self, requested: &Self) -> Vec<String> {
+        let words = |shortage: Shortage<'_>| match shortage.name {
+            "pods" => "Too many pods".to_owned(),
+            name => format!("Insufficient {name}"),
+        };
+        self.lacking(used, requested).map(words).collect()
+    }
+}
+
+/// A resource of which a node has too little, in the units of [`Resources`].
+#[derive(Clone, Copy, Debug)]
+pub struct Shortage<'a> {
+    pub name: &'a str,
+    pub allocatable: i64,
+    pub used: i64,
+    pub requested: i64,
 }
 
 /// A container's requests, which default to its limits.

@@ -411,7 +411,8 @@ impl ServiceUpdater {
                 ..ObjectReference::default()
             };
             let (message, at) = (port.message, Timestamp::now());
-            let event = NodeEvent { regarding, warning: true, reason: "PortInUse", message, at };
+            let event =
+                NodeEvent { regarding, warning: true, reason: "PortInUse".into(), message, at };
             self.report_queue.put(Report::Event(Box::new(event)));
         }
     }

@@ -262,31 +262,38 @@ fn conditions(
     all.map(|condition| condition.at(now, last_reported)).collect()
 }
 
-/// The event for a DNS problem that is new in `status`, if any.
-pub(crate) fn dns_event(
+/// The events for what is new in the conditions of `status`: a DNS problem, and pressure that has
+/// begun or ended.
+pub(crate) fn condition_events(
     config: &AgentConfig,
     last_reported: Option<&NodeStatus>,
     status: &NodeStatus,
     at: Timestamp,
-) -> Option<NodeEvent> {
-    let dns_condition = |status: &NodeStatus| {
-        let mut all = status.conditions.iter().flatten();
-        all.find(|condition| condition.type_ == DNS_CONDITION).cloned()
+) -> Vec<NodeEvent> {
+    let event = |condition: &NodeCondition| {
+        let mut reported = last_reported.into_iter().flat_map(|s| s.conditions.iter().flatten());
+        let known = reported.find(|known| known.type_ == condition.type_);
+        let (reason, warning) = (condition.reason.as_deref()?, condition.status == "True");
+        let (reason, message) = if condition.type_ == DNS_CONDITION {
+            let is_new = known.is_none_or(|known| known.message != condition.message);
+            (reason.to_owned(), condition.message.clone().filter(|_| is_new)?)
+        } else {
+            // The event of the condition's reason `KubeletHasDiskPressure` is `NodeHasDiskPressure`.
+            let has = reason.strip_prefix("KubeletHas")?;
+            let is_new = known.is_some_and(|known| known.status == "True") != warning;
+            let message = format!("Node {} status is now: NodeHas{has}", config.node_name);
+            is_new.then(|| (format!("NodeHas{has}"), message))?
+        };
+        let regarding = ObjectReference {
+            api_version: Some("v1".to_owned()),
+            kind: Some("Node".to_owned()),
+            name: Some(config.node_name.clone()),
+            uid: Some(config.node_name.clone()),
+            ..ObjectReference::default()
+        };
+        Some(NodeEvent { regarding, warning, reason: reason.into(), message, at })
     };
-    let condition = dns_condition(status)?;
-    let known = last_reported.and_then(dns_condition);
-    if known.is_some_and(|known| known.message == condition.message) {
-        return None;
-    }
-    let regarding = ObjectReference {
-        api_version: Some("v1".to_owned()),
-        kind: Some("Node".to_owned()),
-        name: Some(config.node_name.clone()),
-        uid: Some(config.node_name.clone()),
-        ..ObjectReference::default()
-    };
-    let message = condition.message.unwrap_or_default();
-    Some(NodeEvent { regarding, warning: true, reason: "NameServerFailed", message, at })
+    status.conditions.iter().flatten().filter_map(event).collect()
 }
 
 /// Whether two statuses are equal except for the heartbeat.
@@ -387,8 +394,8 @@ mod tests {
             let problem = problem.map(|problem| (ProblemKind::Dns, problem.to_owned()));
             let health = ReportedProblems::of(&problem.into_iter().collect());
             let status = node_status(at, &config(), &facts(), &health, last_reported);
-            let event = dns_event(&config(), last_reported, &status, at).map(|event| event.message);
-            (status, event)
+            let event = condition_events(&config(), last_reported, &status, at).pop();
+            (status, event.map(|event| event.message))
         };
         let (healthy, event) = report(None, None);
         assert_eq!(event, None);
@@ -401,6 +408,24 @@ mod tests {
             None,
             "the event is not repeated"
         );
+    }
+
+    #[test]
+    fn pressure_is_an_event_when_it_begins_and_ends() {
+        let (at, mut last) = (Timestamp::UNIX_EPOCH, None);
+        for (free, expected) in [
+            (50 << 30, vec![]),
+            (1, vec!["true NodeHasDiskPressure"]),
+            (2, vec![]),
+            (50 << 30, vec!["false NodeHasNoDiskPressure"]),
+        ] {
+            let facts = Facts { disk_available_bytes: free, ..facts() };
+            let status = node_status(at, &config(), &facts, &ReportedProblems::default(), None);
+            let events = condition_events(&config(), last.as_ref(), &status, at);
+            let events = events.iter().map(|event| format!("{} {}", event.warning, event.reason));
+            assert_eq!(events.collect::<Vec<_>>(), expected);
+            last = Some(status);
+        }
     }
 
     #[test]

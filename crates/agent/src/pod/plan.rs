@@ -63,6 +63,9 @@ pub(crate) fn plan(now: Timestamp, pod: &Pod, state: &PodState) -> PodPlan {
         stop_containers(pod, state, &mut plan);
         return plan;
     }
+    if state.awaits_admission {
+        return plan;
+    }
     if exceeds_deadline(now, pod, state, &mut plan) {
         let message = "Pod was active on the node longer than the specified deadline".to_owned();
         plan.act(PodAction::Fail { reason: "DeadlineExceeded", message });

@@ -272,6 +272,9 @@ pub(crate) struct PodState {
     /// The images of containers by their names, and those of volumes.
     #[serde(default)]
     pub images: BTreeMap<String, LocalImage>,
+    /// Whether the node has neither admitted nor rejected the pod yet.
+    #[serde(skip)]
+    pub awaits_admission: bool,
     /// Whether the pod may hold an address of the node's range, which must be released. `ip` stays
     /// set afterwards, for the status.
     #[serde(skip)]

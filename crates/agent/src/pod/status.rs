@@ -19,7 +19,7 @@ use super::spec::{
     init_restart_policy, is_sidecar, spec, uses_host_network,
 };
 use super::state::{
-    ContainerExit, ContainerRun, ImageState, PendingChange, PodState, SandboxState,
+    ContainerExit, ContainerRun, ImageState, PendingChange, PodFailure, PodState, SandboxState,
     TrackedContainer, after,
 };
 
@@ -40,6 +40,9 @@ pub(crate) fn status(
     last_reported: Option<&PodStatus>,
     host_ip: &str,
 ) -> PodStatus {
+    if let Some(failure) = state.failure.as_ref().filter(|_| state.start_time.is_none()) {
+        return rejected(now, pod, failure, last_reported);
+    }
     let phase = reported_phase(pod, state);
     let init_statuses: Vec<_> = init_containers(pod)
         .iter()
@@ -76,6 +79,26 @@ pub(crate) fn status(
     status.container_statuses = Some(container_statuses);
     status.ephemeral_container_statuses = Some(ephemeral_statuses).filter(|all| !all.is_empty());
     status
+}
+
+/// The status of a pod that has failed before the node began to start it. It has no containers,
+/// whose reason for waiting `kubectl get` would show instead of the pod's.
+fn rejected(
+    now: Timestamp,
+    pod: &Pod,
+    failure: &PodFailure,
+    last_reported: Option<&PodStatus>,
+) -> PodStatus {
+    let start_time = last_reported.and_then(|status| status.start_time.clone());
+    PodStatus {
+        phase: Some("Failed".to_owned()),
+        reason: Some(failure.reason.clone()),
+        message: Some(failure.message.clone()),
+        start_time: start_time.or(Some(Time(now))),
+        qos_class: Some(qos_class(pod).to_owned()),
+        observed_generation: pod.metadata.generation,
+        ..PodStatus::default()
+    }
 }
 
 /// The status of a pod while its machine shuts down: the last reported status, but not ready, so

@@ -2,6 +2,7 @@
 //! reports the status, and waits for the next update, event or timeout. All decisions are in
 //! `plan`.
 
+mod admit;
 mod adopt;
 mod attach_first;
 mod container_spec;
@@ -52,6 +53,7 @@ use crate::volume::docker::release;
 use crate::volume::host_mounts::remove_tree;
 use crate::volume::tokens::TokenKey;
 use crate::volume::{PodDirs, PreparedVolume};
+use admit::Candidate;
 pub(crate) use attach_first::WaitingClients;
 use event_recorder::{PodEventType, RecentWarnings};
 use networks::PodNetworks;
@@ -153,6 +155,8 @@ pub(crate) struct PodWorker {
     /// The newest pod from the assignments, but with the resources that the pod has on the node.
     pod: Arc<Pod>,
     state: PodState,
+    /// Set while the pod waits for its admission.
+    candidate: Option<Candidate>,
     sandbox: Option<Arc<dyn SandboxHandle>>,
     /// The volumes by name.
     volumes: BTreeMap<String, PreparedVolume>,
@@ -223,6 +227,7 @@ impl PodWorker {
             id: id.clone(),
             pod: update.pod.clone(),
             state,
+            candidate: None,
             sandbox,
             volumes: BTreeMap::new(),
             volumes_ready: false,
@@ -249,6 +254,7 @@ impl PodWorker {
         if let Some(stop) = &update.stop {
             worker.request_stop(stop);
         }
+        worker.apply_for_admission();
         let (updates, update_receiver) = watch::channel(update);
         let span = info_span!("pod", namespace = %id.namespace, name = %id.name);
         let run = async move {
@@ -294,6 +300,7 @@ impl PodWorker {
                     }
                 }
                 () = DiskCheck::responded(&mut self.disk_check) => self.disks_responded().await,
+                () = Candidate::changed(&mut self.candidate) => {}
                 () = timeout => {}
             }
         }
@@ -312,6 +319,7 @@ impl PodWorker {
     async fn sync_pod(&mut self) -> Option<Timestamp> {
         loop {
             self.end_cancelled_shutdown();
+            let admission_at = self.admit();
             let (resize_at, networks_at) = (self.resize().await, self.update_networks().await);
             let plan = plan(self.shared.now(), &self.pod, &self.state);
             self.report_status();
@@ -322,7 +330,8 @@ impl PodWorker {
             }
             if plan.actions.is_empty() {
                 self.drop_shutdown_guards();
-                return plan.wake_at.into_iter().chain(resize_at).chain(networks_at).min();
+                let times = [plan.wake_at, admission_at, resize_at, networks_at];
+                return times.into_iter().flatten().min();
             }
             for action in plan.actions {
                 self.execute(action).await;
@@ -507,6 +516,7 @@ impl Drop for PodWorker {
     /// Saves the record if the daemon ends during the pod's first start, when there is none yet:
     /// the next daemon needs it to identify the sandbox.
     fn drop(&mut self) {
+        self.shared.ledger.send_if_modified(|ledger| ledger.remove(&self.pod));
         if !self.finished && self.saved_record.is_none() {
             self.save_record();
         }

@@ -96,7 +96,7 @@ impl DockerRun {
     /// Notes a warning about the run's pod, which may say why it does not start.
     pub(super) fn observe_event(&mut self, event: &NodeEvent) {
         let is_failure = matches!(
-            event.reason,
+            &*event.reason,
             "FailedCreatePodSandBox" | "FailedMount" | "SysctlForbidden" | "Failed"
         );
         if self.phase == RunPhase::Starting && event.warning && is_failure {

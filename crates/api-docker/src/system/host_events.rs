@@ -291,7 +291,7 @@ mod tests {
             let report = NodeEvent {
                 regarding: ObjectReference { uid: Some(UID.to_owned()), ..Default::default() },
                 warning: false,
-                reason: "HealthStatus",
+                reason: "HealthStatus".into(),
                 message: message.to_owned(),
                 at: Timestamp::UNIX_EPOCH,
             };

@@ -55,7 +55,7 @@ fn to_wire(report: Report) -> WireReport {
         Report::Event(event) => WireReport::Event {
             regarding: Box::new(event.regarding),
             warning: event.warning,
-            reason: event.reason.to_owned(),
+            reason: event.reason.to_string(),
             message: event.message,
             at: event.at,
         },

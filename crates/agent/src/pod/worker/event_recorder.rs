@@ -1,5 +1,6 @@
 //! Records Kubernetes events about the pod, and limits repeated warnings.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
@@ -23,13 +24,13 @@ pub(super) enum PodEventType {
 
 /// The times of the recent warnings, by reason and message.
 #[derive(Default)]
-pub(super) struct RecentWarnings(BTreeMap<(&'static str, String), Timestamp>);
+pub(super) struct RecentWarnings(BTreeMap<(String, String), Timestamp>);
 
 impl RecentWarnings {
     /// Whether to record a warning. If so, remembers it.
-    fn is_new(&mut self, reason: &'static str, message: &str, now: Timestamp) -> bool {
+    fn is_new(&mut self, reason: &str, message: &str, now: Timestamp) -> bool {
         self.0.retain(|_, at| now.duration_since(*at) < REPEAT_INTERVAL);
-        let key = (reason, message.to_owned());
+        let key = (reason.to_owned(), message.to_owned());
         if self.0.contains_key(&key) || self.0.len() >= MAX_WARNINGS {
             return false;
         }
@@ -43,11 +44,11 @@ impl PodWorker {
     pub(super) fn record_event(
         &mut self,
         event_type: PodEventType,
-        reason: &'static str,
+        reason: impl Into<Cow<'static, str>>,
         message: String,
     ) {
         let no_container = None;
-        self.record(no_container, event_type, reason, message);
+        self.record(no_container, event_type, reason.into(), message);
     }
 
     /// Records an event about one of the pod's containers.
@@ -65,7 +66,7 @@ impl PodWorker {
         } else {
             "containers"
         };
-        self.record(Some(format!("spec.{list}{{{name}}}")), event_type, reason, message);
+        self.record(Some(format!("spec.{list}{{{name}}}")), event_type, reason.into(), message);
     }
 
     /// `field_path` is the container's field in the pod, such as `spec.containers{web}`; `None` for
@@ -74,13 +75,13 @@ impl PodWorker {
         &mut self,
         field_path: Option<String>,
         event_type: PodEventType,
-        reason: &'static str,
+        reason: Cow<'static, str>,
         message: String,
     ) {
         let now = self.shared.now();
         let warning = event_type == PodEventType::Warning;
         // Normal events, such as those of a restarted container, are always recorded.
-        if warning && !self.recent_warnings.is_new(reason, &message, now) {
+        if warning && !self.recent_warnings.is_new(&reason, &message, now) {
             return;
         }
         let regarding = ObjectReference {

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
-use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
 use pontoon_container::{
     AttachStdin, AttachedStreams, ContainerError, ContainerInfo, ContainerPhase, ContainerSpec,
     ExecSession, ExecSpec, ProgramExit, ResourceLimits, Result, SandboxSpec, Stats, SwapLimit,
@@ -361,7 +361,8 @@ impl WorkerFixture {
         let (calls, call_receiver) = watch::channel(Vec::new());
         let calls = Arc::new(calls);
         let assignments =
-            watch::Sender::new(Arc::new(Assignments { complete: true, ..Assignments::default() }));
+            Assignments { complete: true, node: Some(Arc::new(node())), ..Assignments::default() };
+        let assignments = watch::Sender::new(Arc::new(assignments));
         let (report_sender, reports) = mpsc::unbounded_channel();
         let (stop, report_queue) = (CancellationToken::new(), Arc::new(ReportQueue::default()));
         let (queue, shutdown) = (report_queue.clone(), stop.clone());
@@ -396,6 +397,7 @@ impl WorkerFixture {
             report_queue,
             assignments: assignments.subscribe(),
             pod_ports: watch::Sender::default(),
+            ledger: watch::Sender::default(),
             waiting_clients: Arc::default(),
             clock: Box::new(clock),
             node_cpu_millis: 1000,
@@ -564,9 +566,17 @@ impl WorkerFixture {
             self.received.push(report);
         }
         let events = self.received.iter().filter_map(|report| match report {
-            Report::Event(event) => Some(event.reason.to_owned()),
+            Report::Event(event) => Some(event.reason.to_string()),
             _ => None,
         });
         events.collect()
     }
+}
+
+/// The node's own object.
+fn node() -> Node {
+    let allocatable =
+        json!({"cpu": "1", "memory": "1Gi", "ephemeral-storage": "1Gi", "pods": "110"});
+    let node = json!({"metadata": {"name": "n1"}, "status": {"allocatable": allocatable}});
+    serde_json::from_value(node).unwrap()
 }
