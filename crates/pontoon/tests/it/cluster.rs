@@ -39,3 +39,4 @@ mod small_disk;
 mod swarm;
 mod traffic;
 mod up;
+mod view;
