@@ -17,8 +17,9 @@ use crate::report::Report;
 use crate::workspace::Workspace;
 
 /// Programs from conda-forge, which Debian lacks or has in too old a version.
-const CONDA_PROGRAMS: [(&str, conda::Package); 4] = [
+const CONDA_PROGRAMS: [(&str, conda::Package); 5] = [
     ("docker", conda::Package { name: "docker-cli", version: "28.3.1" }),
+    ("docker-compose", conda::Package { name: "docker-compose", version: "5.5.1" }),
     ("helm", conda::Package { name: "kubernetes-helm", version: "4.2.0" }),
     // The minor version of Kubernetes that Pontoon serves.
     ("kubectl", conda::Package { name: "kubernetes-client", version: "1.32.3" }),
@@ -27,9 +28,10 @@ const CONDA_PROGRAMS: [(&str, conda::Package); 4] = [
 
 /// Variables by which the tests find a program, and its path in the tools' directory. The tests
 /// look for Docker 20.10 beside Consul, so that path is not the link.
-const VARIABLES: [(&str, &str); 3] = [
+const VARIABLES: [(&str, &str); 4] = [
     ("PONTOON_CONSUL", "debian11/root/usr/bin/consul"),
     ("PONTOON_HELM", "bin/helm"),
+    ("PONTOON_IMAGES", "images/archives"),
     ("PONTOON_TRAEFIK", "bin/traefik"),
 ];
 
@@ -56,6 +58,7 @@ pub(crate) fn set_up(workspace: &Workspace, report: &Report) -> Result<Tools> {
         "busybox, docker-registry, etcd, protoc, sshd",
         debian::unpack_debian12(workspace, &bin),
     );
+    attempt("the images of the examples", debian::make_images(workspace));
     for (program, package) in CONDA_PROGRAMS {
         let installed = package.install(workspace);
         attempt(program, installed.and_then(|dir| link(&dir.join(program), &bin)));

@@ -57,6 +57,14 @@ pub(super) fn unpack_debian12(workspace: &Workspace, bin: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Makes images of real servers, such as nginx and PostgreSQL.
+pub(super) fn make_images(workspace: &Workspace) -> Result<()> {
+    let dir = workspace.tools("images");
+    announce("Debian 13", &dir.join("debian13"))?;
+    workspace.command(workspace.root.join("crates/pontoon/tests/images/make")).arg(dir).read()?;
+    Ok(())
+}
+
 /// Says that a download begins, or fails if it cannot.
 fn announce(release: &str, dir: &Path) -> Result<()> {
     if !dir.join("complete").exists() {
