@@ -76,8 +76,10 @@ pub struct DaemonConfig {
     /// Parent of all cgroups that this daemon creates, relative to the root of the cgroup
     /// hierarchy.
     pub cgroup_parent: String,
-    /// Registries (`host:port`) that are accessed over plain HTTP.
+    /// Registries (`host:port`, or a range of addresses) that need no trusted certificate.
     pub insecure_registries: Vec<String>,
+    /// Registries that are asked before others.
+    pub registry_mirrors: Vec<registries::RegistryMirror>,
     /// The registry (`HOST[:PORT][/PATH]`) for image names without one. If `None`, such images are
     /// not pulled.
     pub default_registry: Option<String>,
@@ -291,6 +293,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         protocol: PROTOCOL,
         cgroup_parent: String::new(),
         insecure_registries: Vec::new(),
+        registry_mirrors: Vec::new(),
         default_registry: None,
         registry_ca: Vec::new(),
         labels: Vec::new(),

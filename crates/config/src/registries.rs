@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use pontoon_cluster::identity::certificate::certificates;
+pub use pontoon_image::RegistryMirror;
 use pontoon_image::{DefaultRegistry, ImageReference, RegistryConfig};
 use pontoon_model::text;
 
@@ -29,8 +30,8 @@ pub enum RegistriesError {
 pub fn read(config: &DaemonConfig) -> Result<(RegistryConfig, DefaultRegistry), RegistriesError> {
     let default = default_registry(config.default_registry.as_deref())?;
     let ca_pem = config.registry_ca.iter().map(|path| read_pem(path)).collect::<Result<_, _>>()?;
-    let plain_http = config.insecure_registries.clone();
-    Ok((RegistryConfig { plain_http, ca_pem, ..RegistryConfig::default() }, default))
+    let (insecure, mirrors) = (config.insecure_registries.clone(), config.registry_mirrors.clone());
+    Ok((RegistryConfig { insecure, mirrors, ca_pem, ..RegistryConfig::default() }, default))
 }
 
 fn default_registry(text: Option<&str>) -> Result<DefaultRegistry, RegistriesError> {
@@ -98,7 +99,7 @@ mod tests {
         let config = config(Some("registry.example:5000/library"), &[&ca]);
         let (settings, default) = read(&config).unwrap();
         assert_eq!(default, "registry.example:5000/library".parse().unwrap());
-        assert_eq!((settings.ca_pem.len(), settings.plain_http.len()), (1, 1));
+        assert_eq!((settings.ca_pem.len(), settings.insecure.len()), (1, 1));
     }
 
     #[test]

@@ -32,5 +32,7 @@ pub use manifest::{ImagePlatform, MAX_LAYERS};
 pub use peer::BlobSource;
 pub use progress::{Phase, Progress, ProgressEvent};
 pub use reference::{DefaultRegistry, ImageReference, ReferenceError};
-pub use registry::{LoginError, PushedImage, RegistryConfig, RemoteImage, check_login};
+pub use registry::{
+    LoginError, PushedImage, RegistryConfig, RegistryMirror, RemoteImage, check_login,
+};
 pub use store::ImageStore;

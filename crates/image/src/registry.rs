@@ -1,25 +1,29 @@
-//! Pulls images from registries, and pushes them, over HTTPS, or plain HTTP for insecure
-//! registries.
+//! Pulls images from registries and their mirrors, and pushes them.
 
 mod client;
+mod connection;
 mod description;
+mod download;
 mod failure;
 mod login;
+mod manifests;
 mod push;
+mod response;
+mod source;
 mod tokens;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use tokio_util::io::StreamReader;
+use ipnet::IpNet;
 
 use self::client::RegistryClient;
 use self::failure::RegistryFailure;
-use crate::digest::Digest;
+use self::manifests::ImageManifests;
+use self::source::ImageSource;
 use crate::error::{ImageError, Result};
 use crate::image::{BlobInfo, Image, Origin};
-use crate::keychain::{Keychain, RegistryCredentials};
+use crate::keychain::Keychain;
 use crate::manifest::{Index, Manifest};
 use crate::peer::{PARALLEL, create_image, pin_all};
 use crate::progress::Progress;
@@ -31,23 +35,36 @@ pub(crate) use description::describe;
 pub use login::{LoginError, check_login};
 pub use push::PushedImage;
 pub(crate) use push::push;
+pub use source::RegistryMirror;
 
-/// The most credentials tried for one image.
-const MAX_CREDENTIALS: usize = 8;
+/// How much of a blob can be on its way from the network to the disk.
+const BUFFER: usize = 1 << 20;
 
 /// How registries are reached. Registries are named by `host[:port]`, as in image references.
 #[derive(Debug, Clone, Default)]
 pub struct RegistryConfig {
-    /// Insecure registries, which are accessed over plain HTTP.
-    pub plain_http: Vec<String>,
+    /// Registries, or ranges of addresses, that may have any certificate or speak plain HTTP.
+    pub insecure: Vec<String>,
+    /// The mirrors of registries, in the order in which they are asked.
+    pub mirrors: Vec<RegistryMirror>,
     /// Usernames and passwords.
     pub keychain: Keychain,
-    /// Additional CA certificates (PEM), trusted in addition to the system's.
+    /// Certificates (PEM) of CAs or of registries, trusted in addition to the system's.
     pub ca_pem: Vec<Vec<u8>>,
 }
 
-/// Pulls an image. If several credentials match the repository, each is tried until one is
-/// accepted.
+impl RegistryConfig {
+    /// Whether the user has named this registry as insecure.
+    fn is_insecure(&self, registry: &str) -> bool {
+        self.insecure.iter().any(|named| match named.parse::<IpNet>() {
+            Ok(range) => source::address(registry).is_some_and(|address| range.contains(&address)),
+            Err(_) => named.eq_ignore_ascii_case(registry),
+        })
+    }
+}
+
+/// Pulls an image from the first mirror that has it, or else from its registry. If several
+/// credentials match the repository, each is tried until one is accepted.
 pub(crate) async fn pull(
     store: &ImageStore,
     reference: &ImageReference,
@@ -55,35 +72,54 @@ pub(crate) async fn pull(
     progress: &Progress,
 ) -> Result<Arc<Image>> {
     let full = store.fully_qualified(reference);
-    let registry = full.registry().unwrap_or_default();
-    let mut refusal = None;
-    for credentials in candidates(&full, config) {
-        let to_image_error =
-            |failure: RegistryFailure| failure.explain(reference, &full, credentials);
-        let client = RegistryClient::new(registry, full.repository(), config, credentials.cloned());
-        let client = client.map_err(to_image_error)?;
-        let pull = Pull { store, reference, full: &full, progress, client };
-        match pull.run().await.map_err(|error| error.into_image_error(to_image_error)) {
-            Err(error) if error.is_refusal() => refusal = Some(error),
-            result => return result,
+    let mut failures = SourceFailures::new(reference);
+    for source in ImageSource::all(&full, config) {
+        let pulled = async {
+            let client = RegistryClient::connect(&source, config).await?;
+            Pull { store, reference, full: &full, progress, client }.run().await
+        };
+        match pulled.await {
+            Ok(image) => return Ok(image),
+            Err(error) => failures.record(&source, error)?,
         }
     }
-    Err(refusal.expect("at least one attempt was made, and was refused"))
+    Err(failures.refusal())
 }
 
-/// The credentials to try for an image; `None` means a request without any.
-fn candidates<'c>(
-    full: &ImageReference,
-    config: &'c RegistryConfig,
-) -> Vec<Option<&'c RegistryCredentials>> {
-    let registry = full.registry().unwrap_or_default();
-    let credentials = config.keychain.matching(registry, full.repository());
-    let mut candidates: Vec<Option<&RegistryCredentials>> =
-        credentials.into_iter().take(MAX_CREDENTIALS).map(Some).collect();
-    if candidates.is_empty() {
-        candidates.push(None);
+/// Why the sources of an image have failed so far.
+struct SourceFailures<'f> {
+    reference: &'f ImageReference,
+    of_mirrors: Vec<String>,
+    refusal: Option<ImageError>,
+}
+
+impl<'f> SourceFailures<'f> {
+    fn new(reference: &'f ImageReference) -> Self {
+        Self { reference, of_mirrors: Vec::new(), refusal: None }
     }
-    candidates
+
+    /// Records a failure, or returns it if no other source can do better.
+    fn record(&mut self, source: &ImageSource<'_>, error: PullError) -> Result<()> {
+        match error.into_image_error(|failure| failure.explain(self.reference, source)) {
+            error @ (ImageError::Io { .. } | ImageError::Interrupted) => return Err(error),
+            error if source.mirrored.is_some() => {
+                tracing::info!(mirror = source.host, %error, "a mirror does not serve an image");
+                self.of_mirrors.push(format!("; from the mirror {}: {error}", source.host));
+            }
+            error if error.is_refusal() => self.refusal = Some(error),
+            ImageError::Registry { reference, reason } => {
+                let reason = format!("{reason}{}", self.of_mirrors.concat());
+                return Err(ImageError::Registry { reference, reason });
+            }
+            error => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// The error after all sources have failed.
+    fn refusal(self) -> ImageError {
+        self.refusal.expect("the registry is the last source, and only a refusal is recorded")
+    }
 }
 
 /// Why a pull or push failed: at the registry, or in the local store.
@@ -120,7 +156,7 @@ struct Pull<'a> {
     /// The fully qualified reference.
     full: &'a ImageReference,
     progress: &'a Progress,
-    client: RegistryClient,
+    client: RegistryClient<'a>,
 }
 
 impl Pull<'_> {
@@ -143,10 +179,8 @@ impl Pull<'_> {
 
     /// Fetches the manifest for this machine, with the index that lists it.
     async fn resolve(&self) -> Result<ResolvedManifest, PullError> {
-        let target = match self.full.digest() {
-            Some(digest) => self.manifest_by_digest(digest).await?,
-            None => self.client.manifest(self.full.tag().unwrap_or("latest")).await?,
-        };
+        let manifests = ImageManifests::new(self.store, &self.client, self.full);
+        let target = manifests.target().await?;
         let Some(index) = Index::parse(&target)? else {
             return Ok(ResolvedManifest { index: None, manifest: target });
         };
@@ -155,48 +189,32 @@ impl Pull<'_> {
             available: index.platforms(),
         };
         let selected = index.select().ok_or_else(no_platform)?;
-        let manifest = self.manifest_by_digest(&selected.digest).await?;
+        let manifest = manifests.listed(selected.digest).await?;
         Ok(ResolvedManifest { index: Some(target), manifest })
     }
 
-    /// Fetches a manifest or index, and verifies its digest.
-    async fn manifest_by_digest(&self, expected: &Digest) -> Result<Bytes, PullError> {
-        let bytes = self.client.manifest(&expected.to_string()).await?;
-        let actual = Digest::of(&bytes);
-        if actual == *expected {
-            return Ok(bytes);
-        }
-        let what = "the manifest";
-        Err(ImageError::DigestMismatch { what, expected: *expected, actual }.into())
-    }
-
-    /// Downloads a blob with retries, unless the store has it.
+    /// Downloads a blob, unless the store has it. A damaged one is downloaded again.
     async fn download_blob(&self, blob: BlobInfo, progress: &Progress) -> Result<(), PullError> {
         let lock = self.store.state().pins.lock_of(&blob.digest);
         let _guard = lock.lock().await;
-        for attempt in 1.. {
-            if self.store.state().files.has_blob(&blob.digest) {
-                return Ok(());
-            }
-            let Err(error) = self.try_download(&blob, progress).await else { return Ok(()) };
-            let backoff = match &error {
-                // The registry has served the manifest, so it can be reached.
-                PullError::Registry(failure) => failure.backoff_if_reached_before(attempt),
-                PullError::Store(ImageError::Archive(_) | ImageError::DigestMismatch { .. }) => {
-                    failure::exponential_backoff(attempt)
-                }
-                PullError::Store(_) => None,
+        let mut attempt = 1;
+        while !self.store.state().files.has_blob(&blob.digest) {
+            let (writer, reader) = tokio::io::duplex(BUFFER);
+            let sent = download::download(&self.client, &blob, writer);
+            let received = self.store.receive(&blob, reader, progress);
+            let (sent, received) = futures::future::join(sent, received).await;
+            sent?;
+            let Err(damage @ ImageError::DigestMismatch { .. }) = received else {
+                return Ok(received?);
             };
-            let Some(backoff) = backoff else { return Err(error) };
-            tracing::warn!(blob = %blob.digest, "a blob download failed; retrying");
+            let reason = format!("from {}, {damage}", self.client.host());
+            let failure = RegistryFailure::Temporary { reason, retry_after: None };
+            let Some(backoff) = failure.backoff(attempt) else { return Err(failure.into()) };
+            tracing::warn!(blob = %blob.digest, ?failure, "retrying a download");
             tokio::time::sleep(backoff).await;
+            attempt += 1;
         }
         Ok(())
-    }
-
-    async fn try_download(&self, blob: &BlobInfo, progress: &Progress) -> Result<(), PullError> {
-        let stream = self.client.blob(&blob.digest).await?;
-        Ok(self.store.receive(blob, StreamReader::new(stream), progress).await?)
     }
 }
 

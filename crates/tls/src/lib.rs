@@ -1,5 +1,7 @@
 //! TLS for clients: the handshake, and which server certificates are trusted.
 
+mod known;
+
 use std::io;
 use std::sync::{Arc, OnceLock};
 
@@ -12,6 +14,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::known::KnownCertificates;
+
 /// Which server certificates a client accepts.
 #[derive(Clone, Debug)]
 pub enum Trust {
@@ -19,6 +23,9 @@ pub enum Trust {
     Any,
     /// Certificates that chain to these roots.
     Roots(Arc<RootCertStore>),
+    /// Certificates that chain to these roots, and these very certificates. A self-signed one often
+    /// claims to be a CA's, and a server cannot use such a certificate otherwise.
+    RootsAndServers(Arc<RootCertStore>, Vec<CertificateDer<'static>>),
 }
 
 impl Trust {
@@ -32,6 +39,21 @@ impl Trust {
             roots.add(certificate.map_err(io::Error::other)?).map_err(io::Error::other)?;
         }
         Ok(Self::Roots(Arc::new(roots)))
+    }
+
+    /// Trusts this machine's roots, if it has any, and the certificates in PEM files, both as roots
+    /// and as those of servers. Blocking: it reads the machine's roots from disk.
+    ///
+    /// # Errors
+    /// If a file is malformed.
+    pub fn system_and(files: &[Vec<u8>]) -> io::Result<Self> {
+        let (mut roots, mut servers) = (read_system_roots(), Vec::new());
+        for certificate in files.iter().flat_map(|pem| CertificateDer::pem_slice_iter(pem)) {
+            let certificate = certificate.map_err(io::Error::other)?;
+            roots.add(certificate.clone()).map_err(io::Error::other)?;
+            servers.push(certificate);
+        }
+        Ok(Self::RootsAndServers(Arc::new(roots), servers))
     }
 }
 
@@ -69,6 +91,11 @@ pub fn client_config(trust: Trust) -> Result<ClientConfig, Error> {
             builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
         }
         Trust::Roots(roots) => builder.with_root_certificates(roots),
+        Trust::RootsAndServers(roots, servers) => {
+            let algorithms = provider.signature_verification_algorithms;
+            let known = KnownCertificates { roots, servers, algorithms };
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(known))
+        }
     };
     Ok(builder.with_no_client_auth())
 }
@@ -88,17 +115,18 @@ pub async fn system_roots() -> io::Result<Arc<RootCertStore>> {
     if let Some(roots) = ROOTS.get() {
         return Ok(Arc::clone(roots));
     }
-    let read = || {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        roots
-    };
-    let roots = tokio::task::spawn_blocking(read).await?;
+    let roots = tokio::task::spawn_blocking(read_system_roots).await?;
     if roots.is_empty() {
         let message = "this machine has no root certificates: install ca-certificates";
         return Err(io::Error::new(io::ErrorKind::NotFound, message));
     }
     Ok(Arc::clone(ROOTS.get_or_init(|| Arc::new(roots))))
+}
+
+fn read_system_roots() -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots
 }
 
 /// Accepts any certificate, even one that rustls cannot parse (X.509 version 1). Checking its

@@ -7,7 +7,7 @@ use std::time::Duration;
 use http::Response;
 use jiff::Timestamp;
 use pontoon_agent::Facts;
-use pontoon_image::{RegistryConfig, builtin};
+use pontoon_image::{RegistryConfig, RegistryMirror, builtin};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
@@ -142,19 +142,28 @@ async fn containers(server: &DockerServer) -> Value {
 }
 
 fn registries(config: &RegistryConfig) -> Value {
-    let index = |name: &str, is_secure: bool, is_official: bool| {
-        let index =
-            json!({"Name": name, "Mirrors": [], "Secure": is_secure, "Official": is_official});
+    let mirrors = |name: &str| -> Vec<&str> {
+        let own = config.mirrors.iter().filter(|mirror| mirror.registry() == name);
+        own.map(RegistryMirror::url).collect()
+    };
+    let (ranges, insecure): (Vec<&str>, Vec<&str>) =
+        config.insecure.iter().map(String::as_str).partition(|name| name.contains('/'));
+    let index = |name: &str| {
+        let (is_secure, is_official) = (!insecure.contains(&name), name == "docker.io");
+        let index = json!({
+            "Name": name, "Mirrors": mirrors(name), "Secure": is_secure, "Official": is_official,
+        });
         (name.to_owned(), index)
     };
-    let insecure = config.plain_http.iter().map(|name| index(name, false, false));
-    let indexes: Map<String, Value> = insecure.chain([index("docker.io", true, true)]).collect();
+    let names = config.mirrors.iter().map(RegistryMirror::registry).chain(insecure.clone());
+    let indexes: Map<String, Value> = names.chain(["docker.io"]).map(index).collect();
+    let ranges = [vec!["::1/128", "127.0.0.0/8"], ranges].concat();
     json!({
         "AllowNondistributableArtifactsCIDRs": [],
         "AllowNondistributableArtifactsHostnames": [],
-        "InsecureRegistryCIDRs": [],
+        "InsecureRegistryCIDRs": ranges,
         "IndexConfigs": indexes,
-        "Mirrors": [],
+        "Mirrors": mirrors("docker.io"),
     })
 }
 

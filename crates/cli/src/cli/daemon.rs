@@ -133,7 +133,7 @@ pub(crate) enum LogFormat {
 /// Registry options of the daemon.
 #[derive(Args, Clone, Default)]
 pub(crate) struct Registries {
-    /// Registry that is accessed over plain HTTP; repeatable
+    /// Registry that may have any certificate or no TLS, or a CIDR of them; repeatable
     #[arg(
         long,
         env = "PONTOON_INSECURE_REGISTRY",
@@ -142,10 +142,13 @@ pub(crate) struct Registries {
         value_name = "HOST:PORT"
     )]
     pub insecure_registry: Vec<String>,
+    /// Mirror that is asked before Docker Hub, or before REGISTRY; repeatable
+    #[arg(long, value_name = "[REGISTRY=]URL")]
+    pub registry_mirror: Vec<pontoon_config::registries::RegistryMirror>,
     /// Registry for image names without one, HOST[:PORT][/PATH] [default: Docker Hub]
     #[arg(long, value_name = "HOST")]
     pub default_registry: Option<String>,
-    /// PEM file with additional CA certificates for registries; repeatable
+    /// PEM file with certificates of registries or their CAs; repeatable
     #[arg(long, value_name = "FILE")]
     pub registry_ca: Vec<PathBuf>,
 }

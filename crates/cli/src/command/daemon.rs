@@ -87,6 +87,7 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
         protocol: options.protocol,
         cgroup_parent: options.cgroup_parent,
         insecure_registries: options.registries.insecure_registry,
+        registry_mirrors: options.registries.registry_mirror,
         default_registry: options.registries.default_registry,
         registry_ca: options.registries.registry_ca,
         labels: options.label,

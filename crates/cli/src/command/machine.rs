@@ -302,6 +302,9 @@ fn registry_args(registries: &cli::Registries) -> anyhow::Result<Vec<String>> {
     for registry in &registries.insecure_registry {
         push("insecure-registry", registry.clone());
     }
+    for mirror in &registries.registry_mirror {
+        push("registry-mirror", mirror.to_string());
+    }
     if let Some(registry) = &registries.default_registry {
         push("default-registry", registry.clone());
     }

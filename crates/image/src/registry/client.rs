@@ -1,22 +1,20 @@
 //! An HTTP client for one repository of a registry: manifests, blobs, uploads and authentication.
 
-use std::io;
-use std::net::SocketAddr;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use futures::{Stream, TryStreamExt};
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use bytes::Bytes;
 use reqwest::header::{
-    ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION,
-    RETRY_AFTER, WWW_AUTHENTICATE,
+    ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, LOCATION, RANGE,
+    WWW_AUTHENTICATE,
 };
-use reqwest::{Certificate, RequestBuilder, Response, StatusCode, Url};
-use serde::Deserialize;
+use reqwest::{RequestBuilder, Response, StatusCode, Url};
 use tokio::sync::Mutex;
 
 use super::RegistryConfig;
-use super::failure::RegistryFailure;
+use super::connection::{Connection, READ_TIMEOUT, http_client};
+use super::failure::{RegistryFailure, Result};
+use super::response::{body, check_status, send};
+use super::source::{ImageSource, Transport};
 use super::tokens::{Challenge, TokenResponse};
 use crate::digest::Digest;
 use crate::image::BlobInfo;
@@ -24,88 +22,85 @@ use crate::keychain::{IDENTITY_TOKEN, RegistryCredentials};
 use crate::manifest::{
     DOCKER_INDEX_TYPE, DOCKER_MANIFEST_TYPE, INDEX_TYPE, MANIFEST_TYPE, MAX_MANIFEST,
 };
-use crate::reference::DOCKER_HUB;
 
-/// The host of Docker Hub's registry.
-const DOCKER_HUB_HOST: &str = "registry-1.docker.io";
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A transfer without a byte for this long has failed.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// The largest response of a token server, and the largest error body that is read.
+/// The largest response of a token server.
 const MAX_TOKEN: u64 = 1 << 20;
-const MAX_ERROR_BODY: u64 = 64 << 10;
-/// The most characters of a non-JSON error body that are shown.
-const MAX_SHOWN_CHARS: usize = 200;
 const CLIENT_ID: &str = "pontoon";
 /// The slowest upload of a blob, in bytes per second. It has no other time limit.
 const SLOWEST_UPLOAD: u64 = 16 << 10;
-
-type Result<T> = std::result::Result<T, RegistryFailure>;
+const MANIFEST_TYPES: [&str; 4] =
+    [MANIFEST_TYPE, INDEX_TYPE, DOCKER_MANIFEST_TYPE, DOCKER_INDEX_TYPE];
+/// The header with the digest of a manifest.
+const CONTENT_DIGEST: &str = "docker-content-digest";
 
 /// A client for one repository.
-pub(super) struct RegistryClient {
+pub(super) struct RegistryClient<'c> {
+    source: &'c ImageSource<'c>,
+    config: &'c RegistryConfig,
     http: reqwest::Client,
     /// `SCHEME://HOST[:PORT]/v2/`.
-    base: String,
-    /// Empty if only a login is checked.
-    repository: String,
-    credentials: Option<RegistryCredentials>,
+    base: Url,
+    transport: Transport,
+    /// Those of the source, if the connection may carry them.
+    credentials: Option<&'c RegistryCredentials>,
     authentication: Mutex<AuthenticationState>,
     /// For uploads, which get no response for long; `None` if nothing is pushed.
     uploads: Option<reqwest::Client>,
 }
 
 /// The registry's challenge and the current authorization. Tokens expire after some minutes.
-#[derive(Default)]
 struct AuthenticationState {
-    /// Whether the registry was asked for its challenge.
-    is_challenge_known: bool,
-    /// `None` if the registry needs no authentication.
+    /// `None` as long as the registry has not asked for authentication.
     challenge: Option<Challenge>,
     /// The current `Authorization` header.
     authorization: Option<HeaderValue>,
 }
 
-impl RegistryClient {
-    pub(super) fn new(
-        registry: &str,
-        repository: &str,
-        config: &RegistryConfig,
-        credentials: Option<RegistryCredentials>,
+impl<'c> RegistryClient<'c> {
+    /// Connects to a registry.
+    pub(super) async fn connect(
+        source: &'c ImageSource<'c>,
+        config: &'c RegistryConfig,
     ) -> Result<Self> {
-        let host = if registry == DOCKER_HUB { DOCKER_HUB_HOST } else { registry };
-        #[cfg(test)]
-        assert_ne!(host, DOCKER_HUB_HOST, "tests must not connect to Docker Hub");
-        let is_plain_http =
-            config.plain_http.iter().any(|insecure| insecure.eq_ignore_ascii_case(registry));
-        let scheme = if is_plain_http { "http" } else { "https" };
-        // A registry with plain HTTP may redirect downloads to a TLS server. Without a password any
-        // is acceptable there: content is verified by its digest.
-        let allows_any_certificate = is_plain_http && credentials.is_none();
-        let http = http_client(config, allows_any_certificate, Some(READ_TIMEOUT));
+        let Connection { http, base, transport, greeting } =
+            Connection::open(source, config).await?;
+        let may_log_in = transport == Transport::Verified || config.is_insecure(source.host);
+        let challenge = challenge(&greeting);
         Ok(Self {
-            http: http.map_err(|error| RegistryFailure::from_request_error(&error))?,
-            base: format!("{scheme}://{host}/v2/"),
-            repository: repository.to_owned(),
-            credentials,
-            authentication: Mutex::default(),
+            source,
+            config,
+            http,
+            base,
+            transport,
+            credentials: source.credentials.filter(|_| may_log_in),
+            authentication: Mutex::new(AuthenticationState { challenge, authorization: None }),
             uploads: None,
         })
     }
 
     /// A client that can also push.
-    pub(super) fn for_push(
-        registry: &str,
-        repository: &str,
-        config: &RegistryConfig,
-        credentials: Option<RegistryCredentials>,
+    pub(super) async fn for_push(
+        source: &'c ImageSource<'c>,
+        config: &'c RegistryConfig,
     ) -> Result<Self> {
-        let client = Self::new(registry, repository, config, credentials)?;
-        let allows_any_certificate =
-            client.base.starts_with("http:") && client.credentials.is_none();
-        let uploads = http_client(config, allows_any_certificate, None);
-        let uploads = uploads.map_err(|error| RegistryFailure::from_request_error(&error))?;
+        let client = Self::connect(source, config).await?;
+        let uploads = http_client(config, client.transport, None).await?;
         Ok(Self { uploads: Some(uploads), ..client })
+    }
+
+    /// The registry, for messages.
+    pub(super) fn host(&self) -> &str {
+        self.source.host
+    }
+
+    /// The digest of a manifest or index, by a request that Docker Hub does not count as a pull.
+    /// `None` if the registry does not tell it in this way, for whatever reason.
+    pub(super) async fn manifest_digest(&self, name: &str) -> Option<Digest> {
+        let (url, accepted) = (self.url(&format!("manifests/{name}")), MANIFEST_TYPES.join(", "));
+        let request = || self.http.head(&url).header(ACCEPT, &accepted);
+        let response = self.send_authorized(request).await.ok()?;
+        let told = response.headers().get(CONTENT_DIGEST).and_then(|text| text.to_str().ok());
+        name.parse().ok().or_else(|| told?.parse().ok())
     }
 
     /// Fetches a manifest or index by tag or digest, with retries.
@@ -116,25 +111,26 @@ impl RegistryClient {
                 result => return result,
             };
             let Some(backoff) = failure.backoff(attempt) else { return Err(failure) };
-            tracing::warn!(repository = self.repository, ?failure, "retrying a registry request");
+            tracing::warn!(registry = self.host(), ?failure, "retrying a registry request");
             tokio::time::sleep(backoff).await;
         }
         Err(RegistryFailure::NotFound)
     }
 
     async fn try_manifest(&self, name: &str) -> Result<Bytes> {
-        let accepted = [MANIFEST_TYPE, INDEX_TYPE, DOCKER_MANIFEST_TYPE, DOCKER_INDEX_TYPE];
-        let response = self.get(&format!("manifests/{name}"), &accepted.join(", ")).await?;
-        body(response, MAX_MANIFEST).await
+        let (url, accepted) = (self.url(&format!("manifests/{name}")), MANIFEST_TYPES.join(", "));
+        let response = self.send_authorized(|| self.http.get(&url).header(ACCEPT, &accepted));
+        body(response.await?, MAX_MANIFEST).await
     }
 
-    /// Requests a blob's content.
-    pub(super) async fn blob(
-        &self,
-        digest: &Digest,
-    ) -> Result<impl Stream<Item = io::Result<Bytes>> + Send + Unpin + use<>> {
-        let response = self.get(&format!("blobs/{digest}"), "*/*").await?;
-        Ok(response.bytes_stream().map_err(io::Error::other))
+    /// Requests a blob's content from an offset on. The registry may send all of it instead.
+    pub(super) async fn blob(&self, digest: &Digest, offset: u64) -> Result<Response> {
+        let url = self.url(&format!("blobs/{digest}"));
+        let request = || match offset {
+            0 => self.http.get(&url),
+            _ => self.http.get(&url).header(RANGE, format!("bytes={offset}-")),
+        };
+        self.send_authorized(request).await
     }
 
     /// Whether the repository has a blob.
@@ -177,46 +173,50 @@ impl RegistryClient {
         self.send_authorized(request).await.map(drop)
     }
 
-    /// The address of a path below the repository.
+    /// The address of a path below the repository. A mirror is told whose image is meant.
     fn url(&self, path: &str) -> String {
-        format!("{}{}/{path}", self.base, self.repository)
+        let query = self.source.mirrored.map(|registry| format!("?ns={registry}"));
+        format!("{}{}/{path}{}", self.base, self.source.repository, query.unwrap_or_default())
     }
 
-    /// Sends a GET below the repository.
-    async fn get(&self, path: &str, accept: &str) -> Result<Response> {
-        let url = self.url(path);
-        self.send_authorized(|| self.http.get(&url).header(ACCEPT, accept)).await
-    }
-
-    /// Sends a request with the current authorization. An expired token is renewed once.
+    /// Sends a request with the current authorization. After a 401 it answers the challenge, once:
+    /// a token has expired, or the registry protects only some of its repositories.
     async fn send_authorized(&self, build: impl Fn() -> RequestBuilder) -> Result<Response> {
-        let mut expired = None;
-        loop {
-            let authorization = self.authorization(expired.as_ref()).await?;
-            let mut request = build();
-            if let Some(authorization) = &authorization {
-                request = request.header(AUTHORIZATION, authorization.clone());
+        let authorized = |authorization: &Option<HeaderValue>| match authorization {
+            Some(authorization) => build().header(AUTHORIZATION, authorization.clone()),
+            None => build(),
+        };
+        let first = self.authorization(None).await?;
+        let mut response = send(authorized(&first)).await?;
+        // A server to which the registry redirects must not choose where the password goes.
+        let is_own = response.url().origin() == self.base.origin();
+        if response.status() == StatusCode::UNAUTHORIZED && is_own {
+            if let Some(challenge) = challenge(&response) {
+                self.authentication.lock().await.challenge = Some(challenge);
             }
-            let response = send(request).await?;
-            let is_first_attempt = expired.is_none();
-            match authorization {
-                Some(authorization)
-                    if is_first_attempt && response.status() == StatusCode::UNAUTHORIZED =>
-                {
-                    expired = Some(authorization);
-                }
-                _ => return check_status(response).await,
+            let second = self.authorization(first.as_ref()).await?;
+            if second.is_some() {
+                response = send(authorized(&second)).await?;
             }
         }
+        self.checked(response).await
+    }
+
+    /// Converts an error status to a failure, which says so if the password was kept back.
+    async fn checked(&self, response: Response) -> Result<Response> {
+        let is_withheld = self.source.credentials.is_some() && self.credentials.is_none();
+        check_status(response).await.map_err(|failure| match failure {
+            RegistryFailure::Denied(_) if is_withheld => RegistryFailure::Permanent(format!(
+                "{0} asks for the password, but has no trusted certificate; name that with --registry-ca, or start the daemons with --insecure-registry {0}",
+                self.host()
+            )),
+            other => other,
+        })
     }
 
     /// Requests the root of the API, which the registry answers to users that it knows.
     pub(super) async fn check_login(&self) -> Result<()> {
-        let mut request = self.http.get(&self.base);
-        if let Some(authorization) = self.authorization(None).await? {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        check_status(send(request).await?).await.map(drop)
+        self.send_authorized(|| self.http.get(self.base.clone())).await.map(drop)
     }
 
     /// The `Authorization` header. `expired` is one that the registry has rejected.
@@ -225,20 +225,11 @@ impl RegistryClient {
         if state.authorization.is_some() && state.authorization.as_ref() != expired {
             return Ok(state.authorization.clone());
         }
-        if !state.is_challenge_known {
-            let response = send(self.http.get(&self.base)).await?;
-            let mut challenges = response.headers().get_all(WWW_AUTHENTICATE).iter();
-            state.challenge = challenges.find_map(|value| Challenge::parse(value.to_str().ok()?));
-            if state.challenge.is_none() && response.status().is_server_error() {
-                return check_status(response).await.map(|_| None);
-            }
-            state.is_challenge_known = true;
-        }
         state.authorization = match &state.challenge {
             Some(Challenge::Bearer { realm, service }) => {
                 Some(self.token(realm, service.as_deref()).await?)
             }
-            Some(Challenge::Basic) => self.credentials.as_ref().and_then(basic_authorization),
+            Some(Challenge::Basic) => self.credentials.and_then(basic_authorization),
             None => None,
         };
         Ok(state.authorization.clone())
@@ -251,13 +242,14 @@ impl RegistryClient {
         };
         let mut url = Url::parse(realm).map_err(|e| invalid(e.to_string()))?;
         let actions = if self.uploads.is_some() { "pull,push" } else { "pull" };
-        let scope = format!("repository:{}:{actions}", self.repository);
+        let scope = format!("repository:{}:{actions}", self.source.repository);
         let mut query = Vec::new();
-        if !self.repository.is_empty() {
+        if !self.source.repository.is_empty() {
             query.push(("scope", scope.as_str()));
         }
         query.extend(service.map(|service| ("service", service)));
-        let request = match &self.credentials {
+        let http = self.token_client(&url).await?;
+        let request = match self.credentials {
             Some(credentials) if credentials.username == IDENTITY_TOKEN => {
                 query.extend([
                     ("grant_type", "refresh_token"),
@@ -269,18 +261,18 @@ impl RegistryClient {
                 form.query_pairs_mut().clear().extend_pairs(query);
                 let form = form.query().unwrap_or_default().to_owned();
                 let kind = "application/x-www-form-urlencoded";
-                self.http.post(url).header(CONTENT_TYPE, kind).body(form)
+                http.post(url).header(CONTENT_TYPE, kind).body(form)
             }
             credentials => {
                 url.query_pairs_mut().extend_pairs(query);
-                let request = self.http.get(url);
-                match credentials.as_ref().and_then(basic_authorization) {
+                let request = http.get(url);
+                match credentials.and_then(basic_authorization) {
                     Some(header) => request.header(AUTHORIZATION, header),
                     None => request,
                 }
             }
         };
-        let token_response = body(check_status(send(request).await?).await?, MAX_TOKEN).await?;
+        let token_response = body(self.checked(send(request).await?).await?, MAX_TOKEN).await?;
         let token_response: TokenResponse = serde_json::from_slice(&token_response)
             .map_err(|_| invalid("its response is not JSON".to_owned()))?;
         let token = token_response
@@ -289,6 +281,23 @@ impl RegistryClient {
         sensitive_header(&format!("Bearer {token}"))
             .ok_or_else(|| invalid("its token is malformed".to_owned()))
     }
+
+    /// The client for a token server. One that gets a password is verified, even if its registry is
+    /// not, unless it is named as insecure itself.
+    async fn token_client(&self, url: &Url) -> Result<reqwest::Client> {
+        let is_insecure =
+            url.origin() == self.base.origin() || self.config.is_insecure(url.authority());
+        if self.transport == Transport::Verified || self.credentials.is_none() || is_insecure {
+            return Ok(self.http.clone());
+        }
+        http_client(self.config, Transport::Verified, Some(READ_TIMEOUT)).await
+    }
+}
+
+/// The first challenge of a response that has a supported scheme.
+fn challenge(response: &Response) -> Option<Challenge> {
+    let mut challenges = response.headers().get_all(WWW_AUTHENTICATE).iter();
+    challenges.find_map(|value| Challenge::parse(value.to_str().ok()?))
 }
 
 /// The header for Basic authentication.
@@ -303,126 +312,4 @@ fn sensitive_header(value: &str) -> Option<HeaderValue> {
     let mut value = HeaderValue::from_str(value).ok()?;
     value.set_sensitive(true);
     Some(value)
-}
-
-async fn send(request: RequestBuilder) -> Result<Response> {
-    request.send().await.map_err(|error| RegistryFailure::from_request_error(&error))
-}
-
-/// Reads a response's body up to a limit.
-async fn body(mut response: Response, limit: u64) -> Result<Bytes> {
-    let mut bytes = BytesMut::new();
-    while let Some(chunk) =
-        response.chunk().await.map_err(|e| RegistryFailure::from_request_error(&e))?
-    {
-        bytes.extend_from_slice(&chunk);
-        if bytes.len() as u64 > limit {
-            return Err(RegistryFailure::Permanent(format!(
-                "its answer is larger than {limit} bytes"
-            )));
-        }
-    }
-    Ok(bytes.freeze())
-}
-
-/// Converts an error status to a failure.
-async fn check_status(response: Response) -> Result<Response> {
-    let status = response.status();
-    if status.is_success() {
-        return Ok(response);
-    }
-    let retry_after = parse_retry_after(response.headers());
-    let (code, reason) =
-        error_message(status, &body(response, MAX_ERROR_BODY).await.unwrap_or_default());
-    Err(match (status, code.as_str()) {
-        (StatusCode::NOT_FOUND, _) | (_, "MANIFEST_UNKNOWN" | "NAME_UNKNOWN" | "NOT_FOUND") => {
-            RegistryFailure::NotFound
-        }
-        (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) | (_, "UNAUTHORIZED" | "DENIED") => {
-            RegistryFailure::Denied(reason)
-        }
-        (StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT, _)
-        | (_, "TOOMANYREQUESTS") => RegistryFailure::Temporary { reason, retry_after },
-        (status, _) if status.is_server_error() => {
-            RegistryFailure::Temporary { reason, retry_after }
-        }
-        _ => RegistryFailure::Permanent(reason),
-    })
-}
-
-/// The first error of an error response: its code, and a message for users.
-fn error_message(status: StatusCode, body: &[u8]) -> (String, String) {
-    #[derive(Deserialize)]
-    struct ErrorDocument {
-        errors: Vec<ErrorDetail>,
-    }
-    #[derive(Deserialize)]
-    struct ErrorDetail {
-        #[serde(default)]
-        code: String,
-        #[serde(default)]
-        message: String,
-    }
-    let parsed = serde_json::from_slice::<ErrorDocument>(body).ok();
-    let Some(error) = parsed.and_then(|envelope| envelope.errors.into_iter().next()) else {
-        let text: String =
-            String::from_utf8_lossy(body).trim().chars().take(MAX_SHOWN_CHARS).collect();
-        let separator = if text.is_empty() { "" } else { ": " };
-        return (String::new(), format!("it answered {status}{separator}{text}"));
-    };
-    let reason = format!("it answered {status}: {} {}", error.code, error.message);
-    (error.code, reason.trim_end().to_owned())
-}
-
-/// Parses `Retry-After`: seconds or a date.
-fn parse_retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    if let Ok(seconds) = text.parse() {
-        return Some(Duration::from_secs(seconds));
-    }
-    let date = httpdate::parse_http_date(text).ok()?;
-    Some(date.duration_since(SystemTime::now()).unwrap_or_default())
-}
-
-/// Looks up the names of registries.
-struct RegistryNames;
-
-impl Resolve for RegistryNames {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(async move {
-            let addresses = pontoon_resolver::addresses(name.as_str()).await?;
-            // reqwest replaces port 0 by that of the URL.
-            let addresses = addresses.into_iter().map(|address| SocketAddr::new(address, 0));
-            Ok(Box::new(addresses) as Addrs)
-        })
-    }
-}
-
-/// An HTTP client that trusts the configured CA certificates in addition to the system's.
-fn http_client(
-    config: &RegistryConfig,
-    allows_any_certificate: bool,
-    read_timeout: Option<Duration>,
-) -> reqwest::Result<reqwest::Client> {
-    let builder = || {
-        let builder = reqwest::Client::builder()
-            .connect_timeout(CONNECT_TIMEOUT)
-            .dns_resolver(RegistryNames)
-            .user_agent(concat!("pontoon/", env!("CARGO_PKG_VERSION")));
-        match read_timeout {
-            Some(timeout) => builder.read_timeout(timeout),
-            None => builder,
-        }
-    };
-    let mut certificates = Vec::new();
-    for pem in &config.ca_pem {
-        certificates.extend(Certificate::from_pem_bundle(pem)?);
-    }
-    match builder().tls_certs_merge(certificates.clone()).build() {
-        Ok(client) => Ok(client),
-        // A minimal server has no CA certificates of its own, and needs only the configured ones.
-        Err(_) if !certificates.is_empty() => builder().tls_certs_only(certificates).build(),
-        Err(_) if allows_any_certificate => builder().danger_accept_invalid_certs(true).build(),
-        error => error,
-    }
 }

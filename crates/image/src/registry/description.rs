@@ -1,15 +1,15 @@
 //! What a registry says about an image, without pulling it.
 
-use futures::TryStreamExt;
 use serde::Deserialize;
 
 use super::client::RegistryClient;
-use super::failure::RegistryFailure;
-use super::{PullError, RegistryConfig, candidates};
+use super::manifests::ImageManifests;
+use super::response::body;
+use super::source::ImageSource;
+use super::{PullError, RegistryConfig, SourceFailures};
 use crate::digest::Digest;
 use crate::error::{ImageError, Result};
 use crate::image::BlobInfo;
-use crate::keychain::RegistryCredentials;
 use crate::manifest::{INDEX_TYPE, ImagePlatform, Index, MANIFEST_TYPE, MAX_CONFIG, Manifest};
 use crate::reference::ImageReference;
 use crate::store::ImageStore;
@@ -27,31 +27,28 @@ pub struct RemoteImage {
     pub platforms: Vec<ImagePlatform>,
 }
 
-/// Describes an image. If several credentials match the repository, each is tried until one is
-/// accepted.
+/// Describes an image, from the same sources as a pull.
 pub(crate) async fn describe(
     store: &ImageStore,
     reference: &ImageReference,
     config: &RegistryConfig,
 ) -> Result<RemoteImage> {
     let full = store.fully_qualified(reference);
-    let mut refusal = None;
-    for credentials in candidates(&full, config) {
-        let to_image_error =
-            |failure: RegistryFailure| failure.explain(reference, &full, credentials);
-        let described = describe_as(&full, config, credentials.cloned()).await;
-        match described.map_err(|error| error.into_image_error(to_image_error)) {
-            Err(error) if error.is_refusal() => refusal = Some(error),
-            result => return result,
+    let mut failures = SourceFailures::new(reference);
+    for source in ImageSource::all(&full, config) {
+        match describe_at(store, &full, &source, config).await {
+            Ok(image) => return Ok(image),
+            Err(error) => failures.record(&source, error)?,
         }
     }
-    Err(refusal.expect("at least one attempt was made, and was refused"))
+    Err(failures.refusal())
 }
 
-async fn describe_as(
+async fn describe_at(
+    store: &ImageStore,
     full: &ImageReference,
+    source: &ImageSource<'_>,
     config: &RegistryConfig,
-    credentials: Option<RegistryCredentials>,
 ) -> Result<RemoteImage, PullError> {
     /// A manifest or index. OCI's need not have the type.
     #[derive(Deserialize)]
@@ -59,16 +56,8 @@ async fn describe_as(
     struct ManifestType {
         media_type: Option<String>,
     }
-    let registry = full.registry().unwrap_or_default();
-    let client = RegistryClient::new(registry, full.repository(), config, credentials)?;
-    let expected = full.digest().map(ToString::to_string);
-    let name = expected.as_deref().or(full.tag()).unwrap_or("latest");
-    let bytes = client.manifest(name).await?;
-    let actual = Digest::of(&bytes);
-    if let Some(expected) = full.digest().filter(|expected| **expected != actual) {
-        let what = "the manifest";
-        return Err(ImageError::DigestMismatch { what, expected: *expected, actual }.into());
-    }
+    let client = RegistryClient::connect(source, config).await?;
+    let bytes = ImageManifests::new(store, &client, full).target().await?;
     let (default_type, platforms) = match Index::parse(&bytes)? {
         Some(index) => {
             let platforms = index.manifests.into_iter().filter_map(|entry| entry.platform);
@@ -84,27 +73,18 @@ async fn describe_as(
         serde_json::from_slice(&bytes).map_err(|e| ImageError::malformed("manifest", e))?;
     Ok(RemoteImage {
         media_type: document.media_type.unwrap_or_else(|| default_type.to_owned()),
-        digest: actual,
+        digest: Digest::of(&bytes),
         size: bytes.len() as u64,
         platforms,
     })
 }
 
 /// The platform in an image's configuration.
-async fn platform(client: &RegistryClient, config: &BlobInfo) -> Result<ImagePlatform, PullError> {
-    let mut chunks = client.blob(&config.digest).await?;
-    let mut bytes = Vec::new();
-    let interrupted = |error: std::io::Error| RegistryFailure::Temporary {
-        reason: error.to_string(),
-        retry_after: None,
-    };
-    while let Some(chunk) = chunks.try_next().await.map_err(interrupted)? {
-        bytes.extend_from_slice(&chunk);
-        if bytes.len() as u64 > MAX_CONFIG {
-            let what = "a configuration";
-            return Err(ImageError::TooLarge { what, limit: MAX_CONFIG }.into());
-        }
-    }
+async fn platform(
+    client: &RegistryClient<'_>,
+    config: &BlobInfo,
+) -> Result<ImagePlatform, PullError> {
+    let bytes = body(client.blob(&config.digest, 0).await?, MAX_CONFIG).await?;
     let actual = Digest::of(&bytes);
     if actual != config.digest {
         let (what, expected) = ("the configuration", config.digest);

@@ -2,18 +2,25 @@
 
 use std::time::Duration;
 
+use super::source::ImageSource;
 use crate::error::ImageError;
-use crate::keychain::{IDENTITY_TOKEN, RegistryCredentials};
+use crate::keychain::IDENTITY_TOKEN;
 use crate::reference::ImageReference;
 
 /// The most attempts of a request.
 const MAX_ATTEMPTS: u32 = 3;
-const FIRST_BACKOFF: Duration = Duration::from_millis(500);
+/// The most attempts in a row without progress of a download that has begun: there is more to lose.
+const MAX_DOWNLOAD_ATTEMPTS: u32 = 6;
+const FIRST_BACKOFF: Duration = Duration::from_millis(if cfg!(test) { 5 } else { 500 });
 /// If a registry requests a longer backoff, this pull fails. The next one tries again.
 const MAX_BACKOFF: Duration = Duration::from_secs(20);
 
 /// rustls's error for a server without TLS.
 const NOT_TLS: &str = "InvalidContentType";
+/// rustls's error for a certificate that is not accepted.
+const NOT_TRUSTED: &str = "invalid peer certificate";
+
+pub(super) type Result<T> = std::result::Result<T, RegistryFailure>;
 
 /// Why a request to a registry failed.
 #[derive(Debug)]
@@ -31,8 +38,12 @@ pub(super) enum RegistryFailure {
 }
 
 /// The backoff after this many attempts; `None` to give up. It doubles each time.
-pub(super) fn exponential_backoff(attempts: u32) -> Option<Duration> {
-    limit_backoff(attempts, FIRST_BACKOFF * 2u32.saturating_pow(attempts.saturating_sub(1)))
+fn exponential_backoff(attempts: u32) -> Option<Duration> {
+    limit_backoff(attempts, doubled_backoff(attempts))
+}
+
+fn doubled_backoff(attempts: u32) -> Duration {
+    FIRST_BACKOFF * 2u32.saturating_pow(attempts.saturating_sub(1))
 }
 
 /// This backoff, unless it is too long or no attempt is left.
@@ -57,6 +68,25 @@ impl RegistryFailure {
         match self {
             Self::Unreachable(_) => exponential_backoff(attempts),
             _ => self.backoff(attempts),
+        }
+    }
+
+    /// Like [`Self::backoff_if_reached_before`], for a download that has begun.
+    pub(super) fn backoff_of_download(&self, attempts: u32) -> Option<Duration> {
+        let least = self.backoff_if_reached_before(1)?;
+        (attempts < MAX_DOWNLOAD_ATTEMPTS).then(|| least.max(doubled_backoff(attempts)))
+    }
+
+    /// Puts what was going on before the reason, unless the registry has refused.
+    pub(super) fn in_context(self, context: &str) -> Self {
+        match self {
+            Self::Temporary { reason, retry_after } => {
+                Self::Temporary { reason: format!("{context}: {reason}"), retry_after }
+            }
+            Self::Unreachable(reason) | Self::Permanent(reason) => {
+                Self::Permanent(format!("{context}: {reason}"))
+            }
+            Self::NotFound | Self::Denied(_) => self,
         }
     }
 
@@ -87,16 +117,15 @@ impl RegistryFailure {
     pub(super) fn explain_push(
         self,
         reference: &ImageReference,
-        full: &ImageReference,
-        credentials: Option<&RegistryCredentials>,
+        source: &ImageSource<'_>,
     ) -> ImageError {
-        let registry = full.registry().unwrap_or_default();
+        let registry = source.host;
         let reason = match self {
             Self::NotFound => format!("{registry} does not know the repository"),
-            Self::Unreachable(reason) if !reason.contains(NOT_TLS) => {
+            Self::Unreachable(reason) if advice(&reason, registry).is_none() => {
                 format!("{registry} cannot be reached: {reason}")
             }
-            other => match other.explain(reference, full, credentials) {
+            other => match other.explain(reference, source) {
                 ImageError::Registry { reason, .. } => reason,
                 denied => return denied,
             },
@@ -104,20 +133,18 @@ impl RegistryFailure {
         ImageError::Push { reference: reference.clone(), reason }
     }
 
-    /// The error for the user. `reference` is the name as the user wrote it, `full` the fully
-    /// qualified one.
+    /// The error for the user. `reference` is the name as the user wrote it.
     pub(super) fn explain(
         self,
         reference: &ImageReference,
-        full: &ImageReference,
-        credentials: Option<&RegistryCredentials>,
+        source: &ImageSource<'_>,
     ) -> ImageError {
         let reference = reference.clone();
-        let registry = full.registry().unwrap_or_default().to_owned();
+        let registry = source.host.to_owned();
         let reason = match self {
             Self::NotFound => return ImageError::NotInRegistry { reference, registry },
             Self::Denied(reason) => {
-                let attempt = match credentials {
+                let attempt = match source.credentials {
                     Some(known) if known.username == IDENTITY_TOKEN => {
                         "asked with a token".to_owned()
                     }
@@ -127,12 +154,12 @@ impl RegistryFailure {
                 };
                 return ImageError::Denied { reference, reason: format!("{reason} ({attempt})") };
             }
-            Self::Unreachable(reason) if reason.contains(NOT_TLS) => format!(
-                "{reason}; it seems to speak plain HTTP: to allow that, start the daemons with --insecure-registry {registry}"
-            ),
-            Self::Unreachable(reason) => format!(
-                "{registry} cannot be reached: {reason}; to do without it, load the image with `pontoon image load`"
-            ),
+            Self::Unreachable(reason) => match advice(&reason, &registry) {
+                Some(advice) => format!("{reason}; {advice}"),
+                None => format!(
+                    "{registry} cannot be reached: {reason}; to do without it, load the image with `pontoon image load`"
+                ),
+            },
             Self::Temporary { reason, retry_after: Some(retry_after) } => {
                 format!("{reason}; it asks to wait {} s", retry_after.as_secs())
             }
@@ -140,6 +167,19 @@ impl RegistryFailure {
         };
         ImageError::Registry { reference, reason }
     }
+}
+
+/// What to do if TLS is the reason why a registry cannot be reached.
+pub(super) fn advice(reason: &str, registry: &str) -> Option<String> {
+    let flag = format!("start the daemons with --insecure-registry {registry}");
+    if reason.contains(NOT_TLS) {
+        return Some(format!("it seems to speak plain HTTP: to allow that, {flag}"));
+    }
+    reason.contains(NOT_TRUSTED).then(|| {
+        format!(
+            "it needs a valid certificate with its name as a subjectAltName, which the node trusts by the package ca-certificates or by --registry-ca; or {flag}"
+        )
+    })
 }
 
 #[cfg(test)]

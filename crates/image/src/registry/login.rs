@@ -2,7 +2,8 @@
 
 use super::RegistryConfig;
 use super::client::RegistryClient;
-use super::failure::RegistryFailure;
+use super::failure::{RegistryFailure, advice};
+use super::source::ImageSource;
 use crate::keychain::RegistryCredentials;
 
 /// Why credentials were not accepted.
@@ -25,9 +26,9 @@ pub async fn check_login(
     credentials: RegistryCredentials,
     config: &RegistryConfig,
 ) -> Result<(), LoginError> {
+    let source = ImageSource::for_login(registry, &credentials);
     let registry = registry.to_owned();
-    // A login is for the whole registry, and names no repository.
-    let checked = match RegistryClient::new(&registry, "", config, Some(credentials)) {
+    let checked = match RegistryClient::connect(&source, config).await {
         Ok(client) => client.check_login().await,
         Err(failure) => Err(failure),
     };
@@ -36,8 +37,12 @@ pub async fn check_login(
         RegistryFailure::NotFound => {
             LoginError::Failed { registry, reason: "it has no registry's API".to_owned() }
         }
-        RegistryFailure::Unreachable(reason)
-        | RegistryFailure::Temporary { reason, .. }
-        | RegistryFailure::Permanent(reason) => LoginError::Failed { registry, reason },
+        RegistryFailure::Unreachable(reason) => {
+            let advice = advice(&reason, &registry).map(|advice| format!("; {advice}"));
+            LoginError::Failed { registry, reason: reason + &advice.unwrap_or_default() }
+        }
+        RegistryFailure::Temporary { reason, .. } | RegistryFailure::Permanent(reason) => {
+            LoginError::Failed { registry, reason }
+        }
     })
 }

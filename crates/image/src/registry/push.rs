@@ -8,7 +8,8 @@ use tokio_util::io::ReaderStream;
 
 use super::client::RegistryClient;
 use super::failure::RegistryFailure;
-use super::{PullError, RegistryConfig, candidates};
+use super::source::ImageSource;
+use super::{PullError, RegistryConfig};
 use crate::builtin;
 use crate::digest::Digest;
 use crate::error::{ImageError, Result};
@@ -46,11 +47,9 @@ pub(crate) async fn push(
     }
     let manifest = store.export_manifest(reference).await?;
     let mut refusal = None;
-    for credentials in candidates(&full, config) {
-        let explain =
-            |failure: RegistryFailure| failure.explain_push(reference, &full, credentials);
-        let client =
-            RegistryClient::for_push(registry, full.repository(), config, credentials.cloned());
+    for source in ImageSource::origins(&full, config) {
+        let explain = |failure: RegistryFailure| failure.explain_push(reference, &source);
+        let client = RegistryClient::for_push(&source, config).await;
         let push = Push { store, progress, client: client.map_err(explain)? };
         let tag = full.tag().unwrap_or("latest");
         match push.run(tag, &manifest).await.map_err(|error| error.into_image_error(explain)) {
@@ -69,7 +68,7 @@ pub(crate) async fn push(
 struct Push<'a> {
     store: &'a ImageStore,
     progress: &'a Progress,
-    client: RegistryClient,
+    client: RegistryClient<'a>,
 }
 
 impl Push<'_> {

@@ -3,6 +3,8 @@
 
 mod description;
 mod push;
+mod sources;
+mod transfers;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -17,7 +19,8 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWrite
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::keychain::IDENTITY_TOKEN;
+use crate::digest::Digest;
+use crate::keychain::{IDENTITY_TOKEN, RegistryCredentials};
 use crate::manifest::{MANIFEST_TYPE, architecture};
 use crate::samples::{FOREIGN, Sample, index_of, not_mounted, tar_of};
 
@@ -188,8 +191,6 @@ fn fixture() -> Option<RegistryFixture> {
     if !pontoon_testing::is_root() {
         return None;
     }
-    // Fails if another test was first, which is fine.
-    drop(rustls::crypto::ring::default_provider().install_default());
     let temp = tempfile::tempdir().unwrap();
     let store = ImageStore::open(temp.path().join("store")).unwrap();
     Some(RegistryFixture { temp, store })
@@ -202,13 +203,12 @@ fn app(address: SocketAddr) -> ImageReference {
 
 /// A configuration in which this registry is insecure.
 fn plain(address: SocketAddr) -> RegistryConfig {
-    RegistryConfig { plain_http: vec![address.to_string()], ..with_other_ca() }
+    RegistryConfig { insecure: vec![address.to_string()], ..RegistryConfig::default() }
 }
 
-/// Trusts a CA that has signed nothing, so that a client can be built on a machine without any.
-fn with_other_ca() -> RegistryConfig {
-    let other = rcgen::generate_simple_self_signed(["other.example".to_owned()]).unwrap();
-    RegistryConfig { ca_pem: vec![other.cert.pem().into_bytes()], ..RegistryConfig::default() }
+/// Another address of a server on a loopback address, which does not count as one.
+fn remote(address: SocketAddr) -> SocketAddr {
+    SocketAddr::from(([0, 0, 0, 0], address.port()))
 }
 
 #[tokio::test]
@@ -260,7 +260,6 @@ fn keychain_with(scope: &str, username: &str, password: &str) -> Keychain {
 
 #[tokio::test]
 async fn logins_are_checked_with_a_password_or_a_token() {
-    drop(rustls::crypto::ring::default_provider().install_default());
     for by_token in [false, true] {
         let mut server = FakeRegistry::new(&Sample::small("x"));
         (server.password, server.by_token) = (Some("secret"), by_token);
@@ -302,8 +301,9 @@ async fn errors_say_which_credentials_were_tried_and_what_to_do() {
     pull(&app, &config).await.unwrap();
     assert!(!format!("{config:?}").contains("secret"));
 
-    // The registry is not configured as insecure.
-    let refused = pull(&app, &with_other_ca()).await.unwrap_err().to_string();
+    // The registry is not configured as insecure, so it does not get the password.
+    let unlisted = RegistryConfig { insecure: Vec::new(), ..config.clone() };
+    let refused = pull(&app, &unlisted).await.unwrap_err().to_string();
     assert!(refused.contains(&format!("--insecure-registry {address}")), "{refused}");
     // The image does not exist.
     let absent = pull(&format!("{address}/team/none:1"), &config).await.unwrap_err();
@@ -520,15 +520,16 @@ impl DockerRegistry {
 }
 
 #[tokio::test]
-async fn plain_http_is_used_only_for_insecure_registries() {
+async fn plain_http_is_used_only_for_insecure_and_local_registries() {
     let Some(fixture) = fixture() else { return };
     let Some(registry) = DockerRegistry::start(fixture.temp.path(), None).await else { return };
     let layers = vec![tar_of(&[("d/", b""), ("d/gone", b"x")]), tar_of(&[("d/.wh.gone", b"")])];
     registry.push(&Sample::new(layers)).await;
-    let reference = app(registry.address);
-    let unlisted = with_other_ca();
-    assert!(fixture.store.pull(&reference, &unlisted, Progress::none()).await.is_err());
-    let listed = plain(registry.address);
+    let (reference, unlisted) = (app(remote(registry.address)), RegistryConfig::default());
+    let refused = fixture.store.pull(&reference, &unlisted, Progress::none()).await.unwrap_err();
+    assert!(refused.to_string().contains("plain HTTP"), "{refused}");
+    fixture.store.pull(&app(registry.address), &unlisted, Progress::none()).await.unwrap();
+    let listed = plain(remote(registry.address));
     let image = fixture.store.pull(&reference, &listed, Progress::none()).await.unwrap();
     assert_eq!(image.layers.len(), 2);
     let by_digest = format!("{}/team/app@{}", registry.address, image.digest)
@@ -539,11 +540,13 @@ async fn plain_http_is_used_only_for_insecure_registries() {
 }
 
 #[tokio::test]
-async fn tls_registries_need_a_trusted_ca() {
+async fn a_self_signed_registry_must_be_trusted_insecure_or_local() {
     let Some(fixture) = fixture() else { return };
     let dir = fixture.temp.path();
     let key = rcgen::KeyPair::generate().unwrap();
-    let params = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
+    let mut params = rcgen::CertificateParams::new(vec!["0.0.0.0".to_owned()]).unwrap();
+    // As `openssl req -x509` does.
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let certificate = params.self_signed(&key).unwrap().pem();
     let (certificate_path, key_path) = (dir.join("cert.pem"), dir.join("key.pem"));
     std::fs::write(&certificate_path, &certificate).unwrap();
@@ -554,12 +557,14 @@ async fn tls_registries_need_a_trusted_ca() {
     drop(registry);
     let tls = Some((certificate_path.as_path(), key_path.as_path()));
     let Some(registry) = DockerRegistry::start(dir, tls).await else { return };
-    let reference = app(registry.address);
-    let untrusted = with_other_ca();
+    let (reference, untrusted) = (app(remote(registry.address)), RegistryConfig::default());
     let refused = fixture.store.pull(&reference, &untrusted, Progress::none()).await.unwrap_err();
-    assert!(refused.to_string().contains("certificate"), "{refused}");
+    assert!(refused.to_string().contains("--registry-ca"), "{refused}");
+    fixture.store.pull(&app(registry.address), &untrusted, Progress::none()).await.unwrap();
     let trusting = RegistryConfig { ca_pem: vec![certificate.into_bytes()], ..untrusted };
-    fixture.store.pull(&reference, &trusting, Progress::none()).await.unwrap();
+    for config in [trusting, plain(remote(registry.address))] {
+        fixture.store.pull(&reference, &config, Progress::none()).await.unwrap();
+    }
 }
 
 /// `me`, with the password `open sesame`, as bcrypt.

@@ -95,6 +95,7 @@ fn install_options(name: &str, registries: &Registries) -> anyhow::Result<String
     }
     let mut words = vec![format!("--node-name={name}")];
     words.extend(registries.insecure_registry.iter().map(|r| format!("--insecure-registry={r}")));
+    words.extend(registries.registry_mirror.iter().map(|m| format!("--registry-mirror={m}")));
     words.extend(registries.default_registry.iter().map(|r| format!("--default-registry={r}")));
     // The script does not quote them again.
     if let Some(word) = words.iter().find(|word| word.contains(char::is_whitespace)) {

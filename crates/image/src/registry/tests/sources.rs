@@ -1,0 +1,39 @@
+//! Pulls through mirrors, with docker-registry as the registry and as its pull-through cache.
+
+use std::net::SocketAddr;
+
+use super::{DockerRegistry, app, fixture, free_port};
+use crate::progress::Progress;
+use crate::registry::RegistryConfig;
+use crate::samples::{Sample, not_mounted};
+
+fn mirrored(registry: SocketAddr, mirrors: &[SocketAddr]) -> RegistryConfig {
+    let mirrors = mirrors.iter().map(|mirror| format!("{registry}=http://{mirror}"));
+    let mirrors = mirrors.map(|text| text.parse().unwrap()).collect();
+    RegistryConfig { mirrors, ..RegistryConfig::default() }
+}
+
+#[tokio::test]
+async fn mirrors_are_asked_in_order_and_then_the_registry() {
+    let Some(fixture) = fixture() else { return };
+    let directories = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let Some(registry) = DockerRegistry::start(directories[0].path(), None).await else { return };
+    registry.push(&Sample::small("mirrored")).await;
+    let empty = DockerRegistry::start(directories[1].path(), None).await.unwrap();
+    let proxy = format!("proxy:\n  remoteurl: http://{}\n", registry.address);
+    let cache = DockerRegistry::start_with(directories[2].path(), &proxy).await.unwrap();
+    let (closed, gone) = (free_port().await, free_port().await);
+    let pull = async |origin: SocketAddr, mirrors: &[SocketAddr]| {
+        let (reference, config) = (app(origin), mirrored(origin, mirrors));
+        let image = fixture.store.pull(&reference, &config, Progress::none()).await?;
+        assert_eq!(image.reference, reference);
+        let described = fixture.store.describe_remote(&reference, &config).await?;
+        assert_eq!(described.digest, image.digest);
+        fixture.store.remove(&reference, not_mounted).await
+    };
+    pull(registry.address, &[closed, empty.address]).await.unwrap();
+    pull(gone, &[closed, empty.address, cache.address]).await.unwrap();
+    let error = pull(gone, &[empty.address]).await.unwrap_err().to_string();
+    assert!(error.contains(&format!("{gone} cannot be reached")), "{error}");
+    assert!(error.contains(&format!("{} has no image", empty.address)), "{error}");
+}
