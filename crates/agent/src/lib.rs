@@ -50,6 +50,7 @@ pub use pontoon_container::{
 pub use pontoon_traffic::dns::OtherDomain;
 pub use probe::health::{ContainerHealth, HealthResult, HealthStatus};
 pub use report::{NodeEvent, Report, ReportError, Reports};
+pub use volume::fill::fill_volumes;
 pub use volume::named::{NamedVolume, NamedVolumes};
 pub use volume::nfs::HostResolver;
 pub use volume::tokens::TokenSource;

@@ -9,11 +9,14 @@ pub(crate) mod files;
 pub(crate) mod fill;
 pub(crate) mod host_mounts;
 pub(crate) mod host_path;
+mod mount_options;
 pub(crate) mod named;
+pub(crate) mod nested;
 pub(crate) mod nfs;
 pub(crate) mod ownership;
 pub(crate) mod persistent;
 pub(crate) mod sandbox_mounts;
+pub(crate) mod sub_path;
 pub(crate) mod tokens;
 
 use std::collections::BTreeMap;
@@ -25,6 +28,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use pontoon_container::{Mount, MountKind, MountPropagation};
 use pontoon_model::docker::{ContainerSettings, FileOwner};
 use pontoon_model::quantity::bytes;
+use pontoon_model::volumes::absolute_path;
 use thiserror::Error;
 
 use crate::container::environment::EnvironmentVariables;
@@ -34,7 +38,7 @@ use crate::pod::spec::{docker_settings, is_safe_file_name, spec};
 use files::VolumeFiles;
 use named::NamedVolumes;
 use nfs::NfsShare;
-use sandbox_mounts::SubPath;
+use sub_path::SubPath;
 use tokens::PodTokens;
 
 /// Why a volume could not be set up; the message of a `FailedMount` event.
@@ -132,9 +136,14 @@ pub(crate) enum Medium {
     Nfs(NfsShare),
     /// In a tmpfs, which is mounted on the volume's path later, and only in the sandbox. Without a
     /// size limit in bytes, the kernel's default applies: half of the memory. Without a mode, the
-    /// tmpfs has the mode of an `emptyDir`. With `noexec`, its programs cannot run. Without an
+    /// tmpfs has the mode of an `emptyDir`. `options` are further ones, as for `mount`. Without an
     /// owner, the root directory belongs to root, or to the `fsGroup`.
-    Tmpfs { size_limit: Option<u64>, mode: Option<u32>, noexec: bool, owner: Option<FileOwner> },
+    Tmpfs {
+        size_limit: Option<u64>,
+        mode: Option<u32>,
+        options: Vec<String>,
+        owner: Option<FileOwner>,
+    },
     /// In a tmpfs that initially has these files. Containers can change them, and nothing updates
     /// them.
     Copy(VolumeFiles),
@@ -268,7 +277,8 @@ fn set_up(
         created.map_err(|source| file_error("create", &copy, source))?;
         return Ok(PreparedVolume { path: copy, medium: Medium::Copy(files), read_only: false });
     }
-    atomic_writer::write(&path, &files, fs_group(context.pod))
+    let mount_points = nested::mount_points(context.pod, name);
+    atomic_writer::write(&path, &files, fs_group(context.pod), &mount_points)
         .map_err(|source| file_error("write", &path, source))?;
     Ok(PreparedVolume { path, medium: Medium::Directory, read_only: true })
 }
@@ -374,10 +384,13 @@ pub(crate) fn mounts(
             Some("Bidirectional") => Some(MountPropagation::Bidirectional),
             _ => None,
         };
-        let target = mount.mount_path.clone();
-        result.propagation.extend(propagation.map(|propagation| (target, propagation)));
+        let target = absolute_path(&mount.mount_path);
+        if target == "/" {
+            return Err(ConfigError::Invalid { what: "mountPath", text: mount.mount_path.clone() });
+        }
+        result.propagation.extend(propagation.map(|propagation| (target.clone(), propagation)));
         result.mounts.push(Mount {
-            target: mount.mount_path.clone(),
+            target,
             kind: MountKind::Bind { source },
             read_only: volume.read_only || mount.read_only.unwrap_or(false),
         });

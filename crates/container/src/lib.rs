@@ -32,7 +32,7 @@ pub use info::{ContainerInfo, ContainerPhase, ContainerUsage, ProgramExit, Runti
 pub use kernel::{next_signal, set_signals_blocked, unshare};
 pub use runtime::{RuntimeConfig, SandboxRuntime};
 pub use sandbox::Sandbox;
-pub use shim::{StoppedContainer, mount_image};
+pub use shim::{StoppedContainer, mount_image, resolve_targets};
 pub use spec::{
     ContainerSpec, ExecSpec, HostDevice, LogConfig, Mount, MountKind, MountPropagation,
     PidNamespace, ProcessLimit, ResourceLimits, Rootfs, SandboxSpec, SeccompProfile, Security,

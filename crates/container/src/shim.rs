@@ -16,6 +16,7 @@ mod launch;
 mod limits;
 mod log;
 mod masks;
+mod mounts;
 mod output;
 mod passwd;
 mod pause;
@@ -31,6 +32,7 @@ mod volumes;
 
 use std::io::Write as _;
 
+pub use mounts::resolve_targets;
 pub use rootfs::mount_image;
 pub use stopped::StoppedContainer;
 

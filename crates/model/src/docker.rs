@@ -145,6 +145,13 @@ pub struct VolumeSettings {
     /// The owner of the root directory of a file system in memory; without one, root.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<FileOwner>,
+    /// Further mount options of a file system in memory, such as `noatime` or `nr_inodes=1k`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mount_options: Vec<String>,
+    /// Whether a path of the host that gets the host's mounts also passes those of the container
+    /// on. In Kubernetes, only privileged containers can ask for that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub shared: bool,
 }
 
 /// A device of the host in a container, as in Docker's API.

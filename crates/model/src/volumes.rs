@@ -249,6 +249,21 @@ impl VolumeState {
     }
 }
 
+/// The path of a mount as the container's runtime takes it: absolute, and without `.`, `..` and
+/// repeated or trailing slashes.
+#[must_use]
+pub fn absolute_path(path: &str) -> String {
+    let mut names = Vec::new();
+    for name in path.split('/') {
+        match name {
+            "" | "." => {}
+            ".." => _ = names.pop(),
+            name => names.push(name),
+        }
+    }
+    format!("/{}", names.join("/"))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};

@@ -9,6 +9,7 @@ mod container_spec;
 mod endpoints;
 mod event_recorder;
 mod health;
+mod hidden_files;
 mod hostname;
 mod image_volumes;
 mod networks;

@@ -8,6 +8,9 @@
 //! a -> ..data/a
 //! ```
 //!
+//! A mount in a version's directory would end with the next update. So a directory that has a
+//! mount point is a real one, with links of its own.
+//!
 //! Containers may be able to write to the volume: it is mounted read-only, but not in containers
 //! that older versions of Pontoon have started. So files are written where no container sees them,
 //! and no link in the volume is followed.
@@ -33,8 +36,13 @@ const DATA_NEW: &str = "..data_tmp";
 const MAX_PATH: usize = 4096;
 
 /// Replaces the files of the volume at `root` by `files`, if they differ. `fs_group` is the pod's
-/// `fsGroup`, which owns the files. Blocking.
-pub(crate) fn write(root: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> io::Result<()> {
+/// `fsGroup`, which owns the files. Containers mount something else at `mount_points`. Blocking.
+pub(crate) fn write(
+    root: &Path,
+    files: &VolumeFiles,
+    fs_group: Option<u32>,
+    mount_points: &BTreeSet<PathBuf>,
+) -> io::Result<()> {
     for path in files.keys() {
         check_path(path)?;
     }
@@ -58,7 +66,7 @@ pub(crate) fn write(root: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> 
             new
         }
     };
-    update_links(root, files)?;
+    update_links(root, files, mount_points)?;
     remove_other_versions(root, &version)
 }
 
@@ -70,7 +78,7 @@ pub(crate) fn fill(root: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> i
     let version = next_version(None);
     write_all(&root.join(&version), files, fs_group)?;
     switch_version(root, &version)?;
-    update_links(root, files)
+    update_links(root, files, &BTreeSet::new())
 }
 
 /// Checks a path in the volume: relative, without `..`, and not one of the reserved names.
@@ -134,23 +142,55 @@ fn switch_version(root: &Path, version: &Path) -> io::Result<()> {
     fs::rename(new, data)
 }
 
-/// Updates the links at the top of the volume, one for each file or directory.
-fn update_links(root: &Path, files: &VolumeFiles) -> io::Result<()> {
-    let first_component = |path: &String| path.split('/').next().unwrap_or_default().to_owned();
-    let names: BTreeSet<String> = files.keys().map(first_component).collect();
-    for entry in fs::read_dir(root)? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        // Directories are kept: they were created for a `subPath`.
-        if !name.starts_with("..") && !names.contains(&name) && entry.file_type()?.is_symlink() {
-            fs::remove_file(entry.path())?;
+/// Updates the links of the volume: one for each file or directory at the top, and in the
+/// directories that have mount points.
+fn update_links(
+    root: &Path,
+    files: &VolumeFiles,
+    mount_points: &BTreeSet<PathBuf>,
+) -> io::Result<()> {
+    let top = openat(CWD, root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+    let mut directories = vec![PathBuf::new()];
+    while let Some(directory) = directories.pop() {
+        let opened = open_below(&top, &Path::new(".").join(&directory).join("."))?;
+        let place = PathBuf::from(descriptor_path(&opened));
+        // Each name in the directory, with whether it is that of a directory.
+        let mut names = BTreeMap::new();
+        for rest in files.keys().filter_map(|path| Path::new(path).strip_prefix(&directory).ok()) {
+            names.extend(rest.iter().next().map(|name| (name, rest.iter().count() > 1)));
         }
-    }
-    for name in names {
-        let (link, target) = (root.join(&name), Path::new(DATA).join(&name));
-        if fs::read_link(&link).ok().as_ref() != Some(&target) {
-            remove(&link)?;
-            symlink(target, link)?;
+        for entry in fs::read_dir(&place)? {
+            let (entry, is_top) = (entry?, directory.as_os_str().is_empty());
+            let (name, kind) = (entry.file_name(), entry.file_type()?);
+            let path = directory.join(&name);
+            if names.contains_key(&*name) || (is_top && name.to_string_lossy().starts_with("..")) {
+                continue;
+            }
+            // Everything else is kept: it was created for a `subPath` or a mount.
+            if kind.is_symlink() && !mount_points.contains(&path) {
+                fs::remove_file(entry.path())?;
+            } else if kind.is_dir() && mount_points.iter().any(|point| point.starts_with(&path)) {
+                directories.push(path);
+            }
+        }
+        for (name, is_directory) in names {
+            let (path, link) = (directory.join(name), place.join(name));
+            let found = fs::symlink_metadata(&link).ok();
+            if is_directory && mount_points.iter().any(|point| point.starts_with(&path)) {
+                if !found.is_some_and(|found| found.is_dir()) {
+                    remove(&link)?;
+                    fs::DirBuilder::new().mode(0o755).create(&link)?;
+                }
+                directories.push(path);
+                continue;
+            }
+            let up: PathBuf = directory.iter().map(|_| "..").collect();
+            let target = up.join(DATA).join(&path);
+            let is_mount_point = found.is_some() && mount_points.contains(&path);
+            if !is_mount_point && fs::read_link(&link).ok().as_ref() != Some(&target) {
+                remove(&link)?;
+                symlink(target, link)?;
+            }
         }
     }
     Ok(())
@@ -241,6 +281,11 @@ mod tests {
 
     const NO_FS_GROUP: Option<u32> = None;
 
+    /// Writes a volume in which nothing is mounted.
+    fn write(root: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> io::Result<()> {
+        super::write(root, files, fs_group, &BTreeSet::new())
+    }
+
     /// Files by path, with this text.
     fn files(list: &[(&str, &str)]) -> VolumeFiles {
         let file = |data: &str| {
@@ -276,6 +321,28 @@ mod tests {
         let names = fs::read_dir(&root).unwrap().map(|entry| entry.unwrap().file_name());
         let versions = names.filter(|name| is_version(Path::new(name)));
         assert_eq!(versions.count(), 1, "the old version is removed");
+    }
+
+    #[test]
+    fn mount_points_outlast_updates() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().join("v");
+        let mount_points = ["sub/deep/certs", "key", "file"].map(PathBuf::from).into();
+        let write = |list| super::write(&root, &files(list), NO_FS_GROUP, &mount_points).unwrap();
+        let inode = |path: &str| {
+            std::os::unix::fs::MetadataExt::ino(&fs::symlink_metadata(root.join(path)).unwrap())
+        };
+        // As an earlier version has left it.
+        self::write(&root, &files(&[("sub/a", "0")]), NO_FS_GROUP).unwrap();
+        write(&[("sub/a", "1"), ("sub/old", ""), ("sub/deep/b/c", "1"), ("key", "")]);
+        fs::create_dir(root.join("sub/deep/certs")).unwrap();
+        fs::write(root.join("file"), "").unwrap();
+        let before = ["sub/deep/certs", "key", "file"].map(inode);
+        write(&[("sub/a", "2"), ("sub/deep/b/c", "3"), ("file", "4")]);
+        assert_eq!(["sub/deep/certs", "key", "file"].map(inode), before);
+        assert_eq!(fs::read_to_string(root.join("sub/a")).unwrap(), "2");
+        assert_eq!(fs::read_to_string(root.join("sub/deep/b/c")).unwrap(), "3");
+        assert_eq!(visible_names(&root.join("sub")), ["a", "deep"]);
     }
 
     #[test]

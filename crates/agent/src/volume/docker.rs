@@ -13,20 +13,23 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use k8s_openapi::api::core::v1::{Pod, Volume};
+use k8s_openapi::api::core::v1::{Container, HostPathVolumeSource, Pod, Volume};
+use pontoon_container::MountPropagation;
 use pontoon_model::docker::{ContainerSettings, VolumeSettings};
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
+use pontoon_model::volumes::absolute_path;
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount};
 use tracing::warn;
 
+use super::mount_options::split_flags;
 use super::named::NamedVolumes;
-use super::nfs::{NfsShare, split_flags};
+use super::nfs::NfsShare;
 use super::persistent::{replace_link, users};
-use super::{Medium, PodDirs, PreparedVolume, VolumeError, host_mounts};
+use super::{Medium, PodDirs, PreparedVolume, VolumeError, host_mounts, host_path};
 use crate::config::AgentConfig;
 use crate::container::ConfigError;
-use crate::pod::spec::docker_settings;
+use crate::pod::spec::{docker_settings, spec};
 
 /// The default permissions of a tmpfs.
 const MEMORY_MODE: u32 = 0o1777;
@@ -43,6 +46,13 @@ pub(super) fn set_up(
     let refused =
         |text| VolumeError::Config { volume: name.to_owned(), source: ConfigError::Docker(text) };
     if let Some(source) = &volume.host_path {
+        // Docker creates a directory only if nothing is there: it binds files of all kinds.
+        if source.type_.as_deref() == Some("DirectoryOrCreate") {
+            let any = HostPathVolumeSource { path: source.path.clone(), type_: None };
+            let (medium, read_only) = (Medium::Directory, false);
+            let found = host_path::ensure(name, &any);
+            return Some(found.map(|path| PreparedVolume { path, medium, read_only }));
+        }
         // If the `hostPath` has a type, the path is created or checked elsewhere.
         let has_type = source.type_.as_deref().is_some_and(|kind| !kind.is_empty());
         let is_missing = is_missing(Path::new(&source.path)) && !has_type;
@@ -109,9 +119,11 @@ pub(super) fn memory(
     match settings.and_then(|settings| settings.volumes.get(volume)) {
         Some(own) => {
             let mode = Some(own.mode.unwrap_or(MEMORY_MODE));
-            Medium::Tmpfs { size_limit, mode, noexec: !own.exec, owner: own.owner }
+            let noexec = (!own.exec).then(|| "noexec".to_owned());
+            let options = noexec.into_iter().chain(own.mount_options.iter().cloned()).collect();
+            Medium::Tmpfs { size_limit, mode, options, owner: own.owner }
         }
-        None => Medium::Tmpfs { size_limit, mode: None, noexec: false, owner: None },
+        None => Medium::Tmpfs { size_limit, mode: None, options: Vec::new(), owner: None },
     }
 }
 
@@ -122,6 +134,24 @@ pub(super) fn settings_of<'a>(
 ) -> Option<&'a VolumeSettings> {
     let is_memory = volume.empty_dir.as_ref()?.medium.as_deref() == Some("Memory");
     settings.volumes.get(&volume.name).filter(|_| !is_memory)
+}
+
+/// Lets the mounts in a container's `rshared` binds appear on the host.
+pub(crate) fn share_binds(
+    settings: &ContainerSettings,
+    pod: &Pod,
+    container: &Container,
+    propagation: &mut BTreeMap<String, MountPropagation>,
+) {
+    let volumes = spec(pod).volumes.iter().flatten().filter(|volume| volume.host_path.is_some());
+    let shared = volumes.filter(|it| settings.volumes.get(&it.name).is_some_and(|own| own.shared));
+    for volume in shared {
+        for mount in container.volume_mounts.iter().flatten().filter(|it| it.name == volume.name) {
+            if let Some(found) = propagation.get_mut(&absolute_path(&mount.mount_path)) {
+                *found = MountPropagation::Bidirectional;
+            }
+        }
+    }
 }
 
 /// The paths of the node that volumes are bound to, by volume. Their disks may not respond.
@@ -318,6 +348,22 @@ mod tests {
     }
 
     #[test]
+    fn a_bind_takes_any_kind_of_file_and_creates_only_what_is_missing() {
+        let dir = tempfile::tempdir().unwrap();
+        let dirs = PodDirs::new(dir.path(), dir.path(), "u");
+        let path = |name: &str| dir.path().join(name);
+        fs::write(path("file"), "").unwrap();
+        std::os::unix::fs::symlink("file", path("link")).unwrap();
+        let _socket = std::os::unix::net::UnixListener::bind(path("socket")).unwrap();
+        for name in ["file", "link", "socket", "/dev/null", "new/directory"] {
+            let source = json!({"path": path(name), "type": "DirectoryOrCreate"});
+            let volume = serde_json::from_value(json!({"name": "v", "hostPath": source})).unwrap();
+            let found = set_up(&ContainerSettings::default(), &dirs, &volume).unwrap().unwrap();
+            assert_eq!((&found.path, found.path.is_dir()), (&path(name), name == "new/directory"));
+        }
+    }
+
+    #[test]
     fn programs_in_memory_run_only_on_request_as_in_docker() {
         let owner = FileOwner { uid: 7, gid: 8 };
         let volumes = json!({
@@ -326,11 +372,20 @@ mod tests {
         let settings = serde_json::from_value(json!({"volumes": volumes})).unwrap();
         let medium = |volume| memory(Some(&settings), volume, Some(4096));
         let size_limit = Some(4096);
-        let tmpfs = |mode, noexec| Medium::Tmpfs { size_limit, mode, noexec, owner: None };
+        let options = |noexec: bool| noexec.then(|| "noexec".to_owned()).into_iter().collect();
+        let tmpfs = |mode, noexec| Medium::Tmpfs {
+            size_limit,
+            mode,
+            options: options(noexec),
+            owner: None,
+        };
         assert_eq!(medium("plain"), tmpfs(Some(0o1777), true));
         assert_eq!(medium("programs"), tmpfs(Some(0o700), false));
         let (mode, owner) = (Some(0o1777), Some(owner));
-        assert_eq!(medium("owned"), Medium::Tmpfs { size_limit, mode, noexec: true, owner });
+        assert_eq!(
+            medium("owned"),
+            Medium::Tmpfs { size_limit, mode, options: options(true), owner }
+        );
         // Volumes of Kubernetes' pods have no settings.
         assert_eq!(medium("other"), tmpfs(None, false));
         assert_eq!(memory(None, "plain", Some(4096)), tmpfs(None, false));

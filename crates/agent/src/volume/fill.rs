@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use pontoon_container::StoppedContainer;
 use pontoon_copy::{CopyJob, FileTree, LocalSource, SourceUser, copy_tree};
 use pontoon_files::remove_tree;
 use rustix::fs::{
@@ -19,6 +20,7 @@ use rustix::fs::{
     fstat, mkdirat, openat, renameat, renameat_with, statat,
 };
 use rustix::io::Errno;
+use rustix::path::Arg;
 use tokio_util::sync::CancellationToken;
 
 use crate::files::look_up::{look_up, path_of};
@@ -29,6 +31,8 @@ const FILLING: &str = ".pontoon-filling";
 const COPY: &str = "copy";
 const LINKS: &str = "links";
 const COMPLETE: &str = "complete";
+/// How deep mount points in a new volume can be.
+const MAX_DEPTH: usize = 64;
 /// How often a container checks whether another one has filled the volume.
 const TURN_INTERVAL: Duration = Duration::from_millis(100);
 /// The volumes that are being filled, by device and inode.
@@ -80,7 +84,7 @@ impl NewVolume {
             None => self.copy(image, &filling, proceed)?,
         };
         if let Some(complete) = complete {
-            self.move_up(&complete)?;
+            move_files(&complete, &self.root, 0)?;
         }
         remove_tree(&path_of(&self.root).join(FILLING))
     }
@@ -109,28 +113,33 @@ impl NewVolume {
         renameat(filling, COPY, filling, COMPLETE)?;
         open_below(filling, COMPLETE)
     }
+}
 
-    /// Moves the files of the complete copy to their place, and gives the volume the owner and the
-    /// permissions that the directory has in the image.
-    fn move_up(&self, complete: &OwnedFd) -> io::Result<()> {
-        for name in names(complete)?.collect::<io::Result<Vec<CString>>>()? {
-            match renameat_with(complete, &name, &self.root, &name, RenameFlags::NOREPLACE) {
-                // Something is mounted there, or another container was faster.
-                Ok(()) | Err(Errno::EXIST) => {}
-                // Network file systems cannot check this themselves.
-                Err(Errno::INVAL) => {
-                    if statat(&self.root, &name, AtFlags::SYMLINK_NOFOLLOW).is_err() {
-                        renameat(complete, &name, &self.root, &name)?;
-                    }
-                }
-                Err(error) => return Err(error.into()),
-            }
+/// Moves the files of a directory in the complete copy to their place, which gets the owner and the
+/// permissions that the directory has in the image.
+fn move_files(from: &OwnedFd, to: &OwnedFd, depth: usize) -> io::Result<()> {
+    for name in names(from)?.collect::<io::Result<Vec<CString>>>()? {
+        let moved = match renameat_with(from, &name, to, &name, RenameFlags::NOREPLACE) {
+            // Network file systems cannot check this themselves.
+            Err(Errno::INVAL) => match statat(to, &name, AtFlags::SYMLINK_NOFOLLOW) {
+                Ok(_) => Err(Errno::EXIST),
+                Err(_) => renameat(from, &name, to, &name),
+            },
+            moved => moved,
+        };
+        // Something is mounted there or further down, or another container was faster.
+        if moved != Err(Errno::EXIST) {
+            moved?;
+        } else if depth < MAX_DEPTH
+            && let (Some(from), Some(to)) = (open_below(from, &name)?, open_below(to, &name)?)
+            && names(&to)?.next().is_some()
+        {
+            move_files(&from, &to, depth + 1)?;
         }
-        let stat = fstat(complete)?;
-        let (owner, group) = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
-        fchown(&self.root, Some(owner), Some(group))?;
-        Ok(fchmod(&self.root, Mode::from_raw_mode(stat.st_mode & 0o7777))?)
     }
+    let stat = fstat(from)?;
+    fchown(to, Some(Uid::from_raw(stat.st_uid)), Some(Gid::from_raw(stat.st_gid)))?;
+    Ok(fchmod(to, Mode::from_raw_mode(stat.st_mode & 0o7777))?)
 }
 
 /// Returns the volumes that have no files. Each volume is given by its path on the node and its
@@ -166,6 +175,29 @@ pub(crate) async fn fill(volumes: Vec<NewVolume>, image: PathBuf) -> io::Result<
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
+/// Fills the new ones among the volumes of a container that does not run, each given by its path on
+/// the node and in the container. `image` must not have them mounted.
+///
+/// # Errors
+/// If the container's files cannot be mounted, or a volume cannot be written.
+pub async fn fill_volumes(
+    image: StoppedContainer,
+    volumes: Vec<(PathBuf, String)>,
+) -> io::Result<()> {
+    let volumes = find_new(volumes).await?;
+    if volumes.is_empty() {
+        return Ok(());
+    }
+    let work = move || {
+        let filled = image.with_root(|root| {
+            let root = root.try_clone_to_owned()?;
+            volumes.iter().try_for_each(|volume| volume.fill(&root, &mut |_| Ok(())))
+        });
+        filled.map_err(io::Error::other)?
+    };
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
 /// The right to fill a volume, which one container has at a time.
 struct FillLock((u64, u64));
 
@@ -190,7 +222,7 @@ impl Drop for FillLock {
 }
 
 /// Opens a directory; `None` if nothing or something else has this name.
-fn open_below(directory: impl AsFd, name: &str) -> io::Result<Option<OwnedFd>> {
+fn open_below(directory: impl AsFd, name: impl Arg) -> io::Result<Option<OwnedFd>> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     match openat(directory, name, flags, Mode::empty()) {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),
@@ -243,6 +275,18 @@ mod tests {
         assert_eq!(fs::metadata(&volume).unwrap().permissions().mode() & 0o7777, 0o750);
         assert_eq!(entries(&volume), ["a"]);
         assert!(NewVolume::find(&volume, "/data").unwrap().is_none(), "it has files now");
+    }
+
+    #[tokio::test]
+    async fn directories_above_a_mount_point_get_their_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let (image, volume) = image_and_volume(&dir);
+        fs::set_permissions(image.join("data/a"), fs::Permissions::from_mode(0o770)).unwrap();
+        let new = NewVolume::find(&volume, "/data").unwrap().unwrap();
+        fs::create_dir_all(volume.join("a/mounted")).unwrap();
+        fill(vec![new], image).await.unwrap();
+        assert_eq!(fs::read_to_string(volume.join("a/b")).unwrap(), "from the image");
+        assert_eq!(fs::metadata(volume.join("a")).unwrap().permissions().mode() & 0o777, 0o770);
     }
 
     #[tokio::test]

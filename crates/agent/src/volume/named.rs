@@ -37,6 +37,17 @@ pub struct NamedVolume {
 }
 
 impl NamedVolume {
+    /// The directory of its files on the node; `None` if they are in memory or on a server, and
+    /// only mounted for running containers.
+    #[must_use]
+    pub fn directory(&self) -> Option<PathBuf> {
+        match self.options.get("type").map(String::as_str) {
+            None => Some(self.path.clone()),
+            Some("none") => self.options.get("device").map(PathBuf::from),
+            Some(_) => None,
+        }
+    }
+
     /// The disk usage of its files in bytes. Blocking.
     #[must_use]
     pub fn size(&self) -> u64 {

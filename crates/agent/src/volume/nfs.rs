@@ -13,6 +13,7 @@ use rustix::mount::{MountFlags, mount};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::mount_options::split_flags;
 use super::sandbox_mounts::in_mount_namespace;
 use super::{Medium, PreparedVolume};
 
@@ -20,24 +21,10 @@ const PORT: u16 = 2049;
 /// How long a server may take to accept a connection, and then to answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The versions to try if the options name none. NFSv3 must be named, as its locks are local to
-/// this node.
+/// The versions to try if the options name none.
 const VERSIONS: [&str; 3] = ["vers=4.2", "vers=4.1", "vers=4.0"];
-/// Options that have a meaning only in `/etc/fstab`.
-const WITHOUT_EFFECT: [&str; 5] = ["defaults", "_netdev", "nofail", "auto", "rw"];
-/// Filesystem-independent mount options, which are flags of mount(2).
-const FLAGS: [(&str, MountFlags); 10] = [
-    ("ro", MountFlags::RDONLY),
-    ("noatime", MountFlags::NOATIME),
-    ("nodiratime", MountFlags::NODIRATIME),
-    ("relatime", MountFlags::RELATIME),
-    ("strictatime", MountFlags::STRICTATIME),
-    ("nosuid", MountFlags::NOSUID),
-    ("nodev", MountFlags::NODEV),
-    ("noexec", MountFlags::NOEXEC),
-    ("sync", MountFlags::SYNCHRONOUS),
-    ("dirsync", MountFlags::DIRSYNC),
-];
+/// The last resort. Its locks need rpc.statd on the client, so they are local to this node.
+const VERSION_3: &str = "vers=3,nolock";
 
 /// Looks up names outside of the cluster.
 pub trait HostResolver: std::fmt::Debug + Send + Sync {
@@ -56,7 +43,7 @@ pub(crate) struct NfsShare {
 
 impl NfsShare {
     /// The source of the mount: `SERVER:PATH`.
-    fn source(&self) -> String {
+    pub(crate) fn source(&self) -> String {
         let Self { server, path, .. } = self;
         match server.parse::<Ipv6Addr>() {
             Ok(address) => format!("[{address}]:{path}"),
@@ -81,12 +68,13 @@ impl NfsMount {
         Some(Self { path, share, read_only: volume.read_only })
     }
 
-    /// Mounts the share in the mount namespace of process `pid`.
+    /// Mounts the share in the mount namespace of process `pid`. Returns a warning if it took
+    /// version 3 unasked.
     pub(crate) async fn mount_in(
         self,
         pid: u32,
         resolver: Option<&dyn HostResolver>,
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<String>> {
         let name = self.share.source();
         let failed = |error: io::Error| io::Error::other(format!("mount {name}: {error}"));
         let connection = connect(&self.share, resolver).await.map_err(failed)?;
@@ -94,35 +82,61 @@ impl NfsMount {
         let (path, source) = (self.path, name.clone());
         // If the server hangs, only the thread in mount(2) blocks.
         let mounting = in_mount_namespace(pid, move || {
-            let mut result = Err(Errno::PROTONOSUPPORT);
-            for options in attempts {
-                let options = CString::new(options)?;
-                result = mount(&source, &path, "nfs", flags, options.as_c_str());
-                let is_other_version = matches!(result, Err(Errno::PROTONOSUPPORT | Errno::INVAL));
-                if !is_other_version {
-                    break;
-                }
-            }
-            result.map_err(explain)
+            attempts.negotiate(|options| {
+                let options = CString::new(options).map_err(|_| Errno::INVAL)?;
+                mount(&source, &path, "nfs", flags, options.as_c_str())
+            })
         });
         let no_answer = |_| io::Error::other("the server does not answer");
-        timeout(MOUNT_TIMEOUT, mounting).await.map_err(no_answer).flatten().map_err(failed)
+        let mounted = timeout(MOUNT_TIMEOUT, mounting).await.map_err(no_answer).flatten();
+        Ok(mounted.map_err(failed)?.map(|why| {
+            format!(
+                "{name} is mounted with NFS 3, whose locks other nodes do not see. With NFS 4, {why}"
+            )
+        }))
     }
 }
 
-fn explain(error: Errno) -> io::Error {
-    match error {
-        Errno::ACCESS | Errno::PERM => {
-            io::Error::other("the server does not export it to this node")
+/// The file system's options for each attempt to mount a share.
+#[derive(Debug)]
+struct Attempts {
+    preferred: Vec<String>,
+    /// For version 3, if the user has named no version.
+    fallback: Option<String>,
+}
+
+impl Attempts {
+    /// Mounts with the first version that the server has the share in, as `mount.nfs` does. If that
+    /// is the fallback, returns why the others have failed.
+    fn negotiate(
+        &self,
+        mut mount: impl FnMut(&str) -> Result<(), Errno>,
+    ) -> io::Result<Option<String>> {
+        let mut results = self.preferred.iter().map(|options| mount(options));
+        let result = results.find(|it| !matches!(it, Err(Errno::PROTONOSUPPORT | Errno::INVAL)));
+        let Err(error) = result.unwrap_or(Err(Errno::PROTONOSUPPORT)) else { return Ok(None) };
+        // Version 4 can have another root, or fewer exports.
+        let may_differ = [Errno::PROTONOSUPPORT, Errno::NOENT, Errno::PERM, Errno::ACCESS];
+        let why = explain(error);
+        match self.fallback.as_deref().filter(|_| may_differ.contains(&error)).map(mount) {
+            None => Err(io::Error::other(why)),
+            Some(Ok(())) => Ok(Some(why)),
+            Some(Err(last)) => {
+                Err(io::Error::other(format!("with NFS 4, {why}; with NFS 3, {}", explain(last))))
+            }
         }
-        Errno::NODEV => {
-            io::Error::other("this node's kernel has no NFS client; install the kernel module nfs")
-        }
-        Errno::PROTONOSUPPORT => {
-            io::Error::other("the server does not support NFS 4; set the mount option nfsvers=3")
-        }
-        error => error.into(),
     }
+}
+
+fn explain(error: Errno) -> String {
+    let why = match error {
+        Errno::ACCESS | Errno::PERM => "the server does not export it to this node",
+        Errno::NOENT => "the server does not have this path",
+        Errno::NODEV => "this node's kernel has no NFS client; install the kernel module nfs",
+        Errno::PROTONOSUPPORT => "the version or an option is not supported",
+        error => return error.to_string(),
+    };
+    why.to_owned()
 }
 
 /// The addresses of the server and of this node, from a connection between them.
@@ -162,25 +176,12 @@ async fn connect(
     Err(error)
 }
 
-/// Splits mount options into flags for mount(2) and options for the file system.
-pub(super) fn split_flags(options: &str) -> (MountFlags, Vec<String>) {
-    let (mut flags, mut fs_options) = (MountFlags::empty(), Vec::new());
-    for option in options.split(',') {
-        match FLAGS.iter().find(|(name, _)| *name == option) {
-            Some((_, flag)) => flags |= *flag,
-            None if WITHOUT_EFFECT.contains(&option) || option.is_empty() => {}
-            None => fs_options.push(option.to_owned()),
-        }
-    }
-    (flags, fs_options)
-}
-
 /// The mount flags, and the file system's options for each attempt.
 fn mount_attempts(
     share: &NfsShare,
     read_only: bool,
     connection: NfsConnection,
-) -> (MountFlags, Vec<String>) {
+) -> (MountFlags, Attempts) {
     let mut flags = if read_only { MountFlags::RDONLY } else { MountFlags::empty() };
     let mut fs_options =
         vec![format!("addr={}", connection.server), format!("clientaddr={}", connection.client)];
@@ -196,16 +197,17 @@ fn mount_attempts(
     let names_version =
         |option: &&String| ["vers=", "nfsvers="].iter().any(|name| option.starts_with(name));
     let version = fs_options.iter().find(names_version);
+    let options = fs_options.join(",");
     let attempts = match version.and_then(|option| option.split_once('=')) {
-        // NFSv3 locking needs rpc.statd on the client, so mount with `nolock`: locks are local to
-        // this node.
+        // See `VERSION_3`.
         Some((_, version)) if version.starts_with('3') => {
-            vec![format!("{},nolock", fs_options.join(","))]
+            Attempts { preferred: vec![format!("{options},nolock")], fallback: None }
         }
-        Some(_) => vec![fs_options.join(",")],
-        None => {
-            VERSIONS.iter().map(|version| format!("{version},{}", fs_options.join(","))).collect()
-        }
+        Some(_) => Attempts { preferred: vec![options], fallback: None },
+        None => Attempts {
+            preferred: VERSIONS.iter().map(|version| format!("{version},{options}")).collect(),
+            fallback: Some(format!("{VERSION_3},{options}")),
+        },
     };
     (flags, attempts)
 }
@@ -222,8 +224,11 @@ mod tests {
     #[test]
     fn options_become_flags_or_go_to_the_kernel() {
         let [server, client] = ["192.0.2.1", "192.0.2.2"].map(|ip| ip.parse().unwrap());
-        let attempts =
-            |given: &[&str]| mount_attempts(&share(given), false, NfsConnection { server, client });
+        let attempts = |given: &[&str]| {
+            let connection = NfsConnection { server, client };
+            let (flags, attempts) = mount_attempts(&share(given), false, connection);
+            (flags, attempts.preferred)
+        };
         let fs_options = "addr=192.0.2.1,clientaddr=192.0.2.2";
         let all = ["4.2", "4.1", "4.0"].map(|version| format!("vers={version},{fs_options}"));
         assert_eq!(attempts(&["defaults"]), (MountFlags::empty(), all.to_vec()));
@@ -233,6 +238,32 @@ mod tests {
         assert_eq!(attempts(&["vers=3"]).1, [format!("{fs_options},vers=3,nolock")]);
         assert_eq!(share(&[]).source(), "127.0.0.1:/");
         assert_eq!(NfsShare { server: "::1".to_owned(), ..share(&[]) }.source(), "[::1]:/");
+    }
+
+    #[test]
+    fn version_3_is_the_last_resort() {
+        let [server, client] = ["192.0.2.1", "192.0.2.2"].map(|ip| ip.parse().unwrap());
+        // The versions that are tried with a server that answers so to version 4 and to version 3.
+        let negotiate = |given: &[&str], to_4: Result<(), Errno>, to_3: Result<(), Errno>| {
+            let attempts = mount_attempts(&share(given), false, NfsConnection { server, client }).1;
+            let mut tried = Vec::new();
+            let result = attempts.negotiate(|options| {
+                let version = options.split(',').find_map(|option| option.strip_prefix("vers="));
+                tried.push(version.unwrap().to_owned());
+                if version == Some("3") && options.contains("nolock") { to_3 } else { to_4 }
+            });
+            (tried.join(" "), result.map(|why| why.is_some()).map_err(|error| error.to_string()))
+        };
+        assert_eq!(negotiate(&[], Ok(()), Ok(())), ("4.2".to_owned(), Ok(false)));
+        let only_3 = negotiate(&[], Err(Errno::PROTONOSUPPORT), Ok(()));
+        assert_eq!(only_3, ("4.2 4.1 4.0 3".to_owned(), Ok(true)));
+        for error in [Errno::NOENT, Errno::PERM, Errno::ACCESS] {
+            assert_eq!(negotiate(&[], Err(error), Ok(())), ("4.2 3".to_owned(), Ok(true)));
+        }
+        assert_eq!(negotiate(&[], Err(Errno::TIMEDOUT), Ok(())).0, "4.2");
+        assert_eq!(negotiate(&["vers=4.1"], Err(Errno::NOENT), Ok(())).0, "4.1");
+        let error = negotiate(&[], Err(Errno::NOENT), Err(Errno::ACCESS)).1.unwrap_err();
+        assert!(error.contains("not have this path; with NFS 3, the server does not export"));
     }
 
     #[tokio::test]

@@ -1,103 +1,26 @@
 //! Mounts tmpfs volumes and `subPath`s in a sandbox's mount namespace. The kernel removes the
 //! mounts together with the namespace.
-//!
-//! A `subPath` is resolved by `openat2` below the volume's root, and bind-mounted by its file
-//! descriptor, so that a container cannot redirect it by replacing a directory by a link.
 
 use std::ffi::CString;
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::path::{Component, Path, PathBuf};
+use std::os::fd::AsFd;
+use std::path::PathBuf;
 use std::thread;
 
 use pontoon_container::unshare;
 use pontoon_model::docker::FileOwner;
-use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags};
-use rustix::mount::{MountFlags, mount, mount_bind_recursive};
+use rustix::mount::mount;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
 use super::files::VolumeFiles;
-use super::host_mounts::unmount_at;
+use super::mount_options::split_flags;
+use super::sub_path::SubPath;
 use super::{Medium, PreparedVolume, atomic_writer, empty_dir_mode};
 
 /// The size of a [`Medium::Copy`]. The initial files have a few megabytes at most, and containers
 /// can add more files.
 const COPY_BYTES: u64 = 64 << 20;
-
-/// A `subPath` of a volume, which is bind-mounted on `target`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SubPath {
-    /// The volume's root.
-    volume: PathBuf,
-    /// The path below the root.
-    path: PathBuf,
-    target: PathBuf,
-}
-
-impl SubPath {
-    /// The path `path` in the volume at `volume`. `None` if it is absolute or has a `..`.
-    pub(crate) fn new(volume: &Path, path: &str, target: &Path) -> Option<Self> {
-        let path = PathBuf::from(path);
-        let stays_below = |c: Component<'_>| matches!(c, Component::Normal(_) | Component::CurDir);
-        path.components().all(stays_below).then(|| Self {
-            volume: volume.to_owned(),
-            path,
-            target: target.to_owned(),
-        })
-    }
-
-    /// Bind-mounts it in the calling thread's mount namespace.
-    fn bind(&self) -> io::Result<()> {
-        let source = open_below(&self.volume, &self.path)?;
-        if let Some(parent) = self.target.parent() {
-            fs::create_dir_all(parent)?;
-        }
-        // If the container is restarted, the old mount is replaced.
-        unmount_at(&self.target)?;
-        create_mount_point(&self.target, &source)?;
-        let source_path = format!("/proc/self/fd/{}", source.as_raw_fd());
-        Ok(mount_bind_recursive(source_path, &self.target)?)
-    }
-}
-
-/// Creates a mount point for `source`: a directory or a file.
-fn create_mount_point(target: &Path, source: &OwnedFd) -> io::Result<()> {
-    let is_dir = FileType::from_raw_mode(rustix::fs::fstat(source)?.st_mode) == FileType::Directory;
-    let existing = fs::symlink_metadata(target).ok().map(|meta| meta.is_dir());
-    match existing {
-        Some(was_dir) if was_dir == is_dir => return Ok(()),
-        Some(true) => fs::remove_dir(target)?,
-        Some(false) => fs::remove_file(target)?,
-        None => {}
-    }
-    if is_dir { fs::create_dir(target) } else { fs::File::create_new(target).map(drop) }
-}
-
-/// Opens `path` below `root`, and creates missing directories. Fails if a link leads out of `root`.
-fn open_below(root: &Path, path: &Path) -> io::Result<OwnedFd> {
-    let flags = OFlags::PATH | OFlags::CLOEXEC;
-    let root = rustix::fs::openat(CWD, root, flags | OFlags::DIRECTORY, Mode::empty())?;
-    let below = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    match rustix::fs::openat2(&root, path, flags, Mode::empty(), below) {
-        Err(rustix::io::Errno::NOENT) => {}
-        opened => return Ok(opened?),
-    }
-    // Something in the path is missing: walk down from the root, and create it.
-    let mut directory = root.as_fd().try_clone_to_owned()?;
-    for component in path.components() {
-        let Component::Normal(name) = component else { continue };
-        directory = match rustix::fs::openat2(&directory, name, flags, Mode::empty(), below) {
-            Err(rustix::io::Errno::NOENT) => {
-                rustix::fs::mkdirat(&directory, name, Mode::from_raw_mode(0o755))?;
-                let flags = flags | OFlags::NOFOLLOW | OFlags::DIRECTORY;
-                rustix::fs::openat(&directory, name, flags, Mode::empty())?
-            }
-            opened => opened?,
-        };
-    }
-    Ok(directory)
-}
 
 /// A tmpfs that is mounted on `path`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,8 +30,8 @@ pub(crate) struct TmpfsMount {
     pub size_limit: Option<u64>,
     /// The mode of the root directory.
     pub mode: u32,
-    /// Whether its programs cannot run.
-    pub noexec: bool,
+    /// Further options, as for `mount`. They override the others.
+    pub options: Vec<String>,
     /// The owner of the root directory; `None` for root.
     pub owner: Option<FileOwner>,
     /// The `fsGroup` that owns the root directory and new files.
@@ -123,28 +46,30 @@ impl TmpfsMount {
         let path = volume.path.clone();
         match &volume.medium {
             Medium::Directory | Medium::Claimed | Medium::Nfs(_) | Medium::Image => None,
-            Medium::Tmpfs { size_limit, mode, noexec, owner } => {
-                let (size_limit, noexec, owner) = (*size_limit, *noexec, *owner);
+            Medium::Tmpfs { size_limit, mode, options, owner } => {
+                let (size_limit, options, owner) = (*size_limit, options.clone(), *owner);
                 let mode = mode.unwrap_or_else(|| empty_dir_mode(fs_group));
-                Some(Self { path, size_limit, mode, noexec, owner, fs_group, files: None })
+                Some(Self { path, size_limit, mode, options, owner, fs_group, files: None })
             }
             Medium::Copy(files) => {
                 let (size_limit, files) = (Some(COPY_BYTES), Some(files.clone()));
-                let (mode, noexec, owner) = (0o755, false, None);
-                Some(Self { path, size_limit, mode, noexec, owner, fs_group, files })
+                let (mode, options, owner) = (0o755, Vec::new(), None);
+                Some(Self { path, size_limit, mode, options, owner, fs_group, files })
             }
         }
     }
 
     fn mount(&self) -> io::Result<()> {
-        let mut options = format!("mode={:o}", self.mode);
+        let mut options = format!("nosuid,nodev,mode={:o}", self.mode);
         options.extend(self.size_limit.map(|size| format!(",size={size}")));
         options.extend(self.owner.map(|owner| format!(",uid={}", owner.uid)));
         let group = self.fs_group.or(self.owner.map(|owner| owner.gid));
         options.extend(group.map(|group| format!(",gid={group}")));
-        let mut flags = MountFlags::NOSUID | MountFlags::NODEV;
-        flags.set(MountFlags::NOEXEC, self.noexec);
-        mount("tmpfs", &self.path, "tmpfs", flags, CString::new(options)?.as_c_str())?;
+        let (flags, options) = split_flags(&format!("{options},{}", self.options.join(",")));
+        let options = options.join(",");
+        mount("tmpfs", &self.path, "tmpfs", flags, CString::new(&*options)?.as_c_str()).map_err(
+            |error| io::Error::other(format!("mount a tmpfs with the options {options}: {error}")),
+        )?;
         match &self.files {
             Some(files) => atomic_writer::fill(&self.path, files, self.fs_group),
             None => Ok(()),
@@ -169,12 +94,12 @@ pub(crate) async fn mount_in(
 }
 
 /// Runs `work` in the mount namespace of `pid`, on a new thread that ends afterwards.
-pub(crate) async fn in_mount_namespace(
+pub(crate) async fn in_mount_namespace<T: Send + 'static>(
     pid: u32,
-    work: impl FnOnce() -> io::Result<()> + Send + 'static,
-) -> io::Result<()> {
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     let (done, result) = tokio::sync::oneshot::channel();
-    let enter_and_work = move || -> io::Result<()> {
+    let enter_and_work = move || -> io::Result<T> {
         let namespace = fs::File::open(format!("/proc/{pid}/ns/mnt"))?;
         // `setns` refuses threads that share their filesystem state with others.
         unshare(UnshareFlags::FS)?;
@@ -194,67 +119,9 @@ mod tests {
     use crate::volume::files::VolumeFile;
     use pontoon_testing::is_root;
     use rustix::mount::{MountPropagationFlags, mount_change};
-    use std::os::unix::fs::{MetadataExt, symlink};
-    use std::sync::mpsc::{self, TryRecvError};
-
-    #[test]
-    fn links_do_not_lead_out_of_the_volume() {
-        let dir = tempfile::tempdir().unwrap();
-        let volume = dir.path().join("volume");
-        fs::create_dir_all(volume.join("real")).unwrap();
-        fs::write(dir.path().join("secret"), "x").unwrap();
-        symlink("/etc", volume.join("absolute")).unwrap();
-        symlink("..", volume.join("up")).unwrap();
-        symlink("real", volume.join("inside")).unwrap();
-        for path in ["absolute", "absolute/passwd", "up/secret", "up/new", "absolute/new/x"] {
-            assert!(open_below(&volume, Path::new(path)).is_err(), "{path}");
-        }
-        assert!(!dir.path().join("new").exists());
-        assert!(open_below(&volume, Path::new("inside")).is_ok());
-        assert!(open_below(&volume, Path::new("made/on/the/way")).is_ok());
-        assert!(volume.join("made/on/the/way").is_dir());
-    }
-
-    #[test]
-    fn links_that_replace_a_directory_during_the_resolution_are_not_followed() {
-        let dir = tempfile::tempdir().unwrap();
-        let volume = dir.path().join("volume");
-        fs::create_dir_all(volume.join("d/x")).unwrap();
-        fs::create_dir_all(dir.path().join("outside/x")).unwrap();
-        symlink("../outside", volume.join("evil")).unwrap();
-        let outside = fs::canonicalize(dir.path().join("outside")).unwrap();
-        // A thread exchanges the directory `d` and the link `evil` until `opener` is dropped.
-        let (opener, opener_state) = mpsc::channel::<()>();
-        let exchanger = {
-            let (a, b) = (volume.join("d"), volume.join("evil"));
-            thread::spawn(move || {
-                while opener_state.try_recv() == Err(TryRecvError::Empty) {
-                    let flags = rustix::fs::RenameFlags::EXCHANGE;
-                    rustix::fs::renameat_with(CWD, &a, CWD, &b, flags).unwrap();
-                }
-            })
-        };
-        // Until `d` has been a directory and a link often enough.
-        let (mut opened_count, mut refused_count) = (0, 0);
-        while opened_count < 100 || refused_count < 100 {
-            let Ok(opened) = open_below(&volume, Path::new("d/x")) else {
-                refused_count += 1;
-                continue;
-            };
-            let real = fs::read_link(format!("/proc/self/fd/{}", opened.as_raw_fd())).unwrap();
-            assert!(!real.starts_with(&outside), "{}", real.display());
-            opened_count += 1;
-        }
-        drop(opener);
-        exchanger.join().unwrap();
-    }
-
-    #[test]
-    fn absolute_paths_and_parent_directories_are_refused() {
-        let new = |path| SubPath::new(Path::new("/v"), path, Path::new("/t"));
-        assert!(new("a/b").is_some() && new("./a").is_some());
-        assert!(new("/a").is_none() && new("../a").is_none() && new("a/../b").is_none());
-    }
+    use std::os::unix::fs::MetadataExt;
+    use std::path::Path;
+    use std::sync::mpsc;
 
     #[tokio::test]
     async fn mounts_exist_only_in_the_namespace() {
@@ -275,7 +142,8 @@ mod tests {
             TmpfsMount::of(&volume, Some(2000)).unwrap()
         };
         let owner = Some(FileOwner { uid: 1000, gid: 1 });
-        let medium = Medium::Tmpfs { size_limit: Some(4096), mode: None, noexec: true, owner };
+        let options = vec!["noexec".to_owned()];
+        let medium = Medium::Tmpfs { size_limit: Some(4096), mode: None, options, owner };
         let memory_mount = tmpfs(&memory, medium);
         let file = VolumeFile { data: b"copied".to_vec(), mode: 0o640, owner: None, group: None };
         let copy_mount = tmpfs(&copy, Medium::Copy([("sub/file".to_owned(), file)].into()));

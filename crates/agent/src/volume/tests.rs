@@ -186,7 +186,7 @@ fn empty_dirs_are_on_disk_or_in_memory() {
     let memory = json!({"name": "v", "emptyDir": {"medium": "Memory", "sizeLimit": "1Mi"}});
     let memory = case.prepare(memory).unwrap();
     let (size_limit, mode) = (Some(1 << 20), None);
-    let medium = Medium::Tmpfs { size_limit, mode, noexec: false, owner: None };
+    let medium = Medium::Tmpfs { size_limit, mode, options: Vec::new(), owner: None };
     assert_eq!(memory.medium, medium);
 }
 
@@ -212,6 +212,10 @@ fn containers_mount_volumes_and_sub_paths() {
     let whole = mounts_of(json!({"name": "v", "mountPath": "/m", "readOnly": true})).unwrap();
     let kind = MountKind::Bind { source: "/vol".into() };
     assert_eq!(whole.mounts, [Mount { target: "/m".into(), kind, read_only: true }]);
+    for path in ["m", "./m/", "//a/../m/.", "../m"] {
+        let same = mounts_of(json!({"name": "v", "mountPath": path, "readOnly": true})).unwrap();
+        assert_eq!(same, whole, "{path}");
+    }
     // The variable NAME has the value `x`.
     let part =
         mounts_of(json!({"name": "v", "mountPath": "/m", "subPathExpr": "a/$(NAME)"})).unwrap();
@@ -219,6 +223,7 @@ fn containers_mount_volumes_and_sub_paths() {
     assert_eq!(part.sub_paths, [SubPath::new(Path::new("/vol"), "a/x", target).unwrap()]);
     for refused in [
         json!({"name": "none", "mountPath": "/m"}),
+        json!({"name": "v", "mountPath": "/m/.."}),
         json!({"name": "v", "mountPath": "/m", "subPath": "../x"}),
         json!({"name": "v", "mountPath": "/m", "subPath": "a", "mountPropagation": "Bidirectional"}),
     ] {

@@ -1,6 +1,7 @@
 //! `docker cp`, `docker export` and `docker diff`: the files of a container, running or not.
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use base64::Engine;
@@ -12,8 +13,9 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use pontoon_agent::{
     ChangeKind, ContainerFiles, ContainerKey, ExtractOptions, FileArchive, FileStat, Mount,
-    MountKind, NamedVolumes, Rootfs, StoppedContainer, file_changes,
+    MountKind, NamedVolumes, Rootfs, StoppedContainer, file_changes, fill_volumes,
 };
+use pontoon_model::volumes::absolute_path;
 use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::io::StreamReader;
@@ -74,7 +76,8 @@ impl OpenFiles {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
         }
-        let files = ContainerFiles::Stopped(Box::new(stopped(server, container)));
+        let stopped = stopped(server, container).await.map_err(DockerError::internal)?;
+        let files = ContainerFiles::Stopped(Box::new(stopped));
         Ok(Self { files, guard: Some(guard) })
     }
 
@@ -102,31 +105,46 @@ async fn has_mounts(server: &DockerServer, container: &DockerContainer) -> Docke
     Ok(agent.is_ok_and(|agent| !agent.has_adopted() || agent.has_sandbox(&uid)))
 }
 
-fn stopped(server: &DockerServer, container: &DockerContainer) -> StoppedContainer {
+/// A stopped container with its volumes. New ones first get the image's files, as at a start.
+async fn stopped(
+    server: &DockerServer,
+    container: &DockerContainer,
+) -> io::Result<StoppedContainer> {
     let volumes = NamedVolumes::new(&server.host.data_dir());
-    let mounts = container.read(|record| record.mounts.clone());
-    StoppedContainer {
+    let image = StoppedContainer {
         rootfs: Rootfs { layers: container.directory.lower_layers() },
         writable_layer: Some(container.directory.layer()),
-        mounts: mounts.iter().filter_map(|mount| mounted(mount, &volumes)).collect(),
+        mounts: Vec::new(),
         mount_dir: container.directory.path().join("mounts"),
+    };
+    let (mut mounts, mut filled) = (Vec::new(), Vec::new());
+    for mount in container.read(|record| record.mounts.clone()) {
+        let Some(source) = source_of(&mount, &volumes) else { continue };
+        if mount.bind_options.create_mountpoint && !source.exists() {
+            std::fs::create_dir_all(&source)?;
+        }
+        if !source.exists() {
+            continue;
+        }
+        let target = absolute_path(&mount.target);
+        if mount.r#type == "volume" && !mount.volume_options.no_copy {
+            filled.push((source.clone(), target.clone()));
+        }
+        mounts.push(Mount { target, kind: MountKind::Bind { source }, read_only: mount.read_only });
     }
+    fill_volumes(image.clone(), filled).await?;
+    Ok(StoppedContainer { mounts, ..image })
 }
 
-/// The mount that the running container has at the same path. A new volume is omitted: when the
-/// container starts, the volume gets the content of the directory that it covers.
-fn mounted(mount: &TaskMount, volumes: &NamedVolumes) -> Option<Mount> {
-    let source = match mount.r#type.as_str() {
-        "bind" => std::path::PathBuf::from(&mount.source),
-        "volume" => {
-            let volume = volumes.get(&mount.source).ok().flatten();
-            volume.filter(|volume| !volume.is_new && volume.options.is_empty())?.path
+/// The files of a mount on the node; `None` if only a running container has them.
+fn source_of(mount: &TaskMount, volumes: &NamedVolumes) -> Option<PathBuf> {
+    match mount.r#type.as_str() {
+        "bind" => Some(PathBuf::from(&mount.source)),
+        "volume" if mount.volume_options.subpath.is_empty() => {
+            volumes.get(&mount.source).ok().flatten()?.directory()
         }
-        _ => return None,
-    };
-    let kind = MountKind::Bind { source: source.clone() };
-    let mount = Mount { target: mount.target.clone(), kind, read_only: mount.read_only };
-    source.exists().then_some(mount)
+        _ => None,
+    }
 }
 
 /// `HEAD`, `GET` and `PUT` of `/containers/{id}/archive`.
@@ -195,9 +213,8 @@ async fn extract(
     let OpenFiles { files, guard } = OpenFiles::of(server, found).await?;
     if let FoundContainer::Own(container) = found
         && guard.is_some()
-        && is_read_only(container, path)
     {
-        return Err(DockerError::internal(READ_ONLY).into());
+        check_writable(server, container, path)?;
     }
     let owner = match call.flag("copyUIDGID") {
         true => owner(server, files.clone(), found).await.map_err(ExtractError::Files)?,
@@ -210,14 +227,28 @@ async fn extract(
     Ok(respond::empty(StatusCode::OK))
 }
 
-/// Whether a stopped container could not write there itself.
-fn is_read_only(container: &DockerContainer, path: &str) -> bool {
-    let path = std::path::Path::new("/").join(path);
-    container.read(|record| {
-        let mount = record.mounts.iter().filter(|mount| path.starts_with(&mount.target));
-        let deepest = mount.max_by_key(|mount| mount.target.len());
-        deepest.map_or(record.request.host().readonly_rootfs, |mount| mount.read_only)
-    })
+/// Fails if a stopped container could not write there itself, or would not find the files.
+fn check_writable(
+    server: &DockerServer,
+    container: &DockerContainer,
+    path: &str,
+) -> DockerResult<()> {
+    let path = absolute_path(path);
+    let (mounts, has_read_only_root) =
+        container.read(|record| (record.mounts.clone(), record.request.host().readonly_rootfs));
+    let above = mounts.iter().filter(|mount| Path::new(&path).starts_with(&mount.target));
+    let deepest = above.max_by_key(|mount| mount.target.len());
+    if deepest.map_or(has_read_only_root, |mount| mount.read_only) {
+        return Err(DockerError::internal(READ_ONLY));
+    }
+    let volumes = NamedVolumes::new(&server.host.data_dir());
+    match deepest.filter(|mount| mount.r#type == "volume" && source_of(mount, &volumes).is_none()) {
+        Some(mount) => Err(DockerError::conflict(format!(
+            "the volume at {} is mounted only while the container runs; start it first",
+            mount.target
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// The ids of the container's user, by its own files.

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use pontoon_model::volumes::absolute_path;
 use serde_json::{Value, json};
 
 use super::request::{ContainerConfig, HostConfig};
@@ -13,7 +14,7 @@ use crate::spec::{BindSettings, TaskMount, TmpfsSettings};
 
 /// The label of a volume that has a random name.
 pub(crate) const ANONYMOUS: &str = "com.docker.volume.anonymous";
-const PROPAGATIONS: [&str; 3] = ["rprivate", "rslave", "rshared"];
+const PROPAGATIONS: [&str; 6] = ["rprivate", "rslave", "rshared", "private", "slave", "shared"];
 /// Options for SELinux, and those of Docker Desktop's file sharing, which change nothing here.
 const IGNORED: [&str; 6] = ["rw", "z", "Z", "consistent", "cached", "delegated"];
 
@@ -53,11 +54,17 @@ pub(super) fn mounts(
     }
     for target in config.volumes.keys() {
         if is_free(&mounts, target) {
-            mounts.push(volume("", target));
+            mounts.push(volume("", &absolute_path(target)));
         }
     }
-    for mount in mounts.iter_mut().filter(|mount| mount.r#type == "volume") {
-        if mount.source.is_empty() {
+    for mount in &mut mounts {
+        if mount.target.starts_with('/') {
+            mount.target = absolute_path(&mount.target);
+        }
+        if mount.r#type == "bind" && mount.source.starts_with('/') {
+            mount.source = absolute_path(&mount.source);
+        }
+        if mount.r#type == "volume" && mount.source.is_empty() {
             mount.source = id::random();
             mount.volume_options.labels.insert(ANONYMOUS.to_owned(), String::new());
         }
@@ -66,7 +73,7 @@ pub(super) fn mounts(
 }
 
 fn same_place(a: &str, b: &str) -> bool {
-    Path::new(a).components().eq(Path::new(b).components())
+    absolute_path(a) == absolute_path(b)
 }
 
 fn volume(name: &str, target: &str) -> TaskMount {
@@ -143,7 +150,7 @@ fn check_source(mount: &TaskMount) -> DockerResult<()> {
     if mount.r#type == "volume" && !mount.source.is_empty() {
         check_volume_name(&mount.source)?;
     }
-    mount.tmpfs_options.exec_and_owner()?;
+    mount.tmpfs_options.volume_settings()?;
     Ok(())
 }
 
@@ -153,31 +160,16 @@ fn tmpfs(target: &str, options: &str) -> DockerResult<TaskMount> {
     let mut read_only = false;
     for option in options.split(',').filter(|option| !option.is_empty()) {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        let parsed = match name {
-            "size" => size(value).map(|size| settings.size_bytes = size),
-            "mode" => u32::from_str_radix(value, 8).ok().map(|mode| settings.mode = mode),
-            "ro" => {
-                read_only = true;
-                Some(())
-            }
-            "exec" | "noexec" => {
-                settings.options.push(vec![name.to_owned()]);
-                Some(())
-            }
-            "uid" | "gid" => {
-                settings.options.push(vec![name.to_owned(), value.to_owned()]);
-                Some(())
-            }
-            // These are always set.
-            "rw" | "nosuid" | "nodev" => Some(()),
-            _ => None,
-        };
-        parsed.ok_or_else(|| {
-            let why = "use size, mode, uid, gid, exec and ro";
-            DockerError::bad_request(format!("invalid tmpfs option {option:?}; {why}"))
-        })?;
+        match (name, size(value), u32::from_str_radix(value, 8)) {
+            ("size", Some(size), _) => settings.size_bytes = size,
+            ("mode", _, Ok(mode)) => settings.mode = mode,
+            ("ro" | "rw", ..) if name == option => read_only = name == "ro",
+            // Each is so without the option, too.
+            ("defaults" | "private" | "rprivate" | "nomand", ..) => {}
+            _ => settings.options.push(option.splitn(2, '=').map(str::to_owned).collect()),
+        }
     }
-    settings.exec_and_owner()?;
+    settings.volume_settings()?;
     Ok(TaskMount {
         r#type: "tmpfs".to_owned(),
         target: target.to_owned(),
@@ -190,7 +182,7 @@ fn tmpfs(target: &str, options: &str) -> DockerResult<TaskMount> {
 /// The bytes of a size such as `64m`, as `mount` reads it.
 fn size(text: &str) -> Option<i64> {
     let lower = text.to_ascii_lowercase();
-    let unit = [('k', 10), ('m', 20), ('g', 30)];
+    let unit = [('k', 10), ('m', 20), ('g', 30), ('t', 40)];
     let unit = unit.iter().find_map(|(unit, shift)| Some((lower.strip_suffix(*unit)?, *shift)));
     let (number, shift) = unit.unwrap_or((&lower, 0));
     number.parse::<i64>().ok()?.checked_mul(1 << shift)
@@ -275,8 +267,21 @@ mod tests {
     }
 
     #[test]
+    fn a_tmpfs_takes_the_options_of_mount() {
+        let options = "ro,rw,noatime,suid,defaults,size=50%,nr_inodes=1k,rprivate";
+        let mount = tmpfs("/t", options).unwrap();
+        let settings = mount.tmpfs_options.volume_settings().unwrap();
+        assert_eq!(settings.mount_options, ["noatime", "suid", "size=50%", "nr_inodes=1k"]);
+        assert!(!mount.read_only);
+        assert_eq!(tmpfs("/t", "size=1T").unwrap().tmpfs_options.size_bytes, 1 << 40);
+        for wrong in ["nonsense", "size=x", "size=x%", "mode=9", "nr_inodes=", "noatime=1"] {
+            assert!(tmpfs("/t", wrong).unwrap_err().message.contains(wrong), "{wrong}");
+        }
+    }
+
+    #[test]
     fn the_same_place_cannot_have_two_mounts() {
-        let host = json!({"Binds": ["one:/data", "two:/data/"]});
+        let host = json!({"Binds": ["one:/data", "two:/x/../data/"]});
         let host: HostConfig = serde_json::from_value(host).unwrap();
         let error = mounts(&ContainerConfig::default(), &host, &[]).unwrap_err();
         assert_eq!(error.message, "Duplicate mount point: /data");

@@ -58,7 +58,14 @@ pub(super) async fn next_pod(
     let ports = if host_network || !has_ports {
         Vec::new()
     } else {
-        server.containers.starting_ports.choose(id, &config, &host, || agent.pods())?
+        // The agent still lists a pod for a moment after it has removed it.
+        let is_present = |pod: &Pod| {
+            let [namespace, name] = [&pod.metadata.namespace, &pod.metadata.name]
+                .map(|text| text.as_deref().unwrap_or_default());
+            agent.has_pod(namespace, name)
+        };
+        let pods = || agent.pods().into_iter().filter(is_present).collect();
+        server.containers.starting_ports.choose(id, &config, &host, pods)?
     };
     let address = server.host.swarm_membership().address.map(|address| address.ip());
     let pod_name = format!("{}-{}", object_name(&record.name), &id::random()[..SUFFIX_DIGITS]);

@@ -100,7 +100,17 @@ async fn begin(server: &DockerServer, container: &Arc<DockerContainer>) -> Docke
         set_first_size(&agent, container, &run).await;
         return Ok(());
     }
+    wait_for_removal(&agent, &run_pod.name).await;
     Err(start_error(id, &record.name, &run.error))
+}
+
+/// Waits until the pod of a failed start is removed, so that its ports are free for the next one.
+async fn wait_for_removal(agent: &Agent, pod: &str) {
+    let (begun, mut pause) = (tokio::time::Instant::now(), Duration::from_millis(5));
+    while agent.has_pod(NAMESPACE_DEFAULT, pod) && begun.elapsed() < REMOVAL_TIMEOUT {
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(INITIAL_BACKOFF);
+    }
 }
 
 /// Names the endpoint of a port that is taken, as Docker does.

@@ -25,13 +25,20 @@ const EXEC: &str = "exec";
 const NOEXEC: &str = "noexec";
 const UID: &str = "uid";
 const GID: &str = "gid";
+/// The other options of a tmpfs: those without a value, and those with one.
+const TMPFS_FLAGS: &str = "atime noatime diratime nodiratime relatime norelatime strictatime \
+    nostrictatime lazytime nolazytime suid nosuid dev nodev sync async dirsync inode32 inode64 noswap";
+const TMPFS_AMOUNTS: [&str; 2] = ["nr_inodes", "nr_blocks"];
+const TMPFS_POLICIES: [&str; 2] = ["huge", "mpol"];
 /// The largest mode of a directory.
 const MODE_MAX: u32 = 0o7777;
 /// The longest name of a volume, which is the name of its directory.
 const NAME_MAX: usize = 255;
 /// The names of mount propagation in Docker and in Kubernetes.
 const PROPAGATIONS: [(&str, &str); 3] =
-    [("rprivate", "None"), ("rslave", "HostToContainer"), ("rshared", "Bidirectional")];
+    [("rprivate", "None"), ("rslave", FROM_HOST), ("rshared", BIDIRECTIONAL)];
+const FROM_HOST: &str = "HostToContainer";
+const BIDIRECTIONAL: &str = "Bidirectional";
 
 /// Writes the mounts.
 pub(super) fn write(mounts: &[TaskMount], draft: &mut TemplateDraft) -> DockerResult<()> {
@@ -40,7 +47,7 @@ pub(super) fn write(mounts: &[TaskMount], draft: &mut TemplateDraft) -> DockerRe
         for (what, path) in [("mount target", &mount.target), ("mount source", &mount.source)] {
             draft.check_placeholders(what, path)?;
         }
-        if !mount.target.starts_with('/') || mount.target.split('/').any(|part| part == "..") {
+        if !mount.target.starts_with('/') {
             let target = &mount.target;
             return Err(invalid(format!("Mounts: the target {target:?} is not an absolute path")));
         }
@@ -49,9 +56,16 @@ pub(super) fn write(mounts: &[TaskMount], draft: &mut TemplateDraft) -> DockerRe
         for text in options.labels.values().chain(options.driver_config.options.values()) {
             draft.check_placeholders("volume option", text)?;
         }
+        let propagation = &mount.bind_options.propagation;
+        // The mounts below a bind always propagate as it does.
+        let propagation =
+            PROPAGATIONS.iter().find(|(it, _)| it == propagation || it[1..] == **propagation);
+        let propagation = propagation.map(|(_, kubernetes)| *kubernetes);
+        let is_privileged = draft.security.get("privileged") == Some(&json!(true));
+        let is_shared = propagation == Some(BIDIRECTIONAL) && !is_privileged;
         let (mut volume, settings) = match mount.r#type.as_str() {
             VOLUME => write_volume(mount)?,
-            BIND => (write_bind(mount)?, None),
+            BIND => (write_bind(mount)?, is_shared.then(shared_bind)),
             TMPFS => write_tmpfs(mount)?,
             other => {
                 return Err(DockerError::bad_request(format!("invalid MountType: {other:?}")));
@@ -65,9 +79,11 @@ pub(super) fn write(mounts: &[TaskMount], draft: &mut TemplateDraft) -> DockerRe
         put(&mut mounted, "mountPath", mount.target.as_str());
         put(&mut mounted, "readOnly", mount.read_only);
         put(&mut mounted, "subPath", mount.volume_options.subpath.as_str());
-        let propagation = &mount.bind_options.propagation;
-        let propagation = PROPAGATIONS.iter().find(|(docker, _)| docker == propagation);
-        put(&mut mounted, "mountPropagation", propagation.map(|(_, kubernetes)| *kubernetes));
+        put(
+            &mut mounted,
+            "mountPropagation",
+            if is_shared { Some(FROM_HOST) } else { propagation },
+        );
         draft.mounts.push(Value::Object(mounted));
     }
     Ok(())
@@ -101,7 +117,9 @@ pub(super) fn read(source: &TemplateSource<'_>) -> Vec<TaskMount> {
         read.target.clone_from(&mount.mount_path);
         read.read_only = mount.read_only == Some(true);
         read.volume_options.subpath = mount.sub_path.clone().unwrap_or_default();
-        let propagation = mount.mount_propagation.as_deref();
+        let is_shared = settings.is_some_and(|settings| settings.shared);
+        let propagation =
+            if is_shared { Some(BIDIRECTIONAL) } else { mount.mount_propagation.as_deref() };
         let propagation = PROPAGATIONS.iter().find(|(_, name)| Some(*name) == propagation);
         if let Some((docker, _)) = propagation {
             read.bind_options.propagation = (*docker).to_owned();
@@ -155,12 +173,17 @@ fn write_bind(mount: &TaskMount) -> DockerResult<Members> {
     Ok(members(json!({"hostPath": {"path": mount.source, "type": kind}})))
 }
 
+/// The settings of an `rshared` bind in a container that is not privileged.
+fn shared_bind() -> VolumeSettings {
+    VolumeSettings { shared: true, no_copy: true, ..VolumeSettings::default() }
+}
+
 fn write_tmpfs(mount: &TaskMount) -> DockerResult<VolumeSource> {
     if !mount.source.is_empty() {
         return Err(invalid("Mounts: a tmpfs has no source"));
     }
     let TmpfsSettings { size_bytes, mode, .. } = mount.tmpfs_options;
-    let (exec, owner) = mount.tmpfs_options.exec_and_owner()?;
+    let settings = mount.tmpfs_options.volume_settings()?;
     if size_bytes < 0 || mode > MODE_MAX {
         let why = format!("Mounts: invalid size or mode of a tmpfs: {size_bytes}, {mode:o}");
         return Err(invalid(why));
@@ -169,26 +192,28 @@ fn write_tmpfs(mount: &TaskMount) -> DockerResult<VolumeSource> {
     if size_bytes > 0 {
         memory.insert("sizeLimit".to_owned(), json!(quantity::format_bytes(size_bytes)));
     }
-    let settings = VolumeSettings {
-        no_copy: true,
-        mode: (mode != 0).then_some(mode),
-        exec,
-        owner: Some(owner).filter(|owner| *owner != FileOwner::default()),
-        ..VolumeSettings::default()
-    };
     Ok((members(json!({"emptyDir": memory})), Some(settings)))
 }
 
 impl TmpfsSettings {
-    /// Whether files in it can be executed, and the owner of its root directory. The last option
-    /// for each decides.
+    /// The settings for the agent. Of options that contradict each other, the last decides.
     ///
     /// # Errors
-    /// 400 for another option.
-    pub(crate) fn exec_and_owner(&self) -> DockerResult<(bool, FileOwner)> {
-        let (mut exec, mut owner) = (false, FileOwner::default());
+    /// 400 for an unknown option.
+    pub(crate) fn volume_settings(&self) -> DockerResult<VolumeSettings> {
+        let (mut exec, mut owner, mut mount_options) = (false, FileOwner::default(), Vec::new());
+        let is_number = |text: &str| text.parse::<u32>().is_ok();
         for option in &self.options {
             let words: Vec<&str> = option.iter().map(String::as_str).collect();
+            let is_for_kernel = match words.as_slice() {
+                [name] => TMPFS_FLAGS.split(' ').any(|flag| flag == *name),
+                ["size", share] => share.strip_suffix('%').is_some_and(is_number),
+                [name, amount] if TMPFS_AMOUNTS.contains(name) => {
+                    is_number(amount.strip_suffix(['k', 'K', 'm', 'M', 'g', 'G']).unwrap_or(amount))
+                }
+                [name, policy] => TMPFS_POLICIES.contains(name) && !policy.contains(','),
+                _ => false,
+            };
             let known = match words.as_slice() {
                 [name @ (EXEC | NOEXEC)] => {
                     exec = *name == EXEC;
@@ -196,16 +221,23 @@ impl TmpfsSettings {
                 }
                 [UID, id] => id.parse().ok().map(|id| owner.uid = id),
                 [GID, id] => id.parse().ok().map(|id| owner.gid = id),
-                _ => None,
+                _ => is_for_kernel.then(|| mount_options.push(option.join("="))),
             };
             known.ok_or_else(|| {
                 let (kind, option) = (TMPFS, option.join("="));
                 DockerError::bad_request(format!(
-                    "invalid mount config for type {kind:?}: invalid option: {option}; use exec, noexec, uid and gid"
+                    "invalid mount config for type {kind:?}: invalid option: {option}; tmpfs(5) and mount(8) list the options"
                 ))
             })?;
         }
-        Ok((exec, owner))
+        Ok(VolumeSettings {
+            no_copy: true,
+            mode: (self.mode != 0).then_some(self.mode),
+            exec,
+            owner: Some(owner).filter(|owner| *owner != FileOwner::default()),
+            mount_options,
+            ..VolumeSettings::default()
+        })
     }
 }
 
@@ -229,7 +261,9 @@ fn read_source(volume: &Volume, settings: Option<&VolumeSettings>) -> Option<Tas
         let FileOwner { uid, gid } = settings.owner.unwrap_or_default();
         let owner = [(UID, uid), (GID, gid)].into_iter().filter(|(_, id)| *id != 0);
         let owner = owner.map(|(name, id)| vec![name.to_owned(), id.to_string()]);
-        let options = exec.into_iter().chain(owner).collect();
+        let others = settings.mount_options.iter();
+        let others = others.map(|option| option.splitn(2, '=').map(str::to_owned).collect());
+        let options = exec.into_iter().chain(owner).chain(others).collect();
         return Some(TaskMount {
             r#type: TMPFS.to_owned(),
             tmpfs_options: TmpfsSettings { size_bytes: size.unwrap_or(0), mode, options },
@@ -264,6 +298,19 @@ fn members(value: Value) -> Members {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shared_bind_needs_no_privileges() {
+        let options = json!({"Propagation": "rshared"});
+        let mount = json!({"Type": "bind", "Source": "/a", "Target": "/b", "BindOptions": options});
+        for (is_privileged, expected) in [(true, BIDIRECTIONAL), (false, FROM_HOST)] {
+            let mut draft = TemplateDraft::default();
+            put(&mut draft.security, "privileged", is_privileged);
+            write(&[serde_json::from_value(mount.clone()).unwrap()], &mut draft).unwrap();
+            assert_eq!(draft.mounts[0]["mountPropagation"], expected);
+            assert_eq!(draft.settings.volumes.values().any(|it| it.shared), !is_privileged);
+        }
+    }
 
     #[test]
     fn wrong_mounts_are_refused() {

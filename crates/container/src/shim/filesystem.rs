@@ -20,6 +20,7 @@ use rustix::process::{chdir, fchdir, pivot_root};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use super::device::{self, Device};
+use super::mounts::mount_all;
 use super::rootfs::Root;
 use super::{cgroupfs, masks};
 use crate::cgroup::Cgroup;
@@ -31,19 +32,6 @@ use crate::spec::{Mount, MountKind, MountPropagation};
 pub(super) const NO_SUID_EXEC_DEV: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NOSUID
     .union(MountAttrFlags::MOUNT_ATTR_NOEXEC)
     .union(MountAttrFlags::MOUNT_ATTR_NODEV);
-/// Files in `/proc` that may be mounted over: lxcfs does so to show a container its own limits.
-const REPLACEABLE: [&str; 10] = [
-    "/proc/cpuinfo",
-    "/proc/diskstats",
-    "/proc/meminfo",
-    "/proc/stat",
-    "/proc/swaps",
-    "/proc/uptime",
-    "/proc/loadavg",
-    "/proc/slabinfo",
-    "/proc/sys/kernel/ns_last_pid",
-    "/proc/sys/crypto/fips_enabled",
-];
 /// The default character devices: name, major and minor number.
 const DEVICES: [(&str, u32, u32); 6] = [
     ("null", 1, 3),
@@ -78,7 +66,10 @@ pub(super) enum ProcMount {
 #[derive(Debug)]
 pub(super) struct Filesystem<'a> {
     pub(super) root: PathBuf,
+    /// The image's volumes.
+    pub(super) volumes: &'a [Mount],
     pub(super) mounts: &'a [Mount],
+    pub(super) cwd: &'a str,
     /// The propagation of the mounts, by target.
     pub(super) propagation: &'a BTreeMap<String, MountPropagation>,
     /// The host's mount namespace.
@@ -117,15 +108,16 @@ impl Filesystem<'_> {
     pub(super) fn enter(&self) -> io::Result<()> {
         // Device nodes get exactly their mode.
         rustix::process::umask(Mode::empty());
-        let mut propagating = self.clone_propagating()?;
+        let propagating = self.clone_propagating()?;
         // Mounts and unmounts from here on must not propagate to the host.
         mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
         let root = Root::open(&self.root)?;
         self.mount_defaults(&root)?;
-        for mount in self.mounts {
-            let source = propagating.remove(mount.target.as_str());
-            mount_from_spec(&root, mount, source).map_err(|e| mount_error(&mount.target, &e))?;
-        }
+        // First, so that a mount above one of them covers it.
+        mount_all(&root, self.volumes, BTreeMap::new())?;
+        mount_all(&root, self.mounts, propagating)?;
+        // The working directory may be in a mount. If it cannot be made, the start says so.
+        drop(root.create_dir(self.cwd));
         if !self.privileged {
             masks::apply(&root)?;
         }
@@ -249,56 +241,8 @@ fn create_device(root: &Root, device: &Device) -> io::Result<()> {
     Ok(chownat(&dir, name, Some(uid), Some(gid), rustix::fs::AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
-/// Creates a mount of the specification. `source` is the clone of a source that propagates.
-pub(super) fn mount_from_spec(
-    root: &Root,
-    mount: &Mount,
-    source: Option<OwnedFd>,
-) -> io::Result<()> {
-    let (tree, is_dir) = match &mount.kind {
-        MountKind::Bind { source: path } => source
-            .map_or_else(|| kernel::clone_mount_tree(path), Ok)
-            .and_then(with_type)
-            .map_err(|e| io::Error::other(format!("{}: {e}", path.display())))?,
-        MountKind::Tmpfs { size_bytes, mode } => {
-            let mode = format!("{mode:o}");
-            let size = size_bytes.map(|bytes| bytes.to_string());
-            let options = [("mode", Some(&mode)), ("size", size.as_ref())];
-            let options: Vec<_> =
-                options.into_iter().filter_map(|(name, value)| Some((name, &**value?))).collect();
-            let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NODEV;
-            (create_detached("tmpfs", &options, attributes)?, true)
-        }
-    };
-    if mount.read_only {
-        kernel::change_mount(&tree, MountChange::read_only().recursive())?;
-    }
-    let target = match is_dir {
-        true => root.create_dir(&mount.target)?,
-        false => root.create_file(&mount.target)?,
-    };
-    // Anything else mounted on /proc could undo the masked and read-only paths.
-    if is_proc(&target)? && !is_proc(&tree)? && !REPLACEABLE.contains(&&*normalize(&mount.target)) {
-        return Err(io::Error::other("only procfs can be mounted on procfs"));
-    }
-    kernel::attach_mount(&tree, &target)
-}
-
-/// Also returns whether the root of a mount is a directory. This blocks on a network disk whose
-/// server is down, as cloning it does, so the shim itself must not do it.
-fn with_type(tree: OwnedFd) -> io::Result<(OwnedFd, bool)> {
-    let mode = rustix::fs::fstat(&tree)?.st_mode;
-    Ok((tree, FileType::from_raw_mode(mode).is_dir()))
-}
-
 pub(super) fn is_proc(file: &OwnedFd) -> io::Result<bool> {
     Ok(rustix::fs::fstatfs(file)?.f_type == rustix::fs::PROC_SUPER_MAGIC)
-}
-
-/// Removes empty and `.` components from a path.
-fn normalize(path: &str) -> String {
-    let parts = path.split('/').filter(|part| !part.is_empty() && *part != ".");
-    parts.fold(String::new(), |path, part| path + "/" + part)
 }
 
 /// Creates a filesystem as a detached mount.
@@ -315,6 +259,6 @@ pub(super) fn create_detached(
     Ok(fsmount(&filesystem, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?)
 }
 
-fn mount_error(path: &str, error: &io::Error) -> io::Error {
+pub(super) fn mount_error(path: &str, error: &io::Error) -> io::Error {
     io::Error::other(format!("cannot mount {path}: {error}"))
 }

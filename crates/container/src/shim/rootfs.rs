@@ -25,7 +25,7 @@ const MAX_VALUE: usize = 255;
 /// The maximum size of `/etc/passwd` and `/etc/group`; the rest is not read.
 const MAX_TEXT_FILE: u64 = 1 << 20;
 /// The kernel's own limit for symlinks in a lookup.
-const MAX_LINKS: u32 = 40;
+pub(super) const MAX_LINKS: u32 = 40;
 /// Makes overlayfs keep its attributes below `user.overlay.`, as the image store does in a user
 /// namespace, where `trusted.overlay.` is not permitted.
 const USER_XATTR: &str = "userxattr";

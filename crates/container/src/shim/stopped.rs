@@ -1,6 +1,7 @@
 //! Access to the files of stopped containers. Their root filesystem is mounted temporarily in a
 //! private mount namespace, so that no mount is left on the machine if the daemon ends meanwhile.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use rustix::io::Errno;
 use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_change, unmount};
 use rustix::thread::UnshareFlags;
 
-use super::filesystem::mount_from_spec;
+use super::mounts::mount_all;
 use super::rootfs::{Dirs, assemble};
 use super::setup::system_error;
 use crate::error::{Refusal, Result};
@@ -79,13 +80,8 @@ impl StoppedContainer {
         work: impl FnOnce(BorrowedFd<'_>) -> T,
     ) -> Result<T, Refusal> {
         let root = assemble(&self.rootfs, dirs)?;
-        let mut mounts: Vec<&Mount> = self.mounts.iter().collect();
-        // Parents first.
-        mounts.sort_by(|a, b| a.target.cmp(&b.target));
-        for mount in mounts {
-            let mounted = mount_from_spec(&root, mount, None);
-            mounted.map_err(|error| system_error(&format!("mount {}", mount.target), error))?;
-        }
+        mount_all(&root, &self.mounts, BTreeMap::new())
+            .map_err(|error| system_error("mount the container's volumes", error))?;
         Ok(work(root.as_fd()))
     }
 }

@@ -24,7 +24,7 @@ pub struct ContainerSpec {
     pub cwd: String,
     /// The user that the program runs as.
     pub user: User,
-    /// Bind mounts and tmpfs mounts, in this order.
+    /// Bind mounts and tmpfs mounts. Each is mounted after those above it.
     pub mounts: Vec<Mount>,
     /// The container's limits, within those of the sandbox.
     pub limits: ResourceLimits,

@@ -22,6 +22,7 @@ mod joining;
 mod kubectl;
 mod load;
 mod misuse;
+mod mounts;
 mod moving;
 mod nemesis;
 mod networks;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
 use pontoon_container::{ContainerSpec, LogConfig, Mount, MountKind, PidNamespace, Rootfs};
 use pontoon_model::docker::ContainerSettings;
+use pontoon_model::volumes::absolute_path;
 use rustix::process::{Resource, getrlimit};
 
 use super::PodWorker;
@@ -16,7 +17,7 @@ use crate::kept::ContainerDirectory;
 use crate::mount_points;
 use crate::pod::record::container_id;
 use crate::pod::spec::{containers, docker_settings, ephemeral_containers, find_container, spec};
-use crate::volume::sandbox_mounts::SubPath;
+use crate::volume::sub_path::SubPath;
 use crate::volume::{self, ContainerMounts};
 
 /// The default of `terminationMessagePath`.
@@ -52,8 +53,11 @@ impl PodWorker {
         let assignments = self.shared.assignments.borrow().clone();
         let context = self.shared.context(&pod, self.state.ip, &assignments);
         let variables = environment(&context, container)?;
-        let ContainerMounts { mut mounts, sub_paths, propagation } =
+        let ContainerMounts { mut mounts, mut sub_paths, propagation } =
             volume::mounts(container, &self.volumes, &variables, &self.dirs)?;
+        for sub_path in &mut sub_paths {
+            sub_path.upgraded = mount_points::upgraded(&self.shared.config.data_dir);
+        }
         self.add_standard_files(name, container.termination_message_path.as_deref(), &mut mounts);
         let ContainerProgram { argv, environment, directory } =
             program(container, &image.defaults, variables)?;
@@ -97,6 +101,7 @@ impl PodWorker {
         if let Some(settings) = &settings {
             let pids_max = self.shared.config.pod_pids_limit;
             docker::apply(settings, self.hostname(), pids_max, &mut spec)?;
+            volume::docker::share_binds(settings, &pod, container, &mut spec.propagation);
             filled_volumes = self.filled_volumes(container, settings);
         }
         let must_not_be_root = security::must_not_be_root(&pod, container);
@@ -115,7 +120,7 @@ impl PodWorker {
             let is_whole = mount.sub_path.as_ref().is_none_or(String::is_empty);
             let volume = self.volumes.get(&mount.name).filter(|volume| !volume.read_only)?;
             let path = self.path_on_node(volume).filter(|_| is_copied && is_whole)?;
-            Some((path, mount.mount_path.clone()))
+            Some((path, absolute_path(&mount.mount_path)))
         };
         container.volume_mounts.iter().flatten().filter_map(place).collect()
     }
@@ -150,6 +155,7 @@ impl PodWorker {
     fn add_standard_files(&self, name: &str, message_path: Option<&str>, mounts: &mut Vec<Mount>) {
         let etc = self.dirs.data.join("etc");
         let message = message_path.filter(|path| !path.is_empty()).unwrap_or(TERMINATION_LOG);
+        let message = &*absolute_path(message);
         let files = [
             ("/etc/resolv.conf", etc.join("resolv.conf")),
             ("/etc/hosts", etc.join("hosts")),

@@ -40,7 +40,7 @@ use crate::volume::{self, Medium, PreparedVolume, VolumeError};
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// The timeout for the disk of a `hostPath` volume to respond.
-const DISK_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
 // The labels of a sandbox, by which the next daemon identifies its pod.
 pub(crate) const LABEL_UID: &str = "pontoon.io/pod-uid";
@@ -152,9 +152,11 @@ impl PodWorker {
         // Each container's subPaths are mounted when it starts.
         let sub_paths = Vec::new();
         mount_in(sandbox.pid(), tmpfs_mounts.collect(), sub_paths).await?;
-        let resolver = self.shared.config.resolver.as_deref();
         for mount in self.volumes.values().filter_map(NfsMount::of).collect::<Vec<_>>() {
-            mount.mount_in(sandbox.pid(), resolver).await.map_err(SandboxError::Mount)?;
+            let mounted = mount.mount_in(sandbox.pid(), self.shared.config.resolver.as_deref());
+            if let Some(warning) = mounted.await.map_err(SandboxError::Mount)? {
+                self.record_event(PodEventType::Warning, "LocalLocks", warning);
+            }
         }
         self.mount_volume_images(sandbox.pid()).await.map_err(SandboxError::Mount)?;
         if self.has_networks() {

@@ -80,8 +80,6 @@ impl ShimContainers {
             group.restrict_devices(&rules)?;
         }
         let (root, volumes) = prepare_files(&spec, dirs)?;
-        // The caller's mounts are mounted after the volumes, and so on top of them.
-        spec.mounts.splice(0..0, volumes);
         let groups = root.read_text("/etc/group");
         let mut account = passwd::resolve(&spec.user, &root.read_text("/etc/passwd"), &groups)?;
         account.add_groups(&spec.group_names, &groups)?;
@@ -114,7 +112,7 @@ impl ShimContainers {
             terminal: None,
             pending_start: None,
         };
-        self.fork_first_process(&spec, &devices, &mut container)?;
+        self.fork_first_process(&spec, &volumes, &devices, &mut container)?;
         Ok(container)
     }
 
@@ -130,9 +128,11 @@ impl ShimContainers {
     fn fork_first_process(
         &mut self,
         spec: &ContainerSpec,
+        volumes: &[Mount],
         devices: &[Device],
         container: &mut ShimContainer,
     ) -> Result<(), Refusal> {
+        filesystem::check(volumes)?;
         filesystem::check(&spec.mounts)?;
         let streams = Streams::create(spec.tty, spec.stdin, &container.account)
             .map_err(|e| system_error("create the pipes", e))?;
@@ -150,7 +150,9 @@ impl ShimContainers {
         let (pid_namespace, proc) = self.target_pid_namespace(spec)?;
         let filesystem = Filesystem {
             root: container.dirs.root(),
+            volumes,
             mounts: &spec.mounts,
+            cwd: &spec.cwd,
             propagation: &spec.propagation,
             host_mounts: &self.sandbox.host_mounts,
             proc,

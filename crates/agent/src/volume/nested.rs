@@ -1,0 +1,144 @@
+//! Mounts that are below other mounts of the same container.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use k8s_openapi::api::core::v1::{Pod, VolumeMount};
+use pontoon_container::resolve_targets;
+use pontoon_model::volumes::absolute_path;
+use rustix::fs::{Mode, OFlags, ResolveFlags};
+
+use crate::files::look_up::{look_up, path_of};
+use crate::pod::spec::{containers, ephemeral_containers, init_containers};
+
+/// The files that are mounted in every container.
+const STANDARD_FILES: [&str; 3] = ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"];
+
+/// The paths in a volume at which the pod's containers mount something else.
+pub(super) fn mount_points(pod: &Pod, volume: &str) -> BTreeSet<PathBuf> {
+    let lists = init_containers(pod).iter().chain(containers(pod)).map(|it| &it.volume_mounts);
+    let lists = lists.chain(ephemeral_containers(pod).iter().map(|it| &it.volume_mounts));
+    let is_whole = |mount: &&VolumeMount| {
+        let parts = [&mount.sub_path, &mount.sub_path_expr];
+        mount.name == volume && parts.into_iter().flatten().all(String::is_empty)
+    };
+    let mut found = BTreeSet::new();
+    for mounts in lists.flatten() {
+        for outer in mounts.iter().filter(is_whole) {
+            let outer = absolute_path(&outer.mount_path);
+            let targets = mounts.iter().map(|mount| mount.mount_path.as_str());
+            let targets = targets.chain(STANDARD_FILES).map(absolute_path);
+            found.extend(targets.filter_map(|target| below(Path::new(&target), Path::new(&outer))));
+        }
+    }
+    found
+}
+
+/// The rest of a path that is below a directory.
+fn below(path: &Path, directory: &Path) -> Option<PathBuf> {
+    let rest = path.strip_prefix(directory).ok()?;
+    (!rest.as_os_str().is_empty()).then(|| rest.to_owned())
+}
+
+/// A mount of a container, for [`hidden_files`].
+#[derive(Debug)]
+pub(crate) struct ListedMount {
+    pub target: String,
+    /// Its files; `None` if no container of an earlier version can have written there.
+    pub files: Option<MountedFiles>,
+}
+
+/// Where the files of a mount are.
+#[derive(Debug)]
+pub(crate) struct MountedFiles {
+    /// The path at which this process finds them.
+    pub path: PathBuf,
+    /// The place for users.
+    pub name: String,
+}
+
+/// Versions that mounted volumes in the order of their list hid a volume by a later one above it.
+/// Returns a message for each place that has got files so, which the inner volume now hides.
+/// `rootfs` has the container's symlinks. Blocking.
+pub(crate) fn hidden_files(mounts: &[ListedMount], rootfs: &Path) -> Vec<String> {
+    let targets: Vec<&str> = mounts.iter().map(|mount| mount.target.as_str()).collect();
+    let resolved = resolve_targets(rootfs, &targets).unwrap_or_default();
+    let mut messages = Vec::new();
+    for (inner, target) in targets.iter().enumerate() {
+        let rest_below = |outer: usize| {
+            below(Path::new(target), Path::new(targets[outer]))
+                .or_else(|| below(resolved.get(inner)?, resolved.get(outer)?))
+        };
+        let hidden = (inner + 1..mounts.len()).filter_map(|outer| {
+            let (files, rest) = (mounts[outer].files.as_ref()?, rest_below(outer)?);
+            has_content(&files.path, &rest).then(|| {
+                format!(
+                    "Earlier versions kept the files of {target} in the volume at {}, because that is listed later. They are in {}/{}, and the volume at {target} hides them in new pods: move them there",
+                    targets[outer],
+                    files.name,
+                    rest.display()
+                )
+            })
+        });
+        messages.extend(hidden);
+    }
+    messages
+}
+
+/// Whether there is more at a path in a volume than a mount point.
+fn has_content(volume: &Path, path: &Path) -> bool {
+    let root = rustix::fs::open(volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+    let found = root.and_then(|root| look_up(root, path, OFlags::PATH, ResolveFlags::empty()));
+    found.is_ok_and(|found| match fs::read_dir(path_of(&found)) {
+        Ok(mut entries) => entries.next().is_some(),
+        Err(_) => fs::metadata(path_of(&found)).is_ok_and(|file| file.len() > 0),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn mount_points_are_those_of_all_containers() {
+        let mount = |name: &str, path: &str| json!({"name": name, "mountPath": path});
+        let part = json!({"name": "v", "mountPath": "/part", "subPath": "x"});
+        let pod = json!({"spec": {
+            "initContainers": [{"name": "i", "volumeMounts": [mount("v", "etc/")]}],
+            "containers": [{"name": "c", "volumeMounts": [
+                mount("w", "/app/x/../a/b/"), mount("v", "/app"), mount("w", "/apple"),
+                part, mount("w", "/part/y"),
+            ]}],
+        }});
+        let found = mount_points(&serde_json::from_value(pod).unwrap(), "v");
+        assert_eq!(found, ["a/b", "hostname", "hosts", "resolv.conf"].map(PathBuf::from).into());
+    }
+
+    #[test]
+    fn files_are_reported_where_the_order_of_the_list_has_put_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let (image, volume) = (dir.path().join("image"), dir.path().join("volume"));
+        for path in [&image, &volume.join("data"), &volume.join("empty")] {
+            fs::create_dir_all(path).unwrap();
+        }
+        fs::write(volume.join("data/runs"), "1").unwrap();
+        std::os::unix::fs::symlink("app", image.join("link")).unwrap();
+        let messages = |targets: [&str; 2]| {
+            let mounts = targets.map(|target| ListedMount {
+                target: target.to_owned(),
+                files: Some(MountedFiles { path: volume.clone(), name: "/outer".to_owned() }),
+            });
+            hidden_files(&mounts, &image)
+        };
+        for inner in ["/app/data", "/link/data", "/app/data/runs"] {
+            let found = messages([inner, "/app"]);
+            assert!(found.len() == 1 && found[0].contains("are in /outer/data"), "{found:?}");
+        }
+        for targets in [["/app", "/app/data"], ["/app/empty", "/app"], ["/app/none", "/app"]] {
+            assert_eq!(messages(targets), [""; 0]);
+        }
+    }
+}
