@@ -14,6 +14,7 @@ mod docker_run;
 mod durability;
 mod encryption;
 mod etcd;
+mod examples;
 mod failure;
 mod helm;
 mod hostile;

@@ -23,7 +23,7 @@ initialise() {
     local server health_password
     if [ -n "${MARIADB_RANDOM_ROOT_PASSWORD:-}" ]; then MARIADB_ROOT_PASSWORD=$(random); fi
     : "${MARIADB_ROOT_PASSWORD:?a new database needs a password}"
-    mariadb-install-db --datadir="$data" --auth-root-authentication-method=normal --skip-test-db --skip-name-resolve
+    mariadb-install-db --datadir="$data" --auth-root-authentication-method=normal --skip-test-db --cross-bootstrap
     # Until the accounts exist, the server has only its socket.
     "$@" --skip-networking &
     server=$!

@@ -119,7 +119,7 @@ impl Helm {
 }
 
 /// The program in `PONTOON_HELM`, or else `helm` in the PATH. Skips the test if that is not Helm 4.
-fn helm_program() -> PathBuf {
+pub(super) fn helm_program() -> PathBuf {
     let program = std::env::var_os("PONTOON_HELM").map_or_else(|| "helm".into(), PathBuf::from);
     let version = Command::new(&program).args(["version", "--short"]).output();
     if version.is_ok_and(|output| output.stdout.starts_with(b"v4.")) {
