@@ -38,6 +38,8 @@ const ANSWER_BYTES_MAX: usize = 64 << 10;
 #[serde(default, rename_all = "PascalCase")]
 struct ExecStart {
     detach: bool,
+    /// Whether the client expects the output without frames, whether or not there is a terminal.
+    tty: bool,
     console_size: Option<[u16; 2]>,
 }
 
@@ -142,7 +144,7 @@ async fn start(
     let starting = exec.begin()?;
     note(server, &exec, "exec_start");
     let request = &exec.request;
-    let format = StreamFormat::of_terminal(request.tty);
+    let format = StreamFormat::of_terminal(options.tty);
     let session = agent.exec_in(&exec.key, spec(request)).await;
     starting.finish();
     let mut session = match session {

@@ -12,6 +12,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::error::Result;
 use crate::info::ProgramExit;
 
+pub use crate::kernel::has_unread_output;
+
 /// A running exec. Its fields can be moved to separate tasks. Dropping `exit` before the command
 /// has exited kills it.
 #[derive(Debug)]

@@ -457,6 +457,18 @@ pub(crate) fn set_controlling_terminal(fd: impl AsFd) -> io::Result<()> {
     check(result.into()).map(drop)
 }
 
+/// Whether the peer of a Unix stream socket has yet to read some of the bytes that were written.
+///
+/// # Errors
+/// If the descriptor is not a socket.
+pub fn has_unread_output(socket: impl AsFd) -> io::Result<bool> {
+    let mut queued: libc::c_int = 0;
+    // SAFETY: the descriptor is open, and the request writes one `int`. `SIOCOUTQ` is `TIOCOUTQ`.
+    let result =
+        unsafe { libc::ioctl(socket.as_fd().as_raw_fd(), libc::TIOCOUTQ, &raw mut queued) };
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(queued > 0) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,7 @@
 
 mod error;
 mod forward;
+mod head_first;
 mod host;
 mod images;
 mod swarm;
@@ -24,6 +25,7 @@ use crate::audit::RequestAudit;
 use crate::lifecycle::Lifecycle;
 use crate::unix_socket;
 
+use head_first::{HeadFirst, StreamNotice, StreamRequest};
 use host::DockerNode;
 pub(crate) use symlink::DockerSymlink;
 
@@ -36,8 +38,10 @@ pub(crate) async fn serve(
     let server = DockerServer::new(Arc::new(DockerNode { lifecycle: lifecycle.clone() }));
     let following = follow_members(server.clone(), lifecycle);
     let serving = unix_socket::serve(listener, stop, move |stream| {
-        let server = server.clone();
-        listen::serve_http(stream, move |request| handle(server.clone(), request))
+        let (server, notice) = (server.clone(), StreamNotice::default());
+        listen::serve_http(HeadFirst::new(stream, notice.clone()), move |request| {
+            handle(server.clone(), notice.request(&request), request)
+        })
     });
     tokio::select! {
         () = serving => {}
@@ -57,8 +61,16 @@ async fn follow_members(server: DockerServer, lifecycle: Arc<Lifecycle>) {
 }
 
 /// Handles a request, and writes it to the audit log.
-async fn handle(server: DockerServer, request: Request<Incoming>) -> Response<Body> {
+async fn handle(
+    server: DockerServer,
+    stream: Option<StreamRequest>,
+    request: Request<Incoming>,
+) -> Response<Body> {
     let audit = RequestAudit::begin_docker(&request);
     let request = request.map(|body| body.map_err(io::Error::other).boxed_unsync());
-    audit.finish(server.handle(request).await)
+    let response = audit.finish(server.handle(request).await);
+    if let Some(stream) = stream {
+        stream.answer(&response);
+    }
+    response
 }
