@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use http::{Method, Response, StatusCode};
 use k8s_openapi::api::core::v1::Node;
+use pontoon_model::names::TAINT_NOT_READY;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -147,10 +148,13 @@ async fn init(server: &DockerServer, call: &mut DockerCall) -> DockerResult<Resp
     respond::json(&node_id)
 }
 
-/// Waits until this manager lists its node as ready.
+/// Waits until this manager lists its node as ready, and has removed the taint that it is not.
 async fn wait_until_ready(server: &DockerServer, access: &ClusterAccess) {
     let name = server.host.swarm_membership().node;
-    let is_starting = |node: &Arc<Node>| node_state(node) != "ready";
+    let is_starting = |node: &Arc<Node>| {
+        let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        node_state(node) != "ready" || taints.any(|taint| taint.key == TAINT_NOT_READY)
+    };
     while access.view.read().get::<Node>(None, &name).is_some_and(is_starting) {
         tokio::time::sleep(CHECK_INTERVAL).await;
     }

@@ -50,6 +50,9 @@ pub struct Membership {
     /// This node's ports. They come from the daemon's flags, not from the file.
     #[serde(skip)]
     pub ports: Ports,
+    /// The manager port of `docker swarm init` or `join`, in place of the default of the flag.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manager_port: Option<u16>,
     /// The ports that are the same on all nodes.
     #[serde(default)]
     pub cluster_ports: ClusterPorts,
@@ -173,6 +176,7 @@ pub fn sole_manager_membership(
         raft_id: node.raft_id,
         advertise: node.address,
         ports: node.ports,
+        manager_port: None,
         cluster_ports: cluster.ports,
         pinned: false,
         device: None,

@@ -128,6 +128,7 @@ impl Joiner<'_> {
             raft_id: response.raft_id,
             advertise: address,
             ports: self.config.ports,
+            manager_port: None,
             cluster_ports: response.ports,
             pinned: self.address.is_some(),
             device: None,

@@ -170,6 +170,7 @@ impl Lifecycle {
         token: Option<&'a str>,
         manager: &'a str,
         advertise: Option<IpAddr>,
+        manager_port: Option<u16>,
     ) -> BoxFuture<'a, Result<Joined, RpcError>> {
         Box::pin(async move {
             let mut slot = self.member.write().await;
@@ -195,8 +196,9 @@ impl Lifecycle {
                 address::check_local(address).await?;
             }
             let manager = crate::resolve::manager(manager).await?;
-            let joiner = Joiner { config: &self.config, address, token, manager };
-            let membership = joiner.join().await?;
+            let config = self.config_with(manager_port);
+            let joiner = Joiner { config: &config, address, token, manager };
+            let membership = Membership { manager_port, ..joiner.join().await? };
             // The cluster now counts this node as a member. Save the membership before anything is
             // started, so that a node that crashes here resumes.
             let saved = membership.save(&self.config.membership_file());
@@ -321,7 +323,8 @@ impl Lifecycle {
         checked.map_err(RpcError::conflict)?;
         backup::complete_exchange(&self.config.store_dir())?;
         // The ports are not saved: the daemon's flags may have changed.
-        let membership = Membership { ports: self.config.ports, ..membership };
+        let ports = self.config_with(membership.manager_port).ports;
+        let membership = Membership { ports, ..membership };
         let stop = self.stop.child_token();
         let commands = self.commands.clone();
         let (config, images) = (&self.config, &self.images);
@@ -329,6 +332,15 @@ impl Lifecycle {
             ClusterMember::start(config, images, membership, bootstrap, commands, stop).await;
         self.member_started.notify_one();
         started
+    }
+
+    /// The settings with the manager port of a membership, unless the daemon's flag names one.
+    pub(crate) fn config_with(&self, manager_port: Option<u16>) -> DaemonConfig {
+        let mut config = DaemonConfig::clone(&self.config);
+        if config.ports.manager == pontoon_cluster::ports::Ports::default().manager {
+            config.ports.manager = manager_port.unwrap_or(config.ports.manager);
+        }
+        config
     }
 
     /// The node's membership, whether or not its member runs.

@@ -14,7 +14,7 @@ use pontoon_cluster::membership::Membership;
 use pontoon_cluster::quorum::{is_alive, redundancy_warning};
 use pontoon_cluster::records::TokenRequest;
 use pontoon_cluster::rpc::{RpcError, read_json};
-use pontoon_config::{ClusterRanges, DaemonConfig, longest_prefix, parse_range};
+use pontoon_config::{ClusterRanges, longest_prefix, parse_range};
 use pontoon_store::MemberStatus;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -45,7 +45,7 @@ pub(super) async fn init(lifecycle: &Arc<Lifecycle>, body: Incoming) -> Result<V
     let ranges = ClusterRanges { pods, services };
     let bootstrap = {
         let lifecycle = lifecycle.clone();
-        async move { lifecycle.init(options.advertise_addr, ranges).await }
+        async move { lifecycle.init(options.advertise_addr, None, ranges).await }
     };
     let member = lifecycle.run_to_completion(bootstrap).await?;
     let membership = member.membership();
@@ -93,7 +93,7 @@ pub(super) async fn join(lifecycle: &Arc<Lifecycle>, body: Incoming) -> Result<V
         let lifecycle = lifecycle.clone();
         async move {
             let JoinParameters { token, manager, advertise_addr } = options;
-            lifecycle.join(token.as_deref(), &manager, advertise_addr).await
+            lifecycle.join(token.as_deref(), &manager, advertise_addr, None).await
         }
     };
     let Joined { membership, was_member, manager_error } =
@@ -201,14 +201,14 @@ pub(super) async fn status(lifecycle: &Arc<Lifecycle>) -> Result<Value, RpcError
     });
     let Some(member) = lifecycle.member().await else {
         if let Some(failed_membership) = lifecycle.failed_membership() {
-            add_membership(&mut status, &failed_membership.membership, &lifecycle.config);
+            add_membership(&mut status, &failed_membership.membership, lifecycle);
             status["problem"] = json!(failed_membership.problem);
         } else {
             status["problem"] = json!(lifecycle.removal_reason());
         }
         return Ok(status);
     };
-    add_membership(&mut status, &member.membership(), &lifecycle.config);
+    add_membership(&mut status, &member.membership(), lifecycle);
     let mut problems = member.agent().problems();
     problems.extend(member.problem());
     let mut warnings = member.agent().warnings();
@@ -271,8 +271,9 @@ fn reverted_log_warning(member: &MemberStatus) -> Option<String> {
 }
 
 /// Adds the node's membership and ports to the status.
-fn add_membership(status: &mut Value, membership: &Membership, config: &DaemonConfig) {
-    let (node_ports, cluster_ports) = (config.ports, membership.cluster_ports);
+fn add_membership(status: &mut Value, membership: &Membership, lifecycle: &Lifecycle) {
+    let node_ports = lifecycle.config_with(membership.manager_port).ports;
+    let cluster_ports = membership.cluster_ports;
     status["ports"] = json!({
         "manager": node_ports.manager,
         "gossip": node_ports.gossip,

@@ -29,31 +29,31 @@ impl SwarmHost for DockerNode {
 
     fn init_swarm(&self, init: SwarmInit) -> HostFuture<'_, ()> {
         Box::pin(async move {
-            self.check_listen(init.listen.as_deref())?;
+            let manager_port = self.listen_port(init.listen.as_deref())?;
             let overlay = u32::from(self.lifecycle.config.cluster_ports().vxlan);
             if let Some(port) = init.data_path_port.filter(|port| *port != overlay) {
                 return Err(DockerError::bad_request(format!(
                     "--data-path-port {port}: this daemon uses {overlay}; start it with --vxlan-port {port}"
                 )));
             }
-            let advertise = self.advertised(init.advertise.as_deref()).await?;
+            let advertise = self.advertised(init.advertise.as_deref(), manager_port).await?;
             let ranges = default_ranges().map_err(docker_error)?;
             let lifecycle = self.lifecycle.clone();
-            let change = async move { lifecycle.init(advertise, ranges).await };
+            let change = async move { lifecycle.init(advertise, manager_port, ranges).await };
             self.lifecycle.run_to_completion(change).await.map(drop).map_err(docker_error)
         })
     }
 
     fn join_swarm(&self, join: SwarmJoin) -> HostFuture<'_, ()> {
         Box::pin(async move {
-            self.check_listen(join.listen.as_deref())?;
-            let advertise = self.advertised(join.advertise.as_deref()).await?;
+            let manager_port = self.listen_port(join.listen.as_deref())?;
+            let advertise = self.advertised(join.advertise.as_deref(), manager_port).await?;
             let lifecycle = self.lifecycle.clone();
             let change = async move {
                 let mut result = Err(RpcError::bad_request("name a manager"));
                 for manager in &join.managers {
                     result = lifecycle
-                        .join(Some(join.token.as_str()), manager, advertise)
+                        .join(Some(join.token.as_str()), manager, advertise, manager_port)
                         .await
                         .map(drop);
                     // Ask the next manager only if this one does not respond.
@@ -137,15 +137,16 @@ impl DockerNode {
         Ok(token.to_swarm_token())
     }
 
-    /// Checks `--listen-addr`. The daemon listens on all addresses; its flags choose the port.
-    fn check_listen(&self, listen: Option<&str>) -> Result<(), DockerError> {
+    /// The port of `--listen-addr`, unless it is the daemon's. The daemon listens on all addresses.
+    fn listen_port(&self, listen: Option<&str>) -> Result<Option<u16>, DockerError> {
         let Some(listen) = listen.filter(|listen| *listen != DEFAULT_LISTEN) else {
-            return Ok(());
+            return Ok(None);
         };
         let (host, port) = split_port(listen);
-        self.check_port("--listen-addr", port)?;
+        let chosen = port.filter(|port| ![0, self.lifecycle.config.ports.manager].contains(port));
+        self.check_port("--listen-addr", port, chosen)?;
         match host.parse::<IpAddr>() {
-            Ok(address) if address.is_unspecified() => Ok(()),
+            Ok(address) if address.is_unspecified() => Ok(chosen),
             Ok(_) => Err(DockerError::unsupported(
                 "--listen-addr: the daemon listens on all addresses; omit this, and close port 2377 to others in the firewall",
             )),
@@ -155,8 +156,14 @@ impl DockerNode {
         }
     }
 
-    fn check_port(&self, option: &str, port: Option<u16>) -> Result<(), DockerError> {
-        let own = self.lifecycle.config.ports.manager;
+    /// Checks that an option names the manager port, if `--listen-addr` has `chosen` one or not.
+    fn check_port(
+        &self,
+        option: &str,
+        port: Option<u16>,
+        chosen: Option<u16>,
+    ) -> Result<(), DockerError> {
+        let own = self.lifecycle.config_with(chosen).ports.manager;
         match port.filter(|port| *port != own) {
             None => Ok(()),
             Some(port) => Err(DockerError::bad_request(format!(
@@ -166,10 +173,14 @@ impl DockerNode {
     }
 
     /// The address of `--advertise-addr`, which may also name a network device.
-    async fn advertised(&self, text: Option<&str>) -> Result<Option<IpAddr>, DockerError> {
+    async fn advertised(
+        &self,
+        text: Option<&str>,
+        manager_port: Option<u16>,
+    ) -> Result<Option<IpAddr>, DockerError> {
         let Some(text) = text else { return Ok(None) };
         let (host, port) = split_port(text);
-        self.check_port("--advertise-addr", port)?;
+        self.check_port("--advertise-addr", port, manager_port)?;
         if let Ok(address) = host.parse::<IpAddr>()
             && !address.is_unspecified()
         {

@@ -34,6 +34,7 @@ impl Lifecycle {
     pub(crate) async fn init(
         &self,
         advertise: Option<IpAddr>,
+        manager_port: Option<u16>,
         ranges: ClusterRanges,
     ) -> Result<ClusterMember, RpcError> {
         let mut slot = self.member.write().await;
@@ -45,9 +46,10 @@ impl Lifecycle {
         };
         address::check_local(address).await?;
         self.check_ranges(ranges).await?;
-        let (cluster, membership) = bootstrap_cluster(&self.config, address, ranges)?;
-        let membership =
-            Membership { pinned: advertise.or(self.config.advertise).is_some(), ..membership };
+        let (cluster, membership) =
+            bootstrap_cluster(&self.config_with(manager_port), address, ranges)?;
+        let pinned = advertise.or(self.config.advertise).is_some();
+        let membership = Membership { manager_port, pinned, ..membership };
         record_attempt(&self.config, membership.raft_id)?;
         let started = self.start_first_manager(membership.clone(), cluster).await;
         let saved = match started {

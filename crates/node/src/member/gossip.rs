@@ -28,7 +28,7 @@ pub(super) async fn start(
             "the gossip key in this node's membership file is damaged; leave and join again",
         )
     })?;
-    let node_tags = tags::for_node(config.ports, config.protocol, pontoon_agent::boot_id());
+    let node_tags = tags::for_node(membership.ports, config.protocol, pontoon_agent::boot_id());
     let meta = MemberMeta {
         role: membership.role.to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
