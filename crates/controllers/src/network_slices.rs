@@ -13,6 +13,7 @@ use pontoon_model::names::{
     LABEL_NETWORK,
 };
 use pontoon_model::networks::{self, NetworkAttachment};
+use pontoon_model::task_placeholders::PlaceholderValues;
 use pontoon_model::{resource, swarm_id, task_id, task_runs};
 
 use crate::cache::{Cache, CacheChange};
@@ -151,18 +152,34 @@ fn container_names(pod: &Pod, node: Option<&Node>) -> Vec<String> {
     };
     let run = task_runs::present(pod);
     let id = settings.id.unwrap_or_else(|| task_id::container_id(uid, &container.name, run));
-    let chosen = settings.hostname.or_else(|| pod.spec.as_ref()?.hostname.clone());
-    // Only the node can replace placeholders.
-    let chosen = chosen.filter(|name| !name.is_empty() && !name.contains("{{"));
-    let service = pod.metadata.labels.as_ref().and_then(|labels| labels.get(LABEL_DOCKER_SERVICE));
-    let task = service.and_then(|service| {
-        let slot = docker::task_slot(&pod.metadata).map(str::to_owned);
-        let slot = slot.or_else(|| swarm_id::from_uid(node?.metadata.uid.as_ref()?))?;
-        let service = docker::docker_name(service, annotations);
-        Some(format!("{service}.{slot}.{}", task_id::task_id(uid, run)?))
-    });
+    let node_id = node.and_then(|node| swarm_id::from_uid(node.metadata.uid.as_ref()?));
+    let values = PlaceholderValues {
+        pod: &pod.metadata,
+        restarts: run,
+        node_name: pod_state::node(pod).unwrap_or_default(),
+        node_id: node_id.as_deref(),
+        architecture: node.map_or("", architecture),
+    };
+    let chosen = match settings.hostname {
+        Some(name) if settings.templates => values.expand(&name).ok(),
+        name => name.or_else(|| pod.spec.as_ref()?.hostname.clone()),
+    };
+    let chosen = chosen.filter(|name| (1..=NAME_MAX).contains(&name.len()));
+    let labels = pod.metadata.labels.as_ref();
+    let is_task = labels.is_some_and(|labels| labels.contains_key(LABEL_DOCKER_SERVICE));
+    let task = is_task.then(|| values.expand("{{.Task.Name}}").ok()).flatten();
     let short_id: String = id.chars().take(ID_DIGITS).collect();
     [short_id].into_iter().chain(chosen).chain(task).collect()
+}
+
+/// The architecture of a node, as its kernel names it.
+fn architecture(node: &Node) -> &str {
+    let system = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+    match system.map_or("", |system| system.architecture.as_str()) {
+        "amd64" => "x86_64",
+        "arm64" => "aarch64",
+        other => other,
+    }
 }
 
 #[cfg(test)]
@@ -178,7 +195,8 @@ mod tests {
         let names = |annotations: Value, hostname: Option<&str>| {
             let meta = json!({"uid": uid, "annotations": annotations,
                 "labels": {LABEL_DOCKER_SERVICE: "web"}});
-            let spec = json!({"containers": [{"name": "web"}], "hostname": hostname});
+            let spec =
+                json!({"containers": [{"name": "web"}], "hostname": hostname, "nodeName": "n1"});
             let pod: Pod = serde_json::from_value(json!({"metadata": meta, "spec": spec})).unwrap();
             container_names(&pod, None)
         };
@@ -187,7 +205,17 @@ mod tests {
         let task = format!("web.2.{}", swarm_id::from_uid(uid).unwrap());
         let slot = json!({ANNOTATION_CONTAINER: "{}", ANNOTATION_SLOT: "2"});
         assert_eq!(names(slot, Some("a")), [id, "a", &task]);
-        let settings = json!({"id": "0123456789abcdef", "hostname": "{{.Task.Slot}}"}).to_string();
+        let settings = json!({"id": "0123456789abcdef"}).to_string();
         assert_eq!(names(json!({ANNOTATION_CONTAINER: settings}), None), ["0123456789ab"]);
+        for (hostname, expected) in [
+            ("peer-{{.Task.Slot}}", Some("peer-2")),
+            ("{{.Service.Name}}.{{ .Node.Hostname }}", Some("web.n1")),
+            // The node is not known.
+            ("{{.Node.ID}}", None),
+        ] {
+            let settings = json!({"hostname": hostname, "templates": true}).to_string();
+            let found = names(json!({ANNOTATION_CONTAINER: settings, ANNOTATION_SLOT: "2"}), None);
+            assert_eq!(found[1..found.len() - 1], *expected.as_slice(), "{hostname}");
+        }
     }
 }

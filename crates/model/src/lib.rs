@@ -29,6 +29,7 @@ pub mod signal;
 pub mod status;
 pub mod swarm_id;
 pub mod task_id;
+pub mod task_placeholders;
 pub mod task_record;
 pub mod task_runs;
 pub mod text;

@@ -4,9 +4,9 @@
 use std::borrow::Cow;
 
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_model::docker::{self, docker_name};
-use pontoon_model::names::{ANNOTATION_CONTAINER, LABEL_DOCKER_SERVICE};
-use pontoon_model::{swarm_id, task_id};
+use pontoon_model::names::ANNOTATION_CONTAINER;
+use pontoon_model::swarm_id;
+use pontoon_model::task_placeholders::{PlaceholderError, PlaceholderValues};
 
 use super::{ConfigError, PodContext};
 use crate::pod::spec::docker_settings;
@@ -46,8 +46,20 @@ pub(crate) fn fill_in<'a>(
 fn replace_all<'a>(context: &TaskPlaceholders<'a>) -> Result<Cow<'a, Pod>, ConfigError> {
     let settings = docker_settings(context.pod).filter(|settings| settings.templates);
     let Some(mut settings) = settings else { return Ok(Cow::Borrowed(context.pod)) };
+    let values = PlaceholderValues {
+        pod: &context.pod.metadata,
+        restarts: context.restarts,
+        node_name: context.node_name,
+        node_id: context.node_id.as_deref(),
+        architecture: std::env::consts::ARCH,
+    };
     let replace = |text: &mut String| -> Result<(), ConfigError> {
-        *text = expand(text, |field| value(context, field))?;
+        *text = values.expand(text).map_err(|error| match error {
+            PlaceholderError::NoNodeId => {
+                ConfigError::NoObject { kind: "node", name: context.node_name.to_owned() }
+            }
+            PlaceholderError::Invalid(why) => ConfigError::Docker(why),
+        })?;
         Ok(())
     };
     let mut pod = context.pod.clone();
@@ -77,57 +89,10 @@ fn replace_all<'a>(context: &TaskPlaceholders<'a>) -> Result<Cow<'a, Pod>, Confi
     Ok(Cow::Owned(pod))
 }
 
-/// Replaces each placeholder by the value of its field.
-fn expand(
-    text: &str,
-    value: impl Fn(&str) -> Result<String, ConfigError>,
-) -> Result<String, ConfigError> {
-    let (mut expanded, mut rest) = (String::with_capacity(text.len()), text);
-    while let Some((before, after)) = rest.split_once("{{") {
-        let Some((field, after)) = after.split_once("}}") else {
-            return Err(ConfigError::Docker(format!("{text:?} has no }}}} after {{{{")));
-        };
-        expanded.push_str(before);
-        expanded.push_str(&value(field.trim())?);
-        rest = after;
-    }
-    Ok(expanded + rest)
-}
-
-fn value(context: &TaskPlaceholders<'_>, field: &str) -> Result<String, ConfigError> {
-    let meta = &context.pod.metadata;
-    let service = || {
-        let label = meta.labels.as_ref().and_then(|labels| labels.get(LABEL_DOCKER_SERVICE));
-        docker_name(label.map_or("", String::as_str), meta.annotations.as_ref()).to_owned()
-    };
-    let node_id = || {
-        let name = context.node_name.to_owned();
-        context.node_id.clone().ok_or(ConfigError::NoObject { kind: "node", name })
-    };
-    let task_id = || {
-        let uid = meta.uid.as_deref().unwrap_or_default();
-        let invalid = || ConfigError::Invalid { what: "uid", text: uid.to_owned() };
-        task_id::task_id(uid, context.restarts).ok_or_else(invalid)
-    };
-    let slot = || docker::task_slot(meta).map_or_else(node_id, |slot| Ok(slot.to_owned()));
-    match field {
-        ".Service.ID" => docker::service_id(meta)
-            .ok_or_else(|| ConfigError::Docker("the pod does not name its service".to_owned())),
-        ".Service.Name" => Ok(service()),
-        ".Node.ID" => node_id(),
-        ".Node.Hostname" => Ok(context.node_name.to_owned()),
-        ".Node.Platform.OS" => Ok("linux".to_owned()),
-        ".Node.Platform.Architecture" => Ok(std::env::consts::ARCH.to_owned()),
-        ".Task.ID" => task_id(),
-        ".Task.Slot" => slot(),
-        ".Task.Name" => Ok([service(), slot()?, task_id()?].join(".")),
-        _ => Err(ConfigError::Docker(format!("the placeholder {{{{{field}}}}} is not supported"))),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use pontoon_model::names::{ANNOTATION_SERVICE_UID, ANNOTATION_SLOT};
+    use pontoon_model::names::{ANNOTATION_SERVICE_UID, ANNOTATION_SLOT, LABEL_DOCKER_SERVICE};
+    use pontoon_model::task_id;
     use serde_json::{Value, json};
 
     use super::*;
