@@ -12,6 +12,7 @@ mod cache;
 mod claim;
 mod cluster_role_aggregation;
 mod config_use;
+mod constraint_enforcer;
 mod cron_job;
 mod daemon_set;
 mod deployment;
@@ -215,6 +216,12 @@ pub const ALL: &[Controller] = &[
         watches: &[resource::NODES, resource::PODS],
         keys: taint_eviction::keys,
         reconcile: taint_eviction::reconcile,
+    },
+    Controller {
+        name: "constraint-enforcer",
+        watches: &[resource::NODES, resource::PODS],
+        keys: constraint_enforcer::keys,
+        reconcile: constraint_enforcer::reconcile,
     },
     Controller {
         name: "pod-garbage-collector",

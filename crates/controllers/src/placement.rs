@@ -11,13 +11,16 @@ use pontoon_model::names::{
     ANNOTATION_PLACEMENT, LABEL_CONTROLLER_REVISION_HASH, LABEL_DOCKER_SERVICE,
     LABEL_POD_TEMPLATE_HASH,
 };
+use pontoon_model::resource::PODS;
 use pontoon_model::task_record::{TaskEnd, TaskRecord, TaskRecordSpec};
 use pontoon_scheduler::fnv::FnvMap;
 use pontoon_scheduler::{ClusterSnapshot, NodeInfo, PodInfo};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cache::Cache;
-use crate::task_history;
+use crate::key::Key;
+use crate::plan::{PatchedPart, PlanAction};
+use crate::{edit, task_history};
 
 /// After this number of failures of a service's tasks, the scheduler prefers other nodes, as in
 /// Swarm.
@@ -31,8 +34,16 @@ pub(crate) struct NodeConstraints(PodInfo);
 impl NodeConstraints {
     /// The constraints in a pod template; `None` if it has none.
     pub(crate) fn of(template: &Value) -> Option<Self> {
-        let placement = template["metadata"]["annotations"].get(ANNOTATION_PLACEMENT)?;
-        let placement = (ANNOTATION_PLACEMENT.to_owned(), placement.as_str()?.to_owned());
+        Self::parse(template["metadata"]["annotations"][ANNOTATION_PLACEMENT].as_str()?)
+    }
+
+    /// The constraints in a pod; `None` if it has none.
+    pub(crate) fn of_pod(pod: &Pod) -> Option<Self> {
+        Self::parse(pod.metadata.annotations.as_ref()?.get(ANNOTATION_PLACEMENT)?)
+    }
+
+    fn parse(placement: &str) -> Option<Self> {
+        let placement = (ANNOTATION_PLACEMENT.to_owned(), placement.to_owned());
         let metadata =
             ObjectMeta { annotations: Some([placement].into()), ..ObjectMeta::default() };
         let pod = Pod { metadata, ..Pod::default() };
@@ -44,6 +55,19 @@ impl NodeConstraints {
         info.refresh(node);
         self.0.meets_constraints(&info)
     }
+}
+
+/// Gives a pod the placement in this template, if it has another one.
+pub(crate) fn renewal(pod: &Pod, template: &Value) -> Option<PlanAction> {
+    let (meta, placement) =
+        (&pod.metadata, &template["metadata"]["annotations"][ANNOTATION_PLACEMENT]);
+    let own = meta.annotations.as_ref().and_then(|all| all.get(ANNOTATION_PLACEMENT));
+    if own.map(String::as_str) == placement.as_str() {
+        return None;
+    }
+    let key = Key::new(PODS, meta.namespace.as_deref(), meta.name.as_deref()?);
+    let patch = json!({"metadata": {"annotations": {ANNOTATION_PLACEMENT: placement}}});
+    Some(edit::conditional_patch(&key, meta, PatchedPart::Whole, patch))
 }
 
 /// Marks in the snapshot the nodes that these pods should avoid, because tasks of their Docker

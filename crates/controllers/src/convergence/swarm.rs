@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use pontoon_model::docker::{ObjectContent, PreviousService, previous_revision};
 use pontoon_model::names::{
     ANNOTATION_PLACEMENT, ANNOTATION_RESTART, ANNOTATION_SLOT, ANNOTATION_UPDATE,
-    ANNOTATION_UPDATE_STATUS, LABEL_DOCKER_SERVICE,
+    ANNOTATION_UPDATE_STATUS, LABEL_CONTROL_PLANE, LABEL_DOCKER_SERVICE,
 };
 use pontoon_model::resource;
 use proptest::prelude::*;
@@ -303,6 +303,36 @@ fn a_new_placement_moves_only_what_does_not_fit() {
         world.settle(30);
         assert!(!world.ready_by_node().contains_key("b"));
         assert_slots(&world, 1..=3, "one");
+    }
+}
+
+#[test]
+fn all_tasks_leave_a_node_that_stops_meeting_their_constraints() {
+    let place = |constraints: &[&str]| {
+        let placement = json!({"constraints": constraints}).to_string();
+        json!({"spec": {"template": {"metadata": {"annotations": {ANNOTATION_PLACEMENT: placement}}}}})
+    };
+    let node = Key::new(resource::NODES, None, "a");
+    for seed in 0..SEEDS {
+        for (constraint, label) in
+            [("node.labels.disk==fast", "disk"), ("node.role==manager", LABEL_CONTROL_PLANE)]
+        {
+            let mut world = SimulatedWorld::with_nodes(seed, 1);
+            world.create(resource::DEPLOYMENTS, Some("default"), service(3, &json!({})));
+            let mut change = |key: &Key, patch: Value| {
+                world.patch(key, patch);
+                world.settle(30);
+                (world.count_ready(), world.api.created["pods"])
+            };
+            let labelled = |value: Value| json!({"metadata": {"labels": {label: value}}});
+            assert_eq!(change(&node, labelled(json!("fast"))), (3, 3));
+            // The tasks began without the constraint.
+            assert_eq!(change(&deployment_key("web"), place(&[constraint])), (3, 3));
+            change(&node, json!({"spec": {"unschedulable": true}}));
+            assert_eq!(change(&node, labelled(Value::Null)), (3, 3), "a paused node keeps them");
+            assert_eq!(change(&node, json!({"spec": {"unschedulable": false}})), (0, 6));
+            assert_eq!(change(&deployment_key("web"), place(&[])), (3, 6), "those that wait run");
+        }
     }
 }
 

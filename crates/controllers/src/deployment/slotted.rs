@@ -12,8 +12,9 @@ use serde_json::json;
 
 use super::rollout::{OwnedReplicaSet, Rollout};
 use crate::cache::Cache;
+use crate::constraint_enforcer::unfit_node;
 use crate::edit;
-use crate::placement::NodeConstraints;
+use crate::placement::{self, NodeConstraints};
 use crate::plan::PatchedPart;
 use crate::pod_state;
 use crate::replica_set::{clamp_to_i32, delete_pod, ranking};
@@ -79,11 +80,15 @@ pub(super) fn step(rollout: &mut Rollout<'_>, update: SwarmUpdate) -> bool {
         slotted.continue_update();
         return false;
     }
-    if slotted.update.is_over() {
+    let is_over = slotted.update.is_over();
+    if is_over {
         slotted.replaced.clear();
-        slotted.move_misplaced_pods();
     }
     slotted.write();
+    // Put these actions last: they can conflict with status updates of nodes.
+    if is_over {
+        slotted.apply_placement();
+    }
     slotted.old.iter().all(|set| set.slots.is_empty())
 }
 
@@ -254,23 +259,33 @@ impl<'r, 'a> SlottedRollout<'r, 'a> {
         self.rollout.patches_deployment = true;
     }
 
-    /// Stops pods whose nodes do not meet the constraints of the service any more, with the
-    /// parallelism of an update. Their ReplicaSet creates them on other nodes.
-    fn move_misplaced_pods(&mut self) {
-        let Some(constraints) = NodeConstraints::of(&self.rollout.template) else { return };
-        let cache = self.rollout.cache;
-        let is_misplaced = |pod: &&Arc<Pod>| {
+    /// Applies a new placement of the service. Pods whose nodes do not meet it are stopped, with
+    /// the parallelism of an update, and their ReplicaSet creates them on other nodes. The others
+    /// get it: for the scheduler if they wait for a node, and else for the constraint enforcer.
+    fn apply_placement(&mut self) {
+        let (cache, template) = (self.rollout.cache, &self.rollout.template);
+        let constraints = NodeConstraints::of(template);
+        let is_misplaced = |pod: &Pod| {
             let node: Option<&Arc<Node>> = pod_state::node(pod).and_then(|node| cache.node(node));
-            pod_state::is_active(pod) && node.is_some_and(|node| !constraints.accept(node))
+            let both = constraints.as_ref().zip(node).filter(|_| pod_state::is_active(pod));
+            both.is_some_and(|(constraints, node)| !constraints.accept(node))
         };
         let pods = &self.new.pods;
         // A crash-looping task must not prevent others from moving.
         let is_busy =
-            |slot: &&u32| pods.get(*slot).is_none_or(|pod| is_starting(pod) && !is_misplaced(&pod));
+            |slot: &&u32| pods.get(*slot).is_none_or(|pod| is_starting(pod) && !is_misplaced(pod));
         let busy = self.new.slots.iter().filter(is_busy).count();
         let count = self.update.parallelism(self.new.slots.len()).saturating_sub(busy);
-        let deletions = pods.values().filter(is_misplaced).take(count).map(|pod| delete_pod(pod));
-        self.rollout.plan.actions.extend(deletions);
+        let (misplaced, fitting): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) = pods
+            .values()
+            .filter(|pod| pod_state::is_active(pod))
+            .partition(|pod| is_misplaced(pod));
+        // If it is the node that has changed, the constraint enforcer decides.
+        let moving = misplaced.into_iter().filter(|pod| unfit_node(pod, cache).is_none());
+        let deletions = moving.take(count).map(|pod| delete_pod(pod));
+        let renewals = fitting.into_iter().filter_map(|pod| placement::renewal(pod, template));
+        let actions: Vec<_> = deletions.chain(renewals).collect();
+        self.rollout.plan.actions.extend(actions);
     }
 
     /// Writes the slots of the ReplicaSets. The new one comes first, so that no slot is lost if the

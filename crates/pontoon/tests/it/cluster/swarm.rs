@@ -3,8 +3,11 @@
 
 mod daily;
 mod jobs;
+mod listen;
+mod peers;
 mod requests;
 mod stacks;
+mod streams;
 mod traefik;
 mod web_image;
 
@@ -35,6 +38,8 @@ scenario!(three_nodes: set_up => [
     daily::a_log_is_followed_to_its_end,
     stacks::published_stacks_run,
     tasks_are_entered_and_resolved,
+    streams::no_client_loses_output,
+    peers::peers_find_each_other_and_follow_their_label,
     stacks::removed_stacks_leave_no_networks (after stacks::published_stacks_run),
     a_deployment_is_scaled,
     traefik::a_service_is_found_by_its_labels,
