@@ -246,7 +246,7 @@ impl ContentBody {
 
 /// Whether a driver is set.
 fn is_named(driver: &Value) -> bool {
-    driver["Name"].as_str().is_some_and(|name| !name.is_empty())
+    go_json::member(driver, "Name").and_then(Value::as_str).is_some_and(|name| !name.is_empty())
 }
 
 fn bytes_max(kind: ReferenceKind) -> usize {
@@ -338,8 +338,8 @@ async fn update(
     let known = find(&access.view.read(), wanted, kind)?;
     let (resource, name) = (kind.resource(), known.meta().name.as_str());
     let newest = access.objects.get(resource, Some(NAMESPACE_DEFAULT), name).await?;
-    let before = newest.value().map_err(DockerError::internal)?;
-    let present = content(kind, &before).ok_or_else(|| not_found(kind, wanted))?;
+    let mut after = newest.value().map_err(DockerError::internal)?;
+    let present = content(kind, &after).ok_or_else(|| not_found(kind, wanted))?;
     if newest.meta.resource_version != revision
         && !is_same_at(&access, kind, &newest, &present, revision).await?
     {
@@ -349,23 +349,19 @@ async fn update(
         return Err(invalid("only updates to Labels are allowed"));
     }
     body.check_supported(kind)?;
-    let mut after = before.clone();
     set_labels(&mut after, &body.labels.clone().unwrap_or_default());
     if let Some(content) = body.content(kind)?.filter(|content| *content != present) {
         set_content(kind, &mut after, &content);
     }
-    if after != before {
-        let now = Timestamp::now().to_string();
-        set_annotation(&mut after, ANNOTATION_DOCKER_UPDATED, Some(now));
-        let (objects, options) = (&access.objects, WriteOptions::by("docker"));
-        let namespace = Some(NAMESPACE_DEFAULT);
-        let written =
-            objects.update(resource, namespace, name, after, WrittenPart::None, &options).await;
-        let written = written.map_err(|status| {
-            if status.is_conflict() { version::out_of_sequence() } else { status.into() }
-        })?;
-        access.view.apply_written(written);
-    }
+    // As in Swarm, each update is a new version.
+    set_annotation(&mut after, ANNOTATION_DOCKER_UPDATED, Some(Timestamp::now().to_string()));
+    let (namespace, options) = (Some(NAMESPACE_DEFAULT), WriteOptions::by("docker"));
+    let written =
+        access.objects.update(resource, namespace, name, after, WrittenPart::None, &options).await;
+    let written = written.map_err(|status| {
+        if status.is_conflict() { version::out_of_sequence() } else { status.into() }
+    })?;
+    access.view.apply_written(written);
     Ok(respond::empty(StatusCode::OK))
 }
 

@@ -21,9 +21,9 @@ use tokio::io::AsyncReadExt;
 use crate::call::{Body, DockerCall};
 use crate::engine::image_architecture;
 use crate::error::{DockerError, DockerResult};
-use crate::respond;
 use crate::server::{DockerServer, Routed};
 use crate::system::DockerEvent;
+use crate::{go_json, respond};
 
 /// The largest configuration of an image.
 const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
@@ -69,7 +69,7 @@ pub(crate) async fn route(server: &DockerServer, call: &mut DockerCall) -> Route
 /// 404 if this node does not have it, and 400 if several match.
 pub(crate) fn find(server: &DockerServer, wanted: &str) -> DockerResult<Arc<Image>> {
     let store = server.host.image_store();
-    let named = names::parse(wanted).ok().and_then(|name| store.get_any_platform(&name));
+    let named = names::called(&store, wanted).into_iter().next();
     if let Some(image) = named {
         return Ok(image);
     }
@@ -114,7 +114,8 @@ fn wanted_platforms(call: &DockerCall) -> DockerResult<Vec<String>> {
             return Ok(text.clone());
         }
         let platform: Value = serde_json::from_str(text).unwrap_or_default();
-        match (platform["os"].as_str(), platform["architecture"].as_str()) {
+        let part = |name: &str| go_json::member(&platform, name).and_then(Value::as_str);
+        match (part("os"), part("architecture")) {
             (Some(os), Some(architecture)) => Ok(format!("{os}/{architecture}")),
             _ => Err(DockerError::bad_request(format!("invalid platform: {text}"))),
         }

@@ -10,6 +10,7 @@ use http::{Method, Response, StatusCode};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_controllers::Cache;
+use pontoon_model::names::ANNOTATION_DOCKER_UPDATED;
 use pontoon_model::object::Object;
 use pontoon_model::resource::NODES;
 use pontoon_objects::{WriteOptions, WrittenPart};
@@ -20,6 +21,7 @@ use crate::call::{Body, DockerCall};
 use crate::error::{DockerError, DockerResult, HostFuture};
 use crate::filters::Filters;
 use crate::host::ClusterAccess;
+use crate::names::set_annotation;
 use crate::server::{DockerServer, Routed};
 use crate::{respond, version};
 
@@ -144,7 +146,9 @@ async fn update(
     if settings.is_manager != newest.is_manager {
         server.host.change_role(name, settings.is_manager).await?;
     }
-    if (NodeSettings { is_manager: newest.is_manager, ..settings.clone() }) != newest {
+    // As in Swarm, each update is a new version. Another role is one already.
+    let others = NodeSettings { is_manager: newest.is_manager, ..settings.clone() };
+    if others != newest || settings == newest {
         write(&access, name, |present| {
             // Another client may have changed them since.
             let known = NodeSettings { is_manager: present.is_manager, ..newest.clone() };
@@ -171,7 +175,9 @@ async fn write(
         let current = access.objects.get(NODES, None, name).await?;
         let settings = change(&settings_of(&current)?)?;
         let mut value = current.value().map_err(DockerError::internal)?;
-        settings.write_to(&mut value, Timestamp::now());
+        let now = Timestamp::now();
+        settings.write_to(&mut value, now);
+        set_annotation(&mut value, ANNOTATION_DOCKER_UPDATED, Some(now.to_string()));
         let options = WriteOptions::by("docker");
         let written =
             access.objects.update(NODES, None, name, value, WrittenPart::None, &options).await;

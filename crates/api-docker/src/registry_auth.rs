@@ -35,6 +35,7 @@ pub(crate) fn config_json(
     let names = ["username", "password", "auth", "identitytoken", "registrytoken"];
     let entry: Map<String, Value> = sent
         .into_iter()
+        .map(|(name, value)| (name.to_ascii_lowercase(), value))
         .filter(|(name, value)| {
             names.contains(&name.as_str()) && value.as_str().is_some_and(|text| !text.is_empty())
         })
@@ -70,7 +71,7 @@ mod tests {
     fn credentials_are_those_of_the_images_registry() {
         // Both alphabets differ for this password.
         let sent =
-            json!({"username": "u", "password": "?>~\u{fc}", "serveraddress": "x"}).to_string();
+            json!({"Username": "u", "password": "?>~\u{fc}", "serveraddress": "x"}).to_string();
         let entry = json!({"username": "u", "password": "?>~\u{fc}"});
         for text in [URL_SAFE.encode(&sent), STANDARD.encode(&sent)] {
             let config = config(&text, "r.example:5000/a/b:1").unwrap().unwrap();

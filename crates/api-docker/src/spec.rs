@@ -21,6 +21,7 @@ mod refused;
 mod resources;
 mod security;
 mod service;
+mod stated;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -31,8 +32,8 @@ use k8s_openapi::api::core::v1::{Container, Pod, Service};
 use pontoon_controllers::CachedObject;
 use pontoon_model::docker;
 use pontoon_model::names::{
-    ANNOTATION_DOCKER_NAME, ANNOTATION_RESTART_ON_CHANGE, ANNOTATION_RUN_TO_COMPLETION,
-    ANNOTATION_UPDATE, LABEL_DOCKER_SERVICE, NAMESPACE_DEFAULT,
+    ANNOTATION_DOCKER_DEFAULTS, ANNOTATION_DOCKER_NAME, ANNOTATION_RESTART_ON_CHANGE,
+    ANNOTATION_RUN_TO_COMPLETION, ANNOTATION_UPDATE, LABEL_DOCKER_SERVICE, NAMESPACE_DEFAULT,
 };
 use serde_json::{Value, json};
 
@@ -55,6 +56,7 @@ pub(crate) use difference::apply_difference;
 pub(crate) use endpoint::{INGRESS, host_ports, published_ports};
 pub(crate) use files::CONTENT_KEY;
 pub use own_labels::{LABEL_DEVICES, LABEL_PRIVILEGED, LABEL_SCHEDULE};
+pub(crate) use placement::placement_warnings;
 pub(crate) use references::{ReferenceKind, ReferencedObject, References};
 pub(crate) use refused::{Refused, RefusedOption, check_options, refuse};
 pub(crate) use service::{
@@ -195,6 +197,7 @@ pub(crate) fn build(
     let runs_once = spec.mode.global_job.is_some().then(|| "true".to_owned());
     for (name, value) in [
         (ANNOTATION_DOCKER_NAME, docker_name),
+        (ANNOTATION_DOCKER_DEFAULTS, stated::write(container)),
         (ANNOTATION_UPDATE, updates::write(kind, spec)?),
         (ANNOTATION_RUN_TO_COMPLETION, runs_once),
         (ANNOTATION_RESTART_ON_CHANGE, restarts_on_change.map(|restarts| restarts.to_string())),
@@ -237,6 +240,7 @@ pub(crate) fn read(
     let source = TemplateSource::new(namespace, annotations, pod, references)?;
     let mut task_template = read_template(&source);
     "container".clone_into(&mut task_template.runtime);
+    stated::read(meta, &mut task_template.container_spec);
     let container = &task_template.container_spec;
     let uses_files = !container.secrets.is_empty() || !container.configs.is_empty();
     let restarts_on_change = meta.annotations.get(ANNOTATION_RESTART_ON_CHANGE);

@@ -203,6 +203,8 @@ pub const FINALIZER_NETWORK: &str = "pontoon.io/network-members";
 pub const ANNOTATION_DOCKER_NAME: &str = "pontoon.io/docker-name";
 /// The labels of such an object in Docker: a JSON object. Their keys and values are free text.
 pub const ANNOTATION_DOCKER_LABELS: &str = "pontoon.io/docker-labels";
+/// The settings of a service that a Docker client has stated, though they are the defaults.
+pub const ANNOTATION_DOCKER_DEFAULTS: &str = "pontoon.io/docker-defaults";
 /// When a Docker client has last changed a service, network, secret or config, or the Swarm itself.
 pub const ANNOTATION_DOCKER_UPDATED: &str = "pontoon.io/docker-updated";
 /// The workload's Swarm service, as a label of its objects and pods: the name of the workload.

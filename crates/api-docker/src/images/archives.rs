@@ -4,12 +4,13 @@ use std::io;
 
 use futures::TryStreamExt;
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Response};
+use http::{HeaderValue, Response, StatusCode};
 use http_body_util::BodyExt;
 use pontoon_image::{ImageReference, ImportChanges, Progress};
 use serde_json::{Value, json};
 use tokio_util::io::StreamReader;
 
+use super::transfer::error_line;
 use super::{changes, check_own_platform, find, names, record_event};
 use crate::call::{Body, DockerCall};
 use crate::error::{DockerError, DockerResult};
@@ -32,10 +33,23 @@ pub(super) async fn load(
     call: &mut DockerCall,
 ) -> DockerResult<Response<Body>> {
     check_own_platform(call)?;
-    let loaded = server.host.load_images(archive(call)?, Progress::none()).await?;
+    let loaded = match server.host.load_images(archive(call)?, Progress::none()).await {
+        // Clients expect the faults of an archive in the stream.
+        Err(error) if error.status == StatusCode::BAD_REQUEST => {
+            return Ok(lines(&[error_line(&error)]));
+        }
+        loaded => loaded?,
+    };
     let mut output = Vec::new();
-    for name in &loaded.references {
-        let name = names::tagged(name);
+    for reference in &loaded.references {
+        let name = names::tagged(reference);
+        // Clients send `docker.io/a/b` as `a/b`, which may be the name in another registry.
+        let (store, short) = (server.host.image_store(), names::parse(&name)?);
+        if reference.digest().is_none()
+            && store.fully_qualified(&short) != store.fully_qualified(reference)
+        {
+            server.host.tag_image(reference, &short).await?;
+        }
         output.push(json!({"stream": format!("Loaded image: {name}\n")}));
         let id = find(server, &name).map(|image| image.id.to_string()).unwrap_or_default();
         record_event(server, "load", &id, &name);

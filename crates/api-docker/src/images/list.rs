@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use regex::Regex;
 use serde_json::json;
 
-use super::names::NamedImage;
+use super::names::{NamedImage, is_built_in};
 use super::{created, find, known_ids};
 use crate::call::{ApiVersion, Body, DockerCall};
 use crate::containers::image_users;
@@ -30,7 +30,10 @@ pub(super) async fn list(server: &DockerServer, call: &DockerCall) -> DockerResu
         Ok(named.and_then(|image| created(&image)))
     };
     let [before, since] = [time_of("before")?, time_of("since")?];
-    let images = NamedImage::all(server.host.image_store().images());
+    let mut images = server.host.image_store().images();
+    // Built-in images are listed only for those who ask by name.
+    images.retain(|image| !is_built_in(image) || !patterns.is_empty());
+    let images = NamedImage::all(images);
     // `docker system df` requests both sizes together.
     let sizes = call.flag("shared-size").then(|| SharedLayers::of(&images));
     let counts_users = sizes.is_some() || call.version >= COUNTS_CONTAINERS;

@@ -1,9 +1,9 @@
 //! The names of images, as Docker's clients write them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use pontoon_image::{Digest, Image, ImageReference, Origin};
+use pontoon_image::{Digest, Image, ImageReference, ImageStore, Origin, builtin};
 
 use crate::error::{DockerError, DockerResult};
 
@@ -32,6 +32,22 @@ pub(super) fn parse_with(name: &str, tag: Option<&str>) -> DockerResult<ImageRef
         Some(digest) if digest.contains(':') => parse(&format!("{}@{digest}", parsed.name())),
         Some(tag) => parse(&format!("{}:{tag}", parsed.name())),
     }
+}
+
+/// The images that clients know by this name. They do not tell `a/b` from `docker.io/a/b`, which
+/// are two names if the default registry is not Docker Hub. That of the default registry is first.
+pub(super) fn called(store: &ImageStore, name: &str) -> Vec<Arc<Image>> {
+    let Ok(short) = parse(name) else { return Vec::new() };
+    let at_hub = short.registry().is_none().then(|| format!("{HUB}{short}").parse().ok()).flatten();
+    let spellings = [short].into_iter().chain(at_hub);
+    let mut found: Vec<_> = spellings.filter_map(|name| store.get_any_platform(&name)).collect();
+    found.dedup_by(|a, b| a.reference == b.reference);
+    found
+}
+
+/// Whether an image is a part of the program, and takes no room of its own.
+pub(super) fn is_built_in(image: &Image) -> bool {
+    image.reference.registry() == Some(builtin::REGISTRY)
 }
 
 /// Whether a client has named a tag or a digest.
@@ -82,14 +98,14 @@ impl NamedImage {
 
     /// The names with a tag.
     pub(super) fn tags(&self) -> Vec<String> {
-        self.references().filter(|name| name.tag().is_some()).map(tagged).collect()
+        let tags = self.references().filter(|name| name.tag().is_some()).map(tagged);
+        tags.collect::<BTreeSet<String>>().into_iter().collect()
     }
 
     /// The names with a digest, by which the registries know the image.
     pub(super) fn digests(&self) -> Vec<String> {
-        let mut digests: Vec<String> = self.names.iter().map(|image| digest_name(image)).collect();
-        digests.dedup();
-        digests
+        let digests = self.names.iter().map(|image| digest_name(image));
+        digests.collect::<BTreeSet<String>>().into_iter().collect()
     }
 
     pub(super) fn references(&self) -> impl Iterator<Item = &ImageReference> {

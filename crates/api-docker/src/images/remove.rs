@@ -24,9 +24,9 @@ pub(super) async fn remove(
 ) -> DockerResult<Response<Body>> {
     let force = call.flag("force");
     let store = server.host.image_store();
-    let named = names::parse(wanted).ok().and_then(|name| store.get_any_platform(&name));
-    let is_named = named.is_some();
-    let image = match named.map_or_else(|| find(server, wanted), Ok) {
+    let named = names::called(&store, wanted);
+    let is_named = !named.is_empty();
+    let image = match find(server, wanted) {
         Err(error) if error.status == StatusCode::NOT_FOUND => {
             check_own_platform(call)?;
             return remove_elsewhere(server, wanted, error).await;
@@ -35,7 +35,9 @@ pub(super) async fn remove(
     };
     check_wanted_platforms(call, &image)?;
     let all = names_of(server, &image);
-    let removed = if is_named { vec![image.reference.clone()] } else { all.clone() };
+    let named = named.iter().filter(|other| other.id == image.id);
+    let removed: Vec<ImageReference> =
+        if is_named { named.map(|other| other.reference.clone()).collect() } else { all.clone() };
     let mut repositories: Vec<String> = removed.iter().map(names::repository).collect();
     repositories.dedup();
     if repositories.len() > 1 && !force {
@@ -119,8 +121,11 @@ async fn remove_names(
     for name in removed {
         bytes += server.host.remove_image(name).await?.bytes;
         let untagged = names::tagged(name);
-        record_event(server, "untag", &id, &untagged);
-        answer.push(json!({"Untagged": untagged}));
+        // Two spellings of a name are one for clients.
+        if !answer.iter().any(|line| line["Untagged"] == untagged) {
+            record_event(server, "untag", &id, &untagged);
+            answer.push(json!({"Untagged": untagged}));
+        }
     }
     if names_of(server, image).is_empty() {
         record_event(server, "delete", &id, &id);
@@ -146,6 +151,7 @@ pub(super) async fn prune(
         let labels = named.image.config.config.labels.clone().unwrap_or_default();
         let is_pruned = (takes_named || named.is_dangling())
             && !named.is_shared()
+            && !names::is_built_in(&named.image)
             && !users.iter().any(|user| ids.contains(&user.image_id))
             && filters.prune(&labels, created(&named.image))?;
         if is_pruned {

@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Response};
+use http::{HeaderValue, Response, StatusCode};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use pontoon_image::{ImageReference, Phase, Progress, ProgressEvent, RegistryConfig};
@@ -56,7 +56,7 @@ pub(super) async fn pull(server: &DockerServer, call: &DockerCall) -> DockerResu
         };
         let image = match pulled {
             Ok(image) => image,
-            Err(error) => return fail(&output, error).await,
+            Err(error) => return fail(&output, missing_image(&reference, error)).await,
         };
         let name = names::tagged(&reference);
         record_event(&server, "pull", &name, &names::repository(&reference));
@@ -132,6 +132,30 @@ pub(super) async fn push(
     Ok(stream_lines([Some(TransferOutput::Line(first)), None], lines))
 }
 
+/// Adds Docker's words for a missing image, which clients look for. Registries such as Docker Hub
+/// deny access to a repository that does not exist.
+fn missing_image(reference: &ImageReference, error: DockerError) -> DockerError {
+    let name = names::repository(reference);
+    let what = match error.status {
+        StatusCode::FORBIDDEN => format!(
+            "pull access denied for {name}, repository does not exist or may require 'docker login'"
+        ),
+        StatusCode::NOT_FOUND => {
+            format!(
+                "manifest for {} not found, or repository does not exist",
+                names::tagged(reference)
+            )
+        }
+        _ => return error,
+    };
+    DockerError::not_found(format!("{what}: {error}"))
+}
+
+/// An error in a response that has begun.
+pub(super) fn error_line(error: &DockerError) -> Value {
+    json!({"errorDetail": {"message": error.message}, "error": error.message})
+}
+
 /// Sends a line. The client may have gone.
 async fn write(output: &TransferSender, line: Value) {
     drop(output.send(TransferOutput::Line(line)).await);
@@ -182,9 +206,7 @@ fn stream_lines(
     let frames = all.map(|output| -> io::Result<Frame<Bytes>> {
         let line = match output {
             TransferOutput::Line(line) => line,
-            TransferOutput::Failed(error) => {
-                json!({"errorDetail": {"message": error.message}, "error": error.message})
-            }
+            TransferOutput::Failed(error) => error_line(&error),
         };
         Ok(Frame::data(Bytes::from(format!("{line}\r\n"))))
     });
@@ -215,6 +237,17 @@ mod tests {
             (Phase::Done, 0, true, "Layer already exists"),
         ] {
             assert_eq!(line(phase, current, is_push), Some(json!(status)));
+        }
+    }
+
+    #[test]
+    fn clients_recognise_a_missing_image() {
+        for (status, expected) in [(403, 404), (404, 404), (503, 503)] {
+            let error = DockerError::new(StatusCode::from_u16(status).unwrap(), "the reason");
+            let error = missing_image(&"app:1".parse().unwrap(), error);
+            assert_eq!(error.status, expected);
+            assert_eq!(error.message.contains("repository does not exist"), expected == 404);
+            assert!(error.message.ends_with("the reason"), "{error}");
         }
     }
 

@@ -50,9 +50,10 @@ pub(super) async fn create(
         spec::build(&spec, &ServiceTarget::new(&spec.name), &*cache)?
     };
     names::set_labels(&mut objects.workload, &objects.labels);
+    let mut warnings = spec::placement_warnings(&spec.task_template);
     let workload = complete(write(access.clone(), objects, spec.name, config)).await?;
     let mut answer = json!({"ID": id::from_uid(&workload.meta.uid).unwrap_or_default()});
-    let warnings = port_warnings(&access, &workload.meta.uid);
+    warnings.extend(port_warnings(&access, &workload.meta.uid));
     if !warnings.is_empty() {
         answer["Warnings"] = json!(warnings);
     }

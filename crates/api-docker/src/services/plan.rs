@@ -22,6 +22,8 @@ use crate::spec::{self, DockerServiceSpec, ServiceObjects, ServiceTarget, Worklo
 pub(super) enum WorkloadChange {
     /// Applies the difference between the objects for the old and the new specification.
     Difference { old: Box<ServiceObjects>, new: Box<ServiceObjects>, has_credentials: bool },
+    /// The specification is the same. It gets a new version, and a job runs again.
+    Repeat(WorkloadKind),
     /// Restores the previous content, for a rollback.
     Restore(ObjectContent),
 }
@@ -47,11 +49,19 @@ impl WorkloadChange {
                 if *has_credentials {
                     credentials::refer(&mut workload, new.kind);
                 }
-                if workload["spec"] != present["spec"] && runs_once(new.kind, &workload) {
+                if runs_once(new.kind, &workload) {
                     run_again(&mut workload);
                 }
                 // Remove the status of the last update: it would end the client's progress display.
                 None
+            }
+            Self::Repeat(kind) => {
+                if runs_once(*kind, &workload) {
+                    run_again(&mut workload);
+                }
+                // An update that is in progress goes on.
+                let status = present["metadata"]["annotations"][ANNOTATION_UPDATE_STATUS].as_str();
+                status.filter(|status| !has_completed(status)).map(str::to_owned)
             }
             Self::Restore(content) => {
                 previous::restore(&mut workload, content.clone());
@@ -71,6 +81,12 @@ impl WorkloadChange {
     }
 }
 
+fn has_completed(status: &str) -> bool {
+    serde_json::from_str(status).is_ok_and(|status: UpdateStatus| {
+        matches!(status.state, UpdateState::Completed | UpdateState::RollbackCompleted)
+    })
+}
+
 fn runs_once(kind: WorkloadKind, workload: &Value) -> bool {
     let annotations = &workload["metadata"]["annotations"];
     kind == WorkloadKind::Job || annotations[ANNOTATION_RUN_TO_COMPLETION] == "true"
@@ -87,13 +103,13 @@ fn run_again(workload: &mut Value) {
     }
 }
 
-/// Plans the update to a new specification; `None` if nothing changes.
+/// Plans the update to a new specification.
 pub(super) fn update(
     found: &FoundService,
     new: &DockerServiceSpec,
     has_credentials: bool,
     cache: &Cache,
-) -> DockerResult<Option<PlannedUpdate>> {
+) -> DockerResult<PlannedUpdate> {
     let old = read_spec(found, cache)?;
     let refused = |why: &str| {
         Err(DockerError::unsupported(format!("rpc error: code = Unimplemented desc = {why}")))
@@ -119,7 +135,8 @@ pub(super) fn update(
         || new.service.is_none()
         || !found.workload.meta().labels.contains_key(LABEL_DOCKER_SERVICE);
     if old == new && is_complete && !has_credentials && !is_paused(&found.workload) {
-        return Ok(None);
+        let (workload, endpoint) = (WorkloadChange::Repeat(new.kind), EndpointChange::Keep);
+        return Ok(PlannedUpdate { workload, endpoint, previous: None });
     }
     let old_service = old.service.as_ref().filter(|_| is_complete);
     let new_service = new.service.as_ref();
@@ -128,7 +145,7 @@ pub(super) fn update(
     let can_roll_back = matches!(new.kind, WorkloadKind::Deployment | WorkloadKind::DaemonSet);
     let previous = (can_roll_back && old != new).then(|| content(found)).transpose()?;
     let workload = WorkloadChange::Difference { old, new, has_credentials };
-    Ok(Some(PlannedUpdate { workload, endpoint, previous }))
+    Ok(PlannedUpdate { workload, endpoint, previous })
 }
 
 /// Plans the rollback to the state before the last update. Another rollback reverts this one.

@@ -1,6 +1,6 @@
 //! `POST /services/{id}/update`. A client sends the complete specification, of which it has changed
 //! a part. Only the difference is applied to the objects. So changes by other clients are kept, and
-//! an unchanged specification changes nothing.
+//! an unchanged specification replaces no task of a service, though it runs a job again.
 
 use std::sync::Arc;
 
@@ -46,18 +46,20 @@ pub(super) async fn update(
     let access = server.host.cluster().await?;
     let found = newest(&access, wanted).await?;
     check_version(&access, &found, revision).await?;
+    let mut warnings = Vec::new();
     let (plan, config) = {
         let cache = access.view.read();
         match request {
             UpdateRequest::Spec(spec, config) => {
+                warnings = spec::placement_warnings(&spec.task_template);
                 (plan::update(&found, &spec, config.is_some(), &cache)?, config)
             }
-            UpdateRequest::Rollback => (Some(plan::rollback(&found, &cache)?), None),
+            UpdateRequest::Rollback => (plan::rollback(&found, &cache)?, None),
         }
     };
     let uid = found.workload.meta().uid.clone();
     complete(write(access.clone(), found, plan, config)).await?;
-    let warnings = port_warnings(&access, &uid);
+    warnings.extend(port_warnings(&access, &uid));
     respond::json(&json!({"Warnings": (!warnings.is_empty()).then_some(warnings)}))
 }
 
@@ -65,12 +67,10 @@ pub(super) async fn update(
 async fn write(
     access: ClusterAccess,
     found: FoundService,
-    plan: Option<PlannedUpdate>,
+    plan: PlannedUpdate,
     config: Option<Value>,
 ) -> DockerResult<()> {
-    if let Some(plan) = plan {
-        carry_out(&access, &found, plan).await?;
-    }
+    carry_out(&access, &found, plan).await?;
     if let Some(config) = config {
         credentials::write(&access, &found.workload.object, &config).await?;
     }

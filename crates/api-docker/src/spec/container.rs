@@ -90,6 +90,15 @@ pub(crate) struct ContainerPrivileges {
     pub seccomp: SecurityMode,
     #[serde(skip_serializing_if = "is_default")]
     pub app_armor: SecurityMode,
+    #[serde(rename = "SELinuxContext", skip_serializing_if = "is_default")]
+    pub selinux: SelinuxContext,
+}
+
+/// The SELinux label of a container. None has one, whether or not it is disabled.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct SelinuxContext {
+    pub disable: bool,
 }
 
 /// The profile of a security module: `default` or none.

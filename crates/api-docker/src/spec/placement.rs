@@ -8,7 +8,7 @@ use super::draft::{TemplateDraft, TemplateSource};
 use super::service::{
     DockerTaskSpec, PlacementPreference, PlacementSettings, RestartSettings, SpreadPreference,
 };
-use crate::error::{DockerError, DockerResult, invalid};
+use crate::error::{DockerError, DockerResult};
 use crate::names::text;
 
 /// The value of [`ANNOTATION_RESTART`] for Swarm's default restart policy, which differs from that
@@ -19,17 +19,10 @@ const DEFAULTS: &str = "{}";
 pub(super) fn write(task: &DockerTaskSpec, draft: &mut TemplateDraft) -> DockerResult<()> {
     let placement = &task.placement;
     placement.constraints.iter().try_for_each(|constraint| check_constraint(constraint))?;
-    let spread = placement.preferences.iter().map(|preference| {
-        let label = &preference.spread.spread_descriptor;
-        if label_name(label).is_some() {
-            return Ok(label.clone());
-        }
-        let why = "spread over a label of the nodes, such as node.labels.zone";
-        Err(invalid(format!("Placement: invalid preference {label:?}: {why}")))
-    });
+    let spread = placement.preferences.iter().map(|one| one.spread.spread_descriptor.clone());
     let placement = TaskPlacement {
         constraints: placement.constraints.clone(),
-        spread: spread.collect::<DockerResult<_>>()?,
+        spread: spread.collect(),
         max_per_node: (placement.max_replicas != 0).then_some(placement.max_replicas),
         platforms: placement.platforms.clone(),
     };
@@ -46,6 +39,14 @@ pub(super) fn write(task: &DockerTaskSpec, draft: &mut TemplateDraft) -> DockerR
         draft.annotations.insert(ANNOTATION_FORCE_UPDATE.to_owned(), count);
     }
     Ok(())
+}
+
+/// The warnings about preferences that are not labels. Swarm accepts them, and passes over them.
+pub(crate) fn placement_warnings(task: &DockerTaskSpec) -> Vec<String> {
+    let preferences = task.placement.preferences.iter().map(|one| &one.spread.spread_descriptor);
+    let why = "tasks are spread only over labels of the nodes, such as node.labels.zone";
+    let warning = |text: &String| format!("the placement preference {text:?} has no effect: {why}");
+    preferences.filter(|text| label_name(text).is_none()).map(warning).collect()
 }
 
 /// Reads placement and restart policy.

@@ -64,5 +64,6 @@ pub(super) fn read(source: &TemplateSource<'_>, spec: &mut DockerContainerSpec) 
         no_new_privileges: context.allow_privilege_escalation == Some(false),
         seccomp: mode(is_unconfined(seccomp), "unconfined"),
         app_armor: mode(is_unconfined(app_armor), "disabled"),
+        ..ContainerPrivileges::default()
     };
 }

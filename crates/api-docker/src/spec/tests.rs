@@ -78,7 +78,7 @@ const OPTIONS: &[(&str, &[&str])] = &[
     ),
     (
         "TaskTemplate.ContainerSpec.StopGracePeriod",
-        &["0", "1500000000", "9999999999", "60000000000"],
+        &["0", "1500000000", "9999999999", "10000000000", "60000000000"],
     ),
     (
         "TaskTemplate.ContainerSpec.Healthcheck",
@@ -271,6 +271,24 @@ fn tasks_restart_when_their_files_change_unless_a_label_forbids_it() {
 }
 
 #[test]
+fn stated_defaults_come_back_and_replace_no_tasks() {
+    let objects = |request: Value| {
+        let spec = parse(request).unwrap();
+        (build(&spec, &ServiceTarget::new("x"), &AllExist).unwrap(), spec)
+    };
+    let mut stated = request(0, &[]);
+    let container = &mut stated["TaskTemplate"]["ContainerSpec"];
+    container["StopGracePeriod"] = json!(10_000_000_000_u64);
+    let default = json!({"Mode": "default"});
+    container["Privileges"] =
+        json!({"SELinuxContext": {"Disable": true}, "Seccomp": default, "AppArmor": default});
+    let (stated, spec) = objects(stated);
+    assert_eq!(stated.workload["spec"], objects(request(0, &[])).0.workload["spec"]);
+    assert!(spec.task_template.container_spec.privileges.selinux.disable);
+    assert_eq!(read(&stored(&stated).0, None, &AllExist).unwrap(), canonical(spec));
+}
+
+#[test]
 fn health_checks_have_the_documented_name_too() {
     let mut request = request(0, &[]);
     request["TaskTemplate"]["ContainerSpec"]["HealthCheck"] = json!({"Test": ["NONE"]});
@@ -293,11 +311,6 @@ fn wrong_values_are_refused_by_name() {
         ("TaskTemplate.ContainerSpec.Ulimits", r#"[{"Name": "", "Soft": 1, "Hard": 2}]"#, "ulimit"),
         ("TaskTemplate.LogDriver", r#"{"Options": {"tag": "x"}}"#, "tag"),
         ("TaskTemplate.Resources.SwapBytes", "5", "SwapBytes"),
-        (
-            "TaskTemplate.Placement.Preferences",
-            r#"[{"Spread": {"SpreadDescriptor": "x"}}]"#,
-            "preference",
-        ),
         ("EndpointSpec.Mode", r#""nonsense""#, "endpoint mode"),
         ("EndpointSpec.Ports", r#"[{"TargetPort": 80, "Protocol": "sctp"}]"#, "sctp"),
         ("EndpointSpec.Ports", r#"[{"PublishedPort": 80}]"#, "target port"),

@@ -43,7 +43,11 @@ async fn an_update_can_change_labels_and_content() {
         let before = shown().await;
         let same = json!({"Name": "page", "Labels": {}, "Data": "aGk="});
         assert_eq!(update(&node, kind, &same).await, (StatusCode::OK, Value::Null));
-        assert_eq!(shown().await, before, "the same was written again");
+        let again = shown().await;
+        assert!(
+            again["Spec"] == before["Spec"] && again["Version"] != before["Version"],
+            "{again}"
+        );
         let other = json!({"Name": "page", "Labels": {"a": "b"}, "Data": "aG8="});
         assert_eq!(update(&node, kind, &other).await.0, StatusCode::OK);
         assert_eq!(shown().await["Spec"]["Labels"], json!({"a": "b"}));
@@ -93,4 +97,13 @@ async fn objects_of_kubernetes_alone_are_not_shown() {
     assert_eq!((shown[0]["Spec"]["Data"].as_str(), shown.get(1)), (Some("aGk="), None));
     let refusal = node.refusal(Method::DELETE, "/configs/other", &Value::Null).await;
     assert_eq!(refusal, (404, "config other not found".to_owned()));
+}
+
+#[tokio::test]
+async fn drivers_are_refused_in_any_case() {
+    let node = manager().await;
+    for (option, name) in [("Templating", "Name"), ("templating", "name"), ("DRIVER", "NAME")] {
+        let body = json!({"name": "page", "data": "aGk=", option: {name: "golang"}});
+        assert_eq!(node.refusal(Method::POST, "/configs/create", &body).await.0, 501, "{body}");
+    }
 }

@@ -91,8 +91,9 @@ async fn saved_images_can_be_loaded() {
     assert_eq!(loaded, json!({"stream": format!("Loaded image: {IMAGE}\n")}));
     let missing = node.refusal(Method::GET, "/images/get?names=nosuch:1", &Value::Null).await;
     assert_eq!(missing.0, 404);
-    let broken = node.send_bytes(Method::POST, "/images/load", "<p>Hello</p>").await.0;
-    assert_eq!(broken, StatusCode::BAD_REQUEST);
+    let broken = node.send_bytes(Method::POST, "/images/load", "<p>Hello</p>").await;
+    let line: Value = serde_json::from_slice(&broken.1).unwrap();
+    assert!(broken.0 == StatusCode::OK && line["errorDetail"]["message"].is_string(), "{line}");
 }
 
 #[tokio::test]

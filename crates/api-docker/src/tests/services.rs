@@ -86,7 +86,8 @@ async fn recorded_services_are_read_back_as_dockerd_does() {
         let target = format!("/services/{name}/update?version={}", shown["Version"]["Index"]);
         assert_eq!(node.send(Method::POST, &target, request).await.0, StatusCode::OK);
         let again = node.get(&format!("/services/{name}")).await;
-        assert_eq!(again["Version"], shown["Version"], "{name} was written again");
+        assert!(again["Version"]["Index"].as_u64() > shown["Version"]["Index"].as_u64(), "{name}");
+        assert_eq!((&again["Spec"], again.get("PreviousSpec")), (&shown["Spec"], None), "{name}");
     }
 }
 
@@ -220,6 +221,32 @@ async fn defaults_that_a_client_sends_back_change_nothing() {
 }
 
 #[tokio::test]
+async fn each_update_runs_a_job_again() {
+    let node = manager().await;
+    for (name, mode) in [("batch", "ReplicatedJob"), ("each", "GlobalJob")] {
+        let mut job = spec(name, 1);
+        job["Mode"] = json!({mode: {}});
+        create(&node, "services", &job).await;
+        for (run, labels) in [(1, json!({})), (2, json!({"a": "b"}))] {
+            update(&node, name, |spec| spec["Labels"] = labels.clone()).await;
+            let shown = node.get(&format!("/services/{name}")).await;
+            assert_eq!(shown["JobStatus"]["JobIteration"]["Index"], run, "{name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_preference_that_is_no_label_gets_a_warning() {
+    let node = manager().await;
+    let mut service = spec("web", 1);
+    let placement = json!({"Preferences": [{"Spread": {"SpreadDescriptor": "com.example.zone"}}]});
+    service["TaskTemplate"]["Placement"] = placement.clone();
+    let (_, answer) = node.send(Method::POST, "/services/create", &service).await;
+    assert!(answer["Warnings"][0].as_str().unwrap().contains("has no effect"), "{answer}");
+    assert_eq!(node.get("/services/web").await["Spec"]["TaskTemplate"]["Placement"], placement);
+}
+
+#[tokio::test]
 async fn clients_do_not_wait_for_a_scheduled_service() {
     let node = manager().await;
     let mut job = spec("backup", 1);
@@ -315,7 +342,7 @@ async fn credentials_are_kept_in_a_secret_and_restart_no_task() {
     let headers = [("x-registry-auth", header.as_str())];
     let (answer, _) = node.send_with_headers(Method::POST, &target, &headers, &shown["Spec"]).await;
     assert_eq!(answer.status, StatusCode::OK);
-    assert_eq!(node.get("/services/web").await["Version"], shown["Version"]);
+    assert_eq!(node.get("/services/web").await.get("PreviousSpec"), None);
     let secret = node.host.objects.get(SECRETS, Some("default"), "web-registry").await;
     let data = secret.unwrap().value().unwrap()["data"][".dockerconfigjson"].take();
     let config = STANDARD.decode(data.as_str().unwrap()).unwrap();

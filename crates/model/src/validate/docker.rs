@@ -6,7 +6,7 @@ use crate::docker::{
     ContainerSettings, TaskPlacement, TaskRestartPolicy, UpdateConfig, UpdatePolicy, UpdateStatus,
 };
 use crate::names;
-use crate::placement_constraint::{PlacementConstraint, label_name};
+use crate::placement_constraint::PlacementConstraint;
 
 /// The most constraints and the most preferences of a service.
 const RULES_MAX: usize = 64;
@@ -35,9 +35,6 @@ fn read<T: DeserializeOwned>(value: &str) -> Result<T, String> {
 fn check_placement(placement: &TaskPlacement) -> Result<(), String> {
     if placement.constraints.len() > RULES_MAX || placement.spread.len() > RULES_MAX {
         return Err(format!("must have at most {RULES_MAX} constraints and preferences each"));
-    }
-    if let Some(preference) = placement.spread.iter().find(|text| label_name(text).is_none()) {
-        return Err(format!("tasks are spread over node.labels.NAME, not over {preference}"));
     }
     placement.constraints.iter().try_for_each(|text| PlacementConstraint::parse(text).map(drop))
 }
