@@ -203,6 +203,10 @@ pub const FINALIZER_NETWORK: &str = "pontoon.io/network-members";
 pub const ANNOTATION_DOCKER_NAME: &str = "pontoon.io/docker-name";
 /// The labels of such an object in Docker: a JSON object. Their keys and values are free text.
 pub const ANNOTATION_DOCKER_LABELS: &str = "pontoon.io/docker-labels";
+/// The lines of a Docker container's `/etc/hosts`, if `hostAliases` cannot hold all of them.
+pub const ANNOTATION_HOSTS: &str = "pontoon.io/hosts";
+/// What stands for the address of the node in these lines.
+pub const HOST_GATEWAY: &str = "host-gateway";
 /// The settings of a service that a Docker client has stated, though they are the defaults.
 pub const ANNOTATION_DOCKER_DEFAULTS: &str = "pontoon.io/docker-defaults";
 /// When a Docker client has last changed a service, network, secret or config, or the Swarm itself.

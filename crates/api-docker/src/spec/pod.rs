@@ -2,12 +2,14 @@
 
 use std::net::IpAddr;
 
-use pontoon_model::validate;
+use pontoon_model::names::{ANNOTATION_HOSTS, HOST_GATEWAY};
+use pontoon_model::{docker, validate};
 use serde_json::{Value, json};
 
 use super::container::DockerContainerSpec;
 use super::draft::{TemplateDraft, TemplateSource, put};
 use crate::error::{DockerResult, invalid};
+use crate::names::text;
 
 /// Docker's grace period, in seconds.
 const GRACE_DEFAULT: i64 = 10;
@@ -72,8 +74,12 @@ fn write_hostname(hostname: &str, draft: &mut TemplateDraft) -> DockerResult<()>
 
 /// Writes `/etc/hosts` and the settings of the resolver.
 fn write_resolver(spec: &DockerContainerSpec, draft: &mut TemplateDraft) -> DockerResult<()> {
-    let hosts = spec.hosts.iter().map(|line| host_alias(line));
-    put(&mut draft.pod, "hostAliases", hosts.collect::<DockerResult<Vec<Value>>>()?);
+    let aliases = spec.hosts.iter().map(|line| host_alias(line));
+    // All lines are in one place, which keeps their order.
+    match aliases.collect::<DockerResult<Vec<_>>>()?.into_iter().collect::<Option<Vec<Value>>>() {
+        Some(aliases) => put(&mut draft.pod, "hostAliases", aliases),
+        None => drop(draft.annotations.insert(ANNOTATION_HOSTS.to_owned(), text(&spec.hosts))),
+    }
     let dns = &spec.dns_config;
     if let Some(server) = dns.nameservers.iter().find(|server| server.parse::<IpAddr>().is_err()) {
         return Err(invalid(format!("DNSConfig: the nameserver {server:?} is not an IP address")));
@@ -95,11 +101,13 @@ fn write_resolver(spec: &DockerContainerSpec, draft: &mut TemplateDraft) -> Dock
 
 fn read_resolver(source: &TemplateSource<'_>, spec: &mut DockerContainerSpec) {
     let aliases = source.pod.host_aliases.iter().flatten();
+    let lines: Option<Vec<String>> = docker::annotation(Some(source.annotations), ANNOTATION_HOSTS);
     spec.hosts = aliases
         .map(|alias| {
             let names = alias.hostnames.iter().flatten().map(String::as_str);
             std::iter::once(alias.ip.as_str()).chain(names).collect::<Vec<_>>().join(" ")
         })
+        .chain(lines.unwrap_or_default())
         .collect();
     let Some(config) = &source.pod.dns_config else { return };
     spec.dns_config.nameservers = config.nameservers.clone().unwrap_or_default();
@@ -111,18 +119,21 @@ fn read_resolver(source: &TemplateSource<'_>, spec: &mut DockerContainerSpec) {
     spec.dns_config.options = options.filter(|option| option != NDOTS).collect();
 }
 
-/// An entry of `/etc/hosts`: `ADDRESS NAME…`.
-fn host_alias(line: &str) -> DockerResult<Value> {
+/// Checks a line of `/etc/hosts`: `ADDRESS NAME…`. `None` if it cannot be a host alias of a pod.
+fn host_alias(line: &str) -> DockerResult<Option<Value>> {
     let mut words = line.split_whitespace();
     let address = words.next().unwrap_or_default();
     let names: Vec<&str> = words.collect();
-    let is_valid = |name: &&str| validate::name::dns_subdomain(name).is_empty();
-    if address.parse::<IpAddr>().is_err() || names.is_empty() || !names.iter().all(is_valid) {
+    let is_address = address.parse::<IpAddr>().is_ok();
+    let is_name = |name: &&str| !name.contains(|c: char| c == '#' || c.is_control());
+    if !(is_address || address == HOST_GATEWAY) || names.is_empty() || !names.iter().all(is_name) {
         return Err(invalid(format!(
-            "Hosts: {line:?} is not an IP address with names of lower-case letters, digits, `-` and `.`"
+            "Hosts: {line:?} is not an IP address or {HOST_GATEWAY}, followed by names"
         )));
     }
-    Ok(json!({"ip": address, "hostnames": names}))
+    let is_domain = |name: &&str| validate::name::dns_subdomain(name).is_empty();
+    let is_alias = is_address && names.iter().all(is_domain);
+    Ok(is_alias.then(|| json!({"ip": address, "hostnames": names})))
 }
 
 fn without_empty_lists(mut config: Value) -> Value {

@@ -87,7 +87,14 @@ const OPTIONS: &[(&str, &[&str])] = &[
             r#"{"Test": ["NONE"]}"#,
         ],
     ),
-    ("TaskTemplate.ContainerSpec.Hosts", &[r#"["10.0.0.1 db www.example", "::1 six"]"#]),
+    (
+        "TaskTemplate.ContainerSpec.Hosts",
+        &[
+            r#"["10.0.0.1 db www.example", "::1 six"]"#,
+            r#"["host-gateway node.local", "10.0.0.1 db"]"#,
+            r#"["10.0.0.1 My_Db"]"#,
+        ],
+    ),
     (
         "TaskTemplate.ContainerSpec.DNSConfig",
         &[

@@ -19,6 +19,7 @@ use super::{PodEventType, PodWorker};
 use crate::assignments::Assignments;
 use crate::config::lease_file;
 use crate::container::etc_files::{hosts, resolv_conf};
+use crate::container::extra_hosts;
 use crate::container::{ConfigError, limits};
 use crate::pod::plan::is_terminal;
 use crate::pod::spec::{
@@ -286,7 +287,8 @@ impl PodWorker {
         };
         let domain = &self.shared.config.cluster_domain;
         let (address, hostname) = (self.address_in_hosts(), self.hostname());
-        let text = hosts(&self.pod, address, &hostname, domain, &node_hosts);
+        let text = hosts(&self.pod, address, &hostname, domain, &node_hosts)
+            + &extra_hosts::lines(&self.pod, self.shared.config.node_address);
         write_if_changed(&self.dirs.data.join("etc/hosts"), &text)
     }
 

@@ -8,7 +8,7 @@ pub(super) fn peers_find_each_other_and_follow_their_label(swarm: &Swarm) {
     swarm.docker(
         "service create --detach --name peers --replicas 3 --network demo-network \
          --hostname 'peer-{{.Task.Slot}}.{{.Node.Hostname}}' \
-         --constraint node.labels.disk==fast web:1",
+         --host node.local:host-gateway --constraint node.labels.disk==fast web:1",
     );
     let tasks = swarm.wait_for_tasks("peers", 3, &["c"]);
     wait_until("the host names lead to the three tasks", || {
@@ -17,6 +17,8 @@ pub(super) fn peers_find_each_other_and_follow_their_label(swarm: &Swarm) {
         let all = swarm.resolve(&tasks[0], "tasks.peers");
         (addresses.len() == 3 && all == addresses.into_iter().collect()).then_some(())
     });
+    let hosts = swarm.exec(&tasks[0], "busybox cat /etc/hosts").expect_ok().out;
+    assert!(hosts.contains(&format!("\n{}\tnode.local\n", swarm.world.address("c"))), "{hosts}");
     // No other node has the label.
     swarm.docker("node update --label-rm disk c");
     swarm.wait_for_output(

@@ -19,7 +19,7 @@ fn post(swarm: &Swarm, path: &str, headers: &str, body: &Value) -> UnixStream {
     socket
 }
 
-/// The output of `printf ping` for a client that, as Python's does, drops what arrives with the head.
+/// The output of `printf ping` for a client that drops what arrives with the head, as Python's.
 fn ping(
     swarm: &Swarm,
     container: &str,
