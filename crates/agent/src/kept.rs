@@ -118,7 +118,7 @@ impl ContainerDirectory {
     pub fn lower_layers(&self) -> Vec<PathBuf> {
         let image = self.image_layers();
         match self.0.parent().and_then(Path::parent) {
-            Some(data_dir) => mount_points::add_below(data_dir, &[], image),
+            Some(data_dir) => mount_points::add_below_docker(data_dir, image),
             None => image,
         }
     }

@@ -4,7 +4,7 @@
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -24,6 +24,8 @@ struct SharedLayer {
 
 const PLAIN: SharedLayer =
     SharedLayer { name: "plain", directories: &["", "dev", "etc", "proc", "sys"] };
+/// It also has the file by which programs know that they run in Docker, and `/etc/mtab`.
+const DOCKER: SharedLayer = SharedLayer { name: "docker", ..PLAIN };
 const WITH_TOKEN: SharedLayer = SharedLayer {
     name: "with-token",
     directories: &[
@@ -39,7 +41,7 @@ const WITH_TOKEN: SharedLayer = SharedLayer {
         "var/run/secrets/kubernetes.io/serviceaccount",
     ],
 };
-/// The files of both layers.
+/// The files of all layers.
 const FILES: [&str; 3] = ["etc/hostname", "etc/hosts", "etc/resolv.conf"];
 /// The file that is written at the first start of a version which gives the directories of a
 /// `subPath` the mode of their volume. It is empty unless an earlier version has run before.
@@ -59,29 +61,42 @@ pub(crate) fn create(data_dir: &Path) -> io::Result<()> {
         fs::create_dir_all(&directory)?;
         fs::write(directory.join(UPGRADED), if had_pods { "yes\n" } else { "" })?;
     }
-    for layer in [PLAIN, WITH_TOKEN] {
+    for layer in [PLAIN, DOCKER, WITH_TOKEN] {
         let root = data_dir.join(DIRECTORY).join(layer.name);
         for directory in layer.directories.iter().map(|path| root.join(path)) {
             fs::create_dir_all(&directory)?;
             fs::set_permissions(&directory, Permissions::from_mode(0o755))?;
         }
         for file in FILES.map(|path| root.join(path)) {
-            let opened = OpenOptions::new().create(true).append(true).open(file)?;
-            opened.set_permissions(Permissions::from_mode(0o644))?;
+            create_file(&file, 0o644)?;
         }
     }
-    Ok(())
+    let root = data_dir.join(DIRECTORY).join(DOCKER.name);
+    create_file(&root.join(".dockerenv"), 0o755)?;
+    match symlink("/proc/mounts", root.join("etc/mtab")) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        result => result,
+    }
+}
+
+fn create_file(path: &Path, mode: u32) -> io::Result<()> {
+    let file = OpenOptions::new().create(true).append(true).open(path)?;
+    file.set_permissions(Permissions::from_mode(mode))
 }
 
 /// The layers of a container with these mounts: those of its image, and below them a shared one if
 /// it exists.
-pub(crate) fn add_below(
-    data_dir: &Path,
-    mounts: &[Mount],
-    mut image: Vec<PathBuf>,
-) -> Vec<PathBuf> {
+pub(crate) fn add_below(data_dir: &Path, mounts: &[Mount], image: Vec<PathBuf>) -> Vec<PathBuf> {
     let has_token = mounts.iter().any(|mount| mount.target == TOKEN);
-    let layer = if has_token { WITH_TOKEN } else { PLAIN };
+    add(data_dir, if has_token { &WITH_TOKEN } else { &PLAIN }, image)
+}
+
+/// The same for a container of Docker's API.
+pub(crate) fn add_below_docker(data_dir: &Path, image: Vec<PathBuf>) -> Vec<PathBuf> {
+    add(data_dir, &DOCKER, image)
+}
+
+fn add(data_dir: &Path, layer: &SharedLayer, mut image: Vec<PathBuf>) -> Vec<PathBuf> {
     let root = data_dir.join(DIRECTORY).join(layer.name);
     if (1..Rootfs::MAX_LAYERS).contains(&image.len()) && root.is_dir() {
         image.insert(0, root);

@@ -16,6 +16,7 @@ mod list;
 mod logs;
 mod mounts;
 mod names;
+mod options;
 mod pod;
 mod ports;
 pub(crate) mod record;
@@ -161,7 +162,7 @@ async fn act(
         "changes" => archive::changes(found).await,
         "export" => Box::pin(archive::export(server, found)).await,
         "json" => Box::pin(inspect::inspect(server, call, found)).await,
-        "logs" => logs::logs(call, logs::LogFile::of(server, found).await?),
+        "logs" => Box::pin(logs::of_container(server, call, found)).await,
         "stats" => stats::stats(server, call, found, name(found)).await,
         "wait" => wait::wait(server, found, call.parameter("condition")).await,
         "top" => {

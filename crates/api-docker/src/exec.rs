@@ -93,10 +93,6 @@ async fn create(
     if command.is_empty() {
         return Err(DockerError::bad_request("No exec command specified"));
     }
-    if request.privileged {
-        let why = "docker exec --privileged is not supported; run the container with --privileged";
-        return Err(DockerError::unsupported(why));
-    }
     request.keys()?;
     let key = running_key(&found)?;
     if server.host.agent().await?.is_frozen(&key) {
@@ -225,6 +221,7 @@ fn spec(request: &ExecRequest) -> ExecSpec {
         user: text(&request.user).map(|user| User::Named { user, groups: Vec::new() }),
         tty: request.tty,
         stdin: request.attach_stdin,
+        privileged: request.privileged,
     }
 }
 
@@ -235,7 +232,8 @@ fn view(exec: &DockerExec) -> Value {
     let (program, arguments) =
         command.split_first().map_or(("", &[][..]), |(p, a)| (p.as_str(), a));
     let mut process = json!({
-        "tty": request.tty, "entrypoint": program, "arguments": arguments, "privileged": false,
+        "tty": request.tty, "entrypoint": program, "arguments": arguments,
+        "privileged": request.privileged,
     });
     if !request.user.is_empty() {
         process["user"] = json!(request.user);

@@ -2,7 +2,7 @@
 //! `/auth`.
 
 mod auth;
-mod cgroups;
+pub(crate) mod cgroups;
 mod disk_usage;
 mod event_log;
 mod events;

@@ -12,6 +12,7 @@
 mod check;
 mod detect;
 mod device;
+mod docker;
 mod freezer;
 mod group;
 mod parent;

@@ -8,6 +8,7 @@
 mod allocator;
 mod capability;
 mod cgroup;
+pub mod compressed_log;
 pub mod error;
 pub mod exec;
 pub mod info;
@@ -34,7 +35,7 @@ pub use runtime::{RuntimeConfig, SandboxRuntime};
 pub use sandbox::Sandbox;
 pub use shim::{StoppedContainer, mount_image, resolve_targets};
 pub use spec::{
-    ContainerSpec, ExecSpec, HostDevice, LogConfig, Mount, MountKind, MountPropagation,
-    PidNamespace, ProcessLimit, ResourceLimits, Rootfs, SandboxSpec, SeccompProfile, Security,
-    SwapLimit, User,
+    ContainerSpec, DockerOptions, ExecSpec, HostDevice, LogConfig, Mount, MountKind,
+    MountPropagation, PidNamespace, ProcessLimit, ResourceLimits, Rootfs, SandboxSpec,
+    SeccompProfile, Security, SwapLimit, User,
 };

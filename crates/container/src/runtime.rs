@@ -126,7 +126,7 @@ impl SandboxRuntime {
             cleanup::remove_empty(&dir.join("sandboxes"))?;
             cleanup::remove_empty(dir)?;
         }
-        if let Ok(all) = hierarchies()?.with_unified() {
+        if let Ok(all) = hierarchies()?.with_optional() {
             all.remove_empty(&config.cgroup_parent);
         }
         Ok(())

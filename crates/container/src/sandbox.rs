@@ -17,7 +17,8 @@ use crate::exec::{
 use crate::info::{ContainerInfo, Stats};
 use crate::protocol::{
     ATTACH_REVISION, DOCKER_REVISION, JOIN_REVISION, LAYER_REVISION, LIMITS_REVISION,
-    PROPAGATION_REVISION, SWAP_REVISION, SandboxInfo, ShimRequest, ShimResponse, StreamSet,
+    OPTIONS_REVISION, PROPAGATION_REVISION, SWAP_REVISION, SandboxInfo, ShimRequest, ShimResponse,
+    StreamSet,
 };
 use crate::runtime::SandboxRuntime;
 use crate::spec::{ContainerSpec, ExecSpec, ResourceLimits, SwapLimit, check_id};
@@ -136,6 +137,9 @@ impl Sandbox {
 
     /// Runs a command in a running container, in its namespaces, cgroup and limits.
     pub async fn exec(&self, container: &str, spec: ExecSpec) -> Result<ExecSession> {
+        if spec.privileged {
+            self.require(OPTIONS_REVISION, "run a privileged command")?;
+        }
         let mut connection = self.connect().await?;
         let request = ShimRequest::Exec { id: container.to_owned(), spec };
         let ShimResponse::Streams(set) = connection.request(&request).await? else {

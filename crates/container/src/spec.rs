@@ -1,12 +1,14 @@
 //! Specifications of sandboxes, containers and execs.
 
 mod container;
+mod docker;
 mod sandbox;
 
 pub use container::{
     ContainerSpec, ExecSpec, HostDevice, LogConfig, Mount, MountKind, MountPropagation,
     PidNamespace, ProcessLimit, Rootfs, SeccompProfile, Security, SwapLimit, User,
 };
+pub use docker::DockerOptions;
 pub use sandbox::{ResourceLimits, SandboxSpec};
 
 use crate::error::ContainerError;

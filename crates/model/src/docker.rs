@@ -3,6 +3,8 @@
 //! annotation has one reader: the agent, the scheduler or a controller. Durations are in
 //! nanoseconds, as in Docker's API.
 
+mod run;
+
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
@@ -11,6 +13,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::names;
+
+pub use run::{CpuQuota, RunOptions};
 
 /// The most replicas of a Deployment with [`names::ANNOTATION_UPDATE`]. Each has its number.
 pub const REPLICAS_MAX: i32 = 100_000;
@@ -70,6 +74,17 @@ pub struct ContainerSettings {
     pub log_size: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_files: Option<u32>,
+    /// Whether its rotated files are compressed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub log_compress: bool,
+    /// The log options that choose the details of its lines, such as `tag`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub log_details: BTreeMap<String, String>,
+    /// Whether the output goes only to attached clients.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_log: bool,
+    #[serde(skip_serializing_if = "RunOptions::is_default")]
+    pub run: RunOptions,
     /// The id of a container of `docker run`. Its node has a directory for it, with what it keeps
     /// between two runs.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -2,12 +2,14 @@
 //! the specification for the container runtime. Pure.
 
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_container::{ContainerSpec, HostDevice, ProcessLimit, ResourceLimits, SwapLimit};
-use pontoon_model::docker::{ContainerSettings, DeviceMapping, Ulimit};
+use pontoon_container::{
+    ContainerSpec, DockerOptions, HostDevice, ProcessLimit, ResourceLimits, SwapLimit,
+};
+use pontoon_model::docker::{ContainerSettings, DeviceMapping, RunOptions, Ulimit};
 pub use pontoon_model::task_id::container_id as docker_container_id;
 
-use super::ConfigError;
 use super::program::ImageDefaults;
+use super::{ConfigError, limits};
 use crate::pod::spec as pod_spec;
 
 /// The longest host name, in bytes.
@@ -78,13 +80,13 @@ pub(crate) fn apply(
              lower it, or raise --pod-pids-limit of the node's daemon"
         )));
     }
-    if let Some(score) = settings.oom_score_adj {
-        let valid = i32::try_from(score).ok().filter(|_| OOM_SCORES.contains(&score));
-        spec.oom_score_adj = valid.ok_or_else(|| {
-            let text = "range for oom score adj is [-1000, 1000]";
-            ConfigError::Docker(format!("Invalid value {score}, {text}"))
-        })?;
-    }
+    let score = settings.oom_score_adj.unwrap_or(0);
+    let valid = i32::try_from(score).ok().filter(|_| OOM_SCORES.contains(&score));
+    spec.oom_score_adj = valid.ok_or_else(|| {
+        let text = "range for oom score adj is [-1000, 1000]";
+        ConfigError::Docker(format!("Invalid value {score}, {text}"))
+    })?;
+    limits::apply_docker(settings, &mut spec.limits);
     spec.swap = match spec.limits.memory_bytes {
         Some(memory) => swap_limit(settings.memory_and_swap, memory)?,
         None => SwapLimit::None,
@@ -94,17 +96,37 @@ pub(crate) fn apply(
     // As with Docker's driver, a log of limited size has one file unless the options say more.
     let files = settings.log_files.or(settings.log_size.map(|_| 1));
     spec.log.max_files = files.unwrap_or(0);
+    if settings.no_log {
+        spec.log.path = None;
+    }
+    // The directory shows that this node's Docker API has created the container. Others must not
+    // get rights by an annotation.
+    let run = if spec.writable_layer.is_some() { &settings.run } else { &RunOptions::default() };
+    spec.docker = Some(DockerOptions {
+        private_cgroups: run.private_cgroups,
+        domain_name: run.domain_name.clone(),
+        host_uts: run.host_uts,
+        unmasked: run.unmasked,
+        device_rules: run.device_rules.clone(),
+        cpuset_cpus: run.cpuset_cpus.clone(),
+        cpuset_mems: run.cpuset_mems.clone(),
+        swappiness: run.swappiness,
+        oom_kill_disable: run.oom_kill_disable,
+        compress_log: settings.log_compress,
+    });
     Ok(())
 }
 
-/// Computes what the new `settings` of a running container change: sets the limit of processes in
-/// its new `limits`, and returns its new swap limit. `before` is the old settings and memory limit.
+/// Computes what the new `settings` of a running container change: sets the CPU's weight and
+/// quota and the limit of processes in its new `limits`, and returns its new swap limit. `before` is
+/// the old settings and memory limit.
 pub(crate) fn change_limits(
     before: (&ContainerSettings, Option<u64>),
     settings: &ContainerSettings,
     pids_max: Option<u64>,
     limits: &mut ResourceLimits,
 ) -> Option<SwapLimit> {
+    limits::apply_docker(settings, limits);
     if settings.pids_limit != before.0.pids_limit {
         let most = pids_max.unwrap_or(PIDS_MAX);
         limits.pids = Some(pids_limit(settings).unwrap_or(most).min(most));
@@ -186,6 +208,18 @@ mod tests {
         );
         for unlimited in [json!({}), json!({"pidsLimit": -1}), json!({"pidsLimit": 0})] {
             assert_eq!(spec(unlimited, None).unwrap().limits.pids, None);
+        }
+    }
+
+    #[test]
+    fn only_containers_of_the_node_get_the_options_of_docker_run() {
+        let settings = serde_json::from_value(json!({"run": {"hostUts": true}})).unwrap();
+        for writable_layer in [None, Some("/layer".into())] {
+            let is_own = writable_layer.is_some();
+            let mut spec =
+                ContainerSpec { writable_layer, oom_score_adj: 1000, ..ContainerSpec::default() };
+            apply(&settings, "web".to_owned(), None, &mut spec).unwrap();
+            assert_eq!((spec.docker.unwrap().host_uts, spec.oom_score_adj), (is_own, 0));
         }
     }
 

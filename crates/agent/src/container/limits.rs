@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use pontoon_container::ResourceLimits;
+use pontoon_model::docker::ContainerSettings;
 use pontoon_model::quantity::{bytes, cpu_millis};
 
 use super::ConfigError;
@@ -17,6 +18,8 @@ const PERIOD_US: u64 = 100_000;
 const MIN_SHARES: u64 = 2;
 const MAX_SHARES: u64 = 262_144;
 const MIN_QUOTA_US: u64 = 1_000;
+/// The shares of Docker's containers, whatever their limits and reservations are.
+const DOCKER_SHARES: u64 = 1024;
 
 /// The requests and limits of one container in millicores and bytes; `None` if unset.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -79,7 +82,22 @@ pub(crate) fn pod_limits(pod: &Pod, pids: Option<u64>) -> Result<ResourceLimits,
         // Docker's containers can also have swap, which a limit of the pod would not allow.
         memory_limit: sum(|one| one.memory_limit).filter(|_| docker_settings(pod).is_none()),
     });
-    Ok(ResourceLimits { pids, ..limits })
+    let cpu_shares = docker_settings(pod).as_ref().map(docker_shares).or(limits.cpu_shares);
+    Ok(ResourceLimits { pids, cpu_shares, ..limits })
+}
+
+/// Gives the limits of a container with these settings Docker's CPU weight and quota.
+pub(crate) fn apply_docker(settings: &ContainerSettings, limits: &mut ResourceLimits) {
+    limits.cpu_shares = Some(docker_shares(settings));
+    // The pod's limit is at least as high.
+    if let Some(exact) = settings.run.cpu_quota.filter(|_| limits.cpu_quota_us.is_some()) {
+        (limits.cpu_quota_us, limits.cpu_period_us) = (Some(exact.quota), Some(exact.period));
+    }
+}
+
+/// The shares of a container with these settings, and of its pod.
+fn docker_shares(settings: &ContainerSettings) -> u64 {
+    settings.run.cpu_shares.unwrap_or(DOCKER_SHARES).clamp(MIN_SHARES, MAX_SHARES)
 }
 
 /// For each resource the higher of two limits; no limit is the highest.
@@ -178,6 +196,25 @@ mod tests {
         assert_eq!(pod_limits(&pod, None).unwrap().memory_bytes, None);
         let container = &pod.spec.as_ref().unwrap().containers[0];
         assert_eq!(container_limits(container).unwrap().memory_bytes, Some(64 << 20));
+    }
+
+    #[test]
+    fn dockers_containers_and_their_pods_weigh_the_same_whatever_their_limits() {
+        let exact = json!({"run": {"cpuShares": 256, "cpuQuota": {"quota": 5, "period": 9}}});
+        let limited = json!({"limits": {"cpu": "2"}, "requests": {"cpu": "100m"}});
+        for (settings, resources, shares, quota) in [
+            (json!({}), json!({}), 1024, None),
+            (json!({}), limited.clone(), 1024, Some(200_000)),
+            (exact, limited, 256, Some(5)),
+        ] {
+            let metadata = json!({"annotations": {"pontoon.io/container": settings.to_string()}});
+            let spec = json!({"containers": [{"name": "c", "resources": resources}]});
+            let pod = serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap();
+            assert_eq!(pod_limits(&pod, None).unwrap().cpu_shares, Some(shares));
+            let mut limits = container_limits(&containers(&pod)[0]).unwrap();
+            apply_docker(&docker_settings(&pod).unwrap(), &mut limits);
+            assert_eq!((limits.cpu_shares, limits.cpu_quota_us), (Some(shares), quota));
+        }
     }
 
     #[test]

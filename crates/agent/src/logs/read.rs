@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, Stream};
+use pontoon_container::compressed_log;
 use tokio::sync::mpsc;
 
 use super::LogOptions;
@@ -89,15 +90,19 @@ impl LogFilter {
         options: &LogOptions,
         client: &mpsc::Sender<io::Result<Bytes>>,
     ) -> io::Result<()> {
-        let (files, offset_in_first) = open_files(&source.path, options.tail)?;
+        // To find the tail, files may have to be decompressed.
+        let (path, tail) = (source.path.clone(), options.tail);
+        let opened = tokio::task::spawn_blocking(move || open_files(&path, tail));
+        let (files, offset_in_first) = opened.await??;
         let mut newest = None;
-        for (index, file) in files.into_iter().enumerate() {
-            let mut file = file;
+        for (index, stored) in files.into_iter().enumerate() {
+            // A clone shares the offset, so that the stored file is read to its end, too.
+            let mut file = plain(stored.try_clone()?, &source.path).await?;
             file.seek(SeekFrom::Start(if index == 0 { offset_in_first } else { 0 }))?;
             if !self.send_remaining(&mut file, client).await? {
                 return Ok(());
             }
-            newest = Some(file);
+            newest = Some(stored);
         }
         if options.follow { self.follow(source, newest, client).await } else { Ok(()) }
     }
@@ -148,9 +153,12 @@ impl LogFilter {
             let has_grown = position(file.as_mut())? != position_before;
             if is_rotated(file.as_ref(), &source.path) {
                 let mut newer = files_after(&source.path, file.as_ref())?;
-                if let Some(newest) = newer.pop() {
+                // In the middle of a rotation, the newest file can be missing.
+                let is_plain = |file: &File| compressed_log::original_inode(file).is_none();
+                if let Some(newest) = newer.pop().filter(is_plain) {
                     // What was written before the rotation, and between it and a later one.
-                    for mut older in file.replace(newest).into_iter().chain(newer) {
+                    for older in file.replace(newest).into_iter().chain(newer) {
+                        let mut older = plain(older, &source.path).await?;
                         if !self.send_remaining(&mut older, client).await? {
                             return Ok(());
                         }
@@ -225,8 +233,27 @@ fn inode(meta: &std::fs::Metadata) -> (u64, u64) {
     (meta.dev(), meta.ino())
 }
 
+/// The device and the inode that a file had before it was compressed, or has.
 fn inode_of(file: &File) -> Option<(u64, u64)> {
-    file.metadata().ok().as_ref().map(inode)
+    let (device, own) = inode(&file.metadata().ok()?);
+    Some((device, compressed_log::original_inode(file).unwrap_or(own)))
+}
+
+/// A file of the log at this path, which is decompressed if necessary. Blocks.
+fn decompressed(file: File, log: &Path) -> io::Result<File> {
+    match compressed_log::original_inode(&file) {
+        Some(_) => compressed_log::decompress(&file, log.parent().unwrap_or(log)),
+        None => Ok(file),
+    }
+}
+
+/// [`decompressed`], on another thread if there is work to do.
+async fn plain(file: File, log: &Path) -> io::Result<File> {
+    if compressed_log::original_inode(&file).is_none() {
+        return Ok(file);
+    }
+    let log = log.to_owned();
+    tokio::task::spawn_blocking(move || decompressed(file, &log)).await?
 }
 
 /// Whether the log was rotated: the file at `path` is not the open one.
@@ -266,7 +293,7 @@ fn open_files(path: &Path, tail: Option<u64>) -> io::Result<(Vec<File>, u64)> {
         let mut needed_files = 0;
         for file in &files {
             needed_files += 1;
-            let tail = tail_offset(file, missing_lines)?;
+            let tail = tail_offset(&decompressed(file.try_clone()?, path)?, missing_lines)?;
             offset = tail.offset;
             missing_lines = missing_lines.saturating_sub(tail.lines);
             if missing_lines == 0 {

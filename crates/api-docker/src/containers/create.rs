@@ -17,13 +17,14 @@ use super::pod::check_bridge;
 use super::record::{ContainerRecord, DockerRun};
 use super::request::{ContainerConfig, ContainerRequest, ContainerResources, HostConfig};
 use super::table::DockerContainer;
-use super::{names, record_event, remove};
+use super::{names, options, record_event, remove};
 use crate::call::{Body, DockerCall};
 use crate::error::{DockerError, DockerResult};
 use crate::networks::builtin;
 use crate::server::DockerServer;
 use crate::spec::TaskMount;
 use crate::swarm::SwarmState;
+use crate::system::cgroups;
 use crate::{id, images, respond};
 
 /// Docker's least limit of memory.
@@ -61,7 +62,11 @@ pub(super) async fn create(
         return Err(DockerError::unavailable(why));
     }
     let id = id::random();
-    let (record, image) = prepare(server, &id, body, call.parameter("platform")).await?;
+    let (mut record, image) = prepare(server, &id, body, call.parameter("platform")).await?;
+    let warnings = match cgroups::is_unified() {
+        true => options::discard_those_of_v1(&mut Arc::make_mut(&mut record.request).host),
+        false => Vec::new(),
+    };
     let container = add(server, &id, name, record, Arc::clone(&image)).await?;
     record_event(server, &FoundContainer::Own(Arc::clone(&container)), "create", &[]);
     // The image may have been removed meanwhile, by a client that did not see this container.
@@ -70,7 +75,7 @@ pub(super) async fn create(
         remove::forget(server, &container, volumes);
         return Err(DockerError::not_found(format!("No such image: {}", image.reference)));
     }
-    respond::json_with(StatusCode::CREATED, &json!({"Id": id, "Warnings": []}))
+    respond::json_with(StatusCode::CREATED, &json!({"Id": id, "Warnings": warnings}))
 }
 
 /// Checks a request, and adds the defaults of the image.
@@ -85,6 +90,7 @@ async fn prepare(
     check_host(&host)?;
     check_bridge(&request, &server.host.node_name())?;
     let mut config = request.config();
+    options::check(&config, &host)?;
     let image = images::find(server, &config.image)?;
     images::check_platform(&image, platform)?;
     let of_image = ContainerConfig::of_image(server, &image).await?;
@@ -120,6 +126,7 @@ async fn prepare(
 /// Checks what Docker refuses with specific messages.
 pub(super) fn check_host(host: &HostConfig) -> DockerResult<()> {
     check_resources(&host.resources)?;
+    options::check_cpu(&host.resources)?;
     let policy = &host.restart_policy;
     let policies = ["", "no", "always", "unless-stopped", "on-failure"];
     if !policies.contains(&policy.name.as_str()) {

@@ -82,7 +82,7 @@ impl ContainerConfig {
         let list = |list: &[String]| if list.is_empty() { Value::Null } else { json!(list) };
         let mut view = json!({
             "Hostname": self.hostname,
-            "Domainname": "",
+            "Domainname": self.domainname,
             "User": self.user,
             "AttachStdin": self.attach_stdin,
             "AttachStdout": self.attach_stdout,

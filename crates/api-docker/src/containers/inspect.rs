@@ -35,13 +35,13 @@ pub(super) async fn inspect(
     respond::json(&answer)
 }
 
-fn describe(view: &ContainerView, pid: Option<u32>, execs: Vec<String>) -> Value {
+pub(super) fn describe(view: &ContainerView, pid: Option<u32>, execs: Vec<String>) -> Value {
     let (program, arguments) = match view.command.split_first() {
         Some((program, arguments)) => (program.as_str(), arguments),
         None => ("", &[][..]),
     };
-    let has_run = view.run.phase != RunPhase::Created;
-    let log = if has_run { view.log.display().to_string() } else { String::new() };
+    let has_log = view.run.phase != RunPhase::Created && view.host["LogConfig"]["Type"] != "none";
+    let log = if has_log { view.log.display().to_string() } else { String::new() };
     json!({
         "Id": view.id,
         "Created": engine::time(view.created),

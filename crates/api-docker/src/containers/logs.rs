@@ -12,17 +12,23 @@ use pontoon_agent::{ContainerKey, LogOptions, read_log};
 
 use super::find::others;
 use super::found::FoundContainer;
+use super::inspect::describe;
+use super::request::LogConfigBody;
+use super::view::complete_view;
 use crate::call::{Body, DockerCall};
 use crate::error::{DockerError, DockerResult};
-use crate::id;
 use crate::server::DockerServer;
+use crate::spec::LogDriver;
 use crate::stream::{FrameKind, StreamFormat, output};
 use crate::system::moment;
+use crate::{go_json, id};
 
 /// Where a log is, and whether more can follow.
 pub(super) struct LogFile {
     path: PathBuf,
     has_terminal: bool,
+    /// What clients that want details get before each line.
+    details: String,
     is_running: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
@@ -35,7 +41,7 @@ impl LogFile {
                 let container = Arc::clone(container);
                 // A container that restarts goes on with the same log.
                 let is_running = Box::new(move || container.read(|record| record.run.is_active()));
-                Ok(Self { path, has_terminal, is_running })
+                Ok(Self { path, has_terminal, details: String::new(), is_running })
             }
             FoundContainer::Other(container) => {
                 let agent = server.host.agent().await?;
@@ -46,6 +52,7 @@ impl LogFile {
                 Ok(Self {
                     path,
                     has_terminal,
+                    details: String::new(),
                     is_running: Box::new(move || agent.is_running(&key)),
                 })
             }
@@ -62,7 +69,12 @@ impl LogFile {
                 let key = ContainerKey { pod: uid, container: container.container.clone() };
                 let path = agent.log_of_run(&key, previous);
                 let has_terminal = has_terminal(&FoundContainer::Other(Box::new(container)));
-                return Some(Self { path, has_terminal, is_running: Box::new(|| false) });
+                return Some(Self {
+                    path,
+                    has_terminal,
+                    details: String::new(),
+                    is_running: Box::new(|| false),
+                });
             }
         }
         None
@@ -88,9 +100,28 @@ pub(super) struct LogSelection {
     pub stdout: bool,
     pub stderr: bool,
     pub timestamps: bool,
-    /// Labels before each line. Containers have none, but the space stays.
+    /// Labels before each line. Without any, the space after them stays.
     pub details: bool,
     pub until: Option<Timestamp>,
+}
+
+/// Responds with the log of a container.
+pub(super) async fn of_container(
+    server: &DockerServer,
+    call: &DockerCall,
+    found: &FoundContainer,
+) -> DockerResult<Response<Body>> {
+    let view = complete_view(server, found).await;
+    let config = go_json::decode::<LogConfigBody>(&mut view.host["LogConfig"].clone());
+    let driver = LogDriver::from(config.unwrap_or_default());
+    if driver.is_none() {
+        return Err(DockerError::unsupported("configured logging driver does not support reading"));
+    }
+    let mut file = LogFile::of(server, found).await?;
+    if call.flag("details") {
+        file.details = driver.details(&describe(&view, None, Vec::new()));
+    }
+    logs(call, file)
 }
 
 /// Responds with a log.
@@ -132,10 +163,10 @@ pub(super) fn read(
     selection: LogSelection,
     format: StreamFormat,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send + use<> {
-    let LogFile { path, is_running, .. } = file;
+    let LogFile { path, is_running, details, .. } = file;
     let options = LogOptions { entries: true, ..options };
     let entries = read_log(path, options, is_running);
-    let writer = LogConverter { selection, format, continues: [false; 2] };
+    let writer = LogConverter { selection, format, details, continues: [false; 2] };
     futures::stream::unfold(Some((entries, writer)), |state| async move {
         let (mut entries, mut writer) = state?;
         loop {
@@ -159,6 +190,7 @@ pub(super) fn read(
 struct LogConverter {
     selection: LogSelection,
     format: StreamFormat,
+    details: String,
     /// Whether the next entry of stdout or stderr continues a line.
     continues: [bool; 2],
 }
@@ -189,6 +221,7 @@ impl LogConverter {
                     line.push(b' ');
                 }
                 if self.selection.details {
+                    line.extend_from_slice(self.details.as_bytes());
                     line.push(b' ');
                 }
             }
@@ -217,7 +250,8 @@ mod tests {
         2024-01-01T00:00:03Z stdout P thr\n2024-01-01T00:00:04Z stdout F ee\n";
 
     fn convert(selection: LogSelection, format: StreamFormat) -> String {
-        let mut writer = LogConverter { selection, format, continues: [false; 2] };
+        let mut writer =
+            LogConverter { selection, format, details: String::new(), continues: [false; 2] };
         String::from_utf8(writer.convert(LOG).0.to_vec()).unwrap()
     }
 

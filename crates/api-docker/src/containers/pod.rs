@@ -9,6 +9,7 @@ use pontoon_model::docker::{TaskRestartCondition, TaskRestartPolicy};
 use pontoon_model::networks::NetworkRequest;
 use serde_json::Value;
 
+use super::options::{DEFAULT_PERIOD, run_options};
 use super::record::ContainerRecord;
 use super::request::{
     ContainerConfig, ContainerRequest, ContainerResources, HostConfig, RestartBody,
@@ -26,8 +27,6 @@ use crate::{go_json, id};
 /// The first delay before a restart, in nanoseconds.
 const RESTART_DELAY: u64 = 100_000_000;
 const SECOND: u64 = 1_000_000_000;
-/// The shares of one CPU.
-const CPU_SHARES: i64 = 1024;
 /// The number of random digits at the end of a pod's name.
 const SUFFIX_DIGITS: usize = 8;
 /// The address of the host in `--add-host`.
@@ -84,6 +83,7 @@ pub(super) async fn next_pod(
         host_ipc: is_host(&host.ipc_mode, "IpcMode")?,
         privileged: host.privileged,
         devices: host.devices.clone(),
+        options: run_options(&config, &host),
         ports,
         stdin_once: config.stdin_once,
         shm_size: u64::try_from(host.shm_size).ok().filter(|size| *size > 0),
@@ -244,13 +244,12 @@ fn privileges(options: &[String]) -> DockerResult<ContainerPrivileges> {
 /// Limits and reservations, in the form of services.
 pub(super) fn resources(resources: &ContainerResources) -> TaskResources {
     let ContainerResources { memory, memory_swap, .. } = *resources;
-    let period = if resources.cpu_period == 0 { 100_000 } else { resources.cpu_period };
+    let period = if resources.cpu_period == 0 { DEFAULT_PERIOD } else { resources.cpu_period };
     let quota = i128::from(resources.cpu_quota.max(0)) * 1_000_000_000 / i128::from(period.max(1));
     let nano_cpus = match resources.nano_cpus {
         0 => i64::try_from(quota).unwrap_or(i64::MAX),
         nano_cpus => nano_cpus,
     };
-    let shares = resources.cpu_shares.max(0).saturating_mul(1_000_000_000) / CPU_SHARES;
     let at_most = |amount: i64, limit: i64| if limit > 0 { amount.min(limit) } else { amount };
     TaskResources {
         limits: ResourceAmounts {
@@ -260,7 +259,7 @@ pub(super) fn resources(resources: &ContainerResources) -> TaskResources {
             pids: resources.pids_limit.max(0),
         },
         reservations: ResourceAmounts {
-            nano_cpus: at_most(shares, nano_cpus),
+            nano_cpus: 0,
             memory_bytes: at_most(resources.memory_reservation, memory),
             pids: 0,
         },
@@ -299,7 +298,7 @@ mod tests {
             ..ContainerResources::default()
         });
         assert_eq!((resources.limits.nano_cpus, resources.limits.pids), (500_000_000, 0));
-        assert_eq!(resources.reservations.nano_cpus, 500_000_000, "not above the limit");
+        assert_eq!(resources.reservations.nano_cpus, 0, "shares reserve nothing");
         assert_eq!((resources.reservations.memory_bytes, resources.swap_bytes), (100, Some(200)));
     }
 

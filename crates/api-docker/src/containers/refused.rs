@@ -7,12 +7,10 @@ use crate::spec::{Refused, RefusedOption, check_options, refuse};
 
 const HOST: &str = "HostConfig";
 const NO_DISK_LIMITS: &str = "disk bandwidth cannot be limited";
-const NO_CPU_SETS: &str = "limit CPU time with --cpus";
 const ONLY_WINDOWS: &str = "it exists only on Windows";
 const NO_REAL_TIME: &str = "containers cannot use real-time scheduling";
 
 const OPTIONS: &[RefusedOption] = &[
-    refuse(&["Domainname"], Refused::Any, "set the full name with --hostname"),
     refuse(&["MacAddress"], Refused::Any, "the cluster assigns MAC addresses"),
     refuse(
         &[HOST, "Links"],
@@ -21,19 +19,12 @@ const OPTIONS: &[RefusedOption] = &[
     ),
     refuse(&[HOST, "Cgroup"], Refused::Any, "each container has its own cgroup"),
     refuse(&[HOST, "CgroupParent"], Refused::Any, "each container has its own cgroup"),
-    refuse(
-        &[HOST, "CgroupnsMode"],
-        Refused::Except(&["private"]),
-        "each container has its own cgroup namespace",
-    ),
     refuse(&[HOST, "BlkioWeight"], Refused::Any, NO_DISK_LIMITS),
     refuse(&[HOST, "BlkioWeightDevice"], Refused::Any, NO_DISK_LIMITS),
     refuse(&[HOST, "BlkioDeviceReadBps"], Refused::Any, NO_DISK_LIMITS),
     refuse(&[HOST, "BlkioDeviceWriteBps"], Refused::Any, NO_DISK_LIMITS),
     refuse(&[HOST, "BlkioDeviceReadIOps"], Refused::Any, NO_DISK_LIMITS),
     refuse(&[HOST, "BlkioDeviceWriteIOps"], Refused::Any, NO_DISK_LIMITS),
-    refuse(&[HOST, "CpusetCpus"], Refused::Any, NO_CPU_SETS),
-    refuse(&[HOST, "CpusetMems"], Refused::Any, NO_CPU_SETS),
     refuse(&[HOST, "CpuRealtimePeriod"], Refused::Any, NO_REAL_TIME),
     refuse(&[HOST, "CpuRealtimeRuntime"], Refused::Any, NO_REAL_TIME),
     refuse(&[HOST, "CpuCount"], Refused::Any, ONLY_WINDOWS),
@@ -41,7 +32,6 @@ const OPTIONS: &[RefusedOption] = &[
     refuse(&[HOST, "IOMaximumIOps"], Refused::Any, ONLY_WINDOWS),
     refuse(&[HOST, "IOMaximumBandwidth"], Refused::Any, ONLY_WINDOWS),
     refuse(&[HOST, "Isolation"], Refused::Except(&["default"]), ONLY_WINDOWS),
-    refuse(&[HOST, "DeviceCgroupRules"], Refused::Any, "add the devices with --device"),
     refuse(
         &[HOST, "DeviceRequests"],
         Refused::Any,
@@ -49,22 +39,12 @@ const OPTIONS: &[RefusedOption] = &[
     ),
     refuse(&[HOST, "KernelMemory"], Refused::Any, "limit all memory with --memory"),
     refuse(&[HOST, "KernelMemoryTCP"], Refused::Any, "limit all memory with --memory"),
-    refuse(
-        &[HOST, "OomKillDisable"],
-        Refused::Any,
-        "set --oom-score-adj to have other processes killed first",
-    ),
     refuse(&[HOST, "StorageOpt"], Refused::Any, "limit a volume instead"),
     refuse(&[HOST, "Annotations"], Refused::Any, "the runtime reads none; use --label"),
     refuse(
         &[HOST, "UsernsMode"],
         Refused::Except(&["host"]),
         "containers share the node's user namespace",
-    ),
-    refuse(
-        &[HOST, "UTSMode"],
-        Refused::Any,
-        "use --network host, which also gives the container the host's name",
     ),
     refuse(
         &[HOST, "Runtime"],
@@ -78,7 +58,9 @@ const OPTIONS: &[RefusedOption] = &[
     ),
     refuse(
         &[HOST, "LogConfig", "Type"],
-        Refused::Except(&["json-file", "local"]),
+        Refused::These(&[
+            "awslogs", "etwlogs", "fluentd", "gcplogs", "gelf", "journald", "splunk", "syslog",
+        ]),
         "use json-file or local, and read the logs with `docker logs`",
     ),
     refuse(
@@ -126,7 +108,8 @@ mod tests {
     fn options_that_are_not_served_are_refused_by_name() {
         for (option, value) in [
             ("Links", json!(["db:db"])),
-            ("CpusetCpus", json!("0-1")),
+            ("BlkioWeight", json!(300)),
+            ("LogConfig", json!({"Type": "syslog"})),
             ("DeviceRequests", json!([{"Count": -1}])),
             ("Runtime", json!("runsc")),
             ("Annotations", json!({"a": "b"})),

@@ -13,6 +13,7 @@ use crate::error::{DockerError, DockerResult};
 use crate::go_json;
 use crate::names::Labels;
 use crate::spec::{LogDriver, TaskMount};
+use crate::system::cgroups;
 
 /// The default host configuration, as clients read it.
 const HOST_DEFAULTS: &str = include_str!("host_config.json");
@@ -40,6 +41,7 @@ pub(crate) struct ContainerRequest {
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct ContainerConfig {
     pub hostname: String,
+    pub domainname: String,
     pub user: String,
     pub attach_stdin: bool,
     pub attach_stdout: bool,
@@ -87,6 +89,17 @@ pub(crate) struct HostConfig {
     pub group_add: Vec<String>,
     pub ipc_mode: String,
     pub pid_mode: String,
+    #[serde(rename = "UTSMode")]
+    pub uts_mode: String,
+    pub cgroupns_mode: String,
+    pub cpuset_cpus: String,
+    pub cpuset_mems: String,
+    pub memory_swappiness: Option<i64>,
+    pub oom_kill_disable: bool,
+    pub device_cgroup_rules: Vec<String>,
+    /// Clients send empty lists for `systempaths=unconfined`, or the defaults that they have read.
+    pub masked_paths: Option<Vec<String>>,
+    pub readonly_paths: Option<Vec<String>>,
     pub privileged: bool,
     pub readonly_rootfs: bool,
     pub security_opt: Vec<String>,
@@ -190,7 +203,6 @@ impl ContainerRequest {
         parse::<ContainerConfig>(&mut config)?;
         HostConfig::parse(&mut host_config)?;
         let host = with_defaults(&host_config);
-        check_fixed(&host)?;
         let endpoints = networking_config.endpoints_config;
         Ok(Self { config, host, endpoints, has_left: false })
     }
@@ -222,26 +234,12 @@ fn parse<T: DeserializeOwned>(value: &mut Value) -> DockerResult<T> {
         .map_err(|error| DockerError::bad_request(format!("invalid container: {error}")))
 }
 
-/// Checks the options that have the same value for all containers. Clients may send back the value
-/// that they have read.
-fn check_fixed(host: &Value) -> DockerResult<()> {
-    let is_empty = |name: &str| host[name].as_array().is_some_and(Vec::is_empty);
-    if is_empty("MaskedPaths") || is_empty("ReadonlyPaths") {
-        return Err(DockerError::unsupported(
-            "the security option systempaths=unconfined is not supported: use --privileged",
-        ));
-    }
-    if host["MemorySwappiness"].is_null() {
-        return Ok(());
-    }
-    Err(DockerError::unsupported(
-        "MemorySwappiness is not supported: limit the swap with --memory-swap",
-    ))
-}
-
 /// The host configuration as clients read it: with the defaults for what was not sent.
 pub(super) fn with_defaults(sent: &Value) -> Value {
     let mut host: Map<String, Value> = serde_json::from_str(HOST_DEFAULTS).unwrap_or_default();
+    if !cgroups::is_unified() {
+        host.insert("CgroupnsMode".to_owned(), json!("host"));
+    }
     let known = host.keys().cloned().chain(HOST_OPTIONAL.map(str::to_owned));
     for name in known.collect::<Vec<String>>() {
         let is_default = |value: &&Value| value.is_null() || value.as_str() == Some("");
@@ -282,12 +280,14 @@ mod tests {
         let host = json!({
             "Binds": null, "MemorySwappiness": -1, "ShmSize": 0, "IpcMode": "",
             "LogConfig": {"Type": "", "Config": {}}, "Memory": 8_000_000, "Unknown": 1,
+            "Runtime": "runc",
         });
         let host = request(json!({"Image": "a", "HostConfig": host})).unwrap().host;
         for (name, value) in [
             ("MemorySwappiness", Value::Null),
             ("ShmSize", json!(67_108_864)),
             ("IpcMode", json!("private")),
+            ("Runtime", json!("runc")),
             ("LogConfig", json!({"Type": "json-file", "Config": {}})),
             ("Memory", json!(8_000_000)),
             ("RestartPolicy", json!({"Name": "no", "MaximumRetryCount": 0})),
@@ -298,13 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn options_with_one_value_cannot_be_changed() {
-        let error =
-            |host: Value| request(json!({"Image": "a", "HostConfig": host})).unwrap_err().message;
-        assert!(error(json!({"MemorySwappiness": 0})).contains("MemorySwappiness"));
-        // This is what `--security-opt systempaths=unconfined` sends.
-        let paths = json!({"MaskedPaths": [], "ReadonlyPaths": []});
-        assert!(error(paths).contains("systempaths"));
+    fn clients_can_send_back_what_they_have_read() {
         let shown = with_defaults(&Value::Null);
         assert_eq!(request(json!({"Image": "a", "HostConfig": shown})).unwrap().host, shown);
     }

@@ -1,6 +1,7 @@
 //! `HostConfig` of a container that belongs to a service or to another pod.
 
 use k8s_openapi::api::core::v1::{Container, Pod};
+use pontoon_model::names::ANNOTATION_CONTAINER;
 use serde_json::{Value, json};
 
 use super::{ports, request};
@@ -43,6 +44,11 @@ pub(super) fn host_config(
         "PortBindings": ports::inspect(pod, &Value::Null),
         "LogConfig": log.map(|log| json!({"Type": log.name, "Config": log.options})),
     });
+    // Pods have the cgroup namespace of Kubernetes, and tasks Docker's default.
+    if !pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(ANNOTATION_CONTAINER))
+    {
+        host["CgroupnsMode"] = json!(if host["Privileged"] == true { "host" } else { "private" });
+    }
     // Empty lists and maps get the defaults of dockerd, many of which are null.
     if let Some(members) = host.as_object_mut() {
         members.retain(|_, value| *value != json!([]) && *value != json!({}));

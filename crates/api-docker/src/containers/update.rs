@@ -14,7 +14,7 @@ use super::found::FoundContainer;
 use super::pod::restart;
 use super::request::{ContainerResources, HostConfig};
 use super::table::DockerContainer;
-use super::{names, record_event, refused};
+use super::{names, options, record_event, refused};
 use crate::call::{Body, DockerCall};
 use crate::error::{DockerError, DockerResult};
 use crate::host::PodIdentity;
@@ -76,7 +76,17 @@ pub(super) async fn update(
 fn change(host: &mut Value, body: &mut Value) -> DockerResult<HostConfig> {
     // This also corrects the case of the field names in `body`.
     let wanted = HostConfig::parse(body)?;
-    check_conflicts(&HostConfig::parse(host)?, &wanted)?;
+    let present = HostConfig::parse(host)?;
+    check_conflicts(&present, &wanted)?;
+    for (name, old, new) in [
+        ("CpusetCpus", &present.cpuset_cpus, &wanted.cpuset_cpus),
+        ("CpusetMems", &present.cpuset_mems, &wanted.cpuset_mems),
+    ] {
+        if !new.is_empty() && new != old {
+            let why = format!("a change of {name} is not supported: create the container again");
+            return Err(DockerError::unsupported(why));
+        }
+    }
     for name in RESOURCES {
         if let Some(value) = body.get(name).filter(|value| value.as_i64().is_some_and(|n| n != 0)) {
             host[name] = value.clone();
@@ -140,6 +150,7 @@ async fn change_limits(
     let before: ContainerSettings = annotation(present, ANNOTATION_CONTAINER)
         .ok_or_else(|| DockerError::unavailable("the container is starting or stopping"))?;
     let mut settings = before.clone();
+    options::set_cpu(resources, &mut settings.run);
     let resources = change_resources(&super::pod::resources(resources), &mut settings)?;
     if settings != before {
         let annotation = (ANNOTATION_CONTAINER.to_owned(), Some(text(&settings)));
@@ -263,6 +274,8 @@ mod tests {
                 "because AutoRemove is enabled",
             ),
             (json!({}), json!({"MemorySwap": 9_000_000}), invalid, "always set the Memory limit"),
+            (json!({}), json!({"CpusetCpus": "0"}), StatusCode::NOT_IMPLEMENTED, "CpusetCpus"),
+            (json!({}), json!({"CpuQuota": 999}), invalid, "quota can not be less than 1ms"),
             (json!({}), json!({"Memory": 1}), invalid, "Minimum memory limit allowed is 6MB"),
         ] {
             let error = change(&mut host.clone(), &mut body.clone()).unwrap_err();

@@ -2,7 +2,7 @@
 //! service. The others are options that only `docker run` has.
 
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
-use pontoon_model::docker::{ContainerSettings, DeviceMapping, TaskRestartPolicy};
+use pontoon_model::docker::{ContainerSettings, DeviceMapping, RunOptions, TaskRestartPolicy};
 use pontoon_model::names::{
     ANNOTATION_AUTO_REMOVE, ANNOTATION_DOCKER_NAME, ANNOTATION_ISOLATED, ANNOTATION_NETWORKS,
     ANNOTATION_RESTART, LABEL_DOCKER_CONTAINER,
@@ -41,6 +41,7 @@ pub(crate) struct BareContainer {
     pub host_ipc: bool,
     pub privileged: bool,
     pub devices: Vec<DeviceMapping>,
+    pub options: RunOptions,
     /// The ports of the pod's container, in the format of Kubernetes.
     pub ports: Vec<Value>,
     pub stdin_once: bool,
@@ -65,6 +66,7 @@ pub(crate) fn bare_pod(bare: &BareContainer) -> DockerResult<Pod> {
         put(&mut draft.pod, "dnsPolicy", "ClusterFirstWithHostNet");
     }
     draft.settings.id = Some(bare.id.clone());
+    draft.settings.run = bare.options.clone();
     draft.settings.shm_size = bare.shm_size;
     draft.settings.no_network = bare.no_network;
     draft.settings.auto_remove = bare.auto_remove;
@@ -112,7 +114,7 @@ fn write(bare: &BareContainer, draft: &mut TemplateDraft) -> DockerResult<()> {
 }
 
 /// Removes the prefix that Swarm's errors have, and those of containers do not.
-fn without_prefix(error: DockerError) -> DockerError {
+pub(super) fn without_prefix(error: DockerError) -> DockerError {
     let message = error.message.rsplit_once(" desc = ").map(|(_, message)| message.to_owned());
     DockerError { message: message.unwrap_or(error.message), ..error }
 }

@@ -1,35 +1,71 @@
-//! The limits of a container's log, from the options of Docker's driver `json-file`.
+//! A container's log, from the options of Docker's drivers `json-file`, `local` and `none`.
+
+mod details;
 
 use std::collections::BTreeMap;
 
+use super::bare::without_prefix;
 use super::draft::{TemplateDraft, TemplateSource};
 use super::service::LogDriver;
 use crate::error::{DockerError, DockerResult, invalid};
 
+const NONE: &str = "none";
+const COMPRESS: &str = "compress";
 const SIZE: &str = "max-size";
 const FILES: &str = "max-file";
 /// Units of sizes, the largest first.
 const UNITS: [(char, u64); 4] =
     [('t', 1_000_000_000_000), ('g', 1_000_000_000), ('m', 1_000_000), ('k', 1000)];
 
-/// Writes the options of the log driver. Other drivers are refused beforehand.
+impl LogDriver {
+    /// Checks the driver of a container, and its options.
+    ///
+    /// # Errors
+    /// 400 for a wrong value, and 501 for an option that is not supported.
+    pub(crate) fn check(&self) -> DockerResult<()> {
+        write(self, &mut TemplateDraft::default()).map_err(without_prefix)
+    }
+
+    /// Whether the output is discarded.
+    pub(crate) fn is_none(&self) -> bool {
+        self.name == NONE
+    }
+}
+
+/// Writes the options of the log driver. Docker's other drivers are refused beforehand.
 pub(super) fn write(driver: &LogDriver, draft: &mut TemplateDraft) -> DockerResult<()> {
+    let settings = &mut draft.settings;
+    match driver.name.as_str() {
+        "" | "json-file" | "local" => {}
+        // As in Docker, it takes any options: Compose files often share them among services.
+        NONE => {
+            settings.no_log = true;
+            return Ok(());
+        }
+        name => {
+            return Err(DockerError::bad_request(format!(
+                "error looking up logging plugin {name}: plugin {name:?} not found"
+            )));
+        }
+    }
     for (name, value) in &driver.options {
         let wrong = || invalid(format!("LogDriver: invalid {name} {value:?}"));
         match name.as_str() {
-            SIZE => draft.settings.log_size = Some(bytes(value).ok_or_else(wrong)?),
+            SIZE => settings.log_size = Some(bytes(value).ok_or_else(wrong)?),
             FILES => {
-                let files: u32 = value.parse().map_err(|_| wrong())?;
-                if files == 0 {
-                    return Err(wrong());
-                }
-                draft.settings.log_files = Some(files);
+                let files = value.parse().ok().filter(|files| *files > 0);
+                settings.log_files = Some(files.ok_or_else(wrong)?);
+            }
+            COMPRESS => settings.log_compress = truth(value).ok_or_else(wrong)?,
+            name if details::OPTIONS.contains(&name) => {
+                details::check(name, value)?;
+                settings.log_details.insert(name.to_owned(), value.clone());
             }
             _ => {
-                let why = format!(
-                    "LogDriver: the option {name} is not supported; use {SIZE} and {FILES}"
-                );
-                return Err(DockerError::unsupported(why));
+                return Err(DockerError::unsupported(format!(
+                    "LogDriver: the option {name} is not supported; use {SIZE}, {FILES}, {COMPRESS}, {}",
+                    details::OPTIONS.join(", ")
+                )));
             }
         }
     }
@@ -38,10 +74,25 @@ pub(super) fn write(driver: &LogDriver, draft: &mut TemplateDraft) -> DockerResu
 
 /// Reads the options; `None` if there are none.
 pub(super) fn read(source: &TemplateSource<'_>) -> Option<LogDriver> {
-    let size = source.settings.log_size.map(|size| (SIZE.to_owned(), human_size(size)));
-    let files = source.settings.log_files.map(|files| (FILES.to_owned(), files.to_string()));
-    let options: BTreeMap<String, String> = size.into_iter().chain(files).collect();
+    let settings = &source.settings;
+    if settings.no_log {
+        return Some(LogDriver { name: NONE.to_owned(), options: BTreeMap::new() });
+    }
+    let size = settings.log_size.map(|size| (SIZE.to_owned(), human_size(size)));
+    let files = settings.log_files.map(|files| (FILES.to_owned(), files.to_string()));
+    let compress = settings.log_compress.then(|| (COMPRESS.to_owned(), "true".to_owned()));
+    let mut options = settings.log_details.clone();
+    options.extend([size, files, compress].into_iter().flatten());
     (!options.is_empty()).then(|| LogDriver { name: "json-file".to_owned(), options })
+}
+
+/// A boolean in one of the spellings that Go reads.
+fn truth(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "1" | "t" | "true" => Some(true),
+        "0" | "f" | "false" => Some(false),
+        _ => None,
+    }
 }
 
 /// The bytes of a size such as `10m` or `1.5GB`, in powers of 1000.
@@ -73,6 +124,26 @@ fn human_size(size: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn drivers_and_options_are_checked() {
+        for (name, option, value, error) in [
+            ("none", "anything", "x", None),
+            ("", "compress", "True", None),
+            ("local", "tag", "{{.Name}}/{{ .ID }}", None),
+            ("json-file", "compress", "yes", Some("invalid compress")),
+            ("json-file", "tag", "{{.Nonsense}}", Some("{{.Nonsense}} is not supported")),
+            ("json-file", "env-regex", "(", Some("invalid env-regex")),
+            ("json-file", "mode", "non-blocking", Some("the option mode is not supported")),
+            ("asdf", "tag", "x", Some("plugin \"asdf\" not found")),
+        ] {
+            let options = BTreeMap::from([(option.to_owned(), value.to_owned())]);
+            let checked = LogDriver { name: name.to_owned(), options }.check();
+            let message = checked.err().map(|error| error.message);
+            assert_eq!(message.is_some(), error.is_some(), "{option}: {message:?}");
+            assert!(message.zip(error).is_none_or(|(all, part)| all.contains(part)), "{option}");
+        }
+    }
 
     #[test]
     fn sizes_are_decimal_as_in_docker() {

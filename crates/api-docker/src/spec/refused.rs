@@ -63,7 +63,7 @@ const OPTIONS: &[RefusedOption] = &[
     ),
     refuse(
         &[TASK, "LogDriver", "Name"],
-        Refused::Except(&["json-file", "local"]),
+        Refused::Except(&["json-file", "local", "none"]),
         "use json-file or local, and read the logs with `docker service logs`",
     ),
     refuse(

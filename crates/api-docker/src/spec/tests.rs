@@ -152,7 +152,11 @@ const OPTIONS: &[(&str, &[&str])] = &[
     ),
     (
         "TaskTemplate.LogDriver",
-        &[r#"{"Name": "json-file", "Options": {"max-size": "10m", "max-file": "3"}}"#],
+        &[
+            r#"{"Name": "json-file", "Options": {"max-size": "10m", "max-file": "3"}}"#,
+            r#"{"Name": "json-file", "Options": {"compress": "true", "tag": "{{.Name}}"}}"#,
+            r#"{"Name": "none"}"#,
+        ],
     ),
     ("TaskTemplate.ForceUpdate", &["7"]),
     (
@@ -316,7 +320,7 @@ fn wrong_values_are_refused_by_name() {
         ("TaskTemplate.ContainerSpec.Secrets", r#"[{"File": {"Name": "../x"}}]"#, "../x"),
         ("TaskTemplate.ContainerSpec.Configs", r#"[{"File": {"Name": "x", "UID": "me"}}]"#, "me:"),
         ("TaskTemplate.ContainerSpec.Ulimits", r#"[{"Name": "", "Soft": 1, "Hard": 2}]"#, "ulimit"),
-        ("TaskTemplate.LogDriver", r#"{"Options": {"tag": "x"}}"#, "tag"),
+        ("TaskTemplate.LogDriver", r#"{"Options": {"mode": "x"}}"#, "mode"),
         ("TaskTemplate.Resources.SwapBytes", "5", "SwapBytes"),
         ("EndpointSpec.Mode", r#""nonsense""#, "endpoint mode"),
         ("EndpointSpec.Ports", r#"[{"TargetPort": 80, "Protocol": "sctp"}]"#, "sctp"),

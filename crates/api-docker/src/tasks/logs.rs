@@ -172,6 +172,9 @@ impl TaskLogReader {
         match response.status() {
             StatusCode::OK => Ok(Some(response.into_body())),
             StatusCode::NOT_FOUND => Ok(None),
+            StatusCode::NOT_IMPLEMENTED => {
+                Err(DockerError::unsupported("configured logging driver does not support reading"))
+            }
             status => Err(DockerError::new(status, format!("it responds with {status}"))),
         }
     }
@@ -312,6 +315,8 @@ async fn follow(reader: Arc<TaskLogReader>, source: TaskLog, is_late: bool) {
             Ok(None) if retries == 0 => return,
             // A daemon that has just started may not know its containers yet.
             Ok(None) => DockerError::not_found("no such container"),
+            // The task has no log.
+            Err(error) if error.status == StatusCode::NOT_IMPLEMENTED => return,
             Err(error) => error,
         };
         tracing::debug!(node = source.node, %error, "a followed log is interrupted");

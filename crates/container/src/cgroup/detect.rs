@@ -35,7 +35,9 @@ impl Hierarchies {
     fn from_mountinfo(mountinfo: &str, v2_controllers: impl Fn(&Path) -> String) -> Self {
         let mut hierarchies: Vec<Hierarchy> = Vec::new();
         for line in mountinfo.lines() {
-            let Some(hierarchy) = parse_hierarchy(line, &v2_controllers) else { continue };
+            let Some(hierarchy) = parse_hierarchy(line, &V1_CONTROLLERS, &v2_controllers) else {
+                continue;
+            };
             let is_duplicate =
                 |h: &Hierarchy| h.v2 == hierarchy.v2 && h.controllers == hierarchy.controllers;
             if !hierarchies.iter().any(is_duplicate) {
@@ -53,10 +55,21 @@ impl Hierarchies {
         Self(hierarchies)
     }
 
-    /// Adds v2 if it is mounted: frozen containers have a cgroup there, see [`super::Freezer`].
-    pub(crate) fn with_unified(mut self) -> io::Result<Self> {
+    /// Adds the hierarchies in which only some containers have a cgroup: v2 for frozen ones, see
+    /// [`super::Freezer`], and that of CPU sets.
+    pub(crate) fn with_optional(mut self) -> io::Result<Self> {
         if !self.0.iter().any(|hierarchy| hierarchy.v2) {
             self.0.extend(unified()?);
+        }
+        self.with_cpuset()
+    }
+
+    /// Adds the v1 hierarchy of CPU sets, if it is mounted.
+    pub(super) fn with_cpuset(mut self) -> io::Result<Self> {
+        if self.0.iter().any(|hierarchy| !hierarchy.v2) {
+            let mountinfo = std::fs::read_to_string("/proc/self/mountinfo")?;
+            let parse = |line| parse_hierarchy(line, &["cpuset"], |_| String::new());
+            self.0.extend(mountinfo.lines().filter_map(parse).find(|hierarchy| !hierarchy.v2));
         }
         Ok(self)
     }
@@ -71,14 +84,19 @@ impl Hierarchies {
 pub(super) fn unified() -> io::Result<Option<Hierarchy>> {
     let mountinfo = std::fs::read_to_string("/proc/self/mountinfo")?;
     let no_controllers = |_: &Path| String::new();
-    let mut mounts = mountinfo.lines().filter_map(|line| parse_hierarchy(line, no_controllers));
+    let mut mounts =
+        mountinfo.lines().filter_map(|line| parse_hierarchy(line, &[], no_controllers));
     Ok(mounts.find(|hierarchy| hierarchy.v2))
 }
 
 /// Parses a line of mountinfo; `None` if it is not a cgroup mount with a controller of use. For
 /// example (the fifth field is the mount point, the last ones are filesystem, source and options):
 /// `31 30 0:27 / /sys/fs/cgroup/cpu rw,relatime - cgroup cgroup rw,cpu,cpuacct`
-fn parse_hierarchy(line: &str, v2_controllers: impl Fn(&Path) -> String) -> Option<Hierarchy> {
+fn parse_hierarchy(
+    line: &str,
+    v1_controllers: &[&str],
+    v2_controllers: impl Fn(&Path) -> String,
+) -> Option<Hierarchy> {
     let (left, right) = line.split_once(" - ")?;
     let mount: PathBuf = unescape(left.split(' ').nth(4)?).into();
     let mut right = right.split(' ');
@@ -92,7 +110,7 @@ fn parse_hierarchy(line: &str, v2_controllers: impl Fn(&Path) -> String) -> Opti
         "cgroup" => {
             let controllers: Vec<_> = options
                 .split(',')
-                .filter(|option| V1_CONTROLLERS.contains(option))
+                .filter(|option| v1_controllers.contains(option))
                 .map(str::to_owned)
                 .collect();
             (!controllers.is_empty()).then_some(Hierarchy { mount, controllers, v2: false })

@@ -15,16 +15,17 @@ struct AllowedDevice {
     minor: Option<i32>,
 }
 
-const ALLOWED_DEVICES: [AllowedDevice; 9] = [
-    AllowedDevice { major: 1, minor: Some(3) }, // null
-    AllowedDevice { major: 1, minor: Some(5) }, // zero
-    AllowedDevice { major: 1, minor: Some(7) }, // full
-    AllowedDevice { major: 1, minor: Some(8) }, // random
-    AllowedDevice { major: 1, minor: Some(9) }, // urandom
-    AllowedDevice { major: 5, minor: Some(0) }, // tty
-    AllowedDevice { major: 5, minor: Some(1) }, // console
-    AllowedDevice { major: 5, minor: Some(2) }, // ptmx
-    AllowedDevice { major: 136, minor: None },  // terminals
+const ALLOWED_DEVICES: [AllowedDevice; 10] = [
+    AllowedDevice { major: 1, minor: Some(3) },    // null
+    AllowedDevice { major: 1, minor: Some(5) },    // zero
+    AllowedDevice { major: 1, minor: Some(7) },    // full
+    AllowedDevice { major: 1, minor: Some(8) },    // random
+    AllowedDevice { major: 1, minor: Some(9) },    // urandom
+    AllowedDevice { major: 5, minor: Some(0) },    // tty
+    AllowedDevice { major: 5, minor: Some(1) },    // console
+    AllowedDevice { major: 5, minor: Some(2) },    // ptmx
+    AllowedDevice { major: 10, minor: Some(200) }, // net/tun, which VPN clients create themselves
+    AllowedDevice { major: 136, minor: None },     // terminals
 ];
 
 /// What a container can do with a device. The bits are those of `bpf_cgroup_dev_ctx`.
@@ -47,13 +48,37 @@ impl DeviceAccess {
     }
 }
 
-/// A device that a container can use in addition to [`ALLOWED_DEVICES`].
+/// Devices that a container can use in addition to [`ALLOWED_DEVICES`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeviceRule {
     pub(crate) is_block: bool,
-    pub(crate) major: u32,
-    pub(crate) minor: u32,
+    /// `None` is any number.
+    pub(crate) major: Option<u32>,
+    pub(crate) minor: Option<u32>,
     pub(crate) access: DeviceAccess,
+}
+
+impl DeviceRule {
+    /// Parses a rule such as `c 42:* rw`. The type `a` gives one for each type of device.
+    pub(crate) fn parse(text: &str) -> Option<Vec<Self>> {
+        let (kind, rest) = text.split_once(' ')?;
+        let (numbers, access) = rest.split_once(' ')?;
+        let (major, minor) = numbers.split_once(':')?;
+        let number = |text: &str| match text {
+            "*" => Some(None),
+            // The numbers of devices have 20 bits at most.
+            _ => text.parse().ok().filter(|number| *number < 1 << 20).map(Some),
+        };
+        let (major, minor) = (number(major)?, number(minor)?);
+        let access = DeviceAccess::parse(access).filter(|_| !access.is_empty())?;
+        let kinds: &[bool] = match kind {
+            "a" => &[false, true],
+            "b" => &[true],
+            "c" => &[false],
+            _ => return None,
+        };
+        Some(kinds.iter().map(|&is_block| Self { is_block, major, minor, access }).collect())
+    }
 }
 
 /// Lines for `devices.allow`. `mknod` is permitted for all devices, but only these can be opened.
@@ -65,6 +90,8 @@ pub(super) fn v1_rules(further: &[DeviceRule]) -> Vec<String> {
     }));
     rules.extend(further.iter().map(|DeviceRule { is_block, major, minor, access }| {
         let kind = if *is_block { 'b' } else { 'c' };
+        let text = |number: &Option<u32>| number.map_or("*".to_owned(), |n| n.to_string());
+        let (major, minor) = (text(major), text(minor));
         format!("{kind} {major}:{minor} {}", access.letters())
     }));
     rules
@@ -150,10 +177,15 @@ fn further_rule(rule: &DeviceRule) -> [BpfInstruction; 8] {
     let refused = i32::from(!rule.access.0 & ALL_ACCESS);
     let [set, exit] = return_value(ALLOW);
     // The numbers of devices have 20 bits at most. The first jumps are over the rest of the rule.
+    let compare = |register, number: Option<u32>, distance| match number {
+        Some(number) => jump(JUMP_IF_NOT_EQUAL, register, number as i32, distance),
+        // Does nothing.
+        None => instruction(COPY, register, register, 0, 0),
+    };
     [
         jump(JUMP_IF_NOT_EQUAL, TYPE, kind, 7),
-        jump(JUMP_IF_NOT_EQUAL, MAJOR, rule.major as i32, 6),
-        jump(JUMP_IF_NOT_EQUAL, MINOR, rule.minor as i32, 5),
+        compare(MAJOR, rule.major, 6),
+        compare(MINOR, rule.minor, 5),
         instruction(COPY, RESULT, ACCESS, 0, 0),
         with_constant(AND, RESULT, refused),
         jump(JUMP_IF_NOT_EQUAL, RESULT, 0, OVER_RETURN),
@@ -198,13 +230,8 @@ mod tests {
         };
         let group = mount.join(format!("pontoon-device-{}", std::process::id()));
         std::fs::create_dir(&group).unwrap();
-        let rule = |is_block, access| DeviceRule {
-            is_block,
-            major: 10,
-            minor: 229,
-            access: DeviceAccess::parse(access).unwrap(),
-        };
-        let result = attach(&group, &[rule(false, "rwm"), rule(true, "r")]);
+        let rules = ["c 10:229 rwm", "b 10:* r", "a *:* w"].map(DeviceRule::parse);
+        let result = attach(&group, &rules.map(Option::unwrap).concat());
         std::fs::remove_dir(&group).unwrap();
         result.unwrap();
     }
@@ -220,12 +247,21 @@ mod tests {
     fn further_devices_have_their_own_access() {
         let rule = |access| DeviceRule {
             is_block: true,
-            major: 8,
-            minor: 1,
+            major: Some(8),
+            minor: Some(1),
             access: DeviceAccess::parse(access).unwrap(),
         };
         let rules = v1_rules(&[rule("mr"), rule("")]);
         assert_eq!(rules[rules.len() - 2..], ["b 8:1 rm", "b 8:1 rwm"]);
         assert_eq!(DeviceAccess::parse("rx"), None);
+    }
+
+    #[test]
+    fn rules_can_have_any_number_and_both_types() {
+        let rules = v1_rules(&DeviceRule::parse("a 42:* wr").unwrap());
+        assert_eq!(rules[rules.len() - 2..], ["c 42:* rw", "b 42:* rw"]);
+        for wrong in ["", "c 1:3", "c 1:3 ", "x 1:3 r", "c 1 r", "c -1:3 r", "c 4294967295:1 r"] {
+            assert!(DeviceRule::parse(wrong).is_none(), "{wrong:?}");
+        }
     }
 }

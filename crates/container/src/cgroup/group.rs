@@ -21,8 +21,8 @@ const DEFAULT_PERIOD_US: u64 = 100_000;
 /// An existing cgroup. It is not removed on drop, since it may outlive this process.
 #[derive(Clone, Debug)]
 pub(crate) struct Cgroup {
-    hierarchies: Hierarchies,
-    name: String,
+    pub(super) hierarchies: Hierarchies,
+    pub(super) name: String,
 }
 
 /// A cgroup's directory in one hierarchy.
@@ -31,6 +31,8 @@ pub(crate) struct GroupDir {
     /// The controllers of a v1 hierarchy, such as `cpu,cpuacct`; `None` for v2.
     pub(crate) v1_controllers: Option<String>,
     pub(crate) path: PathBuf,
+    /// The root of the hierarchy.
+    pub(crate) mount: PathBuf,
 }
 
 /// The open files of a cgroup by which a new process enters it.
@@ -102,8 +104,13 @@ impl Cgroup {
         self.hierarchies.with_controller(controller).is_some_and(|hierarchy| hierarchy.v2)
     }
 
+    /// Whether the machine has no hierarchy of v1.
+    pub(crate) fn is_unified(&self) -> bool {
+        self.hierarchies.0.iter().all(|hierarchy| hierarchy.v2)
+    }
+
     /// The path of a controller's file.
-    fn path(&self, controller: &str, file: &str) -> Option<PathBuf> {
+    pub(super) fn path(&self, controller: &str, file: &str) -> Option<PathBuf> {
         Some(self.dir(self.hierarchies.with_controller(controller)?).join(file))
     }
 
@@ -136,7 +143,11 @@ impl Cgroup {
                 true => self.write_setting("cpu", "cpu.max", format!("{quota} {period}"))?,
                 false => {
                     let quota = quota.min(self.quota_of_parents(period));
-                    self.write_setting("cpu", "cpu.cfs_period_us", period)?;
+                    if self.write_setting("cpu", "cpu.cfs_period_us", period).is_err() {
+                        // The old quota in a shorter period can be more than the parents allow.
+                        self.write_setting("cpu", "cpu.cfs_quota_us", -1)?;
+                        self.write_setting("cpu", "cpu.cfs_period_us", period)?;
+                    }
                     self.write_setting("cpu", "cpu.cfs_quota_us", quota)?;
                 }
             }
@@ -258,7 +269,7 @@ impl Cgroup {
         Ok(())
     }
 
-    fn write_setting(
+    pub(super) fn write_setting(
         &self,
         controller: &str,
         file: &str,
@@ -373,6 +384,7 @@ impl Cgroup {
         let dir = |hierarchy: &Hierarchy| GroupDir {
             v1_controllers: (!hierarchy.v2).then(|| hierarchy.controllers.join(",")),
             path: self.dir(hierarchy),
+            mount: hierarchy.mount.clone(),
         };
         self.hierarchies.0.iter().map(dir).collect()
     }
@@ -435,7 +447,7 @@ pub(super) fn field(text: &str, name: &str) -> u64 {
         .unwrap_or(0)
 }
 
-fn cgroup_error(action: &str, path: &Path, error: &io::Error) -> Refusal {
+pub(super) fn cgroup_error(action: &str, path: &Path, error: &io::Error) -> Refusal {
     Refusal::Cgroup(format!("cannot {action} {}: {error}", path.display()))
 }
 

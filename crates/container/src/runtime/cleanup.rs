@@ -108,7 +108,7 @@ impl SandboxRuntime {
     async fn try_clean_up(&self, id: &str) -> Result<()> {
         let (cgroup, dirs) = (self.cgroup(id), [self.run_dir(id), self.state_dir(id)]);
         let removal = tokio::task::spawn_blocking(move || {
-            let all = hierarchies()?.with_unified();
+            let all = hierarchies()?.with_optional();
             all.and_then(|all| all.kill_and_remove(&cgroup)).map_err(|source| {
                 ContainerError::File { action: "remove cgroup", path: cgroup.into(), source }
             })?;

@@ -20,11 +20,41 @@ use rustix::mount::MountAttrFlags;
 use super::filesystem;
 use crate::cgroup::{Cgroup, GroupDir};
 use crate::kernel::{self, MountChange};
+use crate::spec::DockerOptions;
 
 const TARGET: &str = "/sys/fs/cgroup";
 
+/// What a container sees of the cgroups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CgroupView {
+    /// Its own cgroup, as the root of a cgroup namespace.
+    Private,
+    /// Its own cgroup, with the path that it has on the host.
+    OwnOfHost,
+    /// All cgroups of the host.
+    Host,
+}
+
+impl CgroupView {
+    /// `is_unified` says that the machine has only cgroups v2.
+    pub(super) fn of(docker: Option<&DockerOptions>, privileged: bool, is_unified: bool) -> Self {
+        match docker.map(|docker| docker.private_cgroups.unwrap_or(is_unified)) {
+            Some(true) => Self::Private,
+            // Programs append their path to the mount point. In v1 they first remove the mount's
+            // root from it.
+            Some(false) if is_unified => Self::Host,
+            None if !privileged => Self::Private,
+            Some(false) | None => Self::OwnOfHost,
+        }
+    }
+}
+
 /// The detached mounts and their targets, parents first.
-pub(super) fn mounts(group: &Cgroup, privileged: bool) -> io::Result<Vec<(OwnedFd, String)>> {
+pub(super) fn mounts(
+    group: &Cgroup,
+    view: CgroupView,
+    privileged: bool,
+) -> io::Result<Vec<(OwnedFd, String)>> {
     let dirs = group.dirs();
     let has_v1 = dirs.iter().any(|dir| dir.v1_controllers.is_some());
     let mut mounts = Vec::new();
@@ -33,7 +63,8 @@ pub(super) fn mounts(group: &Cgroup, privileged: bool) -> io::Result<Vec<(OwnedF
         mounts.push((create_parent(&names)?, TARGET.to_owned()));
     }
     for dir in &dirs {
-        let tree = kernel::clone_mount(&dir.path)?;
+        let tree =
+            kernel::clone_mount(if view == CgroupView::Host { &dir.mount } else { &dir.path })?;
         // A privileged container may run systemd or a container engine, which creates cgroups.
         if !privileged {
             kernel::change_mount(&tree, MountChange::read_only().nosuid_nodev())?;
@@ -63,4 +94,27 @@ fn create_parent(names: &[&str]) -> io::Result<OwnedFd> {
     }
     kernel::change_mount(&tree, MountChange::read_only().nosuid_nodev())?;
     Ok(tree)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CgroupView::{Host, OwnOfHost, Private};
+    use super::*;
+
+    #[test]
+    fn docker_decides_by_the_version_of_cgroups_and_kubernetes_by_privileges() {
+        let docker =
+            |private_cgroups| Some(DockerOptions { private_cgroups, ..DockerOptions::default() });
+        for (options, privileged, on_v1, on_v2) in [
+            (None, false, Private, Private),
+            (None, true, OwnOfHost, OwnOfHost),
+            (docker(None), false, OwnOfHost, Private),
+            (docker(None), true, OwnOfHost, Private),
+            (docker(Some(true)), true, Private, Private),
+            (docker(Some(false)), false, OwnOfHost, Host),
+        ] {
+            let views = [false, true].map(|v2| CgroupView::of(options.as_ref(), privileged, v2));
+            assert_eq!(views, [on_v1, on_v2], "{options:?}, privileged: {privileged}");
+        }
+    }
 }

@@ -38,6 +38,8 @@ pub(super) struct ShimContainer {
     pub(super) dirs: Dirs,
     pub(super) group: Cgroup,
     pub(super) account: Account,
+    /// The groups that an exec with another user gets, too; `None` unless it is Docker's.
+    pub(super) docker_groups: Option<Vec<u32>>,
     pub(super) privileges: Privileges,
     pub(super) oom_score_adj: i32,
     /// The swap limit, which is kept when the memory limit changes.

@@ -50,7 +50,8 @@ impl Device {
 
     fn rule(&self, access: DeviceAccess) -> DeviceRule {
         let is_block = self.kind == FileType::BlockDevice;
-        DeviceRule { is_block, major: major(self.number), minor: minor(self.number), access }
+        let (major, minor) = (Some(major(self.number)), Some(minor(self.number)));
+        DeviceRule { is_block, major, minor, access }
     }
 }
 
@@ -119,6 +120,21 @@ pub(super) fn named(devices: &[HostDevice]) -> Result<Vec<(Device, DeviceRule)>,
         if all.len() > MAX_NAMED_DEVICES {
             return Err(refusal(format!("a container can have {MAX_NAMED_DEVICES} devices")));
         }
+    }
+    Ok(all)
+}
+
+/// Parses rules such as `c 42:* rwm`.
+pub(super) fn rules(texts: &[String]) -> Result<Vec<DeviceRule>, Refusal> {
+    if texts.len() > MAX_NAMED_DEVICES {
+        let text = format!("a container can have {MAX_NAMED_DEVICES} device cgroup rules");
+        return Err(Refusal::InvalidSpec(text));
+    }
+    let mut all = Vec::new();
+    for text in texts {
+        let invalid =
+            || Refusal::InvalidSpec(format!("invalid device cgroup rule format: '{text}'"));
+        all.extend(DeviceRule::parse(text).ok_or_else(invalid)?);
     }
     Ok(all)
 }

@@ -19,6 +19,7 @@ use rustix::mount::{
 use rustix::process::{chdir, fchdir, pivot_root};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use super::cgroupfs::CgroupView;
 use super::device::{self, Device};
 use super::mounts::mount_all;
 use super::rootfs::Root;
@@ -80,9 +81,14 @@ pub(super) struct Filesystem<'a> {
     /// The size of the container's own `/dev/shm`; `None` if it uses the sandbox's.
     pub(super) shm_bytes: Option<u64>,
     pub(super) group: &'a Cgroup,
+    pub(super) cgroup_view: CgroupView,
     /// The host's devices that the specification names.
     pub(super) devices: &'a [Device],
     pub(super) privileged: bool,
+    /// Whether paths in `/proc` and `/sys` are masked.
+    pub(super) is_masked: bool,
+    /// Whether the first process has a terminal.
+    pub(super) has_console: bool,
     pub(super) read_only_root: bool,
 }
 
@@ -118,7 +124,7 @@ impl Filesystem<'_> {
         mount_all(&root, self.mounts, propagating)?;
         // The working directory may be in a mount. If it cannot be made, the start says so.
         drop(root.create_dir(self.cwd));
-        if !self.privileged {
+        if self.is_masked {
             masks::apply(&root)?;
         }
         if self.read_only_root {
@@ -185,7 +191,7 @@ impl Filesystem<'_> {
         let mut sys_attributes = NO_SUID_EXEC_DEV;
         sys_attributes.set(MountAttrFlags::MOUNT_ATTR_RDONLY, !self.privileged);
         mount_at("/sys", create_detached("sysfs", &[], sys_attributes))?;
-        for (tree, path) in cgroupfs::mounts(self.group, self.privileged)? {
+        for (tree, path) in cgroupfs::mounts(self.group, self.cgroup_view, self.privileged)? {
             mount_at(&path, Ok(tree))?;
         }
         Ok(())
@@ -218,6 +224,14 @@ impl Filesystem<'_> {
         let of_host = if self.privileged { device::host_devices() } else { Vec::new() };
         for device in self.devices.iter().chain(&of_host) {
             create_device(root, device).map_err(|e| mount_error(&device.path, &e))?;
+        }
+        if self.has_console && !self.mounts.iter().any(|mount| mount.target == "/dev/console") {
+            // The first terminal of a new devpts. It is opened when nothing can be mounted any more.
+            match symlinkat("pts/0", &dev, "console") {
+                // One of the devices has this name.
+                Err(Errno::EXIST) => {}
+                result => result?,
+            }
         }
         Ok(())
     }

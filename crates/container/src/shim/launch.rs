@@ -12,8 +12,12 @@ use std::os::unix::net::UnixStream;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, WaitId, WaitIdOptions, WaitOptions, pidfd_open, waitid};
-use rustix::thread::{ThreadNameSpaceType, UnshareFlags, move_into_thread_name_spaces};
+use rustix::thread::{
+    LinkNameSpaceType, ThreadNameSpaceType, UnshareFlags, move_into_link_name_space,
+    move_into_thread_name_spaces,
+};
 
+use super::cgroupfs::CgroupView;
 use super::filesystem::Filesystem;
 use super::init;
 use super::limits;
@@ -50,20 +54,26 @@ pub(super) enum TargetPidNamespace {
     OfProcess(Pid),
 }
 
-/// Creates a container's first process, which waits for `start`.
+/// Creates a container's first process, which waits for `start`. `uts` is its UTS namespace, if that
+/// is not the sandbox's.
 pub(super) fn create(
     process: &ContainerProcess<'_>,
     filesystem: &Filesystem<'_>,
     pid_namespace: &TargetPidNamespace,
+    uts: Option<&File>,
 ) -> Result<(Pid, UnixStream), Refusal> {
     let (shim_end, child_end) =
         UnixStream::pair().map_err(|e| system_error("create a socket pair", e))?;
     let set_up = |open_sockets: &[&UnixStream]| {
         process.prepare_child()?;
-        if !filesystem.privileged {
+        if filesystem.cgroup_view == CgroupView::Private {
             // Unshared inside the container's cgroup, which becomes the root of its cgroup
             // namespace.
             kernel::unshare(UnshareFlags::NEWCGROUP)?;
+        }
+        if let Some(uts) = uts {
+            let kind = LinkNameSpaceType::HostNameAndNISDomainName;
+            move_into_link_name_space(uts.as_fd(), Some(kind))?;
         }
         filesystem.enter()?;
         process.close_inherited(open_sockets)?;
@@ -112,7 +122,9 @@ pub(super) fn exec(
     let target = target.map_err(|e| system_error("find the container", e))?;
     let set_up = |open_sockets: &[&UnixStream]| {
         process.prepare_child()?;
-        let namespaces = ThreadNameSpaceType::MOUNT | ThreadNameSpaceType::CONTROL_GROUP;
+        let namespaces = ThreadNameSpaceType::MOUNT
+            | ThreadNameSpaceType::CONTROL_GROUP
+            | ThreadNameSpaceType::HOST_NAME_AND_NIS_DOMAIN_NAME;
         move_into_thread_name_spaces(target.as_fd(), namespaces)?;
         process.close_inherited(open_sockets)?;
         process.program.apply_credentials()

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::log_error;
+use crate::compressed_log::CompressedCopy;
 use crate::spec::LogConfig;
 
 /// Longer lines are split into parts; the last one is tagged `F`. An unterminated last line is
@@ -38,6 +39,10 @@ pub(super) struct ContainerLog {
     path: Option<PathBuf>,
     file: Option<File>,
     size: u64,
+    /// Whether rotated files are compressed.
+    compresses: bool,
+    /// Replaces the file when it is rotated. A file that an earlier run has begun stays plain.
+    copy: Option<CompressedCopy>,
     max_bytes: u64,
     max_files: u32,
     /// The incomplete line of each stream.
@@ -45,12 +50,14 @@ pub(super) struct ContainerLog {
 }
 
 impl ContainerLog {
-    pub(super) fn open(config: &LogConfig) -> io::Result<Self> {
+    pub(super) fn open(config: &LogConfig, compresses: bool) -> io::Result<Self> {
         let or_default = |value: u64, default| if value == 0 { default } else { value };
         let mut log = Self {
             path: config.path.clone(),
             file: None,
             size: 0,
+            compresses,
+            copy: None,
             max_bytes: or_default(config.max_bytes, DEFAULT_MAX_BYTES),
             max_files: or_default(config.max_files.into(), DEFAULT_MAX_FILES.into()) as u32,
             pending: Default::default(),
@@ -64,8 +71,14 @@ impl ContainerLog {
 
     fn reopen(&mut self) -> io::Result<()> {
         if let Some(path) = &self.path {
+            // The old file is still open, so that the new one gets another inode: readers tell
+            // them apart by that.
             let file = OpenOptions::new().create(true).append(true).open(path)?;
             self.size = file.metadata()?.len();
+            self.copy = None;
+            if self.compresses && self.size == 0 {
+                self.copy = CompressedCopy::begin(&file, path).ok();
+            }
             self.file = Some(file);
         }
         Ok(())
@@ -116,6 +129,7 @@ impl ContainerLog {
             self.rotate();
         }
         let Some(file) = &mut self.file else { return };
+        self.copy.take_if(|copy| copy.append(text).is_err());
         match file.write_all(text) {
             Ok(()) => self.size += text.len() as u64,
             Err(error) => {
@@ -140,7 +154,9 @@ impl ContainerLog {
             for number in (1..oldest).rev() {
                 let _may_be_missing = std::fs::rename(numbered(number), numbered(number + 1));
             }
-            std::fs::rename(&path, numbered(1))
+            std::fs::rename(&path, numbered(1)).map(|()| {
+                let _stays_plain = self.copy.take().map(|copy| copy.replace(&numbered(1)));
+            })
         };
         if let Err(error) = result.and_then(|()| self.reopen()) {
             log_error(&format!("log {path:?} cannot be rotated: {error}"));
@@ -202,7 +218,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("new/0.log");
         let config = LogConfig { path: Some(path.clone()), max_bytes, max_files };
-        let mut log = ContainerLog::open(&config).unwrap();
+        let mut log = ContainerLog::open(&config, false).unwrap();
         for chunk in chunks {
             log.append(OutputStream::Stdout, chunk, TIME);
         }
@@ -248,6 +264,24 @@ mod tests {
             // A file may exceed the limit by its last line.
             assert!(std::fs::metadata(dir.join(name)).unwrap().len() <= 300);
         }
+    }
+
+    #[test]
+    fn rotated_files_can_be_compressed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("0.log");
+        let config = LogConfig { path: Some(path.clone()), max_bytes: 1000, max_files: 2 };
+        let mut log = ContainerLog::open(&config, true).unwrap();
+        log.append(OutputStream::Stdout, "old\n".repeat(100).as_bytes(), TIME);
+        let plain = std::fs::read_to_string(&path).unwrap();
+        log.append(OutputStream::Stdout, b"new\n", TIME);
+        drop(log);
+        let rotated = File::open(dir.path().join("0.log.1")).unwrap();
+        assert!(rotated.metadata().unwrap().len() < 500);
+        let read = crate::compressed_log::decompress(&rotated, dir.path()).unwrap();
+        assert_eq!(io::read_to_string(read).unwrap(), plain);
+        assert_eq!(lines(&path), ["F new"]);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
     }
 
     #[test]

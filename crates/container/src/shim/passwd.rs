@@ -45,6 +45,21 @@ pub(super) fn resolve(user: &User, passwd: &str, group: &str) -> Result<Account,
     }
 }
 
+/// Resolves a user as Docker does: with a group, it has none of the groups that list it as a member.
+pub(super) fn resolve_as_docker(
+    user: &User,
+    passwd: &str,
+    group: &str,
+) -> Result<Account, Refusal> {
+    let mut account = resolve(user, passwd, group)?;
+    if let User::Named { user, groups } = user
+        && user.split_once(':').is_some_and(|(_, group)| !group.is_empty())
+    {
+        account.groups.clone_from(groups);
+    }
+    Ok(account)
+}
+
 /// Resolves `user`, `uid`, `user:group` or `uid:gid`.
 fn resolve_named(
     text: &str,
@@ -146,6 +161,14 @@ mod tests {
         check("nobody", Err(()));
         check("web:nogroup", Err(()));
         check("-1", Err(()));
+    }
+
+    #[test]
+    fn in_docker_a_named_group_replaces_those_of_the_image() {
+        for (user, expected) in [("web", &[200, 9][..]), ("web:", &[200, 9]), ("web:root", &[9])] {
+            let user = User::Named { user: user.into(), groups: vec![9] };
+            assert_eq!(resolve_as_docker(&user, PASSWD, GROUP).unwrap().groups, expected);
+        }
     }
 
     #[test]

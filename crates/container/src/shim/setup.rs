@@ -31,12 +31,19 @@ pub(super) struct ShimSandbox {
     pub(super) capabilities: CapabilitySet,
     /// The daemon's mount namespace.
     pub(super) host_mounts: File,
+    /// The daemon's UTS namespace.
+    pub(super) host_uts: File,
 }
 
 impl ShimSandbox {
     /// Where the `/dev/shm` that the containers share is mounted.
     pub(super) fn shm(&self) -> PathBuf {
         self.config.run_dir.join("shm")
+    }
+
+    /// The host's `/dev/shm`, if the sandbox has the host's IPC namespace.
+    pub(super) fn host_shm(&self) -> Option<PathBuf> {
+        Some(PathBuf::from("/dev/shm")).filter(|dir| self.config.spec.host_ipc && dir.is_dir())
     }
 
     /// Where the procfs of the pid namespace that containers share is mounted.
@@ -72,9 +79,11 @@ pub(super) fn set_up(
     group.set_limits(&config.spec.cgroup, SwapLimit::None)?;
     let host_mounts = File::open("/proc/self/ns/mnt")
         .map_err(|e| system_error("open the host's mount namespace", e))?;
+    let host_uts = File::open("/proc/self/ns/uts")
+        .map_err(|e| system_error("open the host's UTS namespace", e))?;
     create_namespaces(&config.spec, host_network)?;
     set_sysctls(&config.spec)?;
-    let sandbox = ShimSandbox { config, hierarchies, group, capabilities, host_mounts };
+    let sandbox = ShimSandbox { config, hierarchies, group, capabilities, host_mounts, host_uts };
     mount_shared_memory(&sandbox)?;
     Ok(sandbox)
 }

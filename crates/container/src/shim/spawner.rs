@@ -36,7 +36,8 @@ pub(super) fn run() -> io::Result<()> {
     kernel::close_all_except(&[])?;
     kernel::set_auto_reap(true);
     let available = rustix::thread::capabilities(None)?.permitted;
-    if let Ok(capabilities) = capability::resolve(&Security::default(), available) {
+    let is_docker = false;
+    if let Ok(capabilities) = capability::resolve(&Security::default(), is_docker, available) {
         // Most containers have these, and each shim would compile the same filter.
         seccomp::prepare(capabilities);
     }

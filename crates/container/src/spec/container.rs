@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::ResourceLimits;
+use super::{DockerOptions, ResourceLimits};
 
 /// The specification of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +70,8 @@ pub struct ContainerSpec {
     /// Whether `writable_layer` may be lost in a power failure. Otherwise, the end of the container
     /// syncs the whole filesystem below it.
     pub volatile_layer: bool,
+    /// Set for the containers of Docker's API.
+    pub docker: Option<DockerOptions>,
 }
 
 impl ContainerSpec {
@@ -191,7 +193,7 @@ pub struct Security {
     pub privileged: bool,
     /// Capabilities added to the default set, such as `NET_ADMIN`, `CAP_NET_ADMIN` or `ALL`.
     pub cap_add: Vec<String>,
-    /// Capabilities dropped from the default set; `ALL` drops all. Applied before `cap_add`.
+    /// Capabilities dropped from the default set; `ALL` drops all that `cap_add` does not name.
     pub cap_drop: Vec<String>,
     /// Sets `no_new_privs`: set-uid programs gain no privileges.
     pub no_new_privileges: bool,
@@ -250,4 +252,6 @@ pub struct ExecSpec {
     pub tty: bool,
     /// Open a stdin; otherwise it is `/dev/null`.
     pub stdin: bool,
+    /// All capabilities. The container's seccomp filter and its devices stay.
+    pub privileged: bool,
 }

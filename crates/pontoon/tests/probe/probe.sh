@@ -140,10 +140,11 @@ sysctls() {
 # Of the host's devices, which a privileged container has, one stands for all.
 devices() {
     cd /dev || return
-    names=$(busybox ls -A)
+    # There is a link `core` only if the kernel has /proc/kcore.
+    names=$(busybox ls -A | busybox grep -vx core)
     # shellcheck disable=SC2086 # One word for each name.
     set -- $names
-    [ $# -gt 30 ] && set -- core fd full kmsg null ptmx random stderr stdin stdout tty urandom zero
+    [ $# -gt 30 ] && set -- fd full kmsg null ptmx random stderr stdin stdout tty urandom zero
     busybox stat -c 'dev %N = %F %t:%T %a %u:%g' "$@" 2> /dev/null | busybox sed "s/'//g; s/ -> \(.*\) = .*/ = link to \1/"
 }
 

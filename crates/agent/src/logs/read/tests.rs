@@ -163,6 +163,42 @@ async fn following_misses_nothing_when_the_log_is_rotated_twice() {
     assert_eq!(rest.concat(), b"2\n3\n");
 }
 
+/// Replaces a file by its compressed copy, as the runtime does after a rotation.
+fn compress(path: &Path) {
+    let mut copy = compressed_log::CompressedCopy::begin(&File::open(path).unwrap(), path).unwrap();
+    copy.append(&fs::read(path).unwrap()).unwrap();
+    copy.replace(path).unwrap();
+}
+
+#[tokio::test]
+async fn compressed_files_are_read_once() {
+    let (dir, path) = log();
+    let file = |number: u32| dir.path().join(format!("0.log.{number}"));
+    compress(&file(1));
+    compress(&file(2));
+    let running = Arc::new(AtomicBool::new(true));
+    let is_running = {
+        let running = running.clone();
+        Box::new(move || running.load(Ordering::Relaxed))
+    };
+    let options = LogOptions { follow: true, tail: Some(7), ..LogOptions::default() };
+    let mut pieces = Box::pin(stream(LogSource { path: path.clone(), is_running }, options));
+    for expected in ["3\n", "4\n5\n6\n", "7\n8\n9\n"] {
+        assert_eq!(pieces.next().await.unwrap().unwrap(), expected);
+    }
+    // Two rotations.
+    for (from, to) in [(file(2), file(4)), (file(1), file(3)), (path.clone(), file(2))] {
+        fs::rename(from, to).unwrap();
+    }
+    fs::write(file(1), line(10, "a")).unwrap();
+    fs::write(&path, line(11, "b")).unwrap();
+    compress(&file(1));
+    compress(&file(2));
+    running.store(false, Ordering::Relaxed);
+    let rest: Vec<_> = pieces.map(|piece| piece.unwrap()).collect().await;
+    assert_eq!(rest.concat(), b"a\nb\n");
+}
+
 #[tokio::test]
 async fn a_missing_log_is_empty() {
     let dir = tempfile::tempdir().unwrap();

@@ -70,7 +70,10 @@ impl PodWorker {
         // The container inherits the limit of this process.
         let stack_bytes = getrlimit(Resource::Stack).current;
         exec_limits::check(&argv, &env, stack_bytes, || service_links(&assignments, &pod))?;
-        let layers = mount_points::add_below(&self.shared.config.data_dir, &mounts, image.layers);
+        let layers = match (&settings, &self.shared.config.data_dir) {
+            (Some(_), data_dir) => mount_points::add_below_docker(data_dir, image.layers),
+            (None, data_dir) => mount_points::add_below(data_dir, &mounts, image.layers),
+        };
         let mut spec = ContainerSpec {
             id: container_id(name, restarts),
             rootfs: Rootfs { layers },
@@ -101,6 +104,7 @@ impl PodWorker {
         if let Some(settings) = &settings {
             let pids_max = self.shared.config.pod_pids_limit;
             docker::apply(settings, self.hostname(), pids_max, &mut spec)?;
+            self.adapt_standard_files(name, &mut spec);
             volume::docker::share_binds(settings, &pod, container, &mut spec.propagation);
             filled_volumes = self.filled_volumes(container, settings);
         }
@@ -168,6 +172,17 @@ impl PodWorker {
                 mounts.push(Mount { target: target.to_owned(), kind, read_only: false });
             }
         }
+    }
+
+    /// Docker's containers have no termination message, and the files in `/etc` are as writable as
+    /// their root.
+    fn adapt_standard_files(&self, name: &str, spec: &mut ContainerSpec) {
+        let (etc, message) = (self.dirs.data.join("etc"), self.dirs.termination_message(name));
+        spec.mounts.retain_mut(|mount| {
+            let MountKind::Bind { source } = &mount.kind else { return true };
+            mount.read_only |= spec.security.read_only_root && source.starts_with(&etc);
+            *source != message
+        });
     }
 }
 

@@ -219,7 +219,8 @@ fn failure(error: &dyn std::fmt::Display) -> PendingChange {
 
 fn has_same_resources(a: &Pod, b: &Pod) -> bool {
     let of_docker = |pod: &Pod| {
-        docker_settings(pod).map(|settings| (settings.pids_limit, settings.memory_and_swap))
+        docker_settings(pod)
+            .map(|settings| (settings.pids_limit, settings.memory_and_swap, settings.run))
     };
     all_containers(a).map(|c| &c.resources).eq(all_containers(b).map(|c| &c.resources))
         && of_docker(a) == of_docker(b)

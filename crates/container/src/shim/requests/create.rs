@@ -12,6 +12,7 @@ use crate::error::Refusal;
 use crate::info::{ContainerInfo, ContainerPhase};
 use crate::seccomp;
 use crate::shim::attached::AttachedClients;
+use crate::shim::cgroupfs::CgroupView;
 use crate::shim::container::{PendingStart, ShimContainer};
 use crate::shim::device::{self, Device};
 use crate::shim::filesystem::{self, Filesystem, ProcMount};
@@ -27,7 +28,7 @@ use crate::shim::rootfs::{self, Dirs, Root};
 use crate::shim::setup::system_error;
 use crate::shim::streams::Streams;
 use crate::shim::volumes;
-use crate::spec::{ContainerSpec, Mount, PidNamespace, SeccompProfile};
+use crate::spec::{ContainerSpec, Mount, PidNamespace, SeccompProfile, User};
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -48,7 +49,7 @@ impl ShimContainers {
         // Removes the remains of an interrupted attempt.
         dirs.remove()?;
         let cgroup = format!("{}/{}", config.cgroup, spec.id);
-        let group = Cgroup::create(&self.sandbox.hierarchies, &cgroup)?;
+        let group = Cgroup::create_for(&self.sandbox.hierarchies, &cgroup, spec.docker.as_ref())?;
         match self.try_create(spec, &dirs, &group) {
             Ok(container) => {
                 let info = container.info();
@@ -73,19 +74,20 @@ impl ShimContainers {
         dirs: &Dirs,
         group: &Cgroup,
     ) -> Result<ShimContainer, Refusal> {
-        group.set_limits(&spec.limits, spec.swap)?;
-        group.enable_group_oom_kill();
-        let (devices, rules): (Vec<_>, Vec<_>) = device::named(&spec.devices)?.into_iter().unzip();
-        if !spec.security.privileged {
-            group.restrict_devices(&rules)?;
-        }
+        let devices = limit(group, &spec)?;
         let (root, volumes) = prepare_files(&spec, dirs)?;
-        let groups = root.read_text("/etc/group");
-        let mut account = passwd::resolve(&spec.user, &root.read_text("/etc/passwd"), &groups)?;
-        account.add_groups(&spec.group_names, &groups)?;
+        let (account, added_groups) = account(&spec, &root)?;
         let privileges = self.privileges(&spec)?;
-        let log = ContainerLog::open(&spec.log).map_err(|e| system_error("open the log", e))?;
+        let compresses = spec.docker.as_ref().is_some_and(|docker| docker.compress_log);
+        let log = ContainerLog::open(&spec.log, compresses)
+            .map_err(|e| system_error("open the log", e))?;
         self.set_hostname(spec.hostname.take())?;
+        if let Some(name) = spec.docker.as_ref().map(|docker| &docker.domain_name)
+            && !name.is_empty()
+        {
+            rustix::system::setdomainname(name.as_bytes())
+                .map_err(|e| system_error(&format!("set the domain name {name:?}"), e))?;
+        }
         let env = self.environment(&spec, &account);
         let mut container = ShimContainer {
             id: spec.id.clone(),
@@ -98,6 +100,7 @@ impl ShimContainers {
             dirs: dirs.clone(),
             group: group.clone(),
             account,
+            docker_groups: spec.docker.is_some().then_some(added_groups),
             privileges,
             oom_score_adj: spec.oom_score_adj,
             swap: spec.swap,
@@ -148,6 +151,8 @@ impl ShimContainers {
             has_init: spec.init,
         };
         let (pid_namespace, proc) = self.target_pid_namespace(spec)?;
+        let (docker, privileged) = (spec.docker.as_ref(), spec.security.privileged);
+        let host_shm = self.sandbox.host_shm();
         let filesystem = Filesystem {
             root: container.dirs.root(),
             volumes,
@@ -156,11 +161,14 @@ impl ShimContainers {
             propagation: &spec.propagation,
             host_mounts: &self.sandbox.host_mounts,
             proc,
-            shm: self.sandbox.shm(),
-            shm_bytes: spec.shm_bytes,
+            shm_bytes: spec.shm_bytes.filter(|_| host_shm.is_none()),
+            shm: host_shm.unwrap_or_else(|| self.sandbox.shm()),
             group: &container.group,
+            cgroup_view: CgroupView::of(docker, privileged, container.group.is_unified()),
             devices,
-            privileged: spec.security.privileged,
+            privileged,
+            is_masked: !privileged && !docker.is_some_and(|docker| docker.unmasked),
+            has_console: spec.tty,
             read_only_root: spec.security.read_only_root,
         };
         let cgroup_handle = container.group.open_handle()?;
@@ -169,7 +177,8 @@ impl ShimContainers {
             streams: &streams,
             cgroup_handle: &cgroup_handle,
         };
-        let (pid, socket) = launch::create(&process, &filesystem, &pid_namespace)?;
+        let uts = docker.is_some_and(|docker| docker.host_uts).then_some(&self.sandbox.host_uts);
+        let (pid, socket) = launch::create(&process, &filesystem, &pid_namespace, uts)?;
         container.pid = Some(pid);
         let terminal_socket = container
             .take_streams(streams.ends)
@@ -179,7 +188,8 @@ impl ShimContainers {
     }
 
     fn privileges(&self, spec: &ContainerSpec) -> Result<Privileges, Refusal> {
-        let capabilities = capability::resolve(&spec.security, self.sandbox.capabilities)?;
+        let capabilities =
+            capability::resolve(&spec.security, spec.docker.is_some(), self.sandbox.capabilities)?;
         let has_seccomp_filter =
             !spec.security.privileged && spec.security.seccomp == SeccompProfile::Default;
         let filter =
@@ -251,6 +261,35 @@ impl ShimContainers {
         let proc = join::clone_proc(pid).map_err(|e| join_error(e.to_string()))?;
         Ok((TargetPidNamespace::OfProcess(pid), ProcMount::Joined(proc)))
     }
+}
+
+/// Sets the limits of a container's cgroup. Returns the host's devices that it can use.
+fn limit(group: &Cgroup, spec: &ContainerSpec) -> Result<Vec<Device>, Refusal> {
+    group.set_limits(&spec.limits, spec.swap)?;
+    let (devices, mut rules): (Vec<_>, Vec<_>) = device::named(&spec.devices)?.into_iter().unzip();
+    match &spec.docker {
+        Some(options) => {
+            group.tune(options)?;
+            rules.extend(device::rules(&options.device_rules)?);
+        }
+        None => group.enable_group_oom_kill(),
+    }
+    if !spec.security.privileged {
+        group.restrict_devices(&rules)?;
+    }
+    Ok(devices)
+}
+
+/// The user of a container, and those of its groups that the specification adds.
+fn account(spec: &ContainerSpec, root: &Root) -> Result<(Account, Vec<u32>), Refusal> {
+    let (users, groups) = (root.read_text("/etc/passwd"), root.read_text("/etc/group"));
+    let resolve = if spec.docker.is_some() { passwd::resolve_as_docker } else { passwd::resolve };
+    let mut account = resolve(&spec.user, &users, &groups)?;
+    account.add_groups(&spec.group_names, &groups)?;
+    let (User::Ids { groups: numbers, .. } | User::Named { groups: numbers, .. }) = &spec.user;
+    let mut added = Account { groups: numbers.clone(), ..Account::default() };
+    added.add_groups(&spec.group_names, &groups)?;
+    Ok((account, added.groups))
 }
 
 /// Mounts the root filesystem, and creates the working directory and the volumes. Returns the

@@ -36,6 +36,7 @@ impl ShimContainers {
     }
 
     pub(super) fn exec(&mut self, id: &str, spec: ExecSpec) -> Result<ShimReply, Refusal> {
+        let all_capabilities = self.sandbox.capabilities;
         let container = self.get(id)?;
         container.require(ContainerPhase::Running, "entered")?;
         let Some(name) = spec.argv.first().filter(|name| !name.is_empty()) else {
@@ -47,6 +48,10 @@ impl ShimContainers {
         let streams = Streams::create(spec.tty, spec.stdin, &account)
             .map_err(|e| system_error("create the pipes", e))?;
         let env = environment(container, &spec, &account);
+        let mut privileges = container.privileges.clone();
+        if spec.privileged {
+            privileges.capabilities = all_capabilities;
+        }
         let program = Program {
             argv: c_strings(spec.argv.iter().cloned())
                 .map_err(|e| invalid_spec("arguments", &e))?,
@@ -54,7 +59,7 @@ impl ShimContainers {
             search_path: search_path(&env),
             cwd: cwd_or_root(cwd),
             account,
-            privileges: container.privileges.clone(),
+            privileges,
             oom_score_adj: container.oom_score_adj,
             has_init: false,
         };
@@ -83,7 +88,14 @@ impl ShimContainers {
 fn account(container: &ShimContainer, user: Option<&User>) -> Result<Account, Refusal> {
     let Some(user) = user else { return Ok(container.account.clone()) };
     let root = Root::open(&container.dirs.root()).map_err(|e| system_error("open the root", e))?;
-    passwd::resolve(user, &root.read_text("/etc/passwd"), &root.read_text("/etc/group"))
+    let (users, groups) = (root.read_text("/etc/passwd"), root.read_text("/etc/group"));
+    let Some(added) = &container.docker_groups else {
+        return passwd::resolve(user, &users, &groups);
+    };
+    let mut account = passwd::resolve_as_docker(user, &users, &groups)?;
+    account.groups.retain(|group| !added.contains(group));
+    account.groups.extend(added);
+    Ok(account)
 }
 
 fn environment(

@@ -67,8 +67,8 @@ fn clients_get_output_and_exit_codes(world: &World) {
     assert_eq!((typed.code, &*typed.out), (Some(0), "typed\n"));
     let missing = docker(world, "run --rm box:1 nosuch");
     assert!(missing.code == Some(127) && missing.err.contains("not found"), "{}", missing.err);
-    let wrong = docker(world, "run --rm --cpuset-cpus 0 box:1 true");
-    assert!(wrong.code == Some(125) && wrong.err.contains("CpusetCpus"), "{}", wrong.err);
+    let wrong = docker(world, "run --rm --blkio-weight 300 box:1 true");
+    assert!(wrong.code == Some(125) && wrong.err.contains("BlkioWeight"), "{}", wrong.err);
 }
 
 /// A container keeps its files until it is removed, and a volume longer.

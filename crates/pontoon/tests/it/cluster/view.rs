@@ -140,7 +140,7 @@ impl View {
         };
         let gateway = self.get("route default").and_then(|route| route.split(' ').nth(1));
         for (word, name) in [
-            (self.get("name host").filter(is_id), "$ID"),
+            (self.get("name /etc/hostname").filter(is_id), "$ID"),
             (host.get("name host"), "$HOST"),
             (gateway, "$GATEWAY"),
         ] {
@@ -153,9 +153,9 @@ impl View {
                 continue;
             };
             let subnet = Ipv4Addr::from_bits(ip.to_bits() & (u32::MAX << (32 - length)));
+            names.insert(format!("{subnet}/{length}"), format!("$SUBNET{device}"));
             names.insert(address.clone(), format!("$ADDRESS{device}"));
             names.insert(ip.to_string(), format!("$ADDRESS{device}"));
-            names.insert(format!("{subnet}/{length}"), format!("$SUBNET{device}"));
         }
         names
     }

@@ -1,6 +1,8 @@
 //! A container of `docker run` sees what it sees under dockerd, with the same arguments.
 //! `tests/probe/record-docker` records dockerd's answers.
 
+mod running;
+
 use std::fs;
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
@@ -13,7 +15,7 @@ use rand::seq::SliceRandom;
 use super::{View, differences, install_probe, probe_file, record};
 use crate::cluster::kubectl::clients::{DEADLINE, with_deadline};
 use crate::cluster::kubectl::split_words;
-use crate::harness::{require, scenario, tests};
+use crate::harness::{require, scenario};
 use crate::world::{CommandOutput, World, cluster_of_managers, machines, run, wait_until};
 
 /// The directory to which dockerd's packages are unpacked. It is set to record.
@@ -24,7 +26,13 @@ const SEED: u64 = 1;
 const CASES: usize = 40;
 const USES: usize = 3;
 
-tests![containers_see_what_they_see_under_dockerd];
+scenario!(one_node: start_pontoon => [
+    containers_see_what_they_see_under_dockerd,
+    running::an_update_changes_only_what_it_names,
+    running::commands_join_the_container,
+    running::tasks_see_what_containers_see,
+    running::logs_follow_their_options,
+]);
 
 scenario!(dockerd: start_dockerd => [is_recorded], if std::env::var_os(PACKAGES_VARIABLE).is_some());
 
@@ -75,12 +83,15 @@ impl Engine {
     }
 }
 
-fn containers_see_what_they_see_under_dockerd() {
+fn start_pontoon() -> Option<Engine> {
     require("busybox");
     require("docker");
-    let Some(world) = cluster_of_managers(&["a"]) else { return };
+    let world = cluster_of_managers(&["a"])?;
     let socket = world.run_dir("a").join("docker.sock");
-    let engine = Engine::new(world, socket);
+    Some(Engine::new(world, socket))
+}
+
+fn containers_see_what_they_see_under_dockerd(engine: &Engine) {
     let recorded = record::read(RECORD);
     let views = recorded.iter().enumerate().map(|(number, case)| engine.view(number, &case.0));
     let views: Vec<View> = views.collect();
