@@ -111,7 +111,7 @@ pub(crate) fn is_initialized(pod: &Pod, state: &PodState) -> bool {
 }
 
 /// Whether the containers after this init container can start.
-fn is_init_complete(container: &Container, state: &PodState) -> bool {
+pub(crate) fn is_init_complete(container: &Container, state: &PodState) -> bool {
     let container_state = state.container(&container.name);
     if is_sidecar(container) {
         return container_state.has_started_in_sandbox;
@@ -170,7 +170,10 @@ fn sync_container(
         ContainerRun::Running { .. }
             if container_state.kill_reason.is_some() && !container_state.stopping =>
         {
-            plan.act(PodAction::Stop(name.to_owned()));
+            match container_state.kill_at {
+                Some(at) if now < at => plan.wake(at),
+                _ => plan.act(PodAction::Stop(name.to_owned())),
+            }
         }
         ContainerRun::Running { .. } => {}
         ContainerRun::Exited(_) => match policy.restart_at(&container_state) {
@@ -202,20 +205,22 @@ fn start(now: Timestamp, name: &str, container_state: &TrackedContainer, plan: &
     }
 }
 
-/// Stops the containers, sidecars last. Returns whether any is still running.
+/// Stops the containers. Returns whether any is still running.
 fn stop_containers(pod: &Pod, state: &PodState, plan: &mut PodPlan) -> bool {
-    let is_sidecar_name =
-        |name: &str| init_containers(pod).iter().any(|c| c.name == name && is_sidecar(c));
     let running =
         state.containers.iter().filter(|(_, container_state)| container_state.is_running());
-    let (sidecars, others): (Vec<_>, Vec<_>) = running.partition(|(name, _)| is_sidecar_name(name));
-    let to_stop = if others.is_empty() { sidecars } else { others };
-    for (name, container_state) in &to_stop {
-        if !container_state.stopping {
-            plan.act(PodAction::Stop((*name).clone()));
-        }
-    }
-    !to_stop.is_empty()
+    let mut running: Vec<_> = running.collect();
+    running.sort_by_key(|(name, _)| stop_turn(pod, name));
+    let to_stop = running.iter().filter(|(_, container_state)| !container_state.stopping);
+    plan.actions.extend(to_stop.map(|(name, _)| PodAction::Stop((*name).clone())));
+    !running.is_empty()
+}
+
+/// When a pod ends, all preStop hooks run at once, but a container gets its signal only after those
+/// of lower turns have exited: sidecars come last, in reverse order.
+pub(crate) fn stop_turn(pod: &Pod, name: &str) -> usize {
+    let mut sidecars = init_containers(pod).iter().rev().filter(|c| is_sidecar(c));
+    sidecars.position(|sidecar| sidecar.name == name).map_or(0, |later| later + 1)
 }
 
 /// Terminates a pod: first its containers, then its sandbox, then its directories.

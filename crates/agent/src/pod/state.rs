@@ -119,6 +119,9 @@ pub(crate) struct TrackedContainer {
     /// Why the container must be killed and restarted: a failed probe or hook, or a changed image.
     #[serde(skip)]
     pub kill_reason: Option<String>,
+    /// When to act on `kill_reason`, if not at once.
+    #[serde(skip)]
+    pub kill_at: Option<Timestamp>,
     /// The grace period of the failed probe, if the probe has its own.
     #[serde(skip)]
     pub probe_grace: Option<Duration>,
@@ -145,6 +148,7 @@ impl Default for TrackedContainer {
             is_unhealthy: false,
             restarted_at: Vec::new(),
             kill_reason: None,
+            kill_at: None,
             probe_grace: None,
             stopping: false,
         }
@@ -173,6 +177,7 @@ impl TrackedContainer {
         self.ready = false;
         self.is_unhealthy = false;
         self.kill_reason = None;
+        self.kill_at = None;
         self.probe_grace = None;
         self.stopping = false;
     }

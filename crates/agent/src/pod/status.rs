@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_model::to_container;
 
-use super::plan::{SHOW_PULL_ERROR, is_initialized, is_terminal};
+use super::plan::{SHOW_PULL_ERROR, is_init_complete, is_initialized, is_terminal};
 use super::qos::qos_class;
 use super::restart::RestartPolicy;
 use super::spec::{
@@ -72,9 +72,7 @@ pub(crate) fn status(
         observed_generation: pod.metadata.generation,
         ..PodStatus::default()
     };
-    let conditions =
-        conditions(now, pod, state, &init_statuses, &container_statuses, last_reported);
-    status.conditions = Some(conditions);
+    status.conditions = Some(conditions(now, pod, state, last_reported));
     status.init_container_statuses = Some(init_statuses).filter(|all| !all.is_empty());
     status.container_statuses = Some(container_statuses);
     status.ephemeral_container_statuses = Some(ephemeral_statuses).filter(|all| !all.is_empty());
@@ -193,15 +191,16 @@ fn container_status(
     };
     let resources = container.resources.clone();
     let resources = resources.filter(|all| all.requests.is_some() || all.limits.is_some());
-    let has_completed = is_init
-        && !is_sidecar(container)
-        && container_state.exit().is_some_and(ContainerExit::succeeded);
+    let ready = match is_init && !is_sidecar(container) {
+        true => container_state.exit().is_some_and(ContainerExit::succeeded),
+        false => is_ready(&container_state),
+    };
     ContainerStatus {
         name: container.name.clone(),
         image: container.image.clone().unwrap_or_default(),
         image_id: container_state.image_id.clone(),
         container_id: id.filter(|id| !id.is_empty()).map(|id| format!("{ID_SCHEME}{id}")),
-        ready: has_completed || is_ready(&container_state),
+        ready,
         started: Some(container_state.is_running() && container_state.started),
         restart_count: i32::try_from(container_state.restarts).unwrap_or(i32::MAX),
         state: Some(current),
@@ -341,17 +340,15 @@ fn conditions(
     now: Timestamp,
     pod: &Pod,
     state: &PodState,
-    init_statuses: &[ContainerStatus],
-    container_statuses: &[ContainerStatus],
     last_reported: Option<&PodStatus>,
 ) -> Vec<PodCondition> {
     let phase = phase(pod, state);
     let conditions_of = |status: &PodStatus| status.conditions.clone().unwrap_or_default();
     let reported = last_reported.or(pod.status.as_ref()).map(conditions_of).unwrap_or_default();
-    let containers_ready = containers_ready(phase, container_statuses);
+    let containers_ready = containers_ready(pod, state, phase);
     let own_conditions = [
         ("PodReadyToStartContainers", bare_condition(state.sandbox == SandboxState::Ready)),
-        ("Initialized", initialized(pod, state, phase, init_statuses)),
+        ("Initialized", initialized(pod, state, phase)),
         ("Ready", pod_ready(pod, &containers_ready)),
         ("ContainersReady", containers_ready),
         ("PodScheduled", bare_condition(true)),
@@ -410,12 +407,7 @@ fn false_condition(reason: &str, message: String) -> PodConditionValue {
 }
 
 /// The condition `Initialized`.
-fn initialized(
-    pod: &Pod,
-    state: &PodState,
-    phase: &str,
-    init_statuses: &[ContainerStatus],
-) -> PodConditionValue {
+fn initialized(pod: &Pod, state: &PodState, phase: &str) -> PodConditionValue {
     if phase == "Succeeded" {
         return PodConditionValue {
             reason: Some("PodCompleted".to_owned()),
@@ -425,21 +417,22 @@ fn initialized(
     if is_initialized(pod, state) {
         return bare_condition(true);
     }
-    let names = names(init_statuses.iter().filter(|status| !status.ready));
+    let names = names(init_containers(pod).iter().filter(|c| !is_init_complete(c, state)));
     false_condition(
         "ContainersNotInitialized",
         format!("containers with incomplete status: [{names}]"),
     )
 }
 
-/// The condition `ContainersReady`.
-fn containers_ready(phase: &str, container_statuses: &[ContainerStatus]) -> PodConditionValue {
+/// The condition `ContainersReady`, for which sidecars count, too.
+fn containers_ready(pod: &Pod, state: &PodState, phase: &str) -> PodConditionValue {
     match phase {
         "Succeeded" => return false_condition("PodCompleted", String::new()),
         "Failed" => return false_condition("PodFailed", String::new()),
         _ => {}
     }
-    let names = names(container_statuses.iter().filter(|status| !status.ready));
+    let lasting = init_containers(pod).iter().filter(|c| is_sidecar(c)).chain(containers(pod));
+    let names = names(lasting.filter(|c| !state.containers.get(&c.name).is_some_and(is_ready)));
     if names.is_empty() {
         return bare_condition(true);
     }
@@ -467,8 +460,8 @@ fn pod_ready(pod: &Pod, containers_ready: &PodConditionValue) -> PodConditionVal
 }
 
 /// The names of these containers, separated by blanks.
-fn names<'a>(statuses: impl Iterator<Item = &'a ContainerStatus>) -> String {
-    statuses.map(|status| status.name.as_str()).collect::<Vec<_>>().join(" ")
+fn names<'a>(containers: impl Iterator<Item = &'a Container>) -> String {
+    containers.map(|container| container.name.as_str()).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

@@ -40,7 +40,9 @@ use tracing::{Instrument, info_span, warn};
 use super::plan::{PodAction, plan};
 use super::record::{PodRecord, container_id};
 use super::spec::{PodId, all_containers, is_docker_container};
-use super::state::{ContainerRun, ImageState, PodFailure, PodState, SandboxState, StopRequest};
+use super::state::{
+    ContainerRun, ImageState, PodFailure, PodState, SandboxState, StopRequest, after,
+};
 use super::status::{shutting_down, status};
 use super::update::PodUpdate;
 use crate::assignments::Assignments;
@@ -64,6 +66,10 @@ pub(crate) use sandbox::{LABEL_ADDRESS, LABEL_UID, has_no_network};
 pub(crate) use shutdown::ShutdownGuard;
 use stop::StopTask;
 use tokens::HeldToken;
+
+/// How long a container runs on after its image has changed. Clients count on kubelet's pace: they
+/// read or write the pod's status right after the change, and expect that the node has not yet.
+const NEW_IMAGE_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// A snapshot of a pod for the rest of the agent.
 #[derive(Clone)]
@@ -408,6 +414,7 @@ impl PodWorker {
                 let name = &container.name;
                 container_state.kill_reason =
                     Some(format!("Container {name} definition changed, will be restarted"));
+                container_state.kill_at.get_or_insert(after(self.shared.now(), NEW_IMAGE_PAUSE));
             }
         }
     }

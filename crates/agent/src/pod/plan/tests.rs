@@ -191,8 +191,11 @@ fn a_container_with_a_kill_reason_is_stopped_once() {
     set_running(&mut state, "a");
     state.container_mut("a").kill_reason = Some("liveness".into());
     check(0, &pod, &state, &[stop("a")], None);
+    state.container_mut("a").kill_at = Some(at(1));
+    check(0, &pod, &state, &[], Some(1));
+    check(1, &pod, &state, &[stop("a")], None);
     state.container_mut("a").stopping = true;
-    check(0, &pod, &state, &[], None);
+    check(1, &pod, &state, &[], None);
 }
 
 #[test]

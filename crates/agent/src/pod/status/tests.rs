@@ -222,3 +222,33 @@ fn an_invalid_configuration_is_shown_as_the_waiting_reason() {
     let waiting = &reported["containerStatuses"][0]["state"]["waiting"];
     assert_eq!(waiting["reason"], "CreateContainerConfigError");
 }
+
+#[test]
+fn init_containers_are_ready_when_they_have_completed_and_sidecars_count_for_the_pod() {
+    let init = json!([{"name": "i"}, {"name": "s", "restartPolicy": "Always"}, {"name": "j"}]);
+    let pod = pod(json!({"initContainers": init, "containers": [{"name": "a"}]}));
+    let run = |state: &mut PodState, name: &str, ready: bool| {
+        let container = state.container_mut(name);
+        container.set_running("c1".into(), at(1));
+        (container.started, container.has_started_in_sandbox, container.ready) =
+            (true, true, ready);
+    };
+    let check = |state: &PodState, ready: [bool; 3], kind: &str, message: &str| {
+        let reported = status(at(5), &pod, state, None, "");
+        let init = reported.init_container_statuses.unwrap();
+        assert_eq!(init.iter().map(|status| status.ready).collect::<Vec<_>>(), ready);
+        let condition = reported.conditions.unwrap().into_iter().find(|c| c.type_ == kind);
+        assert_eq!(condition.unwrap().message.unwrap_or_default(), message);
+    };
+    let mut state = ready_state();
+    run(&mut state, "i", true);
+    check(&state, [false; 3], "Initialized", "containers with incomplete status: [i s j]");
+    state.container_mut("i").set_exited(exit(0));
+    run(&mut state, "s", false);
+    check(&state, [true, false, false], "Initialized", "containers with incomplete status: [j]");
+    state.container_mut("j").set_exited(exit(0));
+    run(&mut state, "a", true);
+    check(&state, [true, false, true], "Ready", "containers with unready status: [s]");
+    run(&mut state, "s", true);
+    check(&state, [true; 3], "Ready", "");
+}

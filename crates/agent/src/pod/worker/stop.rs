@@ -11,11 +11,12 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
 use super::{PodEvent, PodEventType, PodWorker, endpoints};
+use crate::pod::plan::{is_terminal, stop_turn};
 use crate::pod::spec::{self, all_containers};
 use crate::probe::action::{ProbeAction, ProbeTarget};
 
-/// The minimum time between the end of a preStop hook and SIGKILL.
-const MIN_GRACE_AFTER_HOOK: Duration = Duration::from_secs(2);
+/// The minimum time before SIGKILL after a preStop hook, or a sidecar's wait for its turn.
+const MIN_GRACE: Duration = Duration::from_secs(2);
 /// The interval between SIGKILLs for a container that does not exit.
 const KILL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -98,6 +99,7 @@ impl PodWorker {
             .or_else(|| image.and_then(|image| image.stop_signal.as_deref()));
         let signal = signal_name.and_then(signal::number).unwrap_or(SIGTERM);
         let (deadline, deadline_receiver) = watch::channel(Deadline::after(grace));
+        let earlier = self.stops_before(name);
         let tasks = self.tasks.entry(name.to_owned()).or_default();
         // Abort a postStart hook that is still running.
         tasks.hook = None;
@@ -111,11 +113,21 @@ impl PodWorker {
                 let removal = until_deadline(&deadline_receiver, endpoint_removal);
                 drop(tokio::time::timeout(grace / 2, removal).await);
             }
-            let termination = Termination { target, signal, deadline: deadline_receiver };
+            let termination = Termination { target, signal, deadline: deadline_receiver, earlier };
             termination.run(hook, pod_events).await;
         };
         let task = AbortOnDropHandle::new(tokio::spawn(termination.boxed()));
         tasks.stop = Some(StopTask { deadline, _task: task });
+    }
+
+    /// The deadlines of the containers that must exit before this one gets its signal. The plan has
+    /// stopped them first.
+    fn stops_before(&self, name: &str) -> Vec<watch::Receiver<Deadline>> {
+        let PodWorker { pod, state, .. } = self;
+        let ends = state.stop.is_some() || state.shutdown.is_some() || is_terminal(pod, state);
+        let turn = if ends { stop_turn(pod, name) } else { 0 };
+        let earlier = self.tasks.iter().filter(|(other, _)| stop_turn(pod, other) < turn);
+        earlier.filter_map(|(_, tasks)| Some(tasks.stop.as_ref()?.deadline.subscribe())).collect()
     }
 }
 
@@ -124,12 +136,14 @@ struct Termination {
     target: ProbeTarget,
     signal: i32,
     deadline: watch::Receiver<Deadline>,
+    /// The deadlines of the containers that go first. Each is closed when its container exits.
+    earlier: Vec<watch::Receiver<Deadline>>,
 }
 
 impl Termination {
     /// Stops the container. This never returns; it is dropped when the container exits.
     async fn run(mut self, hook: Option<ProbeAction>, pod_events: mpsc::UnboundedSender<PodEvent>) {
-        let has_hook = hook.is_some();
+        let is_delayed = hook.is_some() || !self.earlier.is_empty();
         if let Some(hook) = hook.filter(|_| !self.is_immediate())
             && let Err(problem) = self.run_hook(&hook).await
         {
@@ -137,13 +151,16 @@ impl Termination {
             // The pod worker may have ended already.
             drop(pod_events.send(PodEvent::PreStopFailed { container_id, problem }));
         }
-        let earliest_kill = Instant::now() + MIN_GRACE_AFTER_HOOK;
+        for other in &mut self.earlier {
+            until_deadline(&self.deadline, async { while other.changed().await.is_ok() {} }).await;
+        }
+        let earliest_kill = Instant::now() + MIN_GRACE;
         if !self.is_immediate() {
             self.send_stop_signal().await;
             wait_for_deadline(&mut self.deadline).await;
         }
-        if has_hook && !self.is_immediate() {
-            // The hook may have used up the grace period, but the program gets a minimum anyway.
+        if is_delayed && !self.is_immediate() {
+            // The delay may have used up the grace period, but the program gets a minimum anyway.
             tokio::select! {
                 () = sleep_until(earliest_kill) => {}
                 _ = self.deadline.wait_for(|deadline| *deadline == Deadline::Immediate) => {}

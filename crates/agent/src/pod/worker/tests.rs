@@ -3,6 +3,7 @@
 //! The fakes record their calls as texts: `kill a.0 15` is signal 15 for the container `a` in its
 //! first run, whose id is `a.0`. The fixture's `until_` methods wait for a call or report.
 
+mod admission;
 mod docker;
 mod ephemeral;
 mod fakes;
@@ -10,6 +11,7 @@ mod images;
 mod networks;
 mod resize;
 mod shutdown;
+mod sidecars;
 mod tokens;
 
 use std::time::Duration;
