@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use pontoon_network::TransportProtocol;
-pub use pontoon_traffic::services::{ObjectKey, ObjectMap, old_and_new};
+pub use pontoon_traffic::services::{ObjectKey, ObjectMap, is_ready, old_and_new};
 
 /// The desired state of one node. Objects are shared and compared by pointer first, so that the
 /// cost of an update depends on what changed.

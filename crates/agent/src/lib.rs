@@ -30,7 +30,7 @@ pub use access::{AccessError, ContainerStats, ExecOptions, InUseError, recorded_
 pub use agent::containers::ContainerKey;
 pub use agent::pause::PausedPods;
 pub use agent::{Agent, AgentError};
-pub use assignments::{Assignments, ObjectKey, ObjectMap, old_and_new};
+pub use assignments::{Assignments, ObjectKey, ObjectMap, is_ready, old_and_new};
 pub use config::{AgentConfig, lease_file};
 pub use container::docker::{container_hostname, docker_container_id};
 pub use container::template::TaskPlaceholders;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{EndpointPort, EndpointSlice};
-use pontoon_model::names::LABEL_SERVICE_NAME;
+use pontoon_model::names::{LABEL_HEADLESS, LABEL_SERVICE_NAME};
 use pontoon_model::resource;
 
 use crate::cache::{Cache, CacheChange};
@@ -18,8 +18,6 @@ use crate::slice_writer::SliceWriter;
 /// The label with the name of the controller that manages the slice.
 pub(crate) const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 const MANAGER: &str = "endpointslice-controller.k8s.io";
-/// The label of slices of a headless Service, with an empty value.
-const HEADLESS: &str = "service.kubernetes.io/headless";
 
 /// The Services whose slices a change affects.
 pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
@@ -107,7 +105,7 @@ fn labels(key: &Key, service: &Service) -> BTreeMap<String, String> {
     labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
     let spec = service.spec.as_ref();
     if spec.and_then(|s| s.cluster_ip.as_deref()) == Some("None") {
-        labels.insert(HEADLESS.to_owned(), String::new());
+        labels.insert(LABEL_HEADLESS.to_owned(), String::new());
     }
     labels
 }

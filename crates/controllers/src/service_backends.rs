@@ -7,6 +7,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod, Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use pontoon_model::names::LABEL_ZONE;
+use pontoon_model::pod_resources::lasting_containers;
 use pontoon_model::resource;
 
 use crate::cache::{Cache, CacheChange};
@@ -198,9 +199,9 @@ fn backend_port(port: &ServicePort, pod: &Pod) -> Option<BackendPort> {
     })
 }
 
-/// The number of a named container port.
+/// The number of a named port of a container or sidecar.
 fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
-    let containers = pod.spec.iter().flat_map(|s| &s.containers);
+    let containers = pod.spec.iter().flat_map(lasting_containers);
     let mut ports = containers.flat_map(|c| c.ports.iter().flatten());
     let has_name_and_protocol = |p: &&k8s_openapi::api::core::v1::ContainerPort| {
         p.name.as_deref() == Some(name) && p.protocol.as_deref().unwrap_or("TCP") == protocol

@@ -86,6 +86,10 @@ pub const LABEL_CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 pub const LABEL_METADATA_NAME: &str = "kubernetes.io/metadata.name";
 /// The Service of an EndpointSlice.
 pub const LABEL_SERVICE_NAME: &str = "kubernetes.io/service-name";
+/// The label of the EndpointSlices of a headless Service, with an empty value.
+pub const LABEL_HEADLESS: &str = "service.kubernetes.io/headless";
+/// Names another proxy that serves a Service instead of the nodes.
+pub const LABEL_SERVICE_PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
 /// The hash of the pod template, on ReplicaSets and their pods.
 pub const LABEL_POD_TEMPLATE_HASH: &str = "pod-template-hash";
 pub const LABEL_CONTROLLER_REVISION_HASH: &str = "controller-revision-hash";

@@ -9,7 +9,8 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
-use pontoon_model::names::LABEL_SERVICE_NAME;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pontoon_model::names::{LABEL_HEADLESS, LABEL_SERVICE_NAME, LABEL_SERVICE_PROXY_NAME};
 
 /// The default timeout of session affinity, in seconds.
 const DEFAULT_AFFINITY_SECONDS: u64 = 10_800;
@@ -131,7 +132,7 @@ pub struct ServiceEndpoints<'a> {
     pub slices: Vec<&'a EndpointSlice>,
 }
 
-impl<'a> ServiceEndpoints<'a> {
+impl ServiceEndpoints<'_> {
     /// The Service's cluster IP, or `None` if it is headless, external or has none yet.
     pub fn cluster_ip(&self) -> Option<Ipv4Addr> {
         let spec = self.service.spec.as_ref()?;
@@ -161,30 +162,56 @@ impl<'a> ServiceEndpoints<'a> {
         Some(Duration::from_secs(seconds.clamp(1, MAX_AFFINITY_SECONDS)))
     }
 
-    /// The ready endpoints of the port with that name and protocol, each with its node.
-    pub fn ready(
+    /// Whether nodes serve the Service's cluster IP and node ports.
+    pub fn is_proxied(&self) -> bool {
+        is_proxied(&self.service.metadata)
+    }
+
+    /// Where new connections to the port with that name and protocol go, among the endpoints on
+    /// `node` or else among all: to the ready ones, or without any to those that terminate but
+    /// still serve. Sorted, and without duplicates.
+    pub fn backends(
         &self,
         port: Option<&str>,
         protocol: PortProtocol,
-    ) -> Vec<(SocketAddrV4, Option<&'a str>)> {
-        let mut targets = Vec::new();
-        for slice in &self.slices {
-            let Some(number) = slice_port(slice, port, protocol) else { continue };
-            for endpoint in slice.endpoints.iter().flatten().filter(|e| is_ready(e)) {
-                let node = endpoint.node_name.as_deref();
-                let target = |address| (SocketAddrV4::new(address, number), node);
-                targets.extend(addresses(endpoint).map(target));
+        node: Option<&str>,
+    ) -> Vec<SocketAddrV4> {
+        let targets = |is_included: fn(&Endpoint) -> bool| {
+            let mut targets = BTreeSet::new();
+            for slice in self.slices.iter().filter(|slice| is_proxied(&slice.metadata)) {
+                let Some(number) = slice_port(slice, port, protocol) else { continue };
+                let all = slice.endpoints.iter().flatten().filter(|e| is_included(e));
+                let near = all.filter(|e| node.is_none() || e.node_name.as_deref() == node);
+                targets.extend(near.flat_map(addresses).map(|ip| SocketAddrV4::new(ip, number)));
             }
-        }
-        targets
+            targets
+        };
+        let ready = targets(is_ready);
+        Vec::from_iter(if ready.is_empty() { targets(is_last_resort) } else { ready })
     }
 }
 
-/// Whether the endpoint gets new connections: it is ready, which is the default, and not
-/// terminating.
-pub(crate) fn is_ready(endpoint: &Endpoint) -> bool {
-    let Some(conditions) = &endpoint.conditions else { return true };
-    conditions.ready.unwrap_or(true) && !conditions.terminating.unwrap_or(false)
+/// Whether a Service or slice has none of the labels for which kube-proxy leaves it alone.
+fn is_proxied(meta: &ObjectMeta) -> bool {
+    let has_label = |name| meta.labels.as_ref().is_some_and(|labels| labels.contains_key(name));
+    !has_label(LABEL_SERVICE_PROXY_NAME) && !has_label(LABEL_HEADLESS)
+}
+
+/// Whether the endpoint gets new connections, which is the default. With
+/// `publishNotReadyAddresses` it is ready even while it terminates.
+pub fn is_ready(endpoint: &Endpoint) -> bool {
+    endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true)
+}
+
+/// Whether the endpoint's pod is being deleted.
+pub fn is_terminating(endpoint: &Endpoint) -> bool {
+    endpoint.conditions.as_ref().and_then(|conditions| conditions.terminating).unwrap_or(false)
+}
+
+/// Whether the endpoint gets new connections while none is ready.
+fn is_last_resort(endpoint: &Endpoint) -> bool {
+    let serving = endpoint.conditions.as_ref().and_then(|conditions| conditions.serving);
+    is_terminating(endpoint) && serving.unwrap_or(true)
 }
 
 /// The endpoint's IPv4 addresses; others are ignored.

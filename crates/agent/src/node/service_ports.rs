@@ -1,7 +1,6 @@
 //! Computes the Service ports that a node serves, from Services and EndpointSlices. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddrV4;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -110,13 +109,15 @@ impl ServicePorts {
     }
 }
 
-/// The ports of one Service; none for a headless or external one.
+/// The ports of one Service; none for a headless or external one, or that of another proxy.
 fn ports(
     (namespace, name): &ObjectKey,
     endpoints: &ServiceEndpoints<'_>,
     node_name: &str,
 ) -> Vec<(ServicePortKey, Arc<VirtualService>)> {
-    let Some(ip) = endpoints.cluster_ip() else { return Vec::new() };
+    let Some(ip) = endpoints.cluster_ip().filter(|_| endpoints.is_proxied()) else {
+        return Vec::new();
+    };
     let mut result = Vec::new();
     for port in endpoints.service.spec.iter().flat_map(|spec| spec.ports.iter().flatten()) {
         let Some(api_protocol) = services::PortProtocol::parse(port.protocol.as_deref()) else {
@@ -131,15 +132,14 @@ fn ports(
                 continue;
             }
         };
-        let ready = endpoints.ready(port.name.as_deref(), api_protocol);
-        let local = ready.iter().filter(|(_, node)| *node == Some(node_name));
+        let backends = |node| endpoints.backends(port.name.as_deref(), api_protocol, node);
         let service = VirtualService {
             ip,
             protocol,
             port: number,
             node_port: node_port(port),
-            backends: distinct(ready.iter()),
-            local_backends: distinct(local),
+            backends: backends(None),
+            local_backends: backends(Some(node_name)),
             external_local: is_external_local(endpoints.service),
             internal_local: endpoints.is_internal_local(),
             affinity: endpoints.affinity(),
@@ -159,14 +159,6 @@ fn ports(
 
 fn node_port(port: &ServicePort) -> Option<u16> {
     port.node_port.and_then(|port| u16::try_from(port).ok()).filter(|&port| port != 0)
-}
-
-/// The addresses of endpoints, sorted and without duplicates.
-fn distinct<'a>(
-    endpoints: impl Iterator<Item = &'a (SocketAddrV4, Option<&'a str>)>,
-) -> Vec<SocketAddrV4> {
-    let addresses: BTreeSet<_> = endpoints.map(|(address, _)| *address).collect();
-    addresses.into_iter().collect()
 }
 
 /// Whether node ports lead only to backends on the node that the client connects to:

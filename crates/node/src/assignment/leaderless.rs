@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
-use pontoon_agent::Assignments;
+use pontoon_agent::{Assignments, is_ready};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::tags;
@@ -220,11 +220,6 @@ fn without_dead_endpoints(
 
 fn has_label(slice: &EndpointSlice, label: &str) -> bool {
     slice.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label))
-}
-
-fn is_ready(endpoint: &Endpoint) -> bool {
-    let conditions = endpoint.conditions.as_ref();
-    conditions.is_none_or(|c| c.ready != Some(false) && c.terminating != Some(true))
 }
 
 /// A service port: namespace and name of the service, name and protocol of the port.

@@ -55,12 +55,52 @@ fn only_ready_endpoints_are_backends() {
     let slice = slice(&json!([
         {"addresses": ["10.244.1.2"], "conditions": {"ready": true}},
         {"addresses": ["10.244.1.3"], "conditions": {"ready": false}},
-        {"addresses": ["10.244.1.4"], "conditions": {"ready": true, "terminating": true}},
+        {"addresses": ["10.244.1.4"], "conditions": {"ready": false, "terminating": true}},
         {"addresses": ["10.244.0.5"]},
     ]));
     // A duplicate address is one backend.
     let ports = compute(&http_spec(), &[slice.clone(), slice]);
     assert_eq!(backends(&ports), ["10.244.0.5:8080", "10.244.1.2:8080"]);
+}
+
+#[test]
+fn terminating_endpoints_that_serve_are_the_last_resort() {
+    // An endpoint on this node or another, with its conditions `ready`, `serving`, `terminating`.
+    let check = |endpoints: &[(&str, [bool; 3])], all: &[u8], local: &[u8]| {
+        let endpoint =
+            |(at, (node, [ready, serving, terminating])): (usize, &(&str, [bool; 3]))| {
+                json!({"addresses": [format!("10.244.1.{at}")], "nodeName": node,
+                "conditions": {"ready": ready, "serving": serving, "terminating": terminating}})
+            };
+        let slices: Vec<_> =
+            endpoints.iter().enumerate().map(|one| slice(&json!([endpoint(one)]))).collect();
+        let ports = compute(&http_spec(), &slices);
+        let port = ports.by_key.values().next().unwrap();
+        for (found, expected) in [(&port.backends, all), (&port.local_backends, local)] {
+            let found: Vec<u8> = found.iter().map(|backend| backend.ip().octets()[3]).collect();
+            assert_eq!(found, expected, "{endpoints:?}");
+        }
+    };
+    let (ready, unready) = ([true, true, false], [false, false, false]);
+    let (draining, stopped) = ([false, true, true], [false, false, true]);
+    check(&[("n1", draining), ("n1", stopped), ("n1", unready), ("n2", draining)], &[0, 3], &[0]);
+    check(&[("n1", draining), ("n2", ready)], &[1], &[0]);
+    check(&[("n1", draining), ("n1", ready)], &[1], &[1]);
+    check(&[("n1", stopped)], &[], &[]);
+    let published = [true, false, true];
+    check(&[("n1", published), ("n1", ready)], &[0, 1], &[0, 1]);
+}
+
+#[test]
+fn services_of_other_proxies_are_left_alone() {
+    for label in ["service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless"] {
+        let service = json!({"metadata": {"labels": {label: ""}}, "spec": http_spec()});
+        let service = Arc::new(serde_json::from_value(service).unwrap());
+        let (mut index, mut ports) = (ServiceIndex::default(), ServicePorts::new("n1"));
+        let changed = index.update(&[(key(), service)].into_iter().collect(), &ObjectMap::new());
+        ports.update(&index, &changed);
+        assert!(ports.by_key.is_empty(), "{label}");
+    }
 }
 
 #[test]

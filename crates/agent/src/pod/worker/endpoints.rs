@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use pontoon_model::names::LABEL_NETWORK;
+use pontoon_traffic::services::{is_ready, is_terminating};
 use tokio::sync::watch;
 
 use crate::assignments::Assignments;
@@ -26,7 +27,7 @@ enum EndpointState {
     NotReady,
 }
 
-/// Returns when no new connections are sent to the pod; at once if no Service selects it.
+/// Returns when nodes prefer other pods for new connections; at once if no Service selects it.
 pub(super) async fn wait_for_removal(
     uid: String,
     mut assignments: watch::Receiver<Arc<Assignments>>,
@@ -54,10 +55,12 @@ fn endpoint_state(assignments: &Assignments, uid: &str) -> EndpointState {
     });
     of_pod
         .map(|endpoint| {
-            let conditions = endpoint.conditions.as_ref();
-            let ready = conditions.and_then(|c| c.ready).unwrap_or(true);
-            let terminating = conditions.and_then(|c| c.terminating).unwrap_or(false);
-            if ready && !terminating { EndpointState::Ready } else { EndpointState::NotReady }
+            // One that is ready although it terminates stays so: there is nothing to wait for.
+            if is_ready(endpoint) && !is_terminating(endpoint) {
+                EndpointState::Ready
+            } else {
+                EndpointState::NotReady
+            }
         })
         .fold(EndpointState::Absent, |so_far, next| match (so_far, next) {
             (EndpointState::Ready, _) | (_, EndpointState::Ready) => EndpointState::Ready,
