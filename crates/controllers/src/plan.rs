@@ -15,6 +15,8 @@ pub enum PatchedPart {
     /// Everything but the status.
     Whole,
     Status,
+    /// The status and annotations, as clients write them. The generation stays.
+    StatusAndMetadata,
     /// A namespace's `spec.finalizers`. The namespace is removed once they are empty.
     Finalize,
 }
@@ -168,6 +170,8 @@ pub struct Plan {
     pub requeue_after: Option<Duration>,
     /// The object whose Events report failures, see [`Plan::failure`].
     pub subject: Option<Box<ObjectReference>>,
+    /// The index of a status patch that is carried out even if an action before it fails.
+    pub late_status: Option<usize>,
 }
 
 impl Plan {
@@ -185,11 +189,13 @@ impl Plan {
     }
 
     /// Adds the patch of a workload's status. If the workload has pods, the patch comes first: pods
-    /// that cannot be created, for example for lack of quota, must not delay it.
+    /// that cannot be created, for example for lack of quota, must not delay it. Otherwise it comes
+    /// last, so that the first pods do not wait for it.
     pub(crate) fn report_status(&mut self, patch: Option<PlanAction>, has_pods: bool) {
         let index = if has_pods { 0 } else { self.actions.len() };
         if let Some(patch) = patch {
             self.actions.insert(index, patch);
+            self.late_status = (!has_pods).then_some(index);
         }
     }
 

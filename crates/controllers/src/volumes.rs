@@ -28,7 +28,10 @@ use crate::plan::Plan;
 use crate::pod_state;
 use crate::relations::Relation;
 
-pub use needs::{ClaimsOfPod, claims_of_pod, prepare_scheduling, where_volumes_are, why_unbound};
+pub use needs::{
+    ClaimsOfPod, claims_of_pod, prepare_scheduling, storage_shortage, where_volumes_are,
+    why_unbound,
+};
 
 /// The pods that use a claim, finished ones included.
 #[must_use]

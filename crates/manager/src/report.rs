@@ -251,7 +251,7 @@ impl ReportHandler {
                     reason: reason.into(),
                     message,
                     at,
-                    component: "pontoon-agent",
+                    component: "kubelet",
                     host: Some(node.to_owned()),
                 };
                 self.recorder.record(regarding, details);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::task_refusal::TaskRefusal;
+use crate::volume_use::NO_STORAGE;
 
 /// Why a pod is unschedulable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +21,13 @@ pub enum Explanation {
     /// No node takes a task of a Docker service. The task of a global service can only run on one
     /// node.
     NoSuitableNode { is_global: bool, refusals: BTreeMap<TaskRefusal, usize> },
+}
+
+impl Explanation {
+    /// Whether a node was rejected because it has no room for the pod's new volumes.
+    pub fn lacks_storage(&self) -> bool {
+        matches!(self, Self::NoFit { reasons, .. } if reasons.contains_key(NO_STORAGE))
+    }
 }
 
 impl fmt::Display for Explanation {

@@ -8,6 +8,9 @@ use crate::node_info::NodeInfo;
 use crate::pod_info::PodInfo;
 use crate::snapshot::{CountChange, PodCounts, adjust};
 
+/// Why a node that has no room for the pod's new volumes is rejected.
+pub(crate) const NO_STORAGE: &str = "node(s) did not have enough free storage";
+
 /// The use of claims and storage.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VolumeUse {
@@ -79,7 +82,7 @@ impl VolumeUse {
         let needs = pod.volumes.as_ref()?;
         let used = self.bytes.get(&node.name).copied().unwrap_or(0);
         if needs.bytes > 0 && used + i128::from(needs.bytes) > i128::from(node.volume_bytes()) {
-            return Some("node(s) did not have enough free storage");
+            return Some(NO_STORAGE);
         }
         needs.exclusive.iter().find_map(|(claim, sharing)| {
             let users = self.pods_by_claim.get(&(pod.namespace.clone(), claim.clone()))?;

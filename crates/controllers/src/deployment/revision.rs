@@ -92,13 +92,14 @@ impl Rollout<'_> {
         self.old.iter().map(|set| of(&set.rs.metadata)).max().unwrap_or(0)
     }
 
-    /// Records the revision on the Deployment.
+    /// Records the revision on the Deployment, which is no new generation of it.
     fn record_revision(&mut self, revision: i64) {
         let annotations = BTreeMap::from([(ANNOTATION_REVISION.to_owned(), revision.to_string())]);
         let meta = &self.deployment.metadata;
         let patch = edit::annotation_patch(meta, &annotations);
         if patch != json!({}) {
-            self.plan.push(edit::conditional_patch(self.key, meta, PatchedPart::Whole, patch));
+            let part = PatchedPart::StatusAndMetadata;
+            self.plan.push(edit::conditional_patch(self.key, meta, part, patch));
             self.patches_deployment = true;
         }
     }

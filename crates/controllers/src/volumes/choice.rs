@@ -7,10 +7,12 @@ use pontoon_model::volumes::{capacity, class_of_claim, class_of_volume, requeste
 use pontoon_scheduler::NodeTerm;
 use pontoon_scheduler::requirement::{LabelMatcher, Labels};
 
+use super::claim_ref;
 use crate::cache::Cache;
 use crate::relations::Relation;
 
-/// Why the claim cannot get this volume. The labels do not matter if the claim names the volume.
+/// Why the claim cannot get this volume. The labels do not matter if the claim names the volume,
+/// nor does the class if the volume names the claim.
 pub(super) fn mismatch(
     volume: &PersistentVolume,
     claim: &PersistentVolumeClaim,
@@ -18,9 +20,10 @@ pub(super) fn mismatch(
     let volume_modes = volume.spec.as_ref().and_then(|spec| spec.access_modes.as_ref());
     let claim_modes = claim.spec.as_ref().and_then(|spec| spec.access_modes.as_ref());
     let has_mode = |mode: &String| volume_modes.is_some_and(|modes| modes.contains(mode));
+    let has_class = class_of_volume(volume) == class_of_claim(claim).unwrap_or_default();
     if capacity(volume) < requested_size(claim) {
         Some("requested PV is too small")
-    } else if class_of_volume(volume) != class_of_claim(claim).unwrap_or_default() {
+    } else if !has_class && claim_ref(volume).is_none() {
         Some("storageClassName does not match")
     } else if !claim_modes.into_iter().flatten().all(has_mode) {
         Some("accessModes do not match")

@@ -97,6 +97,13 @@ pub fn where_volumes_are(cache: &Cache, pod: &Pod) -> Option<String> {
     })
 }
 
+/// How much storage the pod's new volumes need, and what the best of the nodes that lack it has.
+#[must_use]
+pub fn storage_shortage(cache: &Cache, pod: &Pod) -> Option<String> {
+    let numbers = provisioning::best_shortage(cache, needs_of(cache, pod)?.bytes)?;
+    Some(format!("Each claim reserves its whole size: {numbers}."))
+}
+
 /// The existing claims of a pod.
 fn claims<'c>(
     cache: &'c Cache,

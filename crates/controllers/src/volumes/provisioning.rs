@@ -104,11 +104,13 @@ impl<'c> ClaimSync<'c> {
         let (Some(node), Some(directory)) = (node, directory) else {
             return match selected {
                 Some(name) => {
-                    let message = format!("node \"{name}\" does not have enough free storage");
+                    let free = self.cache.node(name).map_or(0, |n| free_storage(self.cache, n));
+                    let message = not_enough_storage(name, size, free);
                     self.release_node("ProvisioningFailed", message);
                 }
                 None => {
-                    let message = "no node has enough free storage for the volume".to_owned();
+                    let mut message = "no node has enough free storage for the volume".to_owned();
+                    message.extend(best_shortage(self.cache, size).map(|it| format!(": {it}")));
                     self.wait(EventType::Warning, "ProvisioningFailed", message);
                     self.plan.requeue_in(RETRY_AFTER);
                 }
@@ -228,6 +230,28 @@ fn is_in(node: &Node, term: &TopologySelectorTerm) -> bool {
         let value = labels.and_then(|labels| labels.get(&expression.key));
         value.is_some_and(|value| expression.values.contains(value))
     })
+}
+
+/// Says that a node with `free` bytes has no room for `size` more.
+pub(super) fn not_enough_storage(node: &str, size: i64, free: i64) -> String {
+    let (size, free) = (quantity::format_bytes(size), rounded(free));
+    format!(
+        "node \"{node}\" does not have enough free storage: {size} is requested, {free} is left"
+    )
+}
+
+/// The numbers of the node that comes closest to having room for `size` bytes.
+pub(super) fn best_shortage(cache: &Cache, size: i64) -> Option<String> {
+    let nodes =
+        cache.list::<Node>(None).map(|node| (free_storage(cache, node), &node.metadata.name));
+    let (free, node) = nodes.filter(|(free, _)| *free < size).max()?;
+    let (size, node, free) = (quantity::format_bytes(size), node.as_ref()?, rounded(free));
+    Some(format!("{size} is requested, and node \"{node}\" has {free} left"))
+}
+
+/// Bytes rounded down to whole mebibytes.
+fn rounded(bytes: i64) -> String {
+    quantity::format_bytes(bytes.max(0) >> 20 << 20)
 }
 
 /// The bytes that a node has left for new volumes.

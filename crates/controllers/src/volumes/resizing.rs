@@ -72,8 +72,8 @@ impl ClaimSync<'_> {
         let resize_failed = "VolumeResizeFailed";
         if wanted > size {
             let free = self.cache.node(node).map(|n| provisioning::free_storage(self.cache, n));
-            if free.is_some_and(|free| wanted - size > free) {
-                let message = format!("node \"{node}\" does not have enough free storage");
+            if let Some(free) = free.filter(|free| wanted - size > *free) {
+                let message = provisioning::not_enough_storage(node, wanted - size, free);
                 return Some(failure(conditions::RESIZE_ERROR, resize_failed, message));
             }
             self.set_capacity(volume, wanted);

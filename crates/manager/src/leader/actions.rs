@@ -16,6 +16,7 @@ pub(super) fn part(sub: PatchedPart) -> pontoon_objects::WrittenPart {
     match sub {
         PatchedPart::Whole => pontoon_objects::WrittenPart::None,
         PatchedPart::Status => pontoon_objects::WrittenPart::Status,
+        PatchedPart::StatusAndMetadata => pontoon_objects::WrittenPart::StatusAndMetadata,
         PatchedPart::Finalize => pontoon_objects::WrittenPart::Finalize,
     }
 }

@@ -163,7 +163,7 @@ async fn execute(
         let (mut failure, mut reported) = (None, None);
         // Whether the last action that is not an event was carried out.
         let mut is_carried_out = true;
-        for (index, outcome) in batch.zip(outcomes) {
+        for (index, outcome) in batch.clone().zip(outcomes) {
             match outcome {
                 Ok(ActionOutcome::IsEvent) if is_carried_out => {
                     record(leader, controller, &plan.actions[index]);
@@ -182,6 +182,10 @@ async fn execute(
             }
         }
         if let Some(event) = reported {
+            if let Some(status) = plan.late_status.filter(|index| *index >= batch.end) {
+                // If it fails, the next attempt writes it.
+                drop(execute_action(leader, plan, status).await);
+            }
             set_failure_condition(leader, key, &event).await;
         }
         if let Some(status) = failure {

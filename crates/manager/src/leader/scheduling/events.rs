@@ -13,7 +13,7 @@ pub(super) fn scheduler_event(
     message: String,
 ) -> EventDetails {
     let (reason, at) = (reason.into(), Timestamp::now());
-    EventDetails { kind, reason, message, at, component: "pontoon-scheduler", host: None }
+    EventDetails { kind, reason, message, at, component: "default-scheduler", host: None }
 }
 
 /// The reference to a pod in an event.

@@ -184,19 +184,23 @@ impl Scheduling {
 
     /// The message for the status of an unschedulable pod.
     fn reason(&self, pod: &Pod, why: &Explanation) -> String {
-        match volumes::where_volumes_are(&self.leader.view.read(), pod) {
-            Some(lost_volume) => format!("{why} {lost_volume}"),
+        let cache = self.leader.view.read();
+        let shortage = || why.lacks_storage().then(|| volumes::storage_shortage(&cache, pod))?;
+        match volumes::where_volumes_are(&cache, pod).or_else(shortage) {
+            Some(volumes) => format!("{why} {volumes}"),
             None => why.to_string(),
         }
     }
 
-    /// Whether this reason was the last one that was reported for the pod.
+    /// Whether this reason was the last one that was reported for this generation of the pod.
     fn is_reported(&self, key: &PodKey, pod: &Pod, reason: &str) -> bool {
         let known = self.unschedulable.get(key);
         // After a rebuild or a change of leader, only the pod's status has the last reason.
         let in_status = || unschedulable_condition(pod)?.message.as_deref();
         let reported_reason = known.and_then(|known| known.reported_reason.as_deref());
-        reported_reason.or_else(in_status) == Some(reason)
+        let is_outdated = unschedulable_condition(pod)
+            .is_some_and(|condition| condition.observed_generation != pod.metadata.generation);
+        reported_reason.or_else(in_status) == Some(reason) && !is_outdated
     }
 
     /// Writes the update for a pod that cannot be bound yet. Returns the reason in its status.
@@ -250,7 +254,7 @@ impl Scheduling {
         let since = since.map_or_else(Timestamp::now, |time| time.0);
         let condition = json!({
             "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": reason,
-            "lastTransitionTime": format!("{since:.0}"),
+            "lastTransitionTime": format!("{since:.0}"), "observedGeneration": pod.metadata.generation,
         });
         let patch = Patch::Strategic(json!({
             "metadata": { "uid": uid },
