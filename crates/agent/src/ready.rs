@@ -3,6 +3,8 @@
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::agent::Agent;
+use crate::node::facts::Facts;
+use crate::node::status::disk_warning;
 use crate::pod::worker::PodSnapshot;
 use crate::problems::ProblemKind;
 
@@ -13,10 +15,13 @@ impl Agent {
         problems.filter(|(kind, _)| !kind.is_protection()).map(|(_, text)| text).collect()
     }
 
-    /// The protections that the machine's kernel does not have, one sentence each.
+    /// The protections that the machine's kernel does not have, and disk pressure, one sentence
+    /// each.
     pub fn warnings(&self) -> Vec<String> {
         let problems = self.problems_by_kind().into_iter();
-        problems.filter(|(kind, _)| kind.is_protection()).map(|(_, text)| text).collect()
+        let missing = problems.filter(|(kind, _)| kind.is_protection()).map(|(_, text)| text);
+        let data_dir = &self.config().data_dir;
+        missing.chain(disk_warning(data_dir, &Facts::read(data_dir))).collect()
     }
 
     /// The node's problems and the pods that are not ready, one sentence each.

@@ -1,6 +1,7 @@
 //! The Kubernetes node status, computed from the machine's facts. Pure.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
@@ -156,6 +157,18 @@ fn volume_bytes(facts: &Facts) -> u64 {
 pub(crate) fn has_low_disk(facts: &Facts) -> bool {
     let free = facts.disk_available_bytes;
     free < LOW_DISK && free < facts.disk_bytes / 10
+}
+
+/// What `pontoon status` says about disk pressure.
+pub(crate) fn disk_warning(data_dir: &Path, facts: &Facts) -> Option<String> {
+    has_low_disk(facts).then(|| {
+        format!(
+            "DiskPressure: the disk of {} has only {} MiB free, so this node evicts pods and takes no \
+             new ones; free some space",
+            data_dir.display(),
+            facts.disk_available_bytes >> 20
+        )
+    })
 }
 
 /// A condition of the node, without its times.

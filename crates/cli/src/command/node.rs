@@ -86,7 +86,13 @@ async fn list(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()>
                 "program",
                 "protocol",
             ];
-            table.row(cells.iter().map(|cell| text(&node[*cell])).collect());
+            let cell = |name: &str| {
+                // Such as `Ready,DiskPressure`.
+                let pressure = node["pressure"].as_array().filter(|_| name == "status");
+                let words = std::iter::once(&node[name]).chain(pressure.into_iter().flatten());
+                words.map(text).collect::<Vec<_>>().join(",")
+            };
+            table.row(cells.into_iter().map(cell).collect());
         }
         table
     })

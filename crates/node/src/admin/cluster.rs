@@ -239,6 +239,7 @@ pub(super) async fn status(lifecycle: &Arc<Lifecycle>) -> Result<Value, RpcError
         problems.extend(manager.quorum.problem_with_advice());
         problems.extend(member.secrets_key_problem().await);
         warnings.extend(manager.quorum.warning());
+        warnings.extend(super::nodes::pressure_warning(&member, &lifecycle.config.node_name));
         warnings.extend(rotation_warning(&member.membership()));
         warnings.extend(member.outsider_warnings().await);
     }

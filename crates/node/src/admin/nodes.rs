@@ -71,6 +71,7 @@ fn describe(member: &ClusterMember, record: &NodeRecord, object: Option<&Node>) 
     json!({
         "name": record.name,
         "status": readiness,
+        "pressure": object.map(pressure).unwrap_or_default(),
         "keepsPods": keeps_pods,
         "availability": availability(is_cordoned, evictable_pods),
         "role": record.role,
@@ -104,6 +105,25 @@ fn readiness(object: Option<&Node>) -> (&'static str, bool) {
     let is_ready = ready.status == "True" && effects.is_empty();
     let readiness = if is_ready { "Ready" } else { "NotReady" };
     (readiness, can_run_pods(node) && !effects.contains(&"NoExecute"))
+}
+
+/// The node's conditions that say that a resource is low, such as `DiskPressure`.
+fn pressure(node: &Node) -> Vec<&str> {
+    let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let low = conditions.filter(|c| c.type_.ends_with("Pressure") && c.status == "True");
+    low.map(|condition| condition.type_.as_str()).collect()
+}
+
+/// On a manager, a warning that names the other nodes with pressure.
+pub(super) fn pressure_warning(member: &ClusterMember, own_name: &str) -> Option<String> {
+    let view = member.manager().ok()?.view.read();
+    let warning = |node: &Arc<Node>| {
+        let name = node.metadata.name.as_ref().filter(|name| *name != own_name)?;
+        let pressure = pressure(node);
+        (!pressure.is_empty()).then(|| format!("node {name} has {}", pressure.join(" and ")))
+    };
+    let warnings: Vec<String> = view.list::<Node>(None).filter_map(warning).collect();
+    (!warnings.is_empty()).then(|| warnings.join(", "))
 }
 
 /// How many pods are on a node, and how many of them a drain would evict.

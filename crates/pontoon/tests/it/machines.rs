@@ -27,6 +27,7 @@ scenario!(limits: small_machine => [
     scp_copies_from_the_disk,
     memory_is_limited,
     the_disk_is_limited,
+    disk_pressure_is_reported,
     the_disk_survives_power_loss,
 ]);
 
@@ -184,6 +185,22 @@ fn the_disk_is_limited(world: &World) {
     assert!(error.contains("No space left"), "{error}");
     // It keeps what it could allocate.
     inside(world, "rm large").expect_ok();
+}
+
+fn disk_pressure_is_reported(world: &World) {
+    inside(world, "fallocate -l $(($(df --output=avail . | tail -1) - 40000))K large").expect_ok();
+    let nodes = || world.pontoon("small", &["node", "ls"]).out;
+    wait_until("the list of nodes shows the pressure", || {
+        nodes().contains("Ready,DiskPressure").then_some(())
+    });
+    let status = world.pontoon("small", &["status"]).out;
+    assert!(status.contains("DiskPressure: the disk of"), "{status}");
+    wait_until("the node has an event", || {
+        let events = world.api_get("small", "/api/v1/events")?;
+        events.to_string().contains("NodeHasDiskPressure").then_some(())
+    });
+    inside(world, "rm large").expect_ok();
+    wait_until("the pressure ends", || (!nodes().contains("Pressure")).then_some(()));
 }
 
 fn the_disk_survives_power_loss(world: &World) {
