@@ -101,6 +101,10 @@ impl Schedules {
                 _ = interval.tick() => {}
                 Some(ended) = self.running.join_next() => {
                     if let Ok((key, reference, result)) = ended {
+                        if result.is_ok() {
+                            // The oldest copy is one too many now.
+                            interval.reset_immediately();
+                        }
                         self.finish(key, &reference, result);
                     }
                     // A task that panicked does not say which copy it made.
