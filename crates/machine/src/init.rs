@@ -58,6 +58,9 @@ fn run(mut args: Skip<ArgsOs>) -> io::Result<()> {
     if machine.size.disk_mb.is_some() {
         disk::mount_data(&machine)?;
     }
+    // As under systemd, so that pods can follow the machine's mounts. They were made private above,
+    // so nothing is shared with the host.
+    mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::SHARED)?;
     let mut init = MachineInit {
         command: args.collect(),
         signals: &[Signal::CHILD, Signal::TERM, Signal::INT],
