@@ -3,6 +3,7 @@
 
 mod changes;
 pub(super) mod clients;
+mod lifecycle;
 mod nodes;
 mod pod_problems;
 mod pods;
