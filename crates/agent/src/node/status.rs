@@ -291,7 +291,7 @@ pub(crate) fn condition_events(
             let is_new = known.is_none_or(|known| known.message != condition.message);
             (reason.to_owned(), condition.message.clone().filter(|_| is_new)?)
         } else {
-            // The event of the condition's reason `KubeletHasDiskPressure` is `NodeHasDiskPressure`.
+            // The event for the reason `KubeletHasDiskPressure` is `NodeHasDiskPressure`.
             let has = reason.strip_prefix("KubeletHas")?;
             let is_new = known.is_some_and(|known| known.status == "True") != warning;
             let message = format!("Node {} status is now: NodeHas{has}", config.node_name);
