@@ -41,6 +41,10 @@ use nfs::NfsShare;
 use sub_path::SubPath;
 use tokens::PodTokens;
 
+/// The modes of the root of a pod's own volume, as in Kubernetes: on the disk, and in a tmpfs.
+const DISK_MODE: u32 = 0o777;
+const MEMORY_MODE: u32 = 0o1777;
+
 /// Why a volume could not be set up; the message of a `FailedMount` event.
 #[derive(Debug, Error)]
 pub(crate) enum VolumeError {
@@ -136,7 +140,7 @@ pub(crate) enum Medium {
     Nfs(NfsShare),
     /// In a tmpfs, which is mounted on the volume's path later, and only in the sandbox. Without a
     /// size limit in bytes, the kernel's default applies: half of the memory. Without a mode, the
-    /// tmpfs has the mode of an `emptyDir`. `options` are further ones, as for `mount`. Without an
+    /// tmpfs has [`MEMORY_MODE`]. `options` are further ones, as for `mount`. Without an
     /// owner, the root directory belongs to root, or to the `fsGroup`.
     Tmpfs {
         size_limit: Option<u64>,
@@ -243,7 +247,7 @@ fn set_up(
                 return Err(config_error(ConfigError::Unsupported("this medium of an emptyDir")));
             }
         };
-        create_empty_dir(name, &path, fs_group(context.pod))?;
+        create_empty_dir(name, &path, DISK_MODE, fs_group(context.pod))?;
         return Ok(PreparedVolume { path, medium, read_only: false });
     }
     if let Some(source) = &volume.host_path {
@@ -277,6 +281,9 @@ fn set_up(
         created.map_err(|source| file_error("create", &copy, source))?;
         return Ok(PreparedVolume { path: copy, medium: Medium::Copy(files), read_only: false });
     }
+    // Kubelet keeps all but ConfigMaps on a tmpfs of their own.
+    let mode = if volume.config_map.is_some() { DISK_MODE } else { MEMORY_MODE };
+    create_empty_dir(name, &path, mode, fs_group(context.pod))?;
     let mount_points = nested::mount_points(context.pod, name);
     atomic_writer::write(&path, &files, fs_group(context.pod), &mount_points)
         .map_err(|source| file_error("write", &path, source))?;
@@ -299,10 +306,9 @@ pub(crate) fn fs_group(pod: &Pod) -> Option<u32> {
     context.fs_group.and_then(|group| u32::try_from(group).ok())
 }
 
-/// The mode of an `emptyDir`: writable for all, as in Kubernetes. With an `fsGroup`, the setgid bit
-/// passes the group on to new files.
-fn empty_dir_mode(fs_group: Option<u32>) -> u32 {
-    if fs_group.is_some() { 0o2777 } else { 0o777 }
+/// The mode of a volume's root. With an `fsGroup`, the setgid bit passes the group on to new files.
+fn root_mode(mode: u32, fs_group: Option<u32>) -> u32 {
+    if fs_group.is_some() { mode | 0o2000 } else { mode }
 }
 
 /// The temporary path at which a volume is prepared. It is renamed when it is complete, so
@@ -313,14 +319,19 @@ fn temporary_path(path: &Path) -> PathBuf {
     temporary.into()
 }
 
-/// Creates an `emptyDir`. An existing one keeps its files and permissions, which its containers may
-/// have changed.
-fn create_empty_dir(name: &str, path: &Path, fs_group: Option<u32>) -> Result<(), VolumeError> {
+/// Creates the root of a volume. An existing one keeps its files and permissions, which its
+/// containers may have changed.
+fn create_empty_dir(
+    name: &str,
+    path: &Path,
+    mode: u32,
+    fs_group: Option<u32>,
+) -> Result<(), VolumeError> {
     if path.is_dir() {
         return Ok(());
     }
     let new = temporary_path(path);
-    let mode = std::fs::Permissions::from_mode(empty_dir_mode(fs_group));
+    let mode = std::fs::Permissions::from_mode(root_mode(mode, fs_group));
     let result =
         std::fs::DirBuilder::new().recursive(true).mode(0o755).create(&new).and_then(|()| {
             std::os::unix::fs::chown(&new, None, fs_group)?;
@@ -368,6 +379,11 @@ pub(crate) fn mounts(
             None => volume.path.clone(),
             Some(path) => {
                 let target = dirs.sub_path(&container.name, index);
+                let has_versions = volume.read_only && volume.path.starts_with(&dirs.run);
+                let path = match has_versions && volume.medium == Medium::Directory {
+                    true => atomic_writer::in_current_version(&volume.path, path),
+                    false => path,
+                };
                 let sub_path = SubPath::new(&volume.path, &path, &target)
                     .ok_or_else(|| ConfigError::Invalid { what: "subPath", text: path.clone() })?;
                 result.sub_paths.push(sub_path);

@@ -20,7 +20,7 @@ pub(crate) fn user(
     for group in
         pod_context.supplemental_groups.iter().flatten().copied().chain(pod_context.fs_group)
     {
-        groups.extend(kernel_id(Some(group))?);
+        groups.extend(kernel_id(Some(group))?.filter(|group| !groups.contains(group)));
     }
     let image_user_without_group = image_user.split_once(':').map_or(image_user, |(user, _)| user);
     // The runtime looks up the user's groups in the image, also for a uid. The `+` marks a number,
@@ -118,7 +118,7 @@ mod tests {
     fn the_containers_user_overrides_the_pods_and_the_images() {
         check_user(json!({}), json!({}), "web", named("web", &[]));
         check_user(
-            json!({"fsGroup": 7, "supplementalGroups": [5]}),
+            json!({"fsGroup": 7, "supplementalGroups": [5, 7]}),
             json!({}),
             "",
             named("", &[5, 7]),

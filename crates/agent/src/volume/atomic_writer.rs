@@ -47,7 +47,7 @@ pub(crate) fn write(
         check_path(path)?;
     }
     fs::DirBuilder::new().recursive(true).mode(0o755).create(root)?;
-    chown(root, None, fs_group)?;
+    give_to_group(root, fs_group)?;
     let current = fs::read_link(root.join(DATA)).ok().filter(|name| is_version(name));
     let version = match current {
         // A version that cannot be read is replaced.
@@ -81,6 +81,13 @@ pub(crate) fn fill(root: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> i
     update_links(root, files, &BTreeSet::new())
 }
 
+/// The path in the volume at `root` that has the files of a directory. The directory's own path may
+/// have links to them, which lead nowhere in a mount of that directory alone.
+pub(crate) fn in_current_version(root: &Path, path: String) -> String {
+    let current = format!("{DATA}/{path}");
+    if check_path(&path).is_ok() && root.join(&current).is_dir() { current } else { path }
+}
+
 /// Checks a path in the volume: relative, without `..`, and not one of the reserved names.
 fn check_path(path: &str) -> io::Result<()> {
     let mut components = Path::new(path).components();
@@ -111,7 +118,7 @@ fn next_version(current: Option<&Path>) -> PathBuf {
 /// Writes all files to a new directory.
 fn write_all(directory: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> io::Result<()> {
     fs::DirBuilder::new().mode(0o755).create(directory)?;
-    chown(directory, None, fs_group)?;
+    give_to_group(directory, fs_group)?;
     for (path, file) in files {
         let target = directory.join(path);
         let parent = target.parent().unwrap_or(directory);
@@ -125,9 +132,19 @@ fn write_all(directory: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> io
     Ok(())
 }
 
-/// The mode of a file: with an `fsGroup`, the group may read and execute what the owner may.
+/// Gives a directory to the `fsGroup`, and by the setgid bit what is created in it.
+fn give_to_group(directory: &Path, fs_group: Option<u32>) -> io::Result<()> {
+    if fs_group.is_none() {
+        return Ok(());
+    }
+    chown(directory, None, fs_group)?;
+    let mode = fs::metadata(directory)?.permissions().mode();
+    fs::set_permissions(directory, fs::Permissions::from_mode(mode | 0o2000))
+}
+
+/// The mode of a file: with an `fsGroup`, the owner and the group may read it.
 fn file_mode(mode: u32, fs_group: Option<u32>) -> u32 {
-    if fs_group.is_some() { mode | ((mode & 0o500) >> 3) } else { mode }
+    if fs_group.is_some() { mode | 0o440 } else { mode }
 }
 
 /// Switches the link to another version.
@@ -267,7 +284,11 @@ fn is_unchanged(opened: &OwnedFd, file: &VolumeFile, fs_group: Option<u32>) -> i
     let (stat, size) = (fstat(opened)?, file.data.len() as u64);
     let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
     let has_same_size = u64::try_from(stat.st_size) == Ok(size);
-    if !is_file || !has_same_size || stat.st_mode & 0o777 != file_mode(file.mode, fs_group) {
+    // Earlier versions let the `fsGroup` execute what the owner may. Their pods keep these files.
+    let earlier = fs_group.map(|_| file.mode | ((file.mode & 0o500) >> 3));
+    let mode = stat.st_mode & 0o777;
+    let has_same_mode = mode == file_mode(file.mode, fs_group) || Some(mode) == earlier;
+    if !is_file || !has_same_size || !has_same_mode {
         return Ok(false);
     }
     let mut data = Vec::with_capacity(file.data.len());
@@ -343,6 +364,7 @@ mod tests {
         assert_eq!(fs::read_to_string(root.join("sub/a")).unwrap(), "2");
         assert_eq!(fs::read_to_string(root.join("sub/deep/b/c")).unwrap(), "3");
         assert_eq!(visible_names(&root.join("sub")), ["a", "deep"]);
+        assert!(!root.join(in_current_version(&root, "sub".to_owned())).join("a").is_symlink());
     }
 
     #[test]

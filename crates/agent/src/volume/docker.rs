@@ -26,13 +26,11 @@ use super::mount_options::split_flags;
 use super::named::NamedVolumes;
 use super::nfs::NfsShare;
 use super::persistent::{replace_link, users};
-use super::{Medium, PodDirs, PreparedVolume, VolumeError, host_mounts, host_path};
+use super::{MEMORY_MODE, Medium, PodDirs, PreparedVolume, VolumeError, host_mounts, host_path};
 use crate::config::AgentConfig;
 use crate::container::ConfigError;
 use crate::pod::spec::{docker_settings, spec};
 
-/// The default permissions of a tmpfs.
-const MEMORY_MODE: u32 = 0o1777;
 /// Held while a tmpfs is mounted or unmounted on the node.
 static MOUNTING: Mutex<()> = Mutex::new(());
 

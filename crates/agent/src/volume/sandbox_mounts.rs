@@ -16,7 +16,7 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space}
 use super::files::VolumeFiles;
 use super::mount_options::split_flags;
 use super::sub_path::SubPath;
-use super::{Medium, PreparedVolume, atomic_writer, empty_dir_mode};
+use super::{MEMORY_MODE, Medium, PreparedVolume, atomic_writer, root_mode};
 
 /// The size of a [`Medium::Copy`]. The initial files have a few megabytes at most, and containers
 /// can add more files.
@@ -48,7 +48,7 @@ impl TmpfsMount {
             Medium::Directory | Medium::Claimed | Medium::Nfs(_) | Medium::Image => None,
             Medium::Tmpfs { size_limit, mode, options, owner } => {
                 let (size_limit, options, owner) = (*size_limit, options.clone(), *owner);
-                let mode = mode.unwrap_or_else(|| empty_dir_mode(fs_group));
+                let mode = mode.unwrap_or_else(|| root_mode(MEMORY_MODE, fs_group));
                 Some(Self { path, size_limit, mode, options, owner, fs_group, files: None })
             }
             Medium::Copy(files) => {
@@ -160,7 +160,7 @@ mod tests {
             fs::write(copy.join("sub/file"), "changed")?;
             // As with an `emptyDir` on disk, new files belong to the group.
             let root = fs::metadata(memory.parent().unwrap())?;
-            assert_eq!((root.uid(), root.gid(), root.mode() & 0o7777), (1000, 2000, 0o2777));
+            assert_eq!((root.uid(), root.gid(), root.mode() & 0o7777), (1000, 2000, 0o3777));
             let is_noexec = |path: &Path| {
                 let flags = rustix::fs::statvfs(path).unwrap().f_flag;
                 flags.contains(rustix::fs::StatVfsMountFlags::NOEXEC)

@@ -85,7 +85,7 @@ const OPTIONS: &[RefusedOption] = &[
     ),
     refuse(
         &[HOST, "Mounts", "*", "BindOptions", "Propagation"],
-        Refused::Except(&["rprivate", "rslave", "rshared"]),
+        Refused::Except(&["rprivate", "rslave", "rshared", "private", "slave", "shared"]),
         "use rprivate, rslave or rshared",
     ),
 ];
@@ -113,7 +113,7 @@ mod tests {
             ("DeviceRequests", json!([{"Count": -1}])),
             ("Runtime", json!("runsc")),
             ("Annotations", json!({"a": "b"})),
-            ("Mounts", json!([{"BindOptions": {"Propagation": "shared"}}])),
+            ("Mounts", json!([{"BindOptions": {"Propagation": "unbindable"}}])),
             ("Mounts", json!([{"BindOptions": {"ReadOnlyNonRecursive": true}}])),
         ] {
             let error = check(&json!({ HOST: {option: value} })).unwrap_err();

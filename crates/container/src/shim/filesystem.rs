@@ -187,7 +187,9 @@ impl Filesystem<'_> {
         let no_suid_exec = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NOEXEC;
         mount_at("/dev/pts", create_detached("devpts", &pts, no_suid_exec))?;
         mount_at("/dev/mqueue", create_detached("mqueue", &[], NO_SUID_EXEC_DEV))?;
-        mount_at("/dev/shm", self.shared_memory())?;
+        if !self.mounts.iter().any(|mount| mount.target == "/dev/shm") {
+            mount_at("/dev/shm", self.shared_memory())?;
+        }
         let mut sys_attributes = NO_SUID_EXEC_DEV;
         sys_attributes.set(MountAttrFlags::MOUNT_ATTR_RDONLY, !self.privileged);
         mount_at("/sys", create_detached("sysfs", &[], sys_attributes))?;

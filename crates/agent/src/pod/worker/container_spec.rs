@@ -107,6 +107,8 @@ impl PodWorker {
             self.adapt_standard_files(name, &mut spec);
             volume::docker::share_binds(settings, &pod, container, &mut spec.propagation);
             filled_volumes = self.filled_volumes(container, settings);
+        } else if spec.security.read_only_root {
+            self.protect_standard_files(&mut spec.mounts);
         }
         let must_not_be_root = security::must_not_be_root(&pod, container);
         Ok(PreparedContainer { spec, sub_paths, must_not_be_root, filled_volumes })
@@ -171,6 +173,14 @@ impl PodWorker {
                 let kind = MountKind::Bind { source };
                 mounts.push(Mount { target: target.to_owned(), kind, read_only: false });
             }
+        }
+    }
+
+    /// Makes the files in `/etc` read-only, except for `hosts`, as kubelet and containerd do.
+    fn protect_standard_files(&self, mounts: &mut [Mount]) {
+        let files = ["etc/hostname", "etc/resolv.conf"].map(|file| self.dirs.data.join(file));
+        for Mount { kind, read_only, .. } in mounts {
+            *read_only |= matches!(kind, MountKind::Bind { source } if files.contains(source));
         }
     }
 

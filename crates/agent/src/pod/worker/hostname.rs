@@ -11,11 +11,14 @@ use k8s_openapi::api::core::v1::Pod;
 use super::PodWorker;
 use crate::container::docker::container_hostname;
 use crate::container::{ConfigError, template};
-use crate::pod::spec::containers;
+use crate::pod::spec::{containers, docker_settings, uses_host_network};
 
 impl PodWorker {
     /// The host name in the present run of the pod's first container.
     pub(super) fn hostname(&self) -> String {
+        if uses_host_network(&self.pod) && docker_settings(&self.pod).is_none() {
+            return rustix::system::uname().nodename().to_string_lossy().into_owned();
+        }
         let first = containers(&self.pod).first();
         let restarts = first.map_or(0, |container| self.state.container(&container.name).restarts);
         // An invalid placeholder fails the start of the container later.

@@ -3,6 +3,7 @@
 
 mod differences;
 mod docker;
+mod pods;
 mod record;
 
 use std::collections::BTreeMap;

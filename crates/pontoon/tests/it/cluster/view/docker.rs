@@ -121,7 +121,7 @@ fn is_recorded(engine: &Engine) {
 }
 
 /// A case without options, and combinations of those in a file, which describes its format.
-fn cases(file: &Path) -> Vec<String> {
+pub(super) fn cases(file: &Path) -> Vec<String> {
     let text = fs::read_to_string(file).unwrap();
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let (conflicts, groups): (Vec<&str>, Vec<&str>) = lines.partition(|line| line.starts_with('!'));
