@@ -1,10 +1,12 @@
 //! Settings that only Docker's containers have: init, ulimits, groups by name, host name, devices,
-//! swap.
+//! swap, cgroup namespaces.
 //!
 //! The containers run the test program (`payload.rs`). `orphan` waits until an orphan is reaped;
 //! `describe` prints `name=value` lines; the other commands print their result or the error's text.
 
-use pontoon_container::{ContainerSpec, HostDevice, ProcessLimit, ResourceLimits, SwapLimit};
+use pontoon_container::{
+    ContainerSpec, DockerOptions, HostDevice, ProcessLimit, ResourceLimits, SwapLimit,
+};
 use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 use tokio::io::AsyncWriteExt as _;
 
@@ -120,5 +122,43 @@ pub(crate) async fn swap_is_limited() {
     let new = Some(SwapLimit::Bytes(16 * MIB));
     sandbox.set_limits(Some("c"), memory(128), new).await.unwrap();
     assert!([(Some(16), None), (None, Some(144)), (None, None)].contains(&swap()), "{:?}", swap());
+    fixture.finish(vec![sandbox]).await;
+}
+
+/// With cgroups v2, systemd and runtimes of languages append their cgroup's path to the mount point.
+pub(crate) async fn containers_find_their_cgroup() {
+    let fixture = RuntimeFixture::new();
+    let sandbox = fixture.sandbox("s").await;
+    let is_v2 = std::path::Path::new("/sys/fs/cgroup/cgroup.procs").exists();
+    for (id, private_cgroups) in [("default", None), ("private", Some(true)), ("host", Some(false))]
+    {
+        let mut spec = fixture.container(id, &["sleep"]);
+        spec.security.privileged = true;
+        spec.docker = Some(DockerOptions { private_cgroups, ..DockerOptions::default() });
+        fixture.start(&sandbox, spec).await;
+        let groups = exec_output(&sandbox, id, &["cat", "/proc/1/cgroup"]).await;
+        let is_private = groups.lines().all(|line| line.ends_with(":/"));
+        assert_eq!(is_private, private_cgroups.unwrap_or(is_v2), "{id}: {groups}");
+        let path = groups.lines().find_map(|line| line.strip_prefix("0::")).filter(|_| is_v2);
+        let processes = format!("/sys/fs/cgroup{}/cgroup.procs", path.unwrap_or("/pids"));
+        let processes = exec_output(&sandbox, id, &["cat", &processes]).await;
+        assert!(processes.lines().any(|pid| pid == "1"), "{id}: {processes}");
+    }
+    fixture.finish(vec![sandbox]).await;
+}
+
+pub(crate) async fn device_rules_let_devices_be_opened() {
+    let fixture = RuntimeFixture::new();
+    let sandbox = fixture.sandbox("s").await;
+    for (id, rule, opened) in [("c", "c 1:* rw", "opened=Ok"), ("d", "b *:11 rw", "opened=Err")] {
+        let mut spec = fixture.container(id, &["sleep"]);
+        spec.security.cap_add = vec!["SYSLOG".into()];
+        let device_rules = vec![rule.to_owned()];
+        spec.docker = Some(DockerOptions { device_rules, ..DockerOptions::default() });
+        fixture.start(&sandbox, spec).await;
+        // `/dev/kmsg`.
+        let output = exec_output(&sandbox, id, &["mknod", "1", "11"]).await;
+        assert!(output.contains(opened), "{rule}: {output}");
+    }
     fixture.finish(vec![sandbox]).await;
 }

@@ -132,7 +132,9 @@ pub(crate) async fn pure_cgroup2() {
         mount -t cgroup2 none /sys/fs/cgroup && exec \"$0\" \"$@\"";
     let tests = [
         "container_sees_its_cgroup_as_root",
+        "containers_find_their_cgroup",
         "device_access_is_restricted",
+        "device_rules_let_devices_be_opened",
         "unconfined_and_privileged",
         "privileged_container_manages_cgroups",
     ];

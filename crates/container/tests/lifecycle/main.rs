@@ -54,7 +54,8 @@ const TESTS: &[NamedTest] = tests! {
         files_can_outlive_a_container;
     abi: runs_32_bit_programs;
     docker: an_init_forwards_signals_and_reaps_orphans an_init_keeps_the_terminal_and_the_errors
-        ulimits_groups_and_host_name named_devices_can_be_used swap_is_limited;
+        ulimits_groups_and_host_name named_devices_can_be_used swap_is_limited
+        containers_find_their_cgroup device_rules_let_devices_be_opened;
     limits: memory_limit_kills_the_container pids_and_cpu programs_do_not_inherit_the_daemons_limits
         container_sees_its_cgroup_as_root pure_cgroup2 privileged_container_manages_cgroups
         stats_are_counted limits_change_while_a_container_runs device_access_is_restricted;
