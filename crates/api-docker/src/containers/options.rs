@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::request::{ContainerConfig, ContainerResources, HostConfig};
 use crate::error::{DockerError, DockerResult};
 use crate::spec::LogDriver;
+use crate::system::cgroups::is_unified;
 
 /// The period of CPU quotas in microseconds: the default, and what the kernel takes.
 pub(super) const DEFAULT_PERIOD: i64 = 100_000;
@@ -30,7 +31,8 @@ pub(super) fn run_options(config: &ContainerConfig, host: &HostConfig) -> RunOpt
         cpuset_mems: host.cpuset_mems.clone(),
         swappiness: host.memory_swappiness.and_then(|value| u64::try_from(value).ok()),
         oom_kill_disable: host.oom_kill_disable,
-        private_cgroups: Some(host.cgroupns_mode != "host"),
+        // Pod Security lets only the default pass.
+        private_cgroups: Some(host.cgroupns_mode != "host").filter(|is| *is != is_unified()),
         domain_name: config.domainname.clone(),
         host_uts: host.uts_mode == "host",
         unmasked: host.masked_paths.as_ref().is_some_and(Vec::is_empty),
