@@ -125,7 +125,7 @@ cgroups() {
         setting cpu/cpu.shares && echo "cgroup-v1 shares = $value"
         setting memory/memory.swappiness && echo "cgroup-v1 swappiness = $value"
         setting memory/memory.oom_control && echo "cgroup-v1 oom = $value"
-        echo "cgroup-v1 devices = $(busybox sort $own/devices/devices.list | busybox tr '\n' ,)"
+        echo "cgroup-v1 devices = $(busybox sort "$own/devices/devices.list" | busybox tr '\n' ,)"
     else
         setting cpu.weight && echo "cgroup-v2 weight = $value"
         setting memory.oom.group && echo "cgroup-v2 oom_group = $value"
