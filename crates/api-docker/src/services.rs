@@ -8,6 +8,7 @@ mod find;
 mod plan;
 mod port_warnings;
 mod previous;
+mod room;
 mod update;
 mod view;
 

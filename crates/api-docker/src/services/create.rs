@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::find::workloads;
 use super::port_warnings::port_warnings;
+use super::room::check_room;
 use super::{credentials, endpoint};
 use crate::call::{Body, DockerCall, complete};
 use crate::error::{DockerError, DockerResult, invalid};
@@ -47,7 +48,9 @@ pub(super) async fn create(
             return Err(already_exists(&spec.name));
         }
         check_references(&spec, None, &*cache)?;
-        spec::build(&spec, &ServiceTarget::new(&spec.name), &*cache)?
+        let objects = spec::build(&spec, &ServiceTarget::new(&spec.name), &*cache)?;
+        check_room(&objects, &cache)?;
+        objects
     };
     names::set_labels(&mut objects.workload, &objects.labels);
     let mut warnings = spec::placement_warnings(&spec.task_template);

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::create::check_references;
 use super::endpoint::EndpointChange;
 use super::find::FoundService;
+use super::room::check_room;
 use super::{credentials, previous};
 use crate::error::{DockerError, DockerResult};
 use crate::names::{set_annotation, set_labels, text};
@@ -126,6 +127,7 @@ pub(super) fn update(
     let target = ServiceTarget::existing(&found.workload).ok_or_else(no_containers)?;
     let old = Box::new(spec::build(&old, &target, cache)?);
     let new = Box::new(spec::build(&new, &target, cache)?);
+    check_room(&new, cache)?;
     if new.kind != old.kind {
         return refused("a schedule cannot be added or removed; create the service anew");
     }

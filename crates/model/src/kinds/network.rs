@@ -71,6 +71,14 @@ impl Typed for OverlayNetwork {
     fn prepare_for_update(new: &mut Value, old: &Value) {
         let Some(old) = old.get("spec").and_then(Value::as_object) else { return };
         with(new.get_mut("spec"), |spec| {
+            // `0.0.0.0/22` is any subnet of that size.
+            let subnet = old.get("subnet").and_then(Value::as_str);
+            let any = subnet.and_then(|subnet| subnet.split_once('/'));
+            if any.is_some_and(|(_, prefix)| {
+                spec.get("subnet") == Some(&json!(format!("0.0.0.0/{prefix}")))
+            }) {
+                spec.remove("subnet");
+            }
             for (field, value) in old {
                 set_default(spec, field, value.clone());
             }
@@ -131,6 +139,12 @@ fn check_addresses(spec: &OverlayNetworkSpec, errors: &mut ErrorList) {
             PREFIXES.end()
         );
         errors.invalid(&at, text, &why);
+    }
+    if subnet.network().is_unspecified() {
+        if spec.gateway.is_some() || spec.ip_range.is_some() {
+            errors.invalid(&at, text, "must be a certain range for `gateway` and `ipRange`");
+        }
+        return;
     }
     if is_special(subnet.network()) {
         errors.invalid(&at, text, "must not be a range with a special meaning, such as loopback");

@@ -265,7 +265,10 @@ impl Objects {
         let candidates = network.candidates(clock::random());
         let allocation = move |address| Allocation::Member(uid, address);
         self.first_free(&prefix, candidates, allocation).await?.ok_or_else(|| {
-            let why = format!("all addresses of the network {} are in use", network.label());
+            let (label, larger) = (network.label(), network.subnet.prefix_len().saturating_sub(2));
+            let why = format!(
+                "all addresses of the network {label} are in use; create it anew with a larger subnet: 0.0.0.0/{larger} is any free one of four times the size (in a Compose file, `ipam: {{config: [{{subnet: 0.0.0.0/{larger}}}]}}`)"
+            );
             member.refused("NetworkFull", &why)
         })
     }

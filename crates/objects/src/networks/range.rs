@@ -48,12 +48,15 @@ impl Objects {
         let used = self.used_ranges(&others);
         let mut spec: OverlayNetworkSpec = serde_json::from_value(network["spec"].clone())
             .map_err(|e| Status::internal(e.to_string()))?;
-        if let Some(subnet) = spec.range() {
+        // `0.0.0.0/22` asks for any subnet of that size, as in Docker.
+        if let Some(subnet) = spec.range().filter(|range| !range.addr().is_unspecified()) {
             check_overlap(name, subnet, &used)?;
         } else {
             let nodes = self.node_addresses(read).await?;
-            let subnet = free_subnet(&used, &nodes).ok_or_else(|| {
-                let why = format!("all subnets of {POOL} are in use; specify another one");
+            let size = spec.range().map_or(SUBNET_PREFIX, |range| range.prefix_len());
+            let subnet = free_subnet(size, &used, &nodes).ok_or_else(|| {
+                let why =
+                    format!("all subnets of {POOL} of that size are in use; specify another one");
                 Status::forbidden(NETWORKS, name, &why)
             })?;
             spec.subnet = Some(subnet.to_string());
@@ -110,18 +113,20 @@ fn check_overlap(name: &str, subnet: Ipv4Net, used: &[UsedRange]) -> Result<(), 
     Err(Status::invalid(NETWORKS, name, vec![error.into()]))
 }
 
-/// The first subnet that overlaps with no other range, and is not near a node's address if
-/// possible. The first subnet of the pool is not used: in Docker, it is that of `ingress`.
-fn free_subnet(used: &[UsedRange], nodes: &[Ipv4Addr]) -> Option<Ipv4Net> {
+/// The first subnet with this prefix length that overlaps with no other range, and is not near a
+/// node's address if possible. The first /24 of the pool is not used: in Docker, it is that of
+/// `ingress`. A smaller subnet is the beginning of a free /24.
+fn free_subnet(size: u8, used: &[UsedRange], nodes: &[Ipv4Addr]) -> Option<Ipv4Net> {
     let is_free = |subnet: &Ipv4Net| !used.iter().any(|other| overlap(subnet, &other.range));
     let has_node = |subnet: &Ipv4Net, prefix: u8| {
         let around = |node: &Ipv4Addr| Ipv4Net::new(*node, prefix);
-        nodes.iter().any(|node| around(node).is_ok_and(|range| range.contains(subnet)))
+        nodes.iter().any(|node| around(node).is_ok_and(|range| overlap(&range.trunc(), subnet)))
     };
-    [NEIGHBOURS_PREFIX, SUBNET_PREFIX].into_iter().find_map(|prefix| {
-        let mut subnets = POOL.subnets(SUBNET_PREFIX).ok()?.skip(1);
+    let found = [NEIGHBOURS_PREFIX, SUBNET_PREFIX].into_iter().find_map(|prefix| {
+        let mut subnets = POOL.subnets(size.min(SUBNET_PREFIX)).ok()?.skip(1);
         subnets.find(|subnet| is_free(subnet) && !has_node(subnet, prefix))
-    })
+    });
+    Ipv4Net::new(found?.network(), size).ok()
 }
 
 /// The requested identifier, or a free one. It is a random one, because nodes may still have the
@@ -158,7 +163,7 @@ mod tests {
 
     fn chosen(ranges: &[&str], nodes: &[&str]) -> Option<String> {
         let nodes: Vec<Ipv4Addr> = nodes.iter().map(|node| node.parse().unwrap()).collect();
-        free_subnet(&used(ranges), &nodes).map(|subnet| subnet.to_string())
+        free_subnet(SUBNET_PREFIX, &used(ranges), &nodes).map(|subnet| subnet.to_string())
     }
 
     #[test]
@@ -168,6 +173,14 @@ mod tests {
         assert_eq!(chosen(&["10.0.1.0/24", "10.0.2.128/25"], &[]), "10.0.3.0/24");
         assert_eq!(chosen(&["10.0.0.0/15"], &[]), "10.2.0.0/24");
         assert_eq!(chosen(&[], &["10.0.7.1", "10.1.0.1"]), "10.2.0.0/24");
+    }
+
+    #[test]
+    fn subnets_can_have_another_size() {
+        let (used, node) = (used(&["10.0.1.0/24", "10.0.5.0/24"]), Ipv4Addr::new(10, 3, 0, 1));
+        let chosen = |size| free_subnet(size, &used, &[node]).map(|subnet| subnet.to_string());
+        let expected = [Some("10.0.2.0/28"), Some("10.0.8.0/22"), Some("10.4.0.0/15"), None];
+        assert_eq!([28, 22, 15, 8].map(chosen), expected.map(|text| text.map(str::to_owned)));
     }
 
     #[test]

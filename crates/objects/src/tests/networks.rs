@@ -438,3 +438,19 @@ proptest! {
         runtime.worker_threads(2).enable_all().build().unwrap().block_on(take_steps(steps));
     }
 }
+
+#[tokio::test]
+async fn a_network_can_ask_for_any_subnet_of_a_size() {
+    let fixture = fixture().await;
+    fixture.make(NETWORKS, network("n", json!({"subnet": "0.0.0.0/22"}))).await.unwrap();
+    let options = WriteOptions::default();
+    // As when a manifest is applied again.
+    for (subnet, is_same) in [("0.0.0.0/22", true), ("0.0.0.0/21", false)] {
+        let patch = Patch::Merge(json!({"spec": {"subnet": subnet}}));
+        let patched =
+            fixture.patch(NETWORKS, Some("default"), "n", &patch, WrittenPart::None, &options);
+        assert_eq!(patched.await.is_ok(), is_same, "{subnet}");
+    }
+    let spec = &fixture.value(NETWORKS, "n").await["spec"];
+    assert_eq!((&spec["subnet"], &spec["gateway"]), (&json!("10.0.4.0/22"), &json!("10.0.4.1")));
+}
