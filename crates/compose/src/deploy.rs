@@ -1,11 +1,13 @@
 //! Deploys a stack with the same requests as `docker stack deploy`, in the same order, and waits
 //! until it runs.
 
+mod networks;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use ipnet::Ipv4Net;
 use pontoon_http::percent::{encode, encode_path};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -14,7 +16,7 @@ use crate::engine::DockerEngine;
 use crate::error::{ComposeError, ComposeResult};
 use crate::objects::STACK_LABEL;
 use crate::progress::ServiceProgress;
-use crate::service::{DependencyCondition, IMAGE_LABEL, StackService};
+use crate::service::{BUILD, DependencyCondition, IMAGE_LABEL, StackService};
 use crate::stack::{Stack, label_filter};
 
 /// The interval at which the services are checked.
@@ -25,6 +27,8 @@ const STABLE_LOOKS: u32 = 5;
 /// The maximum number of attempts of an update that conflicts with others.
 const ATTEMPTS: u32 = 3;
 const OUT_OF_SEQUENCE: &str = "update out of sequence";
+/// What the API says of an image that only other nodes have.
+const LOADED_IMAGE: &str = "was loaded into the cluster";
 
 /// What happens while a stack is deployed, removed or imported.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +79,9 @@ pub fn deploy<'d>(
         let updates =
             updates.map(|(name, service)| (name.clone(), service["UpdateStatus"].clone()));
         deployment.earlier_updates = updates.collect();
-        deployment.create_networks().await?;
+        deployment.check_built_images().await?;
+        deployment.create_directories().await?;
+        networks::create(engine, stack, report).await?;
         deployment.write_contents("secret", &stack.secrets).await?;
         deployment.write_contents("config", &stack.configs).await?;
         for service in &stack.services {
@@ -127,35 +133,41 @@ impl Deployment<'_> {
         self.engine.list("/services", &label_filter(&self.stack.name)).await
     }
 
-    async fn create_networks(&self) -> ComposeResult<()> {
-        let existing = self.engine.list("/networks", &json!({})).await?;
-        let existing: BTreeMap<&str, &Value> = existing
-            .iter()
-            .filter_map(|network| Some((network["Name"].as_str()?, network)))
-            .collect();
-        let mut external = self.stack.external_networks.iter();
-        if let Some(name) = external.find(|name| !existing.contains_key(name.as_str())) {
-            let why = "is external, and not found: create it first";
-            return Err(ComposeError::new(format!("the network {name} {why}")));
+    /// Checks that the images exist which Compose would build.
+    async fn check_built_images(&self) -> ComposeResult<()> {
+        for service in self.stack.services.iter().filter(|service| service.is_built) {
+            let image = service.spec["Labels"][IMAGE_LABEL].as_str().unwrap_or_default();
+            let path = format!("{}/json", encode_path(image));
+            if self.engine.get(&format!("/images/{path}")).await.is_err()
+                && let Err(why) = self.engine.get(&format!("/distribution/{path}")).await
+                && !why.to_string().contains(LOADED_IMAGE)
+            {
+                let why = format!("the image {image} is missing; {BUILD}");
+                return Err(self.stack.error("service", &self.stack.full_name(&service.name), why));
+            }
         }
-        for request in &self.stack.networks {
-            let name = request["Name"].as_str().unwrap_or_default();
-            match existing.get(name) {
-                None => {
-                    let created = self.engine.post("/networks/create", request).await;
-                    created
-                        .map_err(|error| ComposeError::new(format!("network {name}: {error}")))?;
-                    (self.report)(StackEvent::Done(format!("created network {name}")));
+        Ok(())
+    }
+
+    /// Creates the missing directories of the project that services bind, as Compose does, if this
+    /// node is the only one. Otherwise the data may be on another node, and an empty directory
+    /// would let the task start here without it.
+    async fn create_directories(&self) -> ComposeResult<()> {
+        for service in &self.stack.services {
+            let paths = service.directories.iter().filter(|path| !path.contains("{{"));
+            for path in paths.filter(|path| Path::new(path).symlink_metadata().is_err()) {
+                if self.engine.list("/nodes", &json!({})).await?.len() != 1 {
+                    return Ok(());
                 }
-                Some(network) if network["Labels"][STACK_LABEL] != json!(self.stack.name) => {
-                    let why = "exists already; `external: true` in the file uses it";
-                    return Err(ComposeError::new(format!("the network {name} {why}")));
-                }
-                Some(network) if !has_settings(network, request) => {
-                    let why = "keeps its former settings: they change when it is created anew";
-                    (self.report)(StackEvent::Notice(format!("the network {name} {why}")));
-                }
-                Some(_) => {}
+                let name = self.stack.full_name(&service.name);
+                (self.report)(match std::fs::create_dir_all(path) {
+                    Ok(()) => StackEvent::Done(format!("created directory {path}")),
+                    Err(why) => StackEvent::Notice(self.stack.message(
+                        "service",
+                        &name,
+                        format!("create {path}: {why}"),
+                    )),
+                });
             }
         }
         Ok(())
@@ -175,12 +187,12 @@ impl Deployment<'_> {
             if names.contains(name.as_str()) {
                 if object["Spec"]["Labels"][STACK_LABEL] != json!(self.stack.name) {
                     let why = "exists already, and not in this stack; `external: true` in the file uses it";
-                    return Err(ComposeError::new(format!("the {kind} {name} {why}")));
+                    return Err(self.stack.error(kind, &name, format!("the {kind} {name} {why}")));
                 }
                 let request = requests.iter().find(|request| request["Name"] == json!(name));
                 let path = format!("/{kind}s/{}/update?version={}", id(&object), version(&object));
                 let updated = self.engine.post(&path, request.unwrap_or(&Value::Null)).await;
-                updated.map_err(|error| ComposeError::new(format!("{kind} {name}: {error}")))?;
+                updated.map_err(|error| self.stack.error(kind, &name, error))?;
             }
             self.ids.insert((kind, name), id(&object).to_owned());
         }
@@ -188,8 +200,7 @@ impl Deployment<'_> {
             let name = request["Name"].as_str().unwrap_or_default().to_owned();
             if !self.ids.contains_key(&(kind, name.clone())) {
                 let created = self.engine.post(&format!("/{kind}s/create"), request).await;
-                let created = created
-                    .map_err(|error| ComposeError::new(format!("{kind} {name}: {error}")))?;
+                let created = created.map_err(|error| self.stack.error(kind, &name, error))?;
                 (self.report)(StackEvent::Done(format!("created {kind} {name}")));
                 self.ids.insert((kind, name), id(&created).to_owned());
             }
@@ -203,8 +214,7 @@ impl Deployment<'_> {
         present: Option<Value>,
     ) -> ComposeResult<()> {
         let name = self.stack.full_name(&service.name);
-        let error =
-            |why: &dyn std::fmt::Display| ComposeError::new(format!("service {name}: {why}"));
+        let error = |why: &dyn std::fmt::Display| self.stack.error("service", &name, why);
         let mut spec = service.spec.clone();
         self.fill_in_ids(&mut spec).map_err(|why| error(&why))?;
         self.fill_in_digest(&mut spec, present.as_ref()).await;
@@ -321,24 +331,27 @@ impl Deployment<'_> {
             let services = self.progress(names).await?;
             let failed = services.iter().find_map(|(name, progress)| {
                 let why = progress.failure.as_ref()?;
-                Some(format!("the service {name} does not run: {why}"))
+                Some(self.stack.error(
+                    "service",
+                    name,
+                    format!("the service {name} does not run: {why}"),
+                ))
             });
             if let Some(failed) = failed {
-                return Err(ComposeError::new(failed));
+                return Err(failed);
             }
-            let waiting = services.iter().filter(|(_, progress)| !progress.meets(condition));
+            let late = services.iter().filter(|(_, progress)| !progress.meets(condition));
+            let first = late.clone().next().map_or("", |(name, _)| name.as_str());
             let waiting: Vec<String> =
-                waiting.map(|(name, progress)| format!("{name} {}", progress.describe())).collect();
+                late.map(|(name, progress)| format!("{name} {}", progress.describe())).collect();
             stable = if waiting.is_empty() { stable + 1 } else { 0 };
             if stable == STABLE_LOOKS {
                 return Ok(());
             }
             let waiting = waiting.join(", ");
             if start.elapsed() >= timeout {
-                return Err(ComposeError::new(format!(
-                    "not everything runs after {} s: {waiting}",
-                    timeout.as_secs()
-                )));
+                let why = format!("not everything runs after {} s: {waiting}", timeout.as_secs());
+                return Err(self.stack.error("service", first, why));
             }
             (self.report)(StackEvent::Waiting(waiting));
             tokio::time::sleep(LOOK_PAUSE).await;
@@ -369,19 +382,6 @@ impl Deployment<'_> {
         };
         names.iter().map(progress).collect()
     }
-}
-
-/// Whether a network has the settings of the request that would create it.
-fn has_settings(network: &Value, request: &Value) -> bool {
-    let is_same = |name: &str| {
-        network[name].as_bool().unwrap_or(false) == request[name].as_bool().unwrap_or(false)
-    };
-    let subnet = |network: &Value| {
-        let text = network["IPAM"]["Config"][0]["Subnet"].as_str()?;
-        text.parse::<Ipv4Net>().ok().map(|subnet| subnet.trunc())
-    };
-    let has_subnet = subnet(request).is_none_or(|wanted| subnet(network) == Some(wanted));
-    is_same("Internal") && is_same("Attachable") && has_subnet
 }
 
 /// The version of an object, with which the API detects conflicting updates.

@@ -3,35 +3,77 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::short::pair;
 use crate::variables::Expander;
 
-/// The content of a file.
+/// Stands for bytes that are not UTF-8. No variable can have this character.
+pub(crate) const NOT_UTF_8: char = '\0';
+
+/// The content of one or more files.
 #[derive(Debug, Default)]
 pub(crate) struct VariableFile {
-    /// A variable without `=` gets its value from the shell's variables, if it has one there.
-    pub variables: BTreeMap<String, Option<String>>,
+    /// A variable without `=` gets its value from the shell, and is left out if that has none.
+    pub variables: BTreeMap<String, String>,
     /// Variables that are used in values, but not set.
     pub unset: BTreeSet<String>,
 }
 
-/// Parses a file. `find` knows the variables of the shell.
-///
-/// # Errors
-/// If a line is malformed.
-pub(crate) fn parse(
-    text: &str,
-    find: &dyn Fn(&str) -> Option<String>,
-) -> Result<VariableFile, String> {
-    let mut file = VariableFile::default();
-    let mut rest = text.trim_start();
-    while !rest.is_empty() {
-        let after = statement(rest, find, &mut file).map_err(|why| {
-            let line = text[..text.len() - rest.len()].matches('\n').count() + 1;
-            format!("line {line}: {why}")
-        })?;
-        rest = after.trim_start();
+/// How the values in a file are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum VariableFormat {
+    /// With quotes, variables and comments.
+    Usual,
+    /// Each is the rest of its line.
+    Raw,
+}
+
+impl VariableFile {
+    /// Adds the variables of a file, which can use those of earlier files. `find` knows the
+    /// variables of the shell.
+    ///
+    /// # Errors
+    /// The number of a malformed line, and why it is.
+    pub(crate) fn parse(
+        &mut self,
+        text: &str,
+        format: VariableFormat,
+        find: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<(), (usize, String)> {
+        let mut rest = text.trim_start();
+        while !rest.is_empty() {
+            let after = match format {
+                _ if rest.starts_with('#') => Ok(after_line(rest)),
+                VariableFormat::Usual => statement(rest, find, self),
+                VariableFormat::Raw => raw_statement(rest, find, self),
+            };
+            let line = || text[..text.len() - rest.len()].matches('\n').count() + 1;
+            rest = after.map_err(|why| (line(), why))?.trim_start();
+        }
+        Ok(())
     }
-    Ok(file)
+
+    /// Sets a variable, if it has a value. Comments can be in any encoding, but values cannot.
+    fn set(&mut self, name: &str, value: Option<String>) -> Result<(), String> {
+        if value.as_ref().is_some_and(|value| value.contains(NOT_UTF_8)) {
+            return Err(format!("the value of {name} is not text in UTF-8: save the file so"));
+        }
+        self.variables.extend(value.map(|value| (name.to_owned(), value)));
+        Ok(())
+    }
+}
+
+/// Reads a line `NAME=VALUE` or `NAME`, and returns the text after it.
+fn raw_statement<'t>(
+    text: &'t str,
+    find: &dyn Fn(&str) -> Option<String>,
+    file: &mut VariableFile,
+) -> Result<&'t str, String> {
+    let (name, value) = pair(text.lines().next().unwrap_or_default());
+    if name.is_empty() || name.contains([' ', '\t', NOT_UTF_8]) {
+        return Err(format!("{name:?} is not the name of a variable"));
+    }
+    file.set(name, value.map(str::to_owned).or_else(|| find(name)))?;
+    Ok(after_line(text))
 }
 
 /// Reads one variable, and returns the text after it.
@@ -40,9 +82,6 @@ fn statement<'t>(
     find: &dyn Fn(&str) -> Option<String>,
     file: &mut VariableFile,
 ) -> Result<&'t str, String> {
-    if text.starts_with('#') {
-        return Ok(after_line(text));
-    }
     let text = match text.strip_prefix("export") {
         Some(rest) if rest.starts_with([' ', '\t']) => rest.trim_start_matches([' ', '\t']),
         _ => text,
@@ -50,12 +89,12 @@ fn statement<'t>(
     let end = text.find(['=', ':', '\n', '#']).unwrap_or(text.len());
     let (name, rest) = text.split_at(end);
     let name = name.trim();
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.-[]".contains(c);
+    let is_allowed = |c: char| c.is_alphanumeric() || "_.-[]".contains(c);
     if name.is_empty() || !name.chars().all(is_allowed) {
         return Err(format!("{name:?} is not the name of a variable"));
     }
     let Some(rest) = rest.strip_prefix(['=', ':']) else {
-        file.variables.insert(name.to_owned(), find(name));
+        file.set(name, find(name))?;
         return Ok(after_line(rest));
     };
     let (value, rest) = value(rest.trim_start_matches([' ', '\t']))?;
@@ -64,14 +103,14 @@ fn statement<'t>(
         FileValue::WithVariables(text) => {
             // The shell's variables take precedence over those of earlier lines.
             let earlier = &file.variables;
-            let known = |name: &str| find(name).or_else(|| earlier.get(name).cloned().flatten());
+            let known = |name: &str| find(name).or_else(|| earlier.get(name).cloned());
             let mut expander = Expander::new(&known);
             let text = expander.expand(&text)?;
             file.unset.append(&mut expander.unset);
             text
         }
     };
-    file.variables.insert(name.to_owned(), Some(value));
+    file.set(name, Some(value))?;
     Ok(rest)
 }
 
@@ -85,9 +124,7 @@ enum FileValue {
 fn value(text: &str) -> Result<(FileValue, &str), String> {
     let Some(quote) = text.chars().next().filter(|quote| ['"', '\''].contains(quote)) else {
         let (line, _) = text.split_once('\n').unwrap_or((text, ""));
-        let is_comment = |at: &usize| line[..*at].ends_with([' ', '\t']);
-        let comment = line.match_indices('#').map(|(at, _)| at).find(is_comment);
-        let value = line[..comment.unwrap_or(line.len())].trim();
+        let value = line.split_once(" #").map_or(line, |(value, _)| value).trim();
         return Ok((FileValue::WithVariables(value.to_owned()), after_line(text)));
     };
     let mut value = String::new();
@@ -107,6 +144,17 @@ fn value(text: &str) -> Result<(FileValue, &str), String> {
                 Some((_, 'n')) => value.push('\n'),
                 Some((_, 'r')) => value.push('\r'),
                 Some((_, 't')) => value.push('\t'),
+                Some((_, 'a')) => value.push('\x07'),
+                Some((_, 'b')) => value.push('\x08'),
+                Some((_, 'f')) => value.push('\x0c'),
+                Some((_, 'v')) => value.push('\x0b'),
+                Some((at, '0')) => match octal(&text[at + 1..]) {
+                    Some(character) => {
+                        value.push(character);
+                        characters.nth(2);
+                    }
+                    None => value.push_str("\\0"),
+                },
                 // It is expanded later.
                 Some((_, '$')) => value.push_str("$$"),
                 Some((_, escaped)) if ['"', '\\'].contains(&escaped) => value.push(escaped),
@@ -117,6 +165,12 @@ fn value(text: &str) -> Result<(FileValue, &str), String> {
         }
     }
     Err(format!("a value has no closing {quote}"))
+}
+
+/// The character of the three octal digits with which a text begins.
+fn octal(text: &str) -> Option<char> {
+    let digits = text.get(..3).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
+    u8::from_str_radix(digits, 8).ok().map(char::from)
 }
 
 fn quoted(value: String, quote: char) -> FileValue {
@@ -134,6 +188,19 @@ mod tests {
 
     fn find(name: &str) -> Option<String> {
         (name == "SHELL_HAS").then(|| "s".to_owned())
+    }
+
+    fn parse(text: &str, format: VariableFormat) -> Result<VariableFile, String> {
+        let mut file = VariableFile::default();
+        file.parse(text, format, &find).map_err(|(line, why)| format!("line {line}: {why}"))?;
+        Ok(file)
+    }
+
+    #[test]
+    fn raw_values_are_the_rest_of_their_line() {
+        let text = "# a comment\n  A=\"x\" $y # z \nNO\nSHELL_HAS\nZ=";
+        let values = parse(text, VariableFormat::Raw).unwrap().variables.into_values();
+        assert_eq!(values.collect::<Vec<_>>(), ["\"x\" $y # z ", "s", ""]);
     }
 
     #[test]
@@ -154,34 +221,37 @@ lines"
 J=${A}-${SHELL_HAS}
 K="\$A \d"
 L='it\'s \n'
+M=$2y$05$7x$
+N="\a\0101\0"
 A=2"#;
         let expected = [
-            ("A", Some("2")),
-            ("B", Some("two words")),
-            ("C", Some("a\n1")),
-            ("D", Some("$A \"x\"")),
-            ("E", Some("a#b")),
-            ("F", Some("")),
-            ("G", None),
-            ("H", Some("yaml")),
-            ("I", Some("two\nlines")),
-            ("J", Some("1-s")),
-            ("K", Some("$A \\d")),
-            ("L", Some("it's \\n")),
-            ("SHELL_HAS", Some("s")),
+            ("A", "2"),
+            ("B", "two words"),
+            ("C", "a\n1"),
+            ("D", "$A \"x\""),
+            ("E", "a#b"),
+            ("F", ""),
+            ("H", "yaml"),
+            ("I", "two\nlines"),
+            ("J", "1-s"),
+            ("K", "$A \\d"),
+            ("L", "it's \\n"),
+            ("M", "$2y$05$7x$"),
+            ("N", "\x07A\\0"),
+            ("SHELL_HAS", "s"),
         ];
-        let file = parse(text, &find).unwrap();
+        let file = parse(text, VariableFormat::Usual).unwrap();
         let variables = file.variables.iter();
         let variables: Vec<_> =
-            variables.map(|(name, value)| (name.as_str(), value.as_deref())).collect();
+            variables.map(|(name, value)| (name.as_str(), value.as_str())).collect();
         assert_eq!(variables, expected);
         assert!(file.unset.is_empty());
     }
 
     #[test]
     fn dollar_signs_in_passwords_are_noticed() {
-        let file = parse("A=pa$word\nB='pa$word'\nC=pa$$word", &find).unwrap();
-        let values: Vec<_> = file.variables.into_values().map(Option::unwrap).collect();
+        let file = parse("A=pa$word\nB='pa$word'\nC=pa$$word", VariableFormat::Usual).unwrap();
+        let values: Vec<_> = file.variables.into_values().collect();
         assert_eq!(values, ["pa", "pa$word", "pa$word"]);
         assert_eq!(file.unset.into_iter().collect::<Vec<_>>(), ["word"]);
     }
@@ -192,9 +262,9 @@ A=2"#;
             ("A=1\nnot a name=2", "line 2: \"not a name\""),
             ("=1", "line 1"),
             ("A=1\n\nB=\"x", "no closing \""),
-            ("A=$5", "$$"),
+            ("# \0\nA=1 # \0\nB=\0", "line 3: the value of B is not text in UTF-8"),
         ] {
-            let error = parse(text, &find).unwrap_err();
+            let error = parse(text, VariableFormat::Usual).unwrap_err();
             assert!(error.contains(message), "{error}");
         }
     }

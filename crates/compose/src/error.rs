@@ -10,6 +10,12 @@ pub(crate) type ComposeResult<T> = Result<T, ComposeError>;
 #[error("{0}")]
 pub struct ComposeError(String);
 
+/// A message of Docker's API without its prefix `rpc error: code = … desc = `.
+pub(crate) fn plain_message(message: &str) -> &str {
+    let rest = message.strip_prefix("rpc error: code = ");
+    rest.and_then(|rest| rest.split_once(" desc = ")).map_or(message, |(_, text)| text)
+}
+
 impl ComposeError {
     pub(crate) fn new(message: impl Display) -> Self {
         Self(message.to_string())

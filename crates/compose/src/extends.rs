@@ -67,7 +67,9 @@ fn extended(
             let path = loader.host_path(extends.node.place.directory(), &path);
             let path = Path::new(&path);
             let file = loader.raw(path, path.parent().unwrap_or(path));
-            let mut other = file.map_err(|error| extends.error(error))?;
+            let documents = file.map_err(|error| extends.error(error))?.into_iter();
+            let other = documents.reduce(|base, over| merge(base, over, &mut Vec::new()));
+            let mut other = other.ok_or_else(|| extends.error("the file is empty"))?;
             loader.expand(&mut other)?;
             extended(&other, &base_name, loader, chain + 1)?
         }
@@ -92,7 +94,7 @@ mod tests {
         let files =
             FilesInMemory::new(&[("/p/compose.yaml", compose), ("/p/lib/base.yaml", other)]);
         let mut loader = FileLoader::new(&files, ComposeVariables::default());
-        let mut root = loader.raw(Path::new("/p/compose.yaml"), Path::new("/p")).unwrap();
+        let mut root = loader.raw(Path::new("/p/compose.yaml"), Path::new("/p")).unwrap().remove(0);
         resolve(&mut root, &mut loader).map_err(|error| error.to_string())?;
         Ok(services(&root).unwrap()["web"].clone())
     }

@@ -24,9 +24,14 @@ impl<'n> ComposeField<'n> {
         Self { path: path.into(), node }
     }
 
+    /// Its file, line and path, with which messages about it begin.
+    pub(crate) fn place(&self) -> String {
+        format!("{}: {}", self.node.place, self.path)
+    }
+
     /// An error message about the field.
     pub(crate) fn message(&self, why: impl Display) -> String {
-        format!("{}: {}: {why}", self.node.place, self.path)
+        format!("{}: {why}", self.place())
     }
 
     pub(crate) fn error(&self, why: impl Display) -> ComposeError {
@@ -51,8 +56,8 @@ impl<'n> ComposeField<'n> {
 
     pub(crate) fn flag(&self) -> ComposeResult<bool> {
         self.converted("true or false", |text| match text.to_ascii_lowercase().as_str() {
-            "true" | "yes" | "on" | "1" => Some(true),
-            "false" | "no" | "off" | "0" => Some(false),
+            "true" | "yes" | "y" | "on" | "1" => Some(true),
+            "false" | "no" | "n" | "off" | "0" => Some(false),
             _ => None,
         })
     }
@@ -105,11 +110,15 @@ impl<'n> ComposeField<'n> {
     }
 
     /// A command: a list, or a string that is split as by a shell.
-    pub(crate) fn command(&self) -> ComposeResult<Vec<String>> {
-        match self.node.text() {
-            Some(text) => words(text).ok_or_else(|| self.error("has a quote that is not closed")),
-            None => self.texts(),
+    pub(crate) fn command(&self, notices: &mut Vec<String>) -> ComposeResult<Vec<String>> {
+        let Some(text) = self.node.text() else { return self.texts() };
+        let (words, rest) =
+            words(text).ok_or_else(|| self.error("has a quote that is not closed"))?;
+        if !rest.is_empty() {
+            let why = "is left out, as by Compose: no shell runs the line; use `sh -c '…'`";
+            notices.push(self.message(format!("{:?} {why}", rest.trim_end())));
         }
+        Ok(words)
     }
 
     /// The entries of a mapping.
@@ -173,6 +182,11 @@ impl<'n> FieldReader<'n> {
         self.fields.remove(name)
     }
 
+    /// Takes a field, unless it is an empty string, as after a variable that is not set.
+    pub(crate) fn take_filled(&mut self, name: &str) -> Option<ComposeField<'n>> {
+        self.take(name).filter(|field| field.node.text() != Some(""))
+    }
+
     /// Takes a field, and converts it.
     pub(crate) fn read<T>(
         &mut self,
@@ -199,7 +213,7 @@ impl<'n> FieldReader<'n> {
     /// For any other field.
     pub(crate) fn finish(
         self,
-        without_effect: FieldsWithoutEffect,
+        without_effect: &[(&str, &str)],
         notices: &mut Vec<String>,
     ) -> ComposeResult<()> {
         let fields = self.fields.into_iter().filter(|(name, _)| !name.starts_with(EXTENSION));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read};
 use std::path::{Component, Path, PathBuf};
 
-use crate::dotenv::{self, VariableFile};
+use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
 use crate::variables::{ComposeVariables, Expander};
 use crate::yaml::{self, YamlNode};
@@ -76,21 +76,25 @@ impl<'l> FileLoader<'l> {
         Ok(content)
     }
 
-    /// Reads a UTF-8 file. Accepts a byte order mark, and CRLF line ends.
-    pub(crate) fn text(&self, path: &Path) -> ComposeResult<String> {
-        let text = decoded(&self.bytes(path)?).ok_or_else(|| {
-            ComposeError::new(format!("{} is not text in UTF-8: save it so", path.display()))
-        })?;
-        Ok(text.replace("\r\n", "\n"))
+    /// Reads a text. Accepts a byte order mark, and CRLF or CR as line ends. What is not valid in
+    /// its encoding becomes [`NOT_UTF_8`].
+    fn text(&self, path: &Path) -> ComposeResult<String> {
+        Ok(decoded(&self.bytes(path)?).replace("\r\n", "\n").replace('\r', "\n"))
     }
 
-    /// A Compose file, before its variables are expanded. Its relative paths are below `directory`.
-    pub(crate) fn raw(&self, path: &Path, directory: &Path) -> ComposeResult<YamlNode> {
+    /// The documents of a Compose file, before their variables are expanded. Their relative paths
+    /// are below `directory`.
+    pub(crate) fn raw(&self, path: &Path, directory: &Path) -> ComposeResult<Vec<YamlNode>> {
         let name = match path.to_str() {
             Some(STDIN) => "stdin".to_owned(),
             _ => path.display().to_string(),
         };
-        yaml::parse(&name, directory, &self.text(path)?)
+        let text = self.text(path)?;
+        if let Some(line) = text.lines().position(|line| line.contains(NOT_UTF_8)) {
+            let why = "is not text in UTF-8: save the file so";
+            return Err(ComposeError::new(format!("{name}:{}: {why}", line + 1)));
+        }
+        yaml::documents(&name, directory, &text)
     }
 
     /// Expands the variables of a Compose file.
@@ -98,31 +102,35 @@ impl<'l> FileLoader<'l> {
         let Self { variables, unset, .. } = self;
         let find = |name: &str| variables.get(name).map(str::to_owned);
         let mut expander = Expander::new(&find);
-        node.map_texts(&mut |place, text| {
-            expander.expand(text).map_err(|why| ComposeError::new(format!("{place}: {why}")))
-        })?;
+        node.map_texts("", &mut |text| expander.expand(text))?;
         unset.append(&mut expander.unset);
         Ok(())
     }
 
-    /// The variables of a file such as `.env`.
-    pub(crate) fn variable_file(&self, path: &Path) -> ComposeResult<VariableFile> {
-        let find = |name: &str| self.variables.get(name).map(str::to_owned);
-        let parsed = dotenv::parse(&self.text(path)?, &find);
-        parsed.map_err(|why| ComposeError::new(format!("{}: {why}", path.display())))
+    /// Adds the variables of a file such as `.env` to those that are `read`. Its values can use
+    /// those of the project, then the `others`.
+    pub(crate) fn variable_file(
+        &self,
+        path: &Path,
+        format: VariableFormat,
+        others: &BTreeMap<String, Option<String>>,
+        read: &mut VariableFile,
+    ) -> ComposeResult<()> {
+        let other = |name: &str| others.get(name).cloned().flatten();
+        let find = |name: &str| self.variables.get(name).map(str::to_owned).or_else(|| other(name));
+        let parsed = read.parse(&self.text(path)?, format, &find);
+        parsed.map_err(|(line, why)| ComposeError::new(format!("{}:{line}: {why}", path.display())))
     }
 
     /// Reads files with variables. Later files take precedence over earlier ones, and variables
     /// that are already set over all of them.
     pub(crate) fn read_variables(&mut self, paths: &[PathBuf]) -> ComposeResult<()> {
-        let (before, mut read) = (self.variables.clone(), BTreeMap::new());
+        let mut read = VariableFile::default();
         for path in paths {
-            let mut file = self.variable_file(path)?;
-            self.unset.append(&mut file.unset);
-            read.extend(file.variables.into_iter().filter_map(|(name, v)| Some((name, v?))));
-            self.variables = before.clone();
-            self.variables.extend(read.clone());
+            self.variable_file(path, VariableFormat::Usual, &BTreeMap::new(), &mut read)?;
         }
+        self.unset.append(&mut read.unset);
+        self.variables.extend(read.variables);
         Ok(())
     }
 
@@ -142,24 +150,29 @@ impl<'l> FileLoader<'l> {
 
 /// Decodes a text: as UTF-16 if it begins with the byte-order mark of that, else as UTF-8. Docker's
 /// YAML parser does the same, so that such Compose files, which PowerShell writes, work there.
-fn decoded(content: &[u8]) -> Option<String> {
+fn decoded(content: &[u8]) -> String {
     let utf_16 = |content: &[u8], unit: fn([u8; 2]) -> u16| {
         let (units, rest) = content.as_chunks::<2>();
-        let units: Vec<u16> = units.iter().copied().map(unit).collect();
-        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
+        let characters = char::decode_utf16(units.iter().copied().map(unit));
+        let characters = characters.map(|character| character.unwrap_or(NOT_UTF_8));
+        characters.chain(rest.first().map(|_| NOT_UTF_8)).collect()
     };
     match content {
         [0xff, 0xfe, content @ ..] => utf_16(content, u16::from_le_bytes),
         [0xfe, 0xff, content @ ..] => utf_16(content, u16::from_be_bytes),
         _ => {
-            let content = content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(content);
-            String::from_utf8(content.to_vec()).ok()
+            let mut text = String::new();
+            for chunk in content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(content).utf8_chunks() {
+                text.push_str(chunk.valid());
+                text.extend(chunk.invalid().first().map(|_| NOT_UTF_8));
+            }
+            text
         }
     }
 }
 
 /// A path without `.` and `..`.
-fn normal(path: &Path) -> PathBuf {
+pub(crate) fn normal(path: &Path) -> PathBuf {
     let mut normal = PathBuf::new();
     for component in path.components() {
         match component {
@@ -201,7 +214,7 @@ pub(crate) mod tests {
 
     #[test]
     fn text_of_any_editor_is_read() {
-        let text = "\u{feff}a: ü\r\nb: |\r\n  x\r\n  y\r\n";
+        let text = "\u{feff}a: ü\r\nb: |\r\n  x\r  y\r\n";
         let little_endian = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big_endian = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
         for content in [text.as_bytes().to_vec(), little_endian, big_endian] {
@@ -210,9 +223,18 @@ pub(crate) mod tests {
         }
         for wrong in [&b"\xfc"[..], b"\xff\xfea", b"\xff\xfe\0\xd8"] {
             let files = FilesInMemory(BTreeMap::from([("/a".into(), wrong.to_vec())]));
-            let error = loader(&files).text(Path::new("/a")).unwrap_err().to_string();
-            assert!(error.contains("UTF-8"), "{error}");
+            let error = loader(&files).raw(Path::new("/a"), Path::new("/")).unwrap_err();
+            assert_eq!(error.to_string(), "/a:1: is not text in UTF-8: save the file so");
         }
+    }
+
+    #[test]
+    fn comments_among_variables_can_be_in_any_encoding() {
+        let content = b"# gr\xfc\xdfe\r\nA=1 # \xe4\r\n".to_vec();
+        let files = FilesInMemory(BTreeMap::from([("/.env".into(), content)]));
+        let mut loader = loader(&files);
+        loader.read_variables(&["/.env".into()]).unwrap();
+        assert_eq!(loader.variables.get("A"), Some("1"));
     }
 
     #[test]

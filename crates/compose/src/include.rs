@@ -91,8 +91,8 @@ impl IncludedProject {
         let outer = loader.variables.clone();
         loader.read_variables(&self.env_files)?;
         let files = self.files.iter().map(|path| loader.raw(path, &self.directory));
-        let files = files.collect::<ComposeResult<_>>().map_err(|error| item.error(error))?;
-        let mut project = combine(files, loader)?;
+        let files = files.collect::<ComposeResult<Vec<_>>>().map_err(|error| item.error(error))?;
+        let mut project = combine(files.concat(), loader)?;
         fill_in_variables(&mut project, &loader.variables);
         loader.variables = outer;
         Ok(project)
@@ -180,7 +180,7 @@ secrets: {key: {environment: A}}
         ]);
         let mut loader = FileLoader::new(&files, ComposeVariables::default());
         let compose = loader.raw(Path::new("/p/compose.yaml"), Path::new("/p"))?;
-        combine(vec![compose], &mut loader)
+        combine(compose, &mut loader)
     }
 
     /// A node by the names of fields and the indexes of items.

@@ -14,13 +14,16 @@ mod files;
 mod import;
 mod include;
 mod merge;
+mod names;
 mod objects;
 mod progress;
 mod project;
+mod refusals;
 mod service;
 mod short;
 mod stack;
 mod status;
+mod subnets;
 #[cfg(test)]
 mod tests;
 mod units;

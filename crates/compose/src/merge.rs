@@ -15,6 +15,8 @@ enum MergeRule {
     Pairs,
     /// A list that can also be written as a single string.
     Texts,
+    /// A list of `NAME=ADDRESS` that can also be written as a mapping. A name can be repeated.
+    Hosts,
     /// A list of items with keys. Of those with the same key, the last one is used.
     Keyed(fn(&YamlNode) -> String),
 }
@@ -28,15 +30,20 @@ fn rule(path: &[&str]) -> MergeRule {
         [
             "services",
             _,
-            "annotations" | "depends_on" | "environment" | "extra_hosts" | "labels" | "networks"
-            | "sysctls",
+            "annotations" | "depends_on" | "environment" | "labels" | "networks" | "sysctls",
         ]
         | ["services", _, "deploy", "labels"]
         | ["networks" | "volumes" | "secrets" | "configs", _, "labels"] => MergeRule::Pairs,
-        ["services", _, "dns" | "dns_opt" | "dns_search" | "env_file" | "tmpfs"] => {
+        ["services", _, "dns" | "dns_opt" | "dns_search" | "env_file" | "label_file" | "tmpfs"] => {
             MergeRule::Texts
         }
-        ["services", _, "volumes"] => MergeRule::Keyed(|node| target(node, mount_target)),
+        ["services", _, "extra_hosts"] => MergeRule::Hosts,
+        ["services", _, "volumes" | "devices"] => {
+            MergeRule::Keyed(|node| target(node, mount_target))
+        }
+        ["networks", _, "ipam", "config"] => MergeRule::Keyed(|node| {
+            node.map().and_then(|range| range.get("subnet")).map(plain).unwrap_or_default().concat()
+        }),
         ["services", _, "secrets" | "configs"] => {
             MergeRule::Keyed(|node| target(node, |text| Some(text.to_owned())))
         }
@@ -64,6 +71,7 @@ pub(crate) fn merge(base: YamlNode, over: YamlNode, path: &mut Vec<String>) -> Y
     let (base, over) = match rule {
         MergeRule::Pairs => (as_map(base), as_map(over)),
         MergeRule::Texts => (as_list(base), as_list(over)),
+        MergeRule::Hosts => (as_hosts(base), as_hosts(over)),
         _ => (base, over),
     };
     // Such a list is invalid: its reader refuses it.
@@ -144,6 +152,16 @@ pub(crate) fn as_map(node: YamlNode) -> YamlNode {
     }
 }
 
+/// Turns a mapping of names to one or more addresses into a list of `NAME=ADDRESS`.
+pub(crate) fn as_hosts(node: YamlNode) -> YamlNode {
+    let Some(map) = node.map() else { return node };
+    let items = map.iter().flat_map(|(name, addresses)| {
+        let item = move |address| addresses.instead(YamlValue::Text(format!("{name}={address}")));
+        plain(addresses).into_iter().map(item)
+    });
+    node.instead(YamlValue::List(items.collect()))
+}
+
 /// Turns a single string into a list.
 fn as_list(node: YamlNode) -> YamlNode {
     match node.value {
@@ -216,6 +234,7 @@ mod tests {
             "environment: {B: 3, C: }",
             "environment: {A: 1, B: 3, C: }",
         );
+        check("extra_hosts: ['a=1']", "extra_hosts: {a: [2, 3]}", "extra_hosts: [a=1, a=2, a=3]");
         check("labels: {a: 1}", "labels: [a=2, b]", "labels: {a: 2, b: }");
         check("labels: [{a: 1}]", "labels: [a=2]", "labels: [{a: 1}]");
         check("ports: ['80:80']", "ports: ['80:80', '81:80']", "ports: ['80:80', '81:80']");

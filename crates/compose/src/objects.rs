@@ -5,17 +5,21 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use pontoon_api_docker::CreateRequests;
 use serde_json::{Map, Value, json};
 
-use crate::error::ComposeResult;
+use crate::error::{ComposeError, ComposeResult};
 use crate::fields::{ComposeField, FieldReader};
 use crate::files::FileLoader;
+use crate::names::{content_name, dns_name};
+use crate::refusals;
 
 /// The label by which Docker's clients find the objects of a stack.
 pub(crate) const STACK_LABEL: &str = "com.docker.stack.namespace";
 /// The prefix of options for the driver `bridge`. Overlay networks, which replace it, do not have
 /// them.
 const BRIDGE_OPTIONS: &str = "com.docker.network.bridge.";
+const EMPTY: &str = "is empty, and Swarm has no empty secrets or configs; write a line end into it";
 const DRIVER_OVERLAY: &str = "overlay";
 
 /// The members of a JSON object.
@@ -62,6 +66,57 @@ pub(crate) struct DeclaredObject {
     pub name: String,
     /// The request that creates it; `None` if it exists already.
     pub request: Option<Value>,
+    /// Its name under Compose, which allows more.
+    pub wanted: String,
+    /// Its file, line and path.
+    pub place: String,
+    /// Why it cannot be created. That is an error only if a service uses it.
+    pub problem: Option<ComposeError>,
+}
+
+impl DeclaredObject {
+    /// An object that exists already.
+    fn external(field: &ComposeField<'_>, name: String, wanted: String) -> Self {
+        Self { name, request: None, wanted, place: field.place(), problem: None }
+    }
+}
+
+/// The kinds of objects that a request creates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ObjectKind {
+    Network,
+    Secret,
+    Config,
+}
+
+/// Reads a network, secret or config, and checks its request.
+pub(crate) fn read_object(
+    kind: ObjectKind,
+    scope: &ProjectScope<'_>,
+    name: &str,
+    field: &ComposeField<'_>,
+    notices: &mut Vec<String>,
+) -> ComposeResult<DeclaredObject> {
+    let read = |field: &ComposeField<'_>, notices: &mut Vec<String>| match kind {
+        ObjectKind::Network => read_network(scope, name, field, notices),
+        ObjectKind::Secret | ObjectKind::Config => read_content(scope, name, field, notices),
+    };
+    let requests = |object: &DeclaredObject| {
+        let mut requests = CreateRequests::default();
+        let list = match kind {
+            ObjectKind::Network => &mut requests.networks,
+            ObjectKind::Secret => &mut requests.secrets,
+            ObjectKind::Config => &mut requests.configs,
+        };
+        list.extend(object.request.clone());
+        requests
+    };
+    let mut object = read(field, notices)?;
+    let again = |field: &ComposeField<'_>| read(field, &mut Vec::new()).map(|read| requests(&read));
+    if let Err(problem) = refusals::check(field, &requests(&object), again) {
+        (object.request, object.problem) = (None, Some(problem));
+    }
+    Ok(object)
 }
 
 /// Reads a section of the file.
@@ -82,7 +137,7 @@ fn read_common(
     name: &str,
     fields: &mut FieldReader<'_>,
 ) -> ComposeResult<(String, BTreeMap<String, String>, bool)> {
-    let mut own_name = fields.read("name", ComposeField::text)?;
+    let mut own_name = fields.take_filled("name").map(|name| name.text()).transpose()?;
     let is_external = match fields.take("external") {
         // The form of version 2: `external: {name: …}`.
         Some(field) if field.node.map().is_some() => {
@@ -103,19 +158,20 @@ fn read_common(
 }
 
 /// Reads a network. All are overlay networks, since tasks can be on any node.
-pub(crate) fn read_network(
+fn read_network(
     scope: &ProjectScope<'_>,
     name: &str,
     field: &ComposeField<'_>,
     notices: &mut Vec<String>,
 ) -> ComposeResult<DeclaredObject> {
     let mut fields = field.reader()?;
-    let (name, labels, is_external) = read_common(scope, name, &mut fields)?;
+    let (wanted, labels, is_external) = read_common(scope, name, &mut fields)?;
+    let object = DeclaredObject::external(field, dns_name(&wanted), wanted);
     if is_external {
-        return Ok(DeclaredObject { name, request: None });
+        return Ok(object);
     }
     let mut request = JsonMembers::new();
-    request.insert("Name".to_owned(), json!(name));
+    request.insert("Name".to_owned(), json!(object.name));
     request.insert("Labels".to_owned(), scope.labels(labels));
     let mut options = fields.read("driver_opts", ComposeField::labels)?.unwrap_or_default();
     let all = options.len();
@@ -136,10 +192,13 @@ pub(crate) fn read_network(
     };
     put(&mut request, "Driver", driver_name);
     put(&mut request, "Options", json!(options));
-    for (name, member) in
-        [("internal", "Internal"), ("attachable", "Attachable"), ("enable_ipv6", "EnableIPv6")]
-    {
+    for (name, member) in [("internal", "Internal"), ("attachable", "Attachable")] {
         put(&mut request, member, fields.read(name, ComposeField::flag)?);
+    }
+    if let Some(field) = fields.take("enable_ipv6")
+        && field.flag()?
+    {
+        notices.push(field.message("has no effect: networks have only IPv4 addresses"));
     }
     if fields.read("enable_ipv4", ComposeField::flag)? == Some(false) {
         request.insert("EnableIPv4".to_owned(), json!(false));
@@ -148,10 +207,10 @@ pub(crate) fn read_network(
         put(&mut request, "IPAM", read_addresses(&field)?);
     }
     fields.finish(&[], notices)?;
-    Ok(DeclaredObject { name, request: Some(Value::Object(request)) })
+    Ok(DeclaredObject { request: Some(Value::Object(request)), ..object })
 }
 
-/// Reads `ipam`.
+/// Reads `ipam`, without its IPv6 subnets.
 fn read_addresses(field: &ComposeField<'_>) -> ComposeResult<JsonMembers> {
     let mut fields = field.reader()?;
     let mut ipam = JsonMembers::new();
@@ -169,7 +228,10 @@ fn read_addresses(field: &ComposeField<'_>) -> ComposeResult<JsonMembers> {
         let reserved = fields.read("aux_addresses", ComposeField::labels)?;
         put(&mut range, "AuxiliaryAddresses", json!(reserved));
         fields.finish(&[], &mut Vec::new())?;
-        ranges.push(Value::Object(range));
+        let subnet = range.get("Subnet").and_then(Value::as_str);
+        if !range.is_empty() && !subnet.is_some_and(|subnet| subnet.contains(':')) {
+            ranges.push(Value::Object(range));
+        }
     }
     put(&mut ipam, "Config", ranges);
     fields.finish(&[], &mut Vec::new())?;
@@ -233,19 +295,20 @@ pub(crate) fn own_path(path: &str) -> String {
 }
 
 /// Reads a secret or a config with its content.
-pub(crate) fn read_content(
+fn read_content(
     scope: &ProjectScope<'_>,
     name: &str,
     field: &ComposeField<'_>,
     notices: &mut Vec<String>,
 ) -> ComposeResult<DeclaredObject> {
     let mut fields = field.reader()?;
-    let (name, labels, is_external) = read_common(scope, name, &mut fields)?;
+    let (wanted, labels, is_external) = read_common(scope, name, &mut fields)?;
+    let object = DeclaredObject::external(field, content_name(&wanted), wanted);
     if is_external {
-        return Ok(DeclaredObject { name, request: None });
+        return Ok(object);
     }
     let mut request = JsonMembers::new();
-    request.insert("Name".to_owned(), json!(name));
+    request.insert("Name".to_owned(), json!(object.name));
     request.insert("Labels".to_owned(), scope.labels(labels));
     for (name, member) in [("driver", "Driver"), ("template_driver", "Templating")] {
         if let Some(driver) = fields.read(name, ComposeField::text)? {
@@ -254,19 +317,26 @@ pub(crate) fn read_content(
     }
     let content = if let Some(file) = fields.take("file") {
         let path = scope.loader.host_path(file.node.place.directory(), &file.text()?);
-        scope.loader.bytes(Path::new(&path)).map_err(|error| file.error(error))?
+        scope.loader.bytes(Path::new(&path)).map_err(|error| file.error(error))
     } else if let Some(variable) = fields.take("environment") {
         let name = variable.text()?;
-        let value = scope.loader.variables.get(&name);
-        let missing = || variable.error(format!("the variable {name} is not set"));
-        value.ok_or_else(missing)?.as_bytes().to_vec()
+        let value = scope.loader.variables.get(&name).map(|value| value.as_bytes().to_vec());
+        value.ok_or_else(|| variable.error(format!("the variable {name} is not set")))
     } else if let Some(content) = fields.take("content") {
-        content.text()?.into_bytes()
+        Ok(content.text()?.into_bytes())
     } else {
         fields.finish(&[], notices)?;
         return Err(field.error("needs one of the fields `file`, `environment` and `external`"));
     };
-    request.insert("Data".to_owned(), json!(STANDARD.encode(content)));
-    fields.finish(&[], notices)?;
-    Ok(DeclaredObject { name, request: Some(Value::Object(request)) })
+    fields.finish(&[("driver_opts", "there are no drivers")], notices)?;
+    let problem = match &content {
+        Ok(content) if content.is_empty() => Some(field.error(EMPTY)),
+        Ok(_) => None,
+        Err(problem) => Some(problem.clone()),
+    };
+    if problem.is_some() {
+        return Ok(DeclaredObject { problem, ..object });
+    }
+    request.insert("Data".to_owned(), json!(STANDARD.encode(content?)));
+    Ok(DeclaredObject { request: Some(Value::Object(request)), ..object })
 }

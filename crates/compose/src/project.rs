@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{ComposeError, ComposeResult};
 use crate::fields::ComposeField;
-use crate::files::{ENV_FILE, FileLoader, ProjectFiles, STDIN};
+use crate::files::{ENV_FILE, FileLoader, ProjectFiles, STDIN, normal};
 use crate::include;
 use crate::stack::{Stack, translate};
 use crate::variables::{ComposeVariables, Expander, unset_notice};
-use crate::yaml::YamlNode;
+use crate::yaml::{YamlNode, YamlValue};
 
 /// The default file names in order of precedence, and those of the override files.
 const DEFAULT_FILES: [&str; 4] =
@@ -101,7 +101,7 @@ fn open(options: &ProjectOptions, loader: &mut FileLoader<'_>) -> ComposeResult<
         read_default_variables(&directory, loader)?;
     }
     let roots = paths.iter().map(|path| loader.raw(path, &directory));
-    let roots = roots.collect::<ComposeResult<Vec<_>>>()?;
+    let roots = roots.collect::<ComposeResult<Vec<_>>>()?.concat();
     let name = find_name(options, &roots, &directory, loader)?;
     Ok(ProjectSource { roots, name })
 }
@@ -174,16 +174,25 @@ fn find_name(
     if let Some(name) = given.filter(|name| !name.is_empty()) {
         return checked(&name);
     }
-    let named = roots.iter().rev().find_map(|root| root.map()?.get("name"));
+    let named = roots
+        .iter()
+        .rev()
+        .find_map(|root| root.map()?.get("name").filter(|name| name.value != YamlValue::Null));
     if let Some(node) = named {
         let field = ComposeField::new("name", node);
         let name = Expander::new(&find).expand(&field.text()?).map_err(|why| field.error(why))?;
-        return checked(&name);
+        if !simplified(&name).is_empty() {
+            return Ok(simplified(&name));
+        }
     }
-    let directory = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    checked(&simplified(&normal(directory).file_name().unwrap_or_default().to_string_lossy()))
+}
+
+/// What is left of a text in the name of a project.
+fn simplified(text: &str) -> String {
     let is_allowed = |c: &char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_-".contains(*c);
-    let name: String = directory.chars().filter(is_allowed).collect();
-    checked(name.trim_start_matches(['_', '-']))
+    let name: String = text.to_lowercase().chars().filter(is_allowed).collect();
+    name.trim_start_matches(['_', '-']).to_owned()
 }
 
 /// Checks a name.

@@ -2,33 +2,39 @@
 //! that of `docker stack deploy`, which ignores some of the fields that are supported here.
 
 mod deploy;
+mod environment;
 mod mounts;
+mod ports;
 mod program;
 mod reach;
 mod security;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pontoon_api_docker::CreateRequests;
 use serde_json::{Value, json};
 
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader, FieldsWithoutEffect};
+use crate::names::{SERVICE_LABEL, dns_name};
 use crate::objects::{DeclaredObject, DeclaredVolume, JsonMembers, ProjectScope, put};
+use crate::refusals::{self, refusal};
 
-pub(crate) use reach::DEFAULT_NETWORK;
+pub(crate) use reach::{DEFAULT_NETWORK, NO_NETWORK, lone_network};
 
 /// The label with the image's name in the file. If it has not changed, Docker's clients keep the
 /// digest of the running service.
 pub(crate) const IMAGE_LABEL: &str = "com.docker.stack.image";
-const BUILD: &str =
+pub(crate) const BUILD: &str =
     "images are not built here: push the image to a registry, or load it with `pontoon image load`";
 const NO_TUNING: &str = "use `deploy.resources`";
 const OWN_NAMESPACE: &str = "each task has namespaces of its own";
 
 /// Fields without which a service could not do its work, each with what to use instead.
-const REFUSED: [(&str, &str); 5] = [
+const REFUSED: [(&str, &str); 6] = [
     ("credential_spec", "only Windows has it"),
     ("models", "run the model as a service, and name its address in `environment`"),
+    ("pre_start", "run it as a service, and wait for that in `depends_on`"),
     ("provider", "create what it provides yourself, and name its address in `environment`"),
     ("use_api_socket", "mount /run/pontoon/docker.sock in `volumes`"),
     ("volumes_from", "mount the same named volumes"),
@@ -58,7 +64,6 @@ const WITHOUT_EFFECT: FieldsWithoutEffect = &[
     ("gpus", "name the devices in `devices`"),
     ("ipc", OWN_NAMESPACE),
     ("isolation", "only Windows has it"),
-    ("label_file", "write the labels in `labels`"),
     ("mac_address", "the cluster chooses addresses"),
     ("mem_swappiness", "use `memswap_limit`"),
     ("oom_kill_disable", "use `oom_score_adj`"),
@@ -66,6 +71,7 @@ const WITHOUT_EFFECT: FieldsWithoutEffect = &[
     ("post_start", "run the command in the image's entrypoint"),
     ("pre_stop", "handle the stop signal"),
     ("pull_policy", "nodes pull the images that they lack"),
+    ("pull_refresh_after", "nodes pull the images that they lack"),
     ("runtime", "the cluster has one runtime"),
     ("storage_opt", "use a volume"),
     ("userns_mode", OWN_NAMESPACE),
@@ -100,6 +106,8 @@ pub(crate) struct ServiceDependency {
     pub condition: DependencyCondition,
     /// Whether it is an error if the file does not have the other service.
     pub is_required: bool,
+    /// Its file, line and path.
+    pub place: String,
 }
 
 /// A service as a request.
@@ -111,6 +119,10 @@ pub(crate) struct StackService {
     pub dependencies: Vec<ServiceDependency>,
     /// The networks of the file that it uses.
     pub networks: BTreeSet<String>,
+    /// Whether it names no image, but says how to build one.
+    pub is_built: bool,
+    /// The relative paths that it binds in the short form, which Compose creates.
+    pub directories: Vec<String>,
 }
 
 /// The specification while it is built.
@@ -120,6 +132,7 @@ struct ServiceDraft {
     labels: BTreeMap<String, String>,
     container: JsonMembers,
     mounts: Vec<Value>,
+    directories: Vec<String>,
     task: JsonMembers,
     endpoint: JsonMembers,
     service: JsonMembers,
@@ -134,8 +147,37 @@ struct ServiceContext<'c> {
     notices: &'c mut Vec<String>,
 }
 
-/// Translates a service.
+/// Translates a service, and checks that the API takes it.
 pub(crate) fn translate(
+    field: &ComposeField<'_>,
+    name: &str,
+    scope: &ProjectScope<'_>,
+    objects: &DeclaredObjects,
+    notices: &mut Vec<String>,
+) -> ComposeResult<StackService> {
+    let service = read(field, name, scope, objects, notices)?;
+    refusals::check(field, &request(service.spec.clone()), |field| {
+        read(field, name, scope, objects, &mut Vec::new()).map(|service| request(service.spec))
+    })?;
+    Ok(service)
+}
+
+fn request(spec: Value) -> CreateRequests {
+    CreateRequests { services: vec![spec], ..CreateRequests::default() }
+}
+
+/// Reads the name of an image.
+fn read_image(field: &ComposeField<'_>) -> ComposeResult<String> {
+    let image = field.text()?;
+    let spec = json!({"Name": "a", "TaskTemplate": {"ContainerSpec": {"Image": image}}});
+    if refusal(&request(spec)).is_none() {
+        return Ok(image);
+    }
+    let why = "is not NAME[:TAG] with a name in lower case; check the variables in it";
+    Err(field.error(format!("{image:?} {why}")))
+}
+
+fn read(
     field: &ComposeField<'_>,
     name: &str,
     scope: &ProjectScope<'_>,
@@ -148,7 +190,14 @@ pub(crate) fn translate(
             return Err(field.error(format!("is not supported: {advice}")));
         }
     }
-    let image = fields.read("image", ComposeField::text)?;
+    let image = fields.take_filled("image").as_ref().map(read_image).transpose()?;
+    // Compose gives this name to what it builds.
+    let built = image.is_none().then(|| fields.take("build")).flatten().map(|build| {
+        let image = format!("{}-{name}", scope.name).to_lowercase();
+        notices.push(build.message(format!("the service runs the image {image}; {BUILD}")));
+        image
+    });
+    let (is_built, image) = (built.is_some(), image.or(built));
     let mut context = ServiceContext { name, scope, objects, notices };
     let mut draft = ServiceDraft::default();
     program::read(&mut fields, &mut context, &mut draft)?;
@@ -162,10 +211,11 @@ pub(crate) fn translate(
         fields.take(known);
     }
     fields.finish(WITHOUT_EFFECT, context.notices)?;
-    let image = image.ok_or_else(|| field.error(format!("needs the field `image`: {BUILD}")))?;
+    let image = image.ok_or_else(|| field.error("needs the field `image`"))?;
     put(&mut draft.container, "Image", image.as_str());
     let spec = draft.finish(scope, name, image);
-    Ok(StackService { name: name.to_owned(), spec, dependencies, networks: draft.networks })
+    let (name, ServiceDraft { networks, directories, .. }) = (name.to_owned(), draft);
+    Ok(StackService { name, spec, dependencies, networks, is_built, directories })
 }
 
 impl ServiceDraft {
@@ -179,7 +229,11 @@ impl ServiceDraft {
         put(&mut container, "Mounts", std::mem::take(&mut self.mounts));
         task.insert("ContainerSpec".to_owned(), Value::Object(container));
         put(&mut spec, "EndpointSpec", std::mem::take(&mut self.endpoint));
-        spec.insert("Name".to_owned(), json!(scope.scoped(name)));
+        let full_name = dns_name(&scope.scoped(name));
+        if full_name != scope.scoped(name) {
+            labels.insert(SERVICE_LABEL.to_owned(), name.to_owned());
+        }
+        spec.insert("Name".to_owned(), json!(full_name));
         spec.insert("Labels".to_owned(), scope.labels(labels));
         spec.insert("TaskTemplate".to_owned(), Value::Object(task));
         Value::Object(spec)
@@ -195,7 +249,12 @@ fn read_dependencies(
     if field.node.map().is_none() {
         let names = field.texts()?.into_iter();
         let condition = DependencyCondition::Started;
-        let started = |service| ServiceDependency { service, condition, is_required: true };
+        let started = |service| ServiceDependency {
+            service,
+            condition,
+            is_required: true,
+            place: field.place(),
+        };
         return Ok(names.map(started).collect());
     }
     let mut dependencies = Vec::new();
@@ -225,6 +284,7 @@ fn read_dependencies(
             service: service.to_owned(),
             condition,
             is_required,
+            place: field.place(),
         });
     }
     Ok(dependencies)

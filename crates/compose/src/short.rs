@@ -14,24 +14,48 @@ pub(crate) fn pair(text: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// Splits a command as a shell does, without expanding anything. `None` if a quote is open.
-pub(crate) fn words(text: &str) -> Option<Vec<String>> {
+/// Splits a command as a shell does, without expanding anything. `None` if a quote is open. As in
+/// Compose, the command ends before an operator such as `&&` or `>`; the rest is returned, too.
+pub(crate) fn words(text: &str) -> Option<(Vec<String>, &str)> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     let mut characters = text.chars();
-    while let Some(character) = characters.next() {
+    loop {
+        let rest = characters.as_str();
+        if word.is_none() && (rest.starts_with([';', '&', '|', '<', '>']) || rest.starts_with("2>"))
+        {
+            return Some((words, rest));
+        }
+        let Some(character) = characters.next() else { break };
         match (quote, character) {
             (None, '\'' | '"') => {
                 quote = Some(character);
                 word.get_or_insert_default();
             }
             (Some(open), _) if open == character => quote = None,
-            (None | Some('"'), '\\') => word.get_or_insert_default().push(characters.next()?),
+            (None | Some('"'), '\\') => {
+                word.get_or_insert_default().push(match characters.next()? {
+                    'n' => '\n',
+                    't' => '\t',
+                    other => other,
+                })
+            }
+            // A substitution stays one word, as it is written.
+            (None, '`' | '(')
+                if character == '`' || word.as_ref().is_some_and(|w| w.ends_with('$')) =>
+            {
+                let (rest, word) = (characters.as_str(), word.get_or_insert_default());
+                let length =
+                    rest.find(if character == '`' { '`' } else { ')' }).map_or(0, |at| at + 1);
+                word.push(character);
+                word.push_str(&rest[..length]);
+                characters = rest[length..].chars();
+            }
             (None, _) if character.is_whitespace() => words.extend(word.take()),
             _ => word.get_or_insert_default().push(character),
         }
     }
     words.extend(word);
-    quote.is_none().then_some(words)
+    quote.is_none().then_some((words, ""))
 }
 
 /// A mount in its short form.
@@ -108,7 +132,7 @@ pub(crate) fn pairs(published: &str, target: &str) -> Result<Vec<(u16, u16)>, St
     if length >= RANGE_MAX {
         return Err(format!("{target} has more than {RANGE_MAX} ports"));
     }
-    if published.is_empty() {
+    if published.is_empty() || published == "0" {
         return Ok(targets.map(|target| (0, target)).collect());
     }
     let ports = range(published)?;
@@ -140,12 +164,14 @@ mod tests {
             ("npm run  start", Some(vec!["npm", "run", "start"])),
             ("sh -c 'echo \"a b\" \\n'", Some(vec!["sh", "-c", "echo \"a b\" \\n"])),
             ("a \"b 'c' \\\"\" d\\ e ''", Some(vec!["a", "b 'c' \"", "d e", ""])),
+            ("\"a\\nb\" `c d` $(e f)g $(h i", Some(vec!["a\nb", "`c d`", "$(e f)g", "$(h", "i"])),
+            ("a '&&' b&c \\; 2>&1 d", Some(vec!["a", "&&", "b&c", ";"])),
             ("", Some(vec![])),
             ("a 'b", None),
             ("a\\", None),
         ] {
             let expected = expected.map(|words| words.into_iter().map(str::to_owned).collect());
-            assert_eq!(words(text), expected, "{text}");
+            assert_eq!(words(text).map(|(words, _)| words), expected, "{text}");
         }
     }
 
@@ -165,6 +191,7 @@ mod tests {
     fn ports_can_be_ranges_with_an_address_and_a_protocol() {
         for (text, address, ports, protocol) in [
             ("80", "", vec![(0, 80)], "tcp"),
+            ("0:80", "", vec![(0, 80)], "tcp"),
             ("8080:80", "", vec![(8080, 80)], "tcp"),
             ("53:5353/udp", "", vec![(53, 5353)], "udp"),
             ("127.0.0.1:8080:80", "127.0.0.1", vec![(8080, 80)], "tcp"),
@@ -179,7 +206,7 @@ mod tests {
                 "{text}"
             );
         }
-        for text in ["", "http", "0:80", "80:70000", "81-80", "1-2:1-3", "1-60000"] {
+        for text in ["", "http", "80:0", "80:70000", "81-80", "1-2:1-3", "1-60000"] {
             assert!(ShortPorts::parse(text).is_err(), "{text}");
         }
     }

@@ -1,22 +1,28 @@
 //! Translates a project to requests to Docker's API, the same as those of `docker stack deploy`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
 use pontoon_api_docker::CreateRequests;
 use serde_json::{Value, json};
 
-use crate::error::{ComposeError, ComposeResult};
+use crate::error::{ComposeError, ComposeResult, plain_message};
 use crate::fields::{ComposeField, EXTENSION};
 use crate::files::FileLoader;
+use crate::names::dns_name;
 use crate::objects::{
-    DeclaredObject, ProjectScope, read_content, read_network, read_section, read_volume,
+    DeclaredObject, ObjectKind, ProjectScope, read_object, read_section, read_volume,
 };
 use crate::project::is_active;
-use crate::service::{self, DEFAULT_NETWORK, DeclaredObjects, DependencyCondition, StackService};
+use crate::service::{
+    self, DEFAULT_NETWORK, DeclaredObjects, DependencyCondition, NO_NETWORK, StackService,
+    lone_network,
+};
+use crate::subnets::NetworkDemand;
 use crate::yaml::{YamlNode, YamlValue};
 
 /// The sections of a file that other modules read, or that have no effect.
-const OTHER_SECTIONS: [&str; 2] = ["name", "version"];
+const OTHER_SECTIONS: [&str; 3] = ["models", "name", "version"];
 
 /// A project that is ready to be deployed.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -34,19 +40,37 @@ pub struct Stack {
     pub(crate) services: Vec<StackService>,
     /// The names of all services in the files, also of those whose profiles are off.
     pub(crate) declared: BTreeSet<String>,
+    /// The file, line and path of each object, by its kind and its name in the cluster.
+    places: BTreeMap<(&'static str, String), String>,
 }
 
 impl Stack {
     /// The name of a service in the cluster.
     pub(crate) fn full_name(&self, service: &str) -> String {
-        format!("{}_{service}", self.name)
+        dns_name(&format!("{}_{service}", self.name))
+    }
+
+    /// A message about the `service`, `network`, `secret` or `config` with this name in the
+    /// cluster. It begins with the place in the files.
+    pub(crate) fn message(&self, kind: &'static str, name: &str, why: impl Display) -> String {
+        let why = why.to_string();
+        match self.places.get(&(kind, name.to_owned())) {
+            Some(place) => format!("{place}: {}", plain_message(&why)),
+            None => format!("{kind} {name}: {}", plain_message(&why)),
+        }
+    }
+
+    /// An error with such a message.
+    pub(crate) fn error(&self, kind: &'static str, name: &str, why: impl Display) -> ComposeError {
+        ComposeError::new(self.message(kind, name, why))
     }
 
     /// The requests that create the stack.
     #[must_use]
     pub fn requests(&self) -> CreateRequests {
+        let sized = |network: &Value| NetworkDemand::of(&self.services, network, 1).sized(network);
         CreateRequests {
-            networks: self.networks.clone(),
+            networks: self.networks.iter().map(sized).collect(),
             secrets: self.secrets.clone(),
             configs: self.configs.clone(),
             services: self.services.iter().map(|service| service.spec.clone()).collect(),
@@ -77,6 +101,7 @@ pub(crate) fn translate(
     let active = active_services(&services, profiles)?;
     let names = services.entries()?.into_iter().map(|(name, _)| name.to_owned()).collect();
     objects.aliases = aliases(&active)?;
+    add_lone_networks(&active, &scope, &mut objects.networks)?;
     let mut services = Vec::new();
     for (name, field) in &active {
         services.push(service::translate(field, name, &scope, &objects, &mut notices)?);
@@ -84,6 +109,20 @@ pub(crate) fn translate(
     run_once(&mut services);
     let used: BTreeSet<&String> = services.iter().flat_map(|service| &service.networks).collect();
     objects.networks.retain(|name, _| used.contains(name));
+    let mut places = BTreeMap::new();
+    for (kind, declared) in
+        [("network", &objects.networks), ("secret", &objects.secrets), ("config", &objects.configs)]
+    {
+        for object in declared.values() {
+            places.insert((kind, object.name.clone()), object.place.clone());
+            let unused = object.problem.iter();
+            notices
+                .extend(unused.map(|why| format!("{why}; it is left out, as no service uses it")));
+        }
+    }
+    for (name, field) in &active {
+        places.insert(("service", dns_name(&scope.scoped(name))), field.place());
+    }
     let external = objects.networks.values().filter(|network| network.request.is_none());
     let external_networks = external.map(|network| network.name.clone()).collect();
     let requests = |objects: BTreeMap<String, DeclaredObject>| {
@@ -98,6 +137,7 @@ pub(crate) fn translate(
         configs: requests(objects.configs),
         services: in_order(services)?,
         declared: names,
+        places,
     })
 }
 
@@ -110,24 +150,45 @@ fn declared(
 ) -> ComposeResult<DeclaredObjects> {
     let mut take = |name: &str| sections.remove(name);
     let mut networks = read_section(take("networks").as_ref(), |name, field| {
-        read_network(scope, name, field, notices)
+        read_object(ObjectKind::Network, scope, name, field, notices)
     })?;
     if !networks.contains_key(DEFAULT_NETWORK) {
         let nothing = root.instead(YamlValue::Null);
-        let field = ComposeField::new(DEFAULT_NETWORK, &nothing);
-        let network = read_network(scope, DEFAULT_NETWORK, &field, notices)?;
+        let field = ComposeField::new(format!("networks.{DEFAULT_NETWORK}"), &nothing);
+        let network = read_object(ObjectKind::Network, scope, DEFAULT_NETWORK, &field, notices)?;
         networks.insert(DEFAULT_NETWORK.to_owned(), network);
     }
     let volumes = read_section(take("volumes").as_ref(), |name, field| {
         read_volume(scope, name, field, notices)
     })?;
-    let mut contents = |section: &str| {
+    let mut contents = |section: &str, kind: ObjectKind| {
         read_section(take(section).as_ref(), |name, field| {
-            read_content(scope, name, field, notices)
+            read_object(kind, scope, name, field, notices)
         })
     };
-    let (secrets, configs) = (contents("secrets")?, contents("configs")?);
+    let secrets = contents("secrets", ObjectKind::Secret)?;
+    let configs = contents("configs", ObjectKind::Config)?;
     Ok(DeclaredObjects { networks, volumes, secrets, configs, aliases: BTreeMap::new() })
+}
+
+/// Declares a network for each service with `network_mode: none`, which Swarm does not have.
+fn add_lone_networks(
+    services: &[(&str, ComposeField<'_>)],
+    scope: &ProjectScope<'_>,
+    networks: &mut BTreeMap<String, DeclaredObject>,
+) -> ComposeResult<()> {
+    for (name, field) in services {
+        let mode = field.reader()?.take("network_mode");
+        let Some(mode) = mode.filter(|mode| mode.node.text() == Some(NO_NETWORK)) else { continue };
+        let internal = ("internal".to_owned(), mode.node.instead(YamlValue::Text("true".into())));
+        let node = mode.node.instead(YamlValue::Map([internal].into()));
+        let (name, field) = (lone_network(name), ComposeField::new(mode.path.as_str(), &node));
+        let network = read_object(ObjectKind::Network, scope, &name, &field, &mut Vec::new())?;
+        if networks.insert(name.clone(), network).is_some() {
+            return Err(mode.error(format!("needs the name {name} for a network; rename yours")));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses unsupported sections.
@@ -164,8 +225,8 @@ fn aliases(
     let mut aliases: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (name, field) in services {
         let mut fields = field.reader()?;
-        if let Some(container) = fields.read("container_name", ComposeField::text)? {
-            aliases.entry((*name).to_owned()).or_default().insert(container);
+        if let Some(container) = fields.take_filled("container_name") {
+            aliases.entry((*name).to_owned()).or_default().insert(container.text()?);
         }
         for link in fields.read("links", ComposeField::texts)?.unwrap_or_default() {
             if let Some((service, alias)) = link.split_once(':') {
@@ -198,9 +259,9 @@ fn in_order(mut services: Vec<StackService>) -> ComposeResult<Vec<StackService>>
     for service in &mut services {
         let missing = service.dependencies.iter().find(|needed| !names.contains(&needed.service));
         if let Some(missing) = missing.filter(|missing| missing.is_required) {
-            let (name, needed) = (&service.name, &missing.service);
+            let (place, needed) = (&missing.place, &missing.service);
             return Err(ComposeError::new(format!(
-                "the service {name} depends on {needed}, which is not declared or has a profile that is off"
+                "{place}: depends on {needed}, which is not declared or has a profile that is off"
             )));
         }
         service.dependencies.retain(|needed| names.contains(&needed.service));
@@ -213,9 +274,12 @@ fn in_order(mut services: Vec<StackService>) -> ComposeResult<Vec<StackService>>
         };
         let (ready, waiting): (Vec<_>, Vec<_>) = services.into_iter().partition(is_ready);
         if ready.is_empty() {
-            let names: Vec<String> = waiting.into_iter().map(|service| service.name).collect();
-            let names = names.join(", ");
-            return Err(ComposeError::new(format!("services depend on each other: {names}")));
+            let mut unmet = waiting.iter().flat_map(|service| &service.dependencies);
+            let unmet = unmet.find(|needed| !done.contains(&needed.service));
+            let place = unmet.map_or("", |needed| needed.place.as_str());
+            let names: Vec<&str> = waiting.iter().map(|service| service.name.as_str()).collect();
+            let why = format!("services depend on each other: {}", names.join(", "));
+            return Err(ComposeError::new(format!("{place}: {why}")));
         }
         done.extend(ready.iter().map(|service| service.name.clone()));
         ordered.extend(ready);

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::deploy::id;
 use crate::engine::{AnswerStream, DockerEngine};
 use crate::error::{ComposeError, ComposeResult};
+use crate::names::SERVICE_LABEL;
 use crate::stack::label_filter;
 
 /// The length of a frame's header: its kind, three zeros, and the length of its data.
@@ -79,6 +80,8 @@ async fn services(
         .filter_map(|service| {
             let full = service["Spec"]["Name"].as_str()?;
             let short = full.strip_prefix(name).and_then(|rest| rest.strip_prefix('_'));
+            let short = short
+                .map(|short| service["Spec"]["Labels"][SERVICE_LABEL].as_str().unwrap_or(short));
             Some((short.unwrap_or(full).to_owned(), service))
         })
         .collect();

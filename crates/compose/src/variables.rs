@@ -73,18 +73,14 @@ impl<'v> Expander<'v> {
                 rest = after;
             } else if let Some(after) = after.strip_prefix('{') {
                 let end = closing_brace(after)
+                    .or_else(|| after.rfind('}'))
                     .ok_or_else(|| format!("`${{{}` has no closing brace", first(after)))?;
                 expanded.push_str(&self.braced(&after[..end], depth)?);
                 rest = &after[end + 1..];
             } else {
                 let (name, after) = split_name(after);
-                if name.is_empty() {
-                    let sign = after.chars().next().map_or(String::new(), String::from);
-                    return Err(format!(
-                        "`${sign}` does not name a variable; write `$$` for a dollar sign"
-                    ));
-                }
-                expanded.push_str(&self.value(name));
+                // As in `$(date)` and `$1`, a dollar sign that names no variable is itself.
+                expanded.push_str(&if name.is_empty() { "$".to_owned() } else { self.value(name) });
                 rest = after;
             }
             if expanded.len() > BYTES_MAX {
@@ -184,6 +180,9 @@ mod tests {
             ("${NO:-}", ""),
             ("${A:?why}${EMPTY?why}", "a"),
             ("ü$A", "üa"),
+            ("$(date) $1 ($|/) $ü 5 $", "$(date) $1 ($|/) $ü 5 $"),
+            ("$2y$05$7abc ${NO:-$}", "$2y$05$7abc $"),
+            ("${NO:-{}", "{"),
         ] {
             assert_eq!(Expander::new(&find).expand(text).as_deref(), Ok(expanded), "{text}");
         }
@@ -202,8 +201,6 @@ mod tests {
         for (text, message) in [
             ("${NO:?set it}", "NO is not set: set it"),
             ("${NO?}", "required"),
-            ("5 $", "$$"),
-            ("$1", "`$1`"),
             ("${A", "closing brace"),
             ("${}", "does not name"),
             ("${A:b}", "malformed"),

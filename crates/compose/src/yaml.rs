@@ -4,6 +4,8 @@
 //! fields convert them. Numbers are kept as they are written, so that the version `1.10` does not
 //! become `1.1`, nor `infinity` a number.
 
+mod leniency;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -17,10 +19,16 @@ use crate::error::{ComposeError, ComposeResult};
 
 /// The maximum nesting of collections.
 const DEPTH_MAX: usize = 64;
+/// The most nodes of a file, with each use of an anchor counted in full.
+const NODES_MAX: usize = 250_000;
+/// The most bytes of its strings, counted in the same way.
+const TEXT_BYTES_MAX: usize = 32 << 20;
+const DOCUMENTS_MAX: usize = 100;
 /// The strings that the parser returns for numbers that JSON does not have.
 const SPECIAL_NUMBERS: [&str; 3] = [".inf", "-.inf", ".nan"];
 /// The standard tags of YAML, which have no effect here.
-const USUAL_TAGS: [&str; 7] = ["!!str", "!!int", "!!float", "!!bool", "!!null", "!!map", "!!seq"];
+const USUAL_TAGS: [&str; 9] =
+    ["!!str", "!!int", "!!float", "!!bool", "!!null", "!!map", "!!seq", "!!binary", "!!merge"];
 
 /// A file whose nodes know it.
 #[derive(Debug, PartialEq, Eq)]
@@ -105,43 +113,79 @@ impl YamlNode {
         }
     }
 
-    /// Replaces each string by the result of a function.
+    /// Replaces each string by the result of a function. `path` is that of this node.
+    ///
+    /// # Errors
+    /// The function's, with the place and the path of the string.
     pub(crate) fn map_texts(
         &mut self,
-        replace: &mut dyn FnMut(&YamlPosition, &str) -> ComposeResult<String>,
+        path: &str,
+        replace: &mut dyn FnMut(&str) -> Result<String, String>,
     ) -> ComposeResult<()> {
         match &mut self.value {
             YamlValue::Null => Ok(()),
             YamlValue::Text(text) => {
-                *text = replace(&self.place, text)?;
+                let path = path.trim_start_matches('.');
+                let error = |why| ComposeError::new(format!("{}: {path}: {why}", self.place));
+                *text = replace(text).map_err(error)?;
                 Ok(())
             }
-            YamlValue::List(items) => items.iter_mut().try_for_each(|item| item.map_texts(replace)),
-            YamlValue::Map(map) => map.values_mut().try_for_each(|node| node.map_texts(replace)),
+            YamlValue::List(items) => items
+                .iter_mut()
+                .enumerate()
+                .try_for_each(|(index, item)| item.map_texts(&format!("{path}[{index}]"), replace)),
+            YamlValue::Map(map) => map
+                .iter_mut()
+                .try_for_each(|(name, node)| node.map_texts(&format!("{path}.{name}"), replace)),
         }
     }
 }
 
-/// Parses a file. `name` is its name in error messages, and `directory` that of its relative paths.
+/// Parses the documents of a file; one that is null if it has none. `name` is its name in error
+/// messages, and `directory` that of its relative paths.
 ///
 /// # Errors
 /// If it is not valid YAML. The message has the position.
+pub(crate) fn documents(name: &str, directory: &Path, text: &str) -> ComposeResult<Vec<YamlNode>> {
+    let mut text = text.to_owned();
+    let parsed = leniency::parse(&mut text, parse_strictly)
+        .map_err(|(line, why)| ComposeError::new(format!("{name}:{line}: {why}")))?;
+    let file = Arc::new(YamlFile { name: name.to_owned(), directory: directory.to_owned() });
+    if parsed.is_empty() {
+        let place = YamlPosition { file, line: 1 };
+        return Ok(vec![YamlNode { place, value: YamlValue::Null, merging: Merging::Usual }]);
+    }
+    let source = SourceText { file, text: &text };
+    parsed.into_iter().map(|document| source.node(document)).collect()
+}
+
+/// Parses a file with one document.
+#[cfg(test)]
 pub(crate) fn parse(name: &str, directory: &Path, text: &str) -> ComposeResult<YamlNode> {
+    Ok(documents(name, directory, text)?.remove(0))
+}
+
+fn parse_strictly(text: &str) -> Result<Vec<Spanned<ParsedValue>>, leniency::SyntaxError> {
     let options = serde_saphyr::options! {
         // As in YAML 1.2: `yes` and `no` are strings.
         strict_booleans: true,
         with_snippet: false,
-        budget: serde_saphyr::budget! { max_depth: DEPTH_MAX, max_documents: 2 },
-        alias_limits: serde_saphyr::alias_limits! {
-            max_total_replayed_events: 100_000,
-            max_replay_stack_depth: 16,
+        // What counts is the size with all anchors expanded, not how often each is used.
+        budget: serde_saphyr::budget! {
+            max_depth: DEPTH_MAX,
+            max_documents: DOCUMENTS_MAX,
+            max_nodes: NODES_MAX,
+            max_total_scalar_bytes: TEXT_BYTES_MAX,
+            enforce_alias_anchor_ratio: false,
         },
+        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: NODES_MAX },
     };
-    let parsed: Spanned<ParsedValue> = serde_saphyr::from_str_with_options(text, options)
-        .map_err(|error| error.render_with_formatter(&UserMessageFormatter))
-        .map_err(|why| ComposeError::new(format!("{name}: {why}")))?;
-    let file = YamlFile { name: name.to_owned(), directory: directory.to_owned() };
-    SourceText { file: Arc::new(file), text }.node(parsed)
+    serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
+        let place = error.location().map(|place| (place.line(), place.column()));
+        let (line, column) = place.unwrap_or((1, 1));
+        let message = error.render_with_formatter(&UserMessageFormatter);
+        leniency::SyntaxError { line, column, message }
+    })
 }
 
 /// The value of a node from the parser.
@@ -151,7 +195,7 @@ enum ParsedValue {
     /// A number, in the parser's form.
     Number(String),
     List(Vec<Spanned<ParsedValue>>),
-    Map(Vec<(String, Spanned<ParsedValue>)>),
+    Map(Vec<(Spanned<String>, Spanned<ParsedValue>)>),
 }
 
 impl<'de> Deserialize<'de> for ParsedValue {
@@ -241,9 +285,14 @@ impl SourceText<'_> {
             }
             ParsedValue::List(items) => YamlValue::List(nodes(items)?),
             ParsedValue::Map(entries) => {
-                let entries = entries
-                    .into_iter()
-                    .map(|(name, value)| ComposeResult::Ok((name, self.node(value)?)));
+                let entries = entries.into_iter().map(|(name, value)| {
+                    // A collection begins on the line after its name.
+                    let mut node = self.node(value)?;
+                    if name.referenced.line() > 0 {
+                        node.place.line = name.referenced.line();
+                    }
+                    ComposeResult::Ok((name.value, node))
+                });
                 YamlValue::Map(entries.collect::<ComposeResult<_>>()?)
             }
         };
@@ -343,9 +392,34 @@ mod tests {
     }
 
     #[test]
+    fn an_anchor_can_be_used_often() {
+        let text = format!("a: &a x\nb: [{}]", "*a, ".repeat(2000));
+        let YamlValue::List(items) = field(&text, "b").value else { panic!("not a list") };
+        assert!(items.len() == 2000 && items.iter().all(|item| item.text() == Some("x")));
+    }
+
+    #[test]
+    fn white_space_may_be_as_compose_allows_it() {
+        let texts = |text: &str| {
+            let node = field(&format!("s:\n  a:{text}\n  z: 1\n"), "s").map().unwrap()["a"].clone();
+            crate::fields::ComposeField::new("", &node).texts().unwrap().join("|")
+        };
+        for (written, expected) in [
+            (" [\n  b,\n'c',\n]", "b|c"),
+            (" [b\nc]", "b c"),
+            (" \"b\nc\n  d\n\"", "b c d "),
+            (" 'é'#c", "é"),
+            (" [b]#c", "b"),
+            ("\t1.10", "1.10"),
+        ] {
+            assert_eq!(texts(written), expected, "{written}");
+        }
+    }
+
+    #[test]
     fn nodes_know_their_lines_and_tags() {
         let text = "a:\n  - x\nb: !override\n  c: d\ne: !reset null\nf: !override &f # why\n  # and\n  - g\n";
-        assert_eq!(field(text, "b").place.to_string(), "f.yaml:4");
+        assert_eq!(field(text, "b").place.to_string(), "f.yaml:3");
         let merging = |name| field(text, name).merging;
         assert_eq!([merging("a"), merging("e")], [Merging::Usual, Merging::Reset]);
         assert_eq!([merging("b"), merging("f")], [Merging::Override; 2]);
@@ -361,11 +435,12 @@ mod tests {
             + "c: &c [*b, *b, *b, *b, *b, *b, *b, *b, *b, *b]\n"
             + "d: &d [*c, *c, *c, *c, *c, *c, *c, *c, *c, *c]\n"
             + "e: [*d, *d, *d, *d, *d, *d, *d, *d, *d, *d]\n"
-            + "f: [*d, *d, *d, *d, *d, *d, *d, *d, *d, *d]\n";
+            + "f: [*d, *d, *d, *d, *d, *d, *d, *d, *d, *d, *d, *d, *d, *d, *d]\n";
+        let long = format!("a: &a {}\nb: [{}]", "x".repeat(1 << 20), "*a, ".repeat(100));
         let deep = "[".repeat(1000);
-        for text in ["a: [", "a: b: c", "a: 1\na: 2", "a: *b", "a: 1\n---\nb: 1", &bomb, &deep] {
+        for text in ["a: [", "a: b: c", "a: 1\na: 2", "a: *b", "a: 'b\nc: d", &bomb, &long, &deep] {
             let error = parse("f.yaml", Path::new("/"), text).unwrap_err().to_string();
-            assert!(error.starts_with("f.yaml"), "{error}");
+            assert!(error.starts_with("f.yaml:") && !error.starts_with("f.yaml: "), "{error}");
         }
     }
 }

@@ -10,7 +10,10 @@
 - fields: {entrypoint: [], command: [a, b]}
   container: {Command: [a, b]}
 - fields: {entrypoint: ""}
-  error: write the program in `command`
+  container: {Command: [""]}
+- fields: {command: a && b}
+  container: {Args: [a]}
+  notice: no shell runs the line
 - fields: {command: []}
   notice: the image's command stays
 - fields: {tty: true, stdin_open: true, read_only: true, init: true, hostname: h, group_add: [5]}
@@ -22,7 +25,17 @@
 - fields: {environment: {B: 1.10, A: "", FROM_SHELL: , UNKNOWN: , C: true}}
   container: {Env: [A=, B=1.10, C=true, FROM_SHELL=s, UNKNOWN]}
 - fields: {env_file: [a.env, {path: missing.env, required: false}], environment: [ONE=own]}
-  container: {Env: [ONE=own, TWO=2 and 1]}
+  container: {Env: [ONE=own, TWO=2 and own]}
+- fields: {env_file: [{path: a.env, format: raw}]}
+  container: {Env: [ONE=1, 'TWO="2 and ${ONE}"']}
+- fields: {env_file: [a.env, c.env], environment: {OWN: o}}
+  container: {Env: [ONE=1, OWN=o, THREE=1o, TWO=2 and 1]}
+- fields: {environment: ["A={{.Task.Slot}} {{.Name}}"]}
+  container: {Env: ['A={{.Task.Slot}} {{"{{"}}.Name}}']}
+- fields: {label_file: a.env, labels: [ONE=own]}
+  container: {Labels: {ONE: own, TWO: 2 and 1}}
+- fields: {restart: "", network_mode: "", platform: "", dns: "", networks: [], tty: "y"}
+  task: {Networks: [{Target: p_default}], ContainerSpec: {TTY: true}}
 - fields: {env_file: missing.env}
   error: /srv/p/missing.env
 - fields: {env_file: b.env}
@@ -67,7 +80,9 @@
 - fields: {volumes: [{type: bind, target: /x}]}
   error: needs the field `source`
 - fields: {volumes: ["data:/x:nonsense"]}
-  error: the option "nonsense" is unknown
+  notice: the option "nonsense" has no effect
+- fields: {volumes: ["/a:/x", "/b:/y/../x:slave", "/dev/shm:/dev/shm"], shm_size: 1g}
+  container: {Mounts: [{Source: /b, Target: /x, BindOptions: {Propagation: rslave}}, {Type: bind}]}
 - fields: {tmpfs: "/run:size=64m,mode=1770", shm_size: 1g}
   container:
     Mounts:
@@ -75,8 +90,10 @@
       - {Type: tmpfs, Target: /dev/shm, TmpfsOptions: {SizeBytes: 1073741824, Mode: 1023}}
 - fields: {tmpfs: ["/run:rw,nosuid,nodev,size=1k,exec"]}
   container: {Mounts: [{Type: tmpfs, Target: /run, TmpfsOptions: {SizeBytes: 1024, Options: [[exec]]}}]}
-- fields: {tmpfs: "/run:uid=5"}
-  error: "\"uid=5\": a file system in memory has the options"
+- fields: {tmpfs: "/run:uid=5,gid=6,exec"}
+  container: {Mounts: [{TmpfsOptions: {Options: [[uid, "5"], [gid, "6"], [exec]]}}]}
+- fields: {tmpfs: "/run:nonsense"}
+  error: "services.web.tmpfs: invalid mount config"
 
 - fields: {ports: ["8080:80", "53:53/udp", "90"]}
   service:
@@ -93,6 +110,8 @@
   notice: is not published
 - fields: {ports: ["192.0.2.1:80:80"]}
   error: remove 192.0.2.1
+- fields: {ports: [{target: 80, published: 80, name: Web UI}, "0.0.0.0:80:80", "[::]:80:80/TCP"]}
+  service: {EndpointSpec: {Ports: [{TargetPort: 80, PublishedPort: 80, Name: web-ui}]}}
 - fields: {ports: [http]}
   error: neither a port nor a range
 
@@ -109,10 +128,13 @@
 - fields: {network_mode: host, networks: [back]}
   error: cannot be combined with `networks`
 - fields: {network_mode: "service:vpn"}
-  error: service:vpn is not supported
+  error: "`docker compose` on one node"
 - fields: {dns: 1.1.1.1, dns_search: [a.example], extra_hosts: ["db:10.0.0.1", "host.docker.internal:host-gateway"]}
-  container: {DNSConfig: {Nameservers: [1.1.1.1], Search: [a.example]}, Hosts: [10.0.0.1 db]}
-  notice: host.docker.internal has no effect
+  container:
+    DNSConfig: {Nameservers: [1.1.1.1], Search: [a.example]}
+    Hosts: [10.0.0.1 db, host-gateway host.docker.internal]
+- fields: {extra_hosts: {DB: [10.0.0.1, "[::1]"], web: "10.0.0.2,10.0.0.3"}}
+  container: {Hosts: [10.0.0.1 db, "::1 db", 10.0.0.2 web, 10.0.0.3 web]}
 
 - fields: {cap_add: [net_admin, CHOWN], cap_drop: [ALL, CHOWN], sysctls: [net.core.somaxconn=1]}
   container:
@@ -127,6 +149,8 @@
   container: {Privileges: {NoNewPrivileges: true, Seccomp: {Mode: unconfined}}}
 - fields: {security_opt: ["seccomp:./profile.json"]}
   error: seccomp:./profile.json is not supported
+- fields: {devices: ["/dev/a:r"]}
+  service: {Labels: {pontoon.devices: "/dev/a:/dev/a:r"}}
 - fields: {privileged: true, devices: [/dev/fuse, {source: /dev/a, target: /dev/b, permissions: r}]}
   service: {Labels: {pontoon.privileged: "true", pontoon.devices: "/dev/fuse,/dev/a:/dev/b:r"}}
 
@@ -166,6 +190,8 @@
   service: {UpdateConfig: {Parallelism: 1, Delay: 10000000000, Order: start-first, MaxFailureRatio: 0.3}}
 - fields: {deploy: {restart_policy: {condition: on-failure, max_attempts: 3, window: 2m}}, restart: always}
   task: {RestartPolicy: {Condition: on-failure, MaxAttempts: 3, Window: 120000000000}}
+- fields: {deploy: {restart_policy: {condition: unless-stopped}}}
+  task: {RestartPolicy: {Condition: any}}
 - fields: {restart: "no"}
   task: {RestartPolicy: {Condition: none}}
 - fields: {restart: "on-failure:5"}
@@ -179,6 +205,11 @@
   notice: "services.web.build: has no effect: images are not built here"
 - fields: {cpu_shares: 5}
   notice: use `deploy.resources`
+- fields: {image: , build: .}
+  container: {Image: p-web}
+  notice: the service runs the image p-web
+- fields: {logging: {driver: none}}
+  task: {LogDriver: {Name: none}}
 - fields: {image: }
   error: needs the field `image`
 - fields: {imgae: web, image: }

@@ -61,6 +61,7 @@ impl PlaceholderValues<'_> {
         };
         let slot = || docker::task_slot(meta).map_or_else(node_id, |slot| Ok(slot.to_owned()));
         match field {
+            "\"{{\"" => Ok("{{".to_owned()),
             ".Service.ID" => docker::service_id(meta)
                 .ok_or_else(|| invalid("the pod does not name its service".to_owned())),
             ".Service.Name" => Ok(service()),

@@ -39,7 +39,8 @@ pub(crate) struct ContainerProgram {
 }
 
 /// Computes the program of `container`. `command` in its spec replaces the image's entrypoint and
-/// command, `args` only its command.
+/// command, `args` only its command. A `command` that is an empty string removes only the
+/// entrypoint, as `entrypoint: ""` does in a Compose file.
 pub(crate) fn program(
     container: &Container,
     image: &ImageDefaults,
@@ -51,6 +52,7 @@ pub(crate) fn program(
     };
     let (command, args) = (expanded(&container.command), expanded(&container.args));
     let argv = match (command, args) {
+        (Some(command), args) if command == [""] => args.unwrap_or_else(|| image.command.clone()),
         (Some(command), args) => [command, args.unwrap_or_default()].concat(),
         (None, Some(args)) => [image.entrypoint.clone(), args].concat(),
         (None, None) => [image.entrypoint.clone(), image.command.clone()].concat(),
@@ -103,6 +105,7 @@ mod tests {
         assert_eq!(argv(json!({"name": "c"})), ["/entry", "default"]);
         assert_eq!(argv(json!({"name": "c", "args": ["$(A)"]})), ["/entry", "pod"]);
         assert_eq!(argv(json!({"name": "c", "command": ["/own"]})), ["/own"]);
+        assert_eq!(argv(json!({"name": "c", "command": [""]})), ["default"]);
         assert_eq!(argv(json!({"name": "c", "command": ["/own"], "args": ["x"]})), ["/own", "x"]);
     }
 

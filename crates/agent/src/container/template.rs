@@ -150,6 +150,7 @@ mod tests {
         assert_eq!(filled(Some("3"), text, 0).unwrap(), "web-3 on n1");
         assert_eq!(filled(Some("3"), "{{.Task.Name}}", 0).unwrap(), format!("web.3.{task}"));
         assert_eq!(filled(None, "{{.Service.ID}}", 0).ok(), swarm_id::from_uid(SERVICE_UID));
+        assert_eq!(filled(None, r#"{{"{{"}}.Name}}"#, 0).unwrap(), "{{.Name}}");
         // The task of a global service, and a later run.
         assert_eq!(filled(None, "{{.Task.Slot}}", 0).unwrap(), node);
         assert_ne!(filled(None, "{{.Task.ID}}", 1).unwrap(), task);

@@ -3,6 +3,8 @@
 
 use crate::error::{DockerResult, invalid};
 
+/// Stands for `{{` itself, as in any template of Go.
+const BRACES: &str = "\"{{\"";
 const FIELDS: &[&str] = &[
     ".Service.ID",
     ".Service.Name",
@@ -29,7 +31,7 @@ pub(super) fn check(what: &str, text: &str) -> DockerResult<bool> {
             )));
         };
         let field = field.trim();
-        if !FIELDS.contains(&field) {
+        if !FIELDS.contains(&field) && field != BRACES {
             return Err(invalid(format!(
                 "expanding {what} failed: {{{{{field}}}}} is not supported; use one of {}",
                 FIELDS.join(", ")

@@ -115,7 +115,7 @@ fn read_amounts(
     let mut fields = field.reader()?;
     put(amounts, "NanoCPUs", fields.read("cpus", ComposeField::cpus)?);
     put(amounts, "MemoryBytes", fields.read("memory", ComposeField::bytes)?);
-    put(amounts, "Pids", fields.read("pids", ComposeField::count)?);
+    put(amounts, "Pids", fields.read("pids", ComposeField::integer)?.filter(|most| *most >= 0));
     fields.finish(
         &[("devices", DEVICES_ADVICE), ("generic_resources", DEVICES_ADVICE)],
         context.notices,
@@ -143,7 +143,8 @@ fn read_placement(
         put(&mut placement, "Preferences", preferences);
         fields.finish(&[], &mut Vec::new())?;
     }
-    if let Some(platform) = fields.read("platform", ComposeField::text)? {
+    if let Some(platform) = fields.take_filled("platform") {
+        let platform = platform.text()?;
         let mut parts = platform.split('/');
         let mut wanted = JsonMembers::new();
         put(&mut wanted, "OS", parts.next());
@@ -159,10 +160,15 @@ fn read_restart(
     fields: &mut FieldReader<'_>,
 ) -> ComposeResult<JsonMembers> {
     let mut policy = JsonMembers::new();
-    let restart = fields.take("restart");
+    let restart = fields.take_filled("restart");
     if let Some(field) = deploy.take("restart_policy") {
         let mut fields = field.reader()?;
-        put(&mut policy, "Condition", fields.read("condition", ComposeField::text)?);
+        let written = fields.read("condition", ComposeField::text)?;
+        put(
+            &mut policy,
+            "Condition",
+            written.as_deref().map(|name| condition(name).unwrap_or(name)),
+        );
         put(&mut policy, "Delay", fields.read("delay", ComposeField::duration)?);
         put(&mut policy, "MaxAttempts", fields.read("max_attempts", ComposeField::count)?);
         put(&mut policy, "Window", fields.read("window", ComposeField::duration)?);
@@ -172,15 +178,9 @@ fn read_restart(
     let Some(restart) = restart else { return Ok(policy) };
     let text = restart.text()?;
     let (name, attempts) = text.split_once(':').unwrap_or((&text, ""));
-    let condition = match name {
-        "no" | "false" => "none",
-        "always" | "unless-stopped" => "any",
-        "on-failure" => "on-failure",
-        _ => {
-            let known = "no, always, on-failure, unless-stopped";
-            return Err(restart.error(format!("{text:?} must be one of {known}")));
-        }
-    };
+    let known = "no, always, on-failure, unless-stopped";
+    let condition =
+        condition(name).ok_or_else(|| restart.error(format!("{text:?} must be one of {known}")))?;
     put(&mut policy, "Condition", condition);
     if !attempts.is_empty() {
         let attempts = attempts.parse::<u64>();
@@ -188,6 +188,16 @@ fn read_restart(
         put(&mut policy, "MaxAttempts", attempts);
     }
     Ok(policy)
+}
+
+/// Swarm's condition for the restart policy of a container.
+fn condition(policy: &str) -> Option<&'static str> {
+    match policy {
+        "no" | "false" => Some("none"),
+        "always" | "unless-stopped" => Some("any"),
+        "on-failure" => Some("on-failure"),
+        _ => None,
+    }
 }
 
 fn read_update(field: &ComposeField<'_>) -> ComposeResult<Value> {

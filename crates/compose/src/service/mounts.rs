@@ -1,10 +1,13 @@
 //! Reads the volumes, bind mounts and tmpfs mounts of a service.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 
 use super::{ServiceContext, ServiceDraft};
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader};
+use crate::files::normal;
 use crate::objects::{DeclaredVolume, JsonMembers, own_path, put};
 use crate::short::ShortMount;
 use crate::units;
@@ -16,8 +19,8 @@ const SHARED_MEMORY: &str = "/dev/shm";
 const SHARED_MEMORY_MODE: u32 = 0o1777;
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 /// Options for SELinux and for Docker Desktop, and options that are the default.
-const OPTIONS_WITHOUT_EFFECT: [&str; 7] =
-    ["rw", "z", "Z", "cached", "consistent", "default", "delegated"];
+const OPTIONS_WITHOUT_EFFECT: [&str; 6] =
+    ["z", "Z", "cached", "consistent", "default", "delegated"];
 /// What all file systems in memory have.
 const TMPFS_DEFAULTS: [&str; 3] = ["rw", "nosuid", "nodev"];
 const PROPAGATIONS: [&str; 6] = ["private", "rprivate", "rshared", "rslave", "shared", "slave"];
@@ -33,14 +36,21 @@ pub(super) fn read(
             Some(text) => read_short(&item, text, context)?,
             None => read_long(&item, context)?,
         };
+        if item.node.text().is_some_and(|text| text.starts_with(['.', '~'])) {
+            draft
+                .directories
+                .extend(mount.get("Source").and_then(Value::as_str).map(str::to_owned));
+        }
+        // Of two mounts at one path, the later one counts.
+        draft.mounts.retain(|earlier| earlier.get("Target") != mount.get("Target"));
         draft.mounts.push(Value::Object(mount));
     }
     if let Some(field) = fields.take("tmpfs") {
-        for text in field.texts()? {
-            draft.mounts.push(read_tmpfs(&field, &text)?);
-        }
+        draft.mounts.extend(field.texts()?.iter().map(|text| read_tmpfs(text)));
     }
-    if let Some(size) = fields.read("shm_size", ComposeField::bytes)? {
+    let size = fields.read("shm_size", ComposeField::bytes)?;
+    let is_mounted = draft.mounts.iter().any(|mount| mount["Target"] == SHARED_MEMORY);
+    if let Some(size) = size.filter(|_| !is_mounted) {
         let options = json!({"SizeBytes": size, "Mode": SHARED_MEMORY_MODE});
         draft.mounts.push(json!({"Type": TMPFS, "Target": SHARED_MEMORY, "TmpfsOptions": options}));
     }
@@ -56,7 +66,7 @@ fn read_short(
     let mount =
         mount.ok_or_else(|| item.error(format!("{text:?} is not SOURCE:TARGET:OPTIONS")))?;
     let mut members = JsonMembers::new();
-    put(&mut members, "Target", mount.target);
+    put(&mut members, "Target", clean(mount.target));
     let mut options = JsonMembers::new();
     let kind = if mount.is_path() {
         put(&mut members, "Source", bind_source(item, mount.source, context));
@@ -72,12 +82,13 @@ fn read_short(
     for option in mount.options {
         match option {
             "ro" => put(&mut members, "ReadOnly", true),
+            "rw" => drop(members.remove("ReadOnly")),
             "nocopy" if kind == VOLUME => put(&mut options, "NoCopy", true),
             _ if PROPAGATIONS.contains(&option) && kind == BIND => {
-                put(&mut options, "Propagation", option);
+                put(&mut options, "Propagation", recursive(option));
             }
             _ if OPTIONS_WITHOUT_EFFECT.contains(&option) => {}
-            _ => return Err(item.error(format!("the option {option:?} is unknown"))),
+            _ => context.notices.push(item.message(format!("the option {option:?} has no effect"))),
         }
     }
     put(&mut members, options_name(kind), options);
@@ -94,7 +105,7 @@ fn read_long(
     let target = fields.read("target", ComposeField::text)?;
     let mut members = JsonMembers::new();
     put(&mut members, "Type", kind.as_str());
-    put(&mut members, "Target", target.as_deref());
+    put(&mut members, "Target", target.as_deref().map(clean));
     put(&mut members, "ReadOnly", fields.read("read_only", ComposeField::flag)?);
     let mut options = JsonMembers::new();
     match kind.as_str() {
@@ -120,7 +131,8 @@ fn read_long(
         && let Some(field) = fields.take(BIND)
     {
         let mut fields = field.reader()?;
-        put(&mut options, "Propagation", fields.read("propagation", ComposeField::text)?);
+        let propagation = fields.read("propagation", ComposeField::text)?;
+        put(&mut options, "Propagation", propagation.as_deref().map(recursive));
         let creates = fields.read("create_host_path", ComposeField::flag)?;
         put(&mut options, "CreateMountpoint", creates);
         let recursion = fields.read("recursive", ComposeField::text)?;
@@ -137,7 +149,10 @@ fn read_long(
         fields.finish(&[], context.notices)?;
     }
     put(&mut members, options_name(&kind), options);
-    fields.finish(&[("consistency", "")], context.notices)?;
+    let other = "it is for mounts of another type";
+    let unused =
+        [("consistency", ""), (BIND, other), ("image", other), (TMPFS, other), (VOLUME, other)];
+    fields.finish(&unused, context.notices)?;
     if target.is_none() {
         return Err(item.error("needs the field `target`"));
     }
@@ -145,6 +160,22 @@ fn read_long(
         return Err(item.error("needs the field `source`"));
     }
     Ok(members)
+}
+
+/// A path in the container without `..`, which the API refuses.
+fn clean(target: &str) -> String {
+    match target.split('/').any(|part| part == "..") {
+        true => normal(Path::new(target)).to_string_lossy().into_owned(),
+        false => target.to_owned(),
+    }
+}
+
+/// A propagation for a mount and those below it: services have no other.
+fn recursive(propagation: &str) -> String {
+    match propagation {
+        "private" | "shared" | "slave" => format!("r{propagation}"),
+        _ => propagation.to_owned(),
+    }
 }
 
 fn options_name(kind: &str) -> &'static str {
@@ -184,27 +215,26 @@ fn volume<'c>(
     volume.map(Some).ok_or_else(why)
 }
 
-/// Reads `TARGET:size=64m,mode=1770,exec`.
-fn read_tmpfs(field: &ComposeField<'_>, text: &str) -> ComposeResult<Value> {
+/// Reads `TARGET:size=64m,mode=1770,uid=5,exec`. The API knows which other options there are.
+fn read_tmpfs(text: &str) -> Value {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
-    let mut read = JsonMembers::new();
+    let (mut read, mut others) = (JsonMembers::new(), Vec::new());
     let options = options.split(',').map(str::trim);
     for option in options.filter(|one| !one.is_empty() && !TMPFS_DEFAULTS.contains(one)) {
-        let value = match option.split_once('=') {
-            Some(("size", size)) => units::bytes(size).map(|size| ("SizeBytes", json!(size))),
-            Some(("mode", mode)) => {
-                i64::from_str_radix(mode, 8).ok().map(|mode| ("Mode", json!(mode)))
-            }
-            None if ["exec", "noexec"].contains(&option) => Some(("Options", json!([[option]]))),
+        let member = match option.split_once('=') {
+            Some(("size", size)) => units::bytes(size).map(|size| ("SizeBytes", size)),
+            Some(("mode", mode)) => i64::from_str_radix(mode, 8).ok().map(|mode| ("Mode", mode)),
             _ => None,
         };
-        let known = "a file system in memory has the options size, mode, exec and noexec";
-        let (name, value) = value.ok_or_else(|| field.error(format!("{option:?}: {known}")))?;
-        put(&mut read, name, value);
+        match member {
+            Some((name, value)) => put(&mut read, name, value),
+            None => others.push(json!(option.splitn(2, '=').collect::<Vec<_>>())),
+        }
     }
+    put(&mut read, "Options", others);
     let mut mount = JsonMembers::new();
     put(&mut mount, "Type", TMPFS);
     put(&mut mount, "Target", target);
     put(&mut mount, "TmpfsOptions", read);
-    Ok(Value::Object(mount))
+    Value::Object(mount)
 }

@@ -1,15 +1,14 @@
 //! Reads the program of a service's containers: command, variables, files, health check.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use serde_json::{Value, json};
 
+use super::environment::{read_environment, read_labels};
 use super::{ServiceContext, ServiceDraft};
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader};
 use crate::objects::{DeclaredObject, JsonMembers, put};
-use crate::variables::unset_notice;
 
 /// The permissions of the files of secrets and configs.
 const FILE_MODE: u32 = 0o444;
@@ -39,7 +38,7 @@ pub(super) fn read(
     }
     put(container, "Groups", fields.read("group_add", ComposeField::texts)?);
     put(container, "StopGracePeriod", fields.read("stop_grace_period", ComposeField::duration)?);
-    let labels = fields.read("labels", ComposeField::labels)?.unwrap_or_default();
+    let labels = read_labels(fields, context)?;
     put(container, "Labels", context.scope.labels(labels));
     put(container, "Env", read_environment(fields, context)?);
     if let Some(field) = fields.take("healthcheck") {
@@ -52,14 +51,14 @@ pub(super) fn read(
     Ok(())
 }
 
-/// Reads `entrypoint` and `command`. Docker's API has no way to remove those of the image.
+/// Reads `entrypoint` and `command`.
 fn read_command(
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,
 ) -> ComposeResult<(Vec<String>, Vec<String>)> {
     let (entrypoint, command) = (fields.take("entrypoint"), fields.take("command"));
-    let words = |field: &Option<ComposeField<'_>>| match field {
-        Some(field) => field.command(),
+    let mut words = |field: &Option<ComposeField<'_>>| match field {
+        Some(field) => field.command(context.notices),
         None => Ok(Vec::new()),
     };
     let (program, arguments) = (words(&entrypoint)?, words(&command)?);
@@ -68,9 +67,8 @@ fn read_command(
         (Some(_), _) if program.is_empty() && !arguments.is_empty() => {
             return Ok((arguments, Vec::new()));
         }
-        (Some(field), _) if program.is_empty() => {
-            return Err(field.error("is empty; write the program in `command`"));
-        }
+        // That of the image does.
+        (Some(_), _) if program.is_empty() => return Ok((vec![String::new()], Vec::new())),
         (None, Some(field)) if arguments.is_empty() => {
             let why = "is empty, which has no effect: the image's command stays";
             context.notices.push(field.message(why));
@@ -78,67 +76,6 @@ fn read_command(
         _ => {}
     }
     Ok((program, arguments))
-}
-
-/// Reads `env_file` and `environment`, which has precedence. A variable without a value gets that
-/// of the shell. If the shell does not have it either, the variable is removed from those of the
-/// image.
-fn read_environment(
-    fields: &mut FieldReader<'_>,
-    context: &mut ServiceContext<'_>,
-) -> ComposeResult<Vec<String>> {
-    let variables = &context.scope.loader.variables;
-    let mut all: BTreeMap<String, Option<String>> = BTreeMap::new();
-    if let Some(field) = fields.take("env_file") {
-        let files = if field.node.text().is_some() { vec![field] } else { field.items()? };
-        for file in files {
-            all.extend(read_env_file(&file, context)?);
-        }
-    }
-    let own = fields.read("environment", ComposeField::pairs)?.unwrap_or_default();
-    all.extend(own.into_iter().map(|(name, value)| {
-        let value = value.or_else(|| variables.get(&name).map(str::to_owned));
-        (name, value)
-    }));
-    let mut lines: Vec<String> = all
-        .into_iter()
-        .map(|(name, value)| match value {
-            Some(value) => format!("{name}={value}"),
-            None => name,
-        })
-        .collect();
-    // As Docker's client does: the order is part of the specification.
-    lines.sort();
-    Ok(lines)
-}
-
-fn read_env_file(
-    file: &ComposeField<'_>,
-    context: &mut ServiceContext<'_>,
-) -> ComposeResult<BTreeMap<String, Option<String>>> {
-    let (path, is_required) = match file.node.text() {
-        Some(path) => (path.to_owned(), true),
-        None => {
-            let mut fields = file.reader()?;
-            let path = fields.read("path", ComposeField::text)?;
-            let is_required = fields.read("required", ComposeField::flag)?.unwrap_or(true);
-            // `raw` values have neither quotes nor variables.
-            if fields.read("format", ComposeField::text)?.is_some() {
-                return Err(file.error("the field `format` is not supported; quote the values"));
-            }
-            fields.finish(&[], &mut Vec::new())?;
-            (path.ok_or_else(|| file.error("needs the field `path`"))?, is_required)
-        }
-    };
-    let loader = context.scope.loader;
-    let path = loader.host_path(file.node.place.directory(), &path);
-    if !is_required && !loader.exists(Path::new(&path)) {
-        return Ok(BTreeMap::new());
-    }
-    let read = loader.variable_file(Path::new(&path)).map_err(|error| file.error(error))?;
-    let unset = read.unset.iter().map(|name| file.message(unset_notice(name)));
-    context.notices.extend(unset);
-    Ok(read.variables)
 }
 
 /// Reads `healthcheck`.
@@ -196,6 +133,7 @@ fn read_files(
             let why = format!("{source} is not declared in the section `{section}s` of the file");
             return Err(item.error(why));
         };
+        object.problem.clone().map_or(Ok(()), Err)?;
         let root = || "0".to_owned();
         let file = json!({
             "Name": target.unwrap_or(source),
@@ -204,6 +142,7 @@ fn read_files(
             "Mode": mode.unwrap_or(FILE_MODE),
         });
         let name = format!("{kind}Name");
+        files.retain(|earlier: &Value| earlier["File"]["Name"] != file["Name"]);
         files.push(json!({"File": file, (name): object.name}));
     }
     let name = |file: &Value| file[format!("{kind}Name")].as_str().map(str::to_owned);

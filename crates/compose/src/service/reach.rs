@@ -1,22 +1,22 @@
-//! Reads the ports, networks and host names of a service.
-
-use std::net::IpAddr;
+//! Reads the networks, name servers and host names of a service.
 
 use serde_json::{Value, json};
 
-use super::{ServiceContext, ServiceDraft};
+use super::{ServiceContext, ServiceDraft, ports};
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader, FieldsWithoutEffect};
-use crate::objects::{JsonMembers, put};
-use crate::short::{ShortPorts, pairs};
+use crate::merge::as_hosts;
+use crate::objects::{DeclaredObject, JsonMembers, put};
+use crate::short::pair;
+use crate::yaml::YamlMap;
 
-const INGRESS: &str = "ingress";
 /// The network of services without `networks`.
 pub(crate) const DEFAULT_NETWORK: &str = "default";
+/// The `network_mode` of a service that nothing reaches.
+pub(crate) const NO_NETWORK: &str = "none";
 /// The host's own network, which has no names.
 const HOST_NETWORK: &str = "host";
-/// The value in `extra_hosts` that means the address of the host.
-const HOST_GATEWAY: &str = "host-gateway";
+const SHARED_NETWORK: &str = "tasks cannot share a network stack, since each may run on another node; put both services into one network, or run the project with `docker compose` on one node";
 const ADDRESSES: &str = "the cluster chooses addresses; use names";
 
 /// Fields of a service's networks that have no effect here.
@@ -39,29 +39,38 @@ pub(super) fn read(
     let networks = read_networks(fields, context, draft)?;
     let is_in_host = networks.iter().any(|network| network["Target"] == HOST_NETWORK);
     put(&mut draft.task, "Networks", networks);
-    let mut ports = Vec::new();
     if let Some(field) = fields.take("ports") {
-        for item in field.items()? {
-            read_port(&item, context, &mut ports)?;
-        }
+        let ports = ports::read(&field, context)?;
         if is_in_host && !ports.is_empty() {
             let why = "has no effect: containers open the ports of their node themselves";
             context.notices.push(field.message(why));
-            ports.clear();
+        } else {
+            put(&mut draft.endpoint, "Ports", ports);
         }
     }
-    ports.sort_by_key(|port| port["PublishedPort"].as_u64());
-    put(&mut draft.endpoint, "Ports", ports);
     let mut resolver = JsonMembers::new();
     for (name, member) in [("dns", "Nameservers"), ("dns_search", "Search"), ("dns_opt", "Options")]
     {
-        put(&mut resolver, member, fields.read(name, ComposeField::texts)?);
+        let mut texts = fields.read(name, ComposeField::texts)?.unwrap_or_default();
+        texts.retain(|text| !text.is_empty());
+        put(&mut resolver, member, texts);
     }
     put(&mut draft.container, "DNSConfig", resolver);
     if let Some(field) = fields.take("extra_hosts") {
-        put(&mut draft.container, "Hosts", read_hosts(&field, context)?);
+        put(&mut draft.container, "Hosts", read_hosts(&field)?);
     }
     Ok(())
+}
+
+/// The internal network that a service with `network_mode: none` has for itself.
+pub(crate) fn lone_network(service: &str) -> String {
+    format!("{service}_{NO_NETWORK}")
+}
+
+/// Whether a field is an empty list or mapping.
+fn is_empty(field: &ComposeField<'_>) -> bool {
+    field.items().is_ok_and(|items| items.is_empty())
+        || field.node.map().is_some_and(YamlMap::is_empty)
 }
 
 /// Reads `networks` and `network_mode`.
@@ -70,14 +79,23 @@ fn read_networks(
     context: &mut ServiceContext<'_>,
     draft: &mut ServiceDraft,
 ) -> ComposeResult<Vec<Value>> {
-    let field = fields.take("networks");
-    if let Some(mode) = fields.take("network_mode") {
+    let field = fields.take("networks").filter(|field| !is_empty(field));
+    let mut default = DEFAULT_NETWORK.to_owned();
+    if let Some(mode) = fields.take_filled("network_mode") {
         if field.is_some() {
             return Err(mode.error("cannot be combined with `networks`; remove one of them"));
         }
         match mode.text()?.as_str() {
             "bridge" | "default" => {}
+            NO_NETWORK => {
+                default = lone_network(context.name);
+                let why = "has no effect without a network";
+                context.notices.extend(fields.take("ports").map(|ports| ports.message(why)));
+            }
             HOST_NETWORK => return Ok(vec![json!({"Target": HOST_NETWORK})]),
+            other if other.starts_with("service:") || other.starts_with("container:") => {
+                return Err(mode.error(format!("{other} is not supported: {SHARED_NETWORK}")));
+            }
             other => {
                 let why = "is not supported; use `host`, or the section `networks`";
                 return Err(mode.error(format!("{other} {why}")));
@@ -99,7 +117,7 @@ fn read_networks(
             let names = field.texts()?.into_iter();
             attachments.extend(names.map(|name| (name, Vec::new(), Value::Null)));
         }
-        None => attachments.push((DEFAULT_NETWORK.to_owned(), Vec::new(), Value::Null)),
+        None => attachments.push((default, Vec::new(), Value::Null)),
     }
     let further = context.objects.aliases.get(context.name);
     let mut networks = Vec::new();
@@ -108,6 +126,7 @@ fn read_networks(
             let why = format!("{name} is not declared in the section `networks` of the file");
             return Err(field.map_or_else(|| crate::ComposeError::new(&why), |f| f.error(&why)));
         };
+        network.problem.clone().map_or(Ok(()), Err)?;
         let mut attachment = JsonMembers::new();
         put(&mut attachment, "Target", network.name.as_str());
         put(&mut attachment, "DriverOpts", options);
@@ -115,7 +134,7 @@ fn read_networks(
             aliases.extend(further.into_iter().flatten().cloned());
             aliases.retain(|alias| alias != context.name);
             aliases.push(context.name.to_owned());
-            put(&mut attachment, "Aliases", aliases);
+            put(&mut attachment, "Aliases", with_domain(aliases, network));
         }
         draft.networks.insert(name);
         networks.push(Value::Object(attachment));
@@ -124,86 +143,32 @@ fn read_networks(
     Ok(networks)
 }
 
-fn read_port(
-    item: &ComposeField<'_>,
-    context: &mut ServiceContext<'_>,
-    ports: &mut Vec<Value>,
-) -> ComposeResult<()> {
-    let port = |(published, target): (u16, u16), protocol: &str, mode: &str, name: &str| {
-        let mut port = JsonMembers::new();
-        put(&mut port, "Name", name);
-        put(&mut port, "Protocol", protocol);
-        put(&mut port, "TargetPort", target);
-        put(&mut port, "PublishedPort", (published != 0).then_some(published));
-        put(&mut port, "PublishMode", mode);
-        Value::Object(port)
-    };
-    if let Some(text) = item.node.text() {
-        let ShortPorts { address, ports: numbers, protocol } =
-            ShortPorts::parse(text).map_err(|why| item.error(why))?;
-        if is_published(item, address, context)? {
-            ports.extend(numbers.into_iter().map(|pair| port(pair, protocol, INGRESS, "")));
-        }
-        return Ok(());
-    }
-    let mut fields = item.reader()?;
-    let target = fields.read("target", ComposeField::text)?;
-    let published = fields.read("published", ComposeField::text)?.unwrap_or_default();
-    let protocol = fields.read("protocol", ComposeField::text)?;
-    let mode = fields.read("mode", ComposeField::text)?;
-    let name = fields.read("name", ComposeField::text)?.unwrap_or_default();
-    let address = fields.read("host_ip", ComposeField::text)?.unwrap_or_default();
-    fields.finish(&[("app_protocol", "")], context.notices)?;
-    let target = target.ok_or_else(|| item.error("needs the field `target`"))?;
-    if is_published(item, &address, context)? {
-        let protocol = protocol.as_deref().unwrap_or("tcp");
-        let mode = mode.as_deref().unwrap_or(INGRESS);
-        let numbers = pairs(&published, &target).map_err(|why| item.error(why))?;
-        ports.extend(numbers.into_iter().map(|pair| port(pair, protocol, mode, &name)));
-    }
-    Ok(())
+/// Adds the names `ALIAS.NETWORK` if the network has a dot. The cluster answers them only for the
+/// name that the network has there.
+fn with_domain(aliases: Vec<String>, network: &DeclaredObject) -> Vec<String> {
+    let domain = network.wanted.contains('.').then_some(&network.wanted);
+    let qualified = aliases.iter().filter_map(|alias| Some(format!("{alias}.{}", domain?)));
+    let qualified: Vec<String> = qualified.filter(|name| !aliases.contains(name)).collect();
+    [aliases, qualified].concat()
 }
 
-/// Whether a port with this host address is published. Ports can only be published on all addresses
-/// of the nodes, so one for a loopback address is omitted.
-fn is_published(
-    item: &ComposeField<'_>,
-    address: &str,
-    context: &mut ServiceContext<'_>,
-) -> ComposeResult<bool> {
-    match address.parse::<IpAddr>() {
-        Err(_) if address.is_empty() => Ok(true),
-        Ok(address) if address.is_unspecified() => Ok(true),
-        Ok(address) if address.is_loopback() => {
-            let why = "is not published: it would be open to others; use `kubectl port-forward`";
-            context.notices.push(item.message(why));
-            Ok(false)
+/// Reads `extra_hosts` as lines of `/etc/hosts`, in the order of their names.
+fn read_hosts(field: &ComposeField<'_>) -> ComposeResult<Vec<String>> {
+    let list = as_hosts(field.node.clone());
+    let (mut items, mut lines) =
+        (ComposeField::new(field.path.as_str(), &list).items()?, Vec::new());
+    items.sort_by_key(|item| item.node.text().map(|text| pair(text).0));
+    for item in items {
+        let text = item.text()?.to_ascii_lowercase();
+        let parts = text.split_once('=').or_else(|| text.split_once(':'));
+        let (name, addresses) =
+            parts.ok_or_else(|| item.error(format!("{text:?} has no address")))?;
+        for address in addresses.split(',') {
+            let line = format!("{} {}", address.trim_matches(['[', ']', ' ']), name.trim());
+            if !lines.contains(&line) {
+                lines.push(line);
+            }
         }
-        _ => Err(item.error(format!(
-            "the port would be open on all addresses of the nodes; remove {address} to allow that"
-        ))),
-    }
-}
-
-/// Reads `extra_hosts` as lines of `/etc/hosts`.
-fn read_hosts(
-    field: &ComposeField<'_>,
-    context: &mut ServiceContext<'_>,
-) -> ComposeResult<Vec<String>> {
-    let mut lines = Vec::new();
-    for (name, address) in field.pairs()? {
-        let (name, address) = match (&address, name.split_once(':')) {
-            (Some(address), _) => (name.as_str(), address.as_str()),
-            (None, Some(pair)) => pair,
-            (None, None) => return Err(field.error(format!("{name:?} has no address"))),
-        };
-        if address == HOST_GATEWAY {
-            let why = format!("{name} has no effect: write an address instead of {HOST_GATEWAY}");
-            context.notices.push(field.message(why));
-            continue;
-        }
-        let address = address.trim_start_matches('[').trim_end_matches(']');
-        lines.push(format!("{address} {name}"));
     }
     Ok(lines)
 }

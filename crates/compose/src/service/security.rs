@@ -99,8 +99,11 @@ fn read_privileges(field: &ComposeField<'_>) -> ComposeResult<JsonMembers> {
 
 /// Reads a device as `HOST:CONTAINER:RIGHTS`.
 fn read_device(item: &ComposeField<'_>) -> ComposeResult<String> {
-    if item.node.text().is_some() {
-        return item.text();
+    if let Some(text) = item.node.text() {
+        return Ok(match text.split_once(':') {
+            Some((path, rights)) if !rights.starts_with('/') => format!("{path}:{text}"),
+            _ => text.to_owned(),
+        });
     }
     let mut fields = item.reader()?;
     let source = fields.read("source", ComposeField::text)?;

@@ -121,7 +121,8 @@ async fn networks_are_used_as_they_are_or_not_at_all() {
     };
     write("one", "external: true, name: public");
     let error = try_run(&engine, directory.path(), "one").await.0.unwrap_err().to_string();
-    assert_eq!(error, "the network public is external, and not found: create it first");
+    let why = "one.yaml:2: networks.default: the network public is external, and not found";
+    assert!(error.contains(why), "{error}");
     assert!(mock.take_changes().is_empty());
     let is_notice = |event: &StackEvent| matches!(event, StackEvent::Notice(_));
     for (network, is_same) in [
@@ -137,6 +138,58 @@ async fn networks_are_used_as_they_are_or_not_at_all() {
     write("two", "name: one_default");
     let error = try_run(&engine, directory.path(), "two").await.0.unwrap_err().to_string();
     assert!(error.contains("one_default exists already"), "{error}");
+}
+
+#[tokio::test]
+async fn a_large_stack_gets_a_larger_subnet() {
+    let directory = tempfile::tempdir().unwrap();
+    let mock = MockEngine::new(&json!({"/nodes": vec![json!({}); 300]}));
+    let engine = mock.start(directory.path(), "docker.sock").await;
+    let small = "ipam: {config: [{subnet: 10.9.0.0/28}]}";
+    for (name, deploy, network, subnet, notice) in [
+        ("a", "replicas: 126", "", json!(null), None),
+        ("b", "replicas: 127", "", json!("0.0.0.0/23"), None),
+        ("c", "mode: global", "", json!("0.0.0.0/22"), None),
+        ("d", "replicas: 13", small, json!("10.9.0.0/28"), Some("has 13 addresses")),
+        ("b", "replicas: 600", "", json!(null), Some("b.yaml:2: networks.default: 0.0.0.0/23 has")),
+    ] {
+        let text = format!(
+            "services: {{a: {{image: a, deploy: {{{deploy}}}}}}}\nnetworks: {{default: {{{network}}}}}"
+        );
+        std::fs::write(directory.path().join(format!("{name}.yaml")), text).unwrap();
+        let events = format!("{:?}", run(&engine, directory.path(), name).await);
+        assert_eq!(mock.take_changes()[0].2["IPAM"]["Config"][0]["Subnet"], subnet, "{deploy}");
+        assert_eq!(events.contains("addresses"), notice.is_some(), "{events}");
+        assert!(events.contains(notice.unwrap_or_default()), "{events}");
+    }
+}
+
+#[tokio::test]
+async fn directories_are_created_only_on_a_single_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = "services: {a: {image: a, volumes: ['./data/db:/db', './p.yaml:/file']}}";
+    std::fs::write(directory.path().join("p.yaml"), text).unwrap();
+    for nodes in [2, 1] {
+        let mock = MockEngine::new(&json!({"/nodes": vec![json!({}); nodes]}));
+        let engine = mock.start(directory.path(), &format!("{nodes}.sock")).await;
+        run(&engine, directory.path(), "p").await;
+        assert_eq!(directory.path().join("data/db").is_dir(), nodes == 1);
+    }
+}
+
+#[tokio::test]
+async fn an_image_that_compose_would_build_must_exist() {
+    let directory = tempfile::tempdir().unwrap();
+    let mock = MockEngine::new(&json!({"/images/loaded-web/json": {}}));
+    let engine = mock.start(directory.path(), "docker.sock").await;
+    for name in ["loaded", "p"] {
+        let file = directory.path().join(format!("{name}.yaml"));
+        std::fs::write(file, "services:\n  web:\n    build: .").unwrap();
+    }
+    let error = try_run(&engine, directory.path(), "p").await.0.unwrap_err().to_string();
+    assert!(error.contains("p.yaml:2: services.web: the image p-web is missing"), "{error}");
+    assert!(mock.take_changes().is_empty());
+    run(&engine, directory.path(), "loaded").await;
 }
 
 #[tokio::test]

@@ -42,6 +42,7 @@ fn stack(own: &YamlNode) -> ComposeResult<Stack> {
     fields(&mut root, &["services", "web"]).extend(own.map().unwrap().clone());
     let files = FilesInMemory::new(&[
         ("/srv/p/a.env", "ONE=1\nTWO=\"2 and ${ONE}\"\n"),
+        ("/srv/p/c.env", "THREE=$ONE$OWN\nONE\nUNKNOWN"),
         ("/srv/p/b.env", "PASSWORD=pa$word"),
     ]);
     let shell = BTreeMap::from([("FROM_SHELL".to_owned(), "s".to_owned())]);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use pontoon_api_docker::CreateRequests;
 use serde_json::{Value, json};
 
 use crate::files::tests::FilesInMemory;
@@ -69,6 +70,12 @@ fn names_come_from_options_variables_files_and_directories() {
     assert_eq!(name(&options(&[]), WEB).as_deref(), Ok("myshop"));
     let named = format!("name: shop-${{SUFFIX}}\n{WEB}");
     assert_eq!(name(&options(&[]), &named).as_deref(), Ok("shop-x"));
+    for (written, expected) in [("My.App", "myapp"), ("$NOPE", "myshop")] {
+        assert_eq!(
+            name(&options(&[]), &format!("name: {written}\n{WEB}")).as_deref(),
+            Ok(expected)
+        );
+    }
     let variable = ("COMPOSE_PROJECT_NAME".to_owned(), "variable".to_owned());
     let mut options = ProjectOptions { environment: BTreeMap::from([variable]), ..options(&[]) };
     assert_eq!(name(&options, &named).as_deref(), Ok("variable"));
@@ -167,4 +174,79 @@ fn wrong_projects_are_refused() {
         let error = loaded(&options(&[]), &files).unwrap_err();
         assert!(error.contains(message), "{text}: {error}");
     }
+}
+
+#[test]
+fn the_documents_of_a_file_are_merged() {
+    let text = "---\nservices: {a: {image: a, scale: 2}}\n---\nservices: {a: {image: b}}\n---\n";
+    let stack = loaded(&options(&[]), &[("/srv/My Shop/compose.yaml", text)]).unwrap();
+    let spec = &stack.services[0].spec;
+    assert_eq!(spec["TaskTemplate"]["ContainerSpec"]["Image"], "b");
+    assert_eq!(spec["Mode"]["Replicated"]["Replicas"], 2);
+}
+
+#[test]
+fn names_can_have_dots_and_any_length() {
+    let long = "x".repeat(70);
+    let text = format!(
+        "name: p
+services:
+  shop.web: {{image: a, networks: [front], secrets: [{long}], links: ['{long}:db']}}
+  {long}: {{image: a}}
+networks: {{front: {{name: shop.example}}}}
+secrets: {{{long}: {{content: a}}}}"
+    );
+    let stack = loaded(&options(&[]), &[("/srv/My Shop/compose.yaml", &text)]).unwrap();
+    let CreateRequests { networks, secrets, services, .. } = stack.requests();
+    let (web, other) = (&services[0]["TaskTemplate"], &services[1]["TaskTemplate"]);
+    assert_eq!(services[0]["Name"], stack.full_name("shop.web"));
+    assert_eq!(web["Networks"][0]["Target"], networks[1]["Name"]);
+    assert_eq!(web["Networks"][0]["Aliases"], json!(["shop.web", "shop.web.shop.example"]));
+    assert_eq!(other["Networks"][0]["Aliases"], json!(["db", long]));
+    let secret = &web["ContainerSpec"]["Secrets"][0];
+    assert_eq!(
+        (&secret["SecretName"], &secret["File"]["Name"]),
+        (&secrets[0]["Name"], &json!(long))
+    );
+}
+
+#[test]
+fn refusals_name_file_line_and_field() {
+    let load = |end: &str| {
+        let text = format!("services:\n  a:\n    image: a\n  web:\n    image: a\n    {end}");
+        loaded(&options(&[]), &[("/srv/My Shop/compose.yaml", &text), ("/empty", "")])
+    };
+    for (end, expected) in [
+        ("user: me\n  b:\n    image: tools:$TAG", "8: services.b.image: \"tools:\" is not NAME"),
+        ("user: me\n  b:\n    user: me", "7: services.b: needs the field `image`"),
+        ("user: ${WHO:?who}", "6: services.web.user: the variable WHO is not set"),
+        (
+            "ports:\n    - 80:1\n    - 80:2\n    - 81:1",
+            "8: services.web.ports[1]: EndpointSpec: dupl",
+        ),
+        ("logging:\n      driver: gelf", "7: services.web.logging.driver: LogDriver.Name"),
+        ("stop_signal: STOPP", "6: services.web.stop_signal: ContainerSpec: StopSignal"),
+        ("depends_on: [b]", "6: services.web.depends_on: depends on b"),
+        ("depends_on: [web]", "6: services.web.depends_on: services depend on each other"),
+        ("network_mode: service:a", "6: services.web.network_mode: service:a is not supported"),
+        ("secrets: [s]\nsecrets:\n  s:\n    file: /empty", "8: secrets.s: is empty"),
+        ("user: me\nnetworks:\n  default:\n    driver: macvlan", "9: networks.default.driver: the"),
+        ("user: a: b", "6: "),
+    ] {
+        let error = load(end).unwrap_err();
+        assert!(error.starts_with(&format!("/srv/My Shop/compose.yaml:{expected}")), "{error}");
+    }
+    let unused = load("user: me\nsecrets: {a: {file: /empty}, b: {file: /none}}").unwrap();
+    assert_eq!((unused.notices.len(), unused.secrets.len()), (2, 0));
+}
+
+#[test]
+fn a_service_without_a_network_has_an_internal_one_for_itself() {
+    let text = "name: p\nservices: {a: {image: a, network_mode: none}}";
+    let requests =
+        loaded(&options(&[]), &[("/srv/My Shop/compose.yaml", text)]).unwrap().requests();
+    let [network] = requests.networks.as_slice() else { panic!("{requests:?}") };
+    assert_eq!((&network["Name"], &network["Internal"]), (&json!("p_a_none"), &json!(true)));
+    let joined = &requests.services[0]["TaskTemplate"]["Networks"];
+    assert_eq!(joined, &json!([{"Target": "p_a_none", "Aliases": ["a"]}]));
 }

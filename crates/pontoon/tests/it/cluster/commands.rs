@@ -30,6 +30,7 @@ scenario!(one_node: set_up => [
     images_are_loaded_tagged_and_removed,
     compose::convert_prints_objects_for_kubectl,
     compose::a_project_runs_and_is_removed,
+    compose::names_with_dots_resolve_in_a_large_network,
     compose::a_port_is_published_once,
     compose::a_service_that_is_left_is_removed,
     a_restarted_machine_runs_the_same_pod,

@@ -57,6 +57,52 @@ pub(super) fn a_project_runs_and_is_removed(OneNode { world, pod }: &OneNode) {
     assert!(removed.contains("shop has no services"), "{removed}");
 }
 
+/// Names with dots, a link, and a service for whose tasks a /24 would be too small.
+const UNUSUAL: &str = "name: dots
+services:
+  shop.web: {image: pontoon.local/hello, ports: ['87:8080'], logging: {driver: none}}
+  many: {image: pontoon.local/hello, deploy: {mode: replicated-job, replicas: 300, labels: [pontoon.schedule=0 0 29 2 *]}}
+  client:
+    image: pontoon.local/hello
+    links: ['shop.web:front']
+    depends_on: [shop.web]
+    environment: ['TEXT={{.Name}} {{.Task.Slot}}']
+networks: {default: {name: shop.example}}
+";
+
+pub(super) fn names_with_dots_resolve_in_a_large_network(OneNode { world, .. }: &OneNode) {
+    let file = world.machine_dir("a").join("dots.yaml");
+    let compose = |text: &str, args: &[&str]| {
+        fs::write(&file, text).unwrap();
+        world.pontoon("a", &[&["compose", "-f", file.to_str().unwrap()], args].concat())
+    };
+    compose(UNUSUAL, &["up"]).expect_ok();
+    assert!(compose(UNUSUAL, &["ps"]).expect_ok().out.contains("shop.web.1 "));
+    let get = |args: &[&str]| {
+        let command = world.kubectl_command("a", &[&["get", "-o"], args].concat());
+        run_with_input(command, "").expect_ok().out
+    };
+    let of_stack = "-l=com.docker.stack.namespace=dots";
+    assert!(get(&["jsonpath={..subnet}", "networks", of_stack]).ends_with("/22"));
+    let pods = get(&["name", "pods"]);
+    let client = pods.lines().find(|pod| pod.contains("dots-client")).unwrap();
+    for name in ["shop.web", "shop.web.shop.example", "front"] {
+        let url = format!("http://{name}:8080/");
+        let command = ["exec", &client["pod/".len()..], "--", "/pontoon", "hello", "get", &url];
+        wait_until(name, || world.pontoon("a", &command).ok.then_some(()));
+    }
+    let second =
+        "name: other\nservices:\n  late:\n    image: pontoon.local/hello\n    ports: ['87:80']\n";
+    let taken = compose(second, &["up"]).expect_error();
+    assert!(taken.contains("dots.yaml:3: services.late: ") && taken.contains("87"), "{taken}");
+    let full = "name: other\nservices: {late: {image: pontoon.local/hello, scale: 300}}";
+    let full = compose(full, &["up"]).expect_error();
+    assert!(full.contains("other_default has 253 addresses") && full.contains("/22"), "{full}");
+    for project in [second, UNUSUAL] {
+        compose(project, &["down"]).expect_ok();
+    }
+}
+
 pub(super) fn a_port_is_published_once(OneNode { world, pod }: &OneNode) {
     world.pontoon("a", &["run", "open", "--publish", "89:8080"]).expect_ok();
     wait_for_port(world, pod, 89);

@@ -1,0 +1,104 @@
+//! Reads the published ports of a service.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use serde_json::Value;
+
+use super::ServiceContext;
+use crate::error::ComposeResult;
+use crate::fields::ComposeField;
+use crate::objects::{JsonMembers, put};
+use crate::short::{ShortPorts, pairs};
+
+const INGRESS: &str = "ingress";
+
+/// Reads `ports`. A port that is repeated, as for IPv4 and IPv6, is published once.
+pub(super) fn read(
+    field: &ComposeField<'_>,
+    context: &mut ServiceContext<'_>,
+) -> ComposeResult<Vec<Value>> {
+    let mut ports = Vec::new();
+    for item in field.items()? {
+        read_port(&item, context, &mut ports)?;
+    }
+    let mut seen = BTreeSet::new();
+    let key = |port: &Value| {
+        ["PublishedPort", "TargetPort", "Protocol", "PublishMode"]
+            .map(|name| port[name].to_string())
+    };
+    ports.retain(|port| seen.insert(key(port)));
+    ports.sort_by_key(|port| port["PublishedPort"].as_u64());
+    Ok(ports)
+}
+
+/// The name of a port, which is free text in Compose, and a DNS label here.
+fn port_name(text: &str) -> String {
+    let name = text.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    name.trim_matches('-').to_owned()
+}
+
+fn read_port(
+    item: &ComposeField<'_>,
+    context: &mut ServiceContext<'_>,
+    ports: &mut Vec<Value>,
+) -> ComposeResult<()> {
+    let port = |(published, target): (u16, u16), protocol: &str, mode: &str, name: &str| {
+        let mut port = JsonMembers::new();
+        put(&mut port, "Name", port_name(name));
+        put(
+            &mut port,
+            "Protocol",
+            if protocol.is_empty() { "tcp".into() } else { protocol.to_lowercase() },
+        );
+        put(&mut port, "TargetPort", target);
+        put(&mut port, "PublishedPort", (published != 0).then_some(published));
+        put(&mut port, "PublishMode", mode);
+        Value::Object(port)
+    };
+    if let Some(text) = item.node.text() {
+        let ShortPorts { address, ports: numbers, protocol } =
+            ShortPorts::parse(text).map_err(|why| item.error(why))?;
+        if is_published(item, address, context)? {
+            ports.extend(numbers.into_iter().map(|pair| port(pair, protocol, INGRESS, "")));
+        }
+        return Ok(());
+    }
+    let mut fields = item.reader()?;
+    let target = fields.read("target", ComposeField::text)?;
+    let published = fields.read("published", ComposeField::text)?.unwrap_or_default();
+    let protocol = fields.read("protocol", ComposeField::text)?;
+    let mode = fields.read("mode", ComposeField::text)?;
+    let name = fields.read("name", ComposeField::text)?.unwrap_or_default();
+    let address = fields.read("host_ip", ComposeField::text)?.unwrap_or_default();
+    fields.finish(&[("app_protocol", "")], context.notices)?;
+    let target = target.ok_or_else(|| item.error("needs the field `target`"))?;
+    if is_published(item, &address, context)? {
+        let protocol = protocol.as_deref().unwrap_or("tcp");
+        let mode = mode.as_deref().unwrap_or(INGRESS);
+        let numbers = pairs(&published, &target).map_err(|why| item.error(why))?;
+        ports.extend(numbers.into_iter().map(|pair| port(pair, protocol, mode, &name)));
+    }
+    Ok(())
+}
+
+/// Whether a port with this host address is published. Ports can only be published on all addresses
+/// of the nodes, so one for a loopback address is omitted.
+fn is_published(
+    item: &ComposeField<'_>,
+    address: &str,
+    context: &mut ServiceContext<'_>,
+) -> ComposeResult<bool> {
+    match address.parse::<IpAddr>() {
+        Err(_) if address.is_empty() => Ok(true),
+        Ok(address) if address.is_unspecified() => Ok(true),
+        Ok(address) if address.is_loopback() => {
+            let why = "is not published: it would be open to others; use `kubectl port-forward`";
+            context.notices.push(item.message(why));
+            Ok(false)
+        }
+        _ => Err(item.error(format!(
+            "the port would be open on all addresses of the nodes; remove {address} to allow that"
+        ))),
+    }
+}
