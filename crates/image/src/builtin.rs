@@ -20,14 +20,8 @@ use crate::image::{BlobInfo, Image, ImportChanges, Origin};
 use crate::import::config_json;
 use crate::manifest::{MAX_CONFIG, Manifest};
 use crate::reference::ImageReference;
+pub use crate::reference::{HELLO, REGISTRY};
 use crate::store::{ExpectedBlob, ImageStore, LayerInfo, NameAssignment, StoreState};
-
-/// The registry in the built-in image's name. It does not exist, and no other node is asked for its
-/// images.
-pub const REGISTRY: &str = "pontoon.local";
-
-/// The built-in image's name.
-pub const HELLO: &str = "pontoon.local/hello:latest";
 
 const HASH_CACHE: &str = "builtin.json";
 const PASSWD: &str = "root:x:0:0:root:/:/pontoon\nnobody:x:65534:65534:nobody:/:/pontoon\n";

@@ -3,10 +3,9 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::builtin;
 use crate::digest::{Digest, DigestError};
 use crate::manifest::{MAX_LAYERS, platform};
-use crate::reference::{ImageReference, ReferenceError};
+use crate::reference::{HELLO, ImageReference, REGISTRY, ReferenceError};
 
 /// A failed operation. The image store is left unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -116,7 +115,7 @@ pub enum ImageError {
     /// The name has the built-in images' registry, but there is no such image.
     #[error(
         "image `{0}` does not exist: {registry} is reserved for built-in images, and only {hello} is there; load others under another name",
-        registry = builtin::REGISTRY, hello = builtin::HELLO
+        registry = REGISTRY, hello = HELLO
     )]
     NotBuiltIn(ImageReference),
     /// The registry requires credentials, or denies access with those given.

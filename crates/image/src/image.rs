@@ -5,10 +5,9 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::builtin;
 use crate::config::ImageConfiguration;
 use crate::digest::Digest;
-use crate::reference::ImageReference;
+use crate::reference::{ImageReference, REGISTRY};
 
 /// Where an image's name came from. It decides which operations may assign the name to another
 /// image.
@@ -72,7 +71,7 @@ impl Image {
     /// Whether the image can be pulled again from a registry.
     #[must_use]
     pub fn can_be_pulled(&self) -> bool {
-        self.origin == Origin::Pulled && self.reference.registry() != Some(builtin::REGISTRY)
+        self.origin == Origin::Pulled && self.reference.registry() != Some(REGISTRY)
     }
 }
 

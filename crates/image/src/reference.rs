@@ -11,6 +11,11 @@ use crate::digest::Digest;
 const MAX_NAME: usize = 255;
 const MAX_TAG: usize = 128;
 
+/// The registry in the built-in image's name. It does not exist, and no other node is asked for its
+/// images.
+pub const REGISTRY: &str = "pontoon.local";
+/// The built-in image's name.
+pub const HELLO: &str = "pontoon.local/hello:latest";
 /// Docker Hub, and other host names of its registry.
 pub(crate) const DOCKER_HUB: &str = "docker.io";
 const DOCKER_HUB_ALIASES: &[&str] = &["index.docker.io", "registry-1.docker.io"];

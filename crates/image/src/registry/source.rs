@@ -132,8 +132,8 @@ impl<'s> ImageSource<'s> {
     }
 
     /// The transports to try, in order. As in Docker, a registry on a loopback address need not be
-    /// named as insecure. But any user of the machine could listen there, so it gets a password only
-    /// over verified TLS.
+    /// named as insecure. But any user of the machine could listen there, so it gets a password
+    /// only over verified TLS.
     pub(super) fn transports(&self, config: &RegistryConfig) -> &'static [Transport] {
         use Transport::{Plain, Unverified, Verified};
         let is_loopback = is_loopback(self.host);
