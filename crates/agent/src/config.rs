@@ -101,7 +101,9 @@ impl AgentConfig {
             vxlan_port: 4789,
             table: "pontoon".to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            kubernetes_version: format!("v1.32.0+pontoon-{}", env!("CARGO_PKG_VERSION")),
+            kubernetes_version: pontoon_model::version::kubernetes_version(env!(
+                "CARGO_PKG_VERSION"
+            )),
             resolv_conf: PathBuf::from("/etc/resolv.conf"),
             upstream_resolv_conf: PathBuf::from("/run/systemd/resolve/resolv.conf"),
             other_domain: None,

@@ -1,7 +1,7 @@
 //! A request of a Docker client, and its parts: path, query, body and upgrade.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,11 +11,13 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Limited};
 use hyper::upgrade::OnUpgrade;
 use pontoon_http::{UrlQuery, percent};
+use pontoon_objects::ClientRequest;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::error::{DockerError, DockerResult};
 use crate::go_json;
+use crate::host::ClusterAccess;
 
 /// The body of a request or a response.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -48,6 +50,8 @@ pub(crate) struct DockerCall {
     pub upgrade: Option<OnUpgrade>,
     /// Whether a manager has forwarded the request: it is about a container of this node.
     pub is_forwarded: bool,
+    /// Gets the notes of admission about the writes by [`DockerCall::guard`].
+    pub admission: Arc<ClientRequest>,
 }
 
 /// The body of a request. [`Body`] is not `Sync`, but a call is also borrowed across awaits.
@@ -65,6 +69,12 @@ impl CallBody {
 }
 
 impl DockerCall {
+    /// The access by which the request writes a service. Docker's clients never see why a
+    /// controller creates no tasks, so a template whose tasks would be refused is refused itself.
+    pub(crate) fn guard(&self, access: ClusterAccess) -> ClusterAccess {
+        ClusterAccess { objects: access.objects.for_client(Arc::clone(&self.admission)), ..access }
+    }
+
     /// The segments as `&str`, to match them.
     pub(crate) fn path(&self) -> Vec<&str> {
         self.segments.iter().map(String::as_str).collect()
@@ -89,6 +99,7 @@ impl DockerCall {
     /// Takes the whole request, for a task of its own.
     pub(crate) fn take(&mut self) -> Self {
         Self {
+            admission: Arc::clone(&self.admission),
             method: self.method.clone(),
             segments: self.segments.clone(),
             query: self.query.clone(),

@@ -10,6 +10,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::upgrade::OnUpgrade;
 use pontoon_agent::Agent;
 use pontoon_http::{UrlQuery, percent};
+use pontoon_objects::{AdmissionNotes, ClientRequest};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -79,17 +80,21 @@ impl DockerServer {
         let server = self.clone();
         // Boxed, so that it is compiled in this crate and not where it is awaited.
         Box::pin(async move {
+            let mut notes = AdmissionNotes::default();
             let result = match parse(request, is_forwarded) {
                 Ok(mut call) => {
                     let result = server.route(&mut call).await;
                     if result.is_err() {
                         call.discard_body().await;
                     }
+                    notes = call.admission.notes();
                     result
                 }
                 Err(error) => Err(error),
             };
             let mut response = result.unwrap_or_else(|error| respond::error(&error));
+            // For the audit log.
+            response.extensions_mut().insert(notes);
             let headers = response.headers_mut();
             headers.insert("api-version", HeaderValue::from_static(API_VERSION));
             headers.insert("ostype", HeaderValue::from_static("linux"));
@@ -182,6 +187,7 @@ pub(crate) fn parse(mut request: Request<Body>, is_forwarded: bool) -> DockerRes
     }
     let query = UrlQuery::parse(parts.uri.query().unwrap_or_default());
     Ok(DockerCall {
+        admission: ClientRequest::refusing_templates().into(),
         method: parts.method,
         segments,
         query: query.ok_or_else(|| DockerError::bad_request("the query is invalid"))?,

@@ -1,9 +1,7 @@
 //! The version that `GET /version` reports.
 
+use pontoon_model::version::{KUBERNETES_MINOR, kubernetes_version};
 use serde_json::{Value, json};
-
-/// The Kubernetes version whose API is served. Clients compare it with their own.
-const KUBERNETES: &str = "v1.32.0";
 
 /// The build of Pontoon, set by the binary.
 #[derive(Clone, Debug)]
@@ -22,15 +20,19 @@ impl BuildInfo {
         BuildInfo { version: version.into(), commit: String::new(), date: String::new() }
     }
 
-    /// The version in Kubernetes' form: `v1.32.0+pontoon-0.1.0`.
+    /// The version in Kubernetes' form: `v1.34.0+pontoon-0.1.0`.
     pub(crate) fn git_version(&self) -> String {
-        format!("{KUBERNETES}+pontoon-{}", self.version)
+        kubernetes_version(&self.version)
     }
 
     pub(crate) fn to_json(&self) -> Value {
         json!({
             "major": "1",
-            "minor": "32",
+            "minor": KUBERNETES_MINOR.to_string(),
+            "emulationMajor": "1",
+            "emulationMinor": KUBERNETES_MINOR.to_string(),
+            "minCompatibilityMajor": "1",
+            "minCompatibilityMinor": (KUBERNETES_MINOR - 1).to_string(),
             "gitVersion": self.git_version(),
             "gitCommit": self.commit,
             "gitTreeState": "clean",

@@ -79,7 +79,7 @@ impl ResourceCall {
         let format = content::body_format(&self.headers)?;
         let bytes = content::read(self.take_body()).await?;
         let mut decoded = content::decode(format, &bytes)?;
-        defaults::replace_nulls(self.target.resource, &mut decoded.value);
+        defaults::remove_nulls(self.target.resource, &mut decoded.value);
         Ok(decoded)
     }
 

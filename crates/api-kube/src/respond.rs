@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use http::header::{
-    ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER,
+    ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, WARNING,
     X_CONTENT_TYPE_OPTIONS,
 };
 use http::{Response, StatusCode};
@@ -110,5 +110,17 @@ pub(crate) fn immutable(mut response: Response<Body>) -> Response<Body> {
         HeaderName::from_static("vary"),
         HeaderValue::from_static("Accept, Accept-Encoding"),
     );
+    response
+}
+
+/// Adds `Warning` headers.
+pub(crate) fn with_warnings(mut response: Response<Body>, warnings: &[String]) -> Response<Body> {
+    const MAX_WARNINGS: usize = 16;
+    for warning in warnings.iter().take(MAX_WARNINGS) {
+        let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
+        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
+            response.headers_mut().append(WARNING, value);
+        }
+    }
     response
 }

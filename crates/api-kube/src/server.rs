@@ -14,7 +14,7 @@ use hyper::upgrade::OnUpgrade;
 use pontoon_http::NodeProxy;
 use pontoon_model::resource::{NAMESPACES, ResourceRegistry};
 use pontoon_model::status::Status;
-use pontoon_objects::{ListOptions, Objects};
+use pontoon_objects::{ClientRequest, ListOptions, Objects};
 use pontoon_tokens::{PodToken, PodTokenRequest};
 use tokio_util::sync::CancellationToken;
 
@@ -244,6 +244,8 @@ impl ApiServer {
             Method::OPTIONS => return Ok(options_response("GET, HEAD, OPTIONS")),
             _ => return Err(method_not_allowed(request.method())),
         }
+        // No document takes long, but an invalid `timeout` is refused as everywhere.
+        query.deadline(DEADLINE)?;
         let openapi = &self.shared.openapi;
         let value = match route {
             ApiRoute::Version => self.shared.build.to_json(),
@@ -349,9 +351,15 @@ impl ApiServer {
         let cancellation = parts.extensions.remove::<ConnectionCancellation>();
         let cancellation = cancellation
             .map_or_else(|| self.shared.shutdown.clone(), |cancellation| cancellation.0);
+        let mut objects = escalation::guarded_objects(&self.shared, &identity, &target);
+        let is_write = matches!(verb, "create" | "update" | "patch") && !is_proxied;
+        let write = is_write.then(Arc::<ClientRequest>::default);
+        if let Some(write) = &write {
+            objects = objects.for_client(Arc::clone(write));
+        }
         let call = ResourceCall {
             shared: self.shared.clone(),
-            objects: escalation::guarded_objects(&self.shared, &identity, &target),
+            objects,
             identity,
             client,
             cancellation,
@@ -366,8 +374,24 @@ impl ApiServer {
             in_flight: Some(in_flight),
         };
         // The deadline is for the beginning of the response. Proxied requests have none.
-        if is_proxied { serve(call).await } else { with_deadline(deadline, serve(call)).await }
+        let response =
+            if is_proxied { serve(call).await } else { with_deadline(deadline, serve(call)).await };
+        match write {
+            Some(write) => Ok(with_notes(response, &write)),
+            None => response,
+        }
     }
+}
+
+/// The response to a write with the warnings of admission, and with its notes for the audit log.
+fn with_notes(response: Result<Response<Body>, Status>, write: &ClientRequest) -> Response<Body> {
+    let notes = write.notes();
+    let response = response.unwrap_or_else(|status| respond::status(&status));
+    let mut response = respond::with_warnings(response, &notes.warnings);
+    if !notes.audit.is_empty() {
+        response.extensions_mut().insert(notes);
+    }
+    response
 }
 
 /// Authorizes a request and calls its handler.

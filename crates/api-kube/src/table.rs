@@ -63,7 +63,7 @@ impl TablePrinter {
             "kind": "Table",
             "apiVersion": format!("meta.k8s.io/{}", self.version),
             "metadata": meta,
-            "columnDefinitions": [],
+            "columnDefinitions": null,
             "rows": rows,
         })
     }

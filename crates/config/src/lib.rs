@@ -103,6 +103,8 @@ pub struct DaemonConfig {
     pub docker_symlink: bool,
     /// Whether this node, as the leading manager, moves pods to nodes that have joined or returned.
     pub rebalance: bool,
+    /// Whether the labels of Pod Security on namespaces have an effect.
+    pub pod_security: bool,
     /// Grace period for pods when this machine shuts down.
     pub shutdown_grace_period: Duration,
     /// Listen address of the etcd API on a manager; `None` disables it.
@@ -305,6 +307,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         writable_config_volumes: false,
         docker_symlink: false,
         rebalance: true,
+        pod_security: true,
         shutdown_grace_period: Duration::from_secs(DEFAULT_SHUTDOWN_GRACE_SECONDS.into()),
     }
 }

@@ -7,7 +7,7 @@ use pontoon_model::names::{
     ANNOTATION_PLACEMENT, ANNOTATION_SERVICE_UID, ANNOTATION_SLOT, FINALIZER_TASK_HISTORY,
     LABEL_DOCKER_SERVICE, LABEL_POD_TEMPLATE_HASH,
 };
-use pontoon_model::{quantity, resource};
+use pontoon_model::{defaults, quantity, resource};
 use serde_json::{Map, Value, json};
 
 use crate::edit;
@@ -63,9 +63,14 @@ pub(crate) fn normalized(template: &Value) -> Value {
     without_empty_fields(&normalized)
 }
 
-/// Whether two templates create equal pods.
+/// Whether two templates create equal pods, also if versions with other defaults have stored them.
 pub(crate) fn is_equivalent(a: &Value, b: &Value) -> bool {
-    normalized(a) == normalized(b)
+    let completed = |template: &Value| {
+        let mut template = normalized(template);
+        template.get_mut("spec").into_iter().for_each(defaults::complete_template_spec);
+        template
+    };
+    completed(a) == completed(b)
 }
 
 /// The hash of a template. Names contain it, so each time one is taken (`status.collisionCount` of
@@ -183,6 +188,16 @@ mod tests {
             |cpu: &str| json!({"spec": {"containers": [{"resources": {"limits": {"cpu": cpu}}}]}});
         assert!(are_equivalent(&limited("0.1"), &limited("100m")));
         assert!(!are_equivalent(&limited("0.1"), &limited("200m")));
+    }
+
+    #[test]
+    fn the_host_ports_that_an_earlier_version_has_set_are_no_other_template() {
+        let template = |host_network: bool, port: Value| json!({"spec": {"hostNetwork": host_network, "containers": [{"ports": [port]}]}});
+        let is_same = |host_network: bool| {
+            let stored = template(host_network, json!({"containerPort": 80, "hostPort": 80}));
+            is_equivalent(&stored, &template(host_network, json!({"containerPort": 80})))
+        };
+        assert!(is_same(true) && !is_same(false));
     }
 
     #[test]

@@ -2,15 +2,20 @@
 //! type, which validation reports afterwards. The defaults of a kind are in its file in `kinds`;
 //! the modules here have those that several kinds share.
 
+pub(crate) mod host_ports;
+mod nulls;
 pub(crate) mod pod_spec;
+mod status;
 pub(crate) mod workload;
 mod zero_values;
 
 use serde_json::{Map, Value};
 
-pub use pod_spec::{qos_class, set_template_requests};
+pub use host_ports::remove_default_host_ports;
+pub use nulls::{remove_nulls, replace_null_entries};
+pub use pod_spec::{complete_template_spec, qos_class, set_template_requests};
+pub use status::set_status_defaults;
 pub(crate) use zero_values::keep_zero_values;
-pub use zero_values::replace_nulls;
 
 /// The members of a JSON object.
 pub(crate) type JsonObject = Map<String, Value>;

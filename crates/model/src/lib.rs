@@ -18,6 +18,7 @@ pub mod patch;
 pub mod placement_constraint;
 pub mod pod_references;
 pub mod pod_resources;
+pub mod pod_security;
 pub mod pontoon_object;
 pub mod printer;
 pub mod priority;
@@ -35,6 +36,7 @@ pub mod task_runs;
 pub mod text;
 pub mod unsupported;
 pub mod validate;
+pub mod version;
 pub mod volumes;
 
 pub use ephemeral::to_container;

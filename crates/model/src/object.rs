@@ -1,5 +1,5 @@
 //! API objects. An [`Object`] is the JSON as it is stored, with decoded metadata. Clients get the
-//! same JSON, unknown fields included.
+//! same JSON, unknown fields included. It has no `null`.
 
 mod edit;
 mod encoding;
@@ -18,6 +18,7 @@ use bytes::Bytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::Value;
 
+use crate::defaults::remove_nulls;
 use crate::resource::{Resource, Typed};
 use crate::validate::from_json;
 
@@ -86,6 +87,14 @@ impl Object {
             }
             return Self::from_value(resource, value, revision);
         }
+        if scan::has_null(&stored) {
+            // An earlier version has written it.
+            let value = serde_json::from_slice(&stored)
+                .map_err(|e| BadObject::new(resource, &stored, e))?;
+            let mut object = Self::from_value(resource, value, revision)?;
+            Arc::make_mut(&mut object.meta).is_stored_with_nulls = object.stored() != stored;
+            return Ok(object);
+        }
         let meta = decode_meta(resource, &stored)?;
         Ok(Self::assemble(resource, meta, stored, revision))
     }
@@ -93,7 +102,7 @@ impl Object {
     /// [`Object::from_stored`] with the metadata of this version, which was decoded before. `None`
     /// for JSON that has to be normalized.
     pub fn with_meta(resource: &'static Resource, stored: Bytes, meta: Arc<Meta>) -> Option<Self> {
-        let is_normal = stored.starts_with(resource.head.as_bytes());
+        let is_normal = stored.starts_with(resource.head.as_bytes()) && !meta.is_stored_with_nulls;
         is_normal.then(|| Self { resource, meta, json: Arc::new(Json::new(stored)) })
     }
 
@@ -116,7 +125,12 @@ impl Object {
         if !value.is_object() {
             return Err(BadObject::new(resource, &[], "it is not a JSON object"));
         }
-        let stored = encoding::encode(resource, value, managed_fields);
+        let mut stored = encoding::encode(resource, value, managed_fields);
+        if scan::has_null(&stored) {
+            let mut value = value.clone();
+            remove_nulls(resource, &mut value);
+            stored = encoding::encode(resource, &value, managed_fields);
+        }
         let meta = decode_meta(resource, &stored)?;
         Ok(Self::assemble(resource, meta, stored, revision))
     }
@@ -124,10 +138,9 @@ impl Object {
     /// The object of a watch bookmark, which has only a resourceVersion. `initial_events_end` marks
     /// the end of the initial list.
     pub fn bookmark(resource: &'static Resource, revision: u64, initial_events_end: bool) -> Self {
-        let members_of_metadata = if initial_events_end {
-            r#""annotations":{"k8s.io/initial-events-end":"true"},"creationTimestamp":null"#
-        } else {
-            r#""creationTimestamp":null"#
+        let members_of_metadata = match initial_events_end {
+            true => r#""annotations":{"k8s.io/initial-events-end":"true"}"#,
+            false => "",
         };
         let stored = Bytes::from([resource.head, members_of_metadata, "}}"].concat());
         Self::assemble(resource, Meta::default(), stored, revision)
@@ -420,6 +433,18 @@ mod tests {
         let foreign = Bytes::from(serde_json::to_vec_pretty(&pod()).unwrap());
         let object = Object::from_stored(PODS, foreign, 3).unwrap();
         assert_eq!(object, Object::from_value(PODS, pod(), 3).unwrap());
+    }
+
+    #[test]
+    fn nulls_that_an_earlier_version_has_stored_are_not_served() {
+        let tail = r#""annotations":null,"name":"null"},"spec":{"affinity":{"podAffinity":null}}}"#;
+        let stored = Bytes::from([PODS.head, tail].concat());
+        let object = Object::from_stored(PODS, stored.clone(), 0).unwrap();
+        let expected = [PODS.head, r#""name":"null"},"spec":{"affinity":{}}}"#].concat();
+        assert_eq!(object.json(), expected);
+        assert!(Object::with_meta(PODS, stored, Arc::clone(&object.meta)).is_none());
+        let rewritten = Object::from_stored(PODS, object.stored(), 0).unwrap();
+        assert!(Object::with_meta(PODS, object.stored(), rewritten.meta).is_some());
     }
 
     #[test]

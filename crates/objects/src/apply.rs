@@ -2,9 +2,9 @@
 
 use pontoon_model::managed_fields::{LiveObject, apply};
 use pontoon_model::object::Object;
-use pontoon_model::quantity;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
+use pontoon_model::{defaults, quantity};
 use serde_json::{Value, json};
 
 use crate::change::NewVersion;
@@ -55,8 +55,9 @@ pub(crate) fn applied_version(
     let now = clock::now();
     let writer = writer(options.manager(), sub, &now);
     let live = LiveObject { object: &old.value, managed_fields: old.managed_fields.as_deref() };
-    let applied = apply(resource, writer, live, &body, configuration.force)
+    let mut applied = apply(resource, writer, live, &body, configuration.force)
         .map_err(|e| apply_error(resource, e))?;
+    defaults::remove_nulls(resource, &mut applied.object);
     let ownership = Ownership::Determined(applied.managed_fields);
     Ok(NewVersion { old, value: applied.object, sub, ownership })
 }

@@ -1,5 +1,6 @@
 //! Binds pods to nodes.
 
+use pontoon_model::names::ANNOTATION_CONTAINER;
 use pontoon_model::object::Object;
 use pontoon_model::resource::PODS;
 use pontoon_model::status::Status;
@@ -55,6 +56,11 @@ impl Objects {
         if binding.node.is_empty() {
             return Err(Status::bad_request("target.name: Required value"));
         }
+        // Pod Security would not see it.
+        if !binding.metadata["annotations"][ANNOTATION_CONTAINER].is_null() {
+            let why = format!("a binding cannot set the annotation {ANNOTATION_CONTAINER}");
+            return Err(Status::forbidden(PODS, pod, &why));
+        }
         let target = ObjectRef { resource: PODS, namespace: Some(namespace), name: pod };
         let decide = |current: &Object| bound_pod(current, binding).map(WriteDecision::Write);
         self.change(target, dry_run, Box::new(decide)).await
@@ -95,7 +101,6 @@ fn bound_pod(current: &Object, binding: &PodBinding<'_>) -> Result<ObjectWrite, 
     let scheduled = json!({
         "type": "PodScheduled",
         "status": "True",
-        "lastProbeTime": null,
         "lastTransitionTime": clock::now(),
     });
     set_condition(&mut pod, scheduled);

@@ -5,7 +5,7 @@ use pontoon_model::managed_fields::SentManagedFields;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{Admission, Resource};
 use pontoon_model::status::Status;
-use pontoon_model::{quantity, validate};
+use pontoon_model::{defaults, quantity, validate};
 use pontoon_store::{Compare, Op, Put, Range, Read, Txn, TxnResponse, WriteError};
 use serde_json::{Map, Value, json};
 
@@ -78,6 +78,7 @@ impl Objects {
     ) -> BoxFuture<'a, Result<Object, Status>> {
         Box::pin(async move {
             check_request(resource, namespace, &mut body)?;
+            defaults::remove_nulls(resource, &mut body);
             quantity::canonicalize(resource, &mut body, None);
             check_unknown_fields(resource, &body, None, options)?;
             let meta = metadata_mut(&mut body);
@@ -96,9 +97,16 @@ impl Objects {
                 set_system_metadata(resource, namespace, &mut value);
                 let read = if attempt == 0 { Read::Local } else { Read::Linearizable };
                 let name = text(metadata_mut(&mut value), "name").to_owned();
-                let namespace_unchanged =
-                    self.check_namespace(resource, namespace, &name, read).await?;
+                let namespace = self.check_namespace(resource, namespace, &name, read).await?;
                 let new = self.prepare(resource, value, read, &ownership, &sent).await?;
+                match self.admit_new_by_level(resource, &new.value, namespace.as_ref()) {
+                    // The level may have been lowered meanwhile.
+                    Err(_) if read == Read::Local => continue,
+                    admitted => admitted?,
+                }
+                let namespace_unchanged = namespace.map(|namespace| {
+                    Compare::unchanged(namespace.key(), namespace.meta.resource_version)
+                });
                 let conflict = match self.insert(&new, namespace_unchanged, read, options).await? {
                     Ok(revision) => return Ok(new.object.at(revision)),
                     Err(conflict) => conflict,

@@ -70,7 +70,6 @@ impl Objects {
                     "status": "True",
                     "reason": options.reason,
                     "message": options.message,
-                    "lastProbeTime": null,
                     "lastTransitionTime": clock::now(),
                 });
                 set_condition(&mut value, condition);

@@ -24,6 +24,7 @@ mod objects;
 mod options;
 mod ownership;
 mod patch;
+mod pod_security;
 mod quota;
 mod quota_locks;
 mod record;
@@ -55,6 +56,7 @@ pub use options::{
     Configuration, DeleteOptions, EvictOptions, FieldValidation, ListOptions, Patch, Propagation,
     VersionMatch, WatchOptions, WriteOptions, WrittenPart,
 };
+pub use pod_security::{AdmissionNotes, ClientRequest};
 pub use scale::scale_of;
 pub use secrets::{SECRETS_ENCRYPTION, SecretsEncryption};
 pub use time_zone::load_time_zone;

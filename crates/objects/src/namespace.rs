@@ -1,22 +1,23 @@
 //! Admission of new objects by their namespace.
 
+use pontoon_model::object::Object;
 use pontoon_model::resource::{NAMESPACES, Resource};
 use pontoon_model::status::Status;
-use pontoon_store::{Compare, Read};
+use pontoon_store::Read;
 
 use crate::objects::Objects;
 
 impl Objects {
-    /// Checks that the namespace of a new object exists and is not terminating. Returns the
-    /// condition that it is still unchanged when the object is written; `None` for cluster-scoped
-    /// objects. `name` is that of the object, for errors.
+    /// Checks that the namespace of a new object exists and is not terminating. Returns it,
+    /// which must be unchanged when the object is written; `None` for cluster-scoped objects.
+    /// `name` is that of the object, for errors.
     pub(crate) async fn check_namespace(
         &self,
         resource: &'static Resource,
         namespace: Option<&str>,
         name: &str,
         read: Read,
-    ) -> Result<Option<Compare>, Status> {
+    ) -> Result<Option<Object>, Status> {
         let Some(namespace) = namespace.filter(|_| resource.namespaced) else { return Ok(None) };
         let object = match self.load(NAMESPACES, None, namespace, read).await {
             // This member's copy of the store may be stale.
@@ -28,6 +29,6 @@ impl Objects {
         if object.meta.is_terminating() {
             return Err(Status::namespace_terminating(resource, name, namespace));
         }
-        Ok(Some(Compare::unchanged(object.key(), object.meta.resource_version)))
+        Ok(Some(object))
     }
 }

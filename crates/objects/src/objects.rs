@@ -13,6 +13,7 @@ use tokio::sync::{Mutex, watch};
 use crate::encryption::SecretsKeyring;
 use crate::event_lease::EventLease;
 use crate::options::{ListOptions, WriteOptions, WrittenPart};
+use crate::pod_security::ClientRequest;
 use crate::quota_locks::QuotaLocks;
 use crate::watch_cache::{WatchCache, WatchCaches};
 use crate::write_check::WriteCheck;
@@ -53,6 +54,8 @@ impl ServiceRanges {
 pub struct Objects {
     inner: Arc<ObjectsInner>,
     write_check: Option<Arc<dyn WriteCheck>>,
+    client: Option<Arc<ClientRequest>>,
+    has_pod_security: bool,
 }
 
 struct ObjectsInner {
@@ -87,13 +90,35 @@ impl Objects {
                 caches: WatchCaches::default(),
             }),
             write_check: None,
+            client: None,
+            has_pod_security: true,
         }
     }
 
     /// The same objects, but creates, updates and patches must also pass this check.
     #[must_use]
     pub fn with_write_check(&self, check: Arc<dyn WriteCheck>) -> Self {
-        Self { inner: Arc::clone(&self.inner), write_check: Some(check) }
+        Self { write_check: Some(check), ..self.clone() }
+    }
+
+    /// The same objects for the writes of a client, whose request gets the notes of admission.
+    #[must_use]
+    pub fn for_client(&self, request: Arc<ClientRequest>) -> Self {
+        Self { client: Some(request), ..self.clone() }
+    }
+
+    /// The same objects; without Pod Security, its labels on namespaces mean nothing.
+    #[must_use]
+    pub fn with_pod_security(self, has_pod_security: bool) -> Self {
+        Self { has_pod_security, ..self }
+    }
+
+    pub(crate) fn client(&self) -> Option<&ClientRequest> {
+        self.client.as_deref()
+    }
+
+    pub(crate) fn has_pod_security(&self) -> bool {
+        self.has_pod_security
     }
 
     pub(crate) fn write_check(&self) -> Option<&dyn WriteCheck> {

@@ -45,6 +45,15 @@ impl Ownership {
         }
     }
 
+    /// The `managedFields` that say who has written the fields of an update, as far as is known
+    /// before it.
+    pub(crate) fn owners<'o>(&'o self, stored: &'o StoredVersion) -> Option<&'o str> {
+        match self {
+            Self::ChangedBy(_) => stored.managed_fields.as_deref(),
+            Self::Determined(managed_fields) => managed_fields.as_deref(),
+        }
+    }
+
     /// The `managedFields` of a new object. `sent` are those in the request.
     pub(crate) fn after_create(
         &self,

@@ -3,7 +3,7 @@
 use pontoon_model::object::Object;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
-use pontoon_model::{patch, quantity};
+use pontoon_model::{defaults, patch, quantity};
 
 use crate::apply::applied_version;
 use crate::change::{NewVersion, ObjectRef, WriteDecision};
@@ -69,6 +69,7 @@ pub(crate) fn patched_version(
         check_scale(&value)?;
     } else {
         check_kind(current.resource, &mut value)?;
+        defaults::remove_nulls(current.resource, &mut value);
         quantity::canonicalize(current.resource, &mut value, None);
         check_unknown_fields(current.resource, &value, Some(&old.value), options)?;
     }

@@ -43,6 +43,7 @@ impl Objects {
             check_scale(&body)?;
         } else {
             check_kind(resource, &mut body)?;
+            defaults::remove_nulls(resource, &mut body);
             quantity::canonicalize(resource, &mut body, None);
             check_unknown_fields(resource, &body, None, options)?;
         }
@@ -94,6 +95,23 @@ impl Objects {
         }
     }
 
+    /// Sets the defaults of an update, and what clients need not send. `owners` are the
+    /// `managedFields` as JSON.
+    fn prepare_desired_state(
+        &self,
+        resource: &Resource,
+        new: &mut Value,
+        old: &Value,
+        owners: Option<&str>,
+    ) {
+        self.set_defaults(resource, new);
+        defaults::remove_default_host_ports(resource, new, old, owners);
+        resource.strategy.prepare_for_update(new, old);
+        if resource.admits(Admission::ServiceAllocation) {
+            service::keep_allocations(new, old);
+        }
+    }
+
     /// Merges, defaults and validates a new version. The result replaces the object, or deletes it
     /// if it is terminating and has no finalizers left.
     pub(crate) async fn next_version(
@@ -126,11 +144,9 @@ impl Objects {
                 | WrittenPart::Resize
         );
         if changes_desired_state {
-            self.set_defaults(resource, &mut merged);
-            resource.strategy.prepare_for_update(&mut merged, old);
-            if resource.admits(Admission::ServiceAllocation) {
-                service::keep_allocations(&mut merged, old);
-            }
+            self.prepare_desired_state(resource, &mut merged, old, ownership.owners(&stored));
+        } else if sub == WrittenPart::StatusAndMetadata {
+            defaults::set_status_defaults(resource, &mut merged);
         }
         quantity::canonicalize(resource, &mut merged, Some(old));
         if changes_desired_state {
@@ -146,6 +162,7 @@ impl Objects {
         };
         reject_invalid(resource, name, errors.map_err(|e| type_error(&e))?)?;
         self.admit_update(resource, sub, name, old, &merged).await?;
+        self.admit_update_by_level(resource, sub, &merged, old).await?;
         if is_finalized(resource, current, &merged) {
             return Ok(ObjectWrite::DeleteFinalized(merged));
         }

@@ -43,7 +43,7 @@ pub(super) async fn update(
 ) -> DockerResult<Response<Body>> {
     let revision = version::parse(call, "service")?;
     let request = read_request(call).await?;
-    let access = server.host.cluster().await?;
+    let access = call.guard(server.host.cluster().await?);
     let found = newest(&access, wanted).await?;
     check_version(&access, &found, revision).await?;
     let mut warnings = Vec::new();
@@ -59,6 +59,7 @@ pub(super) async fn update(
     };
     let uid = found.workload.meta().uid.clone();
     complete(write(access.clone(), found, plan, config)).await?;
+    warnings.extend(call.admission.notes().warnings);
     warnings.extend(port_warnings(&access, &uid));
     respond::json(&json!({"Warnings": (!warnings.is_empty()).then_some(warnings)}))
 }

@@ -142,7 +142,6 @@ fn review_operation(review: &Review) -> Value {
     let kind = schema_name(review.group, review.version, review.kind);
     json!({
         "operationId": format!("create{}", review.kind),
-        "parameters": [],
         "requestBody": {"content": content(&["application/json"], &kind)},
         "responses": {"201": {"description": "Created", "content": content(&["application/json"], &kind)}},
         "x-kubernetes-action": "post",

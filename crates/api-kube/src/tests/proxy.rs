@@ -249,3 +249,12 @@ async fn an_interrupted_response_is_an_error() {
         assert!(response.into_body().collect().await.is_err());
     }
 }
+
+#[tokio::test]
+async fn a_node_can_be_named_with_the_port_of_its_api() {
+    let cluster = TestCluster::start().await;
+    cluster.create("/api/v1/nodes", json!({"metadata": {"name": "n1"}})).await;
+    for (node, code) in [("n1:10250", 200), ("https:n1:10250", 200), ("n1:22", 400)] {
+        assert_eq!(cluster.get(&format!("/api/v1/nodes/{node}/proxy/healthz")).await.code, code);
+    }
+}

@@ -134,6 +134,18 @@ async fn only_the_first_table_has_column_definitions() {
     assert_eq!(first["columnDefinitions"][0]["name"], "Name");
     assert_eq!(first["rows"][0]["cells"][0], "a");
     let second = lines.next().await.unwrap()["object"].clone();
-    assert_eq!(second["columnDefinitions"], json!([]));
+    assert_eq!(second["columnDefinitions"], json!(null));
     assert_eq!(second["rows"][0]["object"]["metadata"]["name"], "b");
+}
+
+#[tokio::test]
+async fn the_table_of_a_bookmark_marks_the_end_of_the_initial_events() {
+    let cluster = TestCluster::start().await;
+    let table = "application/json;as=Table;v=v1;g=meta.k8s.io";
+    let query = "watch=true&sendInitialEvents=true&allowWatchBookmarks=true";
+    let path = format!("{PODS}?{query}&resourceVersionMatch=NotOlderThan");
+    let event = WatchLines::open(&cluster, &path, table).await.next().await.unwrap();
+    assert_eq!(event["type"], "BOOKMARK");
+    let annotations = &event["object"]["rows"][0]["object"]["metadata"]["annotations"];
+    assert_eq!(*annotations, json!({"k8s.io/initial-events-end": "true"}));
 }

@@ -7,21 +7,29 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::Empty;
 use pontoon_model::resource::NODES;
 use pontoon_model::status::Status;
+use serde_json::Value;
 
 use crate::body::{self, Body};
 use crate::call::ResourceCall;
 use crate::respond;
 
 use super::node_client::{self, NodeResponse};
+use super::proxy::ProxyTarget;
+use super::read;
 
 /// The paths that clients may read.
 const PATHS: [&str; 3] = ["/healthz", "/metrics/resource", "/pods"];
+/// The port by which clients mean the API of a node, whichever it has.
+const KUBELET_PORT: &str = "10250";
 
 pub(super) async fn get(mut call: ResourceCall) -> Result<Response<Body>, Status> {
     let path = PATHS.into_iter().find(|path| *path == call.target.proxied_path);
     let path = path.ok_or_else(Status::no_such_path)?;
-    let node = call.target.name().to_owned();
-    call.objects().get(NODES, None, &node).await?;
+    let text = call.target.name();
+    let target = ProxyTarget::parse(text)
+        .ok_or_else(|| Status::bad_request(format!("invalid node request \"{text}\"")))?;
+    let node = target.name.to_owned();
+    check_port(&read::value(&call.objects().get(NODES, None, &node).await?)?, target.port)?;
     let request = Request::get(path)
         .header(HOST, "node")
         .body(Empty::<Bytes>::new())
@@ -34,4 +42,13 @@ pub(super) async fn get(mut call: ResourceCall) -> Result<Response<Body>, Status
     let content_type = content_type.unwrap_or_else(|| HeaderValue::from_static("text/plain"));
     let stream = NodeResponse::new(&mut call, response, connection).into_stream();
     Ok(respond::with_type(StatusCode::OK, content_type, body::stream(stream)))
+}
+
+/// 400 for another port than that of the node's API: its other ports are not proxied.
+fn check_port(node: &Value, port: &str) -> Result<(), Status> {
+    let own = node["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"].as_u64();
+    if port.is_empty() || port == KUBELET_PORT || own.is_some_and(|own| port.parse() == Ok(own)) {
+        return Ok(());
+    }
+    Err(Status::bad_request(format!("port {port} is not that of the node's API; leave it out")))
 }

@@ -30,6 +30,8 @@ use crate::call::ResourceCall;
 use crate::content::RequestBody;
 use crate::in_flight::InFlightGuard;
 
+pub(super) use destination::ProxyTarget;
+
 use super::upgrade;
 use destination::Destination;
 use html::Html;

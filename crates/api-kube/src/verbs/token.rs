@@ -8,7 +8,6 @@ use pontoon_model::validate::{self, token_lifetime_fault};
 use pontoon_tokens::ISSUER;
 use serde_json::{Value, json};
 
-use super::write;
 use crate::accept;
 use crate::body::Body;
 use crate::call::ResourceCall;
@@ -69,7 +68,7 @@ pub(super) async fn create(mut call: ResourceCall) -> Result<Response<Body>, Sta
             "requested expiration of {requested_seconds} seconds shortened to {seconds} seconds"
         )
     });
-    Ok(write::with_warnings(response, shortened.as_slice()))
+    Ok(respond::with_warnings(response, shortened.as_slice()))
 }
 
 /// Checks that the body is a TokenRequest for this service account.

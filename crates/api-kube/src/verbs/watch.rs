@@ -104,8 +104,7 @@ impl ObjectWatchStream {
             WatchEvent::Bookmark(object) => (br#"{"type":"BOOKMARK","object":"#, object),
         };
         self.pending.push_back(Bytes::from_static(head));
-        let is_bookmark = matches!(event, WatchEvent::Bookmark(_));
-        match self.encode_object(object, is_bookmark) {
+        match self.encode_object(object) {
             Ok(bytes) => self.pending.push_back(bytes),
             Err(status) => {
                 self.pending.clear();
@@ -115,14 +114,14 @@ impl ObjectWatchStream {
         self.pending.push_back(Bytes::from_static(b"}\n"));
     }
 
-    fn encode_object(&mut self, object: &Object, is_bookmark: bool) -> Result<Bytes, Status> {
+    fn encode_object(&mut self, object: &Object) -> Result<Bytes, Status> {
         let value = match &mut self.format {
             WatchFormat::Json => return Ok(object.json()),
             WatchFormat::Partial(version) => table::partial(read::value(object)?, version),
             WatchFormat::Table { printer, needs_columns } => {
                 let meta = json!({"resourceVersion": object.meta.resource_version.to_string()});
-                // The table of a bookmark has no rows.
-                let objects = if is_bookmark { &[] } else { std::slice::from_ref(object) };
+                // A bookmark has a row, too: its annotation marks the end of the initial events.
+                let objects = std::slice::from_ref(object);
                 if std::mem::take(needs_columns) {
                     printer.table(objects, meta, Timestamp::now())
                 } else {

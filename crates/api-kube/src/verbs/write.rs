@@ -1,7 +1,6 @@
 //! The verbs `create`, `update`, `patch`, `delete` and `deletecollection`.
 
-use http::header::WARNING;
-use http::{HeaderValue, Response, StatusCode};
+use http::{Response, StatusCode};
 use pontoon_model::object::Object;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
@@ -19,7 +18,7 @@ use crate::content::{self, BodyFormat, DecodedBody};
 use crate::node_restriction;
 use crate::options::{self, CREATE_OPTIONS, PATCH_OPTIONS, UPDATE_OPTIONS};
 use crate::path::RequestInfo;
-use crate::respond::{self, CreatedName};
+use crate::respond::{self, CreatedName, with_warnings};
 
 use super::read;
 
@@ -238,7 +237,7 @@ pub(super) async fn read_patch(call: &mut ResourceCall) -> Result<SentPatch, Sta
         decoded => decoded?,
     };
     if is_apply {
-        pontoon_model::defaults::replace_nulls(call.target.resource, &mut decoded.value);
+        pontoon_model::defaults::replace_null_entries(call.target.resource, &mut decoded.value);
     }
     if decoded.value.as_array().is_some_and(|operations| operations.len() > MAX_OPERATIONS) {
         return Err(Status::too_large(format!(
@@ -376,16 +375,4 @@ fn reject_or_warn(
         }
         FieldValidation::Strict | FieldValidation::Warn => Ok(errors),
     }
-}
-
-/// Adds `Warning` headers.
-pub(super) fn with_warnings(mut response: Response<Body>, warnings: &[String]) -> Response<Body> {
-    const MAX_WARNINGS: usize = 16;
-    for warning in warnings.iter().take(MAX_WARNINGS) {
-        let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
-        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
-            response.headers_mut().append(WARNING, value);
-        }
-    }
-    response
 }

@@ -61,6 +61,9 @@ pub(crate) struct DaemonOptions {
     /// Leave running pods where they are when a node joins or returns; set it on all managers
     #[arg(long, env = "PONTOON_NO_REBALANCE", hide_env_values = true)]
     pub no_rebalance: bool,
+    /// Ignore the labels of Pod Security on namespaces; set it on all managers
+    #[arg(long, env = "PONTOON_NO_POD_SECURITY", hide_env_values = true)]
+    pub no_pod_security: bool,
     #[command(flatten)]
     pub forwarding: ForwardingOptions,
     /// Seconds that pods have to stop when this server shuts down, before they are killed

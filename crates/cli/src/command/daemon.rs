@@ -100,6 +100,7 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
         writable_config_volumes: options.writable_config_volumes,
         docker_symlink: options.docker_symlink,
         rebalance: !options.no_rebalance,
+        pod_security: !options.no_pod_security,
         shutdown_grace_period: Duration::from_secs(options.shutdown_grace_period.into()),
         etcd,
         audit: audit_options(options.audit, &global.data_dir),

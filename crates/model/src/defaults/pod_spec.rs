@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::host_ports::set_host_ports;
 use super::{JsonObject, copy_missing, each_of, set_default, set_default_text, text, with};
 use crate::quantity;
 use crate::resource::Resource;
@@ -17,10 +18,9 @@ pub(crate) fn set_defaults(spec: &mut JsonObject) {
     set_default_text(spec, "dnsPolicy", "ClusterFirst");
     set_default(spec, "terminationGracePeriodSeconds", json!(30));
     set_default(spec, "securityContext", json!({}));
-    set_default(spec, "schedulerName", json!("default-scheduler"));
-    let host_network = spec.get("hostNetwork") == Some(&Value::Bool(true));
+    set_default_text(spec, "schedulerName", "default-scheduler");
     for list in ["initContainers", "containers", "ephemeralContainers"] {
-        each_of(spec, list, |container| set_container_defaults(container, host_network));
+        each_of(spec, list, set_container_defaults);
     }
     each_of(spec, "volumes", set_volume_defaults);
     // `serviceAccount` is the deprecated name of `serviceAccountName`: both get the same value.
@@ -51,19 +51,22 @@ pub fn set_template_requests(resource: &Resource, object: &mut Value) {
     with(path.split('.').try_fold(object, |value, field| value.get_mut(field)), set_requests);
 }
 
-fn set_container_defaults(container: &mut JsonObject, host_network: bool) {
-    set_default(container, "terminationMessagePath", json!("/dev/termination-log"));
+/// Sets the defaults in the specification of a template that any version has set there. Templates
+/// that are then equal make the same pods, whichever versions have stored them.
+pub fn complete_template_spec(spec: &mut Value) {
+    with(Some(spec), |spec| {
+        set_defaults(spec);
+        set_host_ports(spec);
+    });
+}
+
+fn set_container_defaults(container: &mut JsonObject) {
+    set_default_text(container, "terminationMessagePath", "/dev/termination-log");
     set_default_text(container, "terminationMessagePolicy", "File");
     let policy = pull_policy(text(container, "image"));
     set_default_text(container, "imagePullPolicy", policy);
     set_default(container, "resources", json!({}));
-    each_of(container, "ports", |port| {
-        set_default_text(port, "protocol", "TCP");
-        // In the host's network every port of a container is a port of the host.
-        if host_network && let Some(number) = port.get("containerPort").cloned() {
-            set_default(port, "hostPort", number);
-        }
-    });
+    each_of(container, "ports", |port| set_default_text(port, "protocol", "TCP"));
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
         with(container.get_mut(name), set_probe_defaults);
     }
@@ -119,7 +122,7 @@ fn set_http_get_defaults(get: &mut JsonObject) {
 }
 
 fn set_field_ref_defaults(field: &mut JsonObject) {
-    set_default(field, "apiVersion", json!("v1"));
+    set_default_text(field, "apiVersion", "v1");
 }
 
 fn set_volume_defaults(volume: &mut JsonObject) {

@@ -4,7 +4,6 @@
 use serde_json::Value;
 
 use super::JsonObject;
-use crate::resource::{CONFIG_MAPS, Resource, SECRETS};
 
 /// The maps whose keys are not names of fields.
 const MAPS: &[&str] =
@@ -36,6 +35,13 @@ const TEXTS: &[&str] = &[
 const FLAGS: &[&str] =
     &["hostIPC", "hostNetwork", "hostPID", "readOnly", "stdin", "stdinOnce", "tty"];
 
+/// The defaults that earlier versions did not put in the place of an empty string.
+const NEWER_DEFAULTS: [(&str, &str); 3] = [
+    ("apiVersion", "v1"),
+    ("schedulerName", "default-scheduler"),
+    ("terminationMessagePath", "/dev/termination-log"),
+];
+
 /// Undoes the changes of a specification that only add or remove such a value: `env: []`,
 /// `value: ""`, `initialDelaySeconds: 0`. A client that reads an object and writes it back makes
 /// them, and must neither replace pods nor be told that a field is immutable.
@@ -46,6 +52,7 @@ pub(crate) fn keep_zero_values(new: &mut Value, old: &Value) {
             for (name, old) in old {
                 match new.get_mut(name).filter(|new| !new.is_null()) {
                     Some(_) if MAPS.contains(&name.as_str()) => {}
+                    Some(new) if *old == "" && is_newer_default(name, new) => new.clone_from(old),
                     Some(new) => keep_zero_values(new, old),
                     None if is_zero(name, old) => drop(new.insert(name.clone(), old.clone())),
                     None => {}
@@ -57,6 +64,10 @@ pub(crate) fn keep_zero_values(new: &mut Value, old: &Value) {
         }
         _ => {}
     }
+}
+
+fn is_newer_default(name: &str, value: &Value) -> bool {
+    NEWER_DEFAULTS.iter().any(|(field, default)| *field == name && value == default)
 }
 
 fn has(object: &JsonObject, name: &str) -> bool {
@@ -77,65 +88,12 @@ fn is_zero(name: &str, value: &Value) -> bool {
     }
 }
 
-/// Reads `null` in maps and lists of strings as the empty string, and in resources as no amount.
-/// Templates of charts produce it for a missing value. Not for merge patches, where it deletes.
-pub fn replace_nulls(resource: &Resource, object: &mut Value) {
-    let Value::Object(object) = object else { return };
-    if resource == CONFIG_MAPS || resource == SECRETS {
-        for field in ["binaryData", "data", "stringData"] {
-            object.get_mut(field).into_iter().for_each(to_empty_strings);
-        }
-    }
-    object.get_mut("metadata").into_iter().for_each(replace_nulls_below);
-    if resource.pod_spec.is_some() {
-        for field in ["spec", "template"] {
-            object.get_mut(field).into_iter().for_each(replace_nulls_below);
-        }
-    }
-}
-
-fn replace_nulls_below(value: &mut Value) {
-    match value {
-        Value::Object(members) => {
-            for (name, member) in members {
-                match (name.as_str(), member) {
-                    ("managedFields", _) => {}
-                    ("limits" | "requests", Value::Object(amounts)) => {
-                        amounts.retain(|_, amount| !amount.is_null());
-                    }
-                    (
-                        "annotations" | "args" | "command" | "labels" | "matchLabels"
-                        | "nodeSelector",
-                        strings,
-                    ) => to_empty_strings(strings),
-                    (_, member) => replace_nulls_below(member),
-                }
-            }
-        }
-        Value::Array(items) => items.iter_mut().for_each(replace_nulls_below),
-        _ => {}
-    }
-}
-
-fn to_empty_strings(strings: &mut Value) {
-    let replace = |value: &mut Value| {
-        if value.is_null() {
-            *value = Value::from("");
-        }
-    };
-    match strings {
-        Value::Object(members) => members.values_mut().for_each(replace),
-        Value::Array(items) => items.iter_mut().for_each(replace),
-        _ => {}
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::resource::{DEPLOYMENTS, PODS};
+    use crate::resource::PODS;
     use crate::validate;
 
     #[test]
@@ -179,21 +137,5 @@ mod tests {
             keep_zero_values(&mut new, old);
             assert_eq!(new, *wanted);
         }
-    }
-
-    #[test]
-    fn null_is_an_empty_string() {
-        let deployment = |text: Value, limits: Value| {
-            let container = json!({"args": [text], "env": null, "resources": {"limits": limits}});
-            let metadata = json!({"annotations": {"a": text}, "labels": null});
-            let template = json!({"metadata": metadata, "spec": {"containers": [container]}});
-            json!({"metadata": metadata, "spec": {"template": template}})
-        };
-        let mut sent = deployment(Value::Null, json!({"cpu": null}));
-        replace_nulls(DEPLOYMENTS, &mut sent);
-        assert_eq!(sent, deployment(json!(""), json!({})));
-        let mut secret = json!({"data": {"a": null}, "stringData": {"b": null}});
-        replace_nulls(SECRETS, &mut secret);
-        assert_eq!(secret, json!({"data": {"a": ""}, "stringData": {"b": ""}}));
     }
 }

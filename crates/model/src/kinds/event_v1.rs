@@ -153,6 +153,10 @@ fn check_series(event: &Event, errors: &mut ErrorList) {
     if let Some(series) = event.series.as_ref().filter(|series| series.count < 2) {
         errors.invalid(&FieldPath::root("series.count"), series.count, "should be at least 2");
     }
+    // Go's unset time is in the year 1.
+    if event.series.as_ref().is_some_and(|series| series.last_observed_time.0.as_second() < 0) {
+        errors.required(&FieldPath::root("series.lastObservedTime"), "");
+    }
 }
 
 #[cfg(test)]

@@ -98,6 +98,22 @@ impl Typed for Job {
         set(object, "status", json!({}));
     }
 
+    /// The template is immutable, also if an earlier version has stored it with other defaults.
+    fn prepare_for_update(new: &mut Value, old: &Value) {
+        const POD_SPEC: &str = "/spec/template/spec";
+        let completed = |spec: &Value| {
+            let mut spec = spec.clone();
+            crate::defaults::complete_template_spec(&mut spec);
+            spec
+        };
+        if let (Some(new), Some(old)) = (new.pointer_mut(POD_SPEC), old.pointer(POD_SPEC))
+            && new != old
+            && completed(new) == completed(old)
+        {
+            new.clone_from(old);
+        }
+    }
+
     fn validate(&self, errors: &mut ErrorList) {
         let Some(spec) = &self.spec else {
             errors.required(&SPEC, "");

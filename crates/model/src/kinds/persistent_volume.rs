@@ -150,7 +150,8 @@ impl Typed for PersistentVolume {
     }
 
     fn prepare_for_create(object: &mut Value) {
-        set(object, "status", json!({"phase": "Pending"}));
+        let created = object["metadata"]["creationTimestamp"].clone();
+        set(object, "status", json!({"phase": "Pending", "lastPhaseTransitionTime": created}));
         persistent_volume::protect(object, FINALIZER_VOLUME_PROTECTION);
     }
 

@@ -7,6 +7,7 @@ mod update;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
+use crate::defaults::host_ports::set_host_ports;
 use crate::defaults::{JsonObject, pod_spec, qos_class, set, set_default, set_default_text, with};
 use crate::disruption::DISRUPTION_TARGET;
 use crate::limit_range::POD_LIMITS;
@@ -93,7 +94,13 @@ impl Typed for Pod {
         with(object.get_mut("spec"), |spec| {
             pod_spec::set_defaults(spec);
             pod_spec::set_requests(spec);
+            set_host_ports(spec);
             set_admission_defaults(spec);
+            if let Some(seconds) = spec.get_mut("terminationGracePeriodSeconds")
+                && seconds.as_i64().is_some_and(i64::is_negative)
+            {
+                *seconds = json!(1);
+            }
         });
     }
 

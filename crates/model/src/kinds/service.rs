@@ -105,6 +105,17 @@ impl Typed for Service {
         set(object, "status", json!({"loadBalancer": {}}));
     }
 
+    /// The addresses of a load balancer go with the type.
+    fn prepare_for_update(new: &mut Value, old: &Value) {
+        let is_balanced = |service: &Value| service["spec"]["type"] == "LoadBalancer";
+        if is_balanced(old)
+            && !is_balanced(new)
+            && let Some(status) = new.get_mut("status")
+        {
+            set(status, "loadBalancer", json!({}));
+        }
+    }
+
     fn validate(&self, errors: &mut ErrorList) {
         // In a `Network`, a Service has all ports of its pods.
         let annotations = self.metadata.annotations.as_ref();

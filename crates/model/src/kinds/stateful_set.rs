@@ -78,8 +78,12 @@ impl Typed for StatefulSet {
             set_default_text(spec, "podManagementPolicy", "OrderedReady");
             set_default(spec, "updateStrategy", json!({}));
             with(spec.get_mut("updateStrategy"), |strategy| {
-                let defaults = [("partition", json!(0)), ("maxUnavailable", json!(1))];
-                workload::set_strategy_defaults(strategy, &defaults);
+                // With the type alone it stays without settings, which another type would forbid.
+                if crate::defaults::text(strategy, "type").is_empty()
+                    || strategy.contains_key("rollingUpdate")
+                {
+                    workload::set_strategy_defaults(strategy, &[("partition", json!(0))]);
+                }
             });
             set_default(spec, "persistentVolumeClaimRetentionPolicy", json!({}));
             with(spec.get_mut("persistentVolumeClaimRetentionPolicy"), |policy| {
@@ -94,7 +98,7 @@ impl Typed for StatefulSet {
     }
 
     fn prepare_for_create(object: &mut Value) {
-        set(object, "status", json!({"replicas": 0}));
+        set(object, "status", json!({"availableReplicas": 0, "replicas": 0}));
     }
 
     fn validate(&self, errors: &mut ErrorList) {

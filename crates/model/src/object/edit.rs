@@ -225,7 +225,7 @@ mod tests {
     fn value() -> impl Strategy<Value = Value> {
         let leaf = prop_oneof![
             any::<i32>().prop_map(Value::from),
-            Just(Value::Null),
+            any::<bool>().prop_map(Value::from),
             r#"[a-c"\\{},:\[\]]{0,4}"#.prop_map(Value::from),
         ];
         leaf.prop_recursive(3, 16, 3, |inner| {

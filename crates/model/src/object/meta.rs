@@ -32,6 +32,9 @@ pub struct Meta {
     pub creation_timestamp: Option<Timestamp>,
     pub deletion_timestamp: Option<Timestamp>,
     pub deletion_grace_period_seconds: Option<i64>,
+    /// Whether the store has this version with nulls, which the object lacks.
+    #[serde(skip)]
+    pub(super) is_stored_with_nulls: bool,
 }
 
 /// Decodes `null` as the default value.

@@ -89,6 +89,24 @@ fn next_quote_or_backslash(text: &[u8], mut at: usize) -> Option<usize> {
     Some(at + text[at..].iter().position(|byte| matches!(byte, b'"' | b'\\'))?)
 }
 
+/// Whether JSON has a `null` outside of its strings.
+pub(super) fn has_null(text: &[u8]) -> bool {
+    // Many times quicker than the loop.
+    if str::from_utf8(text).is_ok_and(|text| !text.contains("null")) {
+        return false;
+    }
+    let mut at = 0;
+    while let Some(byte) = text.get(at) {
+        match byte {
+            b'n' => return true,
+            b'"' => at = closing_quote(text, at).unwrap_or(text.len()),
+            _ => {}
+        }
+        at += 1;
+    }
+    false
+}
+
 /// The index after the value that begins here.
 pub(super) fn end_of_value(text: &[u8], start: usize) -> Option<usize> {
     let (mut at, mut depth) = (start, 0_usize);

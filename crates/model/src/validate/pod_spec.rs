@@ -29,7 +29,6 @@ pub(crate) fn check(at: &FieldPath<'_>, spec: &PodSpec, errors: &mut ErrorList) 
     let dns_policy = spec.dns_policy.as_deref().unwrap_or_default();
     errors.one_of(&at.child("dnsPolicy"), dns_policy, DNS_POLICIES);
     let at_grace_period = at.child("terminationGracePeriodSeconds");
-    errors.not_negative(&at_grace_period, spec.termination_grace_period_seconds);
     if let Some(seconds) = spec.termination_grace_period_seconds.filter(|s| *s > MAX_GRACE_SECONDS)
     {
         errors.invalid(&at_grace_period, seconds, "must be less than or equal to 2147483647");
@@ -101,12 +100,19 @@ fn check_dns_config(at: &FieldPath<'_>, spec: &PodSpec, errors: &mut ErrorList) 
             errors.invalid(&list, i + 1, "must not have more than 32 search paths");
             break;
         }
-        // Search domains may have underscores and a dot at the end; `.` means no domain.
-        let subdomain = search.trim_end_matches('.').replace('_', "-");
+        // Search domains may have underscores, also one before each label, and a dot at the end;
+        // `.` means no domain.
+        let labels = search.trim_end_matches('.').split('.');
+        let labels: Vec<&str> = labels.map(without_underscore).collect();
+        let subdomain = labels.join(".").replace('_', "-");
         if !subdomain.is_empty() {
             errors.all_invalid(&list.index(i), search, name::dns_subdomain(&subdomain));
         }
     }
+}
+
+fn without_underscore(label: &str) -> &str {
+    label.strip_prefix('_').filter(|rest| !rest.is_empty()).unwrap_or(label)
 }
 
 fn check_security_context(at: &FieldPath<'_>, spec: &PodSpec, errors: &mut ErrorList) {

@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use pontoon_api_kube::{CreatedName, RequestUser, UNAUTHENTICATED};
 use pontoon_cluster::rpc::Body;
 use pontoon_model::resource;
+use pontoon_objects::AdmissionNotes;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -47,6 +48,8 @@ struct AuditedRequest {
     last_stage: AuditStage,
     /// The status of the response, once there is one.
     code: Option<u16>,
+    /// What admission has noted, once there is a response.
+    notes: AdmissionNotes,
 }
 
 impl RequestAudit {
@@ -90,6 +93,7 @@ impl RequestAudit {
             received: Timestamp::now(),
             last_stage: AuditStage::ResponseComplete,
             code: None,
+            notes: AdmissionNotes::default(),
         })))
     }
 
@@ -112,6 +116,7 @@ impl RequestAudit {
     pub(crate) fn finish(self, response: Response<Body>) -> Response<Body> {
         let Self(Some(mut audited)) = self else { return response };
         audited.code = Some(response.status().as_u16());
+        audited.notes = response.extensions().get().cloned().unwrap_or_default();
         if let Some(CreatedName(name)) = response.extensions().get::<CreatedName>()
             && let Some(object) = &mut audited.object
         {
@@ -168,6 +173,7 @@ impl AuditedRequest {
         let (user, impersonated_user) = self.audited_users();
         log.write(self.client.api, user.username, || {
             let mut annotations = self.client.annotations();
+            annotations.extend(self.notes.audit.iter().map(|(key, text)| (*key, text.into())));
             let body = self.body.as_ref().map(SharedCopy::take).unwrap_or_default();
             if body.is_too_large {
                 annotations.insert(event::TRUNCATED, "true".into());

@@ -87,7 +87,7 @@ impl Manager {
         let threads = Arc::new(StoreThreads::start()?);
         let store = open_store(config, membership, tls, gossip_members.clone(), &threads).await?;
         let records = ClusterRecords::new(store.clone());
-        let objects = objects(&store, membership, dialects);
+        let objects = objects(&store, membership, dialects).with_pod_security(config.pod_security);
         let secrets_keys = SecretsKeys::new(config.secrets_keys_file(), encryption_keys, &objects);
         if let Some(bootstrap) = bootstrap {
             bootstrap_store(&records, &objects, membership, &bootstrap).await?;

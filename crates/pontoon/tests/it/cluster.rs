@@ -31,6 +31,7 @@ mod no_manager;
 mod outage;
 mod outside;
 mod partition;
+mod pod_security;
 mod released;
 mod removal;
 mod renewal;

@@ -19,17 +19,17 @@ pub(super) struct Destination {
     pub(super) address: SocketAddr,
 }
 
-/// The parsed name of a pod or Service, with scheme and port.
+/// The parsed name of a pod, Service or node, with scheme and port.
 #[derive(Debug, PartialEq, Eq)]
-struct ProxyTarget<'n> {
+pub(crate) struct ProxyTarget<'n> {
     uses_tls: bool,
-    name: &'n str,
+    pub(crate) name: &'n str,
     /// A number; for a Service it can be the name of a port. Empty if it is not given.
-    port: &'n str,
+    pub(crate) port: &'n str,
 }
 
 impl ProxyTarget<'_> {
-    fn parse(text: &str) -> Option<ProxyTarget<'_>> {
+    pub(crate) fn parse(text: &str) -> Option<ProxyTarget<'_>> {
         let parts: Vec<&str> = text.split(':').collect();
         let (scheme, name, port) = match parts[..] {
             [name] => ("", name, ""),

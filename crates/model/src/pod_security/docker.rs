@@ -1,0 +1,144 @@
+//! What a pod gets by the annotation with Docker's settings, which Kubernetes' checks do not see.
+//! A setting is forbidden unless it is listed here, so that a new one opens no way round a level.
+
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use super::Violation;
+use super::pod::{CheckedPod, quoted};
+use crate::docker::{ContainerSettings, VolumeSettings};
+use crate::names::{ANNOTATION_CONTAINER, NAMESPACE_DEFAULT};
+
+/// The settings whose effects end at the container, whatever their values. A `user` by name cannot
+/// be root under `restricted`: the node checks `runAsNonRoot` after it has looked the name up.
+const HARMLESS: &[&str] = &[
+    "autoRemove",
+    "fileOwners",
+    "groups",
+    "healthcheck",
+    "hostname",
+    "init",
+    "labels",
+    "logCompress",
+    "logDetails",
+    "logFiles",
+    "logSize",
+    "memoryAndSwap",
+    "noLog",
+    "noNetwork",
+    "pidsLimit",
+    "shmSize",
+    "stopGracePeriod",
+    "templates",
+    "unsetEnv",
+    "user",
+];
+/// The same of a volume. Its name and options are checked by their values.
+const HARMLESS_OF_VOLUME: &[&str] =
+    &["exec", "labels", "mode", "mountOptions", "name", "noCopy", "options", "owner"];
+/// The same of the options of `docker run`.
+const HARMLESS_OF_RUN: &[&str] =
+    &["cpuQuota", "cpuShares", "cpusetCpus", "cpusetMems", "domainName", "swappiness"];
+/// The limits that let a process take the CPUs from those of other pods.
+const PRIORITY_LIMITS: [&str; 2] = ["nice", "rtprio"];
+
+pub(super) fn check(pod: &CheckedPod<'_>, is_restricted: bool) -> Option<Violation> {
+    // Read as the node reads it, which ignores an annotation that it cannot read.
+    let text = pod.annotations[ANNOTATION_CONTAINER].as_str()?;
+    let settings: ContainerSettings = serde_json::from_str(text).ok()?;
+    let mut forbidden = Vec::new();
+    for (name, value) in set_fields(&settings) {
+        match name.as_str() {
+            // It leads to the files of a container of `docker run`.
+            "id" if pod.is_written_by_node => {}
+            "oomScoreAdj" => {
+                let is_protected = settings.oom_score_adj.is_some_and(|score| score < 0);
+                forbidden.extend(is_protected.then(|| "a negative oomScoreAdj".to_owned()));
+            }
+            "run" => {
+                let options = set_fields(&value).into_iter().map(|(option, _)| option);
+                forbidden.extend(options.filter(|name| !HARMLESS_OF_RUN.contains(&name.as_str())));
+            }
+            "ulimits" => {
+                let names = settings.ulimits.iter().map(|limit| limit.name.to_lowercase());
+                let raised = names.filter(|name| PRIORITY_LIMITS.iter().any(|l| name.ends_with(l)));
+                forbidden.extend(raised.map(|name| format!("the ulimit {name}")));
+            }
+            "volumes" => forbidden.extend(settings.volumes.iter().filter_map(|(name, volume)| {
+                let what = volume_fault(volume, pod.namespace, is_restricted)?;
+                Some(format!("{what} for volume {}", quoted([name])))
+            })),
+            name if HARMLESS.contains(&name) => {}
+            name => forbidden.push(name.to_owned()),
+        }
+    }
+    let detail = format!("annotation {ANNOTATION_CONTAINER} must not set {}", forbidden.join(", "));
+    (!forbidden.is_empty()).then_some(Violation { reason: "Docker settings", detail })
+}
+
+/// The fields that do not have their defaults.
+fn set_fields(settings: &impl Serialize) -> Map<String, Value> {
+    match serde_json::to_value(settings).expect("plain data becomes JSON") {
+        Value::Object(fields) => fields,
+        _ => Map::new(),
+    }
+}
+
+/// Named volumes belong to the namespace `default`, like everything of Docker's, and are to its pods
+/// what claims are: only somebody who is above the level can have made one of a path of the node.
+fn volume_fault(volume: &VolumeSettings, namespace: &str, is_restricted: bool) -> Option<String> {
+    let mut fields = set_fields(volume).into_iter().map(|(field, _)| field);
+    if let Some(field) = fields.find(|field| !HARMLESS_OF_VOLUME.contains(&field.as_str())) {
+        return Some(field);
+    }
+    if !volume.name.is_empty() && namespace != NAMESPACE_DEFAULT {
+        return Some(format!("a name outside of the namespace {NAMESPACE_DEFAULT}"));
+    }
+    match volume.options.get("type").map(String::as_str) {
+        None if volume.options.is_empty() => None,
+        Some("tmpfs") => None,
+        Some("nfs" | "nfs4") => is_restricted.then(|| "an NFS share".to_owned()),
+        _ => Some("a path or device of the node".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// What the settings must not set under `baseline`.
+    fn forbidden(namespace: &str, settings: &Value) -> Option<String> {
+        let pod =
+            json!({"metadata": {"annotations": {ANNOTATION_CONTAINER: settings.to_string()}}});
+        let found = check(&CheckedPod::new(&pod, namespace), false)?;
+        Some(found.detail.split_once("must not set ").unwrap().1.to_owned())
+    }
+
+    #[test]
+    fn settings_that_reach_the_node_are_forbidden() {
+        let device =
+            json!({"PathOnHost": "/dev/sda", "PathInContainer": "", "CgroupPermissions": ""});
+        let limit = |name: &str| json!({"ulimits": [{"Name": name, "Soft": 99, "Hard": 99}]});
+        let volume = |options: Value| json!({"volumes": {"v": {"name": "a", "options": options}}});
+        let of_node = Some(r#"a path or device of the node for volume "v""#);
+        for (settings, expected) in [
+            (json!({"user": "postgres", "init": true, "devices": [], "oomScoreAdj": 5}), None),
+            (limit("nofile"), None),
+            (volume(json!({})), None),
+            (volume(json!({"type": "tmpfs", "device": "tmpfs"})), None),
+            (volume(json!({"type": "nfs", "device": "nas:/a"})), None),
+            (json!({"devices": [device], "id": "0a"}), Some("devices, id")),
+            (json!({"oomScoreAdj": -1}), Some("a negative oomScoreAdj")),
+            (json!({"volumes": {"v": {"shared": true}}}), Some(r#"shared for volume "v""#)),
+            (limit("rtprio"), Some("the ulimit rtprio")),
+            (volume(json!({"type": "none", "o": "bind", "device": "/"})), of_node),
+            (volume(json!({"type": "{{.Service.Name}}", "o": "bind", "device": "/"})), of_node),
+        ] {
+            assert_eq!(forbidden("default", &settings).as_deref(), expected, "{settings}");
+        }
+        assert!(forbidden("shop", &volume(json!({}))).unwrap().starts_with("a name outside"));
+        assert_eq!(forbidden("shop", &json!({"volumes": {"anonymous": {}}})), None);
+    }
+}

@@ -1,0 +1,179 @@
+//! Pod Security admission: pods must meet the level of their namespace, whoever writes them, and
+//! clients are warned of templates whose pods would not.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use pontoon_model::object::Object;
+use pontoon_model::pod_security::{
+    AUDIT_ENFORCED, AUDIT_VIOLATIONS, CheckedPod, Policy, is_significant_update,
+};
+use pontoon_model::resource::{NAMESPACES, NODES, PODS, Resource};
+use pontoon_model::status::Status;
+use pontoon_store::Read;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::objects::Objects;
+use crate::options::{ListOptions, WrittenPart};
+
+/// How many pods are checked when a namespace gets a stricter level.
+const CHECKED_PODS_MAX: u64 = 3000;
+
+/// What admission has to say about a write besides its result.
+#[derive(Clone, Debug, Default)]
+pub struct AdmissionNotes {
+    /// For the client.
+    pub warnings: Vec<String>,
+    /// The annotations of the request's event in the audit log.
+    pub audit: BTreeMap<&'static str, String>,
+}
+
+/// The request of a client, as opposed to a write of the cluster itself.
+#[derive(Debug, Default)]
+pub struct ClientRequest {
+    refuses_templates: bool,
+    notes: Mutex<AdmissionNotes>,
+}
+
+impl ClientRequest {
+    /// A request in which a new template is refused if its pods would be: for clients that never
+    /// learn why a controller creates no pods.
+    #[must_use]
+    pub fn refusing_templates() -> Self {
+        Self { refuses_templates: true, ..Self::default() }
+    }
+
+    /// The notes about the last attempt to write a pod, workload or namespace.
+    pub fn notes(&self) -> AdmissionNotes {
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set_notes(&self, notes: AdmissionNotes) {
+        *self.notes.lock().unwrap_or_else(PoisonError::into_inner) = notes;
+    }
+}
+
+impl Objects {
+    /// Admits a valid new object in this namespace.
+    pub(crate) fn admit_new_by_level(
+        &self,
+        resource: &'static Resource,
+        object: &Value,
+        namespace: Option<&Object>,
+    ) -> Result<(), Status> {
+        if !self.has_pod_security() {
+            Ok(())
+        } else if resource == NAMESPACES {
+            check_labels(object, &policy_of(object), &Policy::default())
+        } else if let Some(namespace) = namespace.filter(|_| resource.pod_spec.is_some()) {
+            self.check_pod(resource, object, None, &Policy::of(&namespace.meta.labels))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Admits a valid update.
+    pub(crate) async fn admit_update_by_level(
+        &self,
+        resource: &'static Resource,
+        sub: WrittenPart,
+        new: &Value,
+        old: &Value,
+    ) -> Result<(), Status> {
+        if !self.has_pod_security() || sub == WrittenPart::Status {
+            return Ok(());
+        }
+        if resource == NAMESPACES {
+            return self.admit_namespace_update(new, old).await;
+        }
+        let is_checked = match resource == PODS {
+            true => is_significant_update(new, old),
+            false => {
+                resource.pod_spec.is_some() && sub == WrittenPart::None && self.client().is_some()
+            }
+        };
+        if !is_checked {
+            return Ok(());
+        }
+        // The transaction of an update does not depend on the namespace.
+        let namespace = new["metadata"]["namespace"].as_str().unwrap_or_default();
+        match self.load(NAMESPACES, None, namespace, Read::Linearizable).await {
+            Ok(namespace) => {
+                self.check_pod(resource, new, Some(old), &Policy::of(&namespace.meta.labels))
+            }
+            // What a namespace has left behind must remain removable.
+            Err(status) if status.is_not_found() => Ok(()),
+            Err(status) => Err(status),
+        }
+    }
+
+    /// Checks a pod, or the template of a workload.
+    fn check_pod(
+        &self,
+        resource: &'static Resource,
+        object: &Value,
+        old: Option<&Value>,
+        policy: &Policy,
+    ) -> Result<(), Status> {
+        let pod = CheckedPod::in_object(resource, object);
+        let Some(mut pod) = pod.filter(|_| !policy.allows_everything()) else { return Ok(()) };
+        // Within the cluster, whatever no controller writes comes from a node or from Docker's API.
+        let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
+        let is_of_node = self.client().is_none() && owners.all(|owner| owner["kind"] == NODES.kind);
+        let refuses_templates = self.client().map_or(is_of_node, |client| client.refuses_templates);
+        let is_enforced = resource == PODS
+            || (refuses_templates
+                && old.and_then(|old| CheckedPod::in_object(resource, old)) != Some(pod));
+        pod.is_written_by_node = is_of_node && resource == PODS;
+        let refusal = is_enforced.then(|| policy.enforce.violated_by(&pod)).flatten();
+        if let Some(client) = self.client() {
+            let would_violate = |violations: String| format!("would violate {violations}");
+            let enforced = is_enforced.then(|| (AUDIT_ENFORCED, policy.enforce.to_string()));
+            let audited = policy.audit.violated_by(&pod).map(would_violate);
+            let audited = audited.map(|text| (AUDIT_VIOLATIONS, text));
+            let warning = policy.warn.violated_by(&pod).filter(|_| refusal.is_none());
+            client.set_notes(AdmissionNotes {
+                warnings: warning.map(would_violate).into_iter().collect(),
+                audit: enforced.into_iter().chain(audited).collect(),
+            });
+        }
+        refusal.map_or(Ok(()), |violations| {
+            Err(Status::forbidden(resource, name_of(object), &format!("violates {violations}")))
+        })
+    }
+
+    /// Validates the labels, and warns of the pods that a stricter level would have refused.
+    async fn admit_namespace_update(&self, new: &Value, old: &Value) -> Result<(), Status> {
+        let (policy, old_policy) = (policy_of(new), policy_of(old));
+        check_labels(new, &policy, &old_policy)?;
+        let is_stricter = policy.enforce.may_be_stricter_than(old_policy.enforce);
+        let Some(client) = self.client().filter(|_| is_stricter) else { return Ok(()) };
+        let options = ListOptions { limit: CHECKED_PODS_MAX, ..ListOptions::default() };
+        let pods = self.list(PODS, Some(name_of(new)), &options).await?;
+        let values = pods.items.iter().filter_map(|pod| pod.value_and_managed_fields().ok());
+        let mut warnings = policy.enforce.warnings_about(name_of(new), values.map(|(pod, _)| pod));
+        if pods.continue_token.is_some() {
+            let what = format!("only checked against the first {CHECKED_PODS_MAX} existing pods");
+            warnings.insert(0, format!("new PodSecurity enforce level {what}"));
+        }
+        client.set_notes(AdmissionNotes { warnings, ..AdmissionNotes::default() });
+        Ok(())
+    }
+}
+
+/// Rejects invalid labels, unless the namespace had the same before.
+fn check_labels(namespace: &Value, policy: &Policy, old: &Policy) -> Result<(), Status> {
+    if policy.invalid_labels.is_empty() || policy.invalid_labels == old.invalid_labels {
+        return Ok(());
+    }
+    Err(Status::invalid(NAMESPACES, name_of(namespace), policy.invalid_labels.clone()))
+}
+
+fn policy_of(namespace: &Value) -> Policy {
+    Policy::of(&BTreeMap::deserialize(&namespace["metadata"]["labels"]).unwrap_or_default())
+}
+
+fn name_of(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().unwrap_or_default()
+}
