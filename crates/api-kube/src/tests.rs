@@ -20,6 +20,7 @@ mod objects;
 mod pod_security;
 mod protocol;
 mod proxy;
+mod reference;
 mod registry;
 mod released_kinds;
 mod reviews;

@@ -17,11 +17,12 @@ use crate::report::Report;
 use crate::workspace::Workspace;
 
 /// Programs from conda-forge, which Debian lacks or has in too old a version.
-const CONDA_PROGRAMS: [(&str, conda::Package); 5] = [
+const CONDA_PROGRAMS: [(&str, conda::Package); 6] = [
     ("docker", conda::Package { name: "docker-cli", version: "28.3.1" }),
     ("docker-compose", conda::Package { name: "docker-compose", version: "5.5.1" }),
     ("helm", conda::Package { name: "kubernetes-helm", version: "4.2.0" }),
     // The minor version of Kubernetes that Pontoon serves.
+    ("kube-apiserver", conda::Package { name: "kubernetes-server", version: "1.34.3" }),
     ("kubectl", conda::Package { name: "kubernetes-client", version: "1.32.3" }),
     ("traefik", conda::Package { name: "traefik", version: "3.7.1" }),
 ];
