@@ -65,7 +65,8 @@ impl<'c> RegistryClient<'c> {
         let Connection { http, base, transport, greeting } =
             Connection::open(source, config).await?;
         let may_log_in = transport == Transport::Verified || config.is_insecure(source.host);
-        let challenge = challenge(&greeting);
+        // A server to which the registry redirects must not choose where the password goes.
+        let challenge = challenge(&greeting).filter(|_| greeting.url().origin() == base.origin());
         Ok(Self {
             source,
             config,

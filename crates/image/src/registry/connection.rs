@@ -13,6 +13,8 @@ use super::failure::{RegistryFailure, Result};
 use super::response::{check_status, send};
 use super::source::{ImageSource, Transport};
 
+/// The header by which registries identify themselves.
+const API_VERSION: &str = "docker-distribution-api-version";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A transfer without a byte for this long has failed.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -43,20 +45,24 @@ impl Connection {
         }
     }
 
-    /// The first transport on which a registry answers, or else any server: a host may have its
-    /// registry on port 80, and a website on port 443.
+    /// The first transport on which a server says that it is a registry, or else answers like one, or
+    /// else at all: a host may have its registry on port 80, and a website on port 443.
     async fn choose(source: &ImageSource<'_>, config: &RegistryConfig) -> Result<Self> {
-        let mut best = Err(RegistryFailure::NotFound);
+        let (mut likely, mut any) = (None, Err(RegistryFailure::NotFound));
         for transport in source.transports(config) {
-            let greeted = Self::greet(source, config, *transport).await;
-            let status = greeted.as_ref().map(|connection| connection.greeting.status());
-            if status.is_ok_and(|status| status.is_success() || status == StatusCode::UNAUTHORIZED)
-            {
-                return greeted;
+            let is_likely =
+                |status: StatusCode| status.is_success() || status == StatusCode::UNAUTHORIZED;
+            match Self::greet(source, config, *transport).await {
+                Ok(connection) if is_likely(connection.greeting.status()) => {
+                    if connection.greeting.headers().contains_key(API_VERSION) {
+                        return Ok(connection);
+                    }
+                    likely = likely.or(Some(connection));
+                }
+                greeted => any = any.or(greeted),
             }
-            best = best.or(greeted);
         }
-        let mut connection = best?;
+        let mut connection = likely.map_or(any, Ok)?;
         let greeting = &connection.greeting;
         if greeting.status().is_server_error() && !greeting.headers().contains_key(WWW_AUTHENTICATE)
         {
