@@ -129,8 +129,10 @@ fn mount_one(
     }
     let target = match (mount_point(root, &mount.target, is_dir), above) {
         // Only the container sees that mount read-only.
+        // The symlinks of an image must not choose the name of a new file, which may be the host's.
         (Err(error), Some((Mount { kind: MountKind::Bind { source }, .. }, path)))
-            if error.kind() == io::ErrorKind::ReadOnlyFilesystem =>
+            if error.kind() == io::ErrorKind::ReadOnlyFilesystem
+                && Path::new(&mount.target).ends_with(path) =>
         {
             mount_point(&Root::open(source)?, &path.to_string_lossy(), is_dir)?;
             mount_point(root, &mount.target, is_dir)?
@@ -194,7 +196,8 @@ mod tests {
     use crate::shim::StoppedContainer;
     use crate::spec::Rootfs;
 
-    /// An image in which `/var/run` and `/deep/er/link` lead to `/run`, and `/app/old` to `/old`.
+    /// An image in which `/var/run` and `/deep/er/link` lead to `/run`, `/app/old` to `/old`, and
+    /// `/hosts` to a file there.
     fn image(dir: &Path) -> PathBuf {
         let image = dir.join("image");
         for path in ["var", "run", "deep/er", "app"] {
@@ -203,6 +206,7 @@ mod tests {
         symlink("../run", image.join("var/run")).unwrap();
         symlink("/var/run", image.join("deep/er/link")).unwrap();
         symlink("/old", image.join("app/old")).unwrap();
+        symlink("/old/nologin", image.join("hosts")).unwrap();
         symlink("loop", image.join("loop")).unwrap();
         image
     }
@@ -252,6 +256,22 @@ mod tests {
                 targets.map(|target| root.read_text(&format!("{target}/name")))
             });
             assert_eq!(names.unwrap(), targets);
+        }
+    }
+
+    #[test]
+    fn an_image_cannot_have_files_created_in_a_read_only_bind() {
+        if !pontoon_testing::is_root() {
+            return;
+        }
+        for (target, is_created) in [("/old/nologin", true), ("/hosts", false)] {
+            let dir = tempfile::tempdir().unwrap();
+            let (host, file) = (dir.path().join("host"), dir.path().join("file"));
+            fs::create_dir(&host).unwrap();
+            fs::write(&file, "").unwrap();
+            let mounts = vec![bind(&host, "/old", true), bind(&file, target, false)];
+            let mounted = container(dir.path(), mounts).with_root(|_| ());
+            assert_eq!((mounted.is_ok(), host.join("nologin").exists()), (is_created, is_created));
         }
     }
 
