@@ -22,8 +22,12 @@ impl Cgroup {
         Self::create(&hierarchies.clone().with_cpuset().map_err(unreadable)?, name)
     }
 
-    /// Applies the options to a cgroup of [`Self::create_for`].
-    pub(crate) fn tune(&self, options: &DockerOptions) -> Result<(), Refusal> {
+    /// Applies Docker's options to a cgroup of [`Self::create_for`], or else kubelet's conventions.
+    pub(crate) fn tune(&self, options: Option<&DockerOptions>) -> Result<(), Refusal> {
+        let Some(options) = options else {
+            self.enable_group_oom_kill();
+            return Ok(());
+        };
         if let Some(swappiness) = options.swappiness {
             self.write_setting("memory", "memory.swappiness", swappiness)?;
         }
@@ -92,9 +96,25 @@ mod tests {
                 fs::write(dir.join(name), text).unwrap();
             }
         }
-        group.tune(&DockerOptions { cpuset_cpus: "1".into(), ..DockerOptions::default() }).unwrap();
+        group
+            .tune(Some(&DockerOptions { cpuset_cpus: "1".into(), ..DockerOptions::default() }))
+            .unwrap();
         let read = |name: &&str| dirs.each_ref().map(|dir| fs::read_to_string(dir.join(name)));
         names.iter().map(|name| read(name).map(Result::unwrap).join("|")).collect()
+    }
+
+    #[test]
+    fn only_in_pods_does_the_oom_killer_end_the_whole_container() {
+        for (options, expected) in [(None, "1"), (Some(&DockerOptions::default()), "0")] {
+            let temp = tempfile::tempdir().unwrap();
+            let (mount, controllers) = (temp.path().to_owned(), vec!["memory".to_owned()]);
+            let hierarchies = Hierarchies(vec![Hierarchy { mount, controllers, v2: true }]);
+            let group = Cgroup::create(&hierarchies, "c").unwrap();
+            let file = temp.path().join("c/memory.oom.group");
+            fs::write(&file, "0").unwrap();
+            group.tune(options).unwrap();
+            assert_eq!(fs::read_to_string(file).unwrap(), expected);
+        }
     }
 
     #[test]

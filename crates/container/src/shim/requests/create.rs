@@ -267,12 +267,9 @@ impl ShimContainers {
 fn limit(group: &Cgroup, spec: &ContainerSpec) -> Result<Vec<Device>, Refusal> {
     group.set_limits(&spec.limits, spec.swap)?;
     let (devices, mut rules): (Vec<_>, Vec<_>) = device::named(&spec.devices)?.into_iter().unzip();
-    match &spec.docker {
-        Some(options) => {
-            group.tune(options)?;
-            rules.extend(device::rules(&options.device_rules)?);
-        }
-        None => group.enable_group_oom_kill(),
+    group.tune(spec.docker.as_ref())?;
+    if let Some(options) = &spec.docker {
+        rules.extend(device::rules(&options.device_rules)?);
     }
     if !spec.security.privileged {
         group.restrict_devices(&rules)?;
