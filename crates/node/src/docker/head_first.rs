@@ -27,6 +27,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const READ_PAUSE: Duration = Duration::from_millis(1);
 /// The further pause for a client behind a proxy, such as `ssh`, which reads the head at once.
 const PROXY_PAUSE: Duration = Duration::from_millis(20);
+/// How often a client that has closed its side is checked.
+const CLOSE_INTERVAL: Duration = Duration::from_secs(1);
 /// The clients that need no such pause, because they keep what they have buffered.
 const CAREFUL_CLIENTS: [&str; 2] = ["Docker-Client/", "Go-http-client/"];
 
@@ -101,11 +103,13 @@ pub(super) struct HeadFirst {
     notice: StreamNotice,
     /// Ends when more may be written.
     reading: Option<BoxFuture<'static, ()>>,
+    /// Ends when it is time to check whether the client has gone.
+    close_check: Option<BoxFuture<'static, ()>>,
 }
 
 impl HeadFirst {
     pub(super) fn new(socket: UnixStream, notice: StreamNotice) -> Self {
-        Self { socket, notice, reading: None }
+        Self { socket, notice, reading: None, close_check: None }
     }
 }
 
@@ -140,9 +144,22 @@ impl AsyncRead for HeadFirst {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.socket).poll_read(context, buffer))?;
-        if buffer.filled().len() == before && self.notice.expected().hides_end {
-            // The response wakes the task, and the socket stays at its end.
-            return Poll::Pending;
+        while buffer.filled().len() == before && self.notice.expected().hides_end {
+            // Nothing tells when the client closes the other side, too, but then no write succeeds.
+            if self
+                .socket
+                .try_write(&[])
+                .is_err_and(|error| error.kind() != io::ErrorKind::WouldBlock)
+            {
+                break;
+            }
+            ready!(
+                self.close_check
+                    .get_or_insert_with(|| Box::pin(sleep(CLOSE_INTERVAL)))
+                    .as_mut()
+                    .poll(context)
+            );
+            self.close_check = None;
         }
         Poll::Ready(Ok(()))
     }
@@ -162,7 +179,7 @@ impl AsyncWrite for HeadFirst {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Self { socket, notice, reading } = &mut *self;
+        let Self { socket, notice, reading, .. } = &mut *self;
         if let Some(waiting) = reading {
             ready!(waiting.as_mut().poll(context));
             *reading = None;
