@@ -30,6 +30,26 @@ pub(crate) fn set_host_ports(spec: &mut JsonObject) {
     }
 }
 
+/// Undoes that default where an earlier version has stored a pod with the host port 0, which an
+/// update must not change.
+pub(crate) fn keep_zero_host_ports(spec: &mut JsonObject, old: &Value) {
+    for list in CONTAINER_LISTS {
+        let containers = spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
+        for (container, before) in containers.zip(items(&old[list])) {
+            let ports =
+                container.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten();
+            for (port, before) in ports.zip(items(&before["ports"])) {
+                if before["hostPort"] == 0
+                    && port.is_object()
+                    && port["hostPort"] == port["containerPort"]
+                {
+                    port["hostPort"] = json!(0);
+                }
+            }
+        }
+    }
+}
+
 /// When a template leaves the host's network, removes the host ports that an earlier version has
 /// set: those that no client is known to have written. `managed_fields` are the owners as JSON.
 pub fn remove_default_host_ports(

@@ -7,7 +7,7 @@ mod update;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use crate::defaults::host_ports::set_host_ports;
+use crate::defaults::host_ports::{keep_zero_host_ports, set_host_ports};
 use crate::defaults::{JsonObject, pod_spec, qos_class, set, set_default, set_default_text, with};
 use crate::disruption::DISRUPTION_TARGET;
 use crate::limit_range::POD_LIMITS;
@@ -117,6 +117,7 @@ impl Typed for Pod {
                     set_default(spec, field, value.clone());
                 }
             }
+            keep_zero_host_ports(spec, &old["spec"]);
         });
     }
 
