@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use k8s_openapi::api::core::v1::{Pod, VolumeMount};
 use pontoon_container::resolve_targets;
@@ -60,8 +62,12 @@ pub(crate) struct MountedFiles {
 
 /// Versions that mounted volumes in the order of their list hid a volume by a later one above it.
 /// Returns a message for each place that has got files so, which the inner volume now hides.
-/// `rootfs` has the container's symlinks. Blocking.
-pub(crate) fn hidden_files(mounts: &[ListedMount], rootfs: &Path) -> Vec<String> {
+/// `rootfs` has the container's symlinks, and the node ran such a version until `upgraded`. Blocking.
+pub(crate) fn hidden_files(
+    mounts: &[ListedMount],
+    rootfs: &Path,
+    upgraded: SystemTime,
+) -> Vec<String> {
     let targets: Vec<&str> = mounts.iter().map(|mount| mount.target.as_str()).collect();
     let resolved = resolve_targets(rootfs, &targets).unwrap_or_default();
     let mut messages = Vec::new();
@@ -72,9 +78,9 @@ pub(crate) fn hidden_files(mounts: &[ListedMount], rootfs: &Path) -> Vec<String>
         };
         let hidden = (inner + 1..mounts.len()).filter_map(|outer| {
             let (files, rest) = (mounts[outer].files.as_ref()?, rest_below(outer)?);
-            has_content(&files.path, &rest).then(|| {
+            has_old_content(&files.path, &rest, upgraded).then(|| {
                 format!(
-                    "Earlier versions kept the files of {target} in the volume at {}, because that is listed later. They are in {}/{}, and the volume at {target} hides them in new pods: move them there",
+                    "Earlier versions kept the files of {target} in the volume at {}, because that is listed later. They are in {}/{}, and the volume at {target} hides them in new pods: compare the two, and move what is missing",
                     targets[outer],
                     files.name,
                     rest.display()
@@ -86,11 +92,13 @@ pub(crate) fn hidden_files(mounts: &[ListedMount], rootfs: &Path) -> Vec<String>
     messages
 }
 
-/// Whether there is more at a path in a volume than a mount point.
-fn has_content(volume: &Path, path: &Path) -> bool {
+/// Whether there is more at a path in a volume than a mount point, which is from before the upgrade.
+fn has_old_content(volume: &Path, path: &Path, upgraded: SystemTime) -> bool {
     let root = rustix::fs::open(volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
     let found = root.and_then(|root| look_up(root, path, OFlags::PATH, ResolveFlags::empty()));
-    found.is_ok_and(|found| match fs::read_dir(path_of(&found)) {
+    let created = |found: &OwnedFd| fs::metadata(path_of(found))?.created();
+    let found = found.ok().filter(|found| !created(found).is_ok_and(|at| at > upgraded));
+    found.is_some_and(|found| match fs::read_dir(path_of(&found)) {
         Ok(mut entries) => entries.next().is_some(),
         Err(_) => fs::metadata(path_of(&found)).is_ok_and(|file| file.len() > 0),
     })
@@ -131,7 +139,7 @@ mod tests {
                 target: target.to_owned(),
                 files: Some(MountedFiles { path: volume.clone(), name: "/outer".to_owned() }),
             });
-            hidden_files(&mounts, &image)
+            hidden_files(&mounts, &image, SystemTime::now())
         };
         for inner in ["/app/data", "/link/data", "/app/data/runs"] {
             let found = messages([inner, "/app"]);

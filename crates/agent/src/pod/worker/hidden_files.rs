@@ -7,6 +7,7 @@ use pontoon_model::volumes::absolute_path;
 use tracing::warn;
 
 use super::{PodEventType, PodWorker};
+use crate::mount_points;
 use crate::pod::record::container_id;
 use crate::pod::spec::find_container;
 use crate::volume::Medium;
@@ -15,6 +16,7 @@ use crate::volume::nested::{ListedMount, MountedFiles, hidden_files};
 impl PodWorker {
     /// Records an event for each place with hidden files. The container must exist in the sandbox.
     pub(super) async fn report_hidden_files(&mut self, name: &str) {
+        let Some(upgraded) = mount_points::upgraded(&self.shared.config.data_dir) else { return };
         let state = self.state.container(name);
         let (restarts, has_run) = (state.restarts, state.restarts > 0 || state.is_running());
         let (Some(sandbox), Ok(pod)) = (&self.sandbox, self.filled_in(restarts)) else { return };
@@ -29,7 +31,7 @@ impl PodWorker {
             return;
         }
         let rootfs = sandbox.rootfs_path(&container_id(name, restarts));
-        let search = tokio::task::spawn_blocking(move || hidden_files(&mounts, &rootfs));
+        let search = tokio::task::spawn_blocking(move || hidden_files(&mounts, &rootfs, upgraded));
         // The disk of a volume may not respond.
         let found = tokio::time::timeout(super::sandbox::DISK_TIMEOUT, search).await;
         for message in found.into_iter().flatten().flatten() {

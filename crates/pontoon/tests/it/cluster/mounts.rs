@@ -100,7 +100,8 @@ fn a_claim_below_a_later_volume_gets_the_data(world: &World) {
     start_pod(world, "writer", &volumes, &mounts);
     shell(world, "writer", "touch /app/own /app/data/a /run/app/b /srv/data/c");
     shell(world, "writer", "grep -q . /run/secrets/kubernetes.io/serviceaccount/token");
-    // This list had put the files of `/all/one` into the claim.
+    // In an earlier version, this list had put the files of `/all/one` into the claim.
+    fs::write(world.data_dir("a").join("mount-points/upgraded"), "yes").unwrap();
     start_pod(world, "reader", &volumes, &[["empty", "/all/one", ""], ["claim", "/all", ""]]);
     assert_eq!(shell(world, "reader", "ls /all/*/*"), "/all/four/c\n/all/three/b\n");
     let event = wait_until("an event names the hidden files", || {
