@@ -171,6 +171,15 @@ pub(super) async fn archive(
         response.headers_mut().insert(STAT_HEADER, stat_header(&stat)?);
         return Ok(response);
     }
+    if let (FoundContainer::Own(container), Some(_)) = (found, &guard) {
+        // The archive would lack the files of such a volume.
+        let (path, mounts) =
+            (PathBuf::from(absolute_path(&path)), container.read(|record| record.mounts.clone()));
+        let overlaps = |mount: &&TaskMount| {
+            path.starts_with(&mount.target) || Path::new(&mount.target).starts_with(&path)
+        };
+        mounts.iter().filter(overlaps).try_for_each(|mount| check_mounted(server, mount))?;
+    }
     let (stat, archive) = files.pack(path.clone()).await.map_err(failed)?;
     let mut response = tar_response(archive, guard);
     response.headers_mut().insert(STAT_HEADER, stat_header(&stat)?);
@@ -241,14 +250,19 @@ fn check_writable(
     if deepest.map_or(has_read_only_root, |mount| mount.read_only) {
         return Err(DockerError::internal(READ_ONLY));
     }
+    deepest.map_or(Ok(()), |mount| check_mounted(server, mount))
+}
+
+/// Fails for a volume that a stopped container does not have.
+fn check_mounted(server: &DockerServer, mount: &TaskMount) -> DockerResult<()> {
     let volumes = NamedVolumes::new(&server.host.data_dir());
-    match deepest.filter(|mount| mount.r#type == "volume" && source_of(mount, &volumes).is_none()) {
-        Some(mount) => Err(DockerError::conflict(format!(
-            "the volume at {} is mounted only while the container runs; start it first",
-            mount.target
-        ))),
-        None => Ok(()),
+    if mount.r#type != "volume" || source_of(mount, &volumes).is_some() {
+        return Ok(());
     }
+    Err(DockerError::conflict(format!(
+        "the volume at {} is mounted only while the container runs; start it first",
+        mount.target
+    )))
 }
 
 /// The ids of the container's user, by its own files.

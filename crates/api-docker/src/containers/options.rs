@@ -20,6 +20,11 @@ const PERIODS: RangeInclusive<i64> = 1000..=1_000_000;
 const QUOTA_MIN: i64 = 1000;
 const NANOS_PER_CPU: i64 = 1_000_000_000;
 
+/// The paths that are masked or read-only anyway. Programs that copy a container send them back.
+const DEFAULT_PATHS: &str = "/proc/acpi /proc/asound /proc/bus /proc/fs /proc/interrupts /proc/irq \
+    /proc/kcore /proc/keys /proc/latency_stats /proc/sched_debug /proc/scsi /proc/sys \
+    /proc/sysrq-trigger /proc/timer_list /proc/timer_stats /sys/devices/virtual/powercap /sys/firmware";
+
 static DEVICE_RULE: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"^[abc] ([0-9]{1,6}|\*):([0-9]{1,6}|\*) [rwm]{1,3}$").expect("it is valid")
 });
@@ -67,6 +72,15 @@ pub(super) fn check(config: &ContainerConfig, host: &HostConfig) -> DockerResult
         return Err(DockerError::unsupported(
             "MaskedPaths and ReadonlyPaths can only be emptied together, as by systempaths=unconfined",
         ));
+    }
+    let is_default = |path: &&String| {
+        DEFAULT_PATHS.split(' ').any(|known| known == *path) || path.ends_with("/thermal_throttle")
+    };
+    let mut paths = host.masked_paths.iter().chain(&host.readonly_paths).flatten();
+    if let Some(path) = paths.find(|path| !is_default(path)) {
+        return Err(DockerError::unsupported(format!(
+            "{path} in MaskedPaths or ReadonlyPaths is not supported; mount /dev/null or a tmpfs there"
+        )));
     }
     let (uts, cgroupns) = (host.uts_mode.as_str(), host.cgroupns_mode.as_str());
     let has_name = !config.hostname.is_empty() || !config.domainname.is_empty();
@@ -166,6 +180,7 @@ mod tests {
             (json!({"CpusetCpus": "0,99999"}), "Requested CPUs are not available"),
             (json!({"CpusetMems": "0-99999"}), "Requested memory nodes are not available"),
             (json!({"MaskedPaths": []}), "only be emptied together"),
+            (json!({"MaskedPaths": ["/proc/kcore", "/srv"]}), "/srv in MaskedPaths"),
             (json!({"LogConfig": {"Config": {"max-file": "0"}}}), "LogDriver: invalid max-file"),
         ] {
             let body = json!({"Hostname": "web", "HostConfig": host});
