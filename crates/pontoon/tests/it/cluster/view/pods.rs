@@ -256,7 +256,16 @@ fn normalised(output: &str, host: &View, world: &World) -> View {
             *value = "0".to_owned();
         }
     }
-    let mut view = view.normalised(host);
+    // Pods inherit these from computers that have them.
+    let mut host = host.clone();
+    for name in ["resolv search", "resolv options"] {
+        let inherited = host.0.remove(name).unwrap_or_default();
+        let is_own = |word: &&str| !inherited.split(' ').any(|other| other == *word);
+        if let Some(value) = view.0.get_mut(name) {
+            *value = value.split(' ').filter(is_own).collect::<Vec<_>>().join(" ");
+        }
+    }
+    let mut view = view.normalised(&host);
     // The kubelet itself runs in a namespace for cgroups.
     view.0.remove("namespace cgroup");
     view
