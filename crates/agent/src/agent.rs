@@ -3,9 +3,10 @@
 
 mod adoption;
 pub(crate) mod containers;
+mod local_pods;
 mod observe;
 pub(crate) mod pause;
-mod removal;
+pub(crate) mod removal;
 mod shutdown;
 
 use std::collections::{HashMap, HashSet};
@@ -19,30 +20,32 @@ use k8s_openapi::api::core::v1::{NodeStatus, Pod, PodStatus};
 use pontoon_container::{RuntimeEvent, SandboxRuntime};
 use pontoon_image::ImageStore;
 use pontoon_network::{Network, NetworkError, ServiceRules};
+use pontoon_traffic::dns::ClusterZone;
 use thiserror::Error;
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::assignments::{Assignments, same_objects};
+use crate::assignments::{Assignments, ObjectMap, same_objects};
 use crate::config::AgentConfig;
 use crate::images::{ImageManager, ImageSource, NodeImages};
-use crate::mount_points;
+use crate::node::bridges::NodeBridges;
+use crate::node::docker_networks::DockerNetworks;
 use crate::node::facts::Facts;
 use crate::node::firewall::FirewallKeeper;
 use crate::node::network::NodeNetwork;
 use crate::node::networks::{KernelSegments, NetworkKeeper, NodeNetworks};
-use crate::node::services::ServiceUpdater;
+use crate::node::services::{ServiceUpdater, empty_zone};
 use crate::node::status::{
     ReportedProblems, condition_events, equals_without_heartbeat, labels, node_status,
 };
 use crate::pod::record::PodRecord;
-use crate::pod::spec::{PodId, uses_host_network};
+use crate::pod::spec::{PodId, is_docker_container, uses_host_network};
 use crate::pod::state::PodFailure;
 use crate::pod::update::PodUpdate;
 use crate::pod::worker::{
-    PodEvent, PodHandle, PodSnapshot, PodWorker, RecoveredPod, WaitingClients,
+    PodEvent, PodHandle, PodSnapshot, PodWorker, RecoveredPod, WaitingClients, has_no_network,
 };
 use crate::pod_network::PodNetwork;
 use crate::problems::{self, ProblemKind, Problems};
@@ -51,6 +54,7 @@ use crate::runtime::ContainerRuntime;
 use crate::shared::WorkerContext;
 use crate::volume::directories::{self, VolumeDirectories};
 use crate::volume::host_mounts::remove_tree;
+use crate::{local, mount_points};
 
 /// Interval of the node status when nothing changes.
 const HEARTBEAT: Duration = Duration::from_secs(10);
@@ -69,6 +73,12 @@ pub enum AgentError {
     /// The additional networks of pods cannot be managed.
     #[error("cannot manage the networks of pods: {0}")]
     Networks(#[source] NetworkError),
+    /// The bridge networks cannot be set up.
+    #[error("cannot set up the bridge networks: {0}")]
+    Bridges(String),
+    /// The agent is starting, or has stopped.
+    #[error("this node is starting, or joins or leaves a cluster; try again in a moment")]
+    NotRunning,
     /// The sandboxes of an earlier daemon cannot be listed.
     #[error("cannot list the running sandboxes: {0}")]
     Recover(#[source] pontoon_container::ContainerError),
@@ -93,6 +103,9 @@ struct AgentInner {
     images: Arc<NodeImages>,
     network: Arc<NodeNetwork>,
     segments: Arc<KernelSegments>,
+    bridges: Arc<NodeBridges>,
+    /// The local pods, until they are removed from the node.
+    local: watch::Sender<ObjectMap<Pod>>,
     service_rules: ServiceRules,
     reports: Arc<dyn Reports>,
     report_queue: Arc<ReportQueue>,
@@ -126,6 +139,7 @@ impl Agent {
         let network = NodeNetwork::new(network, config.clone()).map_err(AgentError::Tables)?;
         let network = Arc::new(network);
         let segments = KernelSegments::new(&config).map_err(AgentError::Networks)?;
+        let bridges = NodeBridges::new(network.clone()).map_err(AgentError::Networks)?;
         let images = Arc::new(NodeImages { store: images, source });
         Ok(Self {
             inner: Arc::new(AgentInner {
@@ -134,6 +148,8 @@ impl Agent {
                 images,
                 network,
                 segments: Arc::new(segments),
+                bridges: Arc::new(bridges),
+                local: watch::Sender::default(),
                 service_rules,
                 reports,
                 report_queue: Arc::new(ReportQueue::with_starting_delay()),
@@ -159,8 +175,9 @@ impl Agent {
             let result = self.try_run(assignments, &shutdown).await;
             // The tasks end in any case; the containers keep running.
             shutdown.cancel();
-            self.lock().clear();
             self.inner.adopted.store(false, Ordering::Release);
+            self.lock().clear();
+            self.inner.local.send_replace(ObjectMap::new());
             let problem =
                 result.as_ref().err().map(|error| format!("the agent is not running: {error}"));
             self.inner.problems.set(ProblemKind::Agent, problem);
@@ -170,7 +187,7 @@ impl Agent {
 
     async fn try_run(
         &self,
-        mut assignments: watch::Receiver<Arc<Assignments>>,
+        mut assigned: watch::Receiver<Arc<Assignments>>,
         shutdown: &CancellationToken,
     ) -> Result<(), AgentError> {
         if let Err(error) = mount_points::create(&self.inner.config.data_dir) {
@@ -178,29 +195,42 @@ impl Agent {
         }
         let events = self.inner.runtime.events();
         let sandboxes = self.inner.runtime.recover().await.map_err(AgentError::Recover)?;
+        // The assignments with the local pods, which all other parts of the agent follow.
+        let mut inputs = (assigned.borrow().clone(), ObjectMap::new());
+        let (merged, assignments) = watch::channel(local::merge(&inputs.0, &inputs.1));
         let (config, segments) = (self.inner.config.clone(), self.inner.segments.clone());
+        let zone = empty_zone(&config);
         let networks = Arc::new(NodeNetworks::new(config, segments, assignments.clone()));
-        let shared = self.create_shared(assignments.clone(), networks.clone());
+        let shared = self.create_shared(assignments, networks.clone(), zone.subscribe());
         self.adopt(sandboxes, &shared, shutdown).await;
         self.inner.adopted.store(true, Ordering::Release);
         self.inner.problems.set(ProblemKind::Agent, None);
         let mut network_up = self.inner.network.up();
-        let mut tasks = self.spawn_tasks(&shared, networks, assignments.clone(), events, shutdown);
+        let mut local = self.inner.local.subscribe();
+        let mut tasks = self.spawn_tasks(&shared, networks, zone, events, shutdown);
         let mut has_removed_stale_pods = false;
         let mut applied = Arc::default();
         let result = loop {
-            let newest = assignments.borrow_and_update().clone();
+            self.forget_removed_local_pods();
+            let (of_cluster, of_node) =
+                (assigned.borrow_and_update().clone(), local.borrow_and_update().clone());
+            if !Arc::ptr_eq(&of_cluster, &inputs.0) || !of_node.ptr_eq(&inputs.1) {
+                merged.send_replace(local::merge(&of_cluster, &of_node));
+                inputs = (of_cluster, of_node);
+            }
+            let newest = merged.borrow().clone();
             self.sync_pods(&newest, &applied, &shared, shutdown);
             if newest.complete {
                 applied.clone_from(&newest);
             }
-            if newest.complete && !has_removed_stale_pods {
+            if (newest.complete || !self.inner.config.in_cluster) && !has_removed_stale_pods {
                 self.remove_stale_pods(&newest, &shared, shutdown);
                 has_removed_stale_pods = true;
             }
             tokio::select! {
                 () = shutdown.cancelled() => break Ok(()),
-                changed = assignments.changed() => if changed.is_err() { break Ok(()) },
+                changed = assigned.changed() => if changed.is_err() { break Ok(()) },
+                _ = local.changed() => {}
                 // Tasks end only at the shutdown or with a panic.
                 ended = tasks.join_next(), if !shutdown.is_cancelled() => {
                     break match ended {
@@ -225,9 +255,12 @@ impl Agent {
     fn create_shared(
         &self,
         assignments: watch::Receiver<Arc<Assignments>>,
-        networks: Arc<NodeNetworks>,
+        overlays: Arc<NodeNetworks>,
+        zone: watch::Receiver<Arc<ClusterZone>>,
     ) -> Arc<WorkerContext> {
         let inner = &self.inner;
+        let (config, bridges) = (inner.config.clone(), inner.bridges.clone());
+        let networks = Arc::new(DockerNetworks::new(config, overlays, bridges, zone));
         let facts = Facts::read(&inner.config.data_dir).within(inner.runtime.cgroup_parent());
         let runtime: Arc<dyn ContainerRuntime> = Arc::new(inner.runtime.clone());
         let images: Arc<dyn ImageManager> = inner.images.clone();
@@ -255,11 +288,13 @@ impl Agent {
         &self,
         shared: &Arc<WorkerContext>,
         networks: Arc<NodeNetworks>,
-        assignments: watch::Receiver<Arc<Assignments>>,
+        zone: watch::Sender<Arc<ClusterZone>>,
         events: broadcast::Receiver<RuntimeEvent>,
         shutdown: &CancellationToken,
     ) -> JoinSet<()> {
-        let mut tasks = JoinSet::new();
+        let (mut tasks, assignments) = (JoinSet::new(), shared.assignments.clone());
+        let (bridges, problems) = (self.inner.bridges.clone(), self.inner.problems.clone());
+        tasks.spawn(bridges.run(problems, shutdown.clone()).boxed());
         let firewall = FirewallKeeper {
             network: self.inner.network.clone(),
             assignments: assignments.clone(),
@@ -283,6 +318,7 @@ impl Agent {
             service_rules: self.inner.service_rules.clone(),
             assignments,
             pod_ports: shared.pod_ports.subscribe(),
+            zone,
             problems: self.inner.problems.clone(),
             report_queue: self.inner.report_queue.clone(),
         };
@@ -315,10 +351,16 @@ impl Agent {
         shutdown: &CancellationToken,
     ) {
         let mut pods = self.lock();
-        pods.retain(|_, handle| !handle.is_finished());
-        if !newest.complete {
-            return;
-        }
+        // A local pod that was removed just now is forgotten first. It would start again.
+        let is_listed = |handle: &PodHandle| {
+            let PodUpdate { pod, stop, .. } = &*handle.updates.borrow();
+            stop.is_some()
+                && is_docker_container(pod)
+                && newest.pods.contains_key(&local::key_of(pod))
+        };
+        pods.retain(|_, handle| !handle.is_finished() || is_listed(handle));
+        // Until a manager has sent the assignments, only the local pods are known.
+        let is_known = |pod: &Pod| newest.complete || is_docker_container(pod);
         let has_same_files = same_objects(&newest.config_maps, &applied.config_maps)
             && same_objects(&newest.secrets, &applied.secrets)
             && same_objects(&newest.claims, &applied.claims);
@@ -327,9 +369,11 @@ impl Agent {
         // First, so that new pods wait for these.
         for (_, handle) in pods.iter().filter(|(uid, _)| !assigned.contains(uid.as_str())) {
             let pod = handle.updates.borrow().pod.clone();
-            handle.update(PodUpdate::unassigned(&pod));
+            if is_known(&pod) {
+                handle.update(PodUpdate::unassigned(&pod));
+            }
         }
-        for (key, pod) in &newest.pods {
+        for (key, pod) in newest.pods.iter().filter(|(_, pod)| is_known(pod)) {
             let Some(uid) = pod.metadata.uid.as_deref() else { continue };
             let is_unchanged =
                 has_same_files && applied.pods.get(key).is_some_and(|old| Arc::ptr_eq(old, pod));
@@ -402,7 +446,8 @@ impl Agent {
         }
         // A pod waits until the node's network is up. The node's status says why the network is
         // down.
-        let can_run = *self.inner.network.up().borrow() || uses_host_network(&update.pod);
+        let needs_network = !uses_host_network(&update.pod) && !has_no_network(&update.pod);
+        let can_run = *self.inner.network.up().borrow() || !needs_network;
         if !can_run && !must_stop {
             return None;
         }

@@ -28,6 +28,8 @@ pub struct AgentConfig {
     pub data_dir: PathBuf,
     /// Runtime data, preferably on a tmpfs: Secrets and ConfigMaps of pods are in `pods/`.
     pub run_dir: PathBuf,
+    /// Whether the node belongs to a cluster. See [`Self::without_cluster`].
+    pub in_cluster: bool,
     /// The cluster's domain.
     pub cluster_domain: String,
     /// The address range of all pods.
@@ -92,6 +94,7 @@ impl AgentConfig {
             node_address,
             data_dir: data_dir.into(),
             run_dir: run_dir.into(),
+            in_cluster: true,
             cluster_domain: pontoon_model::names::CLUSTER_DOMAIN.to_owned(),
             cluster_cidr: range(pontoon_model::names::CLUSTER_CIDR),
             service_cidr: range(pontoon_model::names::SERVICE_CIDR),
@@ -117,5 +120,12 @@ impl AgentConfig {
             allow_spoofing: false,
             writable_config_volumes: false,
         }
+    }
+
+    /// The configuration of a node that runs only local pods. No address is a pod's or a Service's.
+    #[must_use]
+    pub fn without_cluster(self) -> Self {
+        let nothing = Ipv4Net::from(Ipv4Addr::UNSPECIFIED);
+        Self { in_cluster: false, cluster_cidr: nothing, service_cidr: nothing, ..self }
     }
 }

@@ -2,12 +2,12 @@
 //! command, user, security context, limits. Pure.
 
 pub(crate) mod docker;
+pub(crate) mod docker_hosts;
 pub(crate) mod downward;
 pub(crate) mod environment;
 pub(crate) mod etc_files;
 pub(crate) mod exec_limits;
 pub(crate) mod expand;
-pub(crate) mod extra_hosts;
 pub(crate) mod limits;
 pub(crate) mod program;
 pub(crate) mod security;

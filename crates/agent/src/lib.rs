@@ -13,6 +13,7 @@ mod files;
 mod images;
 mod ipam;
 mod kept;
+mod local;
 mod logs;
 mod mount_points;
 mod node;
@@ -29,6 +30,7 @@ mod volume;
 pub use access::{AccessError, ContainerStats, ExecOptions, InUseError, recorded_layers};
 pub use agent::containers::ContainerKey;
 pub use agent::pause::PausedPods;
+pub use agent::removal::RemovalScope;
 pub use agent::{Agent, AgentError};
 pub use assignments::{Assignments, ObjectKey, ObjectMap, is_ready, old_and_new};
 pub use config::{AgentConfig, lease_file};
@@ -40,6 +42,7 @@ pub use files::{
 };
 pub use images::ImageSource;
 pub use kept::ContainerDirectory;
+pub use local::{Bridge, BridgeEndpoint, LocalNetworking, follow_mirror};
 pub use logs::{LogOptions, read_log};
 pub use node::facts::{Facts, boot_id};
 pub use pontoon_container::{
@@ -47,6 +50,7 @@ pub use pontoon_container::{
     ExecInput, ExecOutput, ExecSession, ExecSpec, Mount, MountKind, Refusal, Resizer, Rootfs,
     StoppedContainer, User, WindowSize,
 };
+pub use pontoon_network::bridges::default_mac;
 pub use pontoon_traffic::dns::OtherDomain;
 pub use probe::health::{ContainerHealth, HealthResult, HealthStatus};
 pub use report::{NodeEvent, Report, ReportError, Reports};

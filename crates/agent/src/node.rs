@@ -1,8 +1,10 @@
 //! The node itself: its facts (`facts`) and status (`status`), its network (`network`), the further
-//! networks of its pods (`networks`), services and DNS (`services`, `service_ports`), and the
-//! host's firewall (`firewall`), programs (`ports`, `published_ports`) and resolver
-//! (`resolv_conf`).
+//! networks of its pods (`networks`, `bridges`, `docker_networks`), services and DNS (`services`,
+//! `service_ports`), and the host's firewall (`firewall`), programs (`ports`, `published_ports`)
+//! and resolver (`resolv_conf`).
 
+pub(crate) mod bridges;
+pub(crate) mod docker_networks;
 pub(crate) mod facts;
 pub(crate) mod firewall;
 mod firewalld;

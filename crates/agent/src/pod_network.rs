@@ -3,14 +3,15 @@
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use pontoon_network::NetworkError;
+use pontoon_network::{Netns, NetworkError};
 use thiserror::Error;
 
 use crate::ipam::IpamError;
+use crate::pod::host_ports::PodPort;
 use crate::pod::membership::NetworkPod;
-use crate::shared::PodPort;
 
 /// Why a pod could not be connected.
 #[derive(Debug, Error)]
@@ -27,6 +28,8 @@ pub(crate) enum PodNetworkError {
     /// An additional network, with its namespace: `default/back`.
     #[error("network {network}: {problem}")]
     Joined { network: String, problem: String },
+    #[error("the container whose network it shares is not running")]
+    SharedIsGone,
     /// The task that connects the pod has panicked.
     #[error("internal error in Pontoon, please report it: {0}")]
     Fault(String),
@@ -70,4 +73,9 @@ pub(crate) trait PodMembership: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<(), PodNetworkError>>;
     /// Disconnects a pod, whose address in the pod network will be reused.
     fn leave<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, ()>;
+
+    /// The network namespace of one of Docker's pods, for another one that shares it.
+    fn namespace_of(&self, _uid: &str) -> Option<Arc<Netns>> {
+        None
+    }
 }

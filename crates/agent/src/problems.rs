@@ -19,6 +19,8 @@ pub(crate) enum ProblemKind {
     Network,
     /// Pods cannot be connected to additional overlay networks.
     Networks,
+    /// Bridge networks of containers do not work.
+    Bridges,
     /// Services that preserve the client source IP are unreachable through other nodes.
     ReturnPaths,
     /// The host's firewall drops pods' packets.

@@ -31,6 +31,7 @@ impl Agent {
         problems.remove(&ProblemKind::FirewallCheck);
         // Someone has to stop a program or change a Service.
         problems.remove(&ProblemKind::PublishedPorts);
+        problems.remove(&ProblemKind::Bridges);
         problems.retain(|kind, _| !kind.is_protection());
         let mut reasons: Vec<String> = problems.into_values().collect();
         if !self.has_adopted() {

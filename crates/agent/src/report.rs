@@ -14,7 +14,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use crate::pod::spec::PodId;
 use crate::problems::{ProblemKind, Problems};
 
 /// The maximum number of queued events; the oldest are dropped.
@@ -245,20 +244,12 @@ impl ReportQueue {
     /// Adds a report; it replaces an older status of the same object.
     pub(crate) fn put(&self, report: Report) {
         self.tell(&report);
-        self.lock().put(report, Instant::now());
-        self.added.notify_one();
+        self.send(report);
     }
 
-    /// Adds the status of a pod that the managers may get later. If the pod is deleted soon, they
-    /// need not write it.
-    pub(crate) fn put_later(&self, id: PodId, status: Box<PodStatus>) {
-        let PodId { namespace, name, uid } = id;
-        let key = (namespace.clone(), name.clone(), uid.clone());
-        self.tell(&Report::PodStatus { namespace, name, uid, status: status.clone() });
-        let mut pending = self.lock();
-        let due = Instant::now() + pending.starting_delay;
-        pending.put_status(key, status, due);
-        drop(pending);
+    /// Adds a report that the subscribers on this node do not get.
+    pub(crate) fn send(&self, report: Report) {
+        self.lock().put(report, Instant::now());
         self.added.notify_one();
     }
 
@@ -443,19 +434,6 @@ mod tests {
         warning.warning = true;
         pending.put(Report::Event(warning.clone()), later(2102));
         assert_eq!(pending.take_due(later(2102)), [event("B"), Report::Event(warning)]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn managers_learn_later_what_only_the_node_needs_at_once() {
-        let report_queue = ReportQueue::with_starting_delay();
-        let mut subscriber = report_queue.subscribe();
-        let Report::PodStatus { namespace, name, uid, status: running } = status("Running") else {
-            panic!("it is a status")
-        };
-        report_queue.put_later(PodId { namespace, name, uid }, running);
-        assert_eq!(subscriber.try_recv(), Ok(status("Running")));
-        let now = Instant::now();
-        assert_eq!(report_queue.lock().due(now), Some(now + STARTING_DELAY));
     }
 
     #[test]

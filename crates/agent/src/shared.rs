@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_network::TransportProtocol;
 use tokio::sync::watch;
 
 use crate::assignments::Assignments;
@@ -15,21 +14,11 @@ use crate::config::AgentConfig;
 use crate::container::PodContext;
 use crate::images::ImageManager;
 use crate::pod::admission::ledger::Ledger;
+use crate::pod::host_ports::PodPort;
 use crate::pod::worker::WaitingClients;
 use crate::pod_network::{PodMembership, PodNetwork};
 use crate::report::ReportQueue;
 use crate::runtime::ContainerRuntime;
-
-/// A host port of a pod: connections to it are redirected to the pod.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PodPort {
-    /// The address of the node at which the port is published. `None` means all.
-    pub host_ip: Option<Ipv4Addr>,
-    pub host_port: u16,
-    pub protocol: TransportProtocol,
-    pub pod_ip: Ipv4Addr,
-    pub pod_port: u16,
-}
 
 /// The host ports of all pods by the pods' uids.
 pub(crate) type PodPorts = BTreeMap<String, Vec<PodPort>>;

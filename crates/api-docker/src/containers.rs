@@ -4,6 +4,7 @@
 
 mod archive;
 mod attach;
+mod connections;
 mod create;
 mod defaults;
 mod detach;
@@ -12,8 +13,10 @@ mod follow;
 mod found;
 mod inspect;
 mod join;
+mod links;
 mod list;
 mod logs;
+mod mirror;
 mod mounts;
 mod names;
 mod options;
@@ -55,6 +58,7 @@ pub(crate) use find::{find, node_of};
 pub(crate) use follow::follow;
 pub(crate) use found::{FoundContainer, running_key};
 pub(crate) use join::{find_for_network, join, leave};
+pub use mirror::{MIRROR_ANNOTATIONS, mirror_of};
 pub(crate) use mounts::{ANONYMOUS, check_volume_name};
 pub(crate) use run_state::exec_failure;
 pub(crate) use stop::access_error;
@@ -66,12 +70,19 @@ pub(crate) use users::{
 pub(crate) async fn route(server: &DockerServer, call: &mut DockerCall) -> Routed {
     let segments = call.segments.clone();
     let path: Vec<&str> = segments.iter().map(String::as_str).collect();
+    if path.first() == Some(&"containers") {
+        follow::wait_for_records(server).await;
+    }
     match (&call.method, path.as_slice()) {
         (&Method::GET, ["containers", "json"]) => Some(list::list(server, call).await),
         (&Method::POST, ["containers", "create"]) => Some(create::create(server, call).await),
         (&Method::POST, ["containers", "prune"]) => {
             let pruned = remove::prune(server, call.parameter("filters")).await;
             Some(pruned.and_then(|pruned| respond::json(&pruned)))
+        }
+        (&Method::DELETE, ["containers", ..]) if call.flag("link") => {
+            let why = "removing a link is not supported; create the container again without it";
+            Some(Err(DockerError::unsupported(why)))
         }
         (_, ["containers", id]) if call.method == Method::DELETE => {
             Some(of_container(server, call, id, "remove").await)
@@ -205,10 +216,6 @@ async fn change(
 ) -> DockerResult<Response<Body>> {
     let has_changed = match action {
         "remove" => {
-            if call.flag("link") {
-                let why = "links are not supported; connect the containers to a network";
-                return Err(DockerError::unsupported(why));
-            }
             remove::remove(server, found, call.flag("force"), call.flag("v")).await.map(|()| true)
         }
         "start" => {

@@ -45,8 +45,8 @@ impl DockerError {
     }
 
     /// 503: not a manager, or no quorum.
-    pub fn unavailable(message: impl Into<String>) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    pub fn unavailable(message: impl std::fmt::Display) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, message.to_string())
     }
 
     /// 500.

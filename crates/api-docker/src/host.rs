@@ -1,11 +1,13 @@
 //! The interface between the API and the node that serves it.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, RwLockReadGuard};
 
 use http::{Request, Response};
-use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
-use pontoon_agent::Agent;
+use ipnet::Ipv4Net;
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent::{Agent, Bridge};
 use pontoon_controllers::{Cache, CacheChange};
 use pontoon_image::{
     Image, ImageReference, ImageStore, ImportChanges, Keychain, Progress, RegistryConfig, Removed,
@@ -38,11 +40,21 @@ pub trait DockerHost: SwarmHost + ImageHost + PodHost {
     /// 503 with Docker's text for a node that is a worker, or not in a cluster.
     fn cluster(&self) -> HostFuture<'_, ClusterAccess>;
 
-    /// The agent, which runs this node's pods.
+    /// The agent, which runs this node's pods. Without a cluster, the first call starts one.
     ///
     /// # Errors
-    /// 503 if the node is not in a cluster.
+    /// 503 while the node joins or leaves a cluster.
     fn agent(&self) -> HostFuture<'_, Agent>;
+
+    /// Whether containers are in the pod network by default, and bridge networks are objects of the
+    /// cluster.
+    fn has_pod_network_default(&self) -> bool;
+
+    /// See [`Agent::used_subnets`].
+    fn used_subnets(&self) -> HostFuture<'_, BTreeMap<Ipv4Net, Option<String>>>;
+
+    /// See [`Agent::set_bridges`].
+    fn set_bridges(&self, bridges: Vec<Bridge>) -> HostFuture<'_, BTreeMap<String, String>>;
 
     /// Sends a request to the Docker API of another node. If the response is a 101, the connection
     /// of the client, which is in the request's extensions, is connected with that node.
@@ -113,24 +125,18 @@ pub struct NewImages {
     pub warning: Option<String>,
 }
 
-/// The pods and networks of this node's containers. A worker sends these requests to a manager,
-/// which lets it create, change and delete only its own.
+/// The mirrors of this node's containers, and the networks of the cluster. A worker sends these
+/// requests to a manager, which lets it create, change and delete only its own.
 pub trait PodHost: Send + Sync + 'static {
-    /// Creates the pod of a container that `docker run` starts. The host sets `spec.nodeName`.
+    /// Creates the mirror of a container that joins networks of the cluster. The host creates those
+    /// of other containers by itself.
     fn create_pod(&self, pod: Box<Pod>) -> HostFuture<'_, Pod>;
 
-    /// Sets annotations of such a pod; `None` removes one. Networks are attached and detached so.
+    /// Sets annotations of a mirror; `None` removes one. Networks are attached and detached so.
     fn annotate_pod<'a>(
         &'a self,
         pod: &'a PodIdentity,
         annotations: Vec<(String, Option<String>)>,
-    ) -> HostFuture<'a, Pod>;
-
-    /// Changes the resources of such a pod's container, which keeps running.
-    fn resize_pod<'a>(
-        &'a self,
-        pod: &'a PodIdentity,
-        resources: ResourceRequirements,
     ) -> HostFuture<'a, Pod>;
 
     /// Deletes any pod of this node. Without a grace period, the pod's own applies.

@@ -1,7 +1,7 @@
 //! Docker's Engine API on the cluster's objects: a service is a workload and a Service, a task is a
 //! pod, a network is a `Network`, a container is a container of a pod on this node. Unpatched
 //! `docker` clients from 20.10 on work with it. The only state of its own are the containers of
-//! `docker run` on its node.
+//! `docker run` and the bridge networks of its node.
 
 mod call;
 mod configs;
@@ -42,6 +42,7 @@ mod version;
 mod volumes;
 
 pub use call::Body;
+pub use containers::{MIRROR_ANNOTATIONS, mirror_of};
 pub use error::{DockerError, HostFuture};
 pub use host::{
     ClusterAccess, ClusterView, DockerHost, ImageArchive, ImageHost, NewImages, OwnNetworkRequest,

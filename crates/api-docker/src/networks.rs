@@ -1,5 +1,9 @@
 //! `/networks`: the networks that containers and services can join, with the built-in ones.
 
+mod addresses;
+mod bridge_request;
+pub(crate) mod bridge_table;
+pub(crate) mod bridges;
 pub(crate) mod builtin;
 mod connect;
 mod create;
@@ -10,6 +14,7 @@ mod of_workers;
 mod view;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use http::{Method, Response, StatusCode};
 use pontoon_controllers::Key;
@@ -18,7 +23,7 @@ use pontoon_model::resource::NETWORKS;
 use pontoon_model::status::Status;
 use serde_json::{Map, Value, json};
 
-use crate::call::{Body, DockerCall};
+use crate::call::{Body, DockerCall, complete};
 use crate::deletion::delete;
 use crate::error::{DockerError, DockerResult};
 use crate::filters::Filters;
@@ -26,13 +31,18 @@ use crate::host::{ClusterAccess, OwnNetworkRequest};
 use crate::respond;
 use crate::server::{DockerServer, Routed};
 
+pub(crate) use addresses::member_address;
 pub(crate) use create::manifest;
-pub(crate) use endpoint::{EndpointBody, request};
-pub(crate) use known::{KnownNetwork, find};
+pub(crate) use endpoint::{EndpointBody, format_mac};
+pub(crate) use known::{KnownNetwork, find, uses_pod_network};
 pub(crate) use members::endpoint_id;
 pub use of_workers::handle_network_request;
 pub(crate) use view::{ingress_of_task, network_of_task};
 
+/// The first pause before a network that a container has just left is deleted again, and the limit
+/// of these pauses, which double.
+const MIRROR_PAUSE: Duration = Duration::from_millis(20);
+const MIRROR_TIMEOUT: Duration = Duration::from_secs(2);
 const FILTERS: &[&str] = &["dangling", "driver", "id", "label", "name", "scope", "type"];
 const PRUNE_FILTERS: &[&str] = &["label", "label!", "until"];
 
@@ -61,7 +71,7 @@ async fn list(server: &DockerServer, call: &DockerCall) -> DockerResult<Response
     check_values(&filters, "type", &["builtin", "custom"])?;
     let is_filtered_by_use = filters.values("dangling").next().is_some();
     let used = if is_filtered_by_use { members::used(server).await } else { BTreeSet::new() };
-    let mut networks = known::known(server).await?;
+    let (mut networks, _) = known::known(server).await;
     networks.retain(|network| matches(network, &filters, &used));
     let views = networks.iter().map(|network| view::describe(network, call.version));
     respond::json(&views.collect::<Vec<_>>())
@@ -88,8 +98,8 @@ fn matches(network: &KnownNetwork, filters: &Filters, used: &BTreeSet<(String, S
 }
 
 fn is_used(network: &KnownNetwork, used: &BTreeSet<(String, String)>) -> bool {
-    let namespace = network.meta.namespace.clone().unwrap_or_default();
-    used.contains(&(namespace, network.meta.name.clone()))
+    let name = network.bridge.as_ref().map_or(&network.meta.name, |bridge| &bridge.id);
+    used.contains(&(network.meta.namespace.clone().unwrap_or_default(), name.clone()))
 }
 
 async fn inspect(
@@ -131,21 +141,39 @@ async fn remove(server: &DockerServer, wanted: &str) -> DockerResult<Response<Bo
 }
 
 async fn delete_network(server: &DockerServer, network: &KnownNetwork) -> DockerResult<()> {
-    let meta = &network.meta;
-    match server.host.cluster().await {
-        Ok(access) => delete_object(&access, network).await?,
-        // A worker can delete its own networks.
-        Err(_) if network.is_local => {
-            let (name, uid) = (meta.name.clone(), meta.uid.clone());
-            server.host.request_networks(OwnNetworkRequest::Delete { name, uid }).await?;
+    if let Some(bridge) = network.bridge.clone() {
+        let server = server.clone();
+        complete(async move { bridges::remove(&server, &bridge).await }).await?;
+    } else {
+        server.require_quorum()?;
+        let mut pause = MIRROR_PAUSE;
+        // The mirror of a container follows its end a moment later.
+        while let Err(error) = delete_in_cluster(server, network).await {
+            let may_end = error.message.contains(" container ") && pause < MIRROR_TIMEOUT;
+            if !may_end || members::has_container(server, network).await {
+                return Err(error);
+            }
+            tokio::time::sleep(pause).await;
+            pause *= 2;
         }
-        Err(error) => return Err(error),
     }
     if network.is_local {
         let attributes = [("name", network.name.as_str()), ("type", view::driver(network))];
         connect::record(server, "destroy", &network.id, &attributes);
     }
     Ok(())
+}
+
+async fn delete_in_cluster(server: &DockerServer, network: &KnownNetwork) -> DockerResult<()> {
+    match server.host.cluster().await {
+        Ok(access) => delete_object(&access, network).await,
+        // A worker can delete its own networks.
+        Err(_) if network.is_local => {
+            let (name, uid) = (network.meta.name.clone(), network.meta.uid.clone());
+            server.host.request_networks(OwnNetworkRequest::Delete { name, uid }).await.map(drop)
+        }
+        Err(error) => Err(error),
+    }
 }
 
 async fn delete_object(access: &ClusterAccess, network: &KnownNetwork) -> DockerResult<()> {
@@ -178,14 +206,15 @@ fn deletion_error(access: &ClusterAccess, network: &KnownNetwork, status: Status
 /// Deletes the networks that nothing uses, apart from those that `kubectl` has created.
 async fn prune(server: &DockerServer, call: &DockerCall) -> DockerResult<Response<Body>> {
     let filters = Filters::parse(call.parameter("filters"), PRUNE_FILTERS)?;
-    let is_manager = server.host.cluster().await.is_ok();
+    let is_manager = server.host.swarm_membership().is_manager;
     let used = members::used(server).await;
     let mut deleted = Vec::new();
-    for network in known::known(server).await? {
+    for network in known::known(server).await.0 {
         let KnownNetwork { meta, builtin, .. } = &network;
         let is_wanted = builtin.is_none()
             && (network.is_local || is_manager)
-            && meta.annotations.contains_key(ANNOTATION_DOCKER_UPDATED)
+            && (network.bridge.is_some()
+                || meta.annotations.contains_key(ANNOTATION_DOCKER_UPDATED))
             && !is_used(&network, &used)
             && filters.prune(&view::labels(&network), meta.creation_timestamp)?;
         if !is_wanted {

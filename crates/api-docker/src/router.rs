@@ -19,7 +19,6 @@ use crate::engine::{API_VERSION, API_VERSION_MIN};
 use crate::error::{DockerError, DockerResult};
 use crate::host::ClusterView;
 use crate::server::DockerServer;
-use crate::swarm::{SwarmMembership, SwarmState};
 use crate::{
     configs, containers, distribution, exec, images, networks, nodes, refused, respond, secrets,
     services, swarm, system, tasks, volumes,
@@ -30,7 +29,7 @@ const NEWEST: ApiVersion = ApiVersion(1, 51);
 /// The oldest version that is served: [`API_VERSION_MIN`].
 const OLDEST: ApiVersion = ApiVersion(1, 24);
 /// The parts of the API whose changes need a quorum of the managers.
-const CLUSTER_PARTS: [&str; 5] = ["configs", "networks", "nodes", "secrets", "services"];
+const CLUSTER_PARTS: [&str; 4] = ["configs", "nodes", "secrets", "services"];
 /// The largest response that is read from another part of the API.
 const OWN_RESPONSE_MAX: usize = 64 << 20;
 
@@ -129,11 +128,7 @@ impl DockerServer {
         if call.method == Method::GET || !CLUSTER_PARTS.contains(&part) {
             return Ok(());
         }
-        let SwarmMembership { state, error, .. } = self.host.swarm_membership();
-        if state == SwarmState::Active && !error.is_empty() {
-            return Err(DockerError::unavailable(error));
-        }
-        Ok(())
+        self.require_quorum()
     }
 
     /// The JSON that clients get from another part of the API.

@@ -99,6 +99,8 @@ pub struct DaemonConfig {
     pub allow_spoofing: bool,
     /// Whether containers get writable copies of files from ConfigMaps and Secrets.
     pub writable_config_volumes: bool,
+    /// Whether containers of `docker run` are in the pod network by default.
+    pub docker_pod_network: bool,
     /// Whether Docker's usual socket, `/var/run/docker.sock`, is a link to this node's.
     pub docker_symlink: bool,
     /// Whether this node, as the leading manager, moves pods to nodes that have joined or returned.
@@ -305,6 +307,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         allow_metadata: false,
         allow_spoofing: false,
         writable_config_volumes: false,
+        docker_pod_network: false,
         docker_symlink: false,
         rebalance: true,
         pod_security: true,

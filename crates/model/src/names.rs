@@ -257,6 +257,8 @@ pub const ANNOTATION_AUTO_REMOVE: &str = "pontoon.io/auto-remove";
 pub const DOCKER_VOLUMES_DIRECTORY: &str = "docker-volumes";
 /// The directory of the containers of `docker run` in a node's data directory.
 pub const DOCKER_CONTAINERS_DIRECTORY: &str = "docker-containers";
+/// The directory with the bridge networks of a node, below its data directory.
+pub const DOCKER_NETWORKS_DIRECTORY: &str = "docker-networks";
 
 /// The user name of a service account.
 pub fn service_account_user(namespace: &str, name: &str) -> String {

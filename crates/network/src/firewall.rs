@@ -10,6 +10,7 @@ mod packet;
 mod remedy;
 mod table;
 
+use crate::bridges::HostBridge;
 use crate::netlink::{NetlinkFamily, NetlinkSocket};
 use crate::rtnl::link;
 use crate::{Netns, Result, TransportProtocol, network};
@@ -29,6 +30,7 @@ const INTERNET_HOST: Ipv4Addr = Ipv4Addr::new(1, 1, 1, 1);
 /// The port of simulated clients.
 const CLIENT_PORT: u16 = 40_000;
 const INTERNET: &str = "traffic from pods to the internet";
+const DNS: &str = "DNS queries of pods";
 
 /// The traffic that the pods of a node need.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,6 +118,28 @@ impl Firewall {
     pub async fn check(&self, needs: RequiredTraffic) -> Result<Vec<BlockedTraffic>> {
         let inner = Arc::clone(&self.0);
         network::blocking("check the host's firewall", move || inner.check(&needs)).await
+    }
+
+    /// The same for the members of one of the [`crate::bridges`], which only need forwarding.
+    /// `uplink` is the device of the default route.
+    pub async fn check_bridge(
+        &self,
+        bridge: &HostBridge,
+        uplink: Option<String>,
+    ) -> Result<Vec<BlockedTraffic>> {
+        let needs = RequiredTraffic {
+            bridge: bridge.name.clone(),
+            gateway: bridge.address.addr(),
+            overlay: bridge.name.clone(),
+            overlay_port: 0,
+            node: bridge.address.addr(),
+            underlay: None,
+            uplink: uplink.filter(|_| !bridge.internal),
+            peer: None,
+        };
+        let mut blocked = self.check(needs).await?;
+        blocked.retain(|chain| chain.what != [DNS]);
+        Ok(blocked)
     }
 }
 
@@ -272,7 +296,7 @@ fn packets(
     )];
     let dns_query = packet(bridge, None, pod(1), needs.gateway, 53);
     let dns_query = Packet { protocol: TransportProtocol::Udp, ..dns_query };
-    simulated.push((TrafficKind::Input, "DNS queries of pods", dns_query));
+    simulated.push((TrafficKind::Input, DNS, dns_query));
     if let Some(uplink) = needs.uplink.as_deref() {
         let request = packet(bridge, Some(uplink), pod(1), INTERNET_HOST, 443);
         let response = Packet {

@@ -6,12 +6,14 @@
 //! later. Code for another namespace runs on a short-lived thread of its own ([`Netns::run`]).
 
 mod attachment;
+pub mod bridges;
 mod conntrack;
 mod error;
 mod firewall;
 mod links;
 mod listeners;
 mod mac;
+mod name_server;
 mod netlink;
 mod netns;
 mod network;
@@ -27,6 +29,7 @@ pub use error::NetworkError;
 pub use firewall::{BlockedTraffic, Firewall, RequiredTraffic};
 pub use links::is_link_down;
 pub use listeners::Listener;
+pub use name_server::{EMBEDDED_DNS, NameServerSockets};
 pub use netns::Netns;
 pub use network::Network;
 pub use nft::{

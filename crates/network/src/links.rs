@@ -3,6 +3,7 @@
 mod attach;
 mod bridge;
 mod forwarding;
+mod host_bridge;
 mod inventory;
 mod overlay;
 mod return_paths;
@@ -16,6 +17,7 @@ use ipnet::Ipv4Net;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+pub(crate) use host_bridge::set_default_route;
 pub(crate) use return_paths::RETURN_PATHS;
 
 /// Prefix of our links' aliases; the owner's name follows.

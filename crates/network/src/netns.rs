@@ -81,13 +81,19 @@ impl Netns {
         PathBuf::from(format!("/proc/self/fd/{}", self.fd.as_raw_fd()))
     }
 
+    /// The same for other processes of root.
+    #[must_use]
+    pub fn path_for_others(&self) -> PathBuf {
+        PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), self.fd.as_raw_fd()))
+    }
+
     /// Whether the calling thread is in this namespace already.
     pub fn is_current(&self) -> Result<bool> {
         Self::current()?.is_same(self)
     }
 
     /// Whether both are the same namespace.
-    pub(crate) fn is_same(&self, other: &Self) -> Result<bool> {
+    pub fn is_same(&self, other: &Self) -> Result<bool> {
         Ok(self.id()? == other.id()?)
     }
 

@@ -3,8 +3,10 @@
 
 mod balance;
 mod batch;
+mod bridges;
 mod docker;
 mod element;
+mod embedded_dns;
 mod filter;
 mod forward;
 mod guard;
@@ -28,7 +30,9 @@ pub(crate) fn is_marker_chain(chain: &str) -> bool {
     [schema::PREROUTING, guard::HOOK.chain, ports::HOOK.chain, forward::HOOK.chain].contains(&chain)
 }
 
+pub(crate) use bridges::BridgeRules;
 pub use docker::DockerUser;
+pub(crate) use embedded_dns::redirect_dns;
 pub use forward::{ForwardGuard, ForwardingSettings};
 pub use guard::OverlayGuard;
 pub(crate) use guard::{GuardedSegment, SegmentGuard};

@@ -10,10 +10,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::FutureExt;
+use pontoon_agent::RemovalScope;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::tls::provider;
 use pontoon_config::DaemonConfig;
 use pontoon_files::LockedFile;
+use pontoon_model::names::{DOCKER_CONTAINERS_DIRECTORY, DOCKER_NETWORKS_DIRECTORY};
 use rustls::crypto::CryptoProvider;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
@@ -119,8 +121,13 @@ impl Daemon {
     /// # Errors
     /// When a daemon runs, or something cannot be removed.
     pub async fn clear(config: &DaemonConfig) -> Result<(), DaemonStartError> {
-        // A node without a cluster has created nothing.
-        let Some(membership) = Membership::load(&config.membership_file())? else { return Ok(()) };
+        let membership = Membership::load(&config.membership_file())?;
+        let of_docker = [DOCKER_CONTAINERS_DIRECTORY, DOCKER_NETWORKS_DIRECTORY];
+        // A node that has had neither a cluster nor containers has created nothing.
+        if membership.is_none() && !of_docker.iter().any(|name| config.data_dir.join(name).exists())
+        {
+            return Ok(());
+        }
         drop(CryptoProvider::install_default(provider().as_ref().clone()));
         fs::create_dir_all(&config.run_dir).map_err(|source| DaemonStartError::File {
             action: "make",
@@ -130,7 +137,8 @@ impl Daemon {
         let _locks = [lock_dir(&config.data_dir)?, lock_dir(&config.run_dir)?];
         DockerSymlink::remove_leftover(config);
         let images = open_images(config)?;
-        let removed = member::remove_all(config, &membership, &images).await;
+        let removed =
+            member::remove(config, membership.as_ref(), &images, RemovalScope::Everything).await;
         removed.map_err(|error| DaemonStartError::CleanUp(error.message))
     }
 }

@@ -36,7 +36,7 @@ pub(crate) async fn serve(
     stop: CancellationToken,
 ) {
     let server = DockerServer::new(Arc::new(DockerNode { lifecycle: lifecycle.clone() }));
-    let following = follow_members(server.clone(), lifecycle);
+    let following = follow_agents(server.clone(), lifecycle);
     let serving = unix_socket::serve(listener, stop, move |stream| {
         let (server, notice) = (server.clone(), StreamNotice::default());
         listen::serve_http(HeadFirst::new(stream, notice.clone()), move |request| {
@@ -49,14 +49,22 @@ pub(crate) async fn serve(
     }
 }
 
-/// Gives the API to each member that starts.
-async fn follow_members(server: DockerServer, lifecycle: Arc<Lifecycle>) {
+/// Gives the API to each member that starts. While there is none, the node's containers get an
+/// agent of their own.
+async fn follow_agents(server: DockerServer, lifecycle: Arc<Lifecycle>) {
     loop {
-        lifecycle.member_started.notified().await;
-        // Waits until the change of the membership is complete.
+        // Waits until a change of the membership is complete.
         if let Some(member) = lifecycle.member().await {
             member.serve_docker(server.clone());
+        } else {
+            if server.needs_agent()
+                && let Err(error) = lifecycle.agent().await
+            {
+                tracing::error!(error = error.message, "cannot run this node's containers");
+            }
+            lifecycle.serve_standalone(&server);
         }
+        lifecycle.agent_changed.notified().await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! The pods of `docker run`, and the networks of single nodes. Both belong to one node. Only a
+//! The mirrors of the containers of `docker run`, and the `Network`s of single nodes. Only a
 //! manager can write these objects, so a worker sends its requests to a manager. A worker may
 //! create and change only objects of its own node, and its pods must not refer to the cluster's
 //! objects: root on a worker can already run anything there, but must not read other nodes' Secrets
@@ -7,6 +7,7 @@
 //! This is the part of Docker's API that is a dialect. `docker.rs` has the rest.
 
 mod check;
+pub(crate) mod mirrors;
 
 use std::sync::{Arc, OnceLock, RwLockReadGuard};
 
@@ -65,7 +66,7 @@ pub(crate) enum OwnPodRequest {
 pub(crate) struct OwnPod {
     namespace: String,
     name: String,
-    /// Empty if the response to the creation of the pod was lost.
+    /// Empty for any pod of this name.
     uid: String,
 }
 

@@ -8,6 +8,7 @@ mod failed_membership;
 mod forced;
 mod removal;
 mod shutdown;
+mod standalone;
 
 use std::fs;
 use std::io;
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use http::StatusCode;
+use pontoon_agent::RemovalScope;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::token::JoinToken;
 use pontoon_cluster::membership::Membership;
@@ -34,7 +36,7 @@ use crate::backup;
 use crate::command::MemberCommand;
 use crate::images::Images;
 use crate::join::Joiner;
-use crate::member::{Bootstrap, ClusterMember, OWNER};
+use crate::member::{self, Bootstrap, ClusterMember, MemberOwner, OWNER};
 
 /// The result of a join.
 pub(crate) struct Joined {
@@ -67,8 +69,10 @@ pub(crate) struct Lifecycle {
     commands: mpsc::Sender<MemberCommand>,
     /// Changes in progress, which must run to completion.
     changes: TaskTracker,
-    /// Notified when a member has started.
-    pub member_started: Notify,
+    /// The agent while no member runs.
+    standalone: std::sync::Mutex<Option<Arc<standalone::Standalone>>>,
+    /// Notified when an agent starts or stops.
+    pub agent_changed: Notify,
 }
 
 impl Lifecycle {
@@ -94,7 +98,8 @@ impl Lifecycle {
             failed_membership,
             commands,
             changes,
-            member_started: Notify::new(),
+            standalone: std::sync::Mutex::default(),
+            agent_changed: Notify::new(),
         });
         if let Some(membership) = membership {
             let (node, configured) = (&membership.node, &lifecycle.config.node_name);
@@ -119,9 +124,11 @@ impl Lifecycle {
         self.stop.cancelled().await;
         self.changes.close();
         self.changes.wait().await;
-        if let Some(member) = self.member.write().await.take() {
+        let mut slot = self.member.write().await;
+        if let Some(member) = slot.take() {
             member.stop().await;
         }
+        self.stop_standalone().await;
     }
 
     /// Runs a change of the membership to completion, even if the client disconnects. A change that
@@ -290,7 +297,9 @@ impl Lifecycle {
                 );
             }
             slot.take();
-            if let Err(refusal) = self.shut_down_pods(&member, grace).await {
+            if let Err(refusal) =
+                shutdown::stop_pods(member.agent(), grace, RemovalScope::Cluster).await
+            {
                 tracing::warn!(error = refusal.message, "failed to stop the pods gracefully");
             }
             let cleanup = member.stop_and_remove().await;
@@ -328,10 +337,8 @@ impl Lifecycle {
         let stop = self.stop.child_token();
         let commands = self.commands.clone();
         let (config, images) = (&self.config, &self.images);
-        let started =
-            ClusterMember::start(config, images, membership, bootstrap, commands, stop).await;
-        self.member_started.notify_one();
-        started
+        let owner = MemberOwner { commands, stop_other_agent: Box::pin(self.stop_standalone()) };
+        ClusterMember::start(config, images, membership, bootstrap, owner, stop).await
     }
 
     /// The settings with the manager port of a membership, unless the daemon's flag names one.
@@ -385,6 +392,12 @@ impl Lifecycle {
             }
         }
         Ok(())
+    }
+
+    /// Removes what a member that does not run has created on this machine.
+    async fn remove_member(&self, membership: &Membership) -> Result<(), RpcError> {
+        self.stop_standalone().await;
+        member::remove(&self.config, Some(membership), &self.images, RemovalScope::Cluster).await
     }
 
     /// Deletes the membership's files. Images stay.

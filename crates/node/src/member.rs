@@ -25,7 +25,7 @@ pub(crate) mod ready;
 mod renew;
 mod reports;
 pub(crate) mod rotation;
-mod run_agent;
+pub(crate) mod run_agent;
 mod store_threads;
 mod trust;
 mod upgrade;
@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use http::Method;
-use pontoon_agent::{Agent, Assignments};
+use pontoon_agent::{Agent, Assignments, RemovalScope};
 use pontoon_api_docker::DockerServer;
 use pontoon_cluster::gossip_keys::GossipKey;
 use pontoon_cluster::identity::NodeRole;
@@ -57,13 +57,14 @@ use crate::assignment::follow::AssignmentReceiver;
 use crate::command::{LeaveRequests, MemberCommand};
 use crate::dialect::{self, DialectContext, Dialects, DnsDomain};
 use crate::dialects;
+use crate::docker_pods::mirrors;
 use crate::images::records::ImageRecords;
 use crate::images::shared::{self, ListSource};
 use crate::images::{Images, Peers};
 pub(crate) use manager::Bootstrap;
 use manager::Manager;
 use node_agent::create_agent;
-pub(crate) use node_agent::{OWNER, remove_all};
+pub(crate) use node_agent::{OWNER, create_standalone_agent, remove};
 use pod_lease::PodLease;
 
 /// How long a joining node may take to become a full member.
@@ -110,6 +111,13 @@ struct MemberInner {
     tasks: TaskTracker,
 }
 
+/// What a member needs from the daemon that starts it.
+pub(crate) struct MemberOwner<'a> {
+    pub commands: mpsc::Sender<MemberCommand>,
+    /// Stops the agent that has run the node's containers so far.
+    pub stop_other_agent: BoxFuture<'a, ()>,
+}
+
 impl ClusterMember {
     /// Starts all parts of the member. `bootstrap` is `None` if the cluster exists already. `stop`
     /// is this member's own token.
@@ -121,12 +129,12 @@ impl ClusterMember {
         images: &'a Images,
         membership: Membership,
         bootstrap: Option<Bootstrap>,
-        commands: mpsc::Sender<MemberCommand>,
+        owner: MemberOwner<'a>,
         stop: CancellationToken,
     ) -> BoxFuture<'a, Result<Self, RpcError>> {
         Box::pin(async move {
             let started =
-                Self::try_start(config, images, membership, bootstrap, commands, &stop).await;
+                Self::try_start(config, images, membership, bootstrap, owner, &stop).await;
             if started.is_err() {
                 stop.cancel();
             }
@@ -139,7 +147,7 @@ impl ClusterMember {
         images: &Images,
         membership: Membership,
         bootstrap: Option<Bootstrap>,
-        commands: mpsc::Sender<MemberCommand>,
+        MemberOwner { commands, stop_other_agent }: MemberOwner<'_>,
         stop: &CancellationToken,
     ) -> Result<Self, RpcError> {
         // Bound first: if another program has the port, nothing has been started yet.
@@ -182,8 +190,9 @@ impl ClusterMember {
         let reports = pod_lease.renewed_by(reports);
         let responder = domain.as_ref().map(|domain| domain.responder());
         let tokens = Some(pod_tokens::create(&membership.node, &client, manager.as_ref()));
-        let agent = create_agent(config, &membership, &images, reports, responder, tokens)?;
-        let (joined, _) = watch::channel(false);
+        // Last, so that a member that cannot start does not disturb the containers.
+        stop_other_agent.await;
+        let agent = create_agent(config, Some(&membership), &images, reports, responder, tokens)?;
         let receiver = AssignmentReceiver::new(&membership.node, cached_assignments);
         let inner = MemberInner {
             config: config.clone(),
@@ -200,7 +209,7 @@ impl ClusterMember {
             known_nodes,
             manager,
             commands,
-            joined,
+            joined: watch::Sender::new(false),
             pod_lease,
             docker: OnceLock::new(),
             problem: Mutex::default(),
@@ -227,7 +236,13 @@ impl ClusterMember {
         let domain = inner.domain.clone();
         let saving = disk_cache::write_changes(names, assignments, domain, inner.stop.clone());
         inner.tasks.spawn(saving.boxed());
-        inner.tasks.spawn(run_agent::run(self.clone(), stream.agent_assignments()).boxed());
+        let (agent, stop) = (inner.agent.clone(), inner.stop.clone());
+        inner.tasks.spawn(run_agent::run(agent.clone(), stream.agent_assignments(), stop).boxed());
+        self.spawn_until_stop(mirrors::run(
+            inner.context.clone(),
+            agent,
+            inner.assignments.clone(),
+        ));
         inner.tasks.spawn(stream.run().boxed());
         inner.tasks.spawn(renew::run(self.clone()).boxed());
         inner.tasks.spawn(advertise::run(self.clone()).boxed());
@@ -487,7 +502,7 @@ impl ClusterMember {
         }
     }
 
-    /// Stops the member and its containers, and removes what it created on this machine.
+    /// Stops the member and its pods, and removes what it created on this machine.
     ///
     /// # Errors
     /// When something cannot be removed.
@@ -495,7 +510,7 @@ impl ClusterMember {
         self.stop().await;
         // The node has left, so its copies of the cluster's images are its own now.
         shared::mark_all_as_own(&self.inner.images.store).await;
-        self.inner.agent.remove_all().await.map_err(|e| RpcError::internal(&e))
+        self.inner.agent.remove(RemovalScope::Cluster).await.map_err(|e| RpcError::internal(&e))
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
+use pontoon_model::names::LABEL_DOCKER_CONTAINER;
 use pontoon_model::object::Object;
 use pontoon_model::pod_security::{
     AUDIT_ENFORCED, AUDIT_VIOLATIONS, CheckedPod, Policy, is_significant_update,
@@ -62,7 +63,11 @@ impl Objects {
         object: &Value,
         namespace: Option<&Object>,
     ) -> Result<(), Status> {
-        if !self.has_pod_security() {
+        if is_mirror(resource, object) {
+            // A node runs its containers whatever the level is, and no node runs a mirror.
+            let is_of_node = self.client().is_none() && !has_controller(object);
+            if is_of_node { Ok(()) } else { Err(reserved_label(object)) }
+        } else if !self.has_pod_security() {
             Ok(())
         } else if resource == NAMESPACES {
             check_labels(object, &policy_of(object), &Policy::default())
@@ -81,6 +86,12 @@ impl Objects {
         new: &Value,
         old: &Value,
     ) -> Result<(), Status> {
+        match (is_mirror(resource, old), is_mirror(resource, new)) {
+            (false, true) => return Err(reserved_label(new)),
+            // A client's ephemeral container does run.
+            (true, true) if self.client().is_none() => return Ok(()),
+            _ => {}
+        }
         if !self.has_pod_security() || sub == WrittenPart::Status {
             return Ok(());
         }
@@ -117,15 +128,14 @@ impl Objects {
         policy: &Policy,
     ) -> Result<(), Status> {
         let pod = CheckedPod::in_object(resource, object);
-        let Some(mut pod) = pod.filter(|_| !policy.allows_everything()) else { return Ok(()) };
+        let Some(pod) = pod.filter(|_| !policy.allows_everything()) else { return Ok(()) };
         // Within the cluster, whatever no controller writes comes from a node or from Docker's API.
-        let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
-        let is_of_node = self.client().is_none() && owners.all(|owner| owner["kind"] == NODES.kind);
-        let refuses_templates = self.client().map_or(is_of_node, |client| client.refuses_templates);
+        let refuses_templates = self
+            .client()
+            .map_or_else(|| !has_controller(object), |client| client.refuses_templates);
         let is_enforced = resource == PODS
             || (refuses_templates
                 && old.and_then(|old| CheckedPod::in_object(resource, old)) != Some(pod));
-        pod.is_written_by_node = is_of_node && resource == PODS;
         let refusal = is_enforced.then(|| policy.enforce.violated_by(&pod)).flatten();
         if let Some(client) = self.client() {
             let would_violate = |violations: String| format!("would violate {violations}");
@@ -160,6 +170,24 @@ impl Objects {
         client.set_notes(AdmissionNotes { warnings, ..AdmissionNotes::default() });
         Ok(())
     }
+}
+
+/// Whether the object is a pod that only shows a container of `docker run`.
+fn is_mirror(resource: &Resource, object: &Value) -> bool {
+    resource == PODS && !object["metadata"]["labels"][LABEL_DOCKER_CONTAINER].is_null()
+}
+
+fn reserved_label(pod: &Value) -> Status {
+    let why = format!(
+        "the label {LABEL_DOCKER_CONTAINER} is only for the containers of `docker run`; remove it"
+    );
+    Status::forbidden(PODS, name_of(pod), &why)
+}
+
+/// Whether something other than a node owns the object.
+fn has_controller(object: &Value) -> bool {
+    let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
+    owners.any(|owner| owner["kind"] != NODES.kind)
 }
 
 /// Rejects invalid labels, unless the namespace had the same before.

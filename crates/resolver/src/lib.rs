@@ -5,4 +5,4 @@ mod lookup;
 mod upstream;
 
 pub use lookup::{LookupError, addresses};
-pub use upstream::{DnsTransport, ForwardError, Upstream};
+pub use upstream::{DnsTransport, ForwardError, SocketSource, Upstream};

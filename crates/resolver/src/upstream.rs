@@ -8,7 +8,7 @@ use std::time::Duration;
 use hickory_proto::op::{Message, MessageType, ResponseCode};
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 /// The timeout for one server, after which the next is tried.
@@ -42,6 +42,21 @@ pub enum ForwardError {
     /// The question could not be encoded.
     #[error("cannot encode a DNS query: {0}")]
     Encode(String),
+}
+
+/// Opens IPv4 sockets in another network namespace than that of this process.
+pub trait SocketSource: Send + Sync {
+    /// A socket at a random port.
+    ///
+    /// # Errors
+    /// If it cannot be opened.
+    fn udp(&self) -> io::Result<std::net::UdpSocket>;
+
+    /// A socket that is not connected yet.
+    ///
+    /// # Errors
+    /// If it cannot be opened.
+    fn tcp(&self) -> io::Result<TcpSocket>;
 }
 
 /// The upstream servers, for names outside the cluster; at most three.
@@ -93,9 +108,27 @@ impl Upstream {
         question: &[u8],
         client_transport: DnsTransport,
     ) -> Result<Vec<u8>, ForwardError> {
+        self.forward_from(None, question, client_transport).await
+    }
+
+    /// Like [`Self::forward`], but queries to IPv4 servers come from the sockets of `source`.
+    ///
+    /// # Errors
+    /// When no server replies.
+    pub async fn forward_from(
+        &self,
+        source: Option<&dyn SocketSource>,
+        question: &[u8],
+        client_transport: DnsTransport,
+    ) -> Result<Vec<u8>, ForwardError> {
         let mut last = Err(ForwardError::NoServer);
         for &server in &self.servers {
-            let query = query_server(server, question, client_transport);
+            let query = query_server(
+                source.filter(|_| server.is_ipv4()),
+                server,
+                question,
+                client_transport,
+            );
             last = match timeout(SERVER_TIMEOUT, query).await {
                 Ok(Ok(reply)) if !is_failure(&reply) => return Ok(reply),
                 Ok(reply) => reply.map_err(|source| ForwardError::Io { server, source }),
@@ -114,6 +147,7 @@ impl fmt::Display for Upstream {
 }
 
 async fn query_server(
+    source: Option<&dyn SocketSource>,
     server: SocketAddr,
     question: &[u8],
     client_transport: DnsTransport,
@@ -125,19 +159,25 @@ async fn query_server(
     };
     let mut query = id.to_be_bytes().to_vec();
     query.extend_from_slice(rest);
-    let mut reply = query_udp(server, &query).await?;
+    let mut reply = query_udp(source, server, &query).await?;
     if client_transport == DnsTransport::Tcp && is_truncated(&reply) {
-        reply = query_tcp(server, &query).await?;
+        reply = query_tcp(source, server, &query).await?;
     }
     reply[..2].copy_from_slice(client_id);
     Ok(reply)
 }
 
-async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+async fn query_udp(
+    source: Option<&dyn SocketSource>,
+    server: SocketAddr,
+    query: &[u8],
+) -> io::Result<Vec<u8>> {
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     // A socket for each query: the random port protects against forged replies, as the id does.
-    let socket = UdpSocket::bind((any, 0)).await?;
+    let socket = source.map_or_else(|| std::net::UdpSocket::bind((any, 0)), SocketSource::udp)?;
+    socket.set_nonblocking(true)?;
+    let socket = UdpSocket::from_std(socket)?;
     socket.connect(server).await?;
     socket.send(query).await?;
     let mut buffer = vec![0; BUFFER_BYTES];
@@ -150,8 +190,15 @@ async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-async fn query_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(server).await?;
+async fn query_tcp(
+    source: Option<&dyn SocketSource>,
+    server: SocketAddr,
+    query: &[u8],
+) -> io::Result<Vec<u8>> {
+    let mut stream = match source {
+        Some(source) => source.tcp()?.connect(server).await?,
+        None => TcpStream::connect(server).await?,
+    };
     let length = u16::try_from(query.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
     stream.write_all(&[&length.to_be_bytes(), query].concat()).await?;
     let mut reply = vec![0; usize::from(stream.read_u16().await?)];

@@ -15,8 +15,8 @@ mod zone;
 pub use answer::{DnsOutcome, Rotation, answer};
 pub(crate) use networks::NameOwner;
 pub use networks::{DnsClient, NetworkNames, NetworkZones};
-pub use pontoon_resolver::{DnsTransport, Upstream};
-pub use resolver::{OtherDomain, Resolver};
+pub use pontoon_resolver::{DnsTransport, SocketSource, Upstream};
+pub use resolver::{EmbeddedResolver, OtherDomain, Resolver};
 pub use server::{DnsResponse, DnsServer, Respond, ServeError};
 pub use zone::ClusterZone;
 

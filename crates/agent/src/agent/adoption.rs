@@ -9,9 +9,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::Agent;
+use crate::local::key_of;
 use crate::pod::membership::NetworkPod;
 use crate::pod::record::PodRecord;
-use crate::pod::spec::{PodId, uses_host_network};
+use crate::pod::spec::{PodId, is_docker_container, uses_host_network};
 use crate::pod::update::PodUpdate;
 use crate::pod::worker::{LABEL_ADDRESS, LABEL_UID, PodWorker, RecoveredPod, has_no_network};
 use crate::runtime::SandboxHandle;
@@ -41,8 +42,8 @@ impl Agent {
                 // The record may be older than the sandbox, because it is written after the sandbox
                 // is ready.
                 record.state.ip = Some(address);
-                self.adopt_address(&uid, address, &mut record, shared);
             }
+            self.adopt_networks(&uid, address, &mut record, shared);
             let sandbox: Arc<dyn SandboxHandle> = Arc::new(sandbox);
             adopted.push((id, record, Some(sandbox)));
         }
@@ -58,13 +59,15 @@ impl Agent {
                 drop(self.inner.runtime.remove_silent(&uid).await);
                 continue;
             };
-            if let Some(address) = record.state.ip {
-                self.adopt_address(&uid, address, &mut record, shared);
-            }
+            self.adopt_networks(&uid, record.state.ip, &mut record, shared);
             adopted.push((id, record, None));
         }
         for (id, record, sandbox) in adopted {
             let uid = id.uid.clone();
+            if is_docker_container(&record.pod) {
+                let (key, pod) = (key_of(&record.pod), record.pod.clone());
+                self.inner.local.send_modify(|all| drop(all.insert(key, pod)));
+            }
             let update = PodUpdate::assigned(&record.pod, &shared.assignments.borrow());
             let recovered = RecoveredPod { state: record.state, sandbox };
             let handle =
@@ -83,18 +86,27 @@ impl Agent {
                 self.inner.network.adopt(&uid, address);
             }
         }
+        // A run ends with its sandbox. The restart policy of its container may begin another.
+        for (id, record) in records.into_values().filter(|(_, one)| is_docker_container(&one.pod)) {
+            let (uid, update) = (id.uid.clone(), PodUpdate::unassigned(&record.pod));
+            let recovered = Some(RecoveredPod { state: record.state, sandbox: None });
+            let handle = PodWorker::spawn(id, update, recovered, shared.clone(), shutdown.clone());
+            self.lock().insert(uid, handle);
+        }
     }
 
     /// Reserves the address of a recovered pod, and announces its networks: before any worker
     /// writes the restrictions, and before the keeper compares the networks with the kernel.
-    fn adopt_address(
+    fn adopt_networks(
         &self,
         uid: &str,
-        address: Ipv4Addr,
+        address: Option<Ipv4Addr>,
         record: &mut PodRecord,
         shared: &WorkerContext,
     ) {
-        self.inner.network.adopt(uid, address);
+        if let Some(address) = address {
+            self.inner.network.adopt(uid, address);
+        }
         let pod = NetworkPod::of(&record.pod, address, &mut record.state.interfaces);
         shared.networks.join(uid, pod);
     }

@@ -1,14 +1,19 @@
 //! Removes everything that the agent created on its node.
 
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{Agent, AgentError, CHECK_INTERVAL};
 use crate::config::lease_file;
+use crate::local::{leave_cluster, outlives_cluster};
 use crate::mount_points;
+use crate::pod::record::PodRecord;
 use crate::problems::ProblemKind;
 use crate::volume::docker::unmount_unused;
 use crate::volume::host_mounts::remove_tree;
@@ -16,10 +21,19 @@ use crate::volume::host_mounts::remove_tree;
 /// The longest interval between attempts to remove dead sandboxes.
 const LEFTOVERS_PAUSE_MAX: Duration = Duration::from_secs(60);
 
+/// What [`Agent::remove`] removes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemovalScope {
+    /// What belongs to the cluster that the node leaves. Bridge networks stay, and so do the local
+    /// pods that are not in the pod network.
+    Cluster,
+    Everything,
+}
+
 impl Agent {
-    /// Removes the node's sandboxes, network devices, nftables tables and pod directories, when the
-    /// node leaves the cluster. The data of PersistentVolumes stays. `run` must have returned.
-    pub fn remove_all(&self) -> BoxFuture<'_, Result<(), AgentError>> {
+    /// Removes the node's sandboxes, network devices, nftables tables and pod directories. The data
+    /// of PersistentVolumes stays. `run` must have returned.
+    pub fn remove(&self, scope: RemovalScope) -> BoxFuture<'_, Result<(), AgentError>> {
         Box::pin(async move {
             let inner = &self.inner;
             // A failed step does not prevent the others, so that little remains for the next
@@ -28,33 +42,20 @@ impl Agent {
             let mut note_failure = |step: &str, error: Option<String>| {
                 failures.extend(error.map(|error| format!("{step}: {error}")));
             };
-            match inner.runtime.recover().await {
-                Ok(sandboxes) => {
-                    for sandbox in sandboxes {
-                        let step = format!("sandbox {}", sandbox.id());
-                        note_failure(&step, sandbox.remove().await.err().map(|e| e.to_string()));
-                    }
-                }
-                Err(error) => note_failure("running containers", Some(error.to_string())),
-            }
-            for id in inner.runtime.silent() {
-                // If that fails, it is one of the leftovers.
-                drop(inner.runtime.remove_silent(&id).await);
-            }
-            for (id, error) in inner.runtime.leftovers() {
-                note_failure(&format!("sandbox {id}"), Some(error));
-            }
+            let spared = self.remove_sandboxes(scope, &mut note_failure).await;
             let released = inner.runtime.release().await;
             note_failure("the runtime's directories", released.err().map(|e| e.to_string()));
             let removed = inner.service_rules.remove().await;
             note_failure("the nftables table", removed.err().map(|e| e.to_string()));
             let removed = inner.segments.remove_all().await;
             note_failure("the networks of pods", removed.err().map(|e| e.to_string()));
+            if scope == RemovalScope::Everything {
+                let removed = inner.bridges.remove_all().await;
+                note_failure("the bridge networks", removed.err().map(|e| e.to_string()));
+            }
             let removed = inner.network.remove().await;
             note_failure("the node's network devices", removed.err().map(|e| e.to_string()));
-            let (data_dir, run_dir) = (&inner.config.data_dir, &inner.config.run_dir);
-            let mount_points = data_dir.join(mount_points::DIRECTORY);
-            for directory in [data_dir.join("pods"), run_dir.join("pods"), mount_points] {
+            for directory in self.unused_directories(&spared) {
                 let error = remove_tree(&directory).err();
                 let error = error.filter(|e| e.kind() != std::io::ErrorKind::NotFound);
                 note_failure(&directory.display().to_string(), error.map(|e| e.to_string()));
@@ -71,6 +72,53 @@ impl Agent {
             info!("removed everything that was created for the node");
             Ok(())
         })
+    }
+
+    /// Returns the uids of the pods that keep running.
+    async fn remove_sandboxes(
+        &self,
+        scope: RemovalScope,
+        note_failure: &mut (impl FnMut(&str, Option<String>) + Send),
+    ) -> HashSet<String> {
+        let (runtime, pods) = (&self.inner.runtime, self.inner.config.data_dir.join("pods"));
+        let mut spared = HashSet::new();
+        let mut spare = |uid: &str| {
+            let is_spared = scope == RemovalScope::Cluster && release_from_cluster(&pods.join(uid));
+            is_spared && spared.insert(uid.to_owned())
+        };
+        match runtime.recover().await {
+            Ok(mut sandboxes) => {
+                sandboxes.retain(|sandbox| !spare(sandbox.id()));
+                for sandbox in sandboxes {
+                    let step = format!("sandbox {}", sandbox.id());
+                    note_failure(&step, sandbox.remove().await.err().map(|e| e.to_string()));
+                }
+            }
+            Err(error) => note_failure("running containers", Some(error.to_string())),
+        }
+        for id in runtime.silent() {
+            if !spare(&id) {
+                // If that fails, it is one of the leftovers.
+                drop(runtime.remove_silent(&id).await);
+            }
+        }
+        for (id, error) in runtime.leftovers() {
+            note_failure(&format!("sandbox {id}"), Some(error));
+        }
+        spared
+    }
+
+    /// The agent's directories, without those that the pods with these uids need.
+    fn unused_directories(&self, spared: &HashSet<String>) -> Vec<PathBuf> {
+        let (data_dir, run_dir) = (&self.inner.config.data_dir, &self.inner.config.run_dir);
+        let of_pods = [data_dir.join("pods"), run_dir.join("pods")];
+        if spared.is_empty() {
+            return of_pods.into_iter().chain([data_dir.join(mount_points::DIRECTORY)]).collect();
+        }
+        let entries = of_pods.iter().flat_map(std::fs::read_dir).flatten().flatten();
+        let others =
+            entries.filter(|entry| !spared.contains(&*entry.file_name().to_string_lossy()));
+        others.map(|entry| entry.path()).collect()
     }
 
     /// Retries the removal of dead sandboxes that could not be removed completely, until
@@ -97,4 +145,16 @@ impl Agent {
             runtime.remove_leftovers().await;
         }
     }
+}
+
+/// Takes the pod with this directory out of the cluster's networks, if it outlives the cluster.
+/// Returns whether it does.
+fn release_from_cluster(directory: &Path) -> bool {
+    let record = PodRecord::read(directory).filter(|record| outlives_cluster(&record.pod));
+    let Some(mut record) = record else { return false };
+    leave_cluster(Arc::make_mut(&mut record.pod));
+    if let Err(error) = record.write(directory, record.pod.status.clone()) {
+        warn!(path = %directory.display(), %error, "cannot write a pod record");
+    }
+    true
 }

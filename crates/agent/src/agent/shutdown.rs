@@ -7,8 +7,10 @@ use jiff::Timestamp;
 use tokio::sync::mpsc;
 
 use super::Agent;
+use super::removal::RemovalScope;
+use crate::local::outlives_cluster;
 use crate::pod::state::after;
-use crate::pod::worker::{PodEvent, ShutdownGuard};
+use crate::pod::worker::{PodEvent, PodHandle, ShutdownGuard};
 
 /// How long a shutdown waits until the pods of an earlier daemon are adopted, and how often it
 /// checks that.
@@ -16,13 +18,14 @@ const ADOPTION_TIMEOUT: Duration = Duration::from_secs(5);
 const ADOPTION_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Agent {
-    /// Stops the containers of all pods before the machine shuts down. Each pod is first removed
-    /// from its services; then its containers get SIGTERM and their grace period, at most
+    /// Stops the containers of all pods before the machine shuts down, or those of the cluster
+    /// before the node leaves it. Each pod is first removed from its services;
+    /// then its containers get SIGTERM and their grace period, at most
     /// `max_grace`. Returns the number of pods after all containers have exited. This agent starts
     /// no container afterwards; the next one resumes the pods.
-    pub async fn shut_down(&self, max_grace: Duration) -> usize {
+    pub async fn shut_down(&self, max_grace: Duration, scope: RemovalScope) -> usize {
         let stop = |deadline, guard| PodEvent::Shutdown { deadline, guard };
-        self.stop_containers(max_grace, stop).await
+        self.stop_containers(max_grace, scope, stop).await
     }
 
     /// Prepares this node to leave the cluster. Stops the containers of the pods that must not run
@@ -30,7 +33,7 @@ impl Agent {
     /// left. Starts no new pods.
     pub async fn prepare_leave(&self, max_grace: Duration) {
         let stop = |deadline, guard| PodEvent::Leaving { deadline, guard };
-        self.stop_containers(max_grace, stop).await;
+        self.stop_containers(max_grace, RemovalScope::Cluster, stop).await;
     }
 
     /// Reverts one call of [`Self::shut_down`] or [`Self::prepare_leave`], which need not have
@@ -52,6 +55,7 @@ impl Agent {
     async fn stop_containers(
         &self,
         max_grace: Duration,
+        scope: RemovalScope,
         pod_event: impl Fn(Timestamp, ShutdownGuard) -> PodEvent,
     ) -> usize {
         self.inner.shutdowns.fetch_add(1, Ordering::AcqRel);
@@ -66,11 +70,14 @@ impl Agent {
         let (guard, mut all_released) = mpsc::channel(1);
         let pods = {
             let pods = self.lock();
-            for handle in pods.values() {
+            let is_affected = |handle: &&PodHandle| {
+                scope == RemovalScope::Everything || !outlives_cluster(&handle.updates.borrow().pod)
+            };
+            for handle in pods.values().filter(is_affected) {
                 // The pod's worker may have ended already.
                 drop(handle.pod_events.send(pod_event(deadline, guard.clone())));
             }
-            pods.len()
+            pods.values().filter(is_affected).count()
         };
         drop(guard);
         // Nothing is ever sent: this returns when the last pod worker has dropped its guard.

@@ -3,9 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_network::EMBEDDED_DNS;
 
-use crate::pod::membership::name_servers;
-use crate::pod::spec::{spec, uses_host_network};
+use crate::pod::membership::{has_embedded_name_server, name_servers};
+use crate::pod::spec::{docker_settings, spec, uses_host_network};
 
 // The limits that resolver libraries and kubelet have.
 const MAX_NAMESERVERS: usize = 3;
@@ -23,6 +24,10 @@ pub(crate) fn resolv_conf(
 ) -> String {
     let spec = spec(pod);
     let policy = spec.dns_policy.as_deref().unwrap_or("ClusterFirst");
+    let is_own = policy == "ClusterFirst" || has_embedded_name_server(pod);
+    if is_own && docker_settings(pod).is_some() {
+        return docker_resolv_conf(pod, node_file);
+    }
     let namespace = pod.metadata.namespace.as_deref().unwrap_or("default");
     let cluster_config = || {
         let cluster_searches =
@@ -51,24 +56,47 @@ pub(crate) fn resolv_conf(
         config.nameservers.push(dns_server.to_string());
     }
     if let Some(dns_config) = &spec.dns_config {
-        // The node's server forwards queries to some of these. They do not know the names in the
-        // pod's networks, and some resolvers ask all servers at once.
-        let uses_node_server = config.nameservers.contains(&dns_server.to_string());
-        let forwarded = match uses_node_server && !uses_host_network(pod) {
-            true => name_servers(pod),
-            false => Vec::new(),
-        };
-        let is_forwarded = |server: &String| {
-            server.parse::<IpAddr>().is_ok_and(|address| forwarded.contains(&address))
-        };
-        let servers = dns_config.nameservers.iter().flatten();
-        config.nameservers.extend(servers.filter(|server| !is_forwarded(server)).cloned());
+        config.nameservers.extend(dns_config.nameservers.clone().unwrap_or_default());
         config.searches.extend(dns_config.searches.clone().unwrap_or_default());
         for option in dns_config.options.iter().flatten() {
             let name = option.name.clone().unwrap_or_default();
             config.options.retain(|(existing, _)| *existing != name);
             config.options.push((name, option.value.clone()));
         }
+    }
+    config.format()
+}
+
+/// The `resolv.conf` of Docker's containers: the node's, of which each option of the container
+/// replaces a part. The name server in the container's namespace tries the cluster's search domains
+/// by itself.
+fn docker_resolv_conf(pod: &Pod, node_file: &str) -> String {
+    let mut config = ResolverConfig::parse(node_file);
+    let own = spec(pod).dns_config.clone().unwrap_or_default();
+    let servers = own.nameservers.unwrap_or_default();
+    if let Some(searches) = own.searches.filter(|all| !all.is_empty()) {
+        config.searches = searches;
+    }
+    config.searches.retain(|domain| domain != ".");
+    let options = own.options.into_iter().flatten();
+    let options: Vec<_> = options.map(|one| (one.name.unwrap_or_default(), one.value)).collect();
+    // Docker's API adds this to the options of all containers.
+    let no_dots = ("ndots".to_owned(), Some("0".to_owned()));
+    if options.iter().any(|option| *option != no_dots) {
+        config.options = options;
+    }
+    if has_embedded_name_server(pod) {
+        // That server forwards queries to the others, which do not know the names in the pod's
+        // networks. Only those on the container's own loopback interface are out of its reach.
+        let forwarded = name_servers(pod);
+        let is_forwarded = |server: &String| server.parse().is_ok_and(|ip| forwarded.contains(&ip));
+        let others = servers.into_iter().filter(|server| !is_forwarded(server));
+        config.nameservers = [EMBEDDED_DNS.to_string()].into_iter().chain(others).collect();
+        if !config.options.iter().any(|(name, _)| name == "ndots") {
+            config.options.push(no_dots);
+        }
+    } else if !servers.is_empty() {
+        config.nameservers = servers;
     }
     config.format()
 }
@@ -272,14 +300,22 @@ mod tests {
     }
 
     #[test]
-    fn containers_of_docker_ask_only_the_nodes_dns_server() {
-        let config = json!({"nameservers": ["9.9.9.9", "127.0.0.1"]});
-        let mut pod = pod(json!({"containers": [], "dnsConfig": config}));
-        pod.metadata.annotations =
-            Some([(ANNOTATION_CONTAINER.to_owned(), "{}".to_owned())].into());
-        let text = resolv_conf(&pod, Ipv4Addr::new(10, 244, 1, 1), "cluster.local", "");
-        assert!(text.contains("\nnameserver 10.244.1.1\nnameserver 127.0.0.1\n"), "{text}");
-        assert!(!text.contains("9.9.9.9"), "{text}");
+    fn containers_of_docker_ask_the_name_server_in_their_namespace() {
+        let file = |spec: Value| {
+            let mut pod = pod(spec);
+            pod.metadata.annotations =
+                Some([(ANNOTATION_CONTAINER.to_owned(), "{}".to_owned())].into());
+            resolv_conf(&pod, Ipv4Addr::new(10, 244, 1, 1), "cluster.local", NODE_FILE)
+        };
+        let plain =
+            "search corp.example\nnameserver 127.0.0.11\noptions timeout:1 rotate ndots:0\n";
+        let config = json!({"options": [{"name": "ndots", "value": "0"}]});
+        assert_eq!(file(json!({"containers": [], "dnsConfig": config})), plain);
+        let config = json!({"nameservers": ["9.9.9.9", "127.0.0.1"], "searches": ["."],
+            "options": [{"name": "ndots", "value": "2"}]});
+        let own = "nameserver 127.0.0.11\nnameserver 127.0.0.1\noptions ndots:2\n";
+        assert_eq!(file(json!({"containers": [], "dnsConfig": config})), own);
+        assert_eq!(file(json!({"containers": [], "hostNetwork": true})), NODE_CONFIG);
     }
 
     #[test]

@@ -89,8 +89,12 @@ pub(crate) fn pod_limits(pod: &Pod, pids: Option<u64>) -> Result<ResourceLimits,
 /// Gives the limits of a container with these settings Docker's CPU weight and quota.
 pub(crate) fn apply_docker(settings: &ContainerSettings, limits: &mut ResourceLimits) {
     limits.cpu_shares = Some(docker_shares(settings));
-    // The pod's limit is at least as high.
-    if let Some(exact) = settings.run.cpu_quota.filter(|_| limits.cpu_quota_us.is_some()) {
+    // The pod's limit is at least as high. Earlier versions have accepted what the kernel refuses.
+    let exact = settings
+        .run
+        .cpu_quota
+        .filter(|it| it.quota >= 1000 && (1000..=1_000_000).contains(&it.period));
+    if let Some(exact) = exact.filter(|_| limits.cpu_quota_us.is_some()) {
         (limits.cpu_quota_us, limits.cpu_period_us) = (Some(exact.quota), Some(exact.period));
     }
 }
@@ -200,12 +204,14 @@ mod tests {
 
     #[test]
     fn dockers_containers_and_their_pods_weigh_the_same_whatever_their_limits() {
-        let exact = json!({"run": {"cpuShares": 256, "cpuQuota": {"quota": 5, "period": 9}}});
+        let exact = json!({"run": {"cpuShares": 256, "cpuQuota": {"quota": 5000, "period": 9000}}});
+        let too_small = json!({"run": {"cpuQuota": {"quota": 5, "period": 9}}});
         let limited = json!({"limits": {"cpu": "2"}, "requests": {"cpu": "100m"}});
         for (settings, resources, shares, quota) in [
             (json!({}), json!({}), 1024, None),
             (json!({}), limited.clone(), 1024, Some(200_000)),
-            (exact, limited, 256, Some(5)),
+            (too_small, limited.clone(), 1024, Some(200_000)),
+            (exact, limited, 256, Some(5000)),
         ] {
             let metadata = json!({"annotations": {"pontoon.io/container": settings.to_string()}});
             let spec = json!({"containers": [{"name": "c", "resources": resources}]});

@@ -39,12 +39,13 @@ pub(crate) struct ContainerProgram {
 }
 
 /// Computes the program of `container`. `command` in its spec replaces the image's entrypoint and
-/// command, `args` only its command. A `command` that is an empty string removes only the
-/// entrypoint, as `entrypoint: ""` does in a Compose file.
+/// command, `args` only its command. If it `is_of_docker`, a `command` that is an empty string
+/// removes only the entrypoint, as `entrypoint: ""` does in a Compose file.
 pub(crate) fn program(
     container: &Container,
     image: &ImageDefaults,
     variables: EnvironmentVariables,
+    is_of_docker: bool,
 ) -> Result<ContainerProgram, ConfigError> {
     let expanded = |list: &Option<Vec<String>>| -> Option<Vec<String>> {
         let list = list.as_ref().filter(|list| !list.is_empty())?;
@@ -52,7 +53,9 @@ pub(crate) fn program(
     };
     let (command, args) = (expanded(&container.command), expanded(&container.args));
     let argv = match (command, args) {
-        (Some(command), args) if command == [""] => args.unwrap_or_else(|| image.command.clone()),
+        (Some(command), args) if is_of_docker && command == [""] => {
+            args.unwrap_or_else(|| image.command.clone())
+        }
         (Some(command), args) => [command, args.unwrap_or_default()].concat(),
         (None, Some(args)) => [image.entrypoint.clone(), args].concat(),
         (None, None) => [image.entrypoint.clone(), image.command.clone()].concat(),
@@ -93,7 +96,8 @@ mod tests {
         let mut variables = EnvironmentVariables::default();
         variables.set("A".into(), "pod".into());
         let container = serde_json::from_value(container).unwrap();
-        let program = program(&container, &image, variables).unwrap();
+        let is_of_docker = true;
+        let program = program(&container, &image, variables, is_of_docker).unwrap();
         let environment: Vec<_> =
             program.environment.iter().map(|(k, v)| format!("{k}={v}")).collect();
         assert_eq!(environment, ["PATH=/bin", "A=pod", "EMPTY="]);
@@ -113,7 +117,7 @@ mod tests {
     fn a_container_without_any_command_is_refused() {
         let container = serde_json::from_value(json!({"name": "c"})).unwrap();
         let refused =
-            program(&container, &ImageDefaults::default(), EnvironmentVariables::default());
+            program(&container, &ImageDefaults::default(), EnvironmentVariables::default(), false);
         assert_eq!(refused, Err(ConfigError::NoCommand));
     }
 }

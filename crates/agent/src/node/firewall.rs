@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pontoon_network::bridges::HostBridge;
 use pontoon_network::{
     BlockedTraffic, DockerUser, Firewall, FirewallWatch, Network, NetworkError, OverlayPeer,
     RequiredTraffic,
@@ -188,6 +189,62 @@ impl HostFirewall {
             debug!(%error, "cannot change firewalld's trusted zone");
         }
         self.docker.remove().await.map(|_| ())
+    }
+}
+
+/// The firewalls of the host, for the members of bridge networks.
+pub(crate) struct BridgeFirewall {
+    firewall: Firewall,
+    /// Identifies the rules in Docker's chain.
+    comment: String,
+}
+
+impl BridgeFirewall {
+    /// Tables whose names begin with `own_prefix` are the node's own.
+    pub(crate) fn new(own_prefix: &str, comment: &str) -> Result<Self, NetworkError> {
+        Ok(Self { firewall: Firewall::new(own_prefix)?, comment: comment.to_owned() })
+    }
+
+    /// Accepts the packets of these bridges in Docker's chain, and no longer those of the ones
+    /// `before`.
+    pub(crate) async fn accept(
+        &self,
+        before: &[HostBridge],
+        bridges: &[HostBridge],
+    ) -> Result<(), NetworkError> {
+        let names = |all: &[HostBridge]| all.iter().map(|one| one.name.clone()).collect::<Vec<_>>();
+        let (mut removed, present) = (names(before), names(bridges));
+        removed.retain(|name| !present.contains(name));
+        if !removed.is_empty()
+            && self.firewall.has(FIREWALLD).await?
+            && let Err(error) = firewalld::untrust(Path::new(firewalld::BUS), &removed).await
+        {
+            debug!(%error, "cannot change firewalld's trusted zone");
+        }
+        DockerUser::new(&self.comment, present)?.ensure().await.map(drop)
+    }
+
+    /// Opens firewalld for these bridges. Returns a sentence for each chain that still drops their
+    /// packets.
+    pub(crate) async fn open(
+        &self,
+        network: &Network,
+        bridges: &[HostBridge],
+    ) -> Result<Vec<String>, NetworkError> {
+        let (uplink, mut sentences) = (uplink(network).await?, Vec::new());
+        for bridge in bridges {
+            let mut blocked = self.firewall.check_bridge(bridge, uplink.clone()).await?;
+            if blocked.iter().any(|chain| chain.table == FIREWALLD) {
+                let device = std::slice::from_ref(&bridge.name);
+                if let Err(error) = firewalld::trust(Path::new(firewalld::BUS), device).await {
+                    debug!(%error, "cannot change firewalld's trusted zone");
+                }
+                blocked = self.firewall.check_bridge(bridge, uplink.clone()).await?;
+            }
+            sentences
+                .extend(blocked.iter().map(|chain| format!("bridge {}: {chain}", bridge.name)));
+        }
+        Ok(sentences)
     }
 }
 

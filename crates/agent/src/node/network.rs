@@ -21,8 +21,8 @@ use crate::config::AgentConfig;
 use crate::ipam::Ipam;
 use crate::node::firewall::HostFirewall;
 use crate::node::ports;
+use crate::pod::host_ports::PodPort;
 use crate::pod_network::{PodNetwork, PodNetworkError};
-use crate::shared::PodPort;
 
 /// The MTU for pods if the underlay's is unknown.
 const DEFAULT_MTU: u32 = 1500 - Vxlan::OVERHEAD;
@@ -221,18 +221,44 @@ impl NodeNetwork {
         is_missing.then(|| NO_SOURCE_FILTER.to_owned())
     }
 
+    /// Lets the host forward the packets of pods and containers, and no others than before.
+    pub(crate) async fn ensure_forwarding(&self) -> Result<(), NetworkError> {
+        // The filter must exist before forwarding is enabled.
+        let host = self.network.host_forwarding().await?;
+        self.forward_guard.ensure(host.clone()).await?;
+        match host {
+            HostForwarding::All => self.network.ensure_router().await,
+            HostForwarding::Links(_) => self.network.ensure_forwarding().await,
+        }
+    }
+
+    /// Reverts [`Self::ensure_forwarding`].
+    pub(crate) async fn stop_forwarding(&self) -> Result<(), NetworkError> {
+        self.network.stop_forwarding().await?;
+        self.forward_guard.remove().await.map(drop)
+    }
+
+    /// The host's links and routes.
+    pub(crate) fn kernel(&self) -> &Network {
+        &self.network
+    }
+
+    /// The node's pod range; `None` until it has one.
+    pub(crate) fn range(&self) -> Option<Ipv4Net> {
+        self.lock().ipam.as_ref().map(Ipam::range)
+    }
+
+    /// The MTU of the link with the default route.
+    pub(crate) async fn host_mtu(&self) -> Option<u32> {
+        Some(self.network.default_address().await.ok()??.mtu)
+    }
+
     /// Creates the bridge, the overlay and the routes, or corrects them if they exist.
     async fn ensure_devices(&self, range: Ipv4Net, mtu: u32) -> Result<(), PodNetworkError> {
         let (bridge, config) = (self.config.bridge.clone(), &self.config);
         let gateway = Ipam::new(range)?.gateway();
         let address = Ipv4Net::new(gateway, range.prefix_len()).unwrap_or(range);
-        // The filter must exist before forwarding is enabled.
-        let host = self.network.host_forwarding().await?;
-        self.forward_guard.ensure(host.clone()).await?;
-        match host {
-            HostForwarding::All => self.network.ensure_router().await?,
-            HostForwarding::Links(_) => self.network.ensure_forwarding().await?,
-        }
+        self.ensure_forwarding().await?;
         self.network.ensure_bridge(Bridge { name: bridge.clone(), address, mtu }).await?;
         let vxlan = Vxlan {
             name: config.vxlan.clone(),
@@ -345,8 +371,7 @@ impl NodeNetwork {
     pub(crate) async fn remove(&self) -> Result<(), PodNetworkError> {
         self.network.cleanup().await?;
         self.overlay_guard.remove().await?;
-        self.network.stop_forwarding().await?;
-        self.forward_guard.remove().await?;
+        self.stop_forwarding().await?;
         if let Some(port_filter) = self.port_filter.lock().await.as_ref() {
             port_filter.guard.remove().await?;
         }

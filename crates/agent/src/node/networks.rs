@@ -8,7 +8,7 @@ mod segment;
 mod segment_services;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use pontoon_model::networks::NetworkAttachment;
 use pontoon_network::{Netns, NetworkError};
-use pontoon_traffic::dns::{DnsClient, NetworkZones, Upstream};
+use pontoon_traffic::dns::NetworkZones;
 use tokio::sync::{Notify, watch};
 use tracing::{debug, info, warn};
 
@@ -32,7 +32,6 @@ use super::network::guarded_addresses;
 
 /// How long a pod waits for its networks. Usually they are set up within milliseconds.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);
-const DNS_PORT: u16 = 53;
 
 /// The announced pods by their uids.
 type NetworkPods = BTreeMap<String, Arc<NetworkPod>>;
@@ -108,6 +107,11 @@ impl NodeNetworks {
     /// The names in the networks, and which pod sees which of them.
     pub(crate) fn zones(&self) -> watch::Receiver<NetworkZones> {
         self.zones.subscribe()
+    }
+
+    /// Changes the names of other networks than these.
+    pub(crate) fn change_zones(&self, change: impl FnOnce(&mut NetworkZones)) {
+        self.zones.send_modify(change);
     }
 
     /// Triggers a comparison with the kernel, whose state another program may have changed.
@@ -226,6 +230,7 @@ impl NodeNetworks {
             internal: restrictions.internal.clone(),
             nodes: restrictions.nodes.clone(),
             cluster: self.config.cluster_cidr,
+            services: self.config.service_cidr,
             dns,
         });
         self.driver.set_guard(rules).await?;
@@ -238,7 +243,7 @@ impl NodeNetworks {
     fn restrictions(&self) -> Option<PodRestrictions> {
         let pods = self.pods.borrow();
         let addresses = |is_restricted: fn(&NetworkPod) -> bool| -> BTreeSet<Ipv4Addr> {
-            pods.values().filter(|pod| is_restricted(pod)).map(|pod| pod.address).collect()
+            pods.values().filter(|pod| is_restricted(pod)).filter_map(|pod| pod.address).collect()
         };
         let isolated = addresses(|pod| pod.is_isolated);
         let internal = addresses(NetworkPod::is_internal);
@@ -257,11 +262,13 @@ impl PodMembership for NodeNetworks {
             return;
         }
         self.zones.send_modify(|zones| {
-            if let Some(old) = old {
-                zones.set_client(old.address, None);
+            if let Some(address) = old.and_then(|old| old.address) {
+                zones.set_client(address, None);
             }
-            if let Some(pod) = &pod {
-                zones.set_client(pod.address, Some(dns_client(pod)));
+            if let Some(pod) = &pod
+                && let Some(address) = pod.address
+            {
+                zones.set_client(address, Some(pod.dns_client()));
             }
         });
         self.pods.send_modify(|pods| match pod {
@@ -341,18 +348,6 @@ fn port(uid: &str, netns: &Arc<Netns>, attachment: &NetworkAttachment) -> Segmen
         interface: attachment.interface.clone(),
         address: attachment.address,
         tag: uid.to_owned(),
-    }
-}
-
-/// How the DNS server answers the pod's queries.
-fn dns_client(pod: &NetworkPod) -> DnsClient {
-    let network = |one: &NetworkAttachment| (one.namespace.clone(), one.network.clone());
-    let servers = pod.name_servers.iter().map(|server| SocketAddr::new(*server, DNS_PORT));
-    let upstream = (!pod.name_servers.is_empty()).then(|| Upstream::new(servers.collect()));
-    DnsClient {
-        namespace: pod.namespace.clone(),
-        networks: pod.attachments.iter().map(network).collect(),
-        upstream,
     }
 }
 

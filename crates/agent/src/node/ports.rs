@@ -9,7 +9,7 @@ use ipnet::Ipv4Net;
 use pontoon_network::{Listener, Network, NetworkError, TransportProtocol};
 use tracing::warn;
 
-use crate::shared::PodPort;
+use crate::pod::host_ports::PodPort;
 
 impl PodPort {
     /// Whether publishing this port would divert connections from a listening program. A port that

@@ -17,9 +17,10 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
 use tracing::debug;
 
 use crate::assignments::Assignments;
+use crate::pod::host_ports::PodPort;
 use crate::pod::spec::is_docker_container;
 use crate::pod_network::{PodNetwork, PodNetworkError};
-use crate::shared::{PodPort, PodPorts};
+use crate::shared::PodPorts;
 
 type ServicePortMap = OrdMap<ServicePortKey, Arc<VirtualService>>;
 

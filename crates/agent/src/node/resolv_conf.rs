@@ -26,6 +26,12 @@ pub(crate) fn read(config: &AgentConfig) -> String {
     replace_stub(content(&config.resolv_conf), || content(&config.upstream_resolv_conf))
 }
 
+/// The IPv4 addresses of the node's name servers.
+pub(crate) fn servers(config: &AgentConfig) -> Vec<Ipv4Addr> {
+    let address = |line: &str| line.trim().strip_prefix("nameserver")?.trim().parse().ok();
+    read(config).lines().filter_map(address).collect()
+}
+
 /// The text of a file; empty if there is none.
 pub(crate) fn content(file: &Path) -> String {
     let Ok(content) = std::fs::read(file) else { return String::new() };

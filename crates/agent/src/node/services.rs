@@ -29,10 +29,11 @@ use super::resolv_conf;
 use super::service_ports::ServicePorts;
 use crate::assignments::{Assignments, same_objects};
 use crate::config::AgentConfig;
+use crate::pod::host_ports::PodPort;
 use crate::pod_network::{PodNetwork, PodNetworkError};
 use crate::problems::{ProblemKind, Problems};
 use crate::report::{NodeEvent, Report, ReportQueue};
-use crate::shared::{PodPort, PodPorts};
+use crate::shared::PodPorts;
 
 /// Changes within this interval are applied together.
 const BATCH_DELAY: Duration = Duration::from_millis(3);
@@ -59,6 +60,8 @@ pub(crate) struct ServiceUpdater {
     pub service_rules: ServiceRules,
     pub assignments: watch::Receiver<Arc<Assignments>>,
     pub pod_ports: watch::Receiver<PodPorts>,
+    /// Gets the cluster's names.
+    pub zone: watch::Sender<Arc<ClusterZone>>,
     pub problems: Arc<Problems>,
     pub report_queue: Arc<ReportQueue>,
 }
@@ -73,6 +76,8 @@ struct AppliedState {
     applied_from: Option<(Arc<Assignments>, PodPorts)>,
     /// The service table in the kernel; `None` if this daemon has not written it yet.
     table: Option<Arc<ServiceTable>>,
+    /// The host ports of all pods, for which the conflicts with node ports are known.
+    applied_ports: PodPorts,
     /// The host ports in the service table.
     host_ports: BTreeSet<HostPortForward>,
     /// The node ports and host ports on which a program of the host listens at 127.0.0.1, and which
@@ -106,21 +111,20 @@ impl ServiceUpdater {
     }
 
     pub(crate) async fn run(mut self, shutdown: CancellationToken) {
-        let zone = ClusterZone::new(&self.config.cluster_domain, &[self.config.service_cidr]);
-        let (zone, _) = watch::channel(Arc::new(zone));
         let mut applied = AppliedState {
             computed_from: None,
             services: ServiceIndex::default(),
             service_ports: ServicePorts::new(&self.config.node_name),
             applied_from: None,
             table: None,
+            applied_ports: PodPorts::new(),
             host_ports: BTreeSet::new(),
             kept_ports: None,
             published_ports: PublishedPorts::default(),
             peers: None,
             return_paths: None,
             unreachable: BTreeSet::new(),
-            zone,
+            zone: self.zone.clone(),
             dns: None,
             dns_failed: false,
         };
@@ -176,7 +180,7 @@ impl ServiceUpdater {
     fn report_problem(&self, error: Option<PodNetworkError>) {
         let problem = match error {
             Some(error) => Some(format!("cannot set up the node's network: {error}")),
-            None if self.network.gateway().is_some() => None,
+            None if self.network.gateway().is_some() || !self.config.in_cluster => None,
             None => Some(
                 "the node waits for its pod range, which it gets from a manager after joining"
                     .to_owned(),
@@ -357,11 +361,15 @@ impl ServiceUpdater {
         applied: &mut AppliedState,
         resync: bool,
     ) -> Result<ServiceTable, PodNetworkError> {
-        let host_ports: BTreeSet<_> = pod_ports.values().flatten().map(host_port).collect();
-        if resync || applied.host_ports != host_ports {
+        // Those of bridge networks have a table of their own.
+        let is_of_pod = |port: &&PodPort| self.config.cluster_cidr.contains(&port.pod_ip);
+        let host_ports: BTreeSet<_> =
+            pod_ports.values().flatten().filter(is_of_pod).map(host_port).collect();
+        if resync || applied.applied_ports != *pod_ports {
             applied.kept_ports = None;
-            applied.host_ports = host_ports;
+            applied.applied_ports.clone_from(pod_ports);
         }
+        applied.host_ports = host_ports;
         let kept_ports = match &applied.kept_ports {
             Some(kept_ports) => kept_ports.clone(),
             None => {
@@ -453,6 +461,11 @@ impl AppliedState {
     }
 }
 
+/// A zone without names yet, for [`ServiceUpdater::zone`].
+pub(crate) fn empty_zone(config: &AgentConfig) -> watch::Sender<Arc<ClusterZone>> {
+    watch::Sender::new(Arc::new(ClusterZone::new(&config.cluster_domain, &[config.service_cidr])))
+}
+
 /// Whether both have the same Nodes, compared by pointer.
 pub(super) fn same_nodes(a: &Assignments, b: &Assignments) -> bool {
     let same = |(a, b): (&Arc<Node>, &Arc<Node>)| Arc::ptr_eq(a, b);
@@ -518,7 +531,7 @@ fn dns_redirects(server: SocketAddrV4) -> [(ServicePortKey, Arc<VirtualService>)
 }
 
 /// A pod's host port as the service table has it.
-fn host_port(port: &PodPort) -> HostPortForward {
+pub(super) fn host_port(port: &PodPort) -> HostPortForward {
     HostPortForward {
         host_ip: port.host_ip,
         protocol: port.protocol,

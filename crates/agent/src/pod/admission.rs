@@ -54,7 +54,8 @@ pub(crate) enum Verdict {
 /// Whether the pod is admitted without a check. Docker's and Swarm's nodes refuse no container.
 pub(crate) fn is_exempt(pod: &Pod) -> bool {
     let labels = pod.metadata.labels.as_ref();
-    is_docker_container(pod) || labels.is_some_and(|all| all.contains_key(LABEL_DOCKER_SERVICE))
+    let is_task = labels.is_some_and(|all| all.contains_key(LABEL_DOCKER_SERVICE));
+    is_docker_container(pod) || (is_task && pod.metadata.owner_references.is_some())
 }
 
 /// Whether the pod's status says that its node has admitted it. A record may be lost in a power

@@ -39,7 +39,7 @@ use tracing::{Instrument, info_span, warn};
 
 use super::plan::{PodAction, plan};
 use super::record::{PodRecord, container_id};
-use super::spec::{PodId, all_containers, is_docker_container};
+use super::spec::{PodId, all_containers};
 use super::state::{
     ContainerRun, ImageState, PodFailure, PodState, SandboxState, StopRequest, after,
 };
@@ -459,11 +459,8 @@ impl PodWorker {
         if self.reported_status.as_ref() != Some(&status) {
             self.reported_status = Some(status.clone());
             let status = Box::new(status);
-            if is_docker_container(&self.pod) && !self.has_networks() {
-                return self.shared.report_queue.put_later(self.id.clone(), status);
-            }
             let PodId { namespace, name, uid } = self.id.clone();
-            self.shared.report_queue.put(Report::PodStatus { namespace, name, uid, status });
+            self.report(Report::PodStatus { namespace, name, uid, status });
         }
     }
 
@@ -515,7 +512,7 @@ impl PodWorker {
         }
         release(&self.pod, &self.shared.config);
         let PodId { namespace, name, uid } = self.id.clone();
-        self.shared.report_queue.put(Report::PodRemoved { namespace, name, uid });
+        self.report(Report::PodRemoved { namespace, name, uid });
         self.finished = true;
     }
 }

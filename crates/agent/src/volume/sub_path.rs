@@ -25,7 +25,7 @@ const UNUSED_FILES_MAX: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SubPath {
     /// The volume's root.
-    volume: PathBuf,
+    pub volume: PathBuf,
     /// The path below the root.
     path: PathBuf,
     target: PathBuf,

@@ -13,17 +13,15 @@ use serde_json::{Map, Value, json};
 use super::find::find;
 use super::found::FoundContainer;
 use super::mounts::{mounts, volumes_in};
-use super::pod::check_bridge;
 use super::record::{ContainerRecord, DockerRun};
 use super::request::{ContainerConfig, ContainerRequest, ContainerResources, HostConfig};
 use super::table::DockerContainer;
-use super::{names, options, record_event, remove};
+use super::{connections, names, options, record_event, remove};
 use crate::call::{Body, DockerCall};
 use crate::error::{DockerError, DockerResult};
 use crate::networks::builtin;
 use crate::server::DockerServer;
 use crate::spec::TaskMount;
-use crate::swarm::SwarmState;
 use crate::system::cgroups;
 use crate::{id, images, respond};
 
@@ -38,10 +36,6 @@ pub(super) async fn create(
     server: &DockerServer,
     call: &mut DockerCall,
 ) -> DockerResult<Response<Body>> {
-    // Without a cluster, the container could not start, and would stay.
-    if server.host.swarm_membership().state != SwarmState::Active {
-        server.host.agent().await?;
-    }
     let name = call.query.first("name").cloned().unwrap_or_default();
     let name = if name.is_empty() { None } else { Some(names::check(&name)?.to_owned()) };
     let content_type = call.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
@@ -88,7 +82,7 @@ async fn prepare(
     let mut request = ContainerRequest::new(body)?;
     let host = request.host();
     check_host(&host)?;
-    check_bridge(&request, &server.host.node_name())?;
+    connections::check(server, &mut request)?;
     let mut config = request.config();
     options::check(&config, &host)?;
     let image = images::find(server, &config.image)?;

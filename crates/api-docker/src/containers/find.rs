@@ -61,7 +61,7 @@ pub(crate) async fn node_of(server: &DockerServer, wanted: &str) -> Option<Strin
     if !is_id && !wanted.contains(['.', '_']) {
         return None;
     }
-    let access = server.host.cluster().await.ok()?;
+    let access = server.cluster_now().await?;
     let own_name = server.host.node_name();
     let cache = access.view.read();
     let candidates = cache.list::<Pod>(None).flat_map(|pod| {

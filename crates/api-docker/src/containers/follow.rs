@@ -1,29 +1,33 @@
 //! Keeps the records of containers up to date with what the agent reports about their pods.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
 use http::StatusCode;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use pontoon_agent::{Agent, Report};
-use pontoon_model::names::NAMESPACE_DEFAULT;
 use tokio::sync::broadcast::error::RecvError;
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::record::{ContainerRecord, DockerRun, RunPhase, RunPod};
 use super::remove;
 use super::run_state::LOST;
 use super::start::{delete_run, start};
+use super::stop::grace_seconds;
 use super::table::DockerContainer;
-use crate::local::is_docker_container;
+use crate::networks::bridges;
 use crate::server::DockerServer;
 
 /// First and longest pause before an agent or a manager is asked again.
 pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
-pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// How long requests wait for a container whose shim does not respond to a new agent.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(2);
+const RECOVERY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Follows the agent until it stops.
 pub(crate) async fn follow(server: DockerServer, agent: Agent) {
@@ -34,7 +38,15 @@ pub(crate) async fn follow(server: DockerServer, agent: Agent) {
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(MAX_BACKOFF);
     }
-    recover(&server, &agent);
+    // First, since the workers wait for them.
+    bridges::restore(&server, &agent).await;
+    let deadline = Instant::now() + RECOVERY_TIMEOUT;
+    while !agent.knows_local_pods() && Instant::now() < deadline {
+        tokio::time::sleep(RECOVERY_POLL_INTERVAL).await;
+    }
+    let lost = recover(&server, &agent);
+    note_restarts(&server, &lost);
+    let _following = Following::begin(&server);
     let _restarts = AbortOnDropHandle::new(tokio::spawn(restart_all(server.clone()).boxed()));
     loop {
         match reports.recv().await {
@@ -57,73 +69,81 @@ pub(crate) async fn follow(server: DockerServer, agent: Agent) {
                 }
             }
             Ok(_) => {}
-            Err(RecvError::Lagged(_)) => recover(&server, &agent),
+            Err(RecvError::Lagged(_)) => drop(recover(&server, &agent)),
             Err(RecvError::Closed) => return,
         }
     }
 }
 
-/// Compares all containers with the pods on this node.
-fn recover(server: &DockerServer, agent: &Agent) {
-    let pods = agent.pods().into_iter().filter(is_docker_container);
-    let pods = pods.filter(|pod| pod.metadata.namespace.as_deref() == Some(NAMESPACE_DEFAULT));
-    let pods: BTreeMap<String, Pod> =
-        pods.filter_map(|pod| Some((pod.metadata.name.clone()?, pod))).collect();
-    for container in server.containers.all() {
-        // Users can create pods that look like a run. Only the directory tells which pod is one.
-        let run = container.directory.pod().and_then(|name| Some((pods.get(&name)?, name)));
-        if let Some((pod, name)) = run {
-            let uid = pod.metadata.uid.clone().unwrap_or_default();
-            let is_known = |run: &RunPod| run.name == name;
-            // The daemon ended before it had noted the start.
-            if !container.read(|record| record.run.pod.as_ref().is_some_and(is_known)) {
-                let pod = Some(RunPod { name, uid: uid.clone() });
-                container.note(|record| {
-                    let exit_count = record.run.exit_count;
-                    let phase = RunPhase::Restarting;
-                    record.run = DockerRun { phase, pod, exit_count, ..DockerRun::default() };
-                });
-            }
-            let had_ended = !container.read(|record| record.run.is_active());
-            observe(server, &container, &uid, pod.status.as_ref().unwrap_or(&PodStatus::default()));
-            if had_ended {
-                // No manager has deleted the pod so far.
-                tokio::spawn(delete_ended(server.clone(), container).boxed());
-            }
-        } else if container.read(|record| record.run.pod.is_some()) {
-            tokio::spawn(look_up(server.clone(), container).boxed());
-        }
+/// While this exists, the records agree with the agent.
+struct Following(DockerServer);
+
+impl Following {
+    fn begin(server: &DockerServer) -> Self {
+        server.is_following.send_replace(true);
+        Self(server.clone())
     }
 }
 
-/// Asks a manager for a pod that is not on this node. It may be about to be assigned, or was
-/// deleted while no daemon was running.
-async fn look_up(server: DockerServer, container: Arc<DockerContainer>) {
-    let mut pause = INITIAL_BACKOFF;
-    while let DockerRun { pod: Some(pod), phase, .. } = container.read(|record| record.run.clone())
-    {
-        match phase {
-            // The start that is in progress notes what becomes of its pod.
-            RunPhase::Starting => {}
-            RunPhase::Created | RunPhase::Exited => return delete_run(&server, &container).await,
-            _ => match server.host.annotate_pod(&pod.identity(), Vec::new()).await {
-                Ok(found) => {
-                    let (uid, status) = (found.metadata.uid, found.status);
-                    // The node does not get a pod again that has ended.
-                    let (uid, status) = (uid.unwrap_or_default(), status.unwrap_or_default());
-                    return observe(&server, &container, &uid, &status);
-                }
-                Err(error) if error.status == StatusCode::NOT_FOUND => {
-                    return run_removed(&server, &container, &pod.name);
-                }
-                Err(error) => {
-                    tracing::debug!(pod = pod.name, %error, "cannot look up a container's pod");
-                }
-            },
-        }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(MAX_BACKOFF);
+impl Drop for Following {
+    fn drop(&mut self) {
+        self.0.is_following.send_replace(false);
     }
+}
+
+/// Waits until the records of running containers are true. Those that a daemon has read at its
+/// start may be from before a power failure.
+pub(super) async fn wait_for_records(server: &DockerServer) {
+    if !*server.is_following.borrow() && server.containers.is_any_active() {
+        // Without an agent, they are all that is known.
+        drop(server.agent().await);
+    }
+}
+
+/// Compares all containers with the local pods. Returns the IDs of those whose run has ended
+/// unseen, as by a power failure.
+fn recover(server: &DockerServer, agent: &Agent) -> BTreeSet<String> {
+    let _starts = server.containers.lock_starts();
+    let pods = agent.local_pods().into_iter();
+    let mut pods: BTreeMap<String, Pod> =
+        pods.filter_map(|pod| Some((pod.metadata.name.clone()?, pod))).collect();
+    let mut lost = BTreeSet::new();
+    for container in server.containers.all() {
+        let run = container.read(|record| record.run.clone());
+        let Some((name, pod)) = container.directory.pod().and_then(|name| pods.remove_entry(&name))
+        else {
+            if let Some(pod) = run.pod.as_ref() {
+                lost.extend(run.is_active().then(|| container.id.clone()));
+                run_removed(server, &container, &pod.name);
+            }
+            continue;
+        };
+        let uid = pod.metadata.uid.clone().unwrap_or_default();
+        if run.pod.as_ref().is_none_or(|known| known.name != name) {
+            // The daemon ended before it had noted the start.
+            let (phase, exit_count) = (RunPhase::Restarting, run.exit_count);
+            let pod = Some(RunPod { name, uid: uid.clone() });
+            container.note(|record| {
+                record.run = DockerRun { phase, pod, exit_count, ..DockerRun::default() };
+            });
+        } else if !run.is_active() {
+            agent.delete_local_pod(&name, Duration::ZERO);
+        } else if run.stopped_by_user
+            && pod.metadata.deletion_timestamp.is_none()
+            && container.actions.try_lock().is_ok()
+        {
+            // The daemon ended while it stopped the container.
+            let grace =
+                grace_seconds(container.read(|record| record.request.config().stop_timeout));
+            agent.delete_local_pod(&name, Duration::from_secs(grace.into()));
+        }
+        observe(server, &container, &uid, pod.status.as_ref().unwrap_or(&PodStatus::default()));
+    }
+    // Their containers were removed, unless their records could not be read.
+    for name in pods.keys().filter(|_| server.containers.check_complete().is_ok()) {
+        agent.delete_local_pod(name, Duration::ZERO);
+    }
+    lost
 }
 
 fn observe(server: &DockerServer, container: &Arc<DockerContainer>, uid: &str, status: &PodStatus) {
@@ -182,26 +202,32 @@ pub(super) fn run_removed(server: &DockerServer, container: &Arc<DockerContainer
         run.pod = None;
     });
     let record = container.record();
-    // A container that could not start would fail again.
-    if is_newest && record.run.error.is_empty() && must_run(&record) {
+    // A container that could not start would fail again. While the records are recovered, all
+    // containers are started afterwards, in the order of their creation.
+    if is_newest
+        && *server.is_following.borrow()
+        && record.run.error.is_empty()
+        && must_run(&record)
+    {
         tokio::spawn(start_again(server.clone(), vec![Arc::clone(container)]).boxed());
     }
 }
 
-/// Whether the restart policy starts a container again that has not failed.
-fn keeps_running(record: &ContainerRecord) -> bool {
-    let policy = record.request.host().restart_policy.name;
-    ["always", "unless-stopped"].contains(&policy.as_str()) && !record.is_removed
+/// Whether the container has a restart policy.
+fn has_policy(record: &ContainerRecord) -> bool {
+    !["", "no"].contains(&record.request.host().restart_policy.name.as_str()) && !record.is_removed
 }
 
-/// Whether a container runs unless a user has stopped it.
+/// Whether a container runs unless a user has stopped it, even if it has not failed.
 fn must_run(record: &ContainerRecord) -> bool {
-    let has_run = record.run.phase != RunPhase::Created;
-    keeps_running(record) && has_run && !record.run.stopped_by_user
+    let keeps_running =
+        has_policy(record) && record.request.host().restart_policy.name != "on-failure";
+    keeps_running && record.run.phase != RunPhase::Created && !record.run.stopped_by_user
 }
 
-/// Starts the containers that have to run, after a start of the daemon or its agent.
-async fn restart_all(server: DockerServer) {
+/// Notes the containers that have to run, after a start of the daemon or its agent. `lost` are the IDs
+/// of those that have failed meanwhile.
+fn note_restarts(server: &DockerServer, lost: &BTreeSet<String>) {
     // The agent also restarts when the node's role or address changes.
     let is_new_daemon = !server.has_restarted.swap(true, Ordering::Relaxed);
     let must_start = |container: &Arc<DockerContainer>| {
@@ -209,22 +235,39 @@ async fn restart_all(server: DockerServer) {
         // With `always`, Docker also starts containers that a user has stopped.
         let is_always = record.request.host().restart_policy.name == "always";
         let ignores_stop = is_new_daemon && is_always && record.run.stopped_by_user;
-        !record.run.is_active() && (ignores_stop || must_run(&record))
+        let has_failed =
+            lost.contains(&container.id) && has_policy(&record) && !record.run.stopped_by_user;
+        !record.run.is_active() && (ignores_stop || has_failed || must_run(&record))
     };
-    let containers = server.containers.all().into_iter().filter(must_start).collect();
-    start_again(server, containers).await;
+    let containers = server.containers.all().into_iter().filter(must_start);
+    to_restart(server).extend(containers.map(|container| container.id.clone()));
 }
 
-/// Starts containers, and tries again while no manager can be asked, as after a power failure. A
-/// user can stop them meanwhile.
+fn to_restart(server: &DockerServer) -> MutexGuard<'_, BTreeSet<String>> {
+    server.containers.to_restart.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Starts the noted containers, in the order of their creation.
+async fn restart_all(server: DockerServer) {
+    let (mut containers, noted) = (server.containers.all(), to_restart(&server).clone());
+    containers.retain(|container| noted.contains(&container.id));
+    start_again(server.clone(), containers).await;
+    to_restart(&server).clear();
+}
+
+/// Starts containers, and tries again while they wait for a manager or for another container, as
+/// after a power failure. A user can stop them meanwhile.
 async fn start_again(server: DockerServer, mut containers: Vec<Arc<DockerContainer>>) {
     let mut pause = INITIAL_BACKOFF;
     while !containers.is_empty() {
         let mut waiting = Vec::new();
         for container in containers {
             match start(&server, &container).await {
-                Ok(_) => {}
-                Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => {
+                Ok(_) => drop(to_restart(&server).remove(&container.id)),
+                Err(error)
+                    if [StatusCode::SERVICE_UNAVAILABLE, StatusCode::CONFLICT]
+                        .contains(&error.status) =>
+                {
                     tracing::debug!(container = container.id, %error, "a container has to wait");
                     // With `always`, it may be started although a user has stopped it before.
                     let was_stopped = container.read(|record| record.run.stopped_by_user);
@@ -243,9 +286,8 @@ async fn start_again(server: DockerServer, mut containers: Vec<Arc<DockerContain
         pause = (pause * 2).min(MAX_BACKOFF);
         // The user may also have removed a container meanwhile, or changed its policy.
         waiting.retain(|(container, was_stopped)| {
-            container.read(|record| {
-                keeps_running(record) && (*was_stopped || !record.run.stopped_by_user)
-            })
+            container
+                .read(|record| has_policy(record) && (*was_stopped || !record.run.stopped_by_user))
         });
         containers = waiting.into_iter().map(|(container, _)| container).collect();
     }

@@ -119,7 +119,7 @@ fn network_settings(view: &ContainerView) -> Value {
         "Networks": view.networks,
     });
     if let Some(bridge) = view.networks.get("bridge") {
-        for name in ["EndpointID", "Gateway", "IPAddress", "IPPrefixLen"] {
+        for name in ["EndpointID", "Gateway", "IPAddress", "IPPrefixLen", "MacAddress"] {
             settings[name] = bridge[name].clone();
         }
     }

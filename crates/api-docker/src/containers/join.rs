@@ -3,15 +3,19 @@
 use std::sync::Arc;
 
 use http::StatusCode;
-use pontoon_model::names::ANNOTATION_NETWORKS;
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent::{LocalNetworking, follow_mirror};
+use pontoon_model::names::{ANNOTATION_DOCKER_NAME, ANNOTATION_NETWORKS};
 use serde_json::Value;
 
+use super::connections::Connections;
 use super::find::find;
 use super::found::FoundContainer;
-use super::pod::requests;
-use super::record::ContainerRecord;
+use super::mirror::mirror_of;
+use super::record::{ContainerRecord, RunPod};
 use super::request::ContainerRequest;
 use super::table::DockerContainer;
+use super::update::is_seen;
 use crate::error::{DockerError, DockerResult};
 use crate::names;
 use crate::networks::{KnownNetwork, builtin};
@@ -36,7 +40,9 @@ pub(crate) async fn find_for_network(
 
 /// Whether `name` is the network's name or ID.
 fn names_network(name: &str, network: &KnownNetwork) -> bool {
-    [&network.name, &network.id, &network.meta.name].iter().any(|known| known.as_str() == name)
+    let is_default = name == "default" && network.builtin == Some(builtin::BRIDGE);
+    is_default
+        || [&network.name, &network.id, &network.meta.name].iter().any(|known| *known == name)
 }
 
 /// Connects a container with a network. `endpoint` has its settings there.
@@ -50,7 +56,8 @@ pub(crate) async fn join(
     let record = container.record();
     let (request, mode) = (&record.request, record.request.host().network_mode);
     let node = server.host.node_name();
-    if [builtin::HOST, builtin::NONE].iter().any(|builtin| builtin.is_local(&mode, &node)) {
+    let is_fixed = [builtin::HOST, builtin::NONE].iter().any(|one| one.is_local(&mode, &node));
+    if is_fixed || mode.starts_with("container:") {
         let why = format!("a container with the network {mode} cannot have others");
         return Err(DockerError::new(StatusCode::FORBIDDEN, why));
     }
@@ -101,14 +108,77 @@ async fn write(
     request: ContainerRequest,
 ) -> DockerResult<()> {
     record.request = Arc::new(request);
-    // This also checks the endpoint's settings.
-    let mode = record.request.host().network_mode;
-    let networks = requests(server, &record, &mode).await?;
-    if let Some(pod) = record.run.pod.as_ref().filter(|_| record.run.is_active()) {
-        let value = (!networks.is_empty()).then(|| names::text(&networks));
-        let annotation = (ANNOTATION_NETWORKS.to_owned(), value);
-        server.host.annotate_pod(&pod.identity(), vec![annotation]).await?;
-    }
+    reconnect(server, &container.id, &record).await?;
     container.change(|newest| newest.request = record.request);
     Ok(())
+}
+
+/// Gives the present run, if there is one, the name and the networks in this record. In any case,
+/// checks their settings.
+pub(super) async fn reconnect(
+    server: &DockerServer,
+    id: &str,
+    record: &ContainerRecord,
+) -> DockerResult<()> {
+    let Some(run) = record.run.pod.as_ref().filter(|_| record.run.is_active()) else {
+        return Connections::of(server, record, None).await.map(drop);
+    };
+    let agent = server.agent().await?;
+    let present = agent.change_local_pod(&run.name, |_| ());
+    let connections = Connections::of(server, record, present.as_deref()).await?;
+    let Some(present) = present else { return Ok(()) };
+    let mirror = request_addresses(server, &present, &connections).await?;
+    let changed = {
+        let _starts = server.containers.lock_starts();
+        let networking = connections.networking(server, &agent, (id, record))?;
+        agent.change_local_pod(&run.name, |pod| {
+            let annotations = pod.metadata.annotations.get_or_insert_default();
+            annotations.insert(ANNOTATION_DOCKER_NAME.to_owned(), record.name.clone());
+            // A pod of an earlier version stays recognizable as such.
+            let is_needed = |new: &LocalNetworking| {
+                !new.bridges.is_empty() || LocalNetworking::of(pod).is_some()
+            };
+            if let Some(networking) =
+                networking.filter(|new| new.shares.is_none() && is_needed(new))
+            {
+                networking.write(pod);
+            }
+            if let Some(mirror) = mirror {
+                follow_mirror(pod, &mirror);
+            }
+        })
+    };
+    if let Some(changed) = changed {
+        // Otherwise the agent goes on trying.
+        is_seen(&agent, &changed).await;
+    }
+    Ok(())
+}
+
+/// Has a manager change the cluster's networks of a running pod. Returns its mirror; `None` if these
+/// networks stay as they are.
+async fn request_addresses(
+    server: &DockerServer,
+    pod: &Pod,
+    connections: &Connections,
+) -> DockerResult<Option<Pod>> {
+    let wanted = (!connections.requests.is_empty()).then(|| names::text(&connections.requests));
+    let mut mirror = mirror_of(pod);
+    let annotations = mirror.metadata.annotations.get_or_insert_default();
+    if annotations.get(ANNOTATION_NETWORKS) == wanted.as_ref() {
+        return Ok(None);
+    }
+    annotations.remove(ANNOTATION_NETWORKS);
+    annotations.extend(wanted.clone().map(|text| (ANNOTATION_NETWORKS.to_owned(), text)));
+    let identity = RunPod::mirror(pod.metadata.name.as_deref().unwrap_or_default());
+    let changes = vec![(ANNOTATION_NETWORKS.to_owned(), wanted)];
+    // The node may create the mirror at the same time.
+    match server.host.create_pod(Box::new(mirror)).await {
+        Err(error) if error.status != StatusCode::SERVICE_UNAVAILABLE => {
+            let changed = server.host.annotate_pod(&identity, changes).await;
+            let is_missing = |other: &DockerError| other.status == StatusCode::NOT_FOUND;
+            changed.map(Some).map_err(|other| if is_missing(&other) { error } else { other })
+        }
+        created => created.map(Some),
+    }
 }

@@ -2,27 +2,31 @@
 
 use std::net::IpAddr;
 
-use http::StatusCode;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_agent::Agent;
 use pontoon_model::docker::{TaskRestartCondition, TaskRestartPolicy};
-use pontoon_model::networks::NetworkRequest;
-use serde_json::Value;
+use pontoon_model::names::NAMESPACE_DEFAULT;
+use pontoon_model::resource::PODS;
+use pontoon_model::status::Status;
+use pontoon_model::validate;
 
+use super::connections::{Connections, Namespace};
+use super::links::{self, Linked};
 use super::options::{DEFAULT_PERIOD, run_options};
 use super::record::ContainerRecord;
-use super::request::{
-    ContainerConfig, ContainerRequest, ContainerResources, HostConfig, RestartBody,
-};
+use super::request::{ContainerConfig, ContainerResources, HostConfig, RestartBody};
 use crate::error::{DockerError, DockerResult};
+use crate::id;
 use crate::names::object_name;
-use crate::networks::{EndpointBody, builtin, find as find_network, request as network_request};
+use crate::networks::bridges::default_network;
+use crate::networks::uses_pod_network;
 use crate::server::DockerServer;
 use crate::spec::{
     BareContainer, ContainerPrivileges, DnsSettings, DockerContainerSpec, ResourceAmounts,
     SecurityMode, TaskResources, bare_pod,
 };
-use crate::{go_json, id};
 
 /// The first delay before a restart, in nanoseconds.
 const RESTART_DELAY: u64 = 100_000_000;
@@ -32,29 +36,28 @@ const SUFFIX_DIGITS: usize = 8;
 /// The address of the host in `--add-host`.
 const HOST_GATEWAY: &str = "host-gateway";
 
-/// Builds the pod.
+/// Builds the pod, as far as that needs no addresses.
 ///
 /// # Errors
-/// 404 if a network is missing, and 400 for options that exclude each other.
+/// 400 for options that exclude each other, and for those of links.
 pub(super) async fn next_pod(
     server: &DockerServer,
-    id: &str,
-    record: &ContainerRecord,
+    (id, record): (&str, &ContainerRecord),
+    connections: &Connections,
     agent: &Agent,
 ) -> DockerResult<Pod> {
-    let (config, host) = (record.request.config(), record.request.host());
-    let mode = host.network_mode.as_str();
-    let node = server.host.node_name();
-    let host_network = builtin::HOST.is_local(mode, &node);
-    let has_none = record.request.has_left && record.request.endpoints.is_empty();
-    let no_network = config.network_disabled || has_none || builtin::NONE.is_local(mode, &node);
-    let networks = if host_network || no_network {
-        Vec::new()
-    } else {
-        requests(server, record, mode).await?
+    let (mut config, host) = (record.request.config(), record.request.host());
+    let host_network = connections.namespace == Namespace::Host;
+    if let Namespace::Shared { hostname, .. } = &connections.namespace {
+        config.hostname.clone_from(hostname);
+    }
+    let linked = match connections.has_default_bridge() {
+        true => links::resolve(server, agent, &record.name, &host).await?,
+        false => Linked::default(),
     };
+    config.env.splice(..0, linked.env);
     let has_ports = host.publish_all_ports || !host.port_bindings.is_empty();
-    let ports = if host_network || !has_ports {
+    let ports = if connections.namespace != Namespace::Own || !has_ports {
         Vec::new()
     } else {
         // The agent still lists a pod for a moment after it has removed it.
@@ -66,19 +69,22 @@ pub(super) async fn next_pod(
         let pods = || agent.pods().into_iter().filter(is_present).collect();
         server.containers.starting_ports.choose(id, &config, &host, pods)?
     };
-    let address = server.host.swarm_membership().address.map(|address| address.ip());
+    let mut container =
+        container(record, &config, &host, host_gateway(server, connections, &host).await?)?;
+    container.hosts.extend(linked.hosts);
     let pod_name = format!("{}-{}", object_name(&record.name), &id::random()[..SUFFIX_DIGITS]);
     let bare = BareContainer {
         id: id.to_owned(),
         name: record.name.clone(),
         pod_name,
-        container: container(record, &config, &host, address)?,
+        container,
         resources: resources(&host.resources),
         log_driver: host.log_config.clone().into(),
         restart: restart(&host.restart_policy),
-        networks,
-        no_network,
+        networks: connections.requests.clone(),
+        no_network: !host_network && !connections.in_pod_network,
         host_network,
+        has_cluster_names: uses_pod_network(server),
         host_pid: is_host(&host.pid_mode, "PidMode")?,
         host_ipc: is_host(&host.ipc_mode, "IpcMode")?,
         privileged: host.privileged,
@@ -89,66 +95,47 @@ pub(super) async fn next_pod(
         shm_size: u64::try_from(host.shm_size).ok().filter(|size| *size > 0),
         auto_remove: host.auto_remove,
     };
-    bare_pod(&bare)
+    with_defaults(bare_pod(&bare)?, server.host.node_name())
 }
 
-/// The networks that the pod joins.
-pub(super) async fn requests(
+/// Does for a local pod what the API server does for others: sets its identity and its defaults,
+/// and validates it.
+fn with_defaults(mut pod: Pod, node: String) -> DockerResult<Pod> {
+    let digits = id::random();
+    let parts = [0..8, 8..12, 12..16, 16..20, 20..32].map(|range| &digits[range]);
+    pod.metadata.uid = Some(parts.join("-"));
+    pod.metadata.namespace = Some(NAMESPACE_DEFAULT.to_owned());
+    pod.metadata.creation_timestamp = Some(Time(Timestamp::now()));
+    let spec = pod.spec.get_or_insert_default();
+    spec.node_name = Some(node);
+    spec.automount_service_account_token = Some(false);
+    spec.enable_service_links = Some(false);
+    let mut value = serde_json::to_value(&pod).map_err(DockerError::internal)?;
+    PODS.strategy.set_defaults(&mut value);
+    let errors = validate::create(PODS, &value).map_err(DockerError::internal)?;
+    if !errors.is_empty() {
+        let name = pod.metadata.name.as_deref().unwrap_or_default();
+        return Err(
+            Status::invalid(PODS, name, errors.into_iter().map(Into::into).collect()).into()
+        );
+    }
+    validate::read(&value).map_err(DockerError::internal)
+}
+
+/// The address of the host for `--add-host NAME:host-gateway`: as in Docker, the gateway of the
+/// default network, or else the node's own.
+async fn host_gateway(
     server: &DockerServer,
-    record: &ContainerRecord,
-    mode: &str,
-) -> DockerResult<Vec<NetworkRequest>> {
-    let node = server.host.node_name();
-    let endpoints = &record.request.endpoints;
-    let has_main = !record.request.has_left && !endpoints.contains_key(mode);
-    let main = has_main.then_some((mode, &Value::Null));
-    let all = endpoints.iter().map(|(name, endpoint)| (name.as_str(), endpoint));
-    let mut requests = Vec::new();
-    for (name, endpoint) in main.into_iter().chain(all).filter(|(name, _)| !is_bridge(name, &node))
-    {
-        if let Some(other) = name.strip_prefix("container:") {
-            return Err(DockerError::unsupported(format!(
-                "the network of the container {other} cannot be shared; connect both containers with a network"
-            )));
-        }
-        let network = find_network(server, name).await?;
-        if network.spec.attachable == Some(false) {
-            let why = format!(
-                "Could not attach to network {0}: rpc error: code = PermissionDenied desc = network \
-                 {0} not attachable: only services can join it, unless it was created with \
-                 --attachable (in a Compose file, `attachable: true`)",
-                network.name
-            );
-            return Err(DockerError::new(StatusCode::FORBIDDEN, why));
-        }
-        let mut request = network_request(&network.meta.name, endpoint_body(endpoint)?)?;
-        // Containers are found by their names, as in Docker.
-        request.aliases.push(record.name.clone());
-        request.aliases.sort();
-        request.aliases.dedup();
-        requests.push(request);
+    connections: &Connections,
+    host: &HostConfig,
+) -> DockerResult<Option<IpAddr>> {
+    if !host.extra_hosts.iter().any(|entry| entry.ends_with(HOST_GATEWAY)) {
+        return Ok(None);
     }
-    Ok(requests)
-}
-
-fn is_bridge(network: &str, node: &str) -> bool {
-    network == "default" || builtin::BRIDGE.is_local(network, node)
-}
-
-/// Checks the settings for the built-in bridge, where the node chooses the addresses.
-pub(super) fn check_bridge(request: &ContainerRequest, node: &str) -> DockerResult<()> {
-    for (name, endpoint) in request.endpoints.iter().filter(|(name, _)| is_bridge(name, node)) {
-        if !network_request(name, endpoint_body(endpoint)?)?.ips.is_empty() {
-            let why = "user specified IP address is supported on user defined networks only";
-            return Err(DockerError::bad_request(why));
-        }
+    if connections.in_pod_network || uses_pod_network(server) {
+        return Ok(server.host.swarm_membership().address.map(|address| address.ip()));
     }
-    Ok(())
-}
-
-fn endpoint_body(endpoint: &Value) -> DockerResult<EndpointBody> {
-    go_json::decode(&mut endpoint.clone())
-        .map_err(|error| DockerError::bad_request(format!("invalid EndpointsConfig: {error}")))
+    Ok(Some(default_network(server).await?.bridge.address.addr().into()))
 }
 
 fn is_host(mode: &str, option: &str) -> DockerResult<bool> {

@@ -76,14 +76,14 @@ pub(crate) enum RunPhase {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RunPod {
     pub name: String,
-    /// Empty until a manager has created it.
     pub uid: String,
 }
 
 impl RunPod {
-    pub(crate) fn identity(&self) -> PodIdentity {
-        let Self { name, uid } = self.clone();
-        PodIdentity { namespace: NAMESPACE_DEFAULT.to_owned(), name, uid }
+    /// The mirror of the pod with this name, whatever its uid.
+    pub(crate) fn mirror(name: &str) -> PodIdentity {
+        let (namespace, name) = (NAMESPACE_DEFAULT.to_owned(), name.to_owned());
+        PodIdentity { namespace, name, uid: String::new() }
     }
 }
 

@@ -11,12 +11,6 @@ const ONLY_WINDOWS: &str = "it exists only on Windows";
 const NO_REAL_TIME: &str = "containers cannot use real-time scheduling";
 
 const OPTIONS: &[RefusedOption] = &[
-    refuse(&["MacAddress"], Refused::Any, "the cluster assigns MAC addresses"),
-    refuse(
-        &[HOST, "Links"],
-        Refused::Any,
-        "connect the containers to a network, where they find each other by name",
-    ),
     refuse(&[HOST, "Cgroup"], Refused::Any, "each container has its own cgroup"),
     refuse(&[HOST, "CgroupParent"], Refused::Any, "each container has its own cgroup"),
     refuse(&[HOST, "BlkioWeight"], Refused::Any, NO_DISK_LIMITS),
@@ -61,7 +55,7 @@ const OPTIONS: &[RefusedOption] = &[
         Refused::These(&[
             "awslogs", "etwlogs", "fluentd", "gcplogs", "gelf", "journald", "splunk", "syslog",
         ]),
-        "use json-file or local, and read the logs with `docker logs`",
+        "use json-file, local or none, and read the logs with `docker logs`",
     ),
     refuse(
         &[HOST, "Mounts", "*", "Type"],
@@ -107,7 +101,6 @@ mod tests {
     #[test]
     fn options_that_are_not_served_are_refused_by_name() {
         for (option, value) in [
-            ("Links", json!(["db:db"])),
             ("BlkioWeight", json!(300)),
             ("LogConfig", json!({"Type": "syslog"})),
             ("DeviceRequests", json!([{"Count": -1}])),

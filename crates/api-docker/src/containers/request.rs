@@ -64,6 +64,7 @@ pub(crate) struct ContainerConfig {
     pub healthcheck: Option<Healthcheck>,
     pub exposed_ports: BTreeMap<String, Value>,
     pub network_disabled: bool,
+    pub mac_address: String,
 }
 
 /// The settings of a container that depend on its host: resources, mounts, ports and rights.
@@ -76,6 +77,7 @@ pub(crate) struct HostConfig {
     pub volumes_from: Vec<String>,
     pub log_config: LogConfigBody,
     pub network_mode: String,
+    pub links: Vec<String>,
     pub port_bindings: BTreeMap<String, Vec<PortBinding>>,
     pub publish_all_ports: bool,
     pub restart_policy: RestartBody,
@@ -316,8 +318,9 @@ mod tests {
         assert_eq!((&request.host["Memory"], request.host().binds.len()), (&json!(8_000_000), 1));
         assert_eq!(request.host["RestartPolicy"], json!({"Name": "always"}));
         assert!(request.endpoints.contains_key("Back"));
-        let refused = ContainerRequest::new(json!({"image": "a", "hostConfig": {"links": ["b"]}}));
-        assert!(refused.unwrap_err().message.contains("Links"));
+        let refused =
+            ContainerRequest::new(json!({"image": "a", "hostConfig": {"cgroupParent": "b"}}));
+        assert!(refused.unwrap_err().message.contains("CgroupParent"));
     }
 
     #[test]

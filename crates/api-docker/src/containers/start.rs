@@ -1,15 +1,16 @@
-//! Starts and restarts a container: each run is a new pod, which a manager creates for this node.
+//! Starts and restarts a container: each run is a new local pod.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::StatusCode;
-use pontoon_agent::{Agent, WindowSize};
+use pontoon_agent::{Agent, WindowSize, follow_mirror};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 
+use super::connections::Connections;
 use super::find::no_such_container;
-use super::follow::{INITIAL_BACKOFF, MAX_BACKOFF, run_removed, update};
+use super::follow::{INITIAL_BACKOFF, run_removed, update};
 use super::found::key_of_run;
+use super::mirror::mirror_of;
 use super::pod::next_pod;
 use super::record::{DockerRun, RunPhase, RunPod};
 use super::run_state::start_error;
@@ -20,8 +21,6 @@ use crate::server::DockerServer;
 
 /// How long the pod of the last run may take to be removed.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a manager is asked to delete a pod: for about four minutes.
-const DELETIONS_MAX: u32 = 30;
 
 /// Starts a container. Returns whether it was not running before.
 pub(super) async fn start(
@@ -71,29 +70,46 @@ pub(super) async fn restart(
 
 /// Creates the pod of the next run, and waits until its program runs.
 async fn begin(server: &DockerServer, container: &Arc<DockerContainer>) -> DockerResult<()> {
-    let agent = server.host.agent().await?;
-    delete_unknown_run(server, container, &agent).await;
+    let agent = server.agent().await?;
     wait_until_gone(container).await?;
     let (record, id) = (container.record(), container.id.as_str());
+    // The agent may still clean up after a run that a power failure has ended.
+    let last = container.directory.pod().unwrap_or_default();
+    wait_for_removal(&agent, &last).await;
     let _ports = server.containers.starting_ports.guard(id);
-    let pod = next_pod(server, id, &record, &agent).await;
-    let pod = pod.map_err(|error| with_endpoint(id, &record.name, error))?;
-    let name = pod.metadata.name.clone().unwrap_or_default();
+    let connections = Connections::of(server, &record, None).await?;
+    for pod in connections.predecessors(server, &agent) {
+        wait_for_removal(&agent, &pod).await;
+    }
+    let pod = next_pod(server, (id, &record), &connections, &agent).await;
+    let mut pod = pod.map_err(|error| with_endpoint(id, &record.name, error))?;
+    if !connections.requests.is_empty() {
+        // The last mirror may still have the addresses. Usually it is gone.
+        if !last.is_empty() {
+            drop(server.host.delete_pod(&RunPod::mirror(&last), Some(0)).await);
+        }
+        let mirror = server.host.create_pod(Box::new(mirror_of(&pod))).await?;
+        follow_mirror(&mut pod, &mirror);
+    }
+    let [name, uid] =
+        [&pod.metadata.name, &pod.metadata.uid].map(|text| text.clone().unwrap_or_default());
     container.directory.set_pod(&name).map_err(|error| {
         DockerError::internal(format!("cannot write the container's directory: {error}"))
     })?;
-    let run_pod = RunPod { name, uid: String::new() };
-    container.note(|record| {
-        let DockerRun { exit_count, started_at, .. } = record.run;
-        let (phase, pod) = (RunPhase::Starting, Some(run_pod.clone()));
-        record.run = DockerRun { phase, pod, exit_count, started_at, ..DockerRun::default() };
-    });
-    let created = server.host.create_pod(Box::new(pod)).await?;
-    container.change(|record| {
-        if let Some(pod) = record.run.pod.as_mut().filter(|pod| pod.name == run_pod.name) {
-            pod.uid = created.metadata.uid.unwrap_or_default();
+    let run_pod = RunPod { name, uid };
+    {
+        let _starts = server.containers.lock_starts();
+        if let Some(networking) = connections.networking(server, &agent, (id, &record))? {
+            networking.write(&mut pod);
         }
-    });
+        // A daemon that restarts finds the pod by the directory.
+        container.note(|record| {
+            let DockerRun { exit_count, started_at, .. } = record.run;
+            let (phase, pod) = (RunPhase::Starting, Some(run_pod.clone()));
+            record.run = DockerRun { phase, pod, exit_count, started_at, ..DockerRun::default() };
+        });
+        agent.run_local_pod(pod).map_err(DockerError::unavailable)?;
+    }
     // The agent's reports change the record.
     let run = container.begun_run().await?;
     if run.error.is_empty() {
@@ -107,7 +123,9 @@ async fn begin(server: &DockerServer, container: &Arc<DockerContainer>) -> Docke
 /// Waits until the pod of a failed start is removed, so that its ports are free for the next one.
 async fn wait_for_removal(agent: &Agent, pod: &str) {
     let (begun, mut pause) = (tokio::time::Instant::now(), Duration::from_millis(5));
-    while agent.has_pod(NAMESPACE_DEFAULT, pod) && begun.elapsed() < REMOVAL_TIMEOUT {
+    let (local, key) = (agent.watch_local_pods(), (NAMESPACE_DEFAULT.to_owned(), pod.to_owned()));
+    let exists = || agent.has_pod(NAMESPACE_DEFAULT, pod) || local.borrow().contains_key(&key);
+    while exists() && begun.elapsed() < REMOVAL_TIMEOUT {
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(INITIAL_BACKOFF);
     }
@@ -122,23 +140,6 @@ fn with_endpoint(id: &str, name: &str, error: DockerError) -> DockerError {
     DockerError::internal(format!(
         "driver failed programming external connectivity on endpoint {name} ({id}): {message}"
     ))
-}
-
-/// Deletes the pod of a start that the daemon did not survive, so that the record does not have the
-/// pod.
-async fn delete_unknown_run(
-    server: &DockerServer,
-    container: &Arc<DockerContainer>,
-    agent: &Agent,
-) {
-    if container.read(|record| record.run.pod.is_some()) {
-        return;
-    }
-    let name = container.directory.pod();
-    if let Some(name) = name.filter(|name| agent.has_pod(NAMESPACE_DEFAULT, name)) {
-        container.note(|record| record.run.pod = Some(RunPod { name, uid: String::new() }));
-        delete_run(server, container).await;
-    }
 }
 
 /// Waits until the pod of the last run is removed: the next run uses the same files.
@@ -165,26 +166,13 @@ async fn set_first_size(agent: &Agent, container: &DockerContainer, run: &Docker
     }
 }
 
-/// Deletes the pod of a run. If the container still runs, this ends it.
+/// Deletes the pod of a run that has ended. If the node has no agent now, the next one's follower
+/// does that.
 pub(super) async fn delete_run(server: &DockerServer, container: &Arc<DockerContainer>) {
     let Some(pod) = container.read(|record| record.run.pod.clone()) else { return };
-    let mut pause = INITIAL_BACKOFF;
-    // Later, a manager deletes it when its container has ended.
-    for _ in 0..DELETIONS_MAX {
-        match server.host.delete_pod(&pod.identity(), Some(0)).await {
-            Err(error) if error.status != StatusCode::NOT_FOUND => {
-                tracing::debug!(pod = pod.name, %error, "cannot delete the pod of a container");
-            }
-            _ => {
-                let agent = server.host.agent().await;
-                // Otherwise the agent reports its removal.
-                if !agent.is_ok_and(|agent| agent.has_pod(NAMESPACE_DEFAULT, &pod.name)) {
-                    run_removed(server, container, &pod.name);
-                }
-                return;
-            }
-        }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(MAX_BACKOFF);
+    let Ok(agent) = server.agent().await else { return };
+    // Otherwise the agent reports its removal.
+    if !agent.delete_local_pod(&pod.name, Duration::ZERO) && agent.has_adopted() {
+        run_removed(server, container, &pod.name);
     }
 }

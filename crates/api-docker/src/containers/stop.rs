@@ -4,13 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pontoon_agent::{AccessError, Agent, ContainerKey};
+use pontoon_model::names::ANNOTATION_RESTART;
 use pontoon_model::signal::{self, SIGKILL, SIGTERM};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::found::{FoundContainer, key_of_run, running_key};
+use super::pod::restart;
 use super::record::{ContainerRecord, RunPhase};
+use super::request::RestartBody;
 use super::table::DockerContainer;
 use crate::error::{DockerError, DockerResult};
+use crate::names::text;
 use crate::server::DockerServer;
 
 /// Docker's grace period in seconds.
@@ -39,24 +43,24 @@ pub(super) async fn stop(
     let (signal, grace) = if signal == SIGKILL { (own_signal, 0) } else { (signal, grace) };
     let restarts = container.read(|record| record.request.host().restart_policy.name != "no");
     let is_running = run.phase == RunPhase::Running;
-    if is_running && restarts && signal != own_signal {
-        return Err(DockerError::unsupported(
-            "a container with a restart policy is stopped by its own signal: leave out --signal",
-        ));
-    }
     container.change(|record| record.run.stopped_by_user = true);
-    let (agent, key) = (server.host.agent().await?, key_of_run(&run));
+    let (agent, key) = (server.agent().await?, key_of_run(&run));
     // A frozen program could not react to the signal.
     if let Some(key) = key.as_ref().filter(|key| agent.is_frozen(key)) {
         agent.set_frozen(key, false).await.map_err(access_error)?;
     }
-    if let Some(key) = key.as_ref().filter(|_| is_running && !restarts) {
-        // Without a restart policy, no manager is needed: nobody would start it again.
+    if let Some(key) = key.as_ref().filter(|_| is_running && (!restarts || signal != own_signal)) {
+        // The agent would send the container's own signal.
+        let policy = text(&restart(&RestartBody::default()));
+        agent.change_local_pod(&pod.name, |pod| {
+            let annotations = pod.metadata.annotations.get_or_insert_default();
+            annotations.insert(ANNOTATION_RESTART.to_owned(), policy);
+        });
         end_program(&agent, key, grace, signal).await?;
+        agent.delete_local_pod(&pod.name, Duration::ZERO);
         return wait_for_end(container, KILL_TIMEOUT).await.map(|()| true);
     }
-    // With 0, the object would be gone before its container, which would keep the pod's own period.
-    server.host.delete_pod(&pod.identity(), Some(grace.max(1))).await?;
+    agent.delete_local_pod(&pod.name, Duration::from_secs(grace.max(1).into()));
     if let Some(key) = key.filter(|_| grace == 0) {
         // It may have ended already.
         drop(agent.signal_container(&key, SIGKILL).await);
@@ -66,7 +70,7 @@ pub(super) async fn stop(
 }
 
 /// The requested grace period in seconds. A negative one is unlimited.
-fn grace_seconds(wanted: Option<i64>) -> u32 {
+pub(super) fn grace_seconds(wanted: Option<i64>) -> u32 {
     wanted.map_or(GRACE, |seconds| u32::try_from(seconds).unwrap_or(UNLIMITED_GRACE))
 }
 
@@ -122,7 +126,9 @@ pub(super) async fn kill(
         }
         if let Some(pod) = container.read(|record| record.run.pod.clone()) {
             container.change(|record| record.run.stopped_by_user = true);
-            return server.host.delete_pod(&pod.identity(), Some(UNLIMITED_GRACE)).await;
+            let grace = Duration::from_secs(UNLIMITED_GRACE.into());
+            server.agent().await?.delete_local_pod(&pod.name, grace);
+            return Ok(());
         }
     }
     let key = running_key(found)?;

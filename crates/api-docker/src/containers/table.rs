@@ -1,13 +1,14 @@
 //! The containers of `docker run` on this node. Each has a directory with its record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pontoon_agent::{ContainerDirectory, NamedVolumes};
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent::{Agent, ContainerDirectory, NamedVolumes};
 use pontoon_files::{remove_tree, write_private};
 use pontoon_image::Digest;
 use pontoon_model::names::{DOCKER_CONTAINERS_DIRECTORY, NAMESPACE_DEFAULT};
@@ -60,7 +61,7 @@ impl DockerContainer {
         match tokio::time::timeout(START_TIMEOUT, begun).await {
             Ok(run) => run.map_err(DockerError::internal),
             Err(_) => Err(DockerError::internal(
-                "the container did not start in time; `kubectl describe pod` may say why",
+                "the container did not start in time; the daemon's log may say why",
             )),
         }
     }
@@ -137,6 +138,10 @@ pub(crate) struct ContainerTable {
     unread: Vec<PathBuf>,
     containers: Mutex<BTreeMap<String, Arc<DockerContainer>>>,
     pub(super) starting_ports: StartingPorts,
+    /// The IDs of the containers that a restart policy is about to start, across changes of the agent.
+    pub(super) to_restart: Mutex<BTreeSet<String>>,
+    /// See [`Self::lock_starts`].
+    starts: Mutex<()>,
     /// The defaults of the image that was used last, by its ID: the next container often has it,
     /// too.
     pub(super) last_image: Mutex<Option<(Digest, ContainerConfig)>>,
@@ -178,7 +183,36 @@ impl ContainerTable {
         }
         let containers = Mutex::new(containers);
         let starting_ports = StartingPorts::default();
-        Self { data_dir, unread, containers, starting_ports, last_image: Mutex::default() }
+        let (starts, last_image) = (Mutex::default(), Mutex::default());
+        Self {
+            data_dir,
+            unread,
+            containers,
+            starting_ports,
+            to_restart: Mutex::default(),
+            starts,
+            last_image,
+        }
+    }
+
+    /// The containers of `docker run` that start or run, by their names, with their pods.
+    pub(crate) fn live(&self, agent: &Agent) -> Vec<(String, Arc<Pod>)> {
+        let pods = agent.watch_local_pods().borrow().clone();
+        let live = |record: &ContainerRecord| {
+            let name = record.run.pod.as_ref().filter(|_| record.run.is_active())?.name.clone();
+            Some((record.name.clone(), pods.get(&(NAMESPACE_DEFAULT.to_owned(), name))?.clone()))
+        };
+        self.all().iter().filter_map(|container| container.read(live)).collect()
+    }
+
+    /// Whether a container starts or runs.
+    pub(crate) fn is_any_active(&self) -> bool {
+        self.all().iter().any(|container| container.read(|record| record.run.is_active()))
+    }
+
+    /// While this is held, no container gets a pod or an address.
+    pub(crate) fn lock_starts(&self) -> MutexGuard<'_, ()> {
+        self.starts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Checks that all containers are known, before something is removed that none of them uses.

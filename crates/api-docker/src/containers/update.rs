@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use http::{Response, StatusCode};
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent::Agent;
 use pontoon_model::docker::{ContainerSettings, annotation};
-use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_DOCKER_NAME, ANNOTATION_RESTART};
+use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_RESTART};
 use serde_json::{Value, json};
 
 use super::create::check_host;
@@ -14,10 +15,9 @@ use super::found::FoundContainer;
 use super::pod::restart;
 use super::request::{ContainerResources, HostConfig};
 use super::table::DockerContainer;
-use super::{names, options, record_event, refused};
+use super::{join, names, options, record_event, refused};
 use crate::call::{Body, DockerCall};
 use crate::error::{DockerError, DockerResult};
-use crate::host::PodIdentity;
 use crate::names::text;
 use crate::respond;
 use crate::server::DockerServer;
@@ -29,7 +29,7 @@ const RESOURCES: [&str; 7] =
 
 /// How long a request waits until a running container has its new settings, and how often it looks.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
-const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The warning if that takes longer.
 const NOT_APPLIED: &str = "The update has not been applied yet and will be retried; see the events of the container's pod";
 
@@ -51,20 +51,18 @@ pub(super) async fn update(
     })?;
     let mut is_applied = true;
     if let Some(pod) = run.pod.as_ref().filter(|_| run.is_active()) {
-        let pod = pod.identity();
-        if host.resources != before.resources {
-            let wanted = change_limits(server, &pod, &host.resources).await?;
-            is_applied &= is_seen(server, &pod, |seen| has_same_limits(seen, &wanted)).await?;
-        }
-        if host.restart_policy != before.restart_policy {
-            let policy = text(&restart(&host.restart_policy));
-            let annotation = (ANNOTATION_RESTART.to_owned(), Some(policy.clone()));
-            server.host.annotate_pod(&pod, vec![annotation]).await?;
-            let has_policy = |seen: &Pod| {
-                let annotations = seen.metadata.annotations.as_ref();
-                annotations.and_then(|all| all.get(ANNOTATION_RESTART)) == Some(&policy)
-            };
-            is_applied &= is_seen(server, &pod, has_policy).await?;
+        let agent = server.agent().await?;
+        let mut result = Ok(());
+        let wanted = agent.change_local_pod(&pod.name, |pod| {
+            if host.resources != before.resources {
+                result = change_limits(pod, &host.resources);
+            }
+            let annotations = pod.metadata.annotations.get_or_insert_default();
+            annotations.insert(ANNOTATION_RESTART.to_owned(), text(&restart(&host.restart_policy)));
+        });
+        result?;
+        if let Some(wanted) = wanted {
+            is_applied = is_seen(&agent, &wanted).await;
         }
     }
     container.change(|record| record.request = Arc::new(request));
@@ -138,51 +136,34 @@ fn check_conflicts(present: &HostConfig, wanted: &HostConfig) -> DockerResult<()
     conflict.map_or(Ok(()), |(_, why)| Err(DockerError::conflict(why)))
 }
 
-/// Changes the limits of a running container, in its pod. Returns the changed pod.
-async fn change_limits(
-    server: &DockerServer,
-    pod: &PodIdentity,
-    resources: &ContainerResources,
-) -> DockerResult<Pod> {
-    let pods = server.host.agent().await?.pods();
-    let present = pods.iter().find(|other| other.metadata.uid.as_deref() == Some(pod.uid.as_str()));
-    let present = present.and_then(|pod| pod.metadata.annotations.as_ref());
-    let before: ContainerSettings = annotation(present, ANNOTATION_CONTAINER)
-        .ok_or_else(|| DockerError::unavailable("the container is starting or stopping"))?;
-    let mut settings = before.clone();
+/// Changes the limits in the pod of a running container.
+fn change_limits(pod: &mut Pod, resources: &ContainerResources) -> DockerResult<()> {
+    let mut settings: ContainerSettings =
+        annotation(pod.metadata.annotations.as_ref(), ANNOTATION_CONTAINER).unwrap_or_default();
     options::set_cpu(resources, &mut settings.run);
     let resources = change_resources(&super::pod::resources(resources), &mut settings)?;
-    if settings != before {
-        let annotation = (ANNOTATION_CONTAINER.to_owned(), Some(text(&settings)));
-        server.host.annotate_pod(pod, vec![annotation]).await?;
+    let annotations = pod.metadata.annotations.get_or_insert_default();
+    annotations.insert(ANNOTATION_CONTAINER.to_owned(), text(&settings));
+    for container in pod.spec.iter_mut().flat_map(|spec| &mut spec.containers) {
+        container.resources = Some(resources.clone());
     }
-    server.host.resize_pod(pod, resources).await
+    Ok(())
 }
 
-/// Waits until the agent runs the pod with a change, or not at all. It shows new limits only once
-/// the container has them. Returns false if that takes too long.
-async fn is_seen(
-    server: &DockerServer,
-    pod: &PodIdentity,
-    has_change: impl Fn(&Pod) -> bool,
-) -> DockerResult<bool> {
-    let agent = server.host.agent().await?;
+/// Waits until the agent runs this version of a local pod, or not at all. It shows new limits and
+/// networks only once it has applied them. Returns false if that takes too long.
+pub(super) async fn is_seen(agent: &Agent, wanted: &Pod) -> bool {
+    let settings = |pod: &Pod| {
+        let container = pod.spec.as_ref().and_then(|spec| spec.containers.first());
+        (pod.metadata.annotations.clone(), container.and_then(|one| one.resources.clone()))
+    };
+    let (uid, wanted) = (wanted.metadata.uid.as_deref().unwrap_or_default(), settings(wanted));
     let seen = async {
-        while agent.pod(&pod.uid).is_some_and(|present| !has_change(&present)) {
+        while agent.pod(uid).is_some_and(|present| settings(&present) != wanted) {
             tokio::time::sleep(APPLY_POLL_INTERVAL).await;
         }
     };
-    Ok(tokio::time::timeout(APPLY_TIMEOUT, seen).await.is_ok())
-}
-
-fn has_same_limits(one: &Pod, other: &Pod) -> bool {
-    let limits = |pod: &Pod| {
-        let settings: Option<ContainerSettings> =
-            annotation(pod.metadata.annotations.as_ref(), ANNOTATION_CONTAINER);
-        let container = pod.spec.as_ref().and_then(|spec| spec.containers.first());
-        (settings, container.and_then(|container| container.resources.clone()))
-    };
-    limits(one) == limits(other)
+    tokio::time::timeout(APPLY_TIMEOUT, seen).await.is_ok()
 }
 
 pub(super) async fn rename(
@@ -207,12 +188,10 @@ pub(super) async fn rename(
     };
     let name = names::check(&shown).map_err(allocating)?;
     server.containers.rename(container, name).map_err(allocating)?;
-    if let Some(pod) = container.read(|record| record.run.pod.clone()) {
-        let annotation = (ANNOTATION_DOCKER_NAME.to_owned(), Some(name.to_owned()));
-        // The next run has the new name in any case.
-        if let Err(error) = server.host.annotate_pod(&pod.identity(), vec![annotation]).await {
-            tracing::debug!(%error, "cannot rename a running container's pod");
-        }
+    let _guard = container.actions.lock().await;
+    // The next run has the new name in any case.
+    if let Err(error) = join::reconnect(server, &container.id, &container.record()).await {
+        tracing::warn!(container = container.id, %error, "a running container keeps its old name in its networks");
     }
     let old = format!("/{old}");
     record_event(

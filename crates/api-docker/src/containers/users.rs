@@ -21,12 +21,11 @@ pub(crate) struct ImageUser {
 /// Checks that it is known which pods run, before something is removed that none of them uses.
 ///
 /// # Errors
-/// 503 while the node belongs to a cluster but has not started in it: the pods of services may run
-/// nevertheless.
+/// 503 while the node's agent starts: pods may run nevertheless.
 pub(crate) async fn check_pods_known(server: &DockerServer) -> DockerResult<()> {
     let state = server.host.swarm_membership().state;
     if matches!(state, SwarmState::Pending | SwarmState::Error) {
-        server.host.agent().await?;
+        server.agent().await?;
     }
     Ok(())
 }

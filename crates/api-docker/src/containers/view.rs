@@ -8,7 +8,8 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Node, Pod};
 use pontoon_agent::{
-    Agent, ContainerHealth, ContainerKey, NamedVolumes, TaskPlaceholders, container_hostname,
+    Agent, BridgeEndpoint, ContainerHealth, ContainerKey, LocalNetworking, NamedVolumes,
+    TaskPlaceholders, container_hostname,
 };
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::networks::{NetworkAttachment, attachments};
@@ -17,13 +18,14 @@ use serde_json::{Map, Value, json};
 
 use super::find::others;
 use super::found::{FoundContainer, key_of_run};
-use super::mounts;
 use super::record::{ContainerRecord, DockerRun, RunPhase};
 use super::request::ContainerConfig;
 use super::task_host::host_config;
-use crate::local::{LocalContainer, is_docker_container};
+use super::{connections, mounts};
+use crate::local::LocalContainer;
 use crate::names::{Labels, shown_name};
-use crate::networks::{builtin, endpoint_id};
+use crate::networks::bridge_table::{BridgeTable, DEFAULT_ID};
+use crate::networks::{builtin, endpoint_id, format_mac};
 use crate::server::DockerServer;
 use crate::spec::{DockerContainerSpec, TaskMount, read_container};
 use crate::{go_json, id, images};
@@ -66,6 +68,7 @@ pub(super) struct ContainerViewer {
     range: Option<IpNet>,
     /// Docker's names of the `Network`s by uid. Workers do not know them.
     networks: BTreeMap<String, String>,
+    bridges: Arc<BridgeTable>,
 }
 
 impl ContainerViewer {
@@ -73,13 +76,12 @@ impl ContainerViewer {
         let agent = server.host.agent().await.ok();
         let runs = agent
             .iter()
-            .flat_map(Agent::pods)
-            .filter(is_docker_container)
+            .flat_map(Agent::local_pods)
             .map(|pod| (pod.metadata.name.clone().unwrap_or_default(), Arc::new(pod)));
         let runs = runs.collect();
         let node = server.host.node_name();
         let (mut range, mut networks) = (None, BTreeMap::new());
-        if let Ok(access) = server.host.cluster().await {
+        if let Some(access) = server.cluster_now().await {
             let cache = access.view.read();
             let object = cache.get::<Node>(None, &node);
             range = object.and_then(|node| node.spec.as_ref()?.pod_cidr.as_ref()?.parse().ok());
@@ -88,7 +90,8 @@ impl ContainerViewer {
         }
         let volumes = NamedVolumes::new(&server.host.data_dir());
         let node_id = server.host.swarm_membership().node_id();
-        Self { agent, runs, volumes, node, node_id, range, networks }
+        let bridges = server.bridges.clone();
+        Self { agent, runs, volumes, node, node_id, range, networks, bridges }
     }
 
     /// All containers of the node, the newest first.
@@ -159,42 +162,51 @@ impl ContainerViewer {
     /// The container's endpoints in its networks.
     fn networks(&self, record: &ContainerRecord, pod: Option<&Pod>) -> Map<String, Value> {
         let pod = pod.filter(|_| record.run.is_active());
-        let mode = record.request.host().network_mode;
-        let bridge = builtin::BRIDGE.name;
-        let mode = if mode == "default" { bridge } else { mode.as_str() };
-        let mut names: Vec<&str> = record
-            .request
-            .endpoints
-            .keys()
-            .map(String::as_str)
-            .filter(|n| *n != "default")
-            .collect();
-        if !names.contains(&mode) && !record.request.has_left {
-            names.insert(0, mode);
-        }
-        let is_builtin = |name: &str| {
-            [builtin::BRIDGE, builtin::HOST, builtin::NONE]
-                .into_iter()
-                .find(|network| network.is_local(name, &self.node))
-        };
         let annotations = pod.and_then(|pod| pod.metadata.annotations.as_ref());
         let mut places = annotations.map(attachments).unwrap_or_default().into_iter();
+        let endpoints = pod.and_then(LocalNetworking::of).unwrap_or_default().bridges;
         let mut networks = Map::new();
-        for name in names {
-            let endpoint = record.request.endpoints.get(name);
-            let mut view = endpoint_view(endpoint.unwrap_or(&Value::Null));
-            match (pod, is_builtin(name)) {
-                (Some(pod), Some(builtin)) => self.set_builtin(&mut view, builtin, pod),
-                (Some(pod), None) => {
+        for (name, settings) in connections::endpoints(&record.request, &self.node) {
+            let is_default = connections::is_default(&name, &self.node);
+            let name = if is_default { builtin::BRIDGE.name.to_owned() } else { name };
+            let builtin = builtin::LOCAL.into_iter().find(|one| one.is_local(&name, &self.node));
+            let bridge = self.bridges.get(&name);
+            let is_here = |one: &&BridgeEndpoint| {
+                one.network_name == name || (!is_default && one.network.starts_with(&name))
+            };
+            let mut view = endpoint_view(&settings);
+            match (pod, endpoints.iter().find(is_here), builtin) {
+                (Some(pod), Some(endpoint), _) => self.set_bridge(&mut view, endpoint, pod),
+                (Some(pod), None, Some(builtin)) => self.set_builtin(&mut view, builtin, pod),
+                (Some(pod), None, None) => {
                     if let Some(place) = places.next() {
                         set_place(&mut view, &place, pod);
                     }
                 }
-                (None, _) => {}
+                (None, ..) => {}
             }
-            networks.insert(name.to_owned(), view);
+            networks.insert(bridge.map_or(name, |bridge| bridge.name.clone()), view);
         }
         networks
+    }
+
+    /// Sets the IDs and addresses of an endpoint in a bridge network of this node.
+    fn set_bridge(&self, view: &mut Value, endpoint: &BridgeEndpoint, pod: &Pod) {
+        let id = match endpoint.network.as_str() {
+            DEFAULT_ID => builtin::BRIDGE.local_id(&self.node),
+            id => id.to_owned(),
+        };
+        view["EndpointID"] = json!(endpoint_id(&id, pod));
+        view["NetworkID"] = json!(id);
+        view["IPAddress"] = json!(endpoint.address);
+        view["IPPrefixLen"] = json!(endpoint.bridge.address.prefix_len());
+        view["MacAddress"] = json!(format_mac(endpoint.mac));
+        if !endpoint.bridge.internal {
+            view["Gateway"] = json!(endpoint.bridge.address.addr());
+        }
+        if !endpoint.names.is_empty() {
+            view["DNSNames"] = json!(endpoint.names);
+        }
     }
 
     /// Sets the IDs and addresses of an endpoint in a built-in network.
@@ -203,7 +215,7 @@ impl ContainerViewer {
         view["EndpointID"] = json!(endpoint_id(&id, pod));
         view["NetworkID"] = json!(id);
         let address = pod.status.as_ref().and_then(|status| status.pod_ip.as_ref());
-        if let Some(address) = address.filter(|_| network == builtin::BRIDGE) {
+        if let Some(address) = address.filter(|_| network.driver == builtin::BRIDGE.driver) {
             let gateway = self.range.and_then(|range| range.hosts().next());
             view["IPAddress"] = json!(address);
             view["IPPrefixLen"] = json!(self.range.map_or(0, |range| range.prefix_len()));
@@ -300,7 +312,7 @@ fn endpoint_view(endpoint: &Value) -> Value {
     let own = |name: &str| endpoint.get(name).cloned().unwrap_or_default();
     json!({
         "IPAMConfig": own("IPAMConfig"),
-        "Links": null,
+        "Links": own("Links"),
         "Aliases": own("Aliases"),
         "NetworkID": "",
         "EndpointID": "",
@@ -310,9 +322,9 @@ fn endpoint_view(endpoint: &Value) -> Value {
         "IPv6Gateway": "",
         "GlobalIPv6Address": "",
         "GlobalIPv6PrefixLen": 0,
-        "MacAddress": "",
-        "DriverOpts": null,
-        "GwPriority": 0,
+        "MacAddress": endpoint["MacAddress"].as_str().unwrap_or_default(),
+        "DriverOpts": own("DriverOpts"),
+        "GwPriority": endpoint["GwPriority"].as_i64().unwrap_or_default(),
         "DNSNames": null,
     })
 }
@@ -396,6 +408,7 @@ mod tests {
             node_id: "node1".to_owned(),
             range: None,
             networks: BTreeMap::new(),
+            bridges: Arc::new(BridgeTable::open(dir)),
         }
     }
 

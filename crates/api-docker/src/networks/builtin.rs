@@ -1,5 +1,5 @@
-//! The networks that exist on every Docker node, such as `bridge` and `host`. Here they represent
-//! the pod network and the host's network.
+//! The networks that exist on every Docker node, such as `bridge` and `host`. `docker_gwbridge`
+//! represents the pod network.
 
 use pontoon_model::swarm_id;
 use sha2::{Digest, Sha256};

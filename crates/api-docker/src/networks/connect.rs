@@ -59,7 +59,7 @@ pub(super) async fn disconnect(
 }
 
 fn check_network(network: &KnownNetwork) -> DockerResult<()> {
-    if network.builtin.is_none() {
+    if network.builtin.is_none() || network.bridge.is_some() {
         return Ok(());
     }
     let why = format!(

@@ -2,6 +2,7 @@
 //! `bridge` connects only containers of this node.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Response, StatusCode};
@@ -18,11 +19,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::broadcast::error::RecvError;
 
-use super::builtin;
+use super::bridge_table::already_exists;
 use super::connect::record;
-use super::known::known;
+use super::known::{known, uses_pod_network};
 use super::view::{OPTION_MTU, OPTION_VNI};
-use crate::call::{Body, DockerCall};
+use super::{bridge_request, bridges, builtin};
+use crate::call::{Body, DockerCall, complete};
 use crate::error::{DockerError, DockerResult};
 use crate::host::{ClusterAccess, OwnNetworkRequest};
 use crate::names::{Labels, new_metadata, object_name, set_annotation};
@@ -47,8 +49,8 @@ const FIXED_OPTIONS: [(&str, &str); 4] = [
 /// The request. Clients send `null` for what they do not set.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct NewNetworkBody {
-    name: String,
+pub(super) struct NewNetworkBody {
+    pub name: String,
     driver: Option<String>,
     scope: Option<String>,
     #[serde(rename = "EnableIPv4")]
@@ -57,13 +59,25 @@ struct NewNetworkBody {
     enable_ipv6: Option<bool>,
     #[serde(rename = "IPAM")]
     ipam: Option<IpamBody>,
-    internal: bool,
-    attachable: bool,
+    pub internal: bool,
+    pub attachable: bool,
     ingress: bool,
     config_only: bool,
     config_from: Option<ConfigFromBody>,
-    options: Option<BTreeMap<String, String>>,
-    labels: Option<Labels>,
+    pub options: Option<BTreeMap<String, String>>,
+    pub labels: Option<Labels>,
+}
+
+impl NewNetworkBody {
+    /// The ranges of IPv4 addresses. As Docker does, a network without IPv6 passes over the others.
+    fn ranges(&self) -> impl Iterator<Item = &RangeBody> {
+        let all = self.ipam.iter().flat_map(|ipam| ipam.config.iter().flatten());
+        all.filter(|range| !range.subnet.as_ref().is_some_and(|text| text.contains(':')))
+    }
+
+    pub(super) fn range(&self) -> Option<&RangeBody> {
+        self.ranges().next()
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -76,12 +90,12 @@ struct IpamBody {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct RangeBody {
-    subnet: Option<String>,
+pub(super) struct RangeBody {
+    pub subnet: Option<String>,
     #[serde(rename = "IPRange")]
-    ip_range: Option<String>,
-    gateway: Option<String>,
-    auxiliary_addresses: Option<BTreeMap<String, String>>,
+    pub ip_range: Option<String>,
+    pub gateway: Option<String>,
+    pub auxiliary_addresses: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -94,9 +108,40 @@ pub(super) async fn create(
     server: &DockerServer,
     call: &mut DockerCall,
 ) -> DockerResult<Response<Body>> {
-    let body: NewNetworkBody = call.json().await?;
+    let body: Arc<NewNetworkBody> = Arc::new(call.json().await?);
     let is_overlay = is_overlay(&body)?;
     check_supported(&body)?;
+    check_network_name(&body.name, is_overlay)?;
+    let id = if is_overlay || uses_pod_network(server) {
+        create_object(server, &body, is_overlay).await?
+    } else {
+        check_free(server, &body.name).await?;
+        let (server, body) = (server.clone(), Arc::clone(&body));
+        complete(async move {
+            let subnet = bridge_request::chosen_subnet(&body)?;
+            let describe = |subnet| bridge_request::describe(&body, id::random(), subnet);
+            Ok(bridges::create(&server, subnet, describe).await?.id.clone())
+        })
+        .await?
+    };
+    if !is_overlay {
+        record(server, "create", &id, &[("name", &body.name), ("type", "bridge")]);
+    }
+    respond::json_with(StatusCode::CREATED, &json!({"Id": id, "Warning": ""}))
+}
+
+async fn check_free(server: &DockerServer, name: &str) -> DockerResult<()> {
+    let is_taken = known(server).await.0.iter().any(|network| network.name == name);
+    if is_taken || builtin::is_reserved(name) { Err(already_exists(name)) } else { Ok(()) }
+}
+
+/// Creates a `Network` of the cluster. Returns its ID.
+async fn create_object(
+    server: &DockerServer,
+    body: &NewNetworkBody,
+    is_overlay: bool,
+) -> DockerResult<String> {
+    server.require_quorum()?;
     let membership = server.host.swarm_membership();
     let is_worker = membership.state == SwarmState::Active && !membership.is_manager;
     let cluster = match server.host.cluster().await {
@@ -111,14 +156,10 @@ pub(super) async fn create(
             builtin::INGRESS.swarm_id()
         )));
     }
-    let others = known(server).await?;
-    let is_taken = others.iter().any(|network| network.name == body.name);
-    if is_taken || builtin::is_reserved(&body.name) {
-        return Err(already_exists(&body.name));
-    }
+    check_free(server, &body.name).await?;
     let node = (!is_overlay).then(|| server.host.node_name());
-    let network = object(&body, node.as_deref())?;
-    let id = match cluster {
+    let network = object(body, node.as_deref())?;
+    Ok(match cluster {
         Some(access) => {
             let created = write(&access, network, &body.name).await?;
             id::from_uid(&created.meta.uid).unwrap_or_default()
@@ -128,11 +169,17 @@ pub(super) async fn create(
             let uid = created.first().and_then(|network| network["metadata"]["uid"].as_str());
             uid.and_then(id::from_uid).unwrap_or_default()
         }
-    };
-    if !is_overlay {
-        record(server, "create", &id, &[("name", &body.name), ("type", "bridge")]);
+    })
+}
+
+fn check_network_name(name: &str, is_overlay: bool) -> DockerResult<()> {
+    if is_overlay {
+        return check_name(name);
     }
-    respond::json_with(StatusCode::CREATED, &json!({"Id": id, "Warning": ""}))
+    if name.trim().is_empty() || name.len() > NAME_MAX {
+        return Err(DockerError::bad_request(format!("invalid name: {name}")));
+    }
+    Ok(())
 }
 
 /// The `Network` that the request with this body creates.
@@ -144,6 +191,7 @@ pub(crate) fn manifest(mut body: Value) -> DockerResult<Value> {
         return Err(DockerError::bad_request(why));
     }
     check_supported(&body)?;
+    check_name(&body.name)?;
     let mut network = object(&body, None)?;
     set_annotation(&mut network, ANNOTATION_DOCKER_UPDATED, None);
     Ok(network)
@@ -175,11 +223,6 @@ fn check_supported(body: &NewNetworkBody) -> DockerResult<()> {
     let ipam = body.ipam.as_ref();
     let ipam_driver = ipam.and_then(|ipam| ipam.driver.as_deref()).unwrap_or_default();
     let ipam_options = ipam.and_then(|ipam| ipam.options.as_ref());
-    let ranges = ipam.and_then(|ipam| ipam.config.as_deref()).unwrap_or_default();
-    let has_reserved = |range: &RangeBody| {
-        range.auxiliary_addresses.as_ref().is_some_and(|addresses| !addresses.is_empty())
-    };
-    let is_ipv6 = |range: &RangeBody| range.subnet.as_ref().is_some_and(|text| text.contains(':'));
     let own_scope = if is_overlay(body)? { "swarm" } else { "local" };
     let scope = body.scope.as_deref().unwrap_or_default();
     let config_from = body.config_from.as_ref().map_or("", |from| from.network.as_str());
@@ -187,11 +230,7 @@ fn check_supported(body: &NewNetworkBody) -> DockerResult<()> {
         (body.config_only, "ConfigOnly", "create the network directly"),
         (!config_from.is_empty(), "ConfigFrom", "repeat the options"),
         (!["", own_scope].contains(&scope), "Scope", "the driver `overlay` is for all nodes"),
-        (
-            body.enable_ipv6 == Some(true) || ranges.iter().any(is_ipv6),
-            "EnableIPv6",
-            "networks have only IPv4 addresses",
-        ),
+        (body.enable_ipv6 == Some(true), "EnableIPv6", "networks have only IPv4 addresses"),
         (body.enable_ipv4 == Some(false), "EnableIPv4", "networks have only IPv4 addresses"),
         (!["", "default"].contains(&ipam_driver), "IPAM.Driver", "use `default`"),
         (
@@ -199,12 +238,8 @@ fn check_supported(body: &NewNetworkBody) -> DockerResult<()> {
             "IPAM.Options",
             "the driver `default` has none",
         ),
-        (ranges.len() > 1, "IPAM.Config", "a network has one subnet"),
-        (
-            ranges.iter().any(has_reserved),
-            "IPAM.Config.AuxiliaryAddresses",
-            "set `IPRange` to a part of the subnet without these addresses",
-        ),
+        (body.ranges().count() > 1, "IPAM.Config", "a network has one subnet"),
+        (body.ingress && own_scope == "local", "Ingress", "it needs the driver `overlay`"),
     ];
     match refused.into_iter().find(|(is_refused, ..)| *is_refused) {
         Some((_, option, advice)) => Err(unsupported(option, advice)),
@@ -212,18 +247,13 @@ fn check_supported(body: &NewNetworkBody) -> DockerResult<()> {
     }
 }
 
-fn unsupported(option: &str, advice: &str) -> DockerError {
+pub(super) fn unsupported(option: &str, advice: &str) -> DockerError {
     DockerError::unsupported(format!("the network option {option} is not supported: {advice}"))
 }
 
 /// The `Network` for a request. If `node` is set, the network exists only on that node.
 fn object(body: &NewNetworkBody, node: Option<&str>) -> DockerResult<Value> {
     let name = &body.name;
-    if node.is_none() {
-        check_name(name)?;
-    } else if name.trim().is_empty() || name.len() > NAME_MAX {
-        return Err(DockerError::bad_request(format!("invalid name: {name}")));
-    }
     let labels = body.labels.clone().unwrap_or_default();
     let mut network = json!({"metadata": new_metadata(name, &labels), "spec": {}});
     let spec = &mut network["spec"];
@@ -231,12 +261,15 @@ fn object(body: &NewNetworkBody, node: Option<&str>) -> DockerResult<Value> {
     spec["internal"] = json!(body.internal);
     // All containers of a node can join its own networks.
     spec["attachable"] = json!(body.attachable || node.is_some());
-    let ranges = body.ipam.as_ref().and_then(|ipam| ipam.config.as_deref());
-    if let Some(range) = ranges.and_then(<[RangeBody]>::first) {
+    if let Some(range) = body.range() {
+        if range.auxiliary_addresses.as_ref().is_some_and(|addresses| !addresses.is_empty()) {
+            let advice = "set `IPRange` to a part of the subnet without these addresses";
+            return Err(unsupported("IPAM.Config.AuxiliaryAddresses", advice));
+        }
         let texts = [("subnet", &range.subnet), ("ipRange", &range.ip_range)];
         for (field, text) in texts {
             if let Some(text) = text.as_ref().filter(|text| !text.is_empty()) {
-                spec[field] = json!(subnet(text)?);
+                spec[field] = json!(parse_subnet(text)?.to_string());
             }
         }
         if let Some(gateway) = range.gateway.as_ref().filter(|text| !text.is_empty()) {
@@ -276,15 +309,11 @@ pub(super) fn own_name(node: &str, name: &str) -> String {
 }
 
 /// A range in canonical form: Docker accepts any address in it.
-fn subnet(text: &str) -> DockerResult<String> {
+pub(super) fn parse_subnet(text: &str) -> DockerResult<Ipv4Net> {
     let parsed = text.parse::<Ipv4Net>().map_err(|_| {
         DockerError::bad_request(format!("Invalid subnet {text} : invalid CIDR address: {text}"))
     })?;
-    Ok(parsed.trunc().to_string())
-}
-
-fn already_exists(name: &str) -> DockerError {
-    DockerError::conflict(format!("network with name {name} already exists"))
+    Ok(parsed.trunc())
 }
 
 /// Creates the object. If a network of this name is being deleted, waits until it is gone: stacks

@@ -2,16 +2,20 @@
 //! built-in ones.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use http::StatusCode;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_controllers::Cache;
-use pontoon_model::networks::{OverlayNetwork, OverlayNetworkSpec};
+use pontoon_model::networks::{DRIVER_BRIDGE, OverlayNetwork, OverlayNetworkSpec};
 use pontoon_model::object::{Meta, Object};
 use pontoon_model::resource::NETWORKS;
 
+use super::bridge_table::{BridgeNetwork, DEFAULT_ID};
+use super::bridges::default_network;
 use super::builtin::{self, BuiltinNetwork};
-use crate::error::DockerResult;
+use crate::error::{DockerError, DockerResult};
 use crate::host::{ClusterAccess, OwnNetworkRequest};
 use crate::id;
 use crate::lookup::{self, LookupCandidate};
@@ -19,7 +23,10 @@ use crate::names::shown_name;
 use crate::server::DockerServer;
 use crate::swarm::SwarmState;
 
-/// A network: a built-in one, or an object of the cluster.
+/// How long the managers may take to list their networks. Without them, those of the node work.
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A network: a built-in one, a bridge of this node, or an object of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct KnownNetwork {
     pub id: String,
@@ -31,6 +38,7 @@ pub(crate) struct KnownNetwork {
     /// The metadata of the `Network`, by whose name pods ask for it. A built-in one has no name.
     pub meta: Arc<Meta>,
     pub spec: OverlayNetworkSpec,
+    pub bridge: Option<Arc<BridgeNetwork>>,
 }
 
 impl KnownNetwork {
@@ -48,7 +56,32 @@ impl KnownNetwork {
             builtin: None,
             meta,
             spec,
+            bridge: None,
         })
+    }
+
+    /// A bridge network of this node, which has this name.
+    fn of_bridge(bridge: Arc<BridgeNetwork>, node: &str) -> Self {
+        let builtin = (bridge.id == DEFAULT_ID).then_some(builtin::BRIDGE);
+        let spec = OverlayNetworkSpec {
+            driver: Some(DRIVER_BRIDGE.to_owned()),
+            subnet: Some(bridge.subnet().to_string()),
+            gateway: Some(bridge.bridge.address.addr().to_string()),
+            ip_range: bridge.ip_range.map(|range| range.to_string()),
+            internal: Some(bridge.bridge.internal),
+            ..OverlayNetworkSpec::default()
+        };
+        let mut meta = Meta::default();
+        meta.creation_timestamp = Some(bridge.created);
+        Self {
+            id: builtin.map_or_else(|| bridge.id.clone(), |builtin| builtin.local_id(node)),
+            name: bridge.name.clone(),
+            is_local: true,
+            builtin,
+            meta: Arc::new(meta),
+            spec,
+            bridge: Some(bridge),
+        }
     }
 
     /// A built-in network of a node, or of services if `node` is `None`.
@@ -60,6 +93,7 @@ impl KnownNetwork {
             builtin: Some(builtin),
             meta: Arc::default(),
             spec: OverlayNetworkSpec::default(),
+            bridge: None,
         }
     }
 
@@ -75,22 +109,49 @@ impl KnownNetwork {
     }
 }
 
-/// All networks that clients of this node can name.
-pub(super) async fn known(server: &DockerServer) -> DockerResult<Vec<KnownNetwork>> {
+/// Whether the default network is the pod network, and new bridge networks are objects of the
+/// cluster: the daemon's `--docker-pod-network`.
+pub(crate) fn uses_pod_network(server: &DockerServer) -> bool {
+    server.host.has_pod_network_default()
+        && server.host.swarm_membership().state != SwarmState::Inactive
+}
+
+/// All networks that clients of this node can name. If those of the cluster are missing, the error
+/// says why.
+pub(super) async fn known(server: &DockerServer) -> (Vec<KnownNetwork>, Option<DockerError>) {
     let node = server.host.node_name();
-    if let Ok(access) = server.host.cluster().await {
-        return Ok(of_manager(&access, &node));
+    let silent = |_| DockerError::unavailable("no manager answers");
+    let listed = tokio::time::timeout(MANAGER_TIMEOUT, of_cluster(server, &node)).await;
+    let (mut networks, error) = match listed.map_err(silent).flatten() {
+        Ok(networks) => (networks, None),
+        Err(error) => (Vec::new(), Some(error)),
+    };
+    let has_pod_network = uses_pod_network(server);
+    networks.retain(|network| has_pod_network || network.builtin != Some(builtin::BRIDGE));
+    let bridges = server.bridges.all().into_iter();
+    let bridges = bridges.filter(|bridge| !has_pod_network || bridge.id != DEFAULT_ID);
+    networks.extend(bridges.map(|bridge| KnownNetwork::of_bridge(bridge, &node)));
+    for builtin in builtin::LOCAL {
+        if !networks.iter().any(|network| network.builtin == Some(builtin)) {
+            networks.push(KnownNetwork::built_in(builtin, Some(&node)));
+        }
     }
-    let mut networks: Vec<KnownNetwork> =
-        builtin::LOCAL.map(|network| KnownNetwork::built_in(network, Some(&node))).into();
-    // Clients also send this request to nodes outside of a cluster.
-    if server.host.swarm_membership().state == SwarmState::Active {
-        let of_cluster = server.host.request_networks(OwnNetworkRequest::List).await?;
-        let objects = of_cluster.into_iter().map(|value| Object::from_value(NETWORKS, value, 0));
-        networks.extend(objects.flatten().filter_map(|object| KnownNetwork::of(&object)));
-        networks.push(KnownNetwork::built_in(builtin::INGRESS, None));
+    (networks, error)
+}
+
+/// The networks that need the cluster; none outside of one.
+async fn of_cluster(server: &DockerServer, node: &str) -> DockerResult<Vec<KnownNetwork>> {
+    let membership = server.host.swarm_membership();
+    match membership.state {
+        SwarmState::Inactive => Ok(Vec::new()),
+        SwarmState::Active if !membership.is_manager => {
+            let listed = server.host.request_networks(OwnNetworkRequest::List).await?;
+            let objects = listed.into_iter().map(|value| Object::from_value(NETWORKS, value, 0));
+            let networks = objects.flatten().filter_map(|object| KnownNetwork::of(&object));
+            Ok(networks.chain([KnownNetwork::built_in(builtin::INGRESS, None)]).collect())
+        }
+        _ => Ok(of_manager(&server.host.cluster().await?, node)),
     }
-    Ok(networks)
 }
 
 fn of_manager(access: &ClusterAccess, node: &str) -> Vec<KnownNetwork> {
@@ -114,9 +175,13 @@ fn of_manager(access: &ClusterAccess, node: &str) -> Vec<KnownNetwork> {
 /// Finds a network by its id, its name or a prefix of its id.
 ///
 /// # Errors
-/// 404 if the node has no such network, and 400 if several match.
+/// 404 if the node has no such network, 400 if several match, and 503 if only a manager could tell.
 pub(crate) async fn find(server: &DockerServer, wanted: &str) -> DockerResult<KnownNetwork> {
-    find_in(server, wanted, None).await
+    let any_scope = None;
+    look_up(server, wanted, any_scope).await.map_err(|(error, cause)| match cause {
+        Some(cause) => DockerError::unavailable(format!("network {wanted}: {}", cause.message)),
+        None => error,
+    })
 }
 
 /// Finds a network of the scope `local` or `swarm`. For services, `bridge` and `host` are networks
@@ -126,7 +191,28 @@ pub(super) async fn find_in(
     wanted: &str,
     scope: Option<&str>,
 ) -> DockerResult<KnownNetwork> {
-    let mut networks = known(server).await?;
+    // Compose creates a network of the node after a 404, also while no manager answers.
+    look_up(server, wanted, scope).await.map_err(|(error, _)| error)
+}
+
+/// If the network is not found, the second error says why those of the cluster are unknown.
+async fn look_up(
+    server: &DockerServer,
+    wanted: &str,
+    scope: Option<&str>,
+) -> Result<KnownNetwork, (DockerError, Option<DockerError>)> {
+    let (node, may_be_local) = (server.host.node_name(), scope.is_none_or(|one| one == "local"));
+    let is_default = builtin::BRIDGE.is_local(wanted, &node) && !uses_pod_network(server);
+    let own = match is_default {
+        _ if !may_be_local => None,
+        // Clients ask for its gateway before they start a container.
+        true => default_network(server).await.ok(),
+        false => server.bridges.get(wanted).filter(|bridge| bridge.id != DEFAULT_ID),
+    };
+    if let Some(bridge) = own {
+        return Ok(KnownNetwork::of_bridge(bridge, &node));
+    }
+    let (mut networks, cause) = known(server).await;
     let of_services = [builtin::BRIDGE, builtin::HOST];
     let of_services = of_services.map(|network| KnownNetwork::built_in(network, None));
     let is_wanted = |network: &KnownNetwork| scope == Some("swarm") || network.id == wanted;
@@ -137,7 +223,10 @@ pub(super) async fn find_in(
         name: network.name.clone(),
         object: network,
     };
-    lookup::find("network", wanted, networks.into_iter().map(candidate))
+    lookup::find("network", wanted, networks.into_iter().map(candidate)).map_err(|error| {
+        let cause = cause.filter(|_| error.status == StatusCode::NOT_FOUND);
+        (error, cause)
+    })
 }
 
 /// The networks that containers of a node can join.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use pontoon_agent::{BridgeEndpoint, LocalNetworking};
 use pontoon_controllers::{Cache, Key};
 use pontoon_model::names::{ANNOTATION_NETWORKS, LABEL_DOCKER_SERVICE};
 use pontoon_model::networks::{NetworkAttachment, attachments, parse_requests};
@@ -12,26 +13,41 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
 use super::builtin::{BRIDGE, GATEWAY, HOST};
+use super::endpoint::format_mac;
 use super::known::KnownNetwork;
 use crate::described_pod::{describe_pod, main_container};
 use crate::id::hex;
-use crate::local::has_ended;
+use crate::local::{has_ended, is_docker_container};
 use crate::names::{Labels, shown_name};
 use crate::nodes::node_id;
 use crate::server::DockerServer;
 
-/// The pods of this node that have not ended.
-pub(super) async fn local_pods(server: &DockerServer) -> Vec<Arc<Pod>> {
-    let mut pods: Vec<Arc<Pod>> = if let Ok(access) = server.host.cluster().await {
-        let cache = access.view.read();
-        cache.pods_on(&server.host.node_name()).cloned().collect()
-    } else if let Ok(agent) = server.host.agent().await {
-        agent.pods().into_iter().map(Arc::new).collect()
-    } else {
-        Vec::new()
+/// The pods of this node that have not ended. The node knows its containers sooner than the
+/// managers do.
+async fn local_pods(server: &DockerServer) -> Vec<Arc<Pod>> {
+    let agent = server.agent().await.ok();
+    let mut pods: Vec<Arc<Pod>> = match (server.cluster_now().await, &agent) {
+        (Some(access), _) => {
+            access.view.read().pods_on(&server.host.node_name()).cloned().collect()
+        }
+        (None, Some(agent)) => agent.pods().into_iter().map(Arc::new).collect(),
+        (None, None) => Vec::new(),
     };
     pods.retain(|pod| !has_ended(pod));
+    if let Some(agent) = agent {
+        pods.retain(|pod| !is_docker_container(pod));
+        let live = server.containers.live(&agent).into_iter();
+        let live: BTreeSet<_> = live.map(|(_, pod)| pod.metadata.uid.clone()).collect();
+        let with_status = agent.local_pods().into_iter();
+        pods.extend(with_status.filter(|pod| live.contains(&pod.metadata.uid)).map(Arc::new));
+    }
     pods
+}
+
+/// Whether a container of `docker run` on this node is in the network.
+pub(super) async fn has_container(server: &DockerServer, network: &KnownNetwork) -> bool {
+    let pods = local_pods(server).await;
+    pods.iter().any(|pod| is_docker_container(pod) && address(network, pod).is_some())
 }
 
 /// The containers of this node that are in a network, by id.
@@ -46,7 +62,7 @@ pub(super) async fn local_members(
         let member = json!({
             "Name": container.name,
             "EndpointID": endpoint_id(&network.id, pod),
-            "MacAddress": "",
+            "MacAddress": endpoint(network, pod).map(|one| format_mac(one.mac)).unwrap_or_default(),
             "IPv4Address": address,
             "IPv6Address": "",
         });
@@ -64,6 +80,9 @@ pub(crate) fn endpoint_id(network_id: &str, pod: &Pod) -> String {
 /// The address of a pod in a network, with a prefix length; `None` if it is not in it. In the
 /// host's network, pods have no address of their own.
 fn address(network: &KnownNetwork, pod: &Pod) -> Option<String> {
+    if let Some(endpoint) = endpoint(network, pod) {
+        return Some(format!("{}/{}", endpoint.address, endpoint.bridge.address.prefix_len()));
+    }
     let attached = attachments_of(pod);
     let Some(builtin) = network.builtin else {
         let attachment = attached.iter().find(|place| place.uid == network.meta.uid)?;
@@ -73,10 +92,20 @@ fn address(network: &KnownNetwork, pod: &Pod) -> Option<String> {
     if is_on_host {
         return (builtin == HOST).then(String::new);
     }
-    let own = if attached.is_empty() { BRIDGE } else { GATEWAY };
-    let ip = pod.status.as_ref()?.pod_ip.as_ref().filter(|_| builtin == own)?;
+    let own = if attached.is_empty() && network.bridge.is_none() {
+        [BRIDGE, GATEWAY]
+    } else {
+        [GATEWAY; 2]
+    };
+    let ip = pod.status.as_ref()?.pod_ip.as_ref().filter(|_| own.contains(&builtin))?;
     let prefix = network.spec.range().map_or(32, |range| range.prefix_len());
     Some(format!("{ip}/{prefix}"))
+}
+
+/// The place of a pod in a bridge network of this node.
+fn endpoint(network: &KnownNetwork, pod: &Pod) -> Option<BridgeEndpoint> {
+    let id = &network.bridge.as_ref()?.id;
+    LocalNetworking::of(pod)?.bridges.into_iter().find(|endpoint| endpoint.network == *id)
 }
 
 fn attachments_of(pod: &Pod) -> Vec<NetworkAttachment> {
@@ -158,22 +187,25 @@ pub(super) fn shown_users(cache: &Cache, text: &str) -> String {
 }
 
 /// The namespaces and names of the networks that pods and Services ask for; on a worker, those of
-/// its own pods.
+/// its own pods. A bridge network has its ID, and no namespace.
 pub(super) async fn used(server: &DockerServer) -> BTreeSet<(String, String)> {
     let of_pod = |pod: &Arc<Pod>| {
         let meta = &pod.metadata;
         requested(meta.namespace.as_deref(), meta.annotations.as_ref())
     };
-    let Ok(access) = server.host.cluster().await else {
-        return local_pods(server).await.iter().flat_map(of_pod).collect();
-    };
+    let local = local_pods(server).await;
+    let bridges =
+        local.iter().filter_map(|pod| LocalNetworking::of(pod)).flat_map(|all| all.bridges);
+    let bridges = bridges.map(|endpoint| (String::new(), endpoint.network));
+    let own = local.iter().flat_map(of_pod).chain(bridges);
+    let Some(access) = server.cluster_now().await else { return own.collect() };
     let cache = access.view.read();
     let pods = cache.list::<Pod>(None).filter(|pod| !has_ended(pod)).flat_map(of_pod);
     let services = cache.entries(SERVICES, None).flat_map(|(_, entry)| {
         let meta = entry.meta();
         requested(meta.namespace.as_deref(), Some(&meta.annotations))
     });
-    pods.chain(services).collect()
+    own.chain(pods).chain(services).collect()
 }
 
 fn requested(own_namespace: Option<&str>, annotations: Option<&Labels>) -> Vec<(String, String)> {

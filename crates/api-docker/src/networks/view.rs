@@ -37,7 +37,10 @@ pub(super) fn describe(network: &KnownNetwork, version: ApiVersion) -> Value {
             "Config": ranges(network),
         },
         "Internal": spec.internal == Some(true),
-        "Attachable": !is_local && builtin.is_none() && spec.attachable != Some(false),
+        "Attachable": match &network.bridge {
+            Some(bridge) => bridge.attachable,
+            None => !is_local && builtin.is_none() && spec.attachable != Some(false),
+        },
         "Ingress": *builtin == Some(INGRESS),
         "ConfigFrom": {"Network": ""},
         "ConfigOnly": false,
@@ -61,7 +64,7 @@ pub(super) fn labels(network: &KnownNetwork) -> Labels {
     if is_predefined && !network.is_local {
         return Labels::from([("com.docker.swarm.predefined".to_owned(), "true".to_owned())]);
     }
-    shown_labels(&network.meta)
+    network.bridge.as_ref().map_or_else(|| shown_labels(&network.meta), |one| one.labels.clone())
 }
 
 fn ranges(network: &KnownNetwork) -> Vec<Value> {
@@ -74,10 +77,24 @@ fn ranges(network: &KnownNetwork) -> Vec<Value> {
     if let Some(pool) = &spec.ip_range {
         range["IPRange"] = json!(pool);
     }
+    if let Some(bridge) = network.bridge.as_ref().filter(|bridge| !bridge.reserved.is_empty()) {
+        range["AuxiliaryAddresses"] = json!(bridge.reserved);
+    }
     vec![range]
 }
 
 fn options(network: &KnownNetwork) -> Labels {
+    if let Some(bridge) = &network.bridge {
+        let mut options = bridge.options.clone();
+        if network.builtin.is_some() {
+            let own = [("default_bridge", "true"), ("name", bridge.bridge.device.as_str())];
+            let option = |(name, value): (&str, &str)| {
+                (format!("com.docker.network.bridge.{name}"), value.to_owned())
+            };
+            options.extend(own.map(option));
+        }
+        return options;
+    }
     let spec = &network.spec;
     let vni = spec.vni.filter(|_| !network.is_local);
     let options = [(OPTION_VNI, vni), (OPTION_MTU, spec.mtu)];

@@ -18,6 +18,7 @@ use crate::call::{Body, DockerCall, complete};
 use crate::error::{DockerError, DockerResult, invalid};
 use crate::host::ClusterAccess;
 use crate::names::{self, shown_name};
+use crate::networks::bridge_table::DEFAULT_ID;
 use crate::server::DockerServer;
 use crate::spec::{
     self, DockerServiceSpec, ReferenceKind, References, ServiceObjects, ServiceTarget, WorkloadKind,
@@ -31,8 +32,9 @@ pub(super) async fn create(
     server: &DockerServer,
     call: &mut DockerCall,
 ) -> DockerResult<Response<Body>> {
-    let access = server.host.cluster().await?;
+    let access = call.guard(server.host.cluster().await?);
     let mut spec = spec::parse(call.json::<Value>().await?)?;
+    check_scopes(server, &spec)?;
     if spec.name.is_empty() {
         spec.name = random_name();
     }
@@ -56,11 +58,25 @@ pub(super) async fn create(
     let mut warnings = spec::placement_warnings(&spec.task_template);
     let workload = complete(write(access.clone(), objects, spec.name, config)).await?;
     let mut answer = json!({"ID": id::from_uid(&workload.meta.uid).unwrap_or_default()});
+    warnings.extend(call.admission.notes().warnings);
     warnings.extend(port_warnings(&access, &workload.meta.uid));
     if !warnings.is_empty() {
         answer["Warnings"] = json!(warnings);
     }
     respond::json_with(StatusCode::CREATED, &answer)
+}
+
+/// Refuses the bridge networks of this node.
+fn check_scopes(server: &DockerServer, spec: &DockerServiceSpec) -> DockerResult<()> {
+    let networks = spec.task_template.networks.iter();
+    let mut bridges = networks.filter_map(|network| server.bridges.get(&network.target));
+    let Some(bridge) = bridges.find(|bridge| bridge.id != DEFAULT_ID) else { return Ok(()) };
+    let why = format!(
+        "The network {} cannot be used with services. Only networks scoped to the swarm can be \
+         used, such as those created with the overlay driver.",
+        bridge.name
+    );
+    Err(DockerError::new(StatusCode::FORBIDDEN, why))
 }
 
 /// Writes the objects of a new service, and the credentials for its image. Returns the workload.

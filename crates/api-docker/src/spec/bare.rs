@@ -37,6 +37,8 @@ pub(crate) struct BareContainer {
     pub networks: Vec<NetworkRequest>,
     pub no_network: bool,
     pub host_network: bool,
+    /// Whether it asks the cluster's name server even in the host's network.
+    pub has_cluster_names: bool,
     pub host_pid: bool,
     pub host_ipc: bool,
     pub privileged: bool,
@@ -62,7 +64,7 @@ pub(crate) fn bare_pod(bare: &BareContainer) -> DockerResult<Pod> {
     put(&mut draft.pod, "hostNetwork", bare.host_network);
     put(&mut draft.pod, "hostPID", bare.host_pid);
     put(&mut draft.pod, "hostIPC", bare.host_ipc);
-    if bare.host_network {
+    if bare.host_network && bare.has_cluster_names {
         put(&mut draft.pod, "dnsPolicy", "ClusterFirstWithHostNet");
     }
     draft.settings.id = Some(bare.id.clone());
@@ -73,7 +75,7 @@ pub(crate) fn bare_pod(bare: &BareContainer) -> DockerResult<Pod> {
     let annotations = &mut draft.annotations;
     annotations.insert(ANNOTATION_DOCKER_NAME.to_owned(), bare.name.clone());
     annotations.insert(ANNOTATION_RESTART.to_owned(), text(&bare.restart));
-    // A manager removes the pod if this node cannot.
+    // A manager removes the mirror if this node cannot.
     annotations.insert(ANNOTATION_AUTO_REMOVE.to_owned(), "true".to_owned());
     if !bare.networks.is_empty() {
         annotations.insert(ANNOTATION_NETWORKS.to_owned(), text(&bare.networks));

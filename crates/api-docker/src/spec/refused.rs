@@ -64,7 +64,7 @@ const OPTIONS: &[RefusedOption] = &[
     refuse(
         &[TASK, "LogDriver", "Name"],
         Refused::Except(&["json-file", "local", "none"]),
-        "use json-file or local, and read the logs with `docker service logs`",
+        "use json-file, local or none, and read the logs with `docker service logs`",
     ),
     refuse(
         &[TASK, CONTAINER, "Isolation"],

@@ -89,13 +89,13 @@ async fn clients_pull_an_image_that_is_missing() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_cluster_creates_no_container() {
-    let node = manager().await;
+async fn a_container_that_names_its_networks_is_in_no_other_even_without_a_cluster() {
+    let Some(node) = with_image().await else { return };
     node.host.membership.lock().unwrap().state = SwarmState::Inactive;
-    // A 404 would make clients pull the image.
-    let refusal =
-        node.refusal(Method::POST, "/containers/create", &json!({"Image": "nosuch"})).await;
-    assert_eq!(refusal, (503, "this test has no agent".to_owned()));
+    let networks = json!({"EndpointsConfig": {"closed": {}}});
+    create(&node, "web", json!({"Image": IMAGE, "NetworkingConfig": networks})).await;
+    let shown = node.get("/containers/web/json").await["NetworkSettings"]["Networks"].take();
+    assert_eq!(shown.as_object().unwrap().keys().collect::<Vec<_>>(), ["closed"]);
 }
 
 #[tokio::test]
@@ -103,7 +103,7 @@ async fn the_node_chooses_the_addresses_of_the_bridge() {
     let Some(node) = with_image().await else { return };
     for (endpoint, status, message) in [
         (json!({"IPAMConfig": {"IPv4Address": "10.0.0.9"}}), 400, "user defined networks only"),
-        (json!({"MacAddress": "02:42:ac:11:00:02"}), 501, "MacAddress is not supported"),
+        (json!({"IPAMConfig": {"IPv6Address": "fd00::9"}}), 501, "IPv6Address is not supported"),
     ] {
         let body = json!({
             "Image": IMAGE, "NetworkingConfig": {"EndpointsConfig": {"default": endpoint}},

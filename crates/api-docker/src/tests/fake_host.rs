@@ -1,6 +1,7 @@
 //! A manager for tests: objects in a store with one member, and a membership that tests can change.
 //! It runs no containers.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, RwLockReadGuard};
@@ -11,8 +12,8 @@ use http::header::CONTENT_TYPE;
 use http::response::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
-use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
-use pontoon_agent::Agent;
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent::{Agent, Bridge};
 use pontoon_controllers::{Cache, CacheChange, ClusterSettings};
 use pontoon_image::{
     Image, ImageReference, ImageStore, ImportChanges, Keychain, Progress, RegistryConfig, Removed,
@@ -69,6 +70,8 @@ pub(crate) struct FakeHost {
     pub is_joining: watch::Sender<bool>,
     /// How many requests were for other nodes, which cannot be reached.
     pub forwarded: watch::Sender<u32>,
+    pub has_pod_network_default: std::sync::atomic::AtomicBool,
+    pub bridges: Mutex<Vec<Bridge>>,
     images: ImageStore,
     dir: PathBuf,
 }
@@ -93,6 +96,8 @@ pub(crate) async fn manager() -> FakeNode {
         requests: Mutex::default(),
         is_joining: watch::Sender::new(false),
         forwarded: watch::Sender::new(0),
+        has_pod_network_default: false.into(),
+        bridges: Mutex::default(),
         images: ImageStore::open(dir.path().join("images")).unwrap(),
         dir: dir.path().to_owned(),
     });
@@ -290,6 +295,20 @@ impl DockerHost for FakeHost {
         })
     }
 
+    fn has_pod_network_default(&self) -> bool {
+        self.has_pod_network_default.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
+    fn used_subnets(&self) -> HostFuture<'_, BTreeMap<ipnet::Ipv4Net, Option<String>>> {
+        let own = Some("the network of the device eth0".to_owned());
+        Box::pin(async { Ok([("192.0.2.0/24".parse().unwrap(), own)].into()) })
+    }
+
+    fn set_bridges(&self, bridges: Vec<Bridge>) -> HostFuture<'_, BTreeMap<String, String>> {
+        *self.bridges.lock().unwrap() = bridges;
+        Box::pin(async { Ok(BTreeMap::new()) })
+    }
+
     fn agent(&self) -> HostFuture<'_, Agent> {
         let mut joining = self.is_joining.subscribe();
         Box::pin(async move {
@@ -365,14 +384,6 @@ impl PodHost for FakeHost {
             self.view.apply_written(patched.clone());
             patched.typed().map_err(DockerError::internal)
         })
-    }
-
-    fn resize_pod<'a>(
-        &'a self,
-        _: &'a PodIdentity,
-        _: ResourceRequirements,
-    ) -> HostFuture<'a, Pod> {
-        absent("agent")
     }
 
     fn delete_pod<'a>(&'a self, _: &'a PodIdentity, _: Option<u32>) -> HostFuture<'a, ()> {

@@ -1,5 +1,7 @@
 //! Tests of `docker network`.
 
+use std::sync::atomic::Ordering;
+
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 use pontoon_http::percent;
@@ -13,7 +15,9 @@ use super::fake_host::{FakeNode, manager};
 use super::images::{IMAGE, with_image};
 use super::recorded::{assert_like, recorded};
 use super::services::{create, spec};
+use crate::host::DockerHost as _;
 use crate::names::object_name;
+use crate::networks::bridge_table::BridgeTable;
 
 /// The pod of a container that `docker run` has started.
 async fn run(node: &FakeNode, name: &str, networks: &str) -> Object {
@@ -125,16 +129,37 @@ async fn wrong_networks_are_refused_by_name() {
         (json!({"Name": "x", "Driver": "overlay", "Ingress": true}), 409, "already present"),
         (range(json!({"Subnet": "172.30.0.0/24"})), 403, "Pool overlaps with other one"),
         (range(json!({"Subnet": "172.31.0.0/33"})), 400, "Invalid subnet 172.31.0.0/33"),
-        (range(json!({"Subnet": "fd00:9::/64"})), 501, "EnableIPv6"),
-        (range(json!({"AuxiliaryAddresses": {"a": "10.0.0.1"}})), 501, "AuxiliaryAddresses"),
+        (range(json!({"Subnet": "192.0.2.0/25"})), 403, "the network of the device eth0"),
+        (range(json!({"AuxiliaryAddresses": {"a": "10.0.0.1"}})), 400, "auxiliary address"),
+        (json!({"Name": "x", "EnableIPv6": true}), 501, "EnableIPv6"),
         (json!({"Name": "x", "ConfigOnly": true}), 501, "ConfigOnly"),
-        (option("encrypted"), 501, "encrypted"),
-        (option("com.docker.network.bridge.name"), 501, "com.docker.network.bridge.name"),
+        (json!({"Name": "x", "Driver": "overlay", "Options": {"encrypted": ""}}), 501, "encrypted"),
+        (option("com.docker.network.bridge.inhibit_ipv4"), 501, "bridge.inhibit_ipv4"),
         (option("com.docker.network.driver.mtu"), 400, "mtu"),
     ] {
         let (found, text) = node.refusal(Method::POST, "/networks/create", &body).await;
         assert!(found == status && text.contains(message), "{found} {text}");
     }
+}
+
+#[tokio::test]
+async fn bridge_networks_take_dockers_options_and_outlast_the_daemon() {
+    let node = manager().await;
+    let ranges = json!([{"Subnet": "172.22.1.0/24"}, {"Subnet": "fd4d::/64"}]);
+    let options = json!({"com.docker.network.bridge.name": "br-mail", "of.another.driver": "x"});
+    let body = json!({"Name": "mail", "EnableIPv6": false, "IPAM": {"Config": ranges}, "Options": options});
+    let id = create(&node, "networks", &body).await;
+    let bridges = node.host.bridges.lock().unwrap().clone();
+    let devices: Vec<_> =
+        bridges.iter().map(|one| format!("{} {}", one.device, one.address)).collect();
+    assert_eq!(devices, ["br-mail 172.22.1.1/24"]);
+    assert_eq!(node.get("/networks/mail").await["Options"], options);
+    let stored = BridgeTable::open(&node.host.data_dir()).get("mail").unwrap();
+    assert_eq!((&stored.id, &stored.bridge), (&id, &bridges[0]));
+    let mut service = spec("web", 1);
+    service["TaskTemplate"]["Networks"] = json!([{"Target": "mail"}]);
+    let (status, text) = node.refusal(Method::POST, "/services/create", &service).await;
+    assert!(status == 403 && text.contains("mail cannot be used with services"), "{status} {text}");
 }
 
 #[tokio::test]
@@ -170,13 +195,15 @@ async fn containers_join_and_leave_networks() {
     let body = json!({"Container": "web"});
     let closed = node.refusal(Method::POST, "/networks/closed/connect", &body).await;
     assert!(closed.0 == 403 && closed.1.contains("network closed not attachable"), "{closed:?}");
-    let links = json!({"Container": "web", "EndpointConfig": {"Links": ["db"]}});
-    assert_eq!(message(post("connect", links).await).0, 501);
+    let endpoint = json!({"IPAMConfig": {"IPv6Address": "fd00::2"}});
+    let ipv6 = json!({"Container": "web", "EndpointConfig": endpoint});
+    assert_eq!(message(post("connect", ipv6).await).0, 501);
 }
 
 #[tokio::test]
 async fn networks_of_running_containers_are_kept() {
     let node = manager().await;
+    node.host.has_pod_network_default.store(true, Ordering::Relaxed);
     create(&node, "networks", &json!({"Name": "two", "Driver": "bridge"})).await;
     run(&node, "web", &object_name("n1/two")).await;
     let members = node.get("/networks/two").await["Containers"].clone();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use http::{Method, StatusCode};
+use pontoon_model::resource::NETWORKS;
 use serde_json::{Value, json};
 
 use super::fake_host::manager;
@@ -103,6 +104,7 @@ async fn workers_and_managers_answer_differently() {
 #[tokio::test]
 async fn without_a_quorum_only_changes_are_refused() {
     let node = manager().await;
+    node.host.create(NETWORKS, json!({"metadata": {"name": "front"}})).await;
     let problem = "2 managers, 1 reachable; 2 are needed for a quorum";
     node.host.membership.lock().unwrap().error = problem.to_owned();
     for (method, target) in [

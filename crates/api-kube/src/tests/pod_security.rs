@@ -43,12 +43,10 @@ fn on_host(name: &str) -> Value {
 async fn the_level_holds_for_the_clusters_own_writes_unless_it_is_switched_off() {
     let cluster = guarded().await;
     let (namespace, options) = (Some("default"), WriteOptions::default());
-    let mut mirror = on_host("a");
-    mirror["metadata"]["labels"][LABEL_DOCKER_CONTAINER] = json!("true");
-    let refused = cluster.objects.create(PODS, namespace, mirror.clone(), &options).await;
+    let refused = cluster.objects.create(PODS, namespace, on_host("a"), &options).await;
     assert!(refused.unwrap_err().message.contains("host namespaces (hostPID=true)"));
     let unguarded = cluster.objects.clone().with_pod_security(false);
-    unguarded.create(PODS, namespace, mirror, &options).await.unwrap();
+    unguarded.create(PODS, namespace, on_host("a"), &options).await.unwrap();
 }
 
 #[tokio::test]
@@ -68,7 +66,10 @@ async fn dockers_settings_are_checked_however_they_are_written() {
     let refused = cluster.post(&format!("{IN_DEFAULT}/a/binding"), &binding).await;
     assert!(refused.error_message().contains("cannot set the annotation"), "{}", refused.text());
     // Only a node can write the pod of one of its containers; a controller acts for a client.
-    let mut mirror = pod("b");
+    let label = json!({"labels": {LABEL_DOCKER_CONTAINER: "true"}});
+    assert_eq!(patch(&cluster, &format!("{IN_DEFAULT}/a"), label).await.error_code(), 403);
+    let mut mirror = on_host("b");
+    mirror["metadata"]["labels"][LABEL_DOCKER_CONTAINER] = json!("true");
     mirror["metadata"]["annotations"] = of_another["annotations"].clone();
     assert_eq!(cluster.post(IN_DEFAULT, &mirror).await.error_code(), 403);
     let mut controlled = mirror.clone();

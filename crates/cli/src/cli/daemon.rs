@@ -55,6 +55,10 @@ pub(crate) struct DaemonOptions {
     /// which are made when the pod starts and not updated
     #[arg(long, env = "PONTOON_WRITABLE_CONFIG_VOLUMES", hide_env_values = true)]
     pub writable_config_volumes: bool,
+    /// Put containers of `docker run` into the pod network instead of the node's default bridge,
+    /// and keep new bridge networks in the cluster
+    #[arg(long, env = "PONTOON_DOCKER_POD_NETWORK", hide_env_values = true)]
+    pub docker_pod_network: bool,
     /// Link /var/run/docker.sock to this node's Docker API, unless Docker has a socket there
     #[arg(long, env = "PONTOON_DOCKER_SYMLINK", hide_env_values = true)]
     pub docker_symlink: bool,

@@ -98,6 +98,7 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
         allow_metadata: options.forwarding.allow_metadata,
         allow_spoofing: options.forwarding.allow_spoofing,
         writable_config_volumes: options.writable_config_volumes,
+        docker_pod_network: options.docker_pod_network,
         docker_symlink: options.docker_symlink,
         rebalance: !options.no_rebalance,
         pod_security: !options.no_pod_security,

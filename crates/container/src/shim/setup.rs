@@ -107,6 +107,14 @@ fn create_namespaces(spec: &SandboxSpec, host_network: Option<File>) -> Result<(
         }
         _ => {}
     }
+    if let Some(path) = &spec.shared_network {
+        let join = |file: File| {
+            Ok(move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?)
+        };
+        File::open(path)
+            .and_then(join)
+            .map_err(|e| system_error("join a container's network", e))?;
+    }
     if !spec.hostname.is_empty() {
         rustix::system::sethostname(spec.hostname.as_bytes())
             .map_err(|e| system_error("set the host name", e))?;

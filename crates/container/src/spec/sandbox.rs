@@ -14,6 +14,9 @@ pub struct SandboxSpec {
     pub hostname: String,
     /// Use the daemon's network namespace.
     pub host_network: bool,
+    /// The file of another network namespace to use, such as `/proc/PID/fd/N`.
+    #[serde(default)]
+    pub shared_network: Option<PathBuf>,
     /// Use the daemon's pid namespace for all containers, whatever their specifications say.
     pub host_pid: bool,
     /// Use the daemon's IPC namespace.

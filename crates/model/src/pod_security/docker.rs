@@ -36,9 +36,6 @@ const HARMLESS: &[&str] = &[
 /// The same of a volume. Its name and options are checked by their values.
 const HARMLESS_OF_VOLUME: &[&str] =
     &["exec", "labels", "mode", "mountOptions", "name", "noCopy", "options", "owner"];
-/// The same of the options of `docker run`.
-const HARMLESS_OF_RUN: &[&str] =
-    &["cpuQuota", "cpuShares", "cpusetCpus", "cpusetMems", "domainName", "swappiness"];
 /// The limits that let a process take the CPUs from those of other pods.
 const PRIORITY_LIMITS: [&str; 2] = ["nice", "rtprio"];
 
@@ -47,17 +44,11 @@ pub(super) fn check(pod: &CheckedPod<'_>, is_restricted: bool) -> Option<Violati
     let text = pod.annotations[ANNOTATION_CONTAINER].as_str()?;
     let settings: ContainerSettings = serde_json::from_str(text).ok()?;
     let mut forbidden = Vec::new();
-    for (name, value) in set_fields(&settings) {
+    for (name, _) in set_fields(&settings) {
         match name.as_str() {
-            // It leads to the files of a container of `docker run`.
-            "id" if pod.is_written_by_node => {}
             "oomScoreAdj" => {
                 let is_protected = settings.oom_score_adj.is_some_and(|score| score < 0);
                 forbidden.extend(is_protected.then(|| "a negative oomScoreAdj".to_owned()));
-            }
-            "run" => {
-                let options = set_fields(&value).into_iter().map(|(option, _)| option);
-                forbidden.extend(options.filter(|name| !HARMLESS_OF_RUN.contains(&name.as_str())));
             }
             "ulimits" => {
                 let names = settings.ulimits.iter().map(|limit| limit.name.to_lowercase());
@@ -130,6 +121,7 @@ mod tests {
             (volume(json!({"type": "tmpfs", "device": "tmpfs"})), None),
             (volume(json!({"type": "nfs", "device": "nas:/a"})), None),
             (json!({"devices": [device], "id": "0a"}), Some("devices, id")),
+            (json!({"run": {"cpuShares": 262_144}}), Some("run")),
             (json!({"oomScoreAdj": -1}), Some("a negative oomScoreAdj")),
             (json!({"volumes": {"v": {"shared": true}}}), Some(r#"shared for volume "v""#)),
             (limit("rtprio"), Some("the ulimit rtprio")),

@@ -13,14 +13,12 @@ pub struct CheckedPod<'p> {
     pub(super) annotations: &'p Value,
     pub(super) spec: &'p Value,
     pub(super) namespace: &'p str,
-    /// Whether a node has written it for one of its own containers.
-    pub is_written_by_node: bool,
 }
 
 impl<'p> CheckedPod<'p> {
     pub(super) fn new(pod: &'p Value, namespace: &'p str) -> Self {
         let annotations = &pod["metadata"]["annotations"];
-        Self { annotations, spec: &pod["spec"], namespace, is_written_by_node: false }
+        Self { annotations, spec: &pod["spec"], namespace }
     }
 
     /// The pod or template in an object; `None` if its kind has none.

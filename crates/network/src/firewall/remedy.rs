@@ -105,5 +105,7 @@ fn iptables(program: &str, chain: &str, kind: TrafficKind, needs: &RequiredTraff
 }
 
 fn for_each_device(devices: [&String; 2], command: impl Fn(&str) -> String) -> String {
-    devices.map(|device| command(device)).join(" && ")
+    let mut commands = Vec::from(devices.map(|device| command(device)));
+    commands.dedup();
+    commands.join(" && ")
 }

@@ -8,7 +8,6 @@ use crate::rtnl::{address, route};
 use crate::sysctl::Setting;
 use crate::{Attachment, LinkKind, MachineLink, Netns, NetworkError, Result, mac};
 use ipnet::Ipv4Net;
-use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 
 /// The veth pair to create for a pod or a machine.
@@ -17,7 +16,8 @@ pub(super) struct VethSpec<'a> {
     pub(super) host_ifname: &'a str,
     /// Name of the end in the namespace.
     pub(super) ifname: &'a str,
-    pub(super) address: Ipv4Addr,
+    /// Its MAC.
+    pub(super) mac: [u8; 6],
     pub(super) mtu: u32,
     pub(super) bridge: &'a str,
     /// For a pod, the bridge port has hairpin mode, and IPv6 is disabled.
@@ -34,7 +34,7 @@ impl Links {
             netns: &netns,
             host_ifname: &attachment.host_ifname,
             ifname: &attachment.ifname,
-            address: pod_ip,
+            mac: mac::of(pod_ip),
             mtu: attachment.mtu,
             bridge: &attachment.bridge,
             is_pod: true,
@@ -52,7 +52,7 @@ impl Links {
             netns: &netns,
             host_ifname: &machine.host_ifname,
             ifname: &machine.ifname,
-            address: machine.address.addr(),
+            mac: mac::of(machine.address.addr()),
             mtu: machine.mtu,
             bridge: &machine.bridge,
             is_pod: false,
@@ -110,7 +110,7 @@ impl Links {
     fn add_pair(&self, spec: &VethSpec<'_>) -> Result<()> {
         let mut socket = self.socket();
         let bridge = link::index(&mut socket, spec.bridge)?;
-        let peer = VethEnd { name: spec.ifname, mac: mac::of(spec.address) };
+        let peer = VethEnd { name: spec.ifname, mac: spec.mac };
         let netns = spec.netns.as_fd();
         let pair = Veth { host_ifname: spec.host_ifname, bridge, mtu: spec.mtu, peer, netns };
         let Err(error) = link::add_veth(&mut socket, pair) else { return Ok(()) };

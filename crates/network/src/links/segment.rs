@@ -173,7 +173,7 @@ impl Links {
             netns: &port.netns,
             host_ifname: &port_name(port.address),
             ifname: &port.interface,
-            address: port.address,
+            mac: mac::of(port.address),
             mtu: bridge.mtu,
             bridge: BRIDGE,
             is_pod: true,

@@ -4,7 +4,8 @@ use super::batch::{Hook, MapValues, NftBatch, SetSpec, TableFamily};
 use super::element::ElementField;
 use super::filter::{FilterTable, SetMembers};
 use super::kernel::with_lock;
-use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef};
+use super::rule::{KEY, PacketEnd, RuleVerdict, RuleWriter, SetRef};
+use crate::bridges::GROUP;
 use crate::{HostForwarding, Result};
 use ipnet::Ipv4Net;
 use std::net::Ipv4Addr;
@@ -65,6 +66,8 @@ pub struct ForwardingSettings {
 /// - connections from outside the cluster to pods and services, except by a port of this node;
 /// - all other forwarded packets, unless the host forwarded them before there was a node.
 ///
+/// The members of [`crate::bridges`] count as pods.
+///
 /// It is in the namespace in which this was created, whatever thread calls it. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ForwardGuard {
@@ -116,36 +119,17 @@ impl ForwardGuard {
 }
 
 fn add_rules(batch: &mut NftBatch, forwarding: &ForwardingSettings, is_router: bool) {
-    let ForwardingSettings {
-        cluster_cidr,
-        service_cidr,
-        devices,
-        overlay: (port, vni),
-        from,
-        metadata,
-    } = forwarding;
+    let ForwardingSettings { cluster_cidr, service_cidr, devices, from, .. } = forwarding;
     batch.add_hook(HOOK);
-    for is_segment in [false, true] {
-        batch.add_rule(HOOK.chain, |rule| {
-            rule.if_in(PacketEnd::Source, *cluster_cidr)
-                .if_not_in(PacketEnd::Destination, *cluster_cidr)
-                .if_udp_to(*port);
-            let rule =
-                if is_segment { rule.if_vxlan_from(FIRST_SEGMENT) } else { rule.if_vxlan(*vni) };
-            rule.verdict(RuleVerdict::Drop);
-        });
-    }
-    if !metadata {
-        for address in METADATA {
-            batch.add_rule(HOOK.chain, |rule| {
-                // Azure's load balancers probe node ports from there, and pods have to respond.
-                rule.if_in(PacketEnd::Source, *cluster_cidr)
-                    .if_in(PacketEnd::Destination, Ipv4Net::from(address))
-                    .if_not_to_port(DNS_PORT)
-                    .if_new_or_invalid()
-                    .reject();
-            });
-        }
+    let from_pods = |rule: &mut RuleWriter<'_>| {
+        rule.if_in(PacketEnd::Source, *cluster_cidr);
+    };
+    let from_bridges = |rule: &mut RuleWriter<'_>| {
+        rule.if_group(PacketEnd::Source, GROUP);
+    };
+    let sources: [&dyn Fn(&mut RuleWriter<'_>); 2] = [&from_pods, &from_bridges];
+    for source in sources {
+        restrict_outgoing(batch, forwarding, source);
     }
     for network in from {
         batch.add_rule(HOOK.chain, |rule| {
@@ -158,11 +142,41 @@ fn add_rules(batch: &mut NftBatch, forwarding: &ForwardingSettings, is_router: b
             devices.iter().for_each(|device| {
                 rule.if_not_device(PacketEnd::Source, device);
             });
+            rule.if_not_group(PacketEnd::Source, GROUP);
             rule.if_new().if_original_destination_in(*range).verdict(RuleVerdict::Drop);
         });
     }
     if !is_router {
         isolate_networks(batch, devices);
+    }
+}
+
+/// Drops VXLAN packets and rejects connections to the metadata service. `source` matches the
+/// senders.
+fn restrict_outgoing(
+    batch: &mut NftBatch,
+    forwarding: &ForwardingSettings,
+    source: &dyn Fn(&mut RuleWriter<'_>),
+) {
+    let ForwardingSettings { cluster_cidr, overlay: (port, vni), metadata, .. } = forwarding;
+    for is_segment in [false, true] {
+        batch.add_rule(HOOK.chain, |rule| {
+            source(rule);
+            rule.if_not_in(PacketEnd::Destination, *cluster_cidr).if_udp_to(*port);
+            let rule =
+                if is_segment { rule.if_vxlan_from(FIRST_SEGMENT) } else { rule.if_vxlan(*vni) };
+            rule.verdict(RuleVerdict::Drop);
+        });
+    }
+    for address in METADATA.into_iter().filter(|_| !metadata) {
+        batch.add_rule(HOOK.chain, |rule| {
+            source(rule);
+            // Azure's load balancers probe node ports from there, and pods have to respond.
+            rule.if_in(PacketEnd::Destination, Ipv4Net::from(address))
+                .if_not_to_port(DNS_PORT)
+                .if_new_or_invalid()
+                .reject();
+        });
     }
 }
 
@@ -182,6 +196,7 @@ fn isolate_networks(batch: &mut NftBatch, devices: &[String]) {
             rule.if_not_device(PacketEnd::Source, device)
                 .if_not_device(PacketEnd::Destination, device);
         }
+        rule.if_not_group(PacketEnd::Source, GROUP).if_not_group(PacketEnd::Destination, GROUP);
         // A node port may lead to a pod with host networking on another node.
         rule.if_no_dnat().if_new_or_invalid().verdict(RuleVerdict::Jump(OTHERS));
     });

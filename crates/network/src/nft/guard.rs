@@ -7,6 +7,7 @@ use super::filter::{FilterTable, SetMembers};
 use super::kernel::with_lock;
 use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef};
 use crate::Result;
+use crate::bridges::GROUP;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
@@ -61,6 +62,13 @@ fn add_rules(batch: &mut NftBatch, port: u16, vni: u32) {
     let key = &[ElementField::Address];
     batch.add_set(SetSpec { name: NODES, key, values: MapValues::None, timeout: None });
     batch.add_hook(HOOK);
+    // Members of bridge networks can send from any address.
+    batch.add_rule(HOOK.chain, |rule| {
+        rule.if_group(PacketEnd::Source, GROUP)
+            .if_udp_to(port)
+            .if_vxlan(vni)
+            .verdict(RuleVerdict::Drop);
+    });
     batch.add_rule(HOOK.chain, |rule| {
         rule.if_udp_to(port)
             .if_vxlan(vni)
@@ -120,6 +128,13 @@ fn add_segment_rules(batch: &mut NftBatch) {
         batch.add_set(SetSpec { name, key, values: MapValues::None, timeout: None });
     }
     batch.add_hook(HOOK);
+    batch.add_rule(HOOK.chain, |rule| {
+        rule.if_group(PacketEnd::Source, GROUP)
+            .if_udp()
+            .vxlan_network(KEY)
+            .if_member(SetRef::Named(SEGMENTS), KEY)
+            .verdict(RuleVerdict::Drop);
+    });
     batch.add_rule(HOOK.chain, |rule| {
         rule.if_udp()
             .vxlan_network(KEY)

@@ -8,6 +8,7 @@ use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef};
 use super::table::TransportProtocol;
 use super::{forward, guard, ports};
 use crate::Result;
+use crate::bridges::GROUP;
 use ipnet::Ipv4Net;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -37,6 +38,8 @@ pub struct PodGuardRules {
     pub nodes: BTreeSet<Ipv4Addr>,
     /// The address range of all pods.
     pub cluster: Ipv4Net,
+    /// That of Services.
+    pub services: Ipv4Net,
     /// The DNS server of this node's pods, which is their gateway.
     pub dns: Ipv4Addr,
 }
@@ -52,8 +55,8 @@ pub struct PodGuard(Arc<Mutex<PodGuardTables>>);
 struct PodGuardTables {
     packets: FilterTable,
     frames: FilterTable,
-    /// The range in the present rules; `None` before the first call.
-    cluster: Option<Ipv4Net>,
+    /// The ranges in the present rules; `None` before the first call.
+    ranges: Option<[Ipv4Net; 2]>,
 }
 
 impl PodGuard {
@@ -62,14 +65,14 @@ impl PodGuard {
     pub fn new(table: &str) -> Result<Self> {
         let packets = FilterTable::new(TableFamily::Ipv4, table, forward::HOOK.chain)?;
         let frames = FilterTable::new(TableFamily::Bridge, table, ports::HOOK.chain)?;
-        Ok(Self(Arc::new(Mutex::new(PodGuardTables { packets, frames, cluster: None }))))
+        Ok(Self(Arc::new(Mutex::new(PodGuardTables { packets, frames, ranges: None }))))
     }
 
     /// Sets the rules. Correct tables are not touched. Established connections continue. Without
     /// nftables' family `bridge` in the kernel, frames are not filtered.
     pub async fn set(&self, rules: PodGuardRules) -> Result<()> {
         with_lock(&self.0, "guard pods", move |tables| {
-            let PodGuardRules { isolated, internal, nodes, cluster, dns } = rules;
+            let PodGuardRules { isolated, internal, nodes, cluster, services, dns } = rules;
             let keys = |addresses: &BTreeSet<Ipv4Addr>| {
                 addresses.iter().map(|address| address.octets().to_vec()).collect()
             };
@@ -78,10 +81,10 @@ impl PodGuard {
             let pods = SetMembers::from([(ISOLATED, keys(&isolated)), (INTERNAL, keys(&internal))]);
             let mut members = pods.clone();
             members.extend([(NODES, keys(&nodes)), (DNS, BTreeSet::from(dns))]);
-            if tables.cluster.replace(cluster) != Some(cluster) {
+            if tables.ranges.replace([cluster, services]) != Some([cluster, services]) {
                 tables.packets.force_replace();
             }
-            tables.packets.sync(members, |batch| add_packet_rules(batch, cluster))?;
+            tables.packets.sync(members, |batch| add_packet_rules(batch, cluster, services))?;
             match tables.frames.sync(pods, add_frame_rules) {
                 Err(error) if error.is_unsupported() => {
                     tracing::debug!(%error, "frames between pods are not filtered");
@@ -110,7 +113,7 @@ fn add_sets(batch: &mut NftBatch, names: &[&str]) {
     }
 }
 
-fn add_packet_rules(batch: &mut NftBatch, cluster: Ipv4Net) {
+fn add_packet_rules(batch: &mut NftBatch, cluster: Ipv4Net, services: Ipv4Net) {
     add_sets(batch, &[ISOLATED, INTERNAL, NODES]);
     let key = &[ElementField::Address, ElementField::Protocol, ElementField::Port];
     batch.add_set(SetSpec { name: DNS, key, values: MapValues::None, timeout: None });
@@ -138,6 +141,17 @@ fn add_packet_rules(batch: &mut NftBatch, cluster: Ipv4Net) {
             .if_member(SetRef::Named(ISOLATED), KEY)
             .verdict(RuleVerdict::Jump(TO_ISOLATED));
     });
+    // On other nodes, members of bridges have an address of the pod range.
+    for range in [cluster, services] {
+        batch.add_rule(forward::HOOK.chain, |rule| {
+            rule.if_new_or_invalid()
+                .if_group(PacketEnd::Source, GROUP)
+                .if_original_destination_in(range)
+                .address(PacketEnd::Destination, KEY)
+                .if_member(SetRef::Named(ISOLATED), KEY)
+                .reject();
+        });
+    }
     let internal = SetRef::Named(INTERNAL);
     batch.add_rule(forward::HOOK.chain, |rule| {
         rule.if_new_or_invalid().address(PacketEnd::Source, KEY).if_member(internal, KEY).reject();

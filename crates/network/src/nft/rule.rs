@@ -6,9 +6,10 @@ mod marks;
 mod vxlan;
 
 use super::element::Data;
+use super::table::TransportProtocol;
 use crate::netlink::{NetlinkMessage, nfta};
 use ipnet::Ipv4Net;
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 /// `NFT_REG_VERDICT`
 const VERDICT_REGISTER: u32 = 0;
@@ -210,8 +211,13 @@ impl<'m> RuleWriter<'m> {
 
     /// Matches UDP packets to this port.
     pub(super) fn if_udp_to(&mut self, port: u16) -> &mut Self {
+        self.if_to_port(TransportProtocol::Udp, port)
+    }
+
+    /// Matches packets of this protocol to this port.
+    pub(super) fn if_to_port(&mut self, protocol: TransportProtocol, port: u16) -> &mut Self {
         self.meta(libc::NFT_META_L4PROTO as u32, KEY)
-            .if_equal(KEY, &[libc::IPPROTO_UDP as u8])
+            .if_equal(KEY, &[protocol.number()])
             .payload(TRANSPORT, 2, 2, KEY)
             .if_equal(KEY, &port.to_be_bytes())
     }
@@ -501,6 +507,15 @@ impl<'m> RuleWriter<'m> {
             0 => self.load(&backend.ip().octets(), TARGET).dnat_to_address(TARGET),
             _ => self.load_target(backend).dnat_to(TARGET),
         }
+    }
+
+    /// SNAT to this address.
+    pub(super) fn snat_to(&mut self, address: Ipv4Addr) -> &mut Self {
+        self.load(&address.octets(), TARGET).expression("nat", |m| {
+            m.put_be32(nfta::NAT_TYPE, libc::NFT_NAT_SNAT as u32);
+            m.put_be32(nfta::NAT_FAMILY, libc::NFPROTO_IPV4 as u32);
+            m.put_be32(nfta::NAT_REG_ADDR_MIN, TARGET.0);
+        })
     }
 
     pub(super) fn masquerade(&mut self) -> &mut Self {

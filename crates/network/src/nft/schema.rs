@@ -17,7 +17,7 @@
 use super::batch::{Hook, MapValues, NftBatch, SetSpec};
 use super::element::ElementField;
 use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef, TARGET};
-use super::table::ServiceTable;
+use super::table::{ServiceTable, TransportProtocol};
 use ipnet::Ipv4Net;
 use std::net::Ipv4Addr;
 
@@ -46,6 +46,8 @@ pub(super) const DROPPED_PORTS: &str = "dropped-ports";
 /// Published ports on which a program of the host already listens at 127.0.0.1. There, they are not
 /// forwarded to pods.
 pub(super) const KEPT_PORTS: &str = "kept-ports";
+
+const DNS_PORT: u16 = 53;
 
 /// This chain always has a rule.
 pub(super) const PREROUTING: &str = "nat-prerouting";
@@ -83,7 +85,7 @@ pub(super) fn add(batch: &mut NftBatch, table: &ServiceTable) {
         batch.add_chain(chain);
     }
     add_dispatch(batch, table.cluster_cidr);
-    add_refusal(batch, table.service_cidr);
+    add_refusal(batch, table.cluster_cidr, table.service_cidr);
     add_masquerade(batch, table.cluster_cidr);
     add_hooks(batch, table.cluster_cidr);
     add_loopback_guard(batch);
@@ -140,12 +142,18 @@ fn add_dispatch(batch: &mut NftBatch, cluster: Ipv4Net) {
             .lookup(SetRef::Named(HOST_PORTS), KEY, TARGET)
             .dnat_to(TARGET);
     });
+    // The same holds for a node port.
     batch.add_rule(OWN_ADDRESS, |rule| {
-        rule.protocol_port(KEY).vmap(SetRef::Named(NODE_PORTS), KEY);
+        rule.if_not_to_port(DNS_PORT).protocol_port(KEY).vmap(SetRef::Named(NODE_PORTS), KEY);
+    });
+    batch.add_rule(OWN_ADDRESS, |rule| {
+        rule.if_not_in(PacketEnd::Destination, cluster)
+            .protocol_port(KEY)
+            .vmap(SetRef::Named(NODE_PORTS), KEY);
     });
 }
 
-fn add_refusal(batch: &mut NftBatch, service_cidr: Option<Ipv4Net>) {
+fn add_refusal(batch: &mut NftBatch, cluster: Ipv4Net, service_cidr: Option<Ipv4Net>) {
     let reject = RuleVerdict::Goto(REJECTION);
     batch.add_rule(REFUSE, |rule| {
         rule.destination(KEY).if_member(SetRef::Named(REFUSED), KEY).verdict(reject);
@@ -158,6 +166,14 @@ fn add_refusal(batch: &mut NftBatch, service_cidr: Option<Ipv4Net>) {
     if let Some(range) = service_cidr {
         batch.add_rule(REFUSE, |rule| {
             rule.if_in(PacketEnd::Destination, range).verdict(reject);
+        });
+    }
+    // The cluster's DNS answers even if a service without backends has its port.
+    for protocol in [TransportProtocol::Tcp, TransportProtocol::Udp] {
+        batch.add_rule(REFUSE, |rule| {
+            rule.if_in(PacketEnd::Destination, cluster)
+                .if_to_port(protocol, DNS_PORT)
+                .verdict(RuleVerdict::Accept);
         });
     }
     for (set, verdict) in [(REFUSED_PORTS, reject), (DROPPED_PORTS, RuleVerdict::Drop)] {

@@ -34,6 +34,18 @@ pub(crate) fn add(socket: &mut NetlinkSocket, link: u32, address: Ipv4Net) -> Re
     socket.request(message(RTM_NEWADDR, REPLACE, link, address, what))
 }
 
+/// Adds an address with the broadcast address of its subnet.
+pub(crate) fn add_with_broadcast(
+    socket: &mut NetlinkSocket,
+    link: u32,
+    address: Ipv4Net,
+) -> Result<()> {
+    let what = format!("add the address {address} to the network interface with index {link}");
+    let mut request = message(RTM_NEWADDR, REPLACE, link, address, what);
+    request.put_ipv4(libc::IFA_BROADCAST, address.broadcast());
+    socket.request(request)
+}
+
 /// Adds an address, but not the route to its subnet that the kernel usually adds.
 pub(crate) fn add_without_route(
     socket: &mut NetlinkSocket,

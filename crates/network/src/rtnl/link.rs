@@ -26,6 +26,8 @@ const IFLA_BR_MULTI_BOOLOPT: u16 = 46;
 const NO_LINK_LOCAL_LEARN: u32 = 1;
 /// Hairpin mode of a bridge port.
 const IFLA_BRPORT_MODE: u16 = 4;
+/// A bridge port that exchanges no frames with other such ports.
+const IFLA_BRPORT_ISOLATED: u16 = 33;
 /// The options of a bridge port in a request that changes a link.
 const IFLA_INFO_SLAVE_DATA: u16 = 5;
 /// The kernel gives this index to the loopback device of every namespace.
@@ -221,6 +223,26 @@ pub(crate) fn set_up_pod_port(socket: &mut NetlinkSocket, index: u32, alias: &st
             port.put_u8(IFLA_BRPORT_MODE, 1);
         });
     });
+    socket.request(message)
+}
+
+/// Keeps a bridge port from exchanging frames with other such ports.
+pub(crate) fn isolate_port(socket: &mut NetlinkSocket, index: u32) -> Result<()> {
+    let what = format!("isolate the bridge port with index {index}");
+    let mut message = NetlinkMessage::new(RTM_NEWLINK, 0, &header(index), what);
+    message.nest(IFLA_LINKINFO, |info| {
+        info.nest(IFLA_INFO_SLAVE_DATA, |port| {
+            port.put_u8(IFLA_BRPORT_ISOLATED, 1);
+        });
+    });
+    socket.request(message)
+}
+
+/// Puts a link into a device group.
+pub(crate) fn set_group(socket: &mut NetlinkSocket, index: u32, group: u32) -> Result<()> {
+    let what = format!("set the group of the network interface with index {index}");
+    let mut message = NetlinkMessage::new(RTM_SETLINK, 0, &header(index), what);
+    message.put_u32(libc::IFLA_GROUP, group);
     socket.request(message)
 }
 

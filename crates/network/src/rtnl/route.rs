@@ -38,6 +38,22 @@ pub(crate) fn add(
     socket.request(message(RTM_NEWROUTE, REPLACE, destination, link, gateway, what))
 }
 
+/// Sets the default route as `ip route replace` does, through a gateway in the link's subnet.
+pub(crate) fn set_default(socket: &mut NetlinkSocket, link: u32, gateway: Ipv4Addr) -> Result<()> {
+    let mut header = [0; INFO];
+    header[0] = INET;
+    header[4..8].copy_from_slice(&[
+        RT_TABLE_MAIN,
+        libc::RTPROT_BOOT,
+        RT_SCOPE_UNIVERSE,
+        RTN_UNICAST,
+    ]);
+    let what = format!("add the default route via {gateway}");
+    let mut request = NetlinkMessage::new(RTM_NEWROUTE, REPLACE, &header, what);
+    request.put_u32(RTA_OIF, link).put_ipv4(RTA_GATEWAY, gateway);
+    socket.request(request)
+}
+
 /// Adds or replaces a route in this table and with this metric: of several routes to a destination,
 /// the kernel uses the one with the lowest.
 pub(crate) fn add_in(

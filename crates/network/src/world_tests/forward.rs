@@ -123,8 +123,7 @@ async fn other_hosts_reach_pods_only_by_node_ports_and_host_ports() {
         assert!(response.ends_with(" allowed"), "{to}: {response}");
     }
     let listing = shell(&node.netns, "nft list table ip pontoon-test-forward");
-    let rule =
-        "iifname != \"br0\" iifname != \"vx0\" ct state new ct original ip daddr 10.96.0.0/16 drop";
+    let rule = "iifname != \"br0\" iifname != \"vx0\" iifgroup != 2377 ct state new ct original ip daddr 10.96.0.0/16 drop";
     assert!(listing.contains(rule), "{listing}");
 }
 

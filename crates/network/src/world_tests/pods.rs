@@ -30,6 +30,7 @@ fn rules(world: &NetworkWorld, isolated: &[&WorldPod], internal: &[&WorldPod]) -
         internal: addresses(internal),
         nodes: nodes.flat_map(|node| [node.underlay, node.address(0), node.address(1)]).collect(),
         cluster: cluster_cidr(),
+        services: "10.96.0.0/16".parse().unwrap(),
         dns: world.nodes[0].address(1),
     }
 }

@@ -1,12 +1,14 @@
 //! Implements [`DockerHost`], the interface through which Docker's API uses this node.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response, StatusCode};
-use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
-use pontoon_agent::Agent;
+use ipnet::Ipv4Net;
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent::{Agent, AgentError, Bridge};
 use pontoon_api_docker::{
     ClusterAccess, DockerError, DockerHost, HostFuture, OwnNetworkRequest, PodHost, PodIdentity,
     SwarmMembership, SwarmState,
@@ -22,6 +24,7 @@ use crate::member::ClusterMember;
 
 /// How long a request waits for a change of the membership, such as a join.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(30);
+const ADOPTION_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// How long it waits until a manager that has just started knows all objects.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -37,17 +40,14 @@ impl DockerNode {
     /// 503 if the node is not in a cluster, or that takes too long to find out.
     pub(super) async fn member(&self) -> Result<ClusterMember, DockerError> {
         let member = tokio::time::timeout(MEMBERSHIP_TIMEOUT, self.lifecycle.member()).await;
-        let member = member.map_err(|_| {
-            DockerError::unavailable("this node joins or leaves a cluster; try again in a moment")
-        })?;
+        let member = member.map_err(|_| DockerError::unavailable(AgentError::NotRunning))?;
         member.ok_or_else(|| match self.lifecycle.failed_membership() {
             Some(failed) => DockerError::unavailable(format!(
                 "this node cannot rejoin its cluster: {}",
                 failed.problem
             )),
             None => DockerError::unavailable(
-                "This node is not part of a swarm, and runs containers only in one. `docker swarm init` creates one of this node \
-                 alone.",
+                "This node is not part of a swarm. `docker swarm init` creates one of this node alone.",
             ),
         })
     }
@@ -116,7 +116,39 @@ impl DockerHost for DockerNode {
     }
 
     fn agent(&self) -> HostFuture<'_, Agent> {
-        Box::pin(async move { Ok(self.member().await?.agent().clone()) })
+        Box::pin(async move {
+            let agent = tokio::time::timeout(MEMBERSHIP_TIMEOUT, self.lifecycle.agent()).await;
+            agent
+                .map_err(|_| DockerError::unavailable(AgentError::NotRunning))?
+                .map_err(docker_error)
+        })
+    }
+
+    fn has_pod_network_default(&self) -> bool {
+        self.lifecycle.config.docker_pod_network
+    }
+
+    fn used_subnets(&self) -> HostFuture<'_, BTreeMap<Ipv4Net, Option<String>>> {
+        Box::pin(
+            async move { self.agent().await?.used_subnets().await.map_err(DockerError::internal) },
+        )
+    }
+
+    fn set_bridges(&self, bridges: Vec<Bridge>) -> HostFuture<'_, BTreeMap<String, String>> {
+        Box::pin(async move {
+            // An agent that has just started adopts its pods first.
+            let adopted = async {
+                loop {
+                    let agent = self.agent().await?;
+                    if agent.has_adopted() {
+                        return agent.set_bridges(bridges).await.map_err(DockerError::internal);
+                    }
+                    tokio::time::sleep(ADOPTION_CHECK_INTERVAL).await;
+                }
+            };
+            let set = tokio::time::timeout(MEMBERSHIP_TIMEOUT, adopted).await;
+            set.map_err(|_| DockerError::unavailable(AgentError::NotRunning))?
+        })
     }
 
     fn forward<'a>(
@@ -141,15 +173,6 @@ impl PodHost for DockerNode {
         Box::pin(self.request_pod(OwnPodRequest::Annotate { pod: pod.into(), annotations }))
     }
 
-    fn resize_pod<'a>(
-        &'a self,
-        pod: &'a PodIdentity,
-        resources: ResourceRequirements,
-    ) -> HostFuture<'a, Pod> {
-        let (pod, resources) = (pod.into(), Box::new(resources));
-        Box::pin(self.request_pod(OwnPodRequest::Resize { pod, resources }))
-    }
-
     fn delete_pod<'a>(
         &'a self,
         pod: &'a PodIdentity,
@@ -164,6 +187,9 @@ impl PodHost for DockerNode {
     fn request_networks(&self, request: OwnNetworkRequest) -> HostFuture<'_, Vec<Value>> {
         Box::pin(async move {
             let member = self.member().await?;
+            if !member.swarm_membership().managers.iter().any(|manager| manager.is_reachable) {
+                return Err(DockerError::unavailable("no manager answers"));
+            }
             let networks = docker_pods::request_networks(member.context(), &request).await;
             networks.map_err(|error| {
                 let status = StatusCode::from_u16(error.status);

@@ -2,23 +2,8 @@
 //! labels or annotations which are not listed here.
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, Volume};
-use pontoon_model::names::{
-    ANNOTATION_AUTO_REMOVE, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS, ANNOTATION_DOCKER_NAME,
-    ANNOTATION_HOSTS, ANNOTATION_ISOLATED, ANNOTATION_NETWORKS, ANNOTATION_RESTART,
-    LABEL_DOCKER_CONTAINER,
-};
-
-/// The annotations that such a pod may have.
-const ANNOTATIONS: [&str; 8] = [
-    ANNOTATION_AUTO_REMOVE,
-    ANNOTATION_CONTAINER,
-    ANNOTATION_DOCKER_LABELS,
-    ANNOTATION_DOCKER_NAME,
-    ANNOTATION_HOSTS,
-    ANNOTATION_ISOLATED,
-    ANNOTATION_NETWORKS,
-    ANNOTATION_RESTART,
-];
+use pontoon_api_docker::MIRROR_ANNOTATIONS;
+use pontoon_model::names::LABEL_DOCKER_CONTAINER;
 
 /// Why a node may not create this pod for a container; `None` if it may.
 pub(super) fn refusal(pod: &Pod) -> Option<String> {
@@ -41,7 +26,7 @@ pub(super) fn refusal(pod: &Pod) -> Option<String> {
 
 /// Why one of these annotations is refused, if one is.
 pub(super) fn refused_annotation<'a>(names: impl IntoIterator<Item = &'a str>) -> Option<String> {
-    let refused = names.into_iter().find(|name| !ANNOTATIONS.contains(name))?;
+    let refused = names.into_iter().find(|name| !MIRROR_ANNOTATIONS.contains(name))?;
     Some(format!("a container cannot have the Kubernetes annotation {refused}"))
 }
 
@@ -93,6 +78,7 @@ fn reads_objects(container: &Container) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_NETWORKS};
     use serde_json::{Value, json};
 
     use super::*;

@@ -8,7 +8,7 @@ use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 
 use super::{FailedMembership, Lifecycle, not_a_member};
-use crate::member::{self, ClusterMember};
+use crate::member::ClusterMember;
 
 /// First and longest backoff before the next attempt to start.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -23,6 +23,8 @@ impl Lifecycle {
 
     pub(super) fn set_failed_membership(&self, failed_membership: Option<FailedMembership>) {
         *self.failed_membership.lock().unwrap_or_else(PoisonError::into_inner) = failed_membership;
+        // A member has stopped for good, or started again.
+        self.agent_changed.notify_one();
     }
 
     /// The error when a request needs a node that is in a cluster.
@@ -48,7 +50,7 @@ impl Lifecycle {
             return Ok(());
         }
         if membership.leaving {
-            let cleanup = member::remove_all(&self.config, &membership, &self.images).await;
+            let cleanup = self.remove_member(&membership).await;
             return self.finish_leave(membership, cleanup);
         }
         self.restart_member(&mut slot, membership).await
@@ -119,7 +121,7 @@ impl Lifecycle {
         if let Err(error) = membership.save(&self.config.membership_file()) {
             tracing::warn!(error = error_chain(&error), "failed to save that this node is leaving");
         }
-        let cleanup = member::remove_all(&self.config, &membership, &self.images).await;
+        let cleanup = self.remove_member(&membership).await;
         self.finish_leave(membership, cleanup)
     }
 }

@@ -13,7 +13,6 @@ use pontoon_files::write_private;
 use serde::{Deserialize, Serialize};
 
 use super::{FailedMembership, Lifecycle};
-use crate::member;
 
 /// First and longest backoff before a failed cleanup is retried.
 const BACKOFF: Duration = Duration::from_secs(1);
@@ -59,7 +58,7 @@ impl Lifecycle {
             membership: membership.clone(),
             problem,
         }));
-        member::remove_all(&self.config, &membership, &self.images).await?;
+        self.remove_member(&membership).await?;
         let removal = RemovalNotice { cluster: membership.cluster, at: Timestamp::now() };
         let bytes = serde_json::to_vec(&removal).expect("plain data becomes JSON");
         write_private(&self.config.removal_file(), &bytes).map_err(|e| RpcError::internal(&e))?;

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use pontoon_agent::{Agent, RemovalScope};
 use pontoon_cluster::rpc::RpcError;
 
 use super::Lifecycle;
@@ -12,7 +13,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A shutdown that has not finished. Dropping this before the deadline cancels it.
 struct UnfinishedShutdown<'m> {
-    member: &'m ClusterMember,
+    agent: &'m Agent,
     /// A client that disconnects later has waited in vain, as at the server's own shutdown, and
     /// goes on without the pods.
     deadline: Instant,
@@ -22,7 +23,7 @@ impl Drop for UnfinishedShutdown<'_> {
     fn drop(&mut self) {
         if Instant::now() < self.deadline {
             tracing::info!("starting this node's pods again: the shutdown was interrupted");
-            self.member.agent().cancel_shutdown();
+            self.agent.cancel_shutdown();
         }
     }
 }
@@ -36,22 +37,11 @@ impl Lifecycle {
     pub(crate) async fn stop_pods(&self) -> Result<usize, RpcError> {
         let grace = self.config.shutdown_grace_period;
         let deadline = Instant::now() + grace + KILL_TIMEOUT;
-        let Some(member) = self.member().await else { return Ok(0) };
-        let unfinished = UnfinishedShutdown { member: &member, deadline };
-        let stopped = self.shut_down_pods(&member, grace).await;
+        let Some(agent) = self.running_agent().await else { return Ok(0) };
+        let unfinished = UnfinishedShutdown { agent: &agent, deadline };
+        let stopped = stop_pods(&agent, grace, RemovalScope::Everything).await;
         std::mem::forget(unfinished);
         stopped
-    }
-
-    /// Stops the member's pods in order, and accepts no new ones. Returns how many there were.
-    pub(super) async fn shut_down_pods(
-        &self,
-        member: &ClusterMember,
-        grace: Duration,
-    ) -> Result<usize, RpcError> {
-        tracing::info!("stopping this node's pods");
-        let stopped = tokio::time::timeout(grace + KILL_TIMEOUT, member.agent().shut_down(grace));
-        stopped.await.map_err(|_| still_running())
     }
 
     /// Stops the pods that another node must not run at the same time.
@@ -63,6 +53,17 @@ impl Lifecycle {
         let stopped = member.agent().prepare_leave(grace);
         tokio::time::timeout(grace + KILL_TIMEOUT, stopped).await.map_err(|_| still_running())
     }
+}
+
+/// Stops pods in order, and accepts no new ones. Returns how many there were.
+pub(super) async fn stop_pods(
+    agent: &Agent,
+    grace: Duration,
+    scope: RemovalScope,
+) -> Result<usize, RpcError> {
+    tracing::info!("stopping this node's pods");
+    let stopped = tokio::time::timeout(grace + KILL_TIMEOUT, agent.shut_down(grace, scope));
+    stopped.await.map_err(|_| still_running())
 }
 
 fn still_running() -> RpcError {

@@ -9,15 +9,12 @@ use crate::dialect::Dialects;
 const TCP: &[&str] = &["TCP"];
 const UDP: &[&str] = &["UDP"];
 const BOTH: &[&str] = &["TCP", "UDP"];
-/// The port of the pods' name server. Connections to it must not go to a Service.
-const DNS_PORT: u16 = 53;
 
 /// The ports of this node and of the cluster, and the default ones, which other nodes may have. A
 /// node whose ports are neither protects them itself, like those of the host's programs.
 pub(super) fn listeners(membership: &Membership, dialects: &Dialects) -> Vec<ClusterListener> {
     let listener = |port, protocols, purpose| ClusterListener { port, protocols, purpose };
-    let mut all = vec![listener(DNS_PORT, BOTH, "the pods' name server")];
-    all.extend(dialects.iter().flat_map(|dialect| dialect.listeners()));
+    let mut all: Vec<_> = dialects.iter().flat_map(|dialect| dialect.listeners()).collect();
     for ports in [membership.ports, Ports::default()] {
         all.extend([
             listener(ports.manager, TCP, "traffic between managers (--manager-port)"),

@@ -1,11 +1,13 @@
 //! The node's agent: created from the daemon's configuration, and removed together with the
 //! membership.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use pontoon_agent::{Agent, AgentConfig, OtherDomain, Report, ReportError, Reports, TokenSource};
+use pontoon_agent::{
+    Agent, AgentConfig, OtherDomain, RemovalScope, Report, ReportError, Reports, TokenSource,
+};
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::DaemonConfig;
@@ -22,7 +24,7 @@ pub(crate) const OWNER: &str = "pontoon";
 /// `dns_domain` is an additional DNS domain, if there is one. `tokens` is needed to run pods.
 pub(super) fn create_agent(
     config: &DaemonConfig,
-    membership: &Membership,
+    membership: Option<&Membership>,
     images: &Images,
     reports: Arc<dyn Reports>,
     dns_domain: Option<Arc<dyn OtherDomain>>,
@@ -36,21 +38,13 @@ pub(super) fn create_agent(
     })
     .map_err(|e| RpcError::internal(&e))?;
     let network = Network::new(OWNER).map_err(|e| RpcError::internal(&e))?;
-    let IpAddr::V4(address) = membership.advertise else {
-        return Err(crate::address::not_ipv4_error(membership.advertise));
-    };
-    let (name, data_dir, run_dir) = (membership.node.clone(), &config.data_dir, &config.run_dir);
-    let mut agent = AgentConfig::new(name, address, data_dir, run_dir);
-    agent.cluster_cidr = membership.cluster_cidr;
-    agent.service_cidr = membership.service_cidr;
+    let mut agent = cluster_settings(config, membership)?;
     agent.max_pods = config.max_pods;
     agent.pod_pids_limit = config.pod_pids_limit.map(u64::from);
     agent.forward_from = config.forward_from.clone();
     agent.allow_metadata = config.allow_metadata;
     agent.allow_spoofing = config.allow_spoofing;
     agent.writable_config_volumes = config.writable_config_volumes;
-    agent.api_port = membership.ports.node_api;
-    agent.vxlan_port = membership.cluster_ports.vxlan;
     agent.other_domain = dns_domain;
     agent.tokens = tokens;
     agent.resolver = Some(Arc::new(HostNames));
@@ -58,20 +52,53 @@ pub(super) fn create_agent(
         .map_err(|e| RpcError::internal(&e))
 }
 
-/// Removes what a member created on this machine. Used when the member cannot be started.
+/// The agent's settings with those of the cluster, if the node is in one.
+fn cluster_settings(
+    config: &DaemonConfig,
+    membership: Option<&Membership>,
+) -> Result<AgentConfig, RpcError> {
+    let (data_dir, run_dir) = (&config.data_dir, &config.run_dir);
+    let Some(membership) = membership else {
+        let agent = AgentConfig::new(&config.node_name, Ipv4Addr::LOCALHOST, data_dir, run_dir);
+        return Ok(agent.without_cluster());
+    };
+    let IpAddr::V4(address) = membership.advertise else {
+        return Err(crate::address::not_ipv4_error(membership.advertise));
+    };
+    let mut agent = AgentConfig::new(&membership.node, address, data_dir, run_dir);
+    agent.cluster_cidr = membership.cluster_cidr;
+    agent.service_cidr = membership.service_cidr;
+    agent.api_port = membership.ports.node_api;
+    agent.vxlan_port = membership.cluster_ports.vxlan;
+    Ok(agent)
+}
+
+/// Creates an agent that reports to nobody.
+///
+/// # Errors
+/// When the runtime's directories or the kernel's network cannot be opened.
+pub(crate) fn create_standalone_agent(
+    config: &DaemonConfig,
+    membership: Option<&Membership>,
+    images: &Images,
+) -> Result<Agent, RpcError> {
+    let (no_dns_domain, no_tokens) = (None, None);
+    create_agent(config, membership, images, Arc::new(NoReports), no_dns_domain, no_tokens)
+}
+
+/// Removes what agents have created on this machine, while none runs.
 ///
 /// # Errors
 /// When something cannot be removed.
-pub(crate) async fn remove_all(
+pub(crate) async fn remove(
     config: &DaemonConfig,
-    membership: &Membership,
+    membership: Option<&Membership>,
     images: &Images,
+    scope: RemovalScope,
 ) -> Result<(), RpcError> {
     shared::mark_all_as_own(&images.store).await;
-    let (no_dns_domain, no_tokens) = (None, None);
-    let reports = Arc::new(NoReports);
-    let agent = create_agent(config, membership, images, reports, no_dns_domain, no_tokens)?;
-    agent.remove_all().await.map_err(|e| RpcError::internal(&e))
+    let agent = create_standalone_agent(config, membership, images)?;
+    agent.remove(scope).await.map_err(|e| RpcError::internal(&e))
 }
 
 /// Discards the agent's reports.

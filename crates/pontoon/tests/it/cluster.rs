@@ -10,6 +10,7 @@ mod consul_files;
 mod consul_worker;
 mod damage;
 mod disaster;
+mod docker_node;
 mod docker_run;
 mod durability;
 mod encryption;

@@ -13,7 +13,7 @@ use rand::seq::SliceRandom;
 
 use super::TTL_SECONDS;
 use super::networks::{DnsClient, NetworkLookup, NetworkZones};
-use super::records::{NameRecords, SrvRecord};
+use super::records::{NameRecords, SrvRecord, absolute_name};
 use super::request::{Unanswerable, question, reply_to, with_code};
 use super::zone::{ClusterZone, ZoneLookup};
 
@@ -118,6 +118,33 @@ pub(super) fn answer_in_networks<R: Rng + ?Sized>(
         NetworkLookup::Unknown => return Some(DnsOutcome::Reply(Box::new(failure(request)))),
     }
     Some(finish(zone, reply))
+}
+
+/// Answers `request` by the cluster's search domains, for a client whose `resolv.conf` does not
+/// have them. Returns `None` if none of them has the name.
+pub(super) fn answer_by_search(
+    zone: &ClusterZone,
+    client: &DnsClient,
+    request: &Message,
+    rotation: &Rotation,
+) -> Option<DnsOutcome> {
+    let query = question(request).ok().filter(|_| client.searches)?;
+    let (namespace, domain) = (&client.namespace, zone.domain());
+    let searches =
+        [format!("{namespace}.svc.{domain}"), format!("svc.{domain}"), domain.to_owned()];
+    searches.iter().find_map(|search| {
+        let name = query.name().clone().append_domain(&absolute_name(search)?).ok()?;
+        let mut reply = recursive_reply_to(request);
+        match zone.find(&name) {
+            ZoneLookup::Name(entry) => Some(answer_from_entry(zone, reply, query, entry, rotation)),
+            ZoneLookup::Pod(address) => {
+                let no_rotation = 0;
+                add_addresses(&mut reply, query, &[address], no_rotation);
+                Some(finish(zone, reply))
+            }
+            _ => None,
+        }
+    })
 }
 
 /// The reply after the upstream servers did not answer.

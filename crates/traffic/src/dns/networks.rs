@@ -1,6 +1,7 @@
 //! The names in networks. Each pod sees those of the networks that it has joined, so the answer to
 //! a query depends on who asks.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
@@ -44,6 +45,27 @@ impl NetworkNames {
     pub(crate) fn new(network: Box<str>, subnet: Ipv4Net) -> Self {
         let (addresses, names) = (OrdMap::new(), OrdMap::new());
         Self { network, docker_name: None, subnet, addresses, names }
+    }
+
+    /// The names in a network without Services. Each member has an address and names, of which the
+    /// first is that of the address.
+    #[must_use]
+    pub fn of_members<'m>(
+        network: &str,
+        subnet: Ipv4Net,
+        members: impl Iterator<Item = (Ipv4Addr, &'m [String])>,
+    ) -> Self {
+        let mut all = Self::new(network.to_ascii_lowercase().into(), subnet);
+        for (address, names) in members {
+            let (owner, addresses) = (address.to_string(), Arc::from([address]));
+            for name in names {
+                all.insert(&name.to_ascii_lowercase(), NameOwner::ReadyPod, &owner, &addresses);
+            }
+            if let Some(name) = names.first() {
+                all.insert_address(address, name, &owner);
+            }
+        }
+        all
     }
 
     /// Sets the network's name in Docker, in lower case.
@@ -131,6 +153,10 @@ pub struct DnsClient {
     pub networks: Vec<ObjectKey>,
     /// Its own name servers for names that the node does not know. `None` means the node's.
     pub upstream: Option<Upstream>,
+    /// Whether the server tries the cluster's search domains for it.
+    pub searches: bool,
+    /// Names that only this client has for others in its networks, in lower case: Docker's links.
+    pub links: BTreeMap<String, String>,
 }
 
 /// The names in the networks of this node's pods, and which pod sees which of them. Copies are
@@ -186,6 +212,7 @@ impl NetworkZones {
             }
             _ => text.as_str(),
         };
+        let name = client.links.get(name).map_or(name, String::as_str);
         let found = networks.find_map(|network| network.find(name)).map(NetworkLookup::Addresses);
         found.or_else(|| {
             let is_missing = client.networks.iter().any(|key| !self.networks.contains_key(key));
@@ -221,7 +248,7 @@ mod tests {
         }
         for (last, networks) in [(1, vec!["front"]), (2, vec!["back", "front"]), (3, vec![])] {
             let networks = networks.into_iter().map(key).collect();
-            let client = DnsClient { namespace: "d".to_owned(), networks, upstream: None };
+            let client = DnsClient { namespace: "d".to_owned(), networks, ..DnsClient::default() };
             zones.set_client(Ipv4Addr::new(10, 244, 1, last), Some(client));
         }
         zones

@@ -5,20 +5,24 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use hickory_proto::op::{Message, Query};
+use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, Record, RecordType};
-use pontoon_resolver::{DnsTransport, ForwardError, Upstream};
+use pontoon_resolver::{DnsTransport, ForwardError, SocketSource, Upstream};
 use tokio::sync::{Semaphore, watch};
 use tracing::debug;
 
-use super::answer::{DnsOutcome, Rotation, answer, answer_in_networks, encode, failure};
-use super::networks::NetworkZones;
+use super::answer::{
+    DnsOutcome, Rotation, answer, answer_by_search, answer_in_networks, encode, failure,
+};
+use super::networks::{DnsClient, NetworkZones};
 use super::request::{UNFRAGMENTED_BYTES, Unanswerable, receive, udp_limit};
 use super::server::{DnsResponse, Respond};
 use super::zone::ClusterZone;
 
 /// The most queries that are forwarded at a time.
 const FORWARDED_MAX: usize = 512;
+/// The same for the server of one container.
+const FORWARDED_OF_CONTAINER_MAX: usize = 128;
 /// The largest reply over TCP.
 const TCP_REPLY_MAX: usize = u16::MAX as usize;
 
@@ -41,10 +45,29 @@ pub struct Resolver {
 
 /// What is forwarded to the upstream servers.
 enum Forwarded {
-    /// The query itself.
-    Query,
+    /// The query itself. If the servers do not know the name, the client gets this reply.
+    Query(Option<Box<Message>>),
     /// A query for the target of the CNAME in this reply.
     CnameTarget(Box<Message>, Name),
+}
+
+/// How a client's queries reach its upstream servers.
+#[derive(Clone)]
+struct Route {
+    upstream: Upstream,
+    source: Option<Arc<dyn SocketSource>>,
+    /// Limits the number of forwarded queries.
+    permits: Arc<Semaphore>,
+}
+
+impl Route {
+    async fn forward(
+        &self,
+        query: &[u8],
+        transport: DnsTransport,
+    ) -> Result<Vec<u8>, ForwardError> {
+        self.upstream.forward_from(self.source.as_deref(), query, transport).await
+    }
 }
 
 impl Resolver {
@@ -67,16 +90,16 @@ impl Resolver {
         packet: &[u8],
         request: Message,
         what: Forwarded,
-        upstream: Upstream,
+        route: Route,
         transport: DnsTransport,
     ) -> DnsResponse {
         let (resolver, packet) = (Arc::clone(self), packet.to_vec());
-        let forwarded = self.forwarded.clone();
+        let forwarded = route.permits.clone();
         match transport {
             DnsTransport::Udp => match forwarded.try_acquire_owned() {
                 Ok(permit) => DnsResponse::Later(Box::pin(async move {
                     let reply =
-                        resolver.forwarded_reply(&packet, &request, what, &upstream, transport);
+                        resolver.forwarded_reply(&packet, &request, what, &route, transport);
                     let bytes = reply.await;
                     drop(permit);
                     bytes
@@ -86,7 +109,7 @@ impl Resolver {
             },
             DnsTransport::Tcp => DnsResponse::Later(Box::pin(async move {
                 let _permit = forwarded.acquire_owned().await.ok()?;
-                resolver.forwarded_reply(&packet, &request, what, &upstream, transport).await
+                resolver.forwarded_reply(&packet, &request, what, &route, transport).await
             })),
         }
     }
@@ -97,15 +120,25 @@ impl Resolver {
         packet: &[u8],
         request: &Message,
         what: Forwarded,
-        upstream: &Upstream,
+        route: &Route,
         transport: DnsTransport,
     ) -> Option<Vec<u8>> {
         let max_bytes = max_reply(request, transport);
         let result = match what {
-            Forwarded::Query => upstream.forward(packet, transport).await,
+            Forwarded::Query(fallback) => {
+                let forwarded = route.forward(packet, transport).await;
+                let is_known = |bytes: &Vec<u8>| {
+                    Message::from_vec(bytes)
+                        .is_ok_and(|reply| reply.metadata.response_code == ResponseCode::NoError)
+                };
+                match fallback.filter(|_| !forwarded.as_ref().is_ok_and(is_known)) {
+                    Some(mut reply) => return encode(&mut reply, max_bytes),
+                    None => forwarded,
+                }
+            }
             Forwarded::CnameTarget(mut reply, target) => {
                 let kind = request.queries.first()?.query_type();
-                self.records(&target, kind, upstream).await.map(|records| {
+                self.records(&target, kind, route).await.map(|records| {
                     reply.add_answers(records);
                     encode(&mut reply, max_bytes).unwrap_or_default()
                 })
@@ -130,7 +163,7 @@ impl Resolver {
         &self,
         name: &Name,
         kind: RecordType,
-        upstream: &Upstream,
+        route: &Route,
     ) -> Result<Vec<Record>, ForwardError> {
         let mut question = Message::query();
         question.metadata.recursion_desired = true;
@@ -141,7 +174,7 @@ impl Resolver {
             Some(reply) => reply,
             None => {
                 let bytes = question.to_vec().map_err(|e| ForwardError::Encode(e.to_string()))?;
-                upstream.forward(&bytes, untruncated).await?
+                route.forward(&bytes, untruncated).await?
             }
         };
         Ok(Message::from_vec(&reply).map(|reply| reply.answers).unwrap_or_default())
@@ -159,6 +192,55 @@ impl Respond for Resolver {
         client: IpAddr,
         transport: DnsTransport,
     ) -> DnsResponse {
+        let client = self.networks.borrow().client(client);
+        self.respond_to(packet, client.as_deref(), transport, None)
+    }
+}
+
+/// The responder in the network namespace of one container, as Docker has it. All queries are that
+/// container's, whatever address they come from.
+pub struct EmbeddedResolver {
+    resolver: Arc<Resolver>,
+    client: watch::Receiver<Arc<DnsClient>>,
+    source: Option<Arc<dyn SocketSource>>,
+    /// A container with a dead server cannot use up what others need.
+    forwarded: Arc<Semaphore>,
+}
+
+impl EmbeddedResolver {
+    /// The client's own servers are asked from `source`, its namespace: they may be members of its
+    /// networks, or behind its VPN. The node's servers are asked from the node.
+    #[must_use]
+    pub fn new(
+        resolver: Arc<Resolver>,
+        client: watch::Receiver<Arc<DnsClient>>,
+        source: Option<Arc<dyn SocketSource>>,
+    ) -> Self {
+        Self {
+            resolver,
+            client,
+            source,
+            forwarded: Arc::new(Semaphore::new(FORWARDED_OF_CONTAINER_MAX)),
+        }
+    }
+}
+
+impl Respond for EmbeddedResolver {
+    fn respond(self: &Arc<Self>, packet: &[u8], _: IpAddr, transport: DnsTransport) -> DnsResponse {
+        let client = self.client.borrow().clone();
+        self.resolver.respond_to(packet, Some(&client), transport, Some(self))
+    }
+}
+
+impl Resolver {
+    /// The answer for a pod that is answered in its own way, or for any other client.
+    fn respond_to(
+        self: &Arc<Self>,
+        packet: &[u8],
+        client: Option<&DnsClient>,
+        transport: DnsTransport,
+        embedded: Option<&EmbeddedResolver>,
+    ) -> DnsResponse {
         let encode_now = |mut reply: Box<Message>, limit| {
             encode(&mut reply, limit).map_or(DnsResponse::Nothing, DnsResponse::Now)
         };
@@ -169,28 +251,52 @@ impl Respond for Resolver {
         };
         let limit = max_reply(&request, transport);
         let zone = self.zone.borrow().clone();
-        let client = self.networks.borrow().client(client);
-        let in_networks = client.as_ref().and_then(|client| {
+        let in_networks = client.and_then(|client| {
             let networks = self.networks.borrow();
             answer_in_networks(&zone, &networks, client, &request, &mut rand::rng())
         });
-        let upstream = || {
-            let own = client.as_ref().and_then(|client| client.upstream.clone());
-            own.unwrap_or_else(|| self.upstream.borrow().clone())
+        let searched = client.filter(|_| in_networks.is_none());
+        let mut searched =
+            searched.and_then(|client| answer_by_search(&zone, client, &request, &self.rotation));
+        // The Service `github` in a namespace `com` must not hide a name of the internet.
+        let found = in_networks.or_else(|| searched.take_if(|_| !may_be_public(&request)));
+        let route = || {
+            let own = client.and_then(|client| client.upstream.clone());
+            Route {
+                source: embedded.filter(|_| own.is_some()).and_then(|own| own.source.clone()),
+                upstream: own.unwrap_or_else(|| self.upstream.borrow().clone()),
+                permits: embedded.map_or(&self.forwarded, |own| &own.forwarded).clone(),
+            }
         };
-        match in_networks.unwrap_or_else(|| answer(&zone, &request, &self.rotation)) {
+        match found.unwrap_or_else(|| answer(&zone, &request, &self.rotation)) {
             DnsOutcome::Reply(reply) => encode_now(reply, limit),
-            DnsOutcome::Forward => match self.reply_of_other_domain(&request, transport) {
-                Some(bytes) => DnsResponse::Now(bytes),
-                None => self.forward(packet, request, Forwarded::Query, upstream(), transport),
-            },
+            DnsOutcome::Forward => {
+                if let Some(bytes) = self.reply_of_other_domain(&request, transport) {
+                    return DnsResponse::Now(bytes);
+                }
+                let fallback = match searched {
+                    Some(DnsOutcome::Reply(reply) | DnsOutcome::FollowCname { reply, .. }) => {
+                        Some(reply)
+                    }
+                    _ => None,
+                };
+                self.forward(packet, request, Forwarded::Query(fallback), route(), transport)
+            }
             DnsOutcome::FollowCname { reply, target } => {
                 let what = Forwarded::CnameTarget(reply, target);
-                self.forward(packet, request, what, upstream(), transport)
+                self.forward(packet, request, what, route(), transport)
             }
             DnsOutcome::Ignore => DnsResponse::Nothing,
         }
     }
+}
+
+/// Whether the name in a query has several labels, of which the last is not `svc`.
+fn may_be_public(request: &Message) -> bool {
+    request.queries.first().is_some_and(|query| {
+        let last = query.name().iter().next_back().unwrap_or_default();
+        query.name().num_labels() > 1 && !last.eq_ignore_ascii_case(b"svc")
+    })
 }
 
 /// The size of the largest reply that the client accepts.

@@ -79,6 +79,17 @@ impl<R: Respond> DnsServer<R> {
         Ok(Self { udp, tcp, responder })
     }
 
+    /// A server on sockets that are bound already, such as in another network namespace. They must
+    /// be non-blocking.
+    pub fn from_std(
+        udp: std::net::UdpSocket,
+        tcp: std::net::TcpListener,
+        responder: Arc<R>,
+    ) -> io::Result<Self> {
+        let (udp, tcp) = (UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?);
+        Ok(Self { udp: vec![Arc::new(udp)], tcp: vec![tcp], responder })
+    }
+
     /// The addresses that were bound.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.udp.iter().filter_map(|socket| socket.local_addr().ok()).collect()

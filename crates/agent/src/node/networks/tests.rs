@@ -9,10 +9,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::driver::SegmentSpec;
 use super::*;
+use crate::pod::host_ports::PodPort;
 use crate::pod::membership::tests::attachment;
 use crate::pod_network::PodNetwork;
 use crate::problems::{ProblemKind, Problems};
-use crate::shared::PodPort;
 
 /// The namespace of this process stands for that of a pod.
 const NETNS: &str = "/proc/self/ns/net";
@@ -212,7 +212,8 @@ impl NodeFixture {
 fn member(networks: &[u8]) -> NetworkPod {
     let attachments = networks.iter().map(|n| attachment(*n, &format!("eth{n}"))).collect();
     NetworkPod {
-        address: Ipv4Addr::new(10, 244, 1, 5),
+        address: Some(Ipv4Addr::new(10, 244, 1, 5)),
+        docker: None,
         namespace: "d".to_owned(),
         attachments,
         is_isolated: false,

@@ -92,6 +92,7 @@ fn with_node(test: impl AsyncFnOnce(HostFixture) + Send) {
             let kernel = Arc::new(FakeKernel::default());
             let networks = NodeNetworks::new(config.clone(), kernel, assignments.clone());
             let services = ServiceUpdater {
+                zone: empty_zone(&config),
                 config,
                 network: node_network.clone(),
                 networks: Arc::new(networks),

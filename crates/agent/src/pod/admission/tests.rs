@@ -1,3 +1,5 @@
+//! Tests of the admission of pods.
+
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -203,7 +205,10 @@ fn a_container_of_docker_takes_its_ports_and_nothing_else() {
     let container =
         labelled(pod("a", json!({"containers": [container]})), LABEL_DOCKER_CONTAINER, "");
     assert!(is_exempt(&container));
-    assert!(is_exempt(&labelled(pod("t", json!({})), LABEL_DOCKER_SERVICE, "web")));
+    let mut task = labelled(pod("t", json!({})), LABEL_DOCKER_SERVICE, "web");
+    assert!(!is_exempt(&task), "anyone can set a label");
+    task.metadata.owner_references = Some(vec![Default::default()]);
+    assert!(is_exempt(&task));
     let mut node = Fixture::new();
     node.ledger.set(&container, Tenure::Staying);
     assert_eq!(node.answer(&at_port("b", json!({"hostPort": 80}))), "NodePorts");

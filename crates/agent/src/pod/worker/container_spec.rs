@@ -18,7 +18,7 @@ use crate::mount_points;
 use crate::pod::record::container_id;
 use crate::pod::spec::{containers, docker_settings, ephemeral_containers, find_container, spec};
 use crate::volume::sub_path::SubPath;
-use crate::volume::{self, ContainerMounts};
+use crate::volume::{self, ContainerMounts, Medium};
 
 /// The default of `terminationMessagePath`.
 const TERMINATION_LOG: &str = "/dev/termination-log";
@@ -55,12 +55,10 @@ impl PodWorker {
         let variables = environment(&context, container)?;
         let ContainerMounts { mut mounts, mut sub_paths, propagation } =
             volume::mounts(container, &self.volumes, &variables, &self.dirs)?;
-        for sub_path in &mut sub_paths {
-            sub_path.upgraded = mount_points::upgraded(&self.shared.config.data_dir);
-        }
+        self.note_upgrade(&mut sub_paths);
         self.add_standard_files(name, container.termination_message_path.as_deref(), &mut mounts);
         let ContainerProgram { argv, environment, directory } =
-            program(container, &image.defaults, variables)?;
+            program(container, &image.defaults, variables, settings.is_some())?;
         let mut env = environment;
         if !env.iter().any(|(name, _)| name == "HOSTNAME") {
             env.push(("HOSTNAME".to_owned(), self.hostname()));
@@ -112,6 +110,18 @@ impl PodWorker {
         }
         let must_not_be_root = security::must_not_be_root(&pod, container);
         Ok(PreparedContainer { spec, sub_paths, must_not_be_root, filled_volumes })
+    }
+
+    /// Sets [`SubPath::upgraded`]. The directories of the host and of NFS servers are left to their
+    /// administrators.
+    fn note_upgrade(&self, sub_paths: &mut [SubPath]) {
+        let is_own = |path: &Path| {
+            let mut claims = self.volumes.values().filter(|one| one.medium == Medium::Claimed);
+            path.starts_with(&self.dirs.data) || claims.any(|claim| claim.path == path)
+        };
+        for sub_path in sub_paths.iter_mut().filter(|sub_path| is_own(&sub_path.volume)) {
+            sub_path.upgraded = mount_points::upgraded(&self.shared.config.data_dir);
+        }
     }
 
     /// See [`PreparedContainer::filled_volumes`].

@@ -94,12 +94,15 @@ impl PodWorker {
             field_path,
         };
         let event = NodeEvent { regarding, warning, reason, message, at: now };
-        let report = Report::Event(Box::new(event));
-        // Docker's API has events of its own for what is normal.
-        if warning || !is_docker_container(&self.pod) {
-            self.shared.report_queue.put(report);
-        } else {
-            self.shared.report_queue.tell(&report);
+        self.report(Report::Event(Box::new(event)));
+    }
+
+    /// Sends a report to the managers. They know a local pod only by its mirror, so its reports stay
+    /// on the node.
+    pub(super) fn report(&self, report: Report) {
+        match is_docker_container(&self.pod) {
+            true => self.shared.report_queue.tell(&report),
+            false => self.shared.report_queue.put(report),
         }
     }
 }

@@ -3,17 +3,23 @@
 //! daemon.
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use jiff::Timestamp;
+use pontoon_network::Netns;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{PodEventType, PodWorker};
+use crate::local::{LocalNetworking, gateway_endpoint};
+use crate::pod::host_ports::PodPort;
+use crate::pod::host_ports::host_ports;
 use crate::pod::membership::NetworkPod;
 use crate::pod::state::{SandboxState, after, back_off};
 use crate::pod_network::PodNetworkError;
 use crate::runtime::SandboxHandle;
+use crate::volume::PodDirs;
 
 /// First and longest back-off after a running pod could not be connected.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
@@ -51,8 +57,7 @@ impl PodWorker {
     /// Announces the pod's networks, so that the node sets them up while the sandbox is created.
     /// Returns whether they have changed.
     pub(super) fn announce_networks(&mut self) -> bool {
-        let Some(address) = self.state.ip else { return false };
-        let newest = NetworkPod::of(&self.pod, address, &mut self.state.interfaces);
+        let newest = NetworkPod::of(&self.pod, self.state.ip, &mut self.state.interfaces);
         let is_changed = newest != self.networks.announced;
         if is_changed {
             self.shared.networks.join(&self.id.uid, newest.clone());
@@ -82,12 +87,13 @@ impl PodWorker {
 
     /// Follows a change of the pod's annotations.
     pub(super) fn change_networks(&mut self) {
-        let address_before = self.address_in_hosts();
+        let address_before = self.addresses_in_hosts();
         if !self.announce_networks() || self.state.sandbox != SandboxState::Ready {
             return;
         }
         self.networks.due = Some(Timestamp::MIN);
-        if self.address_in_hosts() != address_before
+        self.publish_ports();
+        if self.addresses_in_hosts() != address_before
             && let Err(error) = self.write_hosts()
         {
             tracing::warn!(%error, "cannot update a pod's hosts file");
@@ -126,10 +132,47 @@ impl PodWorker {
 
     /// The address that the pod's own name has in its `hosts` file: as in Docker, the one in its
     /// first network.
-    pub(super) fn address_in_hosts(&self) -> Option<Ipv4Addr> {
+    pub(super) fn addresses_in_hosts(&self) -> Vec<Ipv4Addr> {
         let announced = self.networks.announced.as_ref();
-        let first = announced.and_then(|pod| pod.attachments.first());
-        first.map(|attachment| attachment.address).or(self.state.ip)
+        let bridges = announced.iter().flat_map(|pod| pod.bridges()).map(|one| one.address);
+        let overlays = announced.iter().flat_map(|pod| &pod.attachments).map(|one| one.address);
+        let all: Vec<Ipv4Addr> = bridges.chain(overlays).collect();
+        if all.is_empty() { self.state.ip.into_iter().collect() } else { all }
+    }
+
+    /// The pod's host ports, which lead to its address in the pod network or in a bridge network.
+    pub(super) fn host_ports(&self) -> Vec<PodPort> {
+        let on_bridge =
+            || Some(gateway_endpoint(&LocalNetworking::of(&self.pod)?.bridges)?.address);
+        let target = self.state.ip.or_else(on_bridge);
+        target.map(|address| host_ports(&self.pod, address)).unwrap_or_default()
+    }
+
+    /// Makes `hosts` and `resolv.conf` those of the pod whose network namespace this one shares: a VPN
+    /// client changes them while it runs. Returns false if there is no such pod.
+    pub(super) fn share_etc_files(&self) -> std::io::Result<bool> {
+        let (config, Some(uid)) = (&self.shared.config, self.shared_pod()) else {
+            return Ok(false);
+        };
+        let owner = PodDirs::new(&config.data_dir, &config.run_dir, &uid);
+        for name in ["etc/hosts", "etc/resolv.conf"] {
+            let own = self.dirs.data.join(name);
+            if !own.exists() {
+                std::fs::hard_link(owner.data.join(name), own)?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// The uid of that pod.
+    fn shared_pod(&self) -> Option<String> {
+        LocalNetworking::of(&self.pod)?.shares
+    }
+
+    /// Its namespace.
+    pub(super) fn shared_namespace(&self) -> Result<Option<Arc<Netns>>, PodNetworkError> {
+        let find = |uid: String| self.shared.networks.namespace_of(&uid);
+        self.shared_pod().map(|uid| find(uid).ok_or(PodNetworkError::SharedIsGone)).transpose()
     }
 
     /// Withdraws the pod from its networks, before another pod can get its address.

@@ -1,16 +1,15 @@
 //! Creates and removes a pod's sandbox, with its volumes, address and files in `/etc`.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{ContainerPort, Pod};
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use pontoon_container::SandboxSpec;
 use pontoon_model::docker::docker_name;
 use pontoon_model::volumes::{self, BoundClaim};
-use pontoon_network::TransportProtocol;
+use pontoon_network::Netns;
 use thiserror::Error;
 use tracing::{info, warn};
 
@@ -18,18 +17,15 @@ use super::hostname::write_if_changed;
 use super::{PodEventType, PodWorker};
 use crate::assignments::Assignments;
 use crate::config::lease_file;
+use crate::container::docker_hosts;
 use crate::container::etc_files::{hosts, resolv_conf};
-use crate::container::extra_hosts;
 use crate::container::{ConfigError, limits};
+use crate::pod::host_ports::PodPort;
 use crate::pod::plan::is_terminal;
-use crate::pod::spec::{
-    containers, docker_settings, hostname, init_containers, is_docker_container, spec,
-    uses_host_network,
-};
+use crate::pod::spec::{docker_settings, hostname, is_docker_container, spec, uses_host_network};
 use crate::pod::state::{SandboxState, after, back_off};
 use crate::pod::sysctls::sysctls;
 use crate::pod_network::PodNetworkError;
-use crate::shared::PodPort;
 use crate::volume::disk_check::{self, DiskCheck};
 use crate::volume::host_mounts::remove_tree;
 use crate::volume::nfs::NfsMount;
@@ -132,16 +128,17 @@ impl PodWorker {
             false => None,
         };
         self.state.holds_address = has_address;
+        let ports = self.host_ports();
+        self.check_services(&ports)?;
+        self.shared.pod_network.check_ports(&ports).await?;
         self.announce_networks();
-        if let Some(ip) = self.state.ip {
-            let ports = self.host_ports(ip);
-            self.check_services(&ports)?;
-            self.shared.pod_network.check_ports(&ports).await?;
-        }
         self.prepare_volumes().await?;
         self.own_claimed_volumes().await?;
         self.write_etc_files()?;
-        let sandbox = self.shared.runtime.create_sandbox(self.sandbox_spec()?).await?;
+        // Stays open until the shim has joined it.
+        let shared = self.shared_namespace()?;
+        let spec = self.sandbox_spec(shared.as_deref().map(Netns::path_for_others))?;
+        let sandbox = self.shared.runtime.create_sandbox(spec).await?;
         // Set before the next steps, so that the sandbox is removed if one of them fails.
         self.sandbox = Some(sandbox.clone());
         if let Some(ip) = self.state.ip {
@@ -273,22 +270,31 @@ impl PodWorker {
         let domain = &config.cluster_domain;
         let etc = self.dirs.data.join("etc");
         std::fs::create_dir_all(&etc)?;
-        let text = resolv_conf(&self.pod, dns_server, domain, &node_resolv_conf);
-        std::fs::write(etc.join("resolv.conf"), text)?;
+        if !self.share_etc_files()? {
+            let text = resolv_conf(&self.pod, dns_server, domain, &node_resolv_conf);
+            std::fs::write(etc.join("resolv.conf"), text)?;
+        }
         self.write_names()
     }
 
     /// Writes the file that is mounted at `/etc/hosts` of each container.
     pub(super) fn write_hosts(&self) -> std::io::Result<()> {
+        if self.share_etc_files()? {
+            return Ok(());
+        }
         let node_hosts = if uses_host_network(&self.pod) {
             crate::node::resolv_conf::content(Path::new("/etc/hosts"))
         } else {
             String::new()
         };
         let domain = &self.shared.config.cluster_domain;
-        let (address, hostname) = (self.address_in_hosts(), self.hostname());
-        let text = hosts(&self.pod, address, &hostname, domain, &node_hosts)
-            + &extra_hosts::lines(&self.pod, self.shared.config.node_address);
+        let (addresses, hostname) = (self.addresses_in_hosts(), self.hostname());
+        let text = if docker_settings(&self.pod).is_some() {
+            let node = self.shared.config.node_address;
+            docker_hosts::hosts(&self.pod, &addresses, &hostname, node, &node_hosts)
+        } else {
+            hosts(&self.pod, addresses.first().copied(), &hostname, domain, &node_hosts)
+        };
         write_if_changed(&self.dirs.data.join("etc/hosts"), &text)
     }
 
@@ -311,7 +317,7 @@ impl PodWorker {
         Some((&**claim, &**assignments.volumes.get(&volume)?))
     }
 
-    fn sandbox_spec(&self) -> Result<SandboxSpec, ConfigError> {
+    fn sandbox_spec(&self, shared_network: Option<PathBuf>) -> Result<SandboxSpec, ConfigError> {
         let spec = spec(&self.pod);
         let host_network = uses_host_network(&self.pod);
         let mut labels = BTreeMap::from([
@@ -323,6 +329,11 @@ impl PodWorker {
             labels.insert(LABEL_ADDRESS.to_owned(), ip.to_string());
         }
         let ipv6 = Path::new("/proc/sys/net/ipv6").exists();
+        let mut sysctls = sysctls(&self.pod, ipv6);
+        // The defaults must not replace what the owner of the namespace has set.
+        sysctls.retain(|name, _| {
+            shared_network.is_none() || !name.starts_with("net.") || is_set(spec, name)
+        });
         Ok(SandboxSpec {
             id: self.id.uid.clone(),
             // Without a hostname, the sandbox has the node's hostname.
@@ -330,7 +341,8 @@ impl PodWorker {
             host_network,
             host_pid: spec.host_pid.unwrap_or(false),
             host_ipc: spec.host_ipc.unwrap_or(false),
-            sysctls: sysctls(&self.pod, ipv6),
+            shared_network,
+            sysctls,
             labels,
             cgroup: limits::pod_limits(&self.pod, self.shared.config.pod_pids_limit)?,
             lease: self.has_lease().then(|| lease_file(&self.shared.config.run_dir)),
@@ -339,10 +351,8 @@ impl PodWorker {
 
     /// Publishes the pod's host ports, or withdraws them if it has no sandbox.
     pub(super) fn publish_ports(&self) {
-        let ports = match self.state.ip.filter(|_| self.state.sandbox == SandboxState::Ready) {
-            Some(ip) if self.sandbox.is_some() => self.host_ports(ip),
-            _ => Vec::new(),
-        };
+        let is_ready = self.state.sandbox == SandboxState::Ready && self.sandbox.is_some();
+        let ports = if is_ready { self.host_ports() } else { Vec::new() };
         let uid = self.id.uid.clone();
         self.shared.pod_ports.send_if_modified(|all| {
             if ports.is_empty() {
@@ -351,14 +361,6 @@ impl PodWorker {
                 all.insert(uid, ports.clone()).as_ref() != Some(&ports)
             }
         });
-    }
-
-    /// The host ports that the pod's spec requests.
-    fn host_ports(&self, pod_ip: Ipv4Addr) -> Vec<PodPort> {
-        let all = init_containers(&self.pod).iter().chain(containers(&self.pod));
-        all.flat_map(|container| container.ports.iter().flatten())
-            .filter_map(|port| host_port(port, pod_ip))
-            .collect()
     }
 
     /// Fails if a container of `docker run` wants a port that a Service has on all nodes: it would
@@ -410,6 +412,8 @@ impl PodWorker {
         if std::mem::take(&mut self.state.holds_address) {
             self.leave_networks().await;
             self.shared.pod_network.detach(&self.id.uid).await;
+        } else if is_docker_container(&self.pod) {
+            self.leave_networks().await;
         }
     }
 
@@ -464,54 +468,8 @@ pub(crate) fn has_no_network(pod: &Pod) -> bool {
     docker_settings(pod).is_some_and(|settings| settings.no_network)
 }
 
-/// The host port of a container's port, if it has one. Also `None` if the host IP is invalid: the
-/// port must not be published on all addresses then.
-fn host_port(port: &ContainerPort, pod_ip: Ipv4Addr) -> Option<PodPort> {
-    let number = |n: i32| u16::try_from(n).ok().filter(|&n| n != 0);
-    let host_ip = match port.host_ip.as_deref().filter(|ip| !ip.is_empty()) {
-        None => None,
-        Some(ip) => Some(ip.parse::<Ipv4Addr>().ok()?),
-    };
-    let protocol = match port.protocol.as_deref() {
-        None | Some("TCP") => TransportProtocol::Tcp,
-        Some("UDP") => TransportProtocol::Udp,
-        Some(_) => return None,
-    };
-    Some(PodPort {
-        host_ip: host_ip.filter(|ip| !ip.is_unspecified()),
-        host_port: number(port.host_port?)?,
-        protocol,
-        pod_ip,
-        pod_port: number(port.container_port)?,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn host_ports_with_invalid_addresses_or_protocols_are_not_published() {
-        // The host port of the container port 80 with these additional fields.
-        let parse = |fields: serde_json::Value| {
-            let mut port = json!({"containerPort": 80, "hostPort": 8080});
-            port.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
-            host_port(&serde_json::from_value(port).unwrap(), Ipv4Addr::new(10, 244, 1, 2))
-        };
-        for invalid in ["::1", "::", "host"] {
-            assert_eq!(parse(json!({"hostIP": invalid})), None, "{invalid}");
-        }
-        assert_eq!(parse(json!({"protocol": "SCTP"})), None);
-        let at_all_addresses = parse(json!({"hostIP": "0.0.0.0", "protocol": "UDP"})).unwrap();
-        assert_eq!(
-            (at_all_addresses.host_ip, at_all_addresses.protocol),
-            (None, TransportProtocol::Udp)
-        );
-        for ip in ["192.0.2.1", "127.0.0.1"] {
-            let at_one_address = parse(json!({"hostIP": ip})).unwrap();
-            let expected = (Some(ip.parse().unwrap()), TransportProtocol::Tcp);
-            assert_eq!((at_one_address.host_ip, at_one_address.protocol), expected);
-        }
-    }
+/// Whether the pod's spec sets this sysctl.
+fn is_set(spec: &PodSpec, sysctl: &str) -> bool {
+    let mut all = spec.security_context.iter().flat_map(|context| context.sysctls.iter().flatten());
+    all.any(|one| one.name == sysctl)
 }

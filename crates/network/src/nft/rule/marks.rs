@@ -1,6 +1,6 @@
 //! Expressions for devices, and for marks of packets and connections.
 
-use super::{FIB_SOURCE, KEY, MASQUERADE_BIT, Register, RuleWriter, STATUS_DNAT};
+use super::{FIB_SOURCE, KEY, MASQUERADE_BIT, PacketEnd, Register, RuleWriter, STATUS_DNAT};
 use crate::netlink::nfta;
 
 /// `NFT_FIB_RESULT_OIF`, and the flag `NFTA_FIB_F_IIF`: only routes by the input device.
@@ -20,6 +20,24 @@ impl RuleWriter<'_> {
     /// Matches packets that leave by the device with this index.
     pub(in crate::nft) fn if_to_device(&mut self, index: u32) -> &mut Self {
         self.meta(libc::NFT_META_OIF as u32, KEY).if_equal(KEY, &index.to_ne_bytes())
+    }
+
+    /// Matches packets whose input or output device is in this group.
+    pub(in crate::nft) fn if_group(&mut self, end: PacketEnd, group: u32) -> &mut Self {
+        self.group(end).if_equal(KEY, &group.to_ne_bytes())
+    }
+
+    /// Matches packets whose input or output device is in any other group.
+    pub(in crate::nft) fn if_not_group(&mut self, end: PacketEnd, group: u32) -> &mut Self {
+        self.group(end).if_not_equal(KEY, &group.to_ne_bytes())
+    }
+
+    fn group(&mut self, end: PacketEnd) -> &mut Self {
+        let key = match end {
+            PacketEnd::Source => libc::NFT_META_IIFGROUP,
+            PacketEnd::Destination => libc::NFT_META_OIFGROUP,
+        };
+        self.meta(key as u32, KEY)
     }
 
     /// Matches packets whose replies would leave by another device than that by which they arrive.
@@ -77,6 +95,11 @@ impl RuleWriter<'_> {
     /// Matches packets that [`RuleWriter::mark_for_masquerade`] has marked, and leaves the mark.
     pub(in crate::nft) fn if_to_be_masqueraded(&mut self) -> &mut Self {
         self.if_marked(MASQUERADE_BIT, MASQUERADE_BIT)
+    }
+
+    /// Matches all other packets.
+    pub(in crate::nft) fn if_not_to_be_masqueraded(&mut self) -> &mut Self {
+        self.if_marked(0, MASQUERADE_BIT)
     }
 
     fn conntrack(&mut self, key: i32, to: Register) -> &mut Self {

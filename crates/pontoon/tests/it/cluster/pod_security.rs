@@ -14,6 +14,7 @@ use crate::world::{CommandOutput, World, cluster_of_managers, run, wait_until};
 scenario!(baseline: set_up => [
     a_workload_is_warned_and_gets_no_pods,
     dockers_services_are_refused_at_once,
+    no_level_limits_docker_run,
     the_labels_can_be_switched_off,
 ]);
 
@@ -91,7 +92,21 @@ fn dockers_services_are_refused_at_once(world: &World) {
     kubectl(world, "label ns default pod-security.kubernetes.io/warn=restricted").expect_ok();
     let scaled = docker(world, "service update --detach --replicas 0 api").expect_ok();
     assert!(scaled.err.contains(r#"would violate PodSecurity "restricted:latest""#));
+    let created = docker(world, &format!("{CREATE_SERVICE} --replicas 0 pontoon.local/hello"));
+    assert!(created.expect_ok().err.contains(r#"would violate PodSecurity "restricted:latest""#));
     kubectl(world, "label ns default pod-security.kubernetes.io/warn-").expect_ok();
+}
+
+fn no_level_limits_docker_run(world: &World) {
+    docker(world, "run --detach --name own -p 8080:8080 -v /etc:/a:ro pontoon.local/hello")
+        .expect_ok();
+    let label = "pontoon.io/docker-container";
+    wait_until("the cluster shows the container", || {
+        kubectl(world, &format!("get pods -l {label}")).out.contains("Running").then_some(())
+    });
+    docker(world, "rm --force own").expect_ok();
+    let forged = format!("run forged --image pontoon.local/hello --privileged -l {label}=true");
+    assert!(kubectl(world, &forged).expect_error().contains("only for the containers"));
 }
 
 fn the_labels_can_be_switched_off(world: &World) {

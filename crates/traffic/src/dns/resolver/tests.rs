@@ -279,6 +279,7 @@ async fn names_in_the_clients_networks_come_first() {
         namespace: "d".to_owned(),
         networks: vec![back.clone()],
         upstream: Some(own_server),
+        ..DnsClient::default()
     };
     server.networks.send_modify(|zones| zones.set_client(Ipv4Addr::LOCALHOST, Some(client)));
     for name in ["db.", "DB.d.svc.cluster.local.", "db.back."] {

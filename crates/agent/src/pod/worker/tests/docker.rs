@@ -80,6 +80,7 @@ async fn only_tasks_may_use_a_local_image_that_the_registry_denies() {
 async fn an_unhealthy_container_is_not_ready_and_that_of_a_service_is_replaced() {
     for (label, is_replaced) in [(LABEL_DOCKER_SERVICE, true), (LABEL_DOCKER_CONTAINER, false)] {
         let mut fixture = WorkerFixture::new();
+        fixture.receive_local_reports();
         let check = json!({"Test": ["CMD", "check"], "Interval": SECOND, "Retries": 2});
         let settings = json!({"healthcheck": check});
         let pod = task(label, settings, json!({}), json!({"emptyDir": {}}));
@@ -126,6 +127,7 @@ async fn a_missing_path_of_the_host_rejects_the_task_until_it_exists() {
 async fn docker_run_does_not_get_the_port_of_a_service() {
     for (protocol, is_refused) in [("TCP", true), ("UDP", false)] {
         let mut fixture = WorkerFixture::new();
+        fixture.receive_local_reports();
         let service = json!({"metadata": {}, "spec": {"ports": [{"port": 80, "nodePort": 8081}]}});
         let service = Arc::new(serde_json::from_value(service).unwrap());
         let key = ("d".to_owned(), "shop".to_owned());

@@ -517,6 +517,18 @@ impl WorkerFixture {
         self.until_called(&format!("start {container}")).await;
     }
 
+    /// Receives the reports that stay on the node, as those of local pods do, in place of the others.
+    pub(super) fn receive_local_reports(&mut self) {
+        let (sender, reports) = mpsc::unbounded_channel();
+        let mut local = self.shared.report_queue.subscribe();
+        tokio::spawn(async move {
+            while let Ok(report) = local.recv().await {
+                drop(sender.send(report));
+            }
+        });
+        self.reports = reports;
+    }
+
     /// Waits for a report in which `select` finds something, and returns that.
     async fn until_reported<T>(&mut self, select: impl Fn(&Report) -> Option<T>) -> T {
         loop {

@@ -13,11 +13,11 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
 use super::fakes::{FakeCalls, WorkerFixture, pod, record_call, take_one};
+use crate::pod::host_ports::PodPort;
 use crate::pod::membership::NetworkPod;
 use crate::pod::membership::tests::attachment;
 use crate::pod_network::{PodMembership, PodNetwork, PodNetworkError};
 use crate::runtime::SandboxHandle as _;
-use crate::shared::PodPort;
 
 /// Records when pods are connected to the pod network: `attach u-1`.
 pub(super) struct FakePodNetwork {

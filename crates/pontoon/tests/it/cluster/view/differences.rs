@@ -7,7 +7,6 @@
 //! | `with` | optional: a part of the input of the cases that differ |
 //! | `ours` | optional: Pontoon's value, with `*`; `(none)` if it lacks the fact |
 //! | `reason` | a sentence that the documentation must have, too |
-//! | `pending` | optional: the subject of a difference that is to be mended, and is not documented |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -63,7 +62,7 @@ pub(super) fn assert_only_known(recorded: &[Case], ours: &[View], known: &str, p
         if !used.contains(&index) && !has_other_cgroups {
             writeln!(faults, "no longer differs; remove it from {known}: {entry}").unwrap();
         }
-        if entry["pending"].is_null() && !docs.contains(&text(&entry["reason"])) {
+        if !docs.contains(&text(&entry["reason"])) {
             writeln!(faults, "docs/{page} lacks the sentence {}", entry["reason"]).unwrap();
         }
     }

@@ -1,0 +1,150 @@
+//! Starts, changes and stops the node's local pods, and sets its bridge networks. None of this
+//! needs a manager.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::Ipv4Net;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use tokio::sync::watch;
+
+use super::{Agent, AgentError};
+use crate::assignments::ObjectMap;
+use crate::local::{Bridge, key_of};
+use crate::pod::spec::grace_period;
+use crate::pod::worker::PodHandle;
+use crate::report::Report;
+
+impl Agent {
+    /// Starts a local pod, which has its defaults, a new name and a new uid. Its reports tell how
+    /// that goes.
+    ///
+    /// # Errors
+    /// If the agent has not adopted the running pods yet, or has stopped.
+    pub fn run_local_pod(&self, pod: Pod) -> Result<(), AgentError> {
+        if !self.has_adopted() {
+            return Err(AgentError::NotRunning);
+        }
+        self.inner.local.send_modify(|all| drop(all.insert(key_of(&pod), Arc::new(pod))));
+        Ok(())
+    }
+
+    /// The local pods as they were last changed, until they are removed from the node.
+    #[must_use]
+    pub fn watch_local_pods(&self) -> watch::Receiver<ObjectMap<Pod>> {
+        self.inner.local.subscribe()
+    }
+
+    /// The local pods as they were last changed, with their newest status.
+    #[must_use]
+    pub fn local_pods(&self) -> Vec<Pod> {
+        let local = self.inner.local.borrow().clone();
+        let handles = self.lock();
+        let with_status = |pod: &Arc<Pod>| {
+            let handle = pod.metadata.uid.as_ref().and_then(|uid| handles.get(uid));
+            let status = handle.and_then(PodHandle::snapshot).map(|snapshot| snapshot.status);
+            let is_removed = is_deleted(pod) && handle.is_some_and(PodHandle::is_finished);
+            (!is_removed).then(|| Pod { status: status.or(pod.status.clone()), ..Pod::clone(pod) })
+        };
+        local.values().filter_map(with_status).collect()
+    }
+
+    /// Whether the workers of all local pods have told what runs.
+    #[must_use]
+    pub fn knows_local_pods(&self) -> bool {
+        let local = self.inner.local.borrow().clone();
+        let handles = self.lock();
+        let mut workers = local.values().filter_map(|pod| handles.get(pod.metadata.uid.as_ref()?));
+        workers.all(|handle| handle.is_finished() || handle.snapshot().is_some())
+    }
+
+    /// Changes the annotations or the resources of the local pod with this name. Returns the
+    /// result; `None` if there is no such pod.
+    pub fn change_local_pod(&self, name: &str, change: impl FnOnce(&mut Pod)) -> Option<Arc<Pod>> {
+        let mut result = None;
+        self.inner.local.send_if_modified(|all| {
+            let Some((key, old)) = all.iter().find(|((_, other), _)| other == name) else {
+                return false;
+            };
+            let (key, mut new) = (key.clone(), Pod::clone(old));
+            change(&mut new);
+            let is_changed = new != **old;
+            if is_changed {
+                all.insert(key.clone(), Arc::new(new));
+            }
+            result = all.get(&key).cloned();
+            is_changed
+        });
+        result
+    }
+
+    /// Stops and removes a local pod. A repeated call can only shorten the grace period. Returns
+    /// false if there is no such pod; otherwise its removal is reported.
+    pub fn delete_local_pod(&self, name: &str, grace: Duration) -> bool {
+        let delete = |pod: &mut Pod| {
+            let grace = if is_deleted(pod) { grace.min(grace_period(pod)) } else { grace };
+            pod.metadata.deletion_timestamp.get_or_insert_with(|| Time(Timestamp::now()));
+            pod.metadata.deletion_grace_period_seconds = i64::try_from(grace.as_secs()).ok();
+        };
+        self.change_local_pod(name, delete).is_some()
+    }
+
+    /// Forgets the local pods that were removed from the node.
+    pub(super) fn forget_removed_local_pods(&self) {
+        let handles = self.lock();
+        let is_finished = |pod: &Pod| {
+            let handle = pod.metadata.uid.as_ref().and_then(|uid| handles.get(uid));
+            is_deleted(pod) && handle.is_some_and(PodHandle::is_finished)
+        };
+        let removed: Vec<_> = {
+            let local = self.inner.local.borrow();
+            local.values().filter(|pod| is_finished(pod)).map(|pod| key_of(pod)).collect()
+        };
+        drop(handles);
+        self.inner
+            .local
+            .send_if_modified(|all| removed.iter().filter_map(|key| all.remove(key)).count() > 0);
+    }
+
+    /// Sends the managers a report about a mirror. This node's subscribers do not get it.
+    pub fn report_mirror(&self, report: Report) {
+        self.inner.report_queue.send(report);
+    }
+
+    /// Sets the bridge networks, and creates their devices. Until the first call, those of an
+    /// earlier daemon stay as they are. Returns why a device cannot be created, by its name.
+    ///
+    /// # Errors
+    /// If the rules of the bridges cannot be written. The agent tries again.
+    pub async fn set_bridges(
+        &self,
+        bridges: Vec<Bridge>,
+    ) -> Result<BTreeMap<String, String>, AgentError> {
+        // Otherwise the published ports of running containers are not known.
+        if !self.has_adopted() {
+            return Err(AgentError::NotRunning);
+        }
+        self.inner
+            .bridges
+            .set(bridges)
+            .await
+            .map_err(|error| AgentError::Bridges(error.to_string()))
+    }
+
+    /// The subnets that a bridge network should not have: those to which the host has routes, and
+    /// the cluster's. Those that it cannot have come with a description.
+    ///
+    /// # Errors
+    /// If the routes cannot be read.
+    pub async fn used_subnets(&self) -> Result<BTreeMap<Ipv4Net, Option<String>>, AgentError> {
+        let used = self.inner.bridges.used_subnets().await;
+        used.map_err(|error| AgentError::Bridges(error.to_string()))
+    }
+}
+
+fn is_deleted(pod: &Pod) -> bool {
+    pod.metadata.deletion_timestamp.is_some()
+}

@@ -1,0 +1,341 @@
+//! The networks of a container's run. Those of the node need no manager. For a network of the
+//! cluster, a manager gives the address to the mirror of the container's pod.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use http::StatusCode;
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent::{Agent, LocalNetworking, container_hostname};
+use pontoon_model::docker::{ContainerSettings, annotation};
+use pontoon_model::names::ANNOTATION_CONTAINER;
+use pontoon_model::networks::NetworkRequest;
+use serde_json::{Value, json};
+
+use super::find::find;
+use super::found::running_key;
+use super::links;
+use super::record::ContainerRecord;
+use super::request::ContainerRequest;
+use crate::error::{DockerError, DockerResult};
+use crate::networks::bridge_table::{BridgeNetwork, DEFAULT_ID};
+use crate::networks::bridges::default_network;
+use crate::networks::{
+    EndpointBody, builtin, find as find_network, member_address, uses_pod_network,
+};
+use crate::server::DockerServer;
+use crate::swarm::SwarmState;
+
+/// The prefix of the network mode that names another container.
+const CONTAINER_MODE: &str = "container:";
+/// The digits of an ID that are a name of the container.
+const ID_DIGITS: usize = 12;
+
+/// Whose network namespace a container has.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) enum Namespace {
+    #[default]
+    Own,
+    /// Its own, with nothing but the loopback interface.
+    Empty,
+    Host,
+    /// That of the pod with this uid, whose host name it has, too.
+    Shared {
+        pod: String,
+        hostname: String,
+    },
+}
+
+/// Where a container's next or present run is connected.
+#[derive(Default)]
+pub(super) struct Connections {
+    pub namespace: Namespace,
+    pub in_pod_network: bool,
+    /// Whether the default network is the pod network.
+    has_pod_default: bool,
+    /// Whether one of the networks of the cluster leads outside.
+    needs_gateway: bool,
+    /// The networks of the cluster.
+    pub requests: Vec<NetworkRequest>,
+    bridges: Vec<(Arc<BridgeNetwork>, EndpointBody)>,
+    /// The names of containers by their aliases.
+    links: BTreeMap<String, String>,
+}
+
+impl Connections {
+    /// Looks up the networks in a container's record, for its next run or the `present` one.
+    ///
+    /// # Errors
+    /// 404 if one is missing, 503 if only a manager could tell, and others for wrong settings.
+    pub(super) async fn of(
+        server: &DockerServer,
+        record: &ContainerRecord,
+        present: Option<&Pod>,
+    ) -> DockerResult<Self> {
+        let (request, node) = (&record.request, server.host.node_name());
+        let mode = request.host().network_mode;
+        let namespace = if let Some(other) = mode.strip_prefix(CONTAINER_MODE) {
+            namespace_of(server, other).await?
+        } else if builtin::HOST.is_local(&mode, &node) {
+            Namespace::Host
+        } else if request.config().network_disabled || builtin::NONE.is_local(&mode, &node) {
+            Namespace::Empty
+        } else {
+            Namespace::Own
+        };
+        // Earlier versions have put all runs into the pod network.
+        let is_old = present.is_some_and(|pod| LocalNetworking::of(pod).is_none());
+        let has_pod_default = is_old || uses_pod_network(server);
+        let mut connections = Self { namespace, has_pod_default, ..Self::default() };
+        if connections.namespace != Namespace::Own {
+            return Ok(connections);
+        }
+        for (name, endpoint) in endpoints(request, &node) {
+            connections.add(server, record, &name, EndpointBody::parse(&endpoint)?).await?;
+        }
+        // As Docker's gateway bridge, it leads out of overlay networks.
+        let has_gateway = connections.bridges.iter().any(|(network, _)| !network.bridge.internal);
+        if present.and_then(settings).is_none_or(|settings| !settings.no_network) {
+            connections.in_pod_network |= !connections.requests.is_empty() && !has_gateway;
+        } else if connections.needs_gateway && !has_gateway {
+            // A running container cannot join the pod network.
+            connections.bridges.push((default_network(server).await?, EndpointBody::default()));
+        }
+        if !request.host().links.is_empty() && has_pod_default && present.is_none() {
+            let why =
+                "--link needs the default bridge network, which --docker-pod-network replaces";
+            return Err(DockerError::unsupported(why));
+        }
+        if connections.in_pod_network && server.host.swarm_membership().state != SwarmState::Active
+        {
+            return Err(DockerError::unavailable(
+                "the pod network exists only while this node runs in a swarm; use the network bridge",
+            ));
+        }
+        Ok(connections)
+    }
+
+    async fn add(
+        &mut self,
+        server: &DockerServer,
+        record: &ContainerRecord,
+        name: &str,
+        endpoint: EndpointBody,
+    ) -> DockerResult<()> {
+        let node = server.host.node_name();
+        let is_default = is_default(name, &node);
+        if builtin::GATEWAY.is_local(name, &node) || (is_default && self.has_pod_default) {
+            endpoint.request(name)?;
+            self.in_pod_network = true;
+            return Ok(());
+        }
+        if is_default {
+            self.bridges.push((default_network(server).await?, endpoint));
+            return Ok(());
+        }
+        let network = find_network(server, name).await?;
+        for (container, alias) in endpoint.links.iter().map(|link| links::parse(link)) {
+            // The link may be to a container that is created later.
+            let named = server.containers.get(container).map(|one| one.record().name);
+            self.links.insert(alias.to_owned(), named.unwrap_or_else(|| container.to_owned()));
+        }
+        if let Some(bridge) = network.bridge {
+            if !self.bridges.iter().any(|(other, _)| other.id == bridge.id) {
+                self.bridges.push((bridge, endpoint));
+            }
+            return Ok(());
+        }
+        if network.builtin.is_some() || network.spec.attachable == Some(false) {
+            let why = format!(
+                "Could not attach to network {0}: rpc error: code = PermissionDenied desc = network \
+                 {0} not attachable: only services can join it, unless it was created with \
+                 --attachable (in a Compose file, `attachable: true`)",
+                network.name
+            );
+            return Err(DockerError::new(StatusCode::FORBIDDEN, why));
+        }
+        self.needs_gateway |= network.spec.internal != Some(true);
+        let mut request = endpoint.request(&network.meta.name)?;
+        // Containers are found by their names, as in Docker.
+        request.aliases.push(record.name.clone());
+        request.aliases.sort();
+        request.aliases.dedup();
+        self.requests.push(request);
+        Ok(())
+    }
+
+    /// Whether the container is in the default bridge network.
+    pub(super) fn has_default_bridge(&self) -> bool {
+        self.bridges.iter().any(|(network, _)| network.id == DEFAULT_ID)
+    }
+
+    /// The names of the pods that have ended, and still have an address that this container wants.
+    pub(super) fn predecessors(&self, server: &DockerServer, agent: &Agent) -> Vec<String> {
+        let wanted = self.bridges.iter().filter_map(|(_, endpoint)| endpoint.address().ok()?);
+        let wanted: Vec<Ipv4Addr> = wanted.collect();
+        if wanted.is_empty() {
+            return Vec::new();
+        }
+        let (pods, live) =
+            (agent.watch_local_pods().borrow().clone(), server.containers.live(agent));
+        let is_in_the_way = |pod: &Pod| {
+            let bridges = LocalNetworking::of(pod).unwrap_or_default().bridges;
+            bridges.iter().any(|endpoint| wanted.contains(&endpoint.address))
+                && !live.iter().any(|(_, other)| other.metadata.uid == pod.metadata.uid)
+        };
+        pods.iter()
+            .filter(|(_, pod)| is_in_the_way(pod))
+            .map(|((_, name), _)| name.clone())
+            .collect()
+    }
+
+    /// Chooses the addresses in the bridge networks. A running container keeps those that it has.
+    /// The caller holds the lock on starts until the agent has the result.
+    pub(super) fn networking(
+        &self,
+        server: &DockerServer,
+        agent: &Agent,
+        (id, record): (&str, &ContainerRecord),
+    ) -> DockerResult<Option<LocalNetworking>> {
+        let shares = match &self.namespace {
+            Namespace::Own => None,
+            Namespace::Shared { pod, .. } => Some(pod.clone()),
+            Namespace::Empty | Namespace::Host => return Ok(None),
+        };
+        let (mut own, mut taken) = (BTreeMap::new(), BTreeMap::<_, BTreeSet<Ipv4Addr>>::new());
+        let pods = agent.watch_local_pods().borrow().clone();
+        // A pod that has ended has its addresses until it is removed.
+        for ((_, name), pod) in &pods {
+            for endpoint in LocalNetworking::of(pod).unwrap_or_default().bridges {
+                if record.run.pod.as_ref().is_some_and(|run| run.name == *name) {
+                    own.insert(endpoint.network, endpoint.address);
+                } else {
+                    taken.entry(endpoint.network).or_default().insert(endpoint.address);
+                }
+            }
+        }
+        let mut bridges = Vec::new();
+        for (network, endpoint) in &self.bridges {
+            // It may have been removed since it was looked up.
+            let missing = || DockerError::not_found(format!("network {} not found", network.name));
+            server.bridges.get(&network.id).ok_or_else(missing)?;
+            let wanted = endpoint.address()?.or(own.get(&network.id).copied());
+            let address =
+                member_address(network, wanted, taken.entry(network.id.clone()).or_default())?;
+            // As in Docker, the default network has no names.
+            let names = if network.id == DEFAULT_ID {
+                Vec::new()
+            } else {
+                names(id, record, &endpoint.aliases)
+            };
+            bridges.push(endpoint.on_bridge(network, address, names)?);
+        }
+        Ok(Some(LocalNetworking { bridges, links: self.links.clone(), shares }))
+    }
+}
+
+/// The names of a container in a network, its own first.
+fn names(id: &str, record: &ContainerRecord, aliases: &[String]) -> Vec<String> {
+    let others = [format!("{id:.ID_DIGITS$}"), record.request.config().hostname];
+    let mut seen = BTreeSet::new();
+    let all = [&record.name].into_iter().chain(aliases).chain(&others);
+    all.filter(|name| !name.is_empty() && seen.insert(*name)).cloned().collect()
+}
+
+/// Whether this is a name or the ID of the default network.
+pub(super) fn is_default(network: &str, node: &str) -> bool {
+    network == "default" || builtin::BRIDGE.is_local(network, node)
+}
+
+/// The container's networks as the client has named them, with its settings in each. The one of its
+/// network mode comes first.
+pub(super) fn endpoints(request: &ContainerRequest, node: &str) -> Vec<(String, Value)> {
+    let mode = request.host().network_mode;
+    let is_main = |name: &str| name == mode || (is_default(name, node) && is_default(&mode, node));
+    let mut all: Vec<(String, Value)> = request.endpoints.clone().into_iter().collect();
+    all.sort_by_key(|(name, _)| !is_main(name));
+    all.dedup_by(|(second, _), (first, _)| is_main(first) && is_main(second));
+    let has_main = all.first().is_some_and(|(name, _)| is_main(name));
+    if !has_main && !request.has_left && !mode.starts_with(CONTAINER_MODE) {
+        all.insert(0, (mode, Value::Null));
+    }
+    all
+}
+
+fn settings(pod: &Pod) -> Option<ContainerSettings> {
+    annotation(pod.metadata.annotations.as_ref(), ANNOTATION_CONTAINER)
+}
+
+/// The network namespace of a running container, for one that shares it.
+async fn namespace_of(server: &DockerServer, wanted: &str) -> DockerResult<Namespace> {
+    let found = find(server, wanted).await?;
+    let not_running = || {
+        DockerError::conflict(format!(
+            "cannot join network namespace of a non running container: container {wanted} is exited"
+        ))
+    };
+    let key = running_key(&found).map_err(|_| not_running())?;
+    let pod: Arc<Pod> = server.agent().await?.pod(&key.pod).ok_or_else(not_running)?;
+    if pod.spec.as_ref().is_some_and(|spec| spec.host_network == Some(true)) {
+        return Ok(Namespace::Host);
+    }
+    if settings(&pod).is_none() {
+        return Err(DockerError::unsupported(
+            "the network of a Kubernetes pod cannot be shared; use `kubectl debug`",
+        ));
+    }
+    let owner = LocalNetworking::of(&pod).and_then(|networking| networking.shares);
+    let restarts = 0;
+    Ok(Namespace::Shared {
+        pod: owner.unwrap_or(key.pod),
+        hostname: container_hostname(&pod, restarts),
+    })
+}
+
+/// Checks the network settings of a new container, as far as they do not depend on what exists when
+/// it starts, and completes them as Docker does.
+pub(super) fn check(server: &DockerServer, request: &mut ContainerRequest) -> DockerResult<()> {
+    let (config, host, node) = (request.config(), request.host(), &server.host.node_name());
+    // A container that names its networks is in no other.
+    let mut named = request.endpoints.keys();
+    request.has_left |= is_default(&host.network_mode, node)
+        && !request.endpoints.is_empty()
+        && !named.any(|name| is_default(name, node));
+    // The other container may get another name.
+    let other = host.network_mode.strip_prefix(CONTAINER_MODE);
+    if let Some(other) = other.and_then(|other| server.containers.get(other)) {
+        request.host["NetworkMode"] = json!(format!("{CONTAINER_MODE}{}", other.id));
+    }
+    if host.network_mode.starts_with(CONTAINER_MODE) {
+        let conflicts = [
+            (!config.hostname.is_empty(), "hostname and the network mode"),
+            (!host.links.is_empty(), "container type network can't be used with links"),
+            (!host.dns.is_empty(), "dns and the network mode"),
+            (!host.extra_hosts.is_empty(), "custom host-to-IP mapping and the network mode"),
+            (!config.mac_address.is_empty(), "mac-address and the network mode"),
+            (
+                host.publish_all_ports || !host.port_bindings.is_empty(),
+                "port publishing and the container type network mode",
+            ),
+        ];
+        if let Some((_, what)) = conflicts.into_iter().find(|(is_met, _)| *is_met) {
+            return Err(DockerError::bad_request(format!("conflicting options: {what}")));
+        }
+    }
+    // Older clients send the MAC address of the first endpoint here.
+    let first = endpoints(request, node).into_iter().next();
+    if let Some((name, _)) = first.filter(|_| !config.mac_address.is_empty()) {
+        let endpoint = request.endpoints.entry(name).or_default();
+        if endpoint.is_null() || endpoint.is_object() {
+            endpoint["MacAddress"] = json!(config.mac_address);
+        }
+    }
+    for (name, endpoint) in &request.endpoints {
+        if EndpointBody::parse(endpoint)?.address()?.is_some() && is_default(name, node) {
+            let why = "user specified IP address is supported on user defined networks only";
+            return Err(DockerError::bad_request(why));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,101 @@
+//! What a request to create a network says about a bridge network. Pure.
+
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use pontoon_agent::Bridge;
+
+use super::bridge_table::{BridgeNetwork, DOCKER_OPTIONS};
+use super::create::{NewNetworkBody, parse_subnet, unsupported};
+use super::view::OPTION_MTU;
+use crate::error::{DockerError, DockerResult};
+
+/// The prefix lengths of subnets: the smallest has room for one container.
+const PREFIXES: std::ops::RangeInclusive<u8> = 8..=30;
+/// What IPv4 allows.
+const MTU: std::ops::RangeInclusive<u32> = 68..=65_535;
+
+/// The subnet that the client has chosen, if any.
+pub(super) fn chosen_subnet(body: &NewNetworkBody) -> DockerResult<Option<Ipv4Net>> {
+    let text = body.range().and_then(|range| given(range.subnet.as_ref()));
+    let Some(subnet) = text.map(parse_subnet).transpose()? else { return Ok(None) };
+    let first = subnet.network();
+    if !PREFIXES.contains(&subnet.prefix_len()) || first.is_loopback() || first.is_multicast() {
+        let why = format!("Invalid subnet {subnet}: use unicast addresses, from /8 to /30");
+        return Err(DockerError::bad_request(why));
+    }
+    Ok(Some(subnet))
+}
+
+/// The network with this ID and subnet.
+pub(super) fn describe(
+    body: &NewNetworkBody,
+    id: String,
+    subnet: Ipv4Net,
+) -> DockerResult<BridgeNetwork> {
+    let mut network = BridgeNetwork::new(id, &body.name, subnet);
+    network.bridge.internal = body.internal;
+    network.attachable = body.attachable;
+    network.labels = body.labels.clone().unwrap_or_default();
+    network.options = body.options.clone().unwrap_or_default();
+    for (option, value) in &network.options {
+        set_option(&mut network.bridge, option, value)?;
+    }
+    let Some(range) = body.range() else { return Ok(network) };
+    let member = |what: &str, text: &str| {
+        let address = text.split('/').next().and_then(|text| text.parse::<Ipv4Addr>().ok());
+        let is_end = |address: &Ipv4Addr| [subnet.network(), subnet.broadcast()].contains(address);
+        address.filter(|address| subnet.contains(address) && !is_end(address)).ok_or_else(|| {
+            DockerError::bad_request(format!("invalid {what} {text}: not an address in {subnet}"))
+        })
+    };
+    if let Some(text) = given(range.gateway.as_ref()) {
+        network.bridge.address = Ipv4Net::new_assert(member("gateway", text)?, subnet.prefix_len());
+    }
+    for (name, text) in range.auxiliary_addresses.iter().flatten() {
+        network.reserved.insert(name.clone(), member("auxiliary address", text)?);
+    }
+    network.ip_range = given(range.ip_range.as_ref()).map(parse_subnet).transpose()?;
+    if let Some(pool) = network.ip_range.filter(|pool| !subnet.contains(pool)) {
+        return Err(DockerError::bad_request(format!(
+            "invalid ip-range {pool}: not within {subnet}"
+        )));
+    }
+    Ok(network)
+}
+
+fn given(text: Option<&String>) -> Option<&str> {
+    text.map(String::as_str).filter(|text| !text.is_empty())
+}
+
+fn set_option(bridge: &mut Bridge, option: &str, value: &str) -> DockerResult<()> {
+    let invalid =
+        || DockerError::bad_request(format!("invalid value {value:?} of the option {option}"));
+    // As Go's `strconv.ParseBool`.
+    let flag = || match value {
+        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
+        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
+        _ => Err(invalid()),
+    };
+    if option == OPTION_MTU {
+        bridge.mtu = Some(value.parse().ok().filter(|mtu| MTU.contains(mtu)).ok_or_else(invalid)?);
+        return Ok(());
+    }
+    let Some(name) = option.strip_prefix(DOCKER_OPTIONS) else { return Ok(()) };
+    match (name, value) {
+        ("bridge.name", _) => value.clone_into(&mut bridge.device),
+        ("bridge.enable_icc", _) => bridge.connects_members = flag()?,
+        ("bridge.enable_ip_masquerade", _) => bridge.masquerade = flag()?,
+        // These ask for what every network has.
+        ("bridge.host_binding_ipv4", "0.0.0.0")
+        | ("bridge.gateway_mode_ipv4", "nat")
+        | ("container_iface_prefix", "eth") => {}
+        ("enable_ipv4", _) if flag()? => {}
+        ("enable_ipv6" | "bridge.default_bridge", _) if !flag()? => {}
+        ("bridge.host_binding_ipv4", _) => {
+            return Err(unsupported(option, "name the address in each --publish"));
+        }
+        _ => return Err(unsupported(option, "leave it out")),
+    }
+    Ok(())
+}

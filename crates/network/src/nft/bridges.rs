@@ -1,0 +1,137 @@
+//! The table of [`crate::bridges`]: isolates the bridges from each other and from the outside, and
+//! masquerades their members. Published ports have a table of services.
+
+use super::batch::{Hook, NftBatch, TableFamily};
+use super::filter::{FilterTable, SetMembers};
+use super::forward::HOOK as FORWARD;
+use super::rule::{PacketEnd, RuleVerdict};
+use crate::Result;
+use crate::bridges::{BridgeSet, GROUP, HostBridge};
+
+/// Before the tables of services, which would give connections to pods the node's address.
+const POSTROUTING: Hook = Hook {
+    chain: "postrouting",
+    kind: "nat",
+    number: libc::NF_INET_POST_ROUTING,
+    priority: libc::NF_IP_PRI_NAT_SRC - 1,
+};
+/// The chain for new connections from or to a bridge.
+const BRIDGES: &str = "bridges";
+
+#[derive(Debug)]
+pub(crate) struct BridgeRules {
+    table: FilterTable,
+    /// What the present rules were written for.
+    written: Option<BridgeSet>,
+}
+
+impl BridgeRules {
+    /// Opens the calling thread's namespace.
+    pub(crate) fn new(table: &str) -> Result<Self> {
+        let table = FilterTable::new(TableFamily::Ipv4, table, FORWARD.chain)?;
+        Ok(Self { table, written: None })
+    }
+
+    /// Writes the table, or deletes it if there are no bridges. A correct one is not touched.
+    pub(crate) fn set(&mut self, set: BridgeSet) -> Result<()> {
+        if self.written.take().as_ref() != Some(&set) {
+            self.table.force_replace();
+        }
+        if set.bridges.is_empty() {
+            return self.table.remove().map(drop);
+        }
+        self.table.sync(SetMembers::new(), |batch| {
+            add_filter(batch, &set);
+            add_masquerade(batch, &set);
+        })?;
+        self.written = Some(set);
+        Ok(())
+    }
+}
+
+fn add_filter(batch: &mut NftBatch, BridgeSet { bridges, pods }: &BridgeSet) {
+    batch.add_chain(BRIDGES);
+    batch.add_hook(FORWARD);
+    for end in [PacketEnd::Source, PacketEnd::Destination] {
+        batch.add_rule(FORWARD.chain, |rule| {
+            rule.if_group(end, GROUP).if_new_or_invalid().verdict(RuleVerdict::Goto(BRIDGES));
+        });
+    }
+    for HostBridge { name, address, internal, masquerade, connects_members, .. } in bridges {
+        // With `br_netfilter`, frames between the ports of a bridge traverse this chain, too.
+        batch.add_rule(BRIDGES, |rule| {
+            rule.if_device(PacketEnd::Source, name).if_device(PacketEnd::Destination, name);
+            if !connects_members {
+                rule.if_dnat();
+            }
+            rule.verdict(RuleVerdict::Accept);
+        });
+        if let Some(pods) = pods {
+            // Isolated pods would accept a forged address of a node.
+            batch.add_rule(BRIDGES, |rule| {
+                rule.if_device(PacketEnd::Source, name)
+                    .if_not_in(PacketEnd::Source, address.trunc())
+                    .if_in(PacketEnd::Destination, pods.cluster)
+                    .verdict(RuleVerdict::Drop);
+            });
+        }
+        if *internal {
+            for end in [PacketEnd::Source, PacketEnd::Destination] {
+                batch.add_rule(BRIDGES, |rule| {
+                    rule.if_device(end, name).verdict(RuleVerdict::Drop);
+                });
+            }
+        } else if *masquerade {
+            // NAT ignores these, and they would leave with the member's own address.
+            batch.add_rule(BRIDGES, |rule| {
+                rule.if_device(PacketEnd::Source, name).if_invalid().verdict(RuleVerdict::Drop);
+            });
+        }
+    }
+    // Others reach members only by their published ports.
+    batch.add_rule(BRIDGES, |rule| {
+        rule.if_group(PacketEnd::Destination, GROUP).if_no_dnat().verdict(RuleVerdict::Drop);
+    });
+}
+
+fn add_masquerade(batch: &mut NftBatch, BridgeSet { bridges, pods }: &BridgeSet) {
+    batch.add_hook(POSTROUTING);
+    // The host's own connections keep their addresses.
+    batch.add_rule(POSTROUTING.chain, |rule| {
+        rule.if_local_address(PacketEnd::Source).verdict(RuleVerdict::Accept);
+    });
+    for HostBridge { name, address, masquerade, .. } in bridges {
+        let subnet = address.trunc();
+        // The answer to a connection by a published port must return through the host.
+        batch.add_rule(POSTROUTING.chain, |rule| {
+            rule.if_in(PacketEnd::Source, subnet)
+                .if_in(PacketEnd::Destination, subnet)
+                .if_dnat()
+                .masquerade();
+        });
+        if let Some(pods) = pods {
+            batch.add_rule(POSTROUTING.chain, |rule| {
+                rule.if_in(PacketEnd::Source, subnet)
+                    .if_in(PacketEnd::Destination, pods.cluster)
+                    .if_no_dnat()
+                    .snat_to(pods.source);
+            });
+            batch.add_rule(POSTROUTING.chain, |rule| {
+                rule.if_in(PacketEnd::Source, subnet)
+                    .if_in(PacketEnd::Destination, pods.cluster)
+                    .if_original_destination_in(pods.services)
+                    .if_marked_for_masquerade()
+                    .snat_to(pods.source);
+            });
+        }
+        if *masquerade {
+            // The table of services masquerades what it has marked, and clears the mark.
+            batch.add_rule(POSTROUTING.chain, |rule| {
+                rule.if_in(PacketEnd::Source, subnet)
+                    .if_not_device(PacketEnd::Destination, name)
+                    .if_not_to_be_masqueraded()
+                    .masquerade();
+            });
+        }
+    }
+}
