@@ -18,8 +18,18 @@ const FEEDS: Application = Application {
 };
 
 scenario!(keeps_its_data: || cluster_for(&FEEDS) => [
+    with_docker_compose,
+    with_pontoon_compose,
     with_kubectl,
 ]);
+
+fn with_docker_compose(world: &World) {
+    keeps_its_data(world, &FEEDS, Form::DockerCompose).down();
+}
+
+fn with_pontoon_compose(world: &World) {
+    keeps_its_data(world, &FEEDS, Form::PontoonCompose).down();
+}
 
 fn with_kubectl(world: &World) {
     let [db, admin] =
