@@ -37,6 +37,7 @@ pub(super) fn describe(
     network.bridge.internal = body.internal;
     network.attachable = body.attachable;
     network.labels = body.labels.clone().unwrap_or_default();
+    network.ipam_options = body.ipam_options();
     network.options = body.options.clone().unwrap_or_default();
     for (option, value) in &network.options {
         set_option(&mut network.bridge, option, value)?;

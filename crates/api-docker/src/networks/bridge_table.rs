@@ -45,6 +45,8 @@ pub(crate) struct BridgeNetwork {
     pub labels: Labels,
     /// As the client has sent them. `bridge` has what they mean.
     pub options: Labels,
+    /// Empty, or `None` if the client has sent none. Some compare them with what they get back.
+    pub ipam_options: Option<Labels>,
 }
 
 impl BridgeNetwork {
@@ -67,6 +69,7 @@ impl BridgeNetwork {
             attachable: false,
             labels: Labels::new(),
             options: Labels::new(),
+            ipam_options: None,
         }
     }
 

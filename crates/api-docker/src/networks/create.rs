@@ -75,6 +75,10 @@ impl NewNetworkBody {
         all.filter(|range| !range.subnet.as_ref().is_some_and(|text| text.contains(':')))
     }
 
+    pub(super) fn ipam_options(&self) -> Option<Labels> {
+        self.ipam.as_ref()?.options.clone()
+    }
+
     pub(super) fn range(&self) -> Option<&RangeBody> {
         self.ranges().next()
     }

@@ -33,7 +33,11 @@ pub(super) fn describe(network: &KnownNetwork, version: ApiVersion) -> Value {
         "EnableIPv6": false,
         "IPAM": {
             "Driver": if is_predefined { "" } else { "default" },
-            "Options": if *is_local && builtin.is_none() { json!({}) } else { Value::Null },
+            "Options": match &network.bridge {
+                Some(bridge) => json!(bridge.ipam_options),
+                None if *is_local && builtin.is_none() => json!({}),
+                None => Value::Null,
+            },
             "Config": ranges(network),
         },
         "Internal": spec.internal == Some(true),

@@ -54,7 +54,7 @@ async fn networks_have_the_form_of_dockerd() {
     let id = create(&node, "networks", &overlay).await;
     let range = json!({"Config": [{
         "Subnet": "172.30.0.0/24", "IPRange": "172.30.0.128/25", "Gateway": "172.30.0.1",
-    }]});
+    }], "Options": {}});
     let bridge = json!({"Name": "br", "Driver": "bridge", "IPAM": range, "Labels": {"a": "b"}});
     create(&node, "networks", &bridge).await;
     run(&node, "inova", "ova").await;
@@ -153,7 +153,8 @@ async fn bridge_networks_take_dockers_options_and_outlast_the_daemon() {
     let devices: Vec<_> =
         bridges.iter().map(|one| format!("{} {}", one.device, one.address)).collect();
     assert_eq!(devices, ["br-mail 172.22.1.1/24"]);
-    assert_eq!(node.get("/networks/mail").await["Options"], options);
+    let shown = node.get("/networks/mail").await;
+    assert_eq!((&shown["Options"], &shown["IPAM"]["Options"]), (&options, &Value::Null));
     let stored = BridgeTable::open(&node.host.data_dir()).get("mail").unwrap();
     assert_eq!((&stored.id, &stored.bridge), (&id, &bridges[0]));
     let mut service = spec("web", 1);

@@ -285,6 +285,8 @@ mod tests {
             let before_head = sees_end(&mut connection).await;
             connection.write_all(HEAD).await.unwrap();
             assert_eq!([before_head, sees_end(&mut connection).await], expected, "{path} {status}");
+            drop(client);
+            assert!(sees_end(&mut connection).await, "{path} {status}: the client has gone");
         }
     }
 }

@@ -201,3 +201,29 @@ async fn a_local_registry_gets_no_password_unless_it_is_named_as_insecure() {
         assert_eq!(*seen.lock().unwrap(), is_sent);
     }
 }
+
+#[tokio::test]
+async fn the_target_of_a_redirect_gets_no_password() {
+    let Some(fixture) = fixture() else { return };
+    let seen = Arc::new(Mutex::new((false, false)));
+    let requests = seen.clone();
+    let challenge = move |head: &[String], answer: &mut Answer| {
+        let mut seen = requests.lock().unwrap();
+        *seen = (true, seen.1 || header(head, "authorization").is_some());
+        let realm = format!("Bearer realm=\"http://{}/token\"", header(head, "host").unwrap());
+        answer.status = "401 Unauthorized";
+        answer.headers.push(("WWW-Authenticate", realm));
+    };
+    let (other, _) = serve(FakeRegistry::new(&Sample::small("x")), challenge).await;
+    let redirect = move |head: &[String], answer: &mut Answer| {
+        if head[0].starts_with("GET /v2/ ") {
+            answer.status = "307 Temporary Redirect";
+            answer.headers.push(("Location", format!("http://{other}/v2/")));
+        }
+    };
+    let (address, _) = serve(FakeRegistry::new(&Sample::small("x")), redirect).await;
+    let keychain = keychain_with(&address.to_string(), "me", "secret");
+    let config = RegistryConfig { keychain, ..plain(address) };
+    fixture.store.pull(&app(address), &config, Progress::none()).await.unwrap();
+    assert_eq!(*seen.lock().unwrap(), (true, false), "it was asked, without the password");
+}

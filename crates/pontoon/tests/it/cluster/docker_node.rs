@@ -168,6 +168,16 @@ fn networks_are_isolated(world: &World) {
     let ping = format!("busybox ping -c 1 -W 1 {}", world.address("a"));
     script(world, "--network other", &ping).expect_ok();
     assert!(script(world, "--network closed", &ping).expect_error().contains("unreachable"));
+    // Its own name server is asked from inside the container.
+    let dnsd = "sh -c 'echo own.test 192.0.2.9 > /tmp/names; exec busybox dnsd -c /tmp/names'";
+    output(world, &format!("run --detach --name names --network closed box:1 {dnsd}"));
+    let server = inspect(world, "names", ".NetworkSettings.Networks.closed.IPAddress");
+    wait_until("a member answers", || {
+        let found =
+            script(world, &format!("--network closed --dns {server}"), &look_up("own.test"));
+        (found.out == "192.0.2.9\n").then_some(())
+    });
+    output(world, "rm --force names");
     assert_eq!(
         output(world, "network prune --force").lines().count(),
         3,
@@ -182,6 +192,11 @@ fn containers_share_and_link(world: &World) {
         seen,
         format!("served\n{}\n172.22.1.2\n", inspect(world, "web", ".Config.Hostname"))
     );
+    // As a VPN client does it.
+    output(world, "run --detach --name shares --network container:web box:1 sleep 600");
+    output(world, "exec web sh -c 'echo options rotate >> /etc/resolv.conf'");
+    assert!(output(world, "exec shares cat /etc/resolv.conf").ends_with("options rotate"));
+    output(world, "rm --force shares");
     let options = "--name db --expose 5432 --env USER=ann --mac-address 02:42:0a:00:00:07";
     output(world, &format!("run --detach {options} box:1 sleep 600"));
     assert_eq!(output(world, "exec db cat /sys/class/net/eth0/address"), "02:42:0a:00:00:07");
@@ -257,6 +272,22 @@ fn containers_reach_the_cluster(world: &World) {
             script(world, "", &get(&task, 80, "/")).expect_error().contains("refused"),
             "{task}"
         );
+    }
+    on_a("service update --detach --publish-add 8053:80 db");
+    let template = "jsonpath={.spec.clusterIP}";
+    let cluster_ip = world.kubectl("a", &["get", "service", "db", "-o", template]).expect_ok().out;
+    wait_until("a container reaches the published port", || {
+        let reached = script(world, "", &get(&world.address("b").to_string(), 8053, "/")).ok;
+        reached.then_some(())
+    });
+    let port =
+        world.kubectl("a", &["get", "service", "db", "-o", "jsonpath={.spec.ports[0].port}"]);
+    let port = port.expect_ok().out.parse().unwrap();
+    assert_eq!(get_from_host(world, &cluster_ip, port, "/"), "served");
+    let by_service = get(&cluster_ip, port, "/");
+    // It leads to the task of each node in turn.
+    for _ in 0..2 {
+        assert!(script(world, "", &by_service).expect_error().contains("refused"));
     }
     output(world, "network connect shop web");
     wait_until("a running container joins an overlay network", || {
