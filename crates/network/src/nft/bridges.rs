@@ -116,13 +116,18 @@ fn add_masquerade(batch: &mut NftBatch, BridgeSet { bridges, pods }: &BridgeSet)
                     .if_no_dnat()
                     .snat_to(pods.source);
             });
-            batch.add_rule(POSTROUTING.chain, |rule| {
-                rule.if_in(PacketEnd::Source, subnet)
-                    .if_in(PacketEnd::Destination, pods.cluster)
-                    .if_original_destination_in(pods.services)
-                    .if_marked_for_masquerade()
-                    .snat_to(pods.source);
-            });
+            // The first rule clears the mark, which most Services have set.
+            for is_marked in [true, false] {
+                batch.add_rule(POSTROUTING.chain, |rule| {
+                    rule.if_in(PacketEnd::Source, subnet)
+                        .if_in(PacketEnd::Destination, pods.cluster)
+                        .if_original_destination_in(pods.services);
+                    if is_marked {
+                        rule.if_marked_for_masquerade();
+                    }
+                    rule.snat_to(pods.source);
+                });
+            }
         }
         if *masquerade {
             // The table of services masquerades what it has marked, and clears the mark.

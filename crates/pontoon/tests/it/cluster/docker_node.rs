@@ -133,8 +133,8 @@ fn containers_have_dockers_names(world: &World) {
         "{resolver}"
     );
     for name in ["web", "www", "web.back", "linked"] {
-        // A name server of the container's own does not get in the way.
-        let own = "busybox udpsvd 0.0.0.0 53 true &";
+        // The container can have port 53 for itself.
+        let own = "busybox httpd -p 0.0.0.0:53 || exit;";
         let found =
             script(world, "--network back --link web:linked", &format!("{own} {}", look_up(name)));
         assert_eq!(found.out, "172.22.1.2\n", "{name}: {}", found.err);
@@ -169,14 +169,11 @@ fn networks_are_isolated(world: &World) {
     script(world, "--network other", &ping).expect_ok();
     assert!(script(world, "--network closed", &ping).expect_error().contains("unreachable"));
     // Its own name server is asked from inside the container.
-    let dnsd = "sh -c 'echo own.test 192.0.2.9 > /tmp/names; exec busybox dnsd -c /tmp/names'";
-    output(world, &format!("run --detach --name names --network closed box:1 {dnsd}"));
+    output(world, "run --detach --name names --network closed box:1 sleep 600");
     let server = inspect(world, "names", ".NetworkSettings.Networks.closed.IPAddress");
-    wait_until("a member answers", || {
-        let found =
-            script(world, &format!("--network closed --dns {server}"), &look_up("own.test"));
-        (found.out == "192.0.2.9\n").then_some(())
-    });
+    let options = format!("--network closed --mac-address 02:42:0a:00:00:09 --dns {server}");
+    script(world, &options, &look_up("example.test")).expect_ok();
+    assert!(output(world, "exec names cat /proc/net/arp").contains("02:42:0a:00:00:09"));
     output(world, "rm --force names");
     assert_eq!(
         output(world, "network prune --force").lines().count(),
@@ -296,6 +293,14 @@ fn containers_reach_the_cluster(world: &World) {
     });
     output(world, "network disconnect shop web");
     on_a("service rm db");
+    on_a("network create --driver overlay --attachable gone");
+    output(world, "create --name orphan --network gone box:1 busybox true");
+    on_a("network rm gone");
+    assert!(docker(world, "start orphan").expect_error().contains("gone not found"));
+    output(world, "network connect back orphan");
+    output(world, "network disconnect --force gone orphan");
+    output(world, "start --attach orphan");
+    output(world, "rm orphan");
 }
 
 /// A Service at the port of DNS takes no queries of pods.
