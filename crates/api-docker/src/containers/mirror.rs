@@ -1,6 +1,6 @@
 //! The mirror of a container's pod: the object that shows it in the cluster.
 
-use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, PodSpec, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_model::names::{
     ANNOTATION_AUTO_REMOVE, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS, ANNOTATION_DOCKER_NAME,
@@ -30,7 +30,7 @@ pub fn mirror_of(pod: &Pod) -> Pod {
         ..ObjectMeta::default()
     };
     // Managers have set these in the pods of earlier versions, and in earlier mirrors.
-    let spec = pod.spec.clone().map(|spec| PodSpec {
+    let mut spec = pod.spec.clone().map(|spec| PodSpec {
         ephemeral_containers: None,
         image_pull_secrets: None,
         preemption_policy: None,
@@ -40,5 +40,11 @@ pub fn mirror_of(pod: &Pod) -> Pod {
         service_account_name: None,
         ..spec
     });
+    // After a downgrade, a node would run the mirror as a second container on the same volumes. A
+    // volume that cannot exist keeps it from that.
+    let path = "/dev/null/a-mirror-does-not-run".to_owned();
+    let host_path = Some(HostPathVolumeSource { path, type_: Some("Directory".to_owned()) });
+    let volume = Volume { name: "pontoon-mirror".to_owned(), host_path, ..Volume::default() };
+    spec.get_or_insert_default().volumes.get_or_insert_default().insert(0, volume);
     Pod { metadata, spec, status: None }
 }
