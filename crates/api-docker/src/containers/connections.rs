@@ -76,7 +76,8 @@ impl Connections {
         let (request, node) = (&record.request, server.host.node_name());
         let mode = request.host().network_mode;
         let namespace = if let Some(other) = mode.strip_prefix(CONTAINER_MODE) {
-            namespace_of(server, other).await?
+            // Nothing changes in a present run.
+            if present.is_some() { Namespace::Empty } else { namespace_of(server, other).await? }
         } else if builtin::HOST.is_local(&mode, &node) {
             Namespace::Host
         } else if request.config().network_disabled || builtin::NONE.is_local(&mode, &node) {
@@ -116,7 +117,8 @@ impl Connections {
         Ok(connections)
     }
 
-    async fn add(
+    /// Looks up one network, and checks the settings in it.
+    pub(super) async fn add(
         &mut self,
         server: &DockerServer,
         record: &ContainerRecord,

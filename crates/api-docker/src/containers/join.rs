@@ -18,7 +18,7 @@ use super::table::DockerContainer;
 use super::update::is_seen;
 use crate::error::{DockerError, DockerResult};
 use crate::names;
-use crate::networks::{KnownNetwork, builtin};
+use crate::networks::{EndpointBody, KnownNetwork, builtin};
 use crate::server::DockerServer;
 
 /// Finds a container that can change its networks.
@@ -72,28 +72,35 @@ pub(crate) async fn join(
             ),
         ));
     }
+    // Its other networks may be gone. That counts only when it starts.
+    Connections::default()
+        .add(server, &record, &network.id, EndpointBody::parse(&endpoint)?)
+        .await?;
     let mut request = ContainerRequest::clone(request);
     let name = if is_first { mode } else { network.name.clone() };
     request.endpoints.insert(name, endpoint);
     write(server, container, record, request).await
 }
 
-/// Disconnects a container from a network.
+/// Disconnects a container from the network `wanted`, which may be unknown.
 pub(crate) async fn leave(
     server: &DockerServer,
     container: &Arc<DockerContainer>,
-    network: &KnownNetwork,
+    wanted: &str,
+    network: Option<&KnownNetwork>,
 ) -> DockerResult<()> {
+    let is_meant = |name: &str| network.map_or(name == wanted, |known| names_network(name, known));
     let _guard = container.actions.lock().await;
     let record = container.record();
     let mut request = ContainerRequest::clone(&record.request);
     let before = request.endpoints.len();
-    request.endpoints.retain(|name, _| !names_network(name, network));
-    let is_first = names_network(&request.host().network_mode, network);
+    request.endpoints.retain(|name, _| !is_meant(name));
+    let is_first = is_meant(&request.host().network_mode);
     if request.endpoints.len() == before && (!is_first || request.has_left) {
         return Err(DockerError::internal(format!(
             "container {} is not connected to network {}",
-            container.id, network.name
+            container.id,
+            network.map_or(wanted, |known| &known.name)
         )));
     }
     request.has_left |= is_first;
@@ -113,15 +120,14 @@ async fn write(
     Ok(())
 }
 
-/// Gives the present run, if there is one, the name and the networks in this record. In any case,
-/// checks their settings.
+/// Gives the present run, if there is one, the name and the networks in this record.
 pub(super) async fn reconnect(
     server: &DockerServer,
     id: &str,
     record: &ContainerRecord,
 ) -> DockerResult<()> {
     let Some(run) = record.run.pod.as_ref().filter(|_| record.run.is_active()) else {
-        return Connections::of(server, record, None).await.map(drop);
+        return Ok(());
     };
     let agent = server.agent().await?;
     let present = agent.change_local_pod(&run.name, |_| ());

@@ -54,7 +54,7 @@ pub(super) async fn resolve(
         let endpoint = bridges.iter().find(|endpoint| endpoint.network == DEFAULT_ID);
         let address = endpoint
             .ok_or_else(|| {
-                refused("Cannot link to a container that is not in the default network")
+                refused("Cannot link to a container that is not in the default network, or has not restarted since an upgrade")
             })?
             .address;
         let config = other.request.config();

@@ -61,6 +61,8 @@ pub(super) async fn restart(
     signal: Option<i32>,
 ) -> DockerResult<()> {
     let _guard = container.actions.lock().await;
+    // A container that could not start again keeps running.
+    Connections::of(server, &container.record(), None).await?;
     container.note(|record| record.is_restarting = true);
     let stopped = stop(server, container, grace, signal).await;
     container.note(|record| record.is_restarting = false);

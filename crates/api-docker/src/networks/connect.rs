@@ -50,11 +50,18 @@ pub(super) async fn disconnect(
         }
         found => found?,
     };
-    let network = find(server, wanted).await?;
-    check_network(&network)?;
+    let network = match find(server, wanted).await {
+        Ok(network) => check_network(&network).map(|()| Some(network))?,
+        // It may be gone, or its managers.
+        Err(_) if body.force => None,
+        Err(error) => return Err(error),
+    };
     let (id, known, own) = (container.id.clone(), network.clone(), server.clone());
-    complete(async move { leave(&own, &container, &known).await }).await?;
-    record_member(server, "disconnect", &network, &id);
+    let wanted = wanted.to_owned();
+    complete(async move { leave(&own, &container, &wanted, known.as_ref()).await }).await?;
+    if let Some(network) = network {
+        record_member(server, "disconnect", &network, &id);
+    }
     Ok(respond::empty(StatusCode::OK))
 }
 
