@@ -23,6 +23,7 @@ scenario!(a_node_of_its_own: set_up => [
     containers_go_on_in_a_cluster,
     containers_reach_the_cluster (after containers_go_on_in_a_cluster),
     a_service_can_have_port_53 (after containers_reach_the_cluster),
+    images_are_listed_as_in_docker (after containers_reach_the_cluster),
     containers_need_no_manager (after containers_go_on_in_a_cluster),
     leaving_spares_containers (after containers_need_no_manager),
 ]);
@@ -224,6 +225,9 @@ fn containers_go_on_in_a_cluster(world: &World) {
     let first = wait_until("the cluster shows the container", || mirror(world));
     assert_eq!(inspect(world, "web", ".State.Pid"), process);
     assert_eq!(get_from_host(world, "127.0.0.1", 8080, "/"), "served");
+    let volume = world.kubectl_get("a", &["pod", &first])["spec"]["volumes"][0].take();
+    let path = volume["hostPath"]["path"].as_str().unwrap();
+    assert!(path.starts_with("/dev/null/"), "no older program can run it: {volume}");
     let served = world.kubectl("a", &["exec", &first, "--", "cat", "/tmp/index.html"]);
     assert_eq!(served.expect_ok().out, "served\n");
     world.kubectl("a", &["delete", "pod", &first, "--grace-period=1"]).expect_ok();
@@ -319,6 +323,21 @@ fn a_service_can_have_port_53(world: &World) {
         assert_eq!(world.run_inside("b", &dig).out.trim(), "10.96.0.1", "{transport}");
     }
     docker_on(world, "a", "service rm dns").expect_ok();
+}
+
+/// The default registry of these nodes is not Docker Hub, and they have run the built-in image.
+fn images_are_listed_as_in_docker(world: &World) {
+    let on_a = |line: &str| docker_on(world, "a", line).expect_ok().out;
+    let [rootfs, saved] = ["box.tar", "saved.tar"].map(|name| world.machine_dir("a").join(name));
+    let import = ["image", "import", &rootfs.to_string_lossy(), "docker.io/team/app:1"];
+    world.pontoon("a", &import).expect_ok();
+    let listed = on_a("images --format {{.Repository}}");
+    assert!(listed.lines().any(|name| name == "team/app") && !listed.contains("hello"), "{listed}");
+    on_a(&format!("save --output {} team/app:1", saved.display()));
+    on_a("rmi team/app:1");
+    on_a(&format!("load --input {}", saved.display()));
+    on_a("run --rm --pull never docker.io/team/app:1 busybox true");
+    assert!(on_a("images pontoon.local/hello").contains("hello"));
 }
 
 fn containers_need_no_manager(world: &World) {
