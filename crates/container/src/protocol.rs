@@ -45,8 +45,8 @@ pub(crate) const LAYER_REVISION: u32 = 3;
 pub(crate) const DOCKER_REVISION: u32 = 3;
 /// The first revision with `swap` in [`ShimRequest::SetLimits`].
 pub(crate) const SWAP_REVISION: u32 = 4;
-/// The first revision with [`ExecSpec::privileged`] and [`ContainerSpec::docker`]. The containers of
-/// an older shim were created without such options, and keep its conventions.
+/// The first revision with [`ExecSpec::privileged`] and [`ContainerSpec::docker`]. The containers
+/// of an older shim were created without such options, and keep its conventions.
 pub(crate) const OPTIONS_REVISION: u32 = 5;
 
 /// The shim's configuration, sent when it is started.

@@ -1,5 +1,5 @@
-//! Kubernetes' Pod Security Standards: which level the labels of a namespace ask for, and what a pod
-//! violates of it. The messages are those of Kubernetes.
+//! Kubernetes' Pod Security Standards: which level the labels of a namespace ask for, and what a
+//! pod violates of it. The messages are those of Kubernetes.
 
 mod baseline;
 mod docker;
@@ -138,8 +138,8 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Reads the labels of a namespace. An invalid level of `enforce` counts as `restricted`, and of
-    /// the other modes as `privileged`.
+    /// Reads the labels of a namespace. An invalid level of `enforce` counts as `restricted`, and
+    /// of the other modes as `privileged`.
     #[must_use]
     pub fn of(labels: &BTreeMap<String, String>) -> Self {
         if !labels.keys().any(|key| key.starts_with(PREFIX)) {

@@ -118,8 +118,8 @@ pub(crate) fn apply(
 }
 
 /// Computes what the new `settings` of a running container change: sets the CPU's weight and
-/// quota and the limit of processes in its new `limits`, and returns its new swap limit. `before` is
-/// the old settings and memory limit.
+/// quota and the limit of processes in its new `limits`, and returns its new swap limit. `before`
+/// is the old settings and memory limit.
 pub(crate) fn change_limits(
     before: (&ContainerSettings, Option<u64>),
     settings: &ContainerSettings,

@@ -12,8 +12,8 @@ const WELL_KNOWN: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6
     fe00::0\tip6-localnet\nff00::0\tip6-mcastprefix\nff02::1\tip6-allnodes\n\
     ff02::2\tip6-allrouters\n";
 
-/// The file of a pod with these addresses. The node's address stands for `host-gateway`, and a pod in
-/// the host's network begins with the node's file.
+/// The file of a pod with these addresses. The node's address stands for `host-gateway`, and a pod
+/// in the host's network begins with the node's file.
 pub(crate) fn hosts(
     pod: &Pod,
     addresses: &[Ipv4Addr],

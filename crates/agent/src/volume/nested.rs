@@ -62,7 +62,8 @@ pub(crate) struct MountedFiles {
 
 /// Versions that mounted volumes in the order of their list hid a volume by a later one above it.
 /// Returns a message for each place that has got files so, which the inner volume now hides.
-/// `rootfs` has the container's symlinks, and the node ran such a version until `upgraded`. Blocking.
+/// `rootfs` has the container's symlinks, and the node ran such a version until `upgraded`.
+/// Blocking.
 pub(crate) fn hidden_files(
     mounts: &[ListedMount],
     rootfs: &Path,
@@ -92,7 +93,8 @@ pub(crate) fn hidden_files(
     messages
 }
 
-/// Whether there is more at a path in a volume than a mount point, which is from before the upgrade.
+/// Whether there is more at a path in a volume than a mount point, which is from before the
+/// upgrade.
 fn has_old_content(volume: &Path, path: &Path, upgraded: SystemTime) -> bool {
     let root = rustix::fs::open(volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
     let found = root.and_then(|root| look_up(root, path, OFlags::PATH, ResolveFlags::empty()));

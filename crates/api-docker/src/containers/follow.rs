@@ -225,8 +225,8 @@ fn must_run(record: &ContainerRecord) -> bool {
     keeps_running && record.run.phase != RunPhase::Created && !record.run.stopped_by_user
 }
 
-/// Notes the containers that have to run, after a start of the daemon or its agent. `lost` are the IDs
-/// of those that have failed meanwhile.
+/// Notes the containers that have to run, after a start of the daemon or its agent. `lost` are the
+/// IDs of those that have failed meanwhile.
 fn note_restarts(server: &DockerServer, lost: &BTreeSet<String>) {
     // The agent also restarts when the node's role or address changes.
     let is_new_daemon = !server.has_restarted.swap(true, Ordering::Relaxed);

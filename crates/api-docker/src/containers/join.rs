@@ -161,8 +161,8 @@ pub(super) async fn reconnect(
     Ok(())
 }
 
-/// Has a manager change the cluster's networks of a running pod. Returns its mirror; `None` if these
-/// networks stay as they are.
+/// Has a manager change the cluster's networks of a running pod. Returns its mirror; `None` if
+/// these networks stay as they are.
 async fn request_addresses(
     server: &DockerServer,
     pod: &Pod,

@@ -1,5 +1,5 @@
-//! `docker run --link` in the default network, where containers have no names: lines in `/etc/hosts`
-//! and variables. In other networks a link is only an alias.
+//! `docker run --link` in the default network, where containers have no names: lines in
+//! `/etc/hosts` and variables. In other networks a link is only an alias.
 
 use std::net::Ipv4Addr;
 

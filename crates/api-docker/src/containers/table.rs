@@ -138,7 +138,8 @@ pub(crate) struct ContainerTable {
     unread: Vec<PathBuf>,
     containers: Mutex<BTreeMap<String, Arc<DockerContainer>>>,
     pub(super) starting_ports: StartingPorts,
-    /// The IDs of the containers that a restart policy is about to start, across changes of the agent.
+    /// The IDs of the containers that a restart policy is about to start, across changes of the
+    /// agent.
     pub(super) to_restart: Mutex<BTreeSet<String>>,
     /// See [`Self::lock_starts`].
     starts: Mutex<()>,

@@ -228,7 +228,8 @@ impl Filesystem<'_> {
             create_device(root, device).map_err(|e| mount_error(&device.path, &e))?;
         }
         if self.has_console && !self.mounts.iter().any(|mount| mount.target == "/dev/console") {
-            // The first terminal of a new devpts. It is opened when nothing can be mounted any more.
+            // The first terminal of a new devpts. It is opened when nothing can be mounted any
+            // more.
             match symlinkat("pts/0", &dev, "console") {
                 // One of the devices has this name.
                 Err(Errno::EXIST) => {}

@@ -54,8 +54,8 @@ pub(super) enum TargetPidNamespace {
     OfProcess(Pid),
 }
 
-/// Creates a container's first process, which waits for `start`. `uts` is its UTS namespace, if that
-/// is not the sandbox's.
+/// Creates a container's first process, which waits for `start`. `uts` is its UTS namespace, if
+/// that is not the sandbox's.
 pub(super) fn create(
     process: &ContainerProcess<'_>,
     filesystem: &Filesystem<'_>,

@@ -45,7 +45,8 @@ pub(super) fn resolve(user: &User, passwd: &str, group: &str) -> Result<Account,
     }
 }
 
-/// Resolves a user as Docker does: with a group, it has none of the groups that list it as a member.
+/// Resolves a user as Docker does: with a group, it has none of the groups that list it as a
+/// member.
 pub(super) fn resolve_as_docker(
     user: &User,
     passwd: &str,

@@ -125,7 +125,8 @@ pub(crate) async fn swap_is_limited() {
     fixture.finish(vec![sandbox]).await;
 }
 
-/// With cgroups v2, systemd and runtimes of languages append their cgroup's path to the mount point.
+/// With cgroups v2, systemd and runtimes of languages append their cgroup's path to the mount
+/// point.
 pub(crate) async fn containers_find_their_cgroup() {
     let fixture = RuntimeFixture::new();
     let sandbox = fixture.sandbox("s").await;

@@ -45,8 +45,8 @@ impl Connection {
         }
     }
 
-    /// The first transport on which a server says that it is a registry, or else answers like one, or
-    /// else at all: a host may have its registry on port 80, and a website on port 443.
+    /// The first transport on which a server says that it is a registry, or else answers like one,
+    /// or else at all: a host may have its registry on port 80, and a website on port 443.
     async fn choose(source: &ImageSource<'_>, config: &RegistryConfig) -> Result<Self> {
         let (mut likely, mut any) = (None, Err(RegistryFailure::NotFound));
         for transport in source.transports(config) {

@@ -1,6 +1,6 @@
-//! What `null` means. Kubernetes decodes requests into Go's types, which have no such value: a field
-//! that is `null` is unset, and an entry of a map or an item of a list has its type's zero value.
-//! Templates of charts produce all three for a missing value.
+//! What `null` means. Kubernetes decodes requests into Go's types, which have no such value: a
+//! field that is `null` is unset, and an entry of a map or an item of a list has its type's zero
+//! value. Templates of charts produce all three for a missing value.
 //!
 //! The types are known by the names of their fields; a test of `api-kube` compares the lists below
 //! with the schemas.
@@ -35,8 +35,8 @@ pub fn remove_nulls(resource: &Resource, object: &mut Value) {
     set_required_fields(resource, object);
 }
 
-/// Replaces `null` in maps and lists only. In the configuration of a server-side apply, a field that
-/// is `null` removes the object's.
+/// Replaces `null` in maps and lists only. In the configuration of a server-side apply, a field
+/// that is `null` removes the object's.
 pub fn replace_null_entries(resource: &Resource, configuration: &mut Value) {
     NullReplacer { resource, keeps_fields: true }.fields(configuration, "", 0);
 }

@@ -75,8 +75,9 @@ fn set_fields(settings: &impl Serialize) -> Map<String, Value> {
     }
 }
 
-/// Named volumes belong to the namespace `default`, like everything of Docker's, and are to its pods
-/// what claims are: only somebody who is above the level can have made one of a path of the node.
+/// Named volumes belong to the namespace `default`, like everything of Docker's, and are to its
+/// pods what claims are: only somebody who is above the level can have made one of a path of the
+/// node.
 fn volume_fault(volume: &VolumeSettings, namespace: &str, is_restricted: bool) -> Option<String> {
     let mut fields = set_fields(volume).into_iter().map(|(field, _)| field);
     if let Some(field) = fields.find(|field| !HARMLESS_OF_VOLUME.contains(&field.as_str())) {

@@ -1,5 +1,5 @@
-//! Keeps a mirror in the cluster for each local pod of this node, so that `kubectl` shows it and the
-//! scheduler counts it. No container waits for this task, except for what a mirror brings back:
+//! Keeps a mirror in the cluster for each local pod of this node, so that `kubectl` shows it and
+//! the scheduler counts it. No container waits for this task, except for what a mirror brings back:
 //! see [`follow_mirror`].
 
 use std::collections::{BTreeMap, HashMap};
@@ -45,7 +45,8 @@ struct Tracked {
     resized: Option<ResourceRequirements>,
     /// Whether no request is wanted, now or later.
     is_settled: bool,
-    /// No request is sent before this time. The assignments show a write a moment after its response.
+    /// No request is sent before this time. The assignments show a write a moment after its
+    /// response.
     next_request: Instant,
     backoff: Duration,
 }

@@ -1,5 +1,5 @@
-//! The agent of a node whose member does not run: outside of a cluster, or while it cannot rejoin its
-//! own. It runs the containers of `docker run`, and is started only for them. A member's agent
+//! The agent of a node whose member does not run: outside of a cluster, or while it cannot rejoin
+//! its own. It runs the containers of `docker run`, and is started only for them. A member's agent
 //! adopts them, as after a restart of the daemon.
 
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -97,8 +97,8 @@ impl PodWorker {
         self.report(Report::Event(Box::new(event)));
     }
 
-    /// Sends a report to the managers. They know a local pod only by its mirror, so its reports stay
-    /// on the node.
+    /// Sends a report to the managers. They know a local pod only by its mirror, so its reports
+    /// stay on the node.
     pub(super) fn report(&self, report: Report) {
         match is_docker_container(&self.pod) {
             true => self.shared.report_queue.tell(&report),

@@ -148,8 +148,8 @@ impl PodWorker {
         target.map(|address| host_ports(&self.pod, address)).unwrap_or_default()
     }
 
-    /// Makes `hosts` and `resolv.conf` those of the pod whose network namespace this one shares: a VPN
-    /// client changes them while it runs. Returns false if there is no such pod.
+    /// Makes `hosts` and `resolv.conf` those of the pod whose network namespace this one shares: a
+    /// VPN client changes them while it runs. Returns false if there is no such pod.
     pub(super) fn share_etc_files(&self) -> std::io::Result<bool> {
         let (config, Some(uid)) = (&self.shared.config, self.shared_pod()) else {
             return Ok(false);

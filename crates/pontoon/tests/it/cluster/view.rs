@@ -1,5 +1,5 @@
-//! What a container sees, compared with what it sees under a peer. `tests/probe/probe.sh` prints the
-//! facts. The peer's answers are recorded beside it, so that the tests do not need the peer.
+//! What a container sees, compared with what it sees under a peer. `tests/probe/probe.sh` prints
+//! the facts. The peer's answers are recorded beside it, so that the tests do not need the peer.
 
 mod differences;
 mod docker;
@@ -30,8 +30,8 @@ const INHERITED: [&str; 9] = [
 ];
 /// The sections that are the host's in its network.
 const NETWORK: [&str; 3] = ["interface ", "address ", "route "];
-/// The capabilities that are compared: those up to `CAP_AUDIT_READ`, which all kernels have, without
-/// `CAP_SYS_RESOURCE`, which sandboxed machines lack.
+/// The capabilities that are compared: those up to `CAP_AUDIT_READ`, which all kernels have,
+/// without `CAP_SYS_RESOURCE`, which sandboxed machines lack.
 const CAPABILITIES: u64 = ((1 << 38) - 1) & !(1 << 24);
 /// The number of digits of a container's ID that are its default host name.
 const ID_DIGITS: usize = 12;

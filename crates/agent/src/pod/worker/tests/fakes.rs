@@ -517,7 +517,8 @@ impl WorkerFixture {
         self.until_called(&format!("start {container}")).await;
     }
 
-    /// Receives the reports that stay on the node, as those of local pods do, in place of the others.
+    /// Receives the reports that stay on the node, as those of local pods do, in place of the
+    /// others.
     pub(super) fn receive_local_reports(&mut self) {
         let (sender, reports) = mpsc::unbounded_channel();
         let mut local = self.shared.report_queue.subscribe();

@@ -21,8 +21,8 @@ use crate::world::text;
 
 const MISSING: &str = "(none)";
 
-/// Asserts that Pontoon's views of the recorded cases differ in the known ways, and in each of them.
-/// `known` is a file in `tests/probe`, and `page` one in `docs`.
+/// Asserts that Pontoon's views of the recorded cases differ in the known ways, and in each of
+/// them. `known` is a file in `tests/probe`, and `page` one in `docs`.
 pub(super) fn assert_only_known(recorded: &[Case], ours: &[View], known: &str, page: &str) {
     assert_eq!(recorded.len(), ours.len());
     let entries: Vec<Value> =

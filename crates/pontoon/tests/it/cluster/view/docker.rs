@@ -71,7 +71,8 @@ impl Engine {
         run(with_deadline(&command, DEADLINE))
     }
 
-    /// What a container with these options sees. `$CASE` in them makes names that no other case has.
+    /// What a container with these options sees. `$CASE` in them makes names that no other case
+    /// has.
     fn view(&self, number: usize, options: &str) -> View {
         let options = options.replace("$DIR", self.sources.to_str().unwrap());
         let options = options.replace("$CASE", &number.to_string());
