@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::record::{ContainerRecord, DockerRun, RunPhase, RunPod};
 use super::remove;
 use super::run_state::LOST;
-use super::start::{delete_run, start};
+use super::start::start;
 use super::stop::grace_seconds;
 use super::table::DockerContainer;
 use crate::networks::bridges;
@@ -161,13 +161,15 @@ pub(super) fn update(
     container: &Arc<DockerContainer>,
     change: impl FnOnce(&mut DockerRun),
 ) {
-    let (mut has_ended, mut is_removed) = (false, false);
+    let (mut has_ended, mut is_removed, mut pod) = (false, false, None);
     container.change_if(|record| {
         let before = record.run.clone();
         change(&mut record.run);
         has_ended = record.run.exit_count > before.exit_count;
         // Decide this now: a client's restart continues as soon as it sees that the run has ended.
         is_removed = has_ended && !record.is_restarting && record.request.host().auto_remove;
+        // Likewise: the next run may have begun before the task below does.
+        pod.clone_from(&record.run.pod);
         record.run != before
     });
     if !has_ended {
@@ -177,11 +179,19 @@ pub(super) fn update(
         // Clients wait for this, and not until the files are gone.
         remove::forget(server, container, true);
     }
-    tokio::spawn(delete_ended(server.clone(), Arc::clone(container)).boxed());
+    if let Some(pod) = pod {
+        tokio::spawn(delete_ended(server.clone(), Arc::clone(container), pod.name).boxed());
+    }
 }
 
-async fn delete_ended(server: DockerServer, container: Arc<DockerContainer>) {
-    delete_run(&server, &container).await;
+/// Deletes the pod of a run that has ended. If the node has no agent now, the next one's follower
+/// does that.
+async fn delete_ended(server: DockerServer, container: Arc<DockerContainer>, pod: String) {
+    let Ok(agent) = server.agent().await else { return };
+    // Otherwise the agent reports its removal.
+    if !agent.delete_local_pod(&pod, Duration::ZERO) && agent.has_adopted() {
+        run_removed(&server, &container, &pod);
+    }
 }
 
 /// Records that the pod of a run was removed. If nobody has stopped the container, its restart

@@ -8,7 +8,7 @@ use pontoon_model::names::NAMESPACE_DEFAULT;
 
 use super::connections::Connections;
 use super::find::no_such_container;
-use super::follow::{INITIAL_BACKOFF, run_removed, update};
+use super::follow::{INITIAL_BACKOFF, update};
 use super::found::key_of_run;
 use super::mirror::mirror_of;
 use super::pod::next_pod;
@@ -165,16 +165,5 @@ async fn set_first_size(agent: &Agent, container: &DockerContainer, run: &Docker
     if let Some(key) = key_of_run(run) {
         // It may have exited already.
         drop(agent.resize_terminal(&key, WindowSize { rows, columns }).await);
-    }
-}
-
-/// Deletes the pod of a run that has ended. If the node has no agent now, the next one's follower
-/// does that.
-pub(super) async fn delete_run(server: &DockerServer, container: &Arc<DockerContainer>) {
-    let Some(pod) = container.read(|record| record.run.pod.clone()) else { return };
-    let Ok(agent) = server.agent().await else { return };
-    // Otherwise the agent reports its removal.
-    if !agent.delete_local_pod(&pod.name, Duration::ZERO) && agent.has_adopted() {
-        run_removed(server, container, &pod.name);
     }
 }
