@@ -34,6 +34,13 @@ impl Agent {
 
     /// The local pods as they were last changed, until they are removed from the node.
     #[must_use]
+    pub fn local_specs(&self) -> ObjectMap<Pod> {
+        self.forget_removed_local_pods();
+        self.inner.local.borrow().clone()
+    }
+
+    /// Tells of changes to the local pods.
+    #[must_use]
     pub fn watch_local_pods(&self) -> watch::Receiver<ObjectMap<Pod>> {
         self.inner.local.subscribe()
     }

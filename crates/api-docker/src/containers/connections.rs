@@ -179,8 +179,7 @@ impl Connections {
         if wanted.is_empty() {
             return Vec::new();
         }
-        let (pods, live) =
-            (agent.watch_local_pods().borrow().clone(), server.containers.live(agent));
+        let (pods, live) = (agent.local_specs(), server.containers.live(agent));
         let is_in_the_way = |pod: &Pod| {
             let bridges = LocalNetworking::of(pod).unwrap_or_default().bridges;
             bridges.iter().any(|endpoint| wanted.contains(&endpoint.address))
@@ -206,7 +205,7 @@ impl Connections {
             Namespace::Empty | Namespace::Host => return Ok(None),
         };
         let (mut own, mut taken) = (BTreeMap::new(), BTreeMap::<_, BTreeSet<Ipv4Addr>>::new());
-        let pods = agent.watch_local_pods().borrow().clone();
+        let pods = agent.local_specs();
         // A pod that has ended has its addresses until it is removed.
         for ((_, name), pod) in &pods {
             for endpoint in LocalNetworking::of(pod).unwrap_or_default().bridges {

@@ -125,8 +125,8 @@ async fn begin(server: &DockerServer, container: &Arc<DockerContainer>) -> Docke
 /// Waits until the pod of a failed start is removed, so that its ports are free for the next one.
 async fn wait_for_removal(agent: &Agent, pod: &str) {
     let (begun, mut pause) = (tokio::time::Instant::now(), Duration::from_millis(5));
-    let (local, key) = (agent.watch_local_pods(), (NAMESPACE_DEFAULT.to_owned(), pod.to_owned()));
-    let exists = || agent.has_pod(NAMESPACE_DEFAULT, pod) || local.borrow().contains_key(&key);
+    let key = (NAMESPACE_DEFAULT.to_owned(), pod.to_owned());
+    let exists = || agent.has_pod(NAMESPACE_DEFAULT, pod) || agent.local_specs().contains_key(&key);
     while exists() && begun.elapsed() < REMOVAL_TIMEOUT {
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(INITIAL_BACKOFF);

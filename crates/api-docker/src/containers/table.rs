@@ -198,7 +198,7 @@ impl ContainerTable {
 
     /// The containers of `docker run` that start or run, by their names, with their pods.
     pub(crate) fn live(&self, agent: &Agent) -> Vec<(String, Arc<Pod>)> {
-        let pods = agent.watch_local_pods().borrow().clone();
+        let pods = agent.local_specs();
         let live = |record: &ContainerRecord| {
             let name = record.run.pod.as_ref().filter(|_| record.run.is_active())?.name.clone();
             Some((record.name.clone(), pods.get(&(NAMESPACE_DEFAULT.to_owned(), name))?.clone()))
