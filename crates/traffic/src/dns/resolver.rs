@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use hickory_proto::op::{Message, Query, ResponseCode};
+use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, Record, RecordType};
 use pontoon_resolver::{DnsTransport, ForwardError, SocketSource, Upstream};
 use tokio::sync::{Semaphore, watch};
@@ -45,8 +45,8 @@ pub struct Resolver {
 
 /// What is forwarded to the upstream servers.
 enum Forwarded {
-    /// The query itself. If the servers do not know the name, the client gets this reply.
-    Query(Option<Box<Message>>),
+    /// The query itself.
+    Query,
     /// A query for the target of the CNAME in this reply.
     CnameTarget(Box<Message>, Name),
 }
@@ -125,17 +125,7 @@ impl Resolver {
     ) -> Option<Vec<u8>> {
         let max_bytes = max_reply(request, transport);
         let result = match what {
-            Forwarded::Query(fallback) => {
-                let forwarded = route.forward(packet, transport).await;
-                let is_known = |bytes: &Vec<u8>| {
-                    Message::from_vec(bytes)
-                        .is_ok_and(|reply| reply.metadata.response_code == ResponseCode::NoError)
-                };
-                match fallback.filter(|_| !forwarded.as_ref().is_ok_and(is_known)) {
-                    Some(mut reply) => return encode(&mut reply, max_bytes),
-                    None => forwarded,
-                }
-            }
+            Forwarded::Query => route.forward(packet, transport).await,
             Forwarded::CnameTarget(mut reply, target) => {
                 let kind = request.queries.first()?.query_type();
                 self.records(&target, kind, route).await.map(|records| {
@@ -251,15 +241,11 @@ impl Resolver {
         };
         let limit = max_reply(&request, transport);
         let zone = self.zone.borrow().clone();
-        let in_networks = client.and_then(|client| {
+        let found = client.and_then(|client| {
             let networks = self.networks.borrow();
             answer_in_networks(&zone, &networks, client, &request, &mut rand::rng())
+                .or_else(|| answer_by_search(&zone, client, &request, &self.rotation))
         });
-        let searched = client.filter(|_| in_networks.is_none());
-        let mut searched =
-            searched.and_then(|client| answer_by_search(&zone, client, &request, &self.rotation));
-        // The Service `github` in a namespace `com` must not hide a name of the internet.
-        let found = in_networks.or_else(|| searched.take_if(|_| !may_be_public(&request)));
         let route = || {
             let own = client.and_then(|client| client.upstream.clone());
             Route {
@@ -270,18 +256,10 @@ impl Resolver {
         };
         match found.unwrap_or_else(|| answer(&zone, &request, &self.rotation)) {
             DnsOutcome::Reply(reply) => encode_now(reply, limit),
-            DnsOutcome::Forward => {
-                if let Some(bytes) = self.reply_of_other_domain(&request, transport) {
-                    return DnsResponse::Now(bytes);
-                }
-                let fallback = match searched {
-                    Some(DnsOutcome::Reply(reply) | DnsOutcome::FollowCname { reply, .. }) => {
-                        Some(reply)
-                    }
-                    _ => None,
-                };
-                self.forward(packet, request, Forwarded::Query(fallback), route(), transport)
-            }
+            DnsOutcome::Forward => match self.reply_of_other_domain(&request, transport) {
+                Some(bytes) => DnsResponse::Now(bytes),
+                None => self.forward(packet, request, Forwarded::Query, route(), transport),
+            },
             DnsOutcome::FollowCname { reply, target } => {
                 let what = Forwarded::CnameTarget(reply, target);
                 self.forward(packet, request, what, route(), transport)
@@ -289,14 +267,6 @@ impl Resolver {
             DnsOutcome::Ignore => DnsResponse::Nothing,
         }
     }
-}
-
-/// Whether the name in a query has several labels, of which the last is not `svc`.
-fn may_be_public(request: &Message) -> bool {
-    request.queries.first().is_some_and(|query| {
-        let last = query.name().iter().next_back().unwrap_or_default();
-        query.name().num_labels() > 1 && !last.eq_ignore_ascii_case(b"svc")
-    })
 }
 
 /// The size of the largest reply that the client accepts.

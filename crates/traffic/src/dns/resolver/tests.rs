@@ -374,7 +374,7 @@ proptest! {
 }
 
 #[tokio::test]
-async fn the_clusters_search_domains_hide_no_public_name() {
+async fn the_server_tries_the_search_domains_that_a_client_lacks() {
     let upstream = Upstream::new(vec![name_server(ReplyForm::Complete).await]);
     let server = start(zone(1), upstream).await;
     let client =
@@ -382,10 +382,10 @@ async fn the_clusters_search_domains_hide_no_public_name() {
     server.networks.send_modify(|zones| zones.set_client(Ipv4Addr::LOCALHOST, Some(client)));
     let resolve =
         async |name: &str| ask_udp(server.address, name).await.answers[0].data.to_string();
-    for name in ["many.", "many.default.svc."] {
+    for name in ["many.", "many.default.", "many.default.svc."] {
         assert_eq!(resolve(name).await, "10.244.0.0", "{name}");
     }
-    assert_eq!(resolve("many.default.").await, "192.0.2.1");
-    server.upstream.send_replace(Upstream::default());
-    assert_eq!(resolve("many.default.").await, "10.244.0.0");
+    for name in ["nas.", "many.org."] {
+        assert_eq!(resolve(name).await, "192.0.2.1", "{name}");
+    }
 }
