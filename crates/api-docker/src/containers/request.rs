@@ -196,6 +196,12 @@ impl ContainerRequest {
     /// # Errors
     /// 501 for an unsupported option, and 400 for values of the wrong type.
     pub(super) fn new(mut config: Value) -> DockerResult<Self> {
+        // Python's client can send this one beside `HostConfig`, where early versions had it.
+        let runtime = config.get("Runtime").filter(|runtime| runtime.is_string()).cloned();
+        let host = go_json::member(&config, "HostConfig");
+        if let Some(runtime) = runtime.filter(|_| host.is_none_or(Value::is_null)) {
+            config["HostConfig"] = json!({"Runtime": runtime});
+        }
         refused::check(&config)?;
         let CreateBody { mut host_config, networking_config } = parse(&mut config)?;
         if let Some(members) = config.as_object_mut() {
@@ -297,6 +303,10 @@ mod tests {
             assert_eq!(host[name], value, "{name}");
         }
         assert_eq!(host.get("Unknown"), None);
+        let beside =
+            |name: &str| request(json!({"Image": "a", "Runtime": name, "HostConfig": null}));
+        assert_eq!(beside("runc").unwrap().host["Runtime"], "runc");
+        assert_eq!(beside("runsc").unwrap_err().status, 501);
     }
 
     #[test]
