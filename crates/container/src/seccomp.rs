@@ -18,6 +18,8 @@ use table::{ABIS, Abi, HIGHEST_KNOWN};
 
 /// CLONE_NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET.
 const NAMESPACE_FLAGS: u32 = 0x7E02_0000;
+/// The kernel's cryptography, which has been a way to root (CVE-2026-31431).
+const AF_ALG: u32 = 38;
 const AF_VSOCK: u32 = 40;
 /// `PER_LINUX`, `PER_LINUX32`, `UNAME26`, `PER_LINUX32 | UNAME26`, and the query for the current
 /// one.
@@ -73,7 +75,7 @@ fn action_ranges(abi: &Abi, capabilities: CapabilitySet) -> Vec<(u32, SeccompAct
 /// The actions for the system calls that the profile lists, by number.
 fn listed_actions(abi: &Abi, capabilities: CapabilitySet) -> BTreeMap<u32, SeccompAction> {
     let mut actions = BTreeMap::from([
-        (abi.socket, SeccompAction::RefuseIfEqual(&[AF_VSOCK])),
+        (abi.socket, SeccompAction::RefuseIfEqual(&[AF_ALG, AF_VSOCK])),
         (abi.personality, SeccompAction::AllowIfEqual(&PERSONALITIES)),
         (abi.clone, SeccompAction::RefuseIfAnyBit(&[NAMESPACE_FLAGS])),
         // `clone3` has its flags in memory, which a filter cannot read.

@@ -134,8 +134,9 @@ const COMMON: &[c_long] = {
 const SPECIFIC: &[c_long] = {
     use libc::*;
     const SYS_IO_PGETEVENTS: c_long = 333;
+    const SYS_URETPROBE: c_long = 335;
     &[
-        SYS_arch_prctl, SYS_modify_ldt, SYS_IO_PGETEVENTS,
+        SYS_arch_prctl, SYS_modify_ldt, SYS_IO_PGETEVENTS, SYS_URETPROBE,
         SYS_access, SYS_alarm, SYS_chmod, SYS_chown, SYS_creat, SYS_dup2, SYS_epoll_create,
         SYS_epoll_ctl_old, SYS_epoll_wait, SYS_epoll_wait_old, SYS_eventfd, SYS_fork,
         SYS_futimesat, SYS_getdents, SYS_getpgrp, SYS_getrlimit, SYS_get_thread_area, SYS_inotify_init,
@@ -151,9 +152,9 @@ const SPECIFIC: &[c_long] = {
 #[cfg(not(target_arch = "x86_64"))]
 const SPECIFIC: &[c_long] = &[38, 84, 163, 164, 259, 292];
 
-/// cachestat, fchmodat2, map_shadow_stack, futex_wake, futex_wait, futex_requeue, mseal,
-/// setxattrat, getxattrat, listxattrat, removexattrat.
-const NEW: &[c_long] = &[451, 452, 453, 454, 455, 456, 462, 463, 464, 465, 466];
+/// cachestat, fchmodat2, map_shadow_stack, futex_wake, futex_wait, futex_requeue, statmount,
+/// listmount, mseal, setxattrat, getxattrat, listxattrat, removexattrat.
+const NEW: &[c_long] = &[451, 452, 453, 454, 455, 456, 457, 458, 462, 463, 464, 465, 466];
 
 /// The highest number that was known when the lists were written. Higher ones get ENOSYS, so that
 /// programs fall back to older system calls.
@@ -169,7 +170,7 @@ const WITH_CAPABILITY: &[(CapabilitySet, &[c_long])] = {
             SYS_bpf, SYS_clone, SYS_clone3, SYS_fanotify_init, SYS_fsconfig, SYS_fsmount, SYS_fsopen, SYS_fspick,
             SYS_lookup_dcookie, SYS_mount, SYS_mount_setattr, SYS_move_mount, SYS_open_tree, SYS_perf_event_open,
             SYS_quotactl, SYS_quotactl_fd, SYS_setdomainname, SYS_sethostname, SYS_setns, SYS_syslog, SYS_umount2,
-            SYS_unshare, 457, 458, // statmount, listmount
+            SYS_unshare,
         ]),
         (CapabilitySet::SYS_BOOT, &[SYS_reboot]),
         (CapabilitySet::SYS_CHROOT, &[SYS_chroot]),

@@ -100,6 +100,9 @@ fn abis_of_this_machine() {
         };
         assert_eq!(verdict_of(&none, abi.socket, AF_INET), ALLOWED);
         assert_eq!(verdict_of(&none, abi.socket, AF_VSOCK), REFUSED);
+        assert_eq!(verdict_of(&none, abi.socket, AF_ALG), REFUSED);
+        assert_eq!(verdict_of(&all, abi.socket, AF_ALG), REFUSED);
+        assert_eq!(verdict_of(&none, 457, 0), ALLOWED, "statmount");
         assert_eq!(verdict_of(&none, abi.clone3, 0), UNKNOWN);
         assert_eq!(verdict_of(&all, abi.clone3, 0), ALLOWED);
         assert_eq!(verdict_of(&all, 9999, 0), UNKNOWN);

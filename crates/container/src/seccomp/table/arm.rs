@@ -94,7 +94,7 @@ const WITH_CAPABILITY: &[(CapabilitySet, &[c_long])] = &[
         fsopen = 430, fspick = 433, lookup_dcookie = 249, mount = 21, mount_setattr = 442,
         move_mount = 429, open_tree = 428, perf_event_open = 364, quotactl = 131, quotactl_fd = 443,
         setdomainname = 121, sethostname = 74, setns = 375, syslog = 103, umount2 = 52,
-        unshare = 337, statmount = 457, listmount = 458,
+        unshare = 337,
     }),
     (CapabilitySet::SYS_BOOT, numbers! { reboot = 88 }),
     (CapabilitySet::SYS_CHROOT, numbers! { chroot = 61 }),
