@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::budget::Budget;
 use crate::short::pair;
 use crate::variables::Expander;
 
@@ -16,6 +17,8 @@ pub(crate) struct VariableFile {
     pub variables: BTreeMap<String, String>,
     /// Variables that are used in values, but not set.
     pub unset: BTreeSet<String>,
+    /// The size of the last value, until the budget has it.
+    uncounted_bytes: usize,
 }
 
 /// How the values in a file are written.
@@ -38,6 +41,7 @@ impl VariableFile {
         text: &str,
         format: VariableFormat,
         find: &dyn Fn(&str) -> Option<String>,
+        budget: &Budget,
     ) -> Result<(), (usize, String)> {
         let mut rest = text.trim_start();
         while !rest.is_empty() {
@@ -47,7 +51,8 @@ impl VariableFile {
                 VariableFormat::Raw => raw_statement(rest, find, self),
             };
             let line = || text[..text.len() - rest.len()].matches('\n').count() + 1;
-            rest = after.map_err(|why| (line(), why))?.trim_start();
+            let spent = budget.spend(std::mem::take(&mut self.uncounted_bytes));
+            rest = spent.and(after).map_err(|why| (line(), why))?.trim_start();
         }
         Ok(())
     }
@@ -57,6 +62,7 @@ impl VariableFile {
         if value.as_ref().is_some_and(|value| value.contains(NOT_UTF_8)) {
             return Err(format!("the value of {name} is not text in UTF-8: save the file so"));
         }
+        self.uncounted_bytes = value.as_ref().map_or(0, String::len);
         self.variables.extend(value.map(|value| (name.to_owned(), value)));
         Ok(())
     }
@@ -192,7 +198,8 @@ mod tests {
 
     fn parse(text: &str, format: VariableFormat) -> Result<VariableFile, String> {
         let mut file = VariableFile::default();
-        file.parse(text, format, &find).map_err(|(line, why)| format!("line {line}: {why}"))?;
+        file.parse(text, format, &find, &Budget::default())
+            .map_err(|(line, why)| format!("line {line}: {why}"))?;
         Ok(file)
     }
 

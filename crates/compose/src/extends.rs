@@ -75,6 +75,7 @@ fn extended(
         }
     };
     let base = base.ok_or_else(|| extends.error(format!("the service {base_name} is missing")))?;
+    loader.budget.spend(base.bytes()).map_err(|why| extends.error(why))?;
     let mut service = service.clone();
     if let YamlValue::Map(fields) = &mut service.value {
         fields.remove(EXTENDS);

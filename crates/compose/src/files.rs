@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read};
 use std::path::{Component, Path, PathBuf};
 
+use crate::budget::Budget;
 use crate::dotenv::{NOT_UTF_8, VariableFile, VariableFormat};
 use crate::error::{ComposeError, ComposeResult};
 use crate::variables::{ComposeVariables, Expander};
@@ -51,11 +52,13 @@ pub(crate) struct FileLoader<'l> {
     pub notices: Vec<String>,
     /// The number of included files.
     pub included: usize,
+    pub budget: Budget,
 }
 
 impl<'l> FileLoader<'l> {
     pub(crate) fn new(files: &'l dyn ProjectFiles, variables: ComposeVariables) -> Self {
-        Self { files, variables, unset: BTreeSet::new(), notices: Vec::new(), included: 0 }
+        let (unset, notices) = (BTreeSet::new(), Vec::new());
+        Self { files, variables, unset, notices, included: 0, budget: Budget::default() }
     }
 
     /// Whether a file exists, even if it cannot be read.
@@ -73,6 +76,9 @@ impl<'l> FileLoader<'l> {
         if content.len() > FILE_BYTES_MAX {
             return Err(ComposeError::new(format!("{name} is larger than {FILE_BYTES_MAX} bytes")));
         }
+        self.budget
+            .spend(content.len())
+            .map_err(|why| ComposeError::new(format!("{name}: {why}")))?;
         Ok(content)
     }
 
@@ -94,15 +100,20 @@ impl<'l> FileLoader<'l> {
             let why = "is not text in UTF-8: save the file so";
             return Err(ComposeError::new(format!("{name}:{}: {why}", line + 1)));
         }
-        yaml::documents(&name, directory, &text)
+        let documents = yaml::documents(&name, directory, &text)?;
+        let spent = self.budget.spend(documents.iter().map(YamlNode::bytes).sum());
+        spent.map(|()| documents).map_err(|why| ComposeError::new(format!("{name}: {why}")))
     }
 
     /// Expands the variables of a Compose file.
     pub(crate) fn expand(&mut self, node: &mut YamlNode) -> ComposeResult<()> {
-        let Self { variables, unset, .. } = self;
+        let Self { variables, unset, budget, .. } = self;
         let find = |name: &str| variables.get(name).map(str::to_owned);
         let mut expander = Expander::new(&find);
-        node.map_texts("", &mut |text| expander.expand(text))?;
+        node.map_texts("", &mut |text| {
+            let expanded = expander.expand(text)?;
+            budget.spend(expanded.len().saturating_sub(text.len())).map(|()| expanded)
+        })?;
         unset.append(&mut expander.unset);
         Ok(())
     }
@@ -118,7 +129,7 @@ impl<'l> FileLoader<'l> {
     ) -> ComposeResult<()> {
         let other = |name: &str| others.get(name).cloned().flatten();
         let find = |name: &str| self.variables.get(name).map(str::to_owned).or_else(|| other(name));
-        let parsed = read.parse(&self.text(path)?, format, &find);
+        let parsed = read.parse(&self.text(path)?, format, &find, &self.budget);
         parsed.map_err(|(line, why)| ComposeError::new(format!("{}:{line}: {why}", path.display())))
     }
 

@@ -8,7 +8,6 @@ use crate::extends;
 use crate::fields::ComposeField;
 use crate::files::{ENV_FILE, FileLoader};
 use crate::merge::{as_map, merge, remove_reset};
-use crate::variables::ComposeVariables;
 use crate::yaml::{YamlMap, YamlNode, YamlValue};
 
 /// The maximum number of included files.
@@ -93,7 +92,8 @@ impl IncludedProject {
         let files = self.files.iter().map(|path| loader.raw(path, &self.directory));
         let files = files.collect::<ComposeResult<Vec<_>>>().map_err(|error| item.error(error))?;
         let mut project = combine(files.concat(), loader)?;
-        fill_in_variables(&mut project, &loader.variables);
+        fill_in_variables(&mut project, loader);
+        loader.budget.spend(0).map_err(|why| item.error(why))?;
         loader.variables = outer;
         Ok(project)
     }
@@ -110,10 +110,13 @@ fn paths(field: &ComposeField<'_>, loader: &FileLoader<'_>) -> ComposeResult<Vec
 }
 
 /// Sets the values of variables that the project only names, since the project that includes it may
-/// not have them.
-fn fill_in_variables(project: &mut YamlNode, variables: &ComposeVariables) {
+/// not have them. Stops when the budget is spent.
+fn fill_in_variables(project: &mut YamlNode, loader: &FileLoader<'_>) {
     let YamlValue::Map(sections) = &mut project.value else { return };
-    let value = |name: &str| variables.get(name).map(|value| YamlValue::Text(value.to_owned()));
+    let value = |name: &str| {
+        let value = loader.variables.get(name)?;
+        loader.budget.spend(value.len()).ok().map(|()| YamlValue::Text(value.to_owned()))
+    };
     for (section, objects) in sections {
         let YamlValue::Map(objects) = &mut objects.value else { continue };
         for fields in objects.values_mut() {
@@ -151,6 +154,7 @@ mod tests {
 
     use super::*;
     use crate::files::tests::FilesInMemory;
+    use crate::variables::ComposeVariables;
 
     const SHOP: &str = "
 include:

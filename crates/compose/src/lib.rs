@@ -4,6 +4,7 @@
 //! reads files. [`deploy()`] sends the requests that `docker stack deploy` sends, so that Docker's
 //! own clients know the stack, too. [`import()`] copies services from a Swarm.
 
+mod budget;
 mod deploy;
 mod dotenv;
 mod engine;

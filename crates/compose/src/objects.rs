@@ -321,6 +321,8 @@ fn read_content(
     } else if let Some(variable) = fields.take("environment") {
         let name = variable.text()?;
         let value = scope.loader.variables.get(&name).map(|value| value.as_bytes().to_vec());
+        let spent = scope.loader.budget.spend(value.as_ref().map_or(0, Vec::len));
+        spent.map_err(|why| variable.error(why))?;
         value.ok_or_else(|| variable.error(format!("the variable {name} is not set")))
     } else if let Some(content) = fields.take("content") {
         Ok(content.text()?.into_bytes())

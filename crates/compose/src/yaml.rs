@@ -97,6 +97,19 @@ impl YamlNode {
         Self { place: self.place.clone(), value, merging: self.merging }
     }
 
+    /// About how much memory a copy takes.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + match &self.value {
+                YamlValue::Null => 0,
+                YamlValue::Text(text) => text.len(),
+                YamlValue::List(items) => items.iter().map(Self::bytes).sum(),
+                YamlValue::Map(map) => {
+                    map.iter().map(|(name, node)| name.len() + node.bytes()).sum()
+                }
+            }
+    }
+
     /// The fields; `None` if this is not a mapping.
     pub(crate) fn map(&self) -> Option<&YamlMap> {
         match &self.value {

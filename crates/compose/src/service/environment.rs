@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::ServiceContext;
 use crate::dotenv::{VariableFile, VariableFormat};
-use crate::error::ComposeResult;
+use crate::error::{ComposeError, ComposeResult};
 use crate::fields::{ComposeField, FieldReader};
 use crate::variables::unset_notice;
 
@@ -20,6 +20,8 @@ pub(super) fn read_environment(
     let mut all = fields.read("environment", ComposeField::pairs)?.unwrap_or_default();
     for (name, value) in all.iter_mut().filter(|(_, value)| value.is_none()) {
         *value = variables.get(name).map(str::to_owned);
+        let spent = context.scope.loader.budget.spend(value.as_ref().map_or(0, String::len));
+        spent.map_err(|why| ComposeError::new(format!("the variable {name}: {why}")))?;
     }
     for (name, value) in read_files(fields.take("env_file"), &all, context)? {
         all.entry(name).or_insert(Some(value));

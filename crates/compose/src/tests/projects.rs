@@ -250,3 +250,35 @@ fn a_service_without_a_network_has_an_internal_one_for_itself() {
     let joined = &requests.services[0]["TaskTemplate"]["Networks"];
     assert_eq!(joined, &json!([{"Target": "p_a_none", "Aliases": ["a"]}]));
 }
+
+#[test]
+fn a_project_that_multiplies_a_large_text_is_refused() {
+    let large = "x".repeat(1 << 20);
+    let services = |fields: &str| -> String {
+        (0..200).map(|number| format!("  s{number}: {{image: a, {fields}}}\n")).collect()
+    };
+    let base = format!("services:\n  base: {{image: a, x-large: {large}}}\n");
+    let copies: String = (0..200).map(|number| format!("V{number}=$LARGE\n")).collect();
+    let variable = format!("LARGE={large}\n");
+    for (compose, variables) in [
+        (base.clone() + &services("extends: base"), String::new()),
+        (
+            format!("services:\n{}", services("extends: {file: base.yaml, service: base}")),
+            String::new(),
+        ),
+        (format!("services:\n{}", services("x-large: $LARGE")), variable.clone()),
+        (WEB.to_owned(), variable.clone() + &copies),
+        (
+            format!("services: {{web: {{image: a, env_file: [{}]}}}}", ".env, ".repeat(200)),
+            variable.clone(),
+        ),
+    ] {
+        let files = [
+            ("/srv/My Shop/compose.yaml", compose.as_str()),
+            ("/srv/My Shop/base.yaml", base.as_str()),
+            ("/srv/My Shop/.env", variables.as_str()),
+        ];
+        let error = loaded(&options(&[]), &files).err().unwrap_or_default();
+        assert!(error.contains("grows beyond 128 MiB"), "{error:.300}");
+    }
+}
