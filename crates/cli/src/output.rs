@@ -1,4 +1,7 @@
-//! Output of commands: tables in kubectl's style, JSON, YAML, and errors with their causes.
+//! Output of commands: tables in kubectl's style, JSON, YAML, and errors with their causes. All text
+//! passes [`escape`]; only data, such as logs, values and archives, goes to [`Stdout`] as it is.
+
+mod escape;
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
@@ -11,6 +14,7 @@ use indicatif::ProgressBar;
 use serde_json::Value;
 
 use crate::cli::OutputFormat;
+use escape::{Layout, escape};
 
 /// Standard output, with its own error for a broken pipe, as in `pontoon node ls | head -1`. That
 /// one is ignored, unlike a broken pipe of a socket.
@@ -94,7 +98,7 @@ impl TextTable {
 /// Prints columns separated by three spaces, as in kubectl.
 pub(crate) fn print_columns<'a>(
     headings: &'a [String],
-    rows: impl Iterator<Item = &'a [String]> + Clone,
+    rows: impl Iterator<Item = &'a [String]>,
     out: &mut impl Write,
 ) -> io::Result<()> {
     print_columns_with_gap(headings, rows, 3, out)
@@ -103,24 +107,43 @@ pub(crate) fn print_columns<'a>(
 /// Prints columns separated by `spaces`.
 pub(crate) fn print_columns_with_gap<'a>(
     headings: &'a [String],
-    rows: impl Iterator<Item = &'a [String]> + Clone,
+    rows: impl Iterator<Item = &'a [String]>,
     spaces: usize,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let mut widths: Vec<usize> = headings.iter().map(|h| h.chars().count()).collect();
-    for row in rows.clone() {
+    let cells = |row: &[String]| row.iter().map(|cell| one_line(cell)).collect();
+    let rows: Vec<Vec<String>> = std::iter::once(headings).chain(rows).map(cells).collect();
+    let mut widths = vec![0; headings.len()];
+    for row in &rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.chars().count());
         }
     }
-    for row in std::iter::once(headings).chain(rows) {
+    for row in rows {
         let mut line = String::new();
         for (cell, width) in row.iter().zip(&widths) {
-            line.push_str(&format!("{cell:<width$}{:spaces$}", ""));
+            // A formatter panics at a width above 65,535.
+            line.push_str(cell);
+            line.push_str(&" ".repeat(width - cell.chars().count() + spaces));
         }
         writeln!(out, "{}", line.trim_end())?;
     }
     Ok(())
+}
+
+/// A text as it can stand in one line.
+pub(crate) fn one_line(text: &str) -> String {
+    escape(text, Layout::Line)
+}
+
+/// Prints one line.
+pub(crate) fn print_line(line: &str) -> io::Result<()> {
+    writeln!(Stdout, "{}", one_line(line))
+}
+
+/// Prints a text that is JSON, and a line break.
+pub(crate) fn print_json(json: &str) -> io::Result<()> {
+    writeln!(Stdout, "{}", escape(json.trim_end(), Layout::Json))
 }
 
 /// Prints a value in the requested format: as JSON or YAML, or as the table that `table` makes of
@@ -166,9 +189,12 @@ pub(crate) fn print_objects(output: OutputFormat, mut objects: Value) -> anyhow:
 /// # Errors
 /// When standard output is closed.
 pub(crate) fn print_document(output: OutputFormat, value: &Value) -> anyhow::Result<()> {
-    match output {
-        OutputFormat::Yaml => write!(Stdout, "{}", serde_saphyr::to_string(value)?)?,
-        _ => writeln!(Stdout, "{}", serde_json::to_string_pretty(value)?)?,
+    let yaml =
+        (output == OutputFormat::Yaml).then(|| serde_saphyr::to_string(value)).transpose()?;
+    // Only quoted strings have escapes. JSON has no others, and is YAML, too.
+    match yaml.filter(|yaml| escape(yaml, Layout::Lines) == *yaml) {
+        Some(yaml) => write!(Stdout, "{yaml}")?,
+        None => print_json(&serde_json::to_string_pretty(value)?)?,
     }
     Ok(())
 }
@@ -185,7 +211,7 @@ pub(crate) fn print_result(
 ) -> anyhow::Result<()> {
     let result = match output {
         OutputFormat::Table | OutputFormat::Wide => {
-            let result = writeln!(Stdout, "{message}").map_err(Into::into);
+            let result = writeln!(Stdout, "{}", escape(message, Layout::Lines)).map_err(Into::into);
             print_warning(value);
             result
         }
@@ -200,15 +226,14 @@ pub(crate) fn print_result(
 /// Prints the warning in a response, if there is one.
 pub(crate) fn print_warning(response: &Value) {
     if let Some(warning) = response["warning"].as_str() {
-        // Ignore a closed standard error.
-        drop(writeln!(io::stderr().lock(), "warning: {warning}"));
+        note(&format!("warning: {warning}"));
     }
 }
 
 /// Prints a message on standard error.
 pub(crate) fn note(message: &str) {
     // Ignore a closed standard error.
-    drop(writeln!(io::stderr().lock(), "{message}"));
+    drop(writeln!(io::stderr().lock(), "{}", escape(message, Layout::Message)));
 }
 
 /// The delay before the message is printed if stderr is not a terminal.
@@ -225,7 +250,7 @@ pub(crate) struct Spinner {
 /// Shows a spinner with a message until the result is dropped.
 pub(crate) fn spinner(message: impl Into<Cow<'static, str>>) -> Spinner {
     let bar = ProgressBar::new_spinner();
-    bar.set_message(message);
+    bar.set_message(one_line(&message.into()));
     bar.enable_steady_tick(Duration::from_millis(100));
     let (work, work_ended) = mpsc::channel();
     if bar.is_hidden() {
@@ -253,7 +278,7 @@ impl Spinner {
 
     /// Replaces the message.
     pub(crate) fn set_message(&self, message: impl Into<Cow<'static, str>>) {
-        self.bar.set_message(message);
+        self.bar.set_message(one_line(&message.into()));
     }
 }
 
@@ -288,7 +313,7 @@ fn error_text(error: &anyhow::Error) -> String {
 
 /// Prints an error with its causes.
 pub(crate) fn print_error(error: &anyhow::Error) {
-    let text = error_text(error);
+    let text = escape(&error_text(error), Layout::Message);
     let mut err = io::stderr().lock();
     // Ignore a closed standard error.
     let result = if err.is_terminal() {
@@ -345,6 +370,15 @@ mod tests {
             assert_eq!(age(&json!(time), now), expected, "{time}");
         }
         assert_eq!(age(&Value::Null, now), "-");
+    }
+
+    #[test]
+    fn a_cell_stays_in_its_line_and_column() {
+        let mut table = TextTable::new(&["IMAGE", "AGE"]);
+        table.row(vec!["a\nb".to_owned(), "x".repeat(70_000)]);
+        let mut printed = Vec::new();
+        table.print(OutputFormat::Table, &mut printed).unwrap();
+        assert!(printed.starts_with(b"IMAGE   AGE\na\\nb    xxx"));
     }
 
     #[test]

@@ -135,12 +135,12 @@ impl AuditPrinter<'_> {
 
     fn print(&self, line: &[u8], event: &Value) -> anyhow::Result<()> {
         match self.output {
-            OutputFormat::Json => Stdout.write_all(line)?,
+            OutputFormat::Json => output::print_json(&String::from_utf8_lossy(line))?,
             OutputFormat::Yaml => {
                 writeln!(Stdout, "---")?;
                 output::print_document(self.output, event)?;
             }
-            OutputFormat::Table | OutputFormat::Wide => writeln!(Stdout, "{}", row(event))?,
+            OutputFormat::Table | OutputFormat::Wide => output::print_line(&row(event))?,
         }
         Ok(())
     }
@@ -172,9 +172,7 @@ fn row(event: &Value) -> String {
         &event["responseStatus"]["code"],
     ]
     .map(text);
-    let row = columns([&time, &api, &address, &user, &verb, &code, &object]);
-    // Names may have control characters, which must not reach the terminal.
-    row.replace(char::is_control, "\u{fffd}")
+    columns([&time, &api, &address, &user, &verb, &code, &object])
 }
 
 #[cfg(test)]

@@ -126,7 +126,7 @@ async fn logs(engine: &DockerEngine, name: &str, options: &StackLogOptions) -> a
     let failure = Mutex::new(None);
     let receive = |task: &str, line: &[u8]| -> io::Result<()> {
         let end: &[u8] = if line.ends_with(b"\n") { b"" } else { b"\n" };
-        let line = [task.as_bytes(), b" | ", line, end].concat();
+        let line = [output::one_line(task).as_bytes(), b" | ", line, end].concat();
         Stdout.write_all(&line).map_err(|error| {
             let kind = error.kind();
             *failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);

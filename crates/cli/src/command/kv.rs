@@ -64,15 +64,16 @@ pub(super) async fn run(options: KvOptions, output: OutputFormat) -> anyhow::Res
             if is_json_or_yaml(output) {
                 return output::print_document(output, &keys);
             }
-            let keys = keys.as_array().into_iter().flatten().filter_map(Value::as_str);
-            print_text(&keys.map(|key| format!("{key}\n")).collect::<String>())
+            let mut keys = keys.as_array().into_iter().flatten().filter_map(Value::as_str);
+            Ok(keys.try_for_each(output::print_line)?)
         }
         KvCommand::Watch { key, once } => watch(&consul, output, normalize_key(&key)?, once).await,
         KvCommand::Export { .. } if output == OutputFormat::Yaml => {
             bail!("an export is always JSON")
         }
         KvCommand::Export { prefix } => {
-            print_text(&format_export(&get_entries(&consul, normalize_key(&prefix)?).await?)?)
+            let entries = get_entries(&consul, normalize_key(&prefix)?).await?;
+            Ok(output::print_json(&format_export(&entries)?)?)
         }
         KvCommand::Import { file } => import(&consul, output, &file).await,
     }
@@ -100,8 +101,8 @@ fn normalize_key(key: &str) -> anyhow::Result<&str> {
     Ok(normalized)
 }
 
-/// Writes text to standard output.
-fn print_text(text: &str) -> anyhow::Result<()> {
+/// Writes what stands around a value.
+fn print_text(text: &'static str) -> anyhow::Result<()> {
     Ok(Stdout.write_all(text.as_bytes())?)
 }
 
@@ -152,7 +153,7 @@ async fn get(
             Value::String(text) => text.clone(),
             other => other.to_string(),
         };
-        print_text(&format!("{name:<16} {value_text}\n"))?;
+        output::print_line(&format!("{name:<16} {value_text}"))?;
     }
     print_text("Value            ")?;
     Stdout.write_all(&value)?;
@@ -174,7 +175,7 @@ async fn list(consul: &ConsulClient, output: OutputFormat, prefix: &str) -> anyh
         return output::print_document(output, &Value::Array(entries));
     }
     for entry in entries {
-        print_text(&format!("{}:", entry["Key"].as_str().unwrap_or_default()))?;
+        write!(Stdout, "{}:", output::one_line(entry["Key"].as_str().unwrap_or_default()))?;
         Stdout.write_all(&decode_value(&entry)?)?;
         print_text("\n")?;
     }
@@ -324,7 +325,7 @@ async fn import(consul: &ConsulClient, output: OutputFormat, file: &str) -> anyh
     for (key, flags, value) in parse_export(&bytes).with_context(|| format!("import {file}"))? {
         put(consul, &key, &format!("flags={flags}"), value).await?;
         if !is_json_or_yaml(output) {
-            print_text(&format!("Imported: {key}\n"))?;
+            output::print_line(&format!("Imported: {key}"))?;
         }
         keys.push(key);
     }

@@ -5,7 +5,6 @@ mod list;
 mod server;
 mod shell;
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -329,7 +328,7 @@ fn this_executable() -> anyhow::Result<PathBuf> {
 
 /// Prints a line of progress to standard error.
 pub(super) fn progress(line: &str) {
-    drop(writeln!(std::io::stderr().lock(), "{line}"));
+    output::note(line);
 }
 
 #[cfg(test)]
