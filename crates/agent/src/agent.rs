@@ -18,6 +18,7 @@ use futures::future::{BoxFuture, FutureExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{NodeStatus, Pod, PodStatus};
 use pontoon_container::{RuntimeEvent, SandboxRuntime};
+use pontoon_container::{apparmor, host};
 use pontoon_image::ImageStore;
 use pontoon_network::{Network, NetworkError, ServiceRules};
 use pontoon_traffic::dns::ClusterZone;
@@ -134,6 +135,11 @@ impl Agent {
         if config.pod_pids_limit.is_some() && !runtime.can_limit_pids() {
             config.pod_pids_limit = None;
             problems.set(ProblemKind::PidsLimit, Some(NO_PIDS_LIMIT.to_owned()));
+        }
+        problems.set(ProblemKind::Kernel, host::check_kernel().err());
+        if config.apparmor {
+            // Before the first container starts.
+            problems.set(ProblemKind::AppArmor, load_apparmor_profile());
         }
         let service_rules = ServiceRules::new(&config.table).map_err(AgentError::Tables)?;
         let network = NodeNetwork::new(network, config.clone()).map_err(AgentError::Tables)?;
@@ -261,7 +267,7 @@ impl Agent {
         let inner = &self.inner;
         let (config, bridges) = (inner.config.clone(), inner.bridges.clone());
         let networks = Arc::new(DockerNetworks::new(config, overlays, bridges, zone));
-        let facts = Facts::read(&inner.config.data_dir).within(inner.runtime.cgroup_parent());
+        let facts = self.facts();
         let runtime: Arc<dyn ContainerRuntime> = Arc::new(inner.runtime.clone());
         let images: Arc<dyn ImageManager> = inner.images.clone();
         let pod_network: Arc<dyn PodNetwork> = inner.network.clone();
@@ -326,7 +332,7 @@ impl Agent {
         tasks.spawn(services.run(shutdown.clone()).boxed());
         tasks.spawn(self.clone().report_node_status(shutdown.clone()).boxed());
         tasks.spawn(self.clone().remove_leftovers(shutdown.clone()).boxed());
-        tasks.spawn(crate::disk::run(self.clone(), shutdown.clone()).boxed());
+        tasks.spawn(crate::pressure::run(self.clone(), shutdown.clone()).boxed());
         tasks.spawn(self.clone().forward_events(events, shutdown.clone()).boxed());
         let (report_queue, reports) = (self.inner.report_queue.clone(), self.inner.reports.clone());
         let problems = self.inner.problems.clone();
@@ -503,10 +509,14 @@ impl Agent {
         let mut cgroups_checked_at: Option<Instant> = None;
         loop {
             let now = Timestamp::now();
-            let facts = Facts::read(&config.data_dir).within(self.inner.runtime.cgroup_parent());
+            let facts = self.facts();
             if cgroups_checked_at.is_none_or(|at| at.elapsed() >= HEARTBEAT) {
                 cgroups_checked_at = Some(Instant::now());
                 self.inner.problems.set(ProblemKind::Cgroups, self.cgroup_problem().await);
+                if config.apparmor && !apparmor::is_loaded() {
+                    let problem = tokio::task::spawn_blocking(load_apparmor_profile).await;
+                    self.inner.problems.set(ProblemKind::AppArmor, problem.ok().flatten());
+                }
             }
             let health = ReportedProblems::of(&problems.borrow_and_update());
             let last_status = reported.as_ref().map(|(status, _)| status);
@@ -570,10 +580,24 @@ impl Agent {
         running.map(|snapshot| snapshot.pod).collect()
     }
 
-    /// Evicts a pod, without a grace period if `at_once`. The pod's object stays, with the reason
-    /// in its status.
-    pub(crate) fn evict(&self, uid: &str, failure: PodFailure, at_once: bool) {
-        self.send_pod_event(uid, PodEvent::Evicted { failure, at_once });
+    /// Evicts a pod within `grace`, or its own grace period. The pod's object stays, with the
+    /// reason in its status.
+    pub(crate) fn evict(&self, uid: &str, failure: PodFailure, grace: Option<Duration>) {
+        self.send_pod_event(uid, PodEvent::Evicted { failure, grace });
+    }
+
+    /// The facts about the machine, within the limits of the cgroup of all pods.
+    pub(crate) fn facts(&self) -> Facts {
+        Facts::read(&self.inner.config.data_dir).within(self.inner.runtime.cgroup_parent())
+    }
+
+    /// The bytes of memory that a pod uses and the kernel cannot reclaim easily.
+    pub(crate) fn working_set(&self, uid: &str) -> u64 {
+        self.inner.runtime.sandbox_usage(uid).map_or(0, |usage| usage.memory_working_set_bytes)
+    }
+
+    pub(crate) fn set_problem(&self, kind: ProblemKind, problem: Option<String>) {
+        self.inner.problems.set(kind, problem);
     }
 
     pub(crate) fn images(&self) -> &ImageStore {
@@ -604,4 +628,9 @@ fn has_failed(status: &PodStatus) -> bool {
 fn is_terminal(pod: &Pod) -> bool {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     matches!(phase, Some("Succeeded" | "Failed"))
+}
+
+/// Loads the AppArmor profile of containers, or returns why that failed.
+fn load_apparmor_profile() -> Option<String> {
+    apparmor::load().err().map(|why| format!("containers run without an AppArmor profile: {why}"))
 }

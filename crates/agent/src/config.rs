@@ -78,6 +78,13 @@ pub struct AgentConfig {
     /// Whether containers can write to the volumes of ConfigMaps, Secrets, the downward API and
     /// projected sources. They get copies then, which are not updated.
     pub writable_config_volumes: bool,
+    /// Whether containers get the AppArmor profile.
+    pub apparmor: bool,
+    /// For how long the node keeps reporting pressure after a resource was low.
+    pub pressure_transition_period: std::time::Duration,
+    /// Whether pods are evicted when memory is low, and when inodes are.
+    pub evicts_for_memory: bool,
+    pub evicts_for_inodes: bool,
 }
 
 impl AgentConfig {
@@ -119,6 +126,10 @@ impl AgentConfig {
             allow_metadata: false,
             allow_spoofing: false,
             writable_config_volumes: false,
+            apparmor: false,
+            pressure_transition_period: std::time::Duration::ZERO,
+            evicts_for_memory: true,
+            evicts_for_inodes: true,
         }
     }
 

@@ -8,7 +8,6 @@ pub mod api;
 mod assignments;
 mod config;
 mod container;
-mod disk;
 mod files;
 mod images;
 mod ipam;
@@ -19,6 +18,7 @@ mod mount_points;
 mod node;
 mod pod;
 mod pod_network;
+mod pressure;
 mod probe;
 mod problems;
 mod ready;
@@ -48,7 +48,7 @@ pub use node::facts::{Facts, boot_id};
 pub use pontoon_container::{
     AttachStdin, AttachedStreams, ContainerError, ContainerInfo, ContainerUsage, ExecExit,
     ExecInput, ExecOutput, ExecSession, ExecSpec, Mount, MountKind, Refusal, Resizer, Rootfs,
-    StoppedContainer, User, WindowSize,
+    StoppedContainer, User, WindowSize, apparmor,
 };
 pub use pontoon_network::bridges::default_mac;
 pub use pontoon_traffic::dns::OtherDomain;

@@ -13,6 +13,8 @@ pub(crate) enum ProblemKind {
     Agent,
     /// Dead sandboxes cannot be removed.
     Leftovers,
+    /// The kernel is too old, so no pod can be created.
+    Kernel,
     /// Cgroups cannot be used, so no pod can be created.
     Cgroups,
     /// Pods cannot be connected to the pod network.
@@ -37,12 +39,23 @@ pub(crate) enum ProblemKind {
     SourceFilter,
     /// The kernel cannot limit the number of a pod's processes.
     PidsLimit,
+    /// The host has AppArmor, but the profile of containers cannot be loaded.
+    AppArmor,
+    /// Memory is low, or was lately.
+    MemoryPressure,
+    /// The same for disk space or inodes.
+    DiskPressure,
 }
 
 impl ProblemKind {
+    /// Whether the node works in spite of it.
+    pub(crate) fn is_warning(self) -> bool {
+        self.is_protection() || matches!(self, Self::MemoryPressure | Self::DiskPressure)
+    }
+
     /// Whether only a protection of pods from each other is missing. Pods also run without it.
     pub(crate) fn is_protection(self) -> bool {
-        matches!(self, Self::SourceFilter | Self::PidsLimit)
+        matches!(self, Self::SourceFilter | Self::PidsLimit | Self::AppArmor)
     }
 }
 

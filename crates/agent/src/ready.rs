@@ -3,8 +3,6 @@
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::agent::Agent;
-use crate::node::facts::Facts;
-use crate::node::status::disk_warning;
 use crate::pod::worker::PodSnapshot;
 use crate::problems::ProblemKind;
 
@@ -12,16 +10,14 @@ impl Agent {
     /// The node's problems, one sentence each.
     pub fn problems(&self) -> Vec<String> {
         let problems = self.problems_by_kind().into_iter();
-        problems.filter(|(kind, _)| !kind.is_protection()).map(|(_, text)| text).collect()
+        problems.filter(|(kind, _)| !kind.is_warning()).map(|(_, text)| text).collect()
     }
 
-    /// The protections that the machine's kernel does not have, and disk pressure, one sentence
+    /// The protections that the machine's kernel does not have, and pressure, one sentence
     /// each.
     pub fn warnings(&self) -> Vec<String> {
         let problems = self.problems_by_kind().into_iter();
-        let missing = problems.filter(|(kind, _)| kind.is_protection()).map(|(_, text)| text);
-        let data_dir = &self.config().data_dir;
-        missing.chain(disk_warning(data_dir, &Facts::read(data_dir))).collect()
+        problems.filter(|(kind, _)| kind.is_warning()).map(|(_, text)| text).collect()
     }
 
     /// The node's problems and the pods that are not ready, one sentence each.
@@ -32,7 +28,7 @@ impl Agent {
         // Someone has to stop a program or change a Service.
         problems.remove(&ProblemKind::PublishedPorts);
         problems.remove(&ProblemKind::Bridges);
-        problems.retain(|kind, _| !kind.is_protection());
+        problems.retain(|kind, _| !kind.is_warning());
         let mut reasons: Vec<String> = problems.into_values().collect();
         if !self.has_adopted() {
             reasons.push("the running pods are still being recovered".to_owned());

@@ -33,7 +33,9 @@ use thiserror::Error;
 
 use crate::container::environment::EnvironmentVariables;
 use crate::container::expand::expand;
+use crate::container::limits::pod_limits;
 use crate::container::{ConfigError, PodContext};
+use crate::node::status::RESERVED_MEMORY;
 use crate::pod::spec::{docker_settings, is_safe_file_name, spec};
 use files::VolumeFiles;
 use named::NamedVolumes;
@@ -216,6 +218,18 @@ struct VolumeSources<'a> {
     copies_files: bool,
 }
 
+/// The size of a pod's volume in memory: its `sizeLimit` or half of the node's memory, but as in
+/// kubelet no more than the pod's limit and what the node can allocate.
+fn memory_volume_size(context: &PodContext<'_>, size_limit: Option<u64>) -> u64 {
+    // It is 0 if it cannot be measured.
+    let of_node = u64::try_from(context.node_memory_bytes).ok().filter(|bytes| *bytes > 0);
+    let of_node = of_node.unwrap_or(u64::MAX);
+    let allocatable = of_node.saturating_sub(RESERVED_MEMORY).max(of_node / 2);
+    let of_pod = pod_limits(context.pod, None).ok().and_then(|limits| limits.memory_bytes);
+    let wanted = size_limit.into_iter().chain(of_pod.filter(|bytes| *bytes > 0)).min();
+    wanted.unwrap_or(of_node / 2).min(allocatable)
+}
+
 /// Sets up or updates one volume.
 fn set_up(
     sources: &VolumeSources<'_>,
@@ -241,6 +255,10 @@ fn set_up(
                 let limit = empty_dir.size_limit.as_ref().and_then(|limit| bytes(&limit.0).ok());
                 let size_limit = limit.and_then(|limit| u64::try_from(limit).ok());
                 let size_limit = size_limit.filter(|&limit| limit > 0);
+                let size_limit = match settings {
+                    Some(_) => size_limit,
+                    None => Some(memory_volume_size(context, size_limit)),
+                };
                 (dirs.run_volume(name), docker::memory(settings, name, size_limit))
             }
             Some(_) => {

@@ -33,7 +33,8 @@ use pontoon_controllers::CachedObject;
 use pontoon_model::docker;
 use pontoon_model::names::{
     ANNOTATION_DOCKER_DEFAULTS, ANNOTATION_DOCKER_NAME, ANNOTATION_RESTART_ON_CHANGE,
-    ANNOTATION_RUN_TO_COMPLETION, ANNOTATION_UPDATE, LABEL_DOCKER_SERVICE, NAMESPACE_DEFAULT,
+    ANNOTATION_RUN_TO_COMPLETION, ANNOTATION_UPDATE, ANNOTATION_WAIT_FOR_NODE,
+    LABEL_DOCKER_SERVICE, NAMESPACE_DEFAULT,
 };
 use serde_json::{Value, json};
 
@@ -201,6 +202,7 @@ pub(crate) fn build(
         (ANNOTATION_UPDATE, updates::write(kind, spec)?),
         (ANNOTATION_RUN_TO_COMPLETION, runs_once),
         (ANNOTATION_RESTART_ON_CHANGE, restarts_on_change.map(|restarts| restarts.to_string())),
+        (ANNOTATION_WAIT_FOR_NODE, own.waits_for_node.map(|waits| waits.to_string())),
     ] {
         names::set_annotation(&mut workload, name, value);
     }
@@ -252,6 +254,10 @@ pub(crate) fn read(
         privileged: security.and_then(|context| context.privileged) == Some(true),
         devices: source.settings.devices.clone(),
         restarts_on_change: restarts_on_change.filter(|restarts| !(*restarts && uses_files)),
+        waits_for_node: meta
+            .annotations
+            .get(ANNOTATION_WAIT_FOR_NODE)
+            .and_then(|text| text.parse().ok()),
     };
     let mut labels = names::shown_labels(meta);
     own.add_to(&mut labels);

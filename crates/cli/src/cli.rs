@@ -17,6 +17,7 @@ mod machine;
 #[cfg(test)]
 mod released;
 mod secrets_key;
+mod settings;
 mod store;
 mod user;
 mod values;
@@ -35,7 +36,8 @@ pub(crate) use consul::{
     Acl, ConsulApiOptions, DefaultPolicyName, KvCommand, KvOptions, LockOptions,
 };
 pub(crate) use daemon::{
-    DaemonOptions, InitOptions, JoinOptions, LeaveOptions, LogFormat, Registries, UpOptions,
+    DaemonOptions, DoctorOptions, InitOptions, JoinOptions, LeaveOptions, LogFormat, Registries,
+    UpOptions,
 };
 pub(crate) use etcd::EtcdPort;
 pub(crate) use image::ImageCommand;
@@ -45,6 +47,7 @@ pub(crate) use machine::{
     MachineCopy, MachineDriver, MachineEnvironment, MachineRemoval, NewMachine, ShellName,
 };
 pub(crate) use secrets_key::SecretsKeyCommand;
+pub(crate) use settings::SettingsCommand;
 pub(crate) use store::{SnapshotCommand, StoreCommand};
 pub(crate) use user::{NewUserOptions, UserCommand};
 pub(crate) use volume::VolumeCommand;
@@ -165,7 +168,9 @@ pub(crate) enum CliCommand {
     )]
     Init(InitOptions),
     /// Join this node to a cluster
-    #[command(after_help = "Examples:\n  pontoon join --token PNTN-1-… 192.0.2.1:2377")]
+    #[command(
+        after_help = "Examples:\n  pontoon join --token PNTN-1-… 192.0.2.1:2377\n  pontoon join --force --token PNTN-1-… 192.0.2.1:2377     a former manager, after a restore"
+    )]
     Join(JoinOptions),
     /// Leave the cluster and clean up this machine
     #[command(after_help = "Examples:\n  pontoon node drain a && pontoon leave        (on a)")]
@@ -175,6 +180,11 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon up\n  pontoon up --join PNTN-1-…@192.0.2.1:2377\n  pontoon up --manager-port 12377 --gossip-port 17946     beside Docker Swarm"
     )]
     Up(UpOptions),
+    /// Check whether this server can be a node; changes nothing
+    #[command(
+        after_help = "Examples:\n  pontoon doctor\n  pontoon doctor --join PNTN-1-…@192.0.2.1:2377     also the way to and from a cluster"
+    )]
+    Doctor(DoctorOptions),
     /// Install Pontoon as a systemd service, and create or join a cluster
     #[command(
         after_help = "Examples:\n  pontoon install                                        creates a cluster\n  pontoon install --join PNTN-1-…@192.0.2.1:2377         joins a cluster\n  pontoon install --label disk=ssd                       saves this option for the daemon\n\nRun it again to update the installation. Without options, the daemon keeps its saved ones."
@@ -214,6 +224,12 @@ pub(crate) enum CliCommand {
     /// Show this node's role and health, the leader and the store's revision
     #[command(after_help = "Examples:\n  pontoon status")]
     Status,
+    /// Show and change the settings of the whole cluster (on a manager)
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  pontoon settings ls\n  pontoon settings set failover-delay=10s"
+    )]
+    Settings(SettingsCommand),
     /// Print the administrator's kubeconfig, with a context for each manager (on a manager)
     #[command(
         after_help = "Examples:\n  pontoon kubeconfig --file ~/.kube/config && kubectl get nodes\n  pontoon kubeconfig --server b                    with manager b as the current context\n  kubectl --context pontoon-b get nodes            uses manager b"

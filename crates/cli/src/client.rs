@@ -129,10 +129,28 @@ impl DaemonClient {
         path: &str,
         body: Option<&Value>,
     ) -> anyhow::Result<Value> {
+        self.call_with_type(method, path, body, "application/json").await
+    }
+
+    /// `PATCH` with a JSON merge patch.
+    ///
+    /// # Errors
+    /// The daemon's error, or that it cannot be reached.
+    pub(crate) async fn merge(&self, path: &str, patch: &Value) -> anyhow::Result<Value> {
+        self.call_with_type(Method::PATCH, path, Some(patch), "application/merge-patch+json").await
+    }
+
+    async fn call_with_type(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+        content_type: &'static str,
+    ) -> anyhow::Result<Value> {
         let bytes = body.map(serde_json::to_vec).transpose()?.unwrap_or_default();
         let mut request = request(method, path, full(bytes))?;
-        let json = header::HeaderValue::from_static("application/json");
-        request.headers_mut().insert(header::CONTENT_TYPE, json);
+        let content_type = header::HeaderValue::from_static(content_type);
+        request.headers_mut().insert(header::CONTENT_TYPE, content_type);
         let response = error_for_status(self.send(request).await?).await?;
         let bytes =
             response.into_body().collect().await.context("read the daemon's response")?.to_bytes();

@@ -10,6 +10,7 @@ mod compose;
 mod consul;
 mod daemon;
 mod demo;
+mod doctor;
 mod etcd;
 mod exec;
 mod image;
@@ -25,6 +26,7 @@ mod node;
 mod pod_problem;
 mod secret;
 mod secrets_key;
+mod settings;
 mod store;
 mod upgrade;
 mod user;
@@ -53,6 +55,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Init(options) => cluster::init(&client, output, &options).await?,
         CliCommand::Join(options) => cluster::join(&client, output, &options).await?,
         CliCommand::Leave(options) => cluster::leave(&client, output, &options).await?,
+        CliCommand::Doctor(options) => return doctor::run(&client, output, options).await,
         CliCommand::Install(options) => install::run(&global, options).await?,
         CliCommand::Uninstall(options) => install::uninstall(&global, &options).await?,
         CliCommand::Upgrade(options) => upgrade::run(&global, &options).await?,
@@ -60,6 +63,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::JoinToken(options) => cluster::join_token(&client, output, &options).await?,
         CliCommand::Members(options) => cluster::members(&client, output, &options).await?,
         CliCommand::Status => cluster::status(&client, output).await?,
+        CliCommand::Settings(command) => settings::run(&client, output, command).await?,
         CliCommand::Kubeconfig(options) => cluster::kubeconfig(&client, output, &options).await?,
         CliCommand::Ca(command) => ca::run(&client, output, command).await?,
         CliCommand::User(command) => user::run(&client, output, command).await?,

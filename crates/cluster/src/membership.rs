@@ -86,7 +86,7 @@ pub enum MembershipError {
     File { action: &'static str, path: PathBuf, source: io::Error },
     #[error("read {}: a newer version of Pontoon wrote it (format {version}; this one reads {FORMAT}): install that version", path.display())]
     Newer { path: PathBuf, version: u64 },
-    #[error("read {}: it is damaged; restore it from a backup, or remove the data directory and join again", path.display())]
+    #[error("read {}: it is damaged; restore it from a backup, or move this file away, start the daemon, and join with --force", path.display())]
     Damaged { path: PathBuf, source: serde_json::Error },
 }
 

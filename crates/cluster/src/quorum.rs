@@ -17,6 +17,12 @@ const RECOVERY_ADVICE: &str = "have they moved? `pontoon join ADDR` makes this o
 /// How long a manager that has just started assumes a quorum: gossip has not seen the others yet.
 const START_GRACE: Duration = Duration::from_secs(10);
 
+/// How often a manager checks whether it is stalled.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// After this many checks without the leader, although a quorum responds, it is. No election takes
+/// as long.
+const STALL_CHECKS: u32 = 8;
+
 /// Detects whether the managers have a quorum. Clones share their state.
 #[derive(Clone)]
 pub struct Quorum {
@@ -29,6 +35,8 @@ pub struct Quorum {
     leader_contact: watch::Receiver<bool>,
     /// See [`Self::set_untrusted`].
     untrusted: Arc<watch::Sender<Option<Vec<String>>>>,
+    /// See [`Self::stall`].
+    stall: Arc<watch::Sender<Option<String>>>,
     started_at: Instant,
 }
 
@@ -42,7 +50,55 @@ impl Quorum {
         leader_contact: watch::Receiver<bool>,
     ) -> Self {
         let (untrusted, started_at) = (Arc::default(), Instant::now());
-        Self { store, me, gossip_members, leader_contact, untrusted, started_at }
+        let stall = Arc::default();
+        Self { store, me, gossip_members, leader_contact, untrusted, stall, started_at }
+    }
+
+    /// Why this manager does not follow the leader although a quorum responds, if so. It then
+    /// refuses requests, and its node uses another manager.
+    #[must_use]
+    pub fn stall(&self) -> watch::Receiver<Option<String>> {
+        self.stall.subscribe()
+    }
+
+    /// The present value of [`Self::stall`].
+    #[must_use]
+    pub fn stall_reason(&self) -> Option<String> {
+        self.stall.borrow().clone()
+    }
+
+    /// Keeps [`Self::stall`] up to date. Never returns.
+    pub async fn detect_stalls(mut self) {
+        let mut failed_checks = 0;
+        loop {
+            let is_behind =
+                !*self.leader_contact.borrow_and_update() && self.voters().problem().is_none();
+            failed_checks = if is_behind { STALL_CHECKS.min(failed_checks + 1) } else { 0 };
+            let cause = is_behind.then(|| self.store.status()).and_then(|store| {
+                let is_full = store.writes_refused || store.snapshot_waits.is_some();
+                let unknown = "its disk may hang, or the managers cannot reach each other within \
+                               the daemon's --max-round-trip";
+                (store.failed.or(is_full.then(|| "its disk is full".to_owned())))
+                    .or((failed_checks == STALL_CHECKS).then(|| unknown.to_owned()))
+            });
+            let stall = cause.map(|cause| {
+                format!("this manager does not follow a leader: {cause}; use another manager")
+            });
+            if *self.stall.borrow() != stall {
+                match &stall {
+                    Some(reason) => tracing::warn!(reason, "the store is stalled"),
+                    None => tracing::info!("the store is no longer stalled"),
+                }
+                self.stall.send_replace(stall);
+            }
+            // Without a loss of contact there is nothing to check.
+            let has_contact = *self.leader_contact.borrow();
+            tokio::select! {
+                Ok(()) = self.leader_contact.changed() => {}
+                () = tokio::time::sleep(STALL_CHECK_INTERVAL), if !has_contact => {}
+                else => return std::future::pending().await,
+            }
+        }
     }
 
     /// Sets the names of the managers whose certificates are from a certificate authority (CA) that
@@ -52,8 +108,8 @@ impl Quorum {
         self.untrusted.send_replace(names);
     }
 
-    /// Why no leader can be elected, and what to do. `None` while there may be a quorum, which is
-    /// assumed for the first seconds after this manager's start.
+    /// Why no leader can be elected or this manager is stalled, and what to do. `None` while there
+    /// may be a quorum, which is assumed for the first seconds after this manager's start.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
         if *self.leader_contact.borrow() {
@@ -61,7 +117,7 @@ impl Quorum {
         }
         let voters = self.voters();
         let may_have_quorum = self.started_at.elapsed() < START_GRACE && !voters.is_locked_out();
-        if may_have_quorum { None } else { voters.problem() }
+        voters.problem().filter(|_| !may_have_quorum).or_else(|| self.stall_reason())
     }
 
     /// Like [`Self::problem`], with advice in case the silent managers are lost. Until their
@@ -69,7 +125,7 @@ impl Quorum {
     #[must_use]
     pub fn problem_with_advice(&self) -> Option<String> {
         let problem = self.problem()?;
-        let are_checked = self.untrusted.borrow().is_some();
+        let are_checked = self.untrusted.borrow().is_some() && self.stall.borrow().is_none();
         Some(match self.voters().recovery_advice().filter(|_| are_checked) {
             Some(advice) => format!("{problem} ({advice})"),
             None => problem,

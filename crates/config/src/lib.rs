@@ -32,6 +32,10 @@ pub const DEFAULT_POD_PIDS_LIMIT: u32 = 4096;
 pub const HIGHEST_POD_PIDS_LIMIT: u32 = 1 << 22;
 /// Default grace period in seconds for pods when their machine shuts down.
 pub const DEFAULT_SHUTDOWN_GRACE_SECONDS: u32 = 30;
+/// The longest round trip between nodes that the default timeouts allow, in milliseconds.
+pub const DEFAULT_ROUND_TRIP_MS: u32 = 150;
+/// The highest value of `--max-round-trip`. Timeouts that do not depend on it allow no more.
+pub const HIGHEST_ROUND_TRIP_MS: u32 = 450;
 /// The maximum length of a node name, which is a DNS label.
 const NAME_LEN_MAX: usize = 63;
 
@@ -73,6 +77,8 @@ pub struct DaemonConfig {
     /// The newest protocol version that this node claims to support. A version older than
     /// [`PROTOCOL`] keeps the cluster at that version, so that a downgrade remains possible.
     pub protocol: u32,
+    /// The longest round trip to another node, in milliseconds.
+    pub max_round_trip_ms: u32,
     /// Parent of all cgroups that this daemon creates, relative to the root of the cgroup
     /// hierarchy.
     pub cgroup_parent: String,
@@ -99,6 +105,8 @@ pub struct DaemonConfig {
     pub allow_spoofing: bool,
     /// Whether containers get writable copies of files from ConfigMaps and Secrets.
     pub writable_config_volumes: bool,
+    /// Whether containers get an AppArmor profile, if the host has AppArmor.
+    pub apparmor: bool,
     /// Whether containers of `docker run` are in the pod network by default.
     pub docker_pod_network: bool,
     /// Whether Docker's usual socket, `/var/run/docker.sock`, is a link to this node's.
@@ -113,6 +121,17 @@ pub struct DaemonConfig {
     pub etcd: Option<EtcdListen>,
     pub consul: ConsulOptions,
     pub audit: AuditOptions,
+    pub eviction: EvictionOptions,
+}
+
+/// What a node does when its resources are low.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct EvictionOptions {
+    /// For how long it keeps reporting pressure afterwards.
+    pub transition_period: Duration,
+    /// Whether it evicts pods for memory, and for inodes. It always does for disk space.
+    pub for_memory: bool,
+    pub for_inodes: bool,
 }
 
 /// The listener of the etcd API.
@@ -162,6 +181,12 @@ impl EtcdListen {
 }
 
 impl DaemonConfig {
+    /// The factor of the timeouts of raft, gossip and the probes of nodes.
+    #[must_use]
+    pub fn slowdown(&self) -> u32 {
+        self.max_round_trip_ms.div_ceil(DEFAULT_ROUND_TRIP_MS)
+    }
+
     /// The ports of a cluster that this node bootstraps.
     #[must_use]
     pub fn cluster_ports(&self) -> ClusterPorts {
@@ -257,6 +282,12 @@ impl DaemonConfig {
         store_in(&self.data_dir)
     }
 
+    /// The snapshots that a manager takes by itself.
+    #[must_use]
+    pub fn backup_dir(&self) -> PathBuf {
+        self.data_dir.join("backups")
+    }
+
     /// The image store.
     #[must_use]
     pub fn image_dir(&self) -> PathBuf {
@@ -280,6 +311,7 @@ pub fn audit_log_in(data_dir: &Path) -> PathBuf {
 pub fn testing(dir: &Path) -> DaemonConfig {
     DaemonConfig {
         etcd: None,
+        eviction: EvictionOptions::default(),
         consul: ConsulOptions::default(),
         audit: AuditOptions {
             level: AuditLevel::None,
@@ -295,6 +327,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         kube_port: None,
         vxlan_port: None,
         protocol: PROTOCOL,
+        max_round_trip_ms: DEFAULT_ROUND_TRIP_MS,
         cgroup_parent: String::new(),
         insecure_registries: Vec::new(),
         registry_mirrors: Vec::new(),
@@ -307,6 +340,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         allow_metadata: false,
         allow_spoofing: false,
         writable_config_volumes: false,
+        apparmor: true,
         docker_pod_network: false,
         docker_symlink: false,
         rebalance: true,

@@ -95,6 +95,14 @@ pub(crate) fn change_mount(tree: impl AsFd, change: MountChange) -> io::Result<(
     check(result).map(drop)
 }
 
+/// Whether the kernel has `mount_setattr`.
+pub(crate) fn has_mount_setattr() -> bool {
+    const NONE: libc::c_long = 0;
+    // SAFETY: the kernel refuses a size of 0 before it reads any memory.
+    let result = unsafe { libc::syscall(libc::SYS_mount_setattr, NONE, NONE, NONE, NONE, NONE) };
+    !check(result).is_err_and(|error| error.raw_os_error() == Some(libc::ENOSYS))
+}
+
 /// Clones the mount at `path` as a detached mount (`open_tree`), without the mounts below it.
 pub(crate) fn clone_mount(path: &Path) -> io::Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
@@ -129,9 +137,11 @@ pub(crate) fn install_filter(program: &[FilterInstruction]) -> io::Result<()> {
         // The kernel only reads it.
         filter: program.as_ptr().cast::<libc::sock_filter>().cast_mut(),
     };
+    // As in runc. Kernels before 5.16 otherwise slow every container down with a mitigation.
+    let flags = libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
     // SAFETY: the program points to `len` instructions that live until the call returns.
     let result = unsafe {
-        libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const program)
+        libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program)
     };
     check(result).map(drop)
 }

@@ -6,11 +6,13 @@
 //! crate pulls and unpacks images; this crate takes the layer directories.
 
 mod allocator;
+pub mod apparmor;
 mod capability;
 mod cgroup;
 pub mod compressed_log;
 pub mod error;
 pub mod exec;
+pub mod host;
 pub mod info;
 mod kernel;
 pub mod lease;

@@ -16,7 +16,9 @@ use rustix::io::Errno;
 #[derive(Debug, thiserror::Error)]
 pub enum QuotaError {
     /// The file system has no project quotas, or does not enforce them.
-    #[error("the file system does not enforce project quotas; mount it with the option prjquota")]
+    #[error(
+        "the file system does not enforce project quotas; docs/storage.md says how to enable them"
+    )]
     Unsupported,
     #[error("set the project quota: {0}")]
     Io(#[from] io::Error),

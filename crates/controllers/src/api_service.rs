@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use crate::cache::{Cache, CacheChange, Liveness};
 use crate::edit;
 use crate::key::Key;
+use crate::node_lifecycle::has_stalled_store;
 use crate::plan::{Plan, PlanAction};
 use crate::settings::ClusterSettings;
 
@@ -79,8 +80,8 @@ fn has_cluster_ip(service: &Service, address: Ipv4Addr) -> bool {
     cluster_ip.and_then(|text| text.parse().ok()) == Some(address)
 }
 
-/// The addresses of the managers whose daemons respond, sorted. A manager whose liveness is not
-/// known yet, as after a change of leader, stays if the existing Endpoints list it.
+/// The addresses of the managers that respond and are not stalled, sorted. A manager whose liveness
+/// is not known yet, as after a change of leader, stays if the existing Endpoints list it.
 fn manager_addresses(cache: &Cache, existing_endpoints: Option<&Endpoints>) -> Vec<String> {
     let is_listed = |node: &Node| {
         let subsets = existing_endpoints.and_then(|endpoints| endpoints.subsets.as_deref());
@@ -91,8 +92,8 @@ fn manager_addresses(cache: &Cache, existing_endpoints: Option<&Endpoints>) -> V
     let responds = |node: &Node| {
         let name = node.metadata.name.as_deref().unwrap_or_default();
         match cache.liveness(name) {
-            Some(Liveness::Lost | Liveness::DaemonDown) => false,
-            Some(_) => true,
+            _ if has_stalled_store(node) => false,
+            Some(liveness) => liveness == Liveness::Alive,
             None => is_listed(node),
         }
     };

@@ -9,8 +9,10 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{self, Resource, ResourceRegistry};
+use pontoon_model::settings::Setting;
 
 use crate::entry::{Cached, CachedObject, InvalidObject};
 use crate::key::Key;
@@ -422,6 +424,12 @@ impl Cache {
     /// Whether the node is known to be lost.
     pub fn is_lost(&self, node: &str) -> bool {
         self.liveness(node) == Some(Liveness::Lost)
+    }
+
+    /// The value of a setting of the cluster.
+    pub fn setting(&self, setting: Setting) -> i64 {
+        let system = self.entry(&Key::new(resource::NAMESPACES, None, NAMESPACE_SYSTEM));
+        setting.value(system.map(|namespace| &namespace.meta().annotations))
     }
 
     /// A node by name.

@@ -8,6 +8,7 @@
 
 mod cluster;
 mod daemons;
+mod failover;
 mod generations;
 mod histories;
 mod jobs;

@@ -76,7 +76,7 @@ pub(crate) fn stays_with_node(cache: &Cache, pod: &Pod) -> bool {
 }
 
 /// Whether the pod must not run on two nodes at the same time.
-fn runs_once(cache: &Cache, pod: &Pod) -> bool {
+pub(crate) fn runs_once(cache: &Cache, pod: &Pod) -> bool {
     volumes::runs_once(pod, |claim| find(cache, pod, claim))
 }
 

@@ -22,6 +22,7 @@ mod endpoint_slice_mirroring;
 mod endpoint_slices;
 mod endpoints;
 mod entry;
+mod failover;
 pub mod fencing;
 mod garbage;
 mod generated_name;
@@ -32,6 +33,7 @@ mod network_protection;
 mod network_slices;
 mod node_ipam;
 mod node_lifecycle;
+mod outages;
 pub mod placement;
 mod plan;
 mod pod_garbage;
@@ -64,10 +66,12 @@ use pontoon_model::resource::{self, Resource};
 pub use cache::{Cache, CacheChange, Liveness, TimeZoneRules};
 pub use entry::{Cached, CachedObject, InvalidObject};
 pub use key::Key;
-pub use node_lifecycle::{NODE_NOT_READY, can_run_pods, is_recorded_down, is_recorded_lost};
+pub use node_lifecycle::{
+    NODE_NOT_READY, can_run_pods, has_stalled_store, is_recorded_down, is_recorded_lost,
+};
 pub use plan::{Absent, EventType, ObjectPatch, PatchedPart, Plan, PlanAction, Propagation};
 pub use replica_set::failure::report_replica_failure;
-pub use settings::{ClusterSettings, NOT_READY_SECONDS, UNREACHABLE_SECONDS};
+pub use settings::{ClusterSettings, NOT_READY_SECONDS};
 
 /// A controller.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +105,13 @@ pub const ALL: &[Controller] = &[
     },
     Controller {
         name: "replicaset-controller",
-        watches: &[resource::REPLICA_SETS, resource::PODS],
+        watches: &[
+            resource::REPLICA_SETS,
+            resource::PODS,
+            resource::NODES,
+            resource::NAMESPACES,
+            resource::DEPLOYMENTS,
+        ],
         keys: replica_set::keys,
         reconcile: replica_set::reconcile,
     },
@@ -129,7 +139,12 @@ pub const ALL: &[Controller] = &[
     },
     Controller {
         name: "replicationcontroller-controller",
-        watches: &[resource::REPLICATION_CONTROLLERS, resource::PODS],
+        watches: &[
+            resource::REPLICATION_CONTROLLERS,
+            resource::PODS,
+            resource::NODES,
+            resource::NAMESPACES,
+        ],
         keys: replication_controller::keys,
         reconcile: replication_controller::reconcile,
     },
@@ -213,7 +228,13 @@ pub const ALL: &[Controller] = &[
     },
     Controller {
         name: "taint-eviction-controller",
-        watches: &[resource::NODES, resource::PODS],
+        watches: &[
+            resource::NODES,
+            resource::PODS,
+            resource::NAMESPACES,
+            resource::DEPLOYMENTS,
+            resource::JOBS,
+        ],
         keys: taint_eviction::keys,
         reconcile: taint_eviction::reconcile,
     },
@@ -225,7 +246,7 @@ pub const ALL: &[Controller] = &[
     },
     Controller {
         name: "pod-garbage-collector",
-        watches: &[resource::NODES, resource::PODS],
+        watches: &[resource::NODES, resource::PODS, resource::DEPLOYMENTS, resource::JOBS],
         keys: pod_garbage::keys,
         reconcile: pod_garbage::reconcile,
     },

@@ -52,7 +52,7 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
             return Vec::new();
         }
         let pods = cache.pods_on(&change.key.name);
-        let keys = pods.filter_map(|pod| cache.entry(&pod_key(pod)));
+        let keys = pods.filter_map(|pod| cache.entry(&pod_state::key(pod)));
         keys.flat_map(|entry| joined_networks(entry)).collect()
     } else {
         let network = |entry: &Arc<CachedObject>| entry.meta().labels.get(LABEL_NETWORK).cloned();
@@ -63,12 +63,6 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     keys.sort();
     keys.dedup();
     keys
-}
-
-fn pod_key(pod: &Pod) -> Key {
-    let meta = &pod.metadata;
-    let name = meta.name.as_deref().unwrap_or_default();
-    Key::new(resource::PODS, meta.namespace.as_deref(), name)
 }
 
 /// Updates the slices to the pods in the network. The garbage collector deletes the slices of a

@@ -9,8 +9,10 @@ use serde_json::json;
 
 use crate::cache::{Cache, CacheChange, Liveness};
 use crate::edit;
+use crate::failover;
 use crate::fencing;
 use crate::key::Key;
+use crate::outages::Outages;
 use crate::plan::{EventType, PatchedPart, Plan, PlanAction};
 use crate::pod_state;
 use crate::settings::SERVING_SECONDS;
@@ -52,7 +54,12 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     // Each plan patches an object once. Taints come first, because they evict pods.
     let current_taints = node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
     if taints != current_taints {
-        let patch = json!({"spec": {"taints": taints}});
+        let mut patch = json!({"spec": {"taints": taints}});
+        let is_lost = |taints: &[Taint]| taints.iter().any(|t| t.key == names::TAINT_UNREACHABLE);
+        if liveness == Some(Liveness::Lost) && !is_lost(&current_taints) {
+            let outages = edit::to_json(&Outages::with_another(node, now)).to_string();
+            patch["metadata"] = json!({"annotations": {names::ANNOTATION_OUTAGES: outages}});
+        }
         plan.push(edit::conditional_patch(key, &node.metadata, PatchedPart::Whole, patch));
     } else if let Some(patch) = patch_conditions(key, node, &conditions) {
         plan.push(patch);
@@ -83,25 +90,36 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
 
 /// Sets whether a pod of the node can be ready. If the pod must not be replaced yet, an Event says
 /// why.
-fn update_pod(plan: &mut Plan, now: Timestamp, cache: &Cache, pod: &Pod, is_node_serving: bool) {
+pub(crate) fn update_pod(
+    plan: &mut Plan,
+    now: Timestamp,
+    cache: &Cache,
+    pod: &Pod,
+    is_node_serving: bool,
+) {
     let message = if is_node_serving {
         None
     } else {
-        let reasons = [volumes::where_volumes_are(cache, pod), fencing::why_it_waits(cache, pod)];
+        let reasons = [
+            volumes::where_volumes_are(cache, pod),
+            fencing::why_it_waits(cache, pod),
+            failover::why_it_waits(cache, pod),
+        ];
         reasons.into_iter().flatten().reduce(|all, reason| format!("{all} {reason}"))
     };
     let patch = patch_pod_readiness(now, pod, is_node_serving, message.as_deref());
     let Some(patch) = patch else { return };
     plan.push(patch);
     if let Some(message) = message {
-        let regarding = edit::object_reference(cache, &pod_key(pod));
+        let regarding = edit::object_reference(cache, &pod_state::key(pod));
         plan.event(&regarding, EventType::Warning, NODE_NOT_READY, message);
     }
 }
 
-fn pod_key(pod: &Pod) -> Key {
-    let name = pod.metadata.name.as_deref().unwrap_or_default();
-    Key::new(resource::PODS, pod.metadata.namespace.as_deref(), name)
+/// Whether the node is a manager that has reported that its store does not follow the leader's.
+#[must_use]
+pub fn has_stalled_store(node: &Node) -> bool {
+    status_of(&current_conditions(node), names::CONDITION_STORE_STALLED) == "True"
 }
 
 /// Whether the node is recorded as lost. If its machine responds again without its daemon, it was
@@ -273,7 +291,7 @@ fn report_status(plan: &mut Plan, cache: &Cache, key: &Key, ready_status: &str) 
 }
 
 /// Whether this controller has set the pod's Ready condition to False, and not the pod's node.
-fn was_marked_not_ready(pod: &Pod) -> bool {
+pub(crate) fn was_marked_not_ready(pod: &Pod) -> bool {
     let ready = pod_state::condition(pod, READY).filter(|c| c.status == "False");
     ready.is_some_and(|c| c.reason.as_deref() == Some(NODE_NOT_READY))
 }
@@ -292,7 +310,9 @@ fn patch_pod_readiness(
     let is_ready = pod_state::condition(pod, READY)?.status == "True";
     let can_be_ready_again =
         was_marked_not_ready(pod) && pod_state::has_true_condition(pod, "ContainersReady");
-    let (status, reason) = if !is_node_serving && is_ready {
+    // A pod that was not ready, as during a shutdown, says why it waits, too.
+    let lacks_message = message.is_some() && !was_marked_not_ready(pod);
+    let (status, reason) = if !is_node_serving && (is_ready || lacks_message) {
         ("False", Some(NODE_NOT_READY.to_owned()))
     } else if is_node_serving && can_be_ready_again {
         ("True", None)
@@ -306,7 +326,7 @@ fn patch_pod_readiness(
         condition.message = message.map(str::to_owned);
         condition.last_transition_time = Some(Time(now));
     }
-    edit::status_patch(&pod_key(pod), &pod.metadata, pod.status.as_ref(), &new_status)
+    edit::status_patch(&pod_state::key(pod), &pod.metadata, pod.status.as_ref(), &new_status)
 }
 
 #[cfg(test)]

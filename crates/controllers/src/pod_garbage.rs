@@ -5,8 +5,10 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_model::{names, resource};
 
 use crate::cache::{Cache, CacheChange, Liveness};
+use crate::failover;
 use crate::fencing;
 use crate::key::Key;
+use crate::node_lifecycle;
 use crate::plan::{Absent, Plan, PlanAction};
 use crate::pod_state;
 use crate::replica_set;
@@ -23,24 +25,27 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
         return may_be_garbage.then(|| change.key.clone()).into_iter().collect();
     }
     let node = change.key.name.as_str();
-    if !cache.is_lost(node) && !fencing::is_fenced(cache, node) {
-        return Vec::new();
-    }
-    let key = |pod: &std::sync::Arc<Pod>| {
-        let name = pod.metadata.name.as_deref().unwrap_or_default();
-        Key::new(resource::PODS, pod.metadata.namespace.as_deref(), name)
+    let pods = match change.key.is(resource::NODES) {
+        true if cache.is_lost(node) || fencing::is_fenced(cache, node) => {
+            cache.pods_on(node).collect()
+        }
+        true => Vec::new(),
+        false => failover::affected_pods(change, cache),
     };
-    cache.pods_on(node).map(key).collect()
+    pods.into_iter().map(|pod| pod_state::key(pod)).collect()
 }
 
 /// Force-deletes the pod if its node does not exist, or if it is terminating and no node can stop
 /// it. If the pod is finished, deletes the oldest finished pods beyond the limit.
-pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
+pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let mut plan = Plan::none();
     let Some(pod) = cache.get::<Pod>(key.namespace.as_deref(), &key.name) else { return plan };
     let is_terminating = pod_state::is_terminating(pod);
     match pod_state::node(pod) {
         None if is_terminating => plan.push(replica_set::force_delete_pod(pod)),
+        Some(node) if cache.node(node).is_none() && waits_for_node(cache, pod) => {
+            node_lifecycle::update_pod(&mut plan, now, cache, pod, false);
+        }
         Some(node) if cache.node(node).is_none() && !keeps_others_away(cache, pod) => {
             // The cache may have seen the pod, but not yet its node.
             let any_uid = None;
@@ -59,11 +64,18 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     plan
 }
 
+/// Whether the pod is a task that stays until its node has joined again.
+fn waits_for_node(cache: &Cache, pod: &Pod) -> bool {
+    pod_state::is_active(pod) && failover::volume_left_behind(cache, pod).is_some()
+}
+
 /// Whether nobody has to wait until the node has stopped the terminating pod. A machine that
 /// responds, but not its daemon, may keep running its pods forever, unless they have a lease.
 fn is_left_behind(cache: &Cache, pod: &Pod, node: &str) -> bool {
     let is_down = !matches!(cache.liveness(node), None | Some(Liveness::Alive));
-    (is_lost_and_tainted(cache, node) && fencing::may_be_replaced(cache, pod))
+    // The next task of its slot waits for it, and would start without its volume.
+    let holds_slot = failover::volume_left_behind(cache, pod).is_some();
+    (is_lost_and_tainted(cache, node) && fencing::may_be_replaced(cache, pod) && !holds_slot)
         || (is_down && fencing::has_stopped(cache, pod))
 }
 

@@ -3,6 +3,14 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use pontoon_model::names::ANNOTATION_RESTART;
+use pontoon_model::resource;
+
+use crate::key::Key;
+
+pub(crate) fn key(pod: &Pod) -> Key {
+    let name = pod.metadata.name.as_deref().unwrap_or_default();
+    Key::new(resource::PODS, pod.metadata.namespace.as_deref(), name)
+}
 
 /// The phase of the pod; by default Pending.
 pub(crate) fn phase(pod: &Pod) -> &str {

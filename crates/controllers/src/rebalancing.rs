@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_model::resource;
@@ -11,19 +11,24 @@ use pontoon_scheduler::{Move, is_movable};
 use crate::cache::Cache;
 use crate::entry::CachedObject;
 use crate::key::Key;
+use crate::outages;
 use crate::pod_state;
 use crate::revisions;
 
-/// How long the nodes must not have changed: a flapping node must not cause moves.
-const SETTLING_TIME: SignedDuration = SignedDuration::from_secs(60);
-
-/// The pods that may move; `None` if rebalancing is off or a node has just changed.
+/// The pods that may move; `None` if rebalancing is off or a node has changed lately. Leaving out
+/// only the moves to that node would not help: the scheduler would send the replacements there.
 pub fn movable_pods(now: Timestamp, cache: &Cache) -> Option<Vec<Arc<Pod>>> {
     let is_settled = |node: &Arc<Node>| {
         let mut conditions = node.status.iter().flat_map(|s| s.conditions.iter().flatten());
         let ready = conditions.find(|condition| condition.type_ == "Ready");
         let since = ready.and_then(|ready| ready.last_transition_time.as_ref());
-        since.is_some_and(|since| now.duration_since(since.0) >= SETTLING_TIME)
+        let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
+        // A node that stays away gets no pods.
+        let settling_time = match ready.is_some_and(|ready| ready.status == "True") {
+            true => outages::settling_time(node, now),
+            false => outages::SETTLING_TIME,
+        };
+        is_cordoned || since.is_some_and(|since| now.duration_since(since.0) >= settling_time)
     };
     if !cache.settings.rebalance || !cache.list::<Node>(None).all(is_settled) {
         return None;

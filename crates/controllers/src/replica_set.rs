@@ -5,6 +5,7 @@ pub(crate) mod failure;
 mod numbering;
 pub(crate) mod ranking;
 mod slot_sync;
+mod stranded;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use crate::cache::{Cache, CacheChange};
 use crate::claim::{ControllerRefManager, new_orphan};
 use crate::edit;
 use crate::entry::Cached;
+use crate::failover;
 use crate::generated_name;
 use crate::key::Key;
 use crate::plan::{EventType, Plan, PlanAction, Propagation};
@@ -58,6 +60,7 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
 }
 
 /// The changed object if it is of the kind `K`. For a pod, those that control it or may adopt it.
+/// Otherwise those whose pods may be stranded now, or no longer.
 pub(crate) fn affected_sets<K: Cached + Metadata<Ty = ObjectMeta>>(
     change: &CacheChange,
     cache: &Cache,
@@ -66,8 +69,16 @@ pub(crate) fn affected_sets<K: Cached + Metadata<Ty = ObjectMeta>>(
     if change.key.is(K::RESOURCE) {
         return vec![change.key.clone()];
     }
-    let mut keys = change.controllers(K::RESOURCE, cache);
-    if let Some(orphan) = new_orphan(change) {
+    let mut keys = Vec::new();
+    if change.key.is(resource::PODS) {
+        keys = change.controllers(K::RESOURCE, cache);
+    }
+    for pod in failover::affected_pods(change, cache) {
+        let controller = cache.entry(&pod_state::key(pod)).and_then(|pod| pod.controller());
+        let controller = controller.and_then(|uid| cache.by_uid(uid)).map(|(key, _)| key);
+        keys.extend(controller.filter(|key| key.is(K::RESOURCE)).cloned());
+    }
+    if let Some(orphan) = new_orphan(change).filter(|_| change.key.is(resource::PODS)) {
         let namespace = change.key.namespace.as_deref();
         for set in cache.list::<K>(namespace) {
             if selector(set).matches(&orphan.meta().labels) {
@@ -140,6 +151,7 @@ pub(crate) fn sync_pods(
     if meta.deletion_timestamp.is_none() {
         plan.subject = Some(Box::new(edit::object_reference(cache, key)));
         let desired = usize::try_from(spec.replicas.unwrap_or(1)).unwrap_or(0);
+        stranded::take_out(now, key, &mut pods, desired, cache, plan);
         if let Some(assigned) = slots::in_annotation(meta, ANNOTATION_SLOTS) {
             slot_sync::sync(key, meta, &assigned, &pods, cache, plan);
         } else if pods.len() < desired {

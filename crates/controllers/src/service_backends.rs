@@ -11,7 +11,10 @@ use pontoon_model::pod_resources::lasting_containers;
 use pontoon_model::resource;
 
 use crate::cache::{Cache, CacheChange};
+use crate::failover;
+use crate::fencing;
 use crate::key::Key;
+use crate::node_lifecycle::was_marked_not_ready;
 use crate::pod_state;
 
 /// The port of a backend to which connections to a port of the Service go.
@@ -32,7 +35,7 @@ pub(crate) struct ServiceBackend {
     pub(crate) node: Option<String>,
     pub(crate) zone: Option<String>,
     pub(crate) hostname: Option<String>,
-    /// The pod is ready and its node is not lost.
+    /// The pod is ready and its node is not lost, or the Service has no such pod.
     pub(crate) serving: bool,
     pub(crate) terminating: bool,
     /// The pod gets new connections: it is serving and not terminating, or the Service publishes
@@ -87,11 +90,17 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
 }
 
 /// Whether the change of a node concerns the endpoints there: it was added or removed, or its
-/// liveness or its zone changed.
+/// liveness, its zone or its evicting taints changed.
 pub(crate) fn changes_endpoints(change: &CacheChange) -> bool {
     let zone =
         |e: &Option<Arc<crate::entry::CachedObject>>| e.as_ref().map(|e| zone_of(e.get::<Node>()));
-    change.liveness_changed || zone(&change.old) != zone(&change.new)
+    let taints = |e: &Option<Arc<crate::entry::CachedObject>>| {
+        let node = e.as_ref().and_then(|e| e.get::<Node>());
+        node.map(|node| failover::no_execute_taints(node).count())
+    };
+    change.liveness_changed
+        || zone(&change.old) != zone(&change.new)
+        || taints(&change.old) != taints(&change.new)
 }
 
 fn zone_of(node: Option<&Arc<Node>>) -> Option<String> {
@@ -140,7 +149,21 @@ pub(crate) fn backends_by_ports(service: &Service, cache: &Cache) -> BackendsByP
             backends.entry(ports).or_default().push(backend);
         }
     }
+    if !backends.values().flatten().any(|backend| backend.serving) {
+        // The node may only be cut off from the leader, and there is no other pod to ask.
+        for backend in backends.values_mut().flatten().filter(|b| is_only_suspected(&b.pod, cache))
+        {
+            (backend.serving, backend.ready) = (true, true);
+        }
+    }
     backends
+}
+
+/// Whether the pod was ready when its node last reported, and nothing says that it has stopped.
+fn is_only_suspected(pod: &Pod, cache: &Cache) -> bool {
+    let was_ready = pod_state::is_ready(pod)
+        || (was_marked_not_ready(pod) && pod_state::has_true_condition(pod, "ContainersReady"));
+    was_ready && pod_state::is_active(pod) && !fencing::has_stopped(cache, pod)
 }
 
 /// The backend for a pod that matches the selector; `None` if it is finished or has no address yet.

@@ -5,9 +5,6 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use pontoon_model::names;
 
-/// The default toleration of the taint `unreachable`: none, because a node only gets the taint
-/// after it was confirmed as lost. Kubernetes waits five minutes.
-pub const UNREACHABLE_SECONDS: i64 = 0;
 /// The default toleration of the taint `not-ready`. It is longer than a restart of the daemon,
 /// during which pods keep running.
 pub const NOT_READY_SECONDS: i64 = 30;
@@ -26,10 +23,6 @@ pub struct ClusterSettings {
     pub api_port: u16,
     /// The prefix length of a node's part of `cluster_cidr`.
     pub node_prefix: u8,
-    /// How long a pod without a toleration of its own stays on a node with the taint `unreachable`.
-    pub unreachable_seconds: i64,
-    /// The same for the taint `not-ready`.
-    pub not_ready_seconds: i64,
     /// The CA (PEM) of the API server's certificate, if it is to be published.
     pub root_ca: Option<String>,
     /// The id of the key that signs the tokens of service accounts, if there is one.
@@ -54,8 +47,6 @@ impl Default for ClusterSettings {
             cluster_cidr: names::CLUSTER_CIDR.parse().expect("the default is a network"),
             service_cidr: names::SERVICE_CIDR.parse().expect("the default is a network"),
             node_prefix: names::NODE_SUBNET_PREFIX,
-            unreachable_seconds: UNREACHABLE_SECONDS,
-            not_ready_seconds: NOT_READY_SECONDS,
             root_ca: None,
             token_key: None,
             finished_pods_kept: 1_000,

@@ -12,6 +12,7 @@ pub(crate) mod protection;
 mod provisioning;
 mod reclaim;
 mod resizing;
+mod tasks;
 
 use std::sync::Arc;
 

@@ -39,6 +39,20 @@ pub struct CopySchedule {
     pub rate: Option<u64>,
 }
 
+impl CopySchedule {
+    /// The schedule of two volumes that are copied together: the safer value of each option.
+    #[must_use]
+    pub fn together_with(self, other: Self) -> Self {
+        Self {
+            every: self.every.min(other.every),
+            nodes: self.nodes.max(other.nodes),
+            keep: self.keep.max(other.keep),
+            pause: self.pause.max(other.pause),
+            rate: self.rate.into_iter().chain(other.rate).min(),
+        }
+    }
+}
+
 impl FromStr for CopySchedule {
     type Err = String;
 
@@ -149,6 +163,9 @@ pub struct VolumeCopy {
     /// The name of the PersistentVolume; `None` if an earlier version has made the copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<String>,
+    /// The other claims that were copied in the same pause. Their copies have the same name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub set: Vec<String>,
     pub purpose: CopyPurpose,
     /// The node that had the volume.
     pub source: String,
@@ -175,17 +192,19 @@ impl VolumeCopy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyTarget {
     pub node: String,
+    /// Whether the pods of the volume could start there.
+    pub can_run_pods: bool,
     /// When its newest copy was made.
     pub newest: Option<Timestamp>,
     pub free_bytes: u64,
 }
 
-/// Chooses the nodes that get copies: first those with the newest copies, to which only differences
-/// are transferred, and then those with the most free space.
+/// Chooses the nodes that get copies: first those on which the pods could start, then those with
+/// the newest copies, to which only differences are transferred, then those with most free space.
 #[must_use]
 pub fn choose_targets(schedule: &CopySchedule, mut nodes: Vec<CopyTarget>) -> Vec<String> {
     nodes.sort_by(|a, b| {
-        let rank = |node: &CopyTarget| (Reverse(node.newest), Reverse(node.free_bytes));
+        let rank = |node: &CopyTarget| Reverse((node.can_run_pods, node.newest, node.free_bytes));
         rank(a).cmp(&rank(b)).then_with(|| a.node.cmp(&b.node))
     });
     nodes.into_iter().take(schedule.nodes).map(|node| node.node).collect()
@@ -281,10 +300,12 @@ mod tests {
     fn nodes_with_copies_and_then_with_space_are_chosen() {
         let node = |node: &str, newest: Option<i64>, free_bytes| CopyTarget {
             node: node.to_owned(),
+            can_run_pods: node != "0",
             newest: newest.map(|second| Timestamp::from_second(second).unwrap()),
             free_bytes,
         };
         let nodes = vec![
+            node("0", Some(8), 9),
             node("a", None, 9),
             node("b", Some(7), 1),
             node("c", None, 9),
@@ -296,7 +317,7 @@ mod tests {
         };
         assert_eq!(choose(1), ["b"]);
         assert_eq!(choose(3), ["b", "d", "a"]);
-        assert_eq!(choose(8), ["b", "d", "a", "c"]);
+        assert_eq!(choose(8), ["b", "d", "a", "c", "0"]);
     }
 
     #[test]
@@ -314,6 +335,7 @@ mod tests {
         let copy = |name: &str, purpose: CopyPurpose, hours| {
             let created = now - SignedDuration::from_hours(hours);
             VolumeCopy {
+                set: Vec::new(),
                 name: name.to_owned(),
                 namespace: "default".to_owned(),
                 claim: "data".to_owned(),

@@ -7,4 +7,4 @@ mod write;
 
 pub use lock::LockedFile;
 pub use remove::remove_tree;
-pub use write::write_private;
+pub use write::{sync_dir, write_private};

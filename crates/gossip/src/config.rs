@@ -4,16 +4,6 @@ use std::net::SocketAddr;
 
 use crate::member::MemberMeta;
 
-/// The timing profile: how fast failures are detected, and how much latency is tolerated.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Profile {
-    /// A single network: all members detect a failure in about two seconds.
-    #[default]
-    Lan,
-    /// Networks with high latency: members detect a failure in about fifteen seconds.
-    Wan,
-}
-
 /// The configuration of a member.
 #[derive(Clone)]
 pub struct GossipConfig {
@@ -28,8 +18,9 @@ pub struct GossipConfig {
     pub key: [u8; 32],
     /// The node's metadata.
     pub meta: MemberMeta,
-    /// The timing profile.
-    pub profile: Profile,
+    /// The factor of all times. With 1, round trips may take 150 ms, and members detect a failure
+    /// in about two seconds.
+    pub slowdown: u32,
 }
 
 impl std::fmt::Debug for GossipConfig {
@@ -38,7 +29,7 @@ impl std::fmt::Debug for GossipConfig {
             .field("name", &self.name)
             .field("advertise", &self.advertise)
             .field("bind", &self.bind)
-            .field("profile", &self.profile)
+            .field("slowdown", &self.slowdown)
             .finish_non_exhaustive()
     }
 }

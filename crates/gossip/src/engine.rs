@@ -25,7 +25,6 @@ use self::publish::PublishedMembers;
 use self::suspicion::Suspicion;
 pub(crate) use self::suspicion::{ConnectResult, SuspicionKey};
 use crate::clock::{LocalHealth, Timers};
-use crate::config::Profile;
 use crate::coordinate::LocalCoordinate;
 use crate::identity::Id;
 use crate::member::{GossipMember, MemberMeta};
@@ -72,7 +71,7 @@ pub(crate) struct EngineConfig {
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
     pub(crate) meta: MemberMeta,
-    pub(crate) profile: Profile,
+    pub(crate) slowdown: u32,
     /// The time since the Unix epoch. All later times must be from a monotonic clock that starts
     /// here.
     pub(crate) now: Duration,
@@ -132,7 +131,7 @@ pub(crate) struct GossipEngine {
 
 impl GossipEngine {
     pub(crate) fn new(config: EngineConfig) -> Self {
-        let tuning = GossipTuning::from(config.profile);
+        let tuning = GossipTuning::new(config.slowdown);
         let now = milliseconds(config.now);
         let records = SharedRecords::new(&config.name);
         records.lock().accept_generations_until(now);

@@ -88,7 +88,7 @@ impl Gossip {
                 name: config.name,
                 address,
                 meta: config.meta,
-                profile: config.profile,
+                slowdown: config.slowdown,
                 now: clock.now(),
                 seed: u64::from_ne_bytes(seed),
             });

@@ -16,7 +16,7 @@ pub mod simulated;
 mod stream;
 mod tuning;
 
-pub use config::{GossipConfig, Profile};
+pub use config::GossipConfig;
 pub use coordinate::Coordinate;
 pub use gossip::{Gossip, GossipError};
 pub use member::{GossipMember, GossipStatus, MemberMeta};

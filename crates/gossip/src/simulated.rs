@@ -131,7 +131,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::{Gossip, GossipConfig, GossipMember, GossipStatus, Profile};
+    use crate::{Gossip, GossipConfig, GossipMember, GossipStatus};
 
     /// The number of workers with this status.
     fn count(members: &[GossipMember], status: GossipStatus) -> usize {
@@ -149,7 +149,7 @@ mod tests {
             bind: loopback,
             key,
             meta: meta.clone(),
-            profile: Profile::Lan,
+            slowdown: 1,
         };
         let gossip = Gossip::start(config, stop.clone()).await.unwrap();
         // A free port, of which the members have to know.

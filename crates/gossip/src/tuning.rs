@@ -1,9 +1,7 @@
-//! The parameters of each profile, in milliseconds, and how they scale with the cluster.
+//! The times of the protocol, in milliseconds, and how they scale with the cluster.
 
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
-
-use crate::config::Profile;
 
 /// The maximum size of a protocol message, so that it fits into a datagram when encrypted.
 pub(crate) const MAX_MESSAGE: usize = crate::seal::MAX_DATAGRAM - crate::seal::OVERHEAD;
@@ -17,7 +15,7 @@ pub(crate) const MAX_AHEAD_MS: u64 = 365 * 24 * 3_600_000;
 /// How often a suspicion is extended at most, while the suspect's kernel accepts connections.
 pub(crate) const MAX_EXTENSIONS: u8 = 4;
 
-/// The parameters of a profile.
+/// The parameters.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct GossipTuning {
     /// The probe interval.
@@ -38,34 +36,22 @@ pub(crate) struct GossipTuning {
     pub(crate) refused_timeout_ms: u64,
 }
 
-impl From<Profile> for GossipTuning {
-    fn from(profile: Profile) -> Self {
-        match profile {
-            Profile::Lan => Self {
-                probe_ms: 300,
-                ping_timeout_ms: 100,
-                suspicion_ms: 1_000,
-                gossip_ms: 150,
-                exchange_ms: 15_000,
-                reconnect_ms: 1_500,
-                slack_ms: 50,
-                refused_timeout_ms: 200,
-            },
-            Profile::Wan => Self {
-                probe_ms: 3_000,
-                ping_timeout_ms: 1_000,
-                suspicion_ms: 8_000,
-                gossip_ms: 500,
-                exchange_ms: 30_000,
-                reconnect_ms: 10_000,
-                slack_ms: 250,
-                refused_timeout_ms: 2_000,
-            },
+impl GossipTuning {
+    /// The parameters for [`crate::GossipConfig::slowdown`].
+    pub(crate) fn new(slowdown: u32) -> Self {
+        let factor = u64::from(slowdown.max(1));
+        Self {
+            probe_ms: 300 * factor,
+            ping_timeout_ms: 100 * factor,
+            suspicion_ms: 1_000 * factor,
+            gossip_ms: 150 * factor,
+            exchange_ms: 15_000,
+            reconnect_ms: 1_500 * factor,
+            slack_ms: 50,
+            refused_timeout_ms: 200 * factor,
         }
     }
-}
 
-impl GossipTuning {
     /// The suspicion timeout grows with the logarithm of the cluster's size, as gossip takes
     /// longer.
     fn suspicion_timeout(&self, members: usize) -> u64 {

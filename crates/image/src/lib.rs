@@ -8,6 +8,7 @@ mod compression;
 mod config;
 mod digest;
 mod error;
+pub mod headroom;
 mod image;
 mod import;
 mod keychain;

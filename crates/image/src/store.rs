@@ -7,6 +7,7 @@ mod layers;
 mod names;
 mod pins;
 
+use std::collections::HashSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -50,6 +51,8 @@ pub(crate) struct StoreState {
     names: Mutex<ImageNames>,
     /// The pins of blobs that `add_blob` has added, until `finish` creates their image.
     unfinished: Mutex<Vec<(Digest, PinSession)>>,
+    /// The layers that were unpacked for an image that has no name yet. No container has them.
+    unnamed_layers: Mutex<HashSet<PathBuf>>,
 }
 
 /// What a name refers to: the manifest for this machine, and the index that lists it, if there is
@@ -81,8 +84,10 @@ impl ImageStore {
     ) -> Result<Self> {
         let files = ImageStoreFiles::open(dir)?;
         let names = Mutex::new(ImageNames::open(&files, default)?);
-        let (pins, unfinished) = (Arc::default(), Mutex::default());
-        Ok(Self { state: Arc::new(StoreState { files, pins, limits, names, unfinished }) })
+        let (pins, unfinished, unnamed_layers) = Default::default();
+        Ok(Self {
+            state: Arc::new(StoreState { files, pins, limits, names, unfinished, unnamed_layers }),
+        })
     }
 
     /// All images by name.
@@ -119,10 +124,8 @@ impl ImageStore {
     {
         let reader = SyncIoBridge::new(reader);
         let loaded = self.blocking(move |store| archive::load(store, reader, &progress)).await;
-        // After a load, no image needs the archive's own index files; after a failure, none of its
-        // files. Layers stay, since some may be mounted.
-        let is_mounted = |_: &Path| true;
-        self.collect_garbage(is_mounted).await?;
+        // After a load, no image needs the archive's own index files.
+        self.blocking(StoreState::remove_leftovers).await?;
         loaded
     }
 
@@ -158,8 +161,12 @@ impl ImageStore {
         R: AsyncRead + Send + Unpin + 'static,
     {
         let (reader, reference) = (SyncIoBridge::new(reader), reference.clone());
-        self.blocking(move |store| import::import(store, reader, &reference, &changes, &progress))
-            .await
+        // On the same thread, which goes on if the client has given up.
+        self.blocking(move |store| {
+            import::import(store, reader, &reference, &changes, &progress)
+                .inspect_err(|_| drop(store.remove_leftovers()))
+        })
+        .await
     }
 
     /// Pulls an image from its registry. Existing blobs are not downloaded again, and concurrent
@@ -171,7 +178,9 @@ impl ImageStore {
         progress: Progress,
     ) -> BoxFuture<'a, Result<Arc<Image>>> {
         // Boxed, so that the HTTP client is compiled in this crate and not in its callers'.
-        Box::pin(async move { registry::pull(self, reference, config, &progress).await })
+        Box::pin(async move {
+            self.tidy(registry::pull(self, reference, config, &progress).await).await
+        })
     }
 
     /// Asks the registry of an image what it is, without pulling it.
@@ -202,7 +211,8 @@ impl ImageStore {
         progress: Progress,
     ) -> BoxFuture<'a, Result<Arc<Image>>> {
         Box::pin(async move {
-            Fetch { store: self, source, reference, progress: &progress }.image(origin).await
+            let fetch = Fetch { store: self, source, reference, progress: &progress };
+            self.tidy(fetch.image(origin).await).await
         })
     }
 
@@ -214,8 +224,18 @@ impl ImageStore {
         source: &'a dyn BlobSource,
     ) -> BoxFuture<'a, Result<Arc<Image>>> {
         Box::pin(async move {
-            Fetch { store: self, source, reference, progress: &Progress::none() }.copy().await
+            let fetch = Fetch { store: self, source, reference, progress: &Progress::none() };
+            self.tidy(fetch.copy().await).await
         })
+    }
+
+    /// Removes what a transfer has left if it has failed. If that fails, too, the next garbage
+    /// collection does it.
+    async fn tidy<T>(&self, transfer: Result<T>) -> Result<T> {
+        if transfer.is_err() {
+            drop(self.blocking(StoreState::remove_leftovers).await);
+        }
+        transfer
     }
 
     /// Adds the name `to` to the image that has the name `from`.
@@ -430,6 +450,17 @@ impl StoreState {
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn unnamed_layers(&self) -> MutexGuard<'_, HashSet<PathBuf>> {
+        self.unnamed_layers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Collects the garbage that is certainly not mounted.
+    fn remove_leftovers(&self) -> Result<Removed> {
+        let removed = self.sweep(&|layer| !self.unnamed_layers().contains(layer));
+        self.unnamed_layers().retain(|layer| layer.exists());
+        removed
+    }
+
     /// Collects garbage.
     fn sweep(&self, in_use: &dyn Fn(&Path) -> bool) -> Result<Removed> {
         let names = self.names();
@@ -517,10 +548,15 @@ impl StoreState {
         let mut lower = Vec::with_capacity(chain.len());
         for layer in &chain {
             session.pin(layer.chain);
+            let directory = self.files.layer_fs(&layer.chain);
+            let is_new = !directory.exists();
             unpacker.unpack(layer, &lower)?;
-            lower.push(self.files.layer_fs(&layer.chain));
+            self.unnamed_layers().extend(is_new.then(|| directory.clone()));
+            lower.push(directory);
         }
-        self.assign_name(naming, manifest_bytes, session)
+        let image = self.assign_name(naming, manifest_bytes, session)?;
+        self.unnamed_layers().retain(|layer| !lower.contains(layer));
+        Ok(image)
     }
 
     /// Stores a manifest whose configuration is stored and whose layers are unpacked, and assigns

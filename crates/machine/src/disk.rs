@@ -11,13 +11,18 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use pontoon_container::loop_device::LoopDevice;
-use rustix::mount::{MountFlags, mount};
+use pontoon_container::unshare;
+use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
+use rustix::thread::UnshareFlags;
 
 use crate::ext4;
 use crate::machine::Machine;
+use crate::record::read_record;
 
 /// The pause between two checks whether a disk is still in use.
 const CHECK_PAUSE: Duration = Duration::from_millis(20);
+/// How long the disk of a stopped machine may still be mounted.
+const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The file with a machine's disk.
 fn image(machine: &Machine) -> PathBuf {
@@ -46,6 +51,35 @@ pub(crate) fn mount_data(machine: &Machine) -> io::Result<()> {
     let options = Some(c"discard");
     let mounted = mount(device.path(), machine.data_dir(), "ext4", MountFlags::empty(), options);
     mounted.map_err(|e| io::Error::other(format!("mount its disk: {e}")))
+}
+
+/// Runs `work`, which uses a data directory. If that belongs to a local machine with a disk of its
+/// own, the disk is mounted for `work` alone. Blocking.
+///
+/// # Errors
+/// When that machine runs, or its disk cannot be mounted.
+pub fn with_data_dir<T: Send>(dir: &Path, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    let dir = fs::canonicalize(dir).unwrap_or_default();
+    let machine = dir.parent().and_then(|parent| read_record(parent).ok());
+    let has_disk = |machine: &Machine| machine.size.disk_mb.is_some() && machine.data_dir() == dir;
+    let Some(machine) = machine.filter(has_disk) else { return Ok(work()) };
+    // The kernel unmounts the disk a moment after the machine has stopped.
+    let (image, began) = (image(&machine), Instant::now());
+    while is_in_use(&image) {
+        if began.elapsed() > UNMOUNT_TIMEOUT {
+            let message = format!("it is in use; run `pontoon machine stop {}`", machine.name);
+            return Err(io::Error::new(io::ErrorKind::ResourceBusy, message));
+        }
+        std::thread::sleep(CHECK_PAUSE);
+    }
+    // The mount namespace is the thread's own, and ends with it.
+    let mounted = || {
+        unshare(UnshareFlags::FS | UnshareFlags::NEWNS)?;
+        mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE)?;
+        mount_data(&machine).map(|()| work())
+    };
+    let result = std::thread::scope(|scope| scope.spawn(mounted).join());
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 /// Links the mounted disk into the machine's directory, for programs of the host. `init` is the

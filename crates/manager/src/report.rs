@@ -12,6 +12,7 @@ use std::time::Instant;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeStatus, ObjectReference, Pod, PodStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::node_labels;
 use pontoon_cluster::rpc::RpcError;
@@ -375,6 +376,7 @@ impl ReportHandler {
         if is_unchanged {
             return Ok(());
         }
+        let status = with_transition_times(status, existing.typed::<Node>().ok().as_ref());
         let body = json!({
             "apiVersion": "v1", "kind": "Node", "metadata": { "name": node }, "status": status,
         });
@@ -473,6 +475,21 @@ fn needs_no_write(node: &Node, reported: &NodeStatus) -> bool {
         quantity::canonicalize(resource::NODES, &mut new, Some(&old));
         new == old
     }
+}
+
+/// The reported status with the times at which its conditions changed in the Node object. The node
+/// does not know that the leader has found it lost, nor what it reported before a restart.
+fn with_transition_times(reported: &NodeStatus, node: Option<&Node>) -> NodeStatus {
+    let written = node.and_then(|node| node.status.as_ref()?.conditions.as_ref());
+    let mut status = reported.clone();
+    for new in status.conditions.iter_mut().flatten() {
+        let Some(old) = written.into_iter().flatten().find(|old| old.type_ == new.type_) else {
+            continue;
+        };
+        let unchanged = old.last_transition_time.clone().filter(|_| old.status == new.status);
+        new.last_transition_time = unchanged.or_else(|| Some(Time(Timestamp::now())));
+    }
+    status
 }
 
 /// The status without the heartbeat and transition times.

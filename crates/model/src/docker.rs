@@ -410,6 +410,19 @@ pub fn task_slot(pod: &ObjectMeta) -> Option<&str> {
     slot.map(String::as_str).filter(|slot| *slot != "0")
 }
 
+/// The name of a task's first volume whose files are on its node's own disk. Those with mount
+/// options are elsewhere, as on NFS, unless they name a block device.
+pub fn local_volume(pod: &ObjectMeta) -> Option<String> {
+    pod.labels.as_ref()?.get(names::LABEL_DOCKER_SERVICE)?;
+    let settings: ContainerSettings =
+        annotation(pod.annotations.as_ref(), names::ANNOTATION_CONTAINER)?;
+    let is_local = |volume: &VolumeSettings| {
+        let device = volume.options.get("device");
+        !volume.name.is_empty() && device.is_none_or(|device| device.starts_with("/dev/"))
+    };
+    settings.volumes.into_values().find(is_local).map(|volume| volume.name)
+}
+
 /// The ID of a pod's service. `None` for a pod that an earlier version has created.
 #[must_use]
 pub fn service_id(pod: &ObjectMeta) -> Option<String> {

@@ -26,6 +26,7 @@ pub mod quantity;
 pub mod quota;
 pub mod resource;
 pub mod selector;
+pub mod settings;
 pub mod signal;
 pub mod status;
 pub mod swarm_id;

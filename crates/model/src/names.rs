@@ -61,6 +61,10 @@ pub const FINALIZER_TASK_HISTORY: &str = "pontoon.io/task-history";
 /// The reason for which a node is not ready while its firewall drops pods' packets. It gets no new
 /// pods, but keeps those that it has.
 pub const FIREWALL_BLOCKS_PODS: &str = "FirewallBlocksPods";
+/// The condition of a manager whose copy of the store does not follow the leader's.
+pub const CONDITION_STORE_STALLED: &str = "StoreStalled";
+/// How often a node was lost lately, and when last. The node lifecycle controller writes it.
+pub const ANNOTATION_OUTAGES: &str = "pontoon.io/outages";
 
 /// A node that is not ready counts as having this taint even before a controller adds it.
 pub const TAINT_NOT_READY: &str = "node.kubernetes.io/not-ready";
@@ -253,6 +257,8 @@ pub const ANNOTATION_RUN_TO_COMPLETION: &str = "pontoon.io/run-to-completion";
 pub const ANNOTATION_JOB_ITERATION: &str = "pontoon.io/job-iteration";
 /// `true` on a pod without a controller: it is deleted soon after its end.
 pub const ANNOTATION_AUTO_REMOVE: &str = "pontoon.io/auto-remove";
+/// `false` on a Docker service's workload: its tasks leave a lost node without their volumes.
+pub const ANNOTATION_WAIT_FOR_NODE: &str = "pontoon.io/wait-for-node";
 /// The directory of Docker's named volumes, in the data directory.
 pub const DOCKER_VOLUMES_DIRECTORY: &str = "docker-volumes";
 /// The directory of the containers of `docker run` in a node's data directory.

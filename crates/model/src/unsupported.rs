@@ -162,7 +162,7 @@ pub const FIELDS: &[UnsupportedField] = &[
     reject(&["volumes", "*", "vsphereVolume"], When::Set),
 ];
 
-const NO_APP_ARMOR: &str = "no AppArmor profile is applied by this cluster";
+const NO_APP_ARMOR: &str = "the profile is applied only on nodes with AppArmor";
 const NO_SELINUX: &str = "this cluster gives containers no SELinux label";
 
 /// Fields of pod specifications that are accepted with a warning.

@@ -2,12 +2,14 @@
 //! verifies a store offline. After a restore or a forced new cluster, this manager is the only
 //! manager of its cluster.
 
+pub(crate) mod former_state;
 mod mounted;
 mod options;
+pub(crate) mod schedule;
 mod secrets;
 
 use std::ffi::OsString;
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, TryLockError};
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
@@ -25,7 +27,7 @@ use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_config::{
     DaemonConfig, etcd_client_in, images_in, lock_in, membership_in, secrets_keys_in, store_in,
 };
-use pontoon_files::{LockedFile, write_private};
+use pontoon_files::{LockedFile, sync_dir, write_private};
 use pontoon_model::resource;
 use pontoon_store::{
     DeleteRange, DetachedState, OpenError, Put, Range, SnapshotSummary, StoreMember, StoreReport,
@@ -112,7 +114,8 @@ pub fn restore(restore: &Restore) -> Result<Value, RpcError> {
     check_name(&restore.node)?;
     let dir = &restore.data_dir;
     // A missing directory is created once the backup has proved usable, and locked then.
-    let mut dir_lock = if exists(dir)? { Some(lock_for_restore(dir)?) } else { None };
+    let mut dir_lock =
+        if exists(dir)? { Some(lock_for_restore(dir, restore.replace)?) } else { None };
     let state =
         DetachedState::from_snapshot(&restore.file).map_err(|e| backup_error(&restore.file, &e))?;
     let (revision, keys) = (state.revision(), state.keys());
@@ -120,8 +123,9 @@ pub fn restore(restore: &Restore) -> Result<Value, RpcError> {
     let encryption_keys = secrets::find_keys(&mut manager.state, restore)?;
     make_dir(dir)?;
     if dir_lock.is_none() {
-        dir_lock = Some(lock_for_restore(dir)?);
+        dir_lock = Some(lock_for_restore(dir, restore.replace)?);
     }
+    let former_state = if restore.replace { former_state::set_aside(dir)? } else { None };
     restore_image_list(dir, &mut manager)?;
     if !encryption_keys.is_empty() {
         secrets_keys::save(&secrets_keys_in(dir), &encryption_keys)?;
@@ -135,6 +139,7 @@ pub fn restore(restore: &Restore) -> Result<Value, RpcError> {
         "dataDir": restore.data_dir,
         "revision": revision,
         "keys": keys,
+        "formerState": former_state,
     }))
 }
 
@@ -249,8 +254,9 @@ fn unknown_file(dir: &Path) -> Result<Option<OsString>, RpcError> {
 /// Checks and locks a directory for a restore, so that no daemon starts in it.
 ///
 /// # Errors
-/// When a daemon uses the directory, or the directory has a node's data or unknown files.
-fn lock_for_restore(dir: &Path) -> Result<LockedFile, RpcError> {
+/// When a daemon uses the directory, or it has unknown files or, unless `may_replace`, a node's
+/// state.
+fn lock_for_restore(dir: &Path, may_replace: bool) -> Result<LockedFile, RpcError> {
     let path = dir.display();
     if let Some(file) = unknown_file(dir)? {
         return Err(RpcError::conflict(format!(
@@ -266,7 +272,9 @@ fn lock_for_restore(dir: &Path) -> Result<LockedFile, RpcError> {
         TryLockError::Error(error) => io_error("lock", dir, &error),
     })?;
     let (store, membership) = (store_in(dir), membership_in(dir));
-    let existing = if exists(&membership)? {
+    let existing = if may_replace {
+        return Ok(dir_lock);
+    } else if exists(&membership)? {
         membership
     } else if is_empty(&store) || is_half_restored(&store) {
         return Ok(dir_lock);
@@ -274,8 +282,8 @@ fn lock_for_restore(dir: &Path) -> Result<LockedFile, RpcError> {
         store
     };
     Err(RpcError::conflict(format!(
-        "restore: {} exists: this directory belongs to a node already. To replace its state, move only node.json and the \
-         content of store out of {path}: the other files have volumes and images. Or give another directory with --data-dir",
+        "restore: {} exists: this directory belongs to a node already. --replace sets its state aside, and keeps its \
+         volumes and images. Or give another directory with --data-dir",
         existing.display()
     )))
 }
@@ -533,11 +541,6 @@ fn make_dir(dir: &Path) -> Result<(), RpcError> {
         sync_dir(parent).map_err(failed)?;
     }
     Ok(())
-}
-
-/// Syncs a directory, which makes new and renamed entries durable.
-fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }
 
 fn remove_dir(dir: &Path) -> Result<(), RpcError> {

@@ -98,7 +98,7 @@ impl Joiner<'_> {
         check_name(name)?;
         let token: JoinToken =
             self.token.parse().map_err(|e| RpcError::bad_request(format!("join: {e}")))?;
-        let authority_pem = self.authority(&token).await?;
+        let authority_pem = fetch_authority(self.manager, &token).await?;
         let address = match self.address {
             Some(address) => address,
             None => local_address_towards(self.manager)?,
@@ -116,7 +116,7 @@ impl Joiner<'_> {
         // one, and compares what it receives with the digest of the certificate request.
         let node_api = SocketAddr::new(address, self.config.ports.node_api);
         let secret = digest(&request.request_pem);
-        let call = self.call(Some(&authority_pem), Method::POST, "/v1/join", &body);
+        let call = call(self.manager, Some(&authority_pem), Method::POST, "/v1/join", &body);
         let response: JoinResponse = address::serve_proof_during(node_api, &secret, call).await?;
         let protocol = response.protocol;
         let membership = Membership {
@@ -176,41 +176,43 @@ impl Joiner<'_> {
         })?;
         Ok(request)
     }
+}
 
-    /// The certificate of the CA that the token belongs to, verified before any secret is sent.
-    /// During a CA rotation the manager sends two certificates.
-    async fn authority(&self, token: &JoinToken) -> Result<String, RpcError> {
-        let pem: String = self.call(None, Method::GET, "/v1/ca", &()).await?;
-        let matches_token = |pem: &&str| {
-            let found = certificates(pem).unwrap_or_default();
-            matches!(found.as_slice(), [der] if token.matches_authority(der))
-        };
-        split_pem(&pem).find(matches_token).map(str::to_owned).ok_or_else(|| {
-            RpcError::forbidden(format!(
-                "join: {} belongs to another cluster than this token, or the token is from before a rotation of the certificate \
-                 authority: check the address, or print a new token on a manager of the cluster you mean with \
-                 `pontoon join-token worker`",
-                self.manager
-            ))
-        })
-    }
+/// The certificate of the CA that the token belongs to, verified before any secret is sent. During
+/// a CA rotation the manager sends two certificates.
+pub(crate) async fn fetch_authority(
+    manager: SocketAddr,
+    token: &JoinToken,
+) -> Result<String, RpcError> {
+    let pem: String = call(manager, None, Method::GET, "/v1/ca", &()).await?;
+    let matches_token = |pem: &&str| {
+        let found = certificates(pem).unwrap_or_default();
+        matches!(found.as_slice(), [der] if token.matches_authority(der))
+    };
+    split_pem(&pem).find(matches_token).map(str::to_owned).ok_or_else(|| {
+        RpcError::forbidden(format!(
+            "join: {manager} belongs to another cluster than this token, or the token is from before a rotation of the certificate \
+             authority: check the address, or print a new token on a manager of the cluster you mean with \
+             `pontoon join-token worker`"
+        ))
+    })
+}
 
-    /// Sends a request to the manager, which must have a certificate of `authority` (PEM). With
-    /// `None` any server is accepted. Errors begin with `join: `.
-    async fn call<Q: Serialize, A: serde::de::DeserializeOwned>(
-        &self,
-        authority: Option<&str>,
-        method: Method,
-        path: &str,
-        request: &Q,
-    ) -> Result<A, RpcError> {
-        let response =
-            client::call_without_certificate(self.manager, authority, method, path, request).await;
-        response.map_err(|error| match error.message.starts_with("join: ") {
-            true => error,
-            false => RpcError { message: format!("join: {}", error.message), ..error },
-        })
-    }
+/// Sends a request to a manager, which must have a certificate of `authority` (PEM). With `None`
+/// any server is accepted. Errors begin with `join: `.
+async fn call<Q: Serialize, A: serde::de::DeserializeOwned>(
+    manager: SocketAddr,
+    authority: Option<&str>,
+    method: Method,
+    path: &str,
+    request: &Q,
+) -> Result<A, RpcError> {
+    let response =
+        client::call_without_certificate(manager, authority, method, path, request).await;
+    response.map_err(|error| match error.message.starts_with("join: ") {
+        true => error,
+        false => RpcError { message: format!("join: {}", error.message), ..error },
+    })
 }
 
 /// The oldest protocol version that a new node may have, by its role.

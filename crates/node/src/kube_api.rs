@@ -4,7 +4,9 @@ mod node_proxy;
 
 use std::sync::Arc;
 
+use futures::StreamExt;
 use http::{Request, Response, StatusCode, Uri};
+use http_body_util::{BodyStream, StreamBody};
 use pontoon_api_kube::{ApiServer, BuildInfo, Identity};
 use pontoon_cluster::quorum::Quorum;
 use pontoon_cluster::rpc::{Body, RpcError, json};
@@ -72,12 +74,21 @@ impl KubeApi {
         if identity.is_anonymous() {
             return self.server.handle(identity, request).await;
         }
+        let is_watch = request.uri().query().is_some_and(|query| query.contains("watch="));
+        // Other managers have newer data, so clients must not settle for this one's.
+        if let Some(message) = self.quorum.stall_reason().filter(|_| is_for_objects(request.uri()))
+        {
+            return unavailable(&message);
+        }
         if needs_quorum(request.uri())
             && let Some(message) = self.quorum.problem()
         {
             return unavailable(&message);
         }
         let response = self.server.handle(identity, request).await;
+        if is_watch && response.status() == StatusCode::OK {
+            return response.map(|body| until_stalled(body, self.quorum.stall()));
+        }
         if response.status() != StatusCode::SERVICE_UNAVAILABLE {
             return response;
         }
@@ -93,16 +104,25 @@ pub(crate) fn rpc_error(status: Status) -> RpcError {
     RpcError { status: status.code, message: status.message }
 }
 
+/// Ends a watch when this manager is stalled: no more events would come.
+fn until_stalled(body: Body, mut stall: watch::Receiver<Option<String>>) -> Body {
+    let stalled = async move { drop(stall.wait_for(Option::is_some).await) };
+    Body::new(StreamBody::new(BodyStream::new(body).take_until(stalled)))
+}
+
+/// Whether the request is about objects. `/api/v1` and `/apis/apps/v1` only list resources.
+fn is_for_objects(uri: &Uri) -> bool {
+    let segments = uri.path().split('/').filter(|segment| !segment.is_empty()).count();
+    (uri.path().starts_with("/api/") && segments > 2)
+        || (uri.path().starts_with("/apis/") && segments > 3)
+}
+
 /// Whether the request needs a linearizable read or a write of objects.
 fn needs_quorum(uri: &Uri) -> bool {
-    let segments = uri.path().split('/').filter(|segment| !segment.is_empty()).count();
-    // `/api/v1` and `/apis/apps/v1` only list resources. Paths of objects are longer.
-    let is_for_objects = (uri.path().starts_with("/api/") && segments > 2)
-        || (uri.path().starts_with("/apis/") && segments > 3);
     // Watches, and reads that accept old data.
     let stale_read_options = ["watch=", "resourceVersion="];
     let query = uri.query().unwrap_or_default();
-    is_for_objects && !stale_read_options.iter().any(|option| query.contains(option))
+    is_for_objects(uri) && !stale_read_options.iter().any(|option| query.contains(option))
 }
 
 /// A Kubernetes `Status` with code 503.

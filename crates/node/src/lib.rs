@@ -13,6 +13,7 @@ mod dialect;
 mod dialects;
 mod docker;
 mod docker_pods;
+pub mod doctor;
 mod etcd;
 mod image_changes;
 mod images;

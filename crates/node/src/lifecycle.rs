@@ -6,6 +6,7 @@ mod bootstrap;
 mod commands;
 mod failed_membership;
 mod forced;
+mod rejoin;
 mod removal;
 mod shutdown;
 mod standalone;
@@ -33,6 +34,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::address;
 use crate::backup;
+use crate::backup::schedule::SnapshotSchedule;
 use crate::command::MemberCommand;
 use crate::images::Images;
 use crate::join::Joiner;
@@ -403,6 +405,9 @@ impl Lifecycle {
     /// Deletes the membership's files. Images stay.
     fn delete_files(&self) -> Result<(), RpcError> {
         let config = &self.config;
+        if let Ok(Some(membership)) = Membership::load(&config.membership_file()) {
+            SnapshotSchedule::new(config, &membership.cluster).delete_all()?;
+        }
         remove_if_exists(&config.store_dir(), |p| remove_dir(p))?;
         for path in [
             config.join_attempt_file(),
@@ -461,6 +466,7 @@ impl Lifecycle {
         if membership.role == NodeRole::Worker {
             remove_if_exists(&self.config.kubeconfig(), |p| fs::remove_file(p))?;
             remove_if_exists(&self.config.secrets_keys_file(), |p| fs::remove_file(p))?;
+            SnapshotSchedule::new(&self.config, &membership.cluster).delete_all()?;
         }
         self.restart_member(slot, membership).await
     }
@@ -489,7 +495,7 @@ fn check_same_cluster(membership: Membership, token: Option<&str>) -> Result<Joi
     Err(RpcError::conflict(format!(
         "join: this node is a {} of cluster {} already, and the token is another cluster's; run `pontoon leave` first, then \
          join again. If it is the same cluster, and its certificate authority was replaced while this node was off: \
-         `pontoon leave --force` here, `pontoon node rm {} --force` on a manager, then join again",
+         `pontoon node rm {} --force` on a manager, then join with --force",
         membership.role, membership.cluster, membership.node
     )))
 }

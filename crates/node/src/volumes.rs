@@ -13,12 +13,14 @@ mod local;
 mod operations;
 mod remote;
 mod requests;
+mod restore;
 mod schedules;
+mod sets;
 mod stopping;
 mod stream;
 
 pub(crate) use coordinator::{ReportStep, VolumeCoordinator};
 pub(crate) use local::LocalVolumes;
-pub(crate) use operations::RestoreSource;
 pub(crate) use requests::{ClaimName, PREFIX};
+pub(crate) use restore::RestoreSource;
 pub(crate) use schedules::run as run_schedules;

@@ -21,7 +21,7 @@ use crate::record::check_size;
 use crate::service;
 
 /// Attempts before a conflict is returned.
-const ATTEMPTS: usize = 32;
+pub(crate) const ATTEMPTS: usize = 32;
 
 /// Identifies an object.
 #[derive(Clone, Copy, Debug)]

@@ -35,9 +35,10 @@ pub(crate) fn read_error(error: &ReadError) -> Status {
             Status::too_large_resource_version(*asked, *revision)
         }
         ReadError::TooLarge { .. } => Status::too_large(error.to_string()),
-        ReadError::NoLeader { .. } | ReadError::NotInCluster | ReadError::Stopped => {
-            Status::service_unavailable(error.to_string())
-        }
+        ReadError::NoLeader { .. }
+        | ReadError::NotInCluster
+        | ReadError::Stopped
+        | ReadError::DiskFull { .. } => Status::service_unavailable(error.to_string()),
     }
 }
 

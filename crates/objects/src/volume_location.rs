@@ -4,10 +4,11 @@
 use pontoon_model::object::Object;
 use pontoon_model::resource::PERSISTENT_VOLUMES;
 use pontoon_model::status::Status;
+use pontoon_store::Read;
 use serde_json::Value;
 
 use crate::allocation::AllocationChanges;
-use crate::change::{ObjectRef, ObjectWrite, WriteDecision};
+use crate::change::{ATTEMPTS, ObjectRef, ObjectWrite, TxnAdditions, WriteDecision, WriteOutcome};
 use crate::error::object_error;
 use crate::objects::Objects;
 
@@ -29,5 +30,37 @@ impl Objects {
             Ok(WriteDecision::Write(write))
         };
         self.change(target, dry_run, Box::new(decide)).await
+    }
+
+    /// Changes several PersistentVolumes in the same way, all or none. `change` also gets the index
+    /// of the name.
+    pub async fn relocate_volumes(
+        &self,
+        names: &[&str],
+        change: impl Fn(usize, &mut Value) -> Result<(), Status> + Send + Sync,
+    ) -> Result<(), Status> {
+        let (read, dry_run) = (Read::Linearizable, false);
+        for _ in 0..ATTEMPTS {
+            let (mut others, mut first) = (TxnAdditions::default(), None);
+            for (index, name) in names.iter().enumerate() {
+                let current = self.load(PERSISTENT_VOLUMES, None, name, read).await?;
+                let (mut value, managed_fields) =
+                    current.value_and_managed_fields().map_err(|e| object_error(&e))?;
+                change(index, &mut value)?;
+                let (fields, revision) = (managed_fields.as_deref(), current.meta.resource_version);
+                let new = Object::with_managed_fields(PERSISTENT_VOLUMES, &value, fields, revision);
+                match new.map_err(|e| object_error(&e))? {
+                    new if new == current => {}
+                    new if first.is_none() => first = Some((current, new)),
+                    new => others.replace(&new),
+                }
+            }
+            let Some((current, new)) = first else { return Ok(()) };
+            let write = self.write(&current, ObjectWrite::Replace(new), others, read, dry_run);
+            if let WriteOutcome::Done(_) = write.await? {
+                return Ok(());
+            }
+        }
+        Err(Status::stale(PERSISTENT_VOLUMES, &names.join(", ")))
     }
 }

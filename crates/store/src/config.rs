@@ -28,14 +28,19 @@ impl StoreConfig {
     }
 }
 
+/// The shortest leader lease that a member may have. Lease reads rely on no more, so they are safe
+/// while members differ in [`StoreTuning::slowed`].
+pub(crate) const SHORTEST_LEASE: Duration = Duration::from_millis(500);
+
 /// Timeouts and limits of a store; the same on every member of a cluster.
 #[derive(Clone, Debug)]
 pub struct StoreTuning {
-    /// The heartbeat interval.
+    /// The heartbeat interval. The engine waits no longer for the response, so this must be more
+    /// than a round trip.
     pub heartbeat: Duration,
     /// The election timeout: a member starts an election when it has heard no leader for
     /// `election_max` plus a random time from `election_min` to `election_max`. With the defaults
-    /// that is 650 to 1,000 ms, and on average 770 ms until the first of two members does.
+    /// that is 750 to 1,000 ms, and on average 830 ms until the first of two members does.
     pub election_min: Duration,
     /// See `election_min`. Also the leader lease: how long members refuse to vote for another
     /// candidate after they heard from a leader.
@@ -53,6 +58,8 @@ pub struct StoreTuning {
     pub segment_bytes: u64,
     /// Number of purged log segments kept for recycling; they use disk space.
     pub recycled_segments: usize,
+    /// Number of log segments whose space is allocated in advance, for when the disk is full.
+    pub reserve_segments: usize,
     /// The largest encoded transaction that is accepted.
     pub max_txn_bytes: usize,
     /// Automatic compaction keeps at least this many revisions of history.
@@ -72,18 +79,33 @@ pub struct StoreTuning {
     pub watch_bytes: usize,
 }
 
+impl StoreTuning {
+    /// The tuning for members whose round trips take up to `factor` times 150 ms.
+    #[must_use]
+    pub fn slowed(self, factor: u32) -> StoreTuning {
+        let factor = factor.max(1);
+        StoreTuning {
+            heartbeat: self.heartbeat * factor,
+            election_min: self.election_min * factor,
+            election_max: self.election_max * factor,
+            ..self
+        }
+    }
+}
+
 impl Default for StoreTuning {
     fn default() -> StoreTuning {
         StoreTuning {
-            heartbeat: Duration::from_millis(100),
-            election_min: Duration::from_millis(150),
-            election_max: Duration::from_millis(500),
+            heartbeat: Duration::from_millis(200),
+            election_min: Duration::from_millis(250),
+            election_max: SHORTEST_LEASE,
             request_timeout: Duration::from_secs(10),
             snapshot_entries: 50_000,
             snapshot_bytes: 64 << 20,
             keep_entries: 5_000,
             segment_bytes: 16 << 20,
             recycled_segments: 2,
+            reserve_segments: 0,
             max_txn_bytes: 4 << 20,
             min_history_revisions: 10_000,
             max_history_revisions: 200_000,

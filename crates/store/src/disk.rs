@@ -90,6 +90,19 @@ impl StoreFile {
         }
     }
 
+    /// Allocates the space for this many zeros in an empty file.
+    pub(crate) fn allocate(&self, len: u64) -> io::Result<()> {
+        match self {
+            StoreFile::Real(file) => {
+                Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, len)?)
+            }
+            #[cfg(test)]
+            StoreFile::Simulated(file) => {
+                file.write_all_at(&vec![0; usize::try_from(len).map_err(io::Error::other)?], 0)
+            }
+        }
+    }
+
     pub(crate) fn len(&self) -> io::Result<u64> {
         match self {
             StoreFile::Real(file) => Ok(file.metadata()?.len()),
@@ -231,10 +244,10 @@ pub(crate) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect()
 }
 
-/// Total size of the files in a directory.
-pub(crate) fn bytes_in(dir: &Path) -> io::Result<u64> {
+/// Total size of the files in a directory, without those with this extension.
+pub(crate) fn bytes_in(dir: &Path, except: &str) -> io::Result<u64> {
     let mut bytes = 0;
-    for path in list(dir)? {
+    for path in list(dir)?.into_iter().filter(|path| path.extension() != Some(except.as_ref())) {
         match StoreFile::open(&path) {
             Ok(file) => bytes += file.len()?,
             // Removed meanwhile.

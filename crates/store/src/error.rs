@@ -255,6 +255,12 @@ pub enum ReadError {
     /// The store was shut down, or stopped because its disk failed.
     #[error("the store has stopped")]
     Stopped,
+    /// This member cannot follow the leader.
+    #[error("the disk of {dir} is full; use another manager, or free some space")]
+    DiskFull {
+        /// The directory of the log.
+        dir: String,
+    },
 }
 
 impl From<ReadError> for WriteError {
@@ -266,6 +272,7 @@ impl From<ReadError> for WriteError {
             ReadError::NotInCluster => WriteError::NotInCluster,
             ReadError::TooLarge { .. } => WriteError::ResponseTooLarge,
             ReadError::Stopped => WriteError::Stopped,
+            ReadError::DiskFull { dir } => WriteError::DiskFull { dir },
         }
     }
 }

@@ -9,9 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ReadPolicy;
+use openraft::raft::linearizable_read::LinearizerOption;
 
+use crate::config::SHORTEST_LEASE;
 use crate::core::Core;
 use crate::error::ReadError;
+use crate::log::LogHealth;
 use crate::raft::{CallError, PeerCall, PeerError, PeerResponse, Proof};
 use crate::range::Read;
 use crate::read_queue::{MAX_WAITING, ProofQueue};
@@ -40,6 +43,10 @@ impl Core {
         loop {
             if self.is_stopped() {
                 return Err(ReadError::Stopped);
+            }
+            // A follower that cannot append does not reach the read index.
+            if *self.health.borrow() == LogHealth::Full && !self.leader().is_me {
+                return Err(ReadError::DiskFull { dir: self.log.dir().display().to_string() });
             }
             let no_leader = ReadError::NoLeader { waited_ms: retry.waited_ms() };
             let Ok(index) = runtime::timeout_at(retry.deadline(), self.reads.index(proof)).await
@@ -73,8 +80,11 @@ impl Core {
         if !self.leader().is_me {
             return Err(PeerError::NotLeader);
         }
+        let sends_heartbeats = false;
         if proof == Proof::Lease
-            && let Ok((id, _)) = self.engine.get_read_log_id(ReadPolicy::LeaseRead).await
+            && let lease = LinearizerOption::new(Some(SHORTEST_LEASE), sends_heartbeats)
+                .with_wait_timeout(Duration::ZERO)
+            && let Ok((id, _)) = self.engine.get_read_log_id(lease).await
         {
             return Ok(id.index() + 1);
         }

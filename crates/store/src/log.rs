@@ -11,6 +11,7 @@ mod position;
 mod record;
 mod recover;
 mod recycle;
+mod reserve;
 mod segment;
 mod shared;
 mod vote_file;
@@ -34,6 +35,7 @@ pub(crate) use record::{LogRecord, RecordKind};
 pub(crate) use recover::check_files;
 #[cfg(test)]
 pub(crate) use recover::used_len;
+pub(crate) use reserve::RESERVE_EXTENSION;
 pub(crate) use shared::LogHealth;
 pub(crate) use vote_file::owner;
 
@@ -41,6 +43,7 @@ use crate::error::OpenError;
 use crate::runtime::watch;
 use job::{Callback, WriterJob};
 use recycle::RecyclePool;
+use reserve::Reserve;
 use shared::{LogSize, SharedLog, WriterWakeup};
 use vote_file::VoteFile;
 use writer::Writer;
@@ -52,6 +55,8 @@ pub(crate) struct LogTuning {
     pub(crate) segment_bytes: u64,
     /// How many purged segments are kept for recycling.
     pub(crate) recycled_segments: usize,
+    /// How many segments are allocated in advance, for when the disk is full.
+    pub(crate) reserve_segments: usize,
 }
 
 /// The log. Dropping it waits for queued writes.
@@ -98,6 +103,7 @@ impl RaftLog {
             committed: recovered.committed,
         };
         let bytes = recovered.segments.iter().map(|segment| segment.len).sum();
+        let reserve = Reserve::open(&log_dir, tuning.reserve_segments, segment_bytes);
         let shared = Arc::new(SharedLog {
             dir: log_dir,
             queue: Mutex::default(),
@@ -109,7 +115,8 @@ impl RaftLog {
             #[cfg(test)]
             faults: disk::Faults::default(),
         });
-        let writer = Writer::new(Arc::clone(&shared), vote_file, recovered.segments, segment_bytes);
+        let writer =
+            Writer::new(Arc::clone(&shared), vote_file, recovered.segments, segment_bytes, reserve);
         let thread = driver::start(Arc::clone(&shared), writer).map_err(|source| {
             OpenError::Io { action: "start the log's thread for", path: dir.to_owned(), source }
         })?;
@@ -197,6 +204,11 @@ impl RaftLog {
         {
             tracing::error!("the log's writer thread panicked");
         }
+    }
+
+    /// From now on a write fails if the disk is full, so that a shutdown does not wait for space.
+    pub(crate) fn stop_waiting_for_space(&self) {
+        self.shared.queue().gives_up = true;
     }
 
     /// Queues a job, and returns a receiver for its result.

@@ -136,8 +136,11 @@ impl DetachedState {
             .map_err(io_error("write a snapshot in", dir))?;
         drop(state.into_inner().unwrap_or_else(PoisonError::into_inner));
         let StoreTuning { segment_bytes, .. } = StoreTuning::default();
-        let (log, _) =
-            RaftLog::open(dir, member.id, LogTuning { segment_bytes, recycled_segments: 0 })?;
+        let (log, _) = RaftLog::open(
+            dir,
+            member.id,
+            LogTuning { segment_bytes, recycled_segments: 0, reserve_segments: 0 },
+        )?;
         // Purging up to a position after the last entry makes the log continue there.
         let pending = [log.save_vote(Bytes::from(vote)), log.purge(self.position, index)];
         log.close();

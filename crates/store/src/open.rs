@@ -34,7 +34,9 @@ pub(crate) async fn open(
     // A member that has never had a hard state has promised nothing to any leader.
     let is_new = log.vote().is_none();
     let replica = Arc::clone(machine.replica());
-    let network = PeerConnections::new(Dialer::new(transport, Arc::clone(&replica)));
+    let connect_timeout = config.tuning.election_max * 2;
+    let dialer = Dialer::new(transport, Arc::clone(&replica), connect_timeout);
+    let network = PeerConnections::new(dialer);
     let log_store = LogStore::new(Arc::clone(&log), Arc::clone(&snapshots), positions.committed);
     let engine = RaftEngine::build(
         config.member,
@@ -115,8 +117,8 @@ pub(crate) fn restore(config: &StoreConfig) -> Result<Restored, OpenError> {
     let lock = lock(dir)?;
     let snapshots = SnapshotFiles::open(dir.join("snapshots")).map_err(failed("read"))?;
     let snapshots = Arc::new(snapshots);
-    let StoreTuning { segment_bytes, recycled_segments, .. } = config.tuning;
-    let tuning = LogTuning { segment_bytes, recycled_segments };
+    let StoreTuning { segment_bytes, recycled_segments, reserve_segments, .. } = config.tuning;
+    let tuning = LogTuning { segment_bytes, recycled_segments, reserve_segments };
     let (log, positions) = RaftLog::open(dir, config.member, tuning)?;
     let log_start = positions.purged.map_or(0, |purged| purged.index + 1);
     let mut machine = StateMachine::restore(Arc::clone(&snapshots), log_start)?;

@@ -102,9 +102,9 @@ impl Core {
         result.unwrap_or(Err(PeerError::Stopped)).map(|_| ())
     }
 
-    /// Fails if this member leads and its disk is full.
+    /// Fails if the disk is full. A follower could still forward, but would not see what it wrote.
     fn refuse_if_full(&self) -> Result<(), WriteError> {
-        if *self.health.borrow() == LogHealth::Full && self.leader().is_me {
+        if *self.health.borrow() == LogHealth::Full {
             let dir = self.log.dir().display().to_string();
             return Err(WriteError::DiskFull { dir });
         }

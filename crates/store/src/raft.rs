@@ -7,6 +7,7 @@ mod append_tests;
 mod committed;
 #[cfg(test)]
 mod decoder_tests;
+mod dial;
 mod log_store;
 mod network;
 mod offline;
@@ -18,6 +19,7 @@ mod state_machine;
 mod types;
 mod wire;
 
+pub(crate) use dial::Dialer;
 pub(crate) use log_store::LogStore;
 pub(crate) use network::PeerConnections;
 pub(crate) use offline::{replay, single_member_after};
@@ -27,4 +29,4 @@ pub(crate) use server::{CallHandler, PeerServer};
 pub(crate) use space::{expected_shortage, snapshot_bytes};
 pub(crate) use state_machine::{RaftEngine, StateMachine, load_backup};
 pub(crate) use types::{Types, position};
-pub(crate) use wire::{Dialer, PeerCall, PeerError, PeerResponse, Proof};
+pub(crate) use wire::{PeerCall, PeerError, PeerResponse, Proof};

@@ -363,7 +363,10 @@ impl Store {
     /// Disk usage of this store: log, recycled segments and snapshots.
     pub async fn disk_bytes(&self) -> io::Result<u64> {
         let dirs = [self.core.log.dir().to_owned(), self.core.snapshots.dir().to_owned()];
-        blocking(move || dirs.iter().map(|dir| disk::bytes_in(dir)).sum()).await
+        blocking(move || {
+            dirs.iter().map(|dir| disk::bytes_in(dir, crate::log::RESERVE_EXTENSION)).sum()
+        })
+        .await
     }
 
     /// Transfers leadership away if this member leads, stops, closes the files, and releases the
@@ -374,6 +377,9 @@ impl Store {
             tracing::debug!(%error, "leadership was not transferred before shutdown");
         }
         core.stop.cancel();
+        // The engine may wait for a write or a snapshot that waits for space.
+        core.log.stop_waiting_for_space();
+        core.replica.space.give_up();
         if let Err(error) = core.engine.shutdown().await {
             tracing::warn!(%error, "the consensus engine did not stop cleanly");
         }

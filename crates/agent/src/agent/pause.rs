@@ -14,7 +14,7 @@ type RunningContainers = BTreeMap<String, Vec<String>>;
 /// The paused pods that use a directory. There may be none. They continue when this is dropped.
 pub struct PausedPods {
     agent: Agent,
-    directory: PathBuf,
+    directories: Vec<PathBuf>,
     /// The sandboxes' ids are the pods' uids.
     containers: RunningContainers,
 }
@@ -27,18 +27,17 @@ impl Agent {
     /// When the agent is starting, and has not adopted its pods yet, or when their volumes cannot
     /// be read.
     pub fn uses(&self, directory: &Path) -> io::Result<bool> {
-        Ok(!self.containers_with(directory)?.is_empty())
+        Ok(!self.containers_with(&[directory.to_owned()])?.is_empty())
     }
 
-    /// Stops all processes of the pods that use the directory of a volume.
+    /// Stops all processes of the pods that use the directories of volumes.
     ///
     /// # Errors
     /// When one of them does not stop. None stays paused then.
-    pub async fn pause_users(&self, directory: &Path) -> io::Result<PausedPods> {
-        let containers = self.containers_with(directory)?;
+    pub async fn pause_users(&self, directories: Vec<PathBuf>) -> io::Result<PausedPods> {
+        let containers = self.containers_with(&directories)?;
         // Dropped on an error, so that all pods continue.
-        let paused =
-            PausedPods { agent: self.clone(), directory: directory.to_owned(), containers };
+        let paused = PausedPods { agent: self.clone(), directories, containers };
         let pause = tokio::task::spawn_blocking(move || -> io::Result<PausedPods> {
             for sandbox in paused.containers.keys() {
                 paused.agent.inner.runtime.pause(sandbox).map_err(io::Error::other)?;
@@ -48,14 +47,15 @@ impl Agent {
         pause.await.map_err(io::Error::other)?
     }
 
-    /// The running containers of the pods that use a directory.
-    fn containers_with(&self, directory: &Path) -> io::Result<RunningContainers> {
+    /// The running containers of the pods that use one of the directories.
+    fn containers_with(&self, directories: &[PathBuf]) -> io::Result<RunningContainers> {
         let starting = || io::Error::other("its agent is starting; try again");
         if !self.has_adopted() {
             return Err(starting());
         }
         let mut running = RunningContainers::new();
-        for uid in users(&self.config().run_dir, directory)? {
+        let users = directories.iter().map(|directory| users(&self.config().run_dir, directory));
+        for uid in users.collect::<io::Result<Vec<_>>>()?.into_iter().flatten() {
             // A pod without a worker has no containers.
             let Some(snapshot) = self.lock().get(&uid).map(PodHandle::snapshot) else { continue };
             let containers = snapshot.ok_or_else(starting)?.containers.into_values();
@@ -80,7 +80,7 @@ impl PausedPods {
     pub fn is_complete(&self) -> bool {
         let mut sandboxes = self.containers.keys();
         sandboxes.all(|sandbox| self.agent.inner.runtime.is_paused(sandbox))
-            && self.agent.containers_with(&self.directory).is_ok_and(|now| now == self.containers)
+            && self.agent.containers_with(&self.directories).is_ok_and(|now| now == self.containers)
     }
 }
 

@@ -66,6 +66,20 @@ pub(crate) fn security(pod: &Pod, container: &Container) -> Result<Security, Con
     })
 }
 
+/// Whether the container is to have the AppArmor profile, on a host with AppArmor.
+pub(crate) fn wants_apparmor(pod: &Pod, container: &Container) -> bool {
+    let (pod_context, container_context) = contexts(pod, container);
+    // Before Kubernetes 1.30 there was only the annotation.
+    let key = format!("container.apparmor.security.beta.kubernetes.io/{}", container.name);
+    let annotation = pod.metadata.annotations.as_ref().and_then(|all| all.get(&key));
+    let is_unconfined = match (container_context.app_armor_profile, annotation) {
+        (Some(own), _) => own.type_ == "Unconfined",
+        (None, Some(annotation)) => annotation == "unconfined",
+        (None, None) => pod_context.app_armor_profile.is_some_and(|all| all.type_ == "Unconfined"),
+    };
+    !is_unconfined && container_context.privileged != Some(true)
+}
+
 fn seccomp(profile: Option<ApiSeccomp>, privileged: bool) -> Result<SeccompProfile, ConfigError> {
     match profile.as_ref().map(|profile| profile.type_.as_str()) {
         _ if privileged => Ok(SeccompProfile::Unconfined),
@@ -132,6 +146,26 @@ mod tests {
         );
         check_user(json!({"runAsGroup": 2}), json!({}), "web:web", named("web:+2", &[]));
         check_user(json!({"runAsGroup": 2}), json!({}), "", named(":+2", &[]));
+    }
+
+    #[test]
+    fn containers_have_the_apparmor_profile_unless_they_decline() {
+        let profile = |kind: &str| json!({"appArmorProfile": {"type": kind}});
+        let key = "container.apparmor.security.beta.kubernetes.io/web";
+        for (annotations, of_pod, own, expected) in [
+            (json!({}), json!({}), json!({}), true),
+            (json!({}), json!({}), json!({"privileged": true}), false),
+            (json!({}), profile("Unconfined"), json!({}), false),
+            (json!({}), profile("Unconfined"), profile("RuntimeDefault"), true),
+            (json!({key: "unconfined"}), json!({}), json!({}), false),
+        ] {
+            let containers = json!([{"name": "web", "securityContext": own}]);
+            let spec = json!({"securityContext": of_pod, "containers": containers});
+            let pod = json!({"metadata": {"annotations": annotations}, "spec": spec});
+            let pod: Pod = serde_json::from_value(pod).unwrap();
+            let container = &pod.spec.as_ref().unwrap().containers[0];
+            assert_eq!(wants_apparmor(&pod, container), expected, "{pod:?}");
+        }
     }
 
     #[test]

@@ -20,6 +20,9 @@ pub struct Facts {
     pub memory_available_bytes: u64,
     pub disk_bytes: u64,
     pub disk_available_bytes: u64,
+    /// Both are 0 if the file system has no fixed number of inodes.
+    pub inodes: u64,
+    pub free_inodes: u64,
     /// The size of the disk with the volumes, which may be another one.
     pub volume_disk_bytes: u64,
     /// The number of processes and threads.
@@ -54,6 +57,8 @@ impl Facts {
             disk_available_bytes: disk
                 .as_ref()
                 .map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
+            inodes: disk.as_ref().map_or(0, |disk| disk.f_files),
+            free_inodes: disk.as_ref().map_or(0, |disk| disk.f_favail),
             processes: processes(&text("/proc/loadavg")),
             max_processes: text("/proc/sys/kernel/pid_max").parse().unwrap_or(0),
             system_uuid: Some(text("/sys/class/dmi/id/product_uuid"))

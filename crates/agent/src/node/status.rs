@@ -1,7 +1,6 @@
 //! The Kubernetes node status, computed from the machine's facts. Pure.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
@@ -30,10 +29,7 @@ const DNS_CONDITION: &str = "NamesUnavailable";
 const PORTS_CONDITION: &str = "PublishedPortsInUse";
 /// The condition of a node whose kernel cannot protect pods from each other in every way.
 const PROTECTION_CONDITION: &str = "ProtectionIncomplete";
-/// With less available memory, in bytes, the node has memory pressure.
-const LOW_MEMORY: u64 = 100 << 20;
-/// With less free disk space, in bytes, and less than a tenth of the disk, the node has disk
-/// pressure.
+/// The bytes of the disk that volumes leave to other data, at least.
 const LOW_DISK: u64 = 2 << 30;
 
 /// The node's problems that are part of its status.
@@ -49,6 +45,8 @@ pub(crate) struct ReportedProblems {
     pub ports_problem: Option<String>,
     /// The protections that the kernel does not have, if any.
     pub missing_protections: Option<String>,
+    pub memory_pressure: bool,
+    pub disk_pressure: bool,
 }
 
 impl ReportedProblems {
@@ -57,6 +55,7 @@ impl ReportedProblems {
         let problem = |kind| problems.get(&kind).cloned();
         // The condition has the first reason. Only with the last one do the node's pods stay.
         let required = [
+            (ProblemKind::Kernel, "KernelTooOld"),
             (ProblemKind::Cgroups, "CgroupsNotReady"),
             (ProblemKind::Network, "NetworkNotReady"),
             (ProblemKind::Firewall, FIREWALL_BLOCKS_PODS),
@@ -71,6 +70,8 @@ impl ReportedProblems {
             dns_problem: problem(ProblemKind::Dns),
             ports_problem: problem(ProblemKind::PublishedPorts),
             missing_protections: (!missing.is_empty()).then(|| missing.join("; ")),
+            memory_pressure: problems.contains_key(&ProblemKind::MemoryPressure),
+            disk_pressure: problems.contains_key(&ProblemKind::DiskPressure),
         }
     }
 }
@@ -153,24 +154,6 @@ fn volume_bytes(facts: &Facts) -> u64 {
     size.saturating_sub((size / 10).max(LOW_DISK))
 }
 
-/// Whether the node has disk pressure.
-pub(crate) fn has_low_disk(facts: &Facts) -> bool {
-    let free = facts.disk_available_bytes;
-    free < LOW_DISK && free < facts.disk_bytes / 10
-}
-
-/// What `pontoon status` says about disk pressure.
-pub(crate) fn disk_warning(data_dir: &Path, facts: &Facts) -> Option<String> {
-    has_low_disk(facts).then(|| {
-        format!(
-            "DiskPressure: the disk of {} has only {} MiB free, so this node evicts pods and takes no \
-             new ones; free some space",
-            data_dir.display(),
-            facts.disk_available_bytes >> 20
-        )
-    })
-}
-
 /// A condition of the node, without its times.
 struct NodeConditionValue {
     kind: &'static str,
@@ -234,7 +217,6 @@ fn conditions(
     health: &ReportedProblems,
     last_reported: Option<&NodeStatus>,
 ) -> Vec<NodeCondition> {
-    let has_low_memory = facts.memory_available_bytes < LOW_MEMORY;
     // More than nine tenths of the process ids are in use.
     let has_low_pids =
         facts.max_processes > 0 && facts.processes > facts.max_processes - facts.max_processes / 10;
@@ -242,14 +224,14 @@ fn conditions(
         NodeConditionValue::pressure(
             "MemoryPressure",
             "memory available",
-            has_low_memory,
+            health.memory_pressure,
             "KubeletHasInsufficientMemory",
             "KubeletHasSufficientMemory",
         ),
         NodeConditionValue::pressure(
             "DiskPressure",
-            "disk space",
-            has_low_disk(facts),
+            "disk space and inodes",
+            health.disk_pressure,
             "KubeletHasDiskPressure",
             "KubeletHasNoDiskPressure",
         ),
@@ -364,16 +346,17 @@ mod tests {
 
     #[test]
     fn each_problem_sets_its_condition() {
-        for (facts, expected) in [
-            (Facts { memory_available_bytes: 1, ..facts() }, "MemoryPressure"),
-            (Facts { disk_available_bytes: 1, ..facts() }, "DiskPressure"),
-            (Facts { processes: 950, ..facts() }, "PIDPressure"),
+        for (facts, problem, expected) in [
+            (facts(), Some(ProblemKind::MemoryPressure), "MemoryPressure"),
+            (facts(), Some(ProblemKind::DiskPressure), "DiskPressure"),
+            (Facts { processes: 950, ..facts() }, None, "PIDPressure"),
         ] {
-            let reported = problem_conditions(&facts, None);
+            let reported = problem_conditions(&facts, problem);
             assert_eq!(reported.into_iter().map(|(kind, _)| kind).collect::<Vec<_>>(), [expected]);
         }
         for (problem, condition, reason) in [
             (ProblemKind::Network, "Ready", "NetworkNotReady"),
+            (ProblemKind::Kernel, "Ready", "KernelTooOld"),
             (ProblemKind::Cgroups, "Ready", "CgroupsNotReady"),
             (ProblemKind::PublishedPorts, "PublishedPortsInUse", "PortInUse"),
             (ProblemKind::SourceFilter, "ProtectionIncomplete", "KernelFeatureMissing"),
@@ -426,14 +409,14 @@ mod tests {
     #[test]
     fn pressure_is_an_event_when_it_begins_and_ends() {
         let (at, mut last) = (Timestamp::UNIX_EPOCH, None);
-        for (free, expected) in [
-            (50 << 30, vec![]),
-            (1, vec!["true NodeHasDiskPressure"]),
-            (2, vec![]),
-            (50 << 30, vec!["false NodeHasNoDiskPressure"]),
+        for (disk_pressure, expected) in [
+            (false, vec![]),
+            (true, vec!["true NodeHasDiskPressure"]),
+            (true, vec![]),
+            (false, vec!["false NodeHasNoDiskPressure"]),
         ] {
-            let facts = Facts { disk_available_bytes: free, ..facts() };
-            let status = node_status(at, &config(), &facts, &ReportedProblems::default(), None);
+            let problems = ReportedProblems { disk_pressure, ..ReportedProblems::default() };
+            let status = node_status(at, &config(), &facts(), &problems, None);
             let events = condition_events(&config(), last.as_ref(), &status, at);
             let events = events.iter().map(|event| format!("{} {}", event.warning, event.reason));
             assert_eq!(events.collect::<Vec<_>>(), expected);

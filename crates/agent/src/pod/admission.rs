@@ -4,9 +4,13 @@
 pub(crate) mod ledger;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use pontoon_model::names::{LABEL_DOCKER_SERVICE, LABEL_OS, TAINT_NOT_READY, TAINT_UNREACHABLE};
+use pontoon_model::names::{
+    LABEL_DOCKER_SERVICE, LABEL_OS, TAINT_MEMORY_PRESSURE, TAINT_NOT_READY, TAINT_UNREACHABLE,
+};
+use pontoon_model::priority::MAX_USER_PRIORITY;
 use pontoon_scheduler::{HostPort, NodeInfo, PodInfo, Resources, Taint, TaintEffect};
 
+use super::qos::qos_class;
 use super::spec::{is_docker_container, spec};
 use super::state::PodFailure;
 
@@ -64,6 +68,20 @@ pub(crate) fn has_started(pod: &Pod) -> bool {
     pod.status.as_ref().is_some_and(|status| status.start_time.is_some())
 }
 
+/// The node's pressure that keeps the pod out. Critical pods always start, and under memory
+/// pressure also those that request something or tolerate it.
+fn pressure_against<'n>(pod: &Pod, node: &'n Node) -> Option<&'n str> {
+    let mut tolerations = spec(pod).tolerations.iter().flatten();
+    let tolerates_memory_pressure = qos_class(pod) != "BestEffort"
+        || tolerations.any(|own| own.key.as_deref().is_none_or(|key| key == TAINT_MEMORY_PRESSURE));
+    let conditions = node.status.as_ref()?.conditions.iter().flatten();
+    let mut kinds = conditions.filter(|c| c.status == "True").map(|c| c.type_.as_str());
+    let against = kinds.find(|kind| {
+        *kind == "DiskPressure" || (*kind == "MemoryPressure" && !tolerates_memory_pressure)
+    });
+    against.filter(|_| spec(pod).priority.unwrap_or(0) <= MAX_USER_PRIORITY)
+}
+
 /// The verdict on a new pod. `node` is the node's own object.
 pub(crate) fn judge(pod: &Pod, node: Option<&Node>, usage: &Usage) -> Verdict {
     if let Some(failure) = wrong_system(pod) {
@@ -74,6 +92,10 @@ pub(crate) fn judge(pod: &Pod, node: Option<&Node>, usage: &Usage) -> Verdict {
     let Some(object) = node.filter(has_reported) else {
         return Verdict::Wait("The node has not reported its resources yet".to_owned());
     };
+    if let Some(condition) = pressure_against(pod, object) {
+        // Unlike kubelet, which rejects it: its controller would create the next one at once.
+        return Verdict::Wait(format!("The node has the condition {condition}"));
+    }
     let mut node = NodeInfo::unknown(object.metadata.name.as_deref().unwrap_or_default());
     node.refresh(object);
     let pod = PodInfo::of(pod);

@@ -246,10 +246,7 @@ fn create(data: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o755).create(data)?;
     fs::set_permissions(data, fs::Permissions::from_mode(0o777))?;
     // The claim's status will say that the volume exists, also after a power failure.
-    for directory in data.ancestors().take(3) {
-        fs::File::open(directory)?.sync_all()?;
-    }
-    Ok(())
+    data.ancestors().take(3).try_for_each(pontoon_files::sync_dir)
 }
 
 #[cfg(test)]

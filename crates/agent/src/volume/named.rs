@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use jiff::Timestamp;
-use pontoon_files::write_private;
+use pontoon_files::{sync_dir, write_private};
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::host_mounts::remove_tree;
-use crate::disk::disk_usage;
+use crate::pressure::disk_usage;
 
 const DATA: &str = "_data";
 const DESCRIPTION: &str = "volume.json";
@@ -125,6 +125,8 @@ impl NamedVolumes {
             // Another request may have created it meanwhile.
             return self.get(name)?.ok_or(error);
         }
+        // The directory of all volumes may be new, too.
+        self.0.ancestors().take(2).try_for_each(sync_dir)?;
         self.get(name)?.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
@@ -177,6 +179,7 @@ impl NamedVolumes {
         }
         let removed = self.temporary();
         fs::rename(self.0.join(name), &removed)?;
+        sync_dir(&self.0)?;
         remove_tree(&removed)?;
         Ok(true)
     }

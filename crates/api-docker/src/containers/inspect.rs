@@ -1,6 +1,7 @@
 //! `GET /containers/{id}/json`.
 
 use http::Response;
+use pontoon_agent::apparmor;
 use serde_json::{Value, json};
 
 use super::found::FoundContainer;
@@ -59,7 +60,7 @@ pub(super) fn describe(view: &ContainerView, pid: Option<u32>, execs: Vec<String
         "Platform": "linux",
         "MountLabel": "",
         "ProcessLabel": "",
-        "AppArmorProfile": "",
+        "AppArmorProfile": pid.and_then(apparmor::profile_of).unwrap_or_default(),
         "ExecIDs": if execs.is_empty() { Value::Null } else { json!(execs) },
         "HostConfig": view.host,
         "Mounts": view.mounts,

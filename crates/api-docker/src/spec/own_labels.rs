@@ -13,6 +13,7 @@ const TIME_ZONE: &str = "pontoon.timezone";
 pub const LABEL_PRIVILEGED: &str = "pontoon.privileged";
 pub const LABEL_DEVICES: &str = "pontoon.devices";
 const RESTART_ON_CHANGE: &str = "pontoon.restart-on-change";
+const WAIT_FOR_NODE: &str = "pontoon.wait-for-node";
 /// The default access to a device: read, write and mknod.
 const ACCESS: &str = "rwm";
 
@@ -27,6 +28,8 @@ pub(super) struct OwnLabels {
     /// Whether tasks are replaced when the content of their secrets and configs changes, which is
     /// the default.
     pub(super) restarts_on_change: Option<bool>,
+    /// Whether a task stays with a lost node that has its volumes, which is the default.
+    pub(super) waits_for_node: Option<bool>,
 }
 
 impl OwnLabels {
@@ -56,6 +59,7 @@ impl OwnLabels {
                 RESTART_ON_CHANGE => {
                     own.restarts_on_change = Some(boolean(RESTART_ON_CHANGE, &value)?);
                 }
+                WAIT_FOR_NODE => own.waits_for_node = Some(boolean(WAIT_FOR_NODE, &value)?),
                 unknown => {
                     let known = [
                         LABEL_SCHEDULE,
@@ -63,6 +67,7 @@ impl OwnLabels {
                         LABEL_PRIVILEGED,
                         LABEL_DEVICES,
                         RESTART_ON_CHANGE,
+                        WAIT_FOR_NODE,
                     ]
                     .join(", ");
                     return Err(invalid(format!(
@@ -86,6 +91,7 @@ impl OwnLabels {
             (LABEL_PRIVILEGED, self.privileged.then(|| "true".to_owned())),
             (LABEL_DEVICES, (!devices.is_empty()).then(|| devices.join(","))),
             (RESTART_ON_CHANGE, self.restarts_on_change.map(|restarts| restarts.to_string())),
+            (WAIT_FOR_NODE, self.waits_for_node.map(|waits| waits.to_string())),
         ];
         labels.extend(texts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))));
     }

@@ -74,7 +74,7 @@ fn engine(server: &DockerServer, facts: &Facts) -> Value {
         "ContainerdCommit": no_commit,
         "RuncCommit": no_commit,
         "InitCommit": no_commit,
-        "SecurityOptions": ["name=seccomp,profile=builtin"],
+        "SecurityOptions": security_options(),
         "Labels": [],
         "Debug": false,
         "ExperimentalBuild": false,
@@ -91,6 +91,11 @@ fn engine(server: &DockerServer, facts: &Facts) -> Value {
         "Images": images(server),
         "SystemTime": Timestamp::now().to_string(),
     })
+}
+
+fn security_options() -> Vec<&'static str> {
+    let apparmor = pontoon_agent::apparmor::is_enabled().then_some("name=apparmor");
+    apparmor.into_iter().chain(["name=seccomp,profile=builtin"]).collect()
 }
 
 fn machine(facts: &Facts) -> Value {

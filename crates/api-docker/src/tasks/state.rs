@@ -122,6 +122,11 @@ pub(crate) fn of_pod(pod: &Pod, is_job: bool) -> TaskStatus {
     } else {
         status.wait(container, state.waiting.as_ref());
     }
+    // The message says why the pod is not replaced yet.
+    let lost = condition(pod, "Ready").filter(|c| c.reason.as_deref() == Some(NODE_NOT_READY));
+    if let Some(message) = lost.and_then(|ready| ready.message.clone()) {
+        status.error = message;
+    }
     status
 }
 
@@ -169,10 +174,6 @@ impl TaskStatus {
         let ready_for = changed.zip(running.started_at.as_ref());
         if ready_for.is_some_and(|(end, start)| end.0.duration_since(start.0) >= READY_MIN) {
             self.state = TaskState::Running;
-        }
-        if ready.reason.as_deref() == Some(NODE_NOT_READY) {
-            // The message says why the pod is not replaced yet.
-            self.error = ready.message.clone().unwrap_or_default();
         }
     }
 

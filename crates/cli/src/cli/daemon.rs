@@ -5,8 +5,9 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use pontoon_config::{
-    CONSUL_DNS_PORT, CONSUL_PORT, DEFAULT_MAX_PODS, DEFAULT_POD_PIDS_LIMIT,
-    DEFAULT_SHUTDOWN_GRACE_SECONDS, GOSSIP_PORT, MANAGER_PORT, NODE_PORT, PROTOCOL,
+    CONSUL_DNS_PORT, CONSUL_PORT, DEFAULT_MAX_PODS, DEFAULT_POD_PIDS_LIMIT, DEFAULT_ROUND_TRIP_MS,
+    DEFAULT_SHUTDOWN_GRACE_SECONDS, GOSSIP_PORT, HIGHEST_ROUND_TRIP_MS, MANAGER_PORT, NODE_PORT,
+    PROTOCOL,
 };
 use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 
@@ -33,6 +34,10 @@ pub(crate) struct DaemonOptions {
     /// Newest protocol version to use with other managers; an older one keeps a downgrade possible
     #[arg(long, env = "PONTOON_PROTOCOL", hide_env_values = true, default_value_t = PROTOCOL, value_name = "VERSION", value_parser = clap::value_parser!(u32).range(1..=i64::from(PROTOCOL)))]
     pub protocol: u32,
+    /// Longest round trip between nodes, in milliseconds; more makes failovers slower; set it on
+    /// all nodes
+    #[arg(long, env = "PONTOON_MAX_ROUND_TRIP", hide_env_values = true, default_value_t = DEFAULT_ROUND_TRIP_MS, value_name = "MS", value_parser = clap::value_parser!(u32).range(1..=i64::from(HIGHEST_ROUND_TRIP_MS)))]
+    pub max_round_trip: u32,
     /// Parent of all cgroups that this daemon creates
     #[arg(long, default_value = "pontoon", value_name = "PATH", value_parser = cgroup_path)]
     pub cgroup_parent: String,
@@ -55,6 +60,9 @@ pub(crate) struct DaemonOptions {
     /// which are made when the pod starts and not updated
     #[arg(long, env = "PONTOON_WRITABLE_CONFIG_VOLUMES", hide_env_values = true)]
     pub writable_config_volumes: bool,
+    /// Give containers no AppArmor profile
+    #[arg(long, env = "PONTOON_NO_APPARMOR", hide_env_values = true)]
+    pub no_apparmor: bool,
     /// Put containers of `docker run` into the pod network instead of the node's default bridge,
     /// and keep new bridge networks in the cluster
     #[arg(long, env = "PONTOON_DOCKER_POD_NETWORK", hide_env_values = true)]
@@ -73,6 +81,8 @@ pub(crate) struct DaemonOptions {
     /// Seconds that pods have to stop when this server shuts down, before they are killed
     #[arg(long, env = "PONTOON_SHUTDOWN_GRACE_PERIOD", hide_env_values = true, default_value_t = DEFAULT_SHUTDOWN_GRACE_SECONDS, value_name = "SECONDS", value_parser = seconds)]
     pub shutdown_grace_period: u32,
+    #[command(flatten)]
+    pub eviction: EvictionFlags,
     /// Log format [default: text with `up` and on a terminal, otherwise json]
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
@@ -99,6 +109,20 @@ pub(crate) struct DaemonOptions {
     /// Directory with Consul service and check definitions (*.json, *.hcl); checks may run scripts
     #[arg(long, env = "PONTOON_CONSUL_CONFIG_DIR", hide_env_values = true, value_name = "DIR")]
     pub consul_config_dir: Option<PathBuf>,
+}
+
+/// What a node does when its resources are low.
+#[derive(Args, Clone)]
+pub(crate) struct EvictionFlags {
+    /// Seconds for which this node takes no new pods after its memory or disk was low
+    #[arg(long, env = "PONTOON_EVICTION_PRESSURE_TRANSITION_PERIOD", hide_env_values = true, default_value_t = 300, value_name = "SECONDS", value_parser = seconds)]
+    pub eviction_pressure_transition_period: u32,
+    /// Evict no pods when memory is low, and leave that to the kernel
+    #[arg(long, env = "PONTOON_NO_MEMORY_EVICTION", hide_env_values = true)]
+    pub no_memory_eviction: bool,
+    /// Evict no pods when inodes are low
+    #[arg(long, env = "PONTOON_NO_INODE_EVICTION", hide_env_values = true)]
+    pub no_inode_eviction: bool,
 }
 
 /// The ports of a node. The manager, gossip and node API ports can differ between nodes.
@@ -186,10 +210,10 @@ pub(crate) struct InitOptions {
 pub(crate) struct JoinOptions {
     /// Join token, as printed by `pontoon join-token` on a manager; not needed if this node is
     /// already a member
-    #[arg(long)]
+    #[arg(long, group = "secret")]
     pub token: Option<String>,
     /// File with the token; - reads standard input
-    #[arg(long, value_name = "FILE", conflicts_with = "token")]
+    #[arg(long, value_name = "FILE", conflicts_with = "token", group = "secret")]
     pub token_file: Option<PathBuf>,
     /// Address of a manager; the default port is 2377
     #[arg(value_name = "HOST[:PORT]", value_parser = manager_address)]
@@ -197,6 +221,23 @@ pub(crate) struct JoinOptions {
     /// Address that this node advertises to the others [default: that of the route to the manager]
     #[arg(long, value_name = "ADDR")]
     pub advertise_addr: Option<IpAddr>,
+    /// Give up this node's present membership once it is admitted, as a former manager must after a
+    /// restore; its volumes stay, and its state is set aside
+    #[arg(long, requires = "secret")]
+    pub force: bool,
+}
+
+/// Options of `doctor`.
+#[derive(Args, Clone)]
+pub(crate) struct DoctorOptions {
+    /// Also check the connections with the cluster of this manager; nothing is joined
+    #[arg(long, value_name = "[TOKEN@]HOST[:PORT]", value_parser = join_target)]
+    pub join: Option<(Option<String>, String)>,
+    /// File with the token for --join; - reads standard input
+    #[arg(long, value_name = "FILE", requires = "join")]
+    pub token_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub ports: PortOptions,
 }
 
 /// Options of `leave`.

@@ -60,5 +60,8 @@ pub(crate) enum SnapshotCommand {
         /// Delete the Secrets whose key is lost
         #[arg(long)]
         delete_secrets: bool,
+        /// Set the state in the data directory aside; its volumes and images stay
+        #[arg(long)]
+        replace: bool,
     },
 }

@@ -55,13 +55,17 @@ pub(crate) enum VolumeCommand {
         /// The copy's name, as listed by `pontoon volume ls --copies`
         #[arg(long, value_name = "NAME", conflicts_with = "file")]
         copy: Option<String>,
-        /// The node that gets the volume [default: the copy's; for an archive, the volume's]
+        /// The node that gets the volume [default: the copy's if the pods can run there; for an
+        /// archive, the volume's]
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
         /// Declare that the node which had the volume is switched off, and nothing runs there any
         /// more
         #[arg(long)]
         node_is_off: bool,
+        /// Restore this claim alone, without those that were copied together with it
+        #[arg(long, conflicts_with = "file")]
+        only: bool,
         /// Namespace
         #[arg(long, short, default_value = "default")]
         namespace: String,

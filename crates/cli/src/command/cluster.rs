@@ -51,14 +51,18 @@ pub(super) async fn init(
     output::print_result(output, &cluster, &message)
 }
 
+/// How the managers return that a restore or a forced cluster has removed.
+pub(super) const RETURN_ADVICE: &str = "Keep their data directories, which have volumes. Start only one at a time, \
+    since two could be a quorum of the old cluster, and return it with the command that `pontoon join-token manager` \
+    prints, and --force.";
+
 /// `pontoon init --force-new-cluster`.
 async fn force_new_cluster(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
     let spinner = output::spinner("creating a cluster of this manager alone …");
     let cluster = client.post("/pontoon/v1/force-new-cluster", &Value::Null).await?;
     drop(spinner);
     let message = format!(
-        "This node ({}) is the only manager now. The other managers were removed: never start them again with \
-         their old data directories; delete these and let them join again.\n\
+        "This node ({}) is the only manager now. The other managers were removed. {RETURN_ADVICE}\n\
          The previous state is kept in store.before-force in the data directory, or in store/before-force if store is a \
          mount point.",
         text(&cluster["node"])
@@ -80,7 +84,13 @@ pub(super) fn join_options(options: &cli::UpOptions) -> anyhow::Result<Option<cl
         (None, Some(file)) => Some(secret::read(file)?),
         (token, None) => token,
     };
-    Ok(Some(cli::JoinOptions { token, token_file: None, manager, advertise_addr: None }))
+    Ok(Some(cli::JoinOptions {
+        token,
+        token_file: None,
+        manager,
+        advertise_addr: None,
+        force: false,
+    }))
 }
 
 /// `pontoon join`.
@@ -94,22 +104,29 @@ pub(super) async fn join(
 ) -> anyhow::Result<()> {
     let manager = &options.manager;
     let token_from_file = options.token_file.as_deref().map(secret::read).transpose()?;
-    let body = json!({
+    let mut body = json!({
         "token": token_from_file.as_ref().or(options.token.as_ref()),
         "manager": manager,
         "advertiseAddr": options.advertise_addr,
     });
+    // An older daemon refuses the parameter.
+    if options.force {
+        body["force"] = json!(true);
+    }
     let spinner = output::spinner(format!("joining the cluster of {manager} …"));
     let response = client.post("/pontoon/v1/join", &body).await?;
     drop(spinner);
     let (node, role) = (text(&response["node"]), text(&response["role"]));
     let message = match (response["already"] == true, response["problem"].as_str()) {
-        (false, _) => format!("This node ({node}) is a {role} of the cluster."),
+        (false, _) => {
+            let former = super::store::former_state_note(&response);
+            format!("This node ({node}) is a {role} of the cluster.{former}")
+        }
         (true, None) => {
             let warning = response["unreached"].as_str().map(|reason| {
                 format!(
                     " But {manager} could not be reached to confirm it: {reason}. If this node was \
-                     removed, run `pontoon leave --force` and join again."
+                     removed, or the cluster was restored, join with --force."
                 )
             });
             let warning = warning.unwrap_or_default();
@@ -302,13 +319,14 @@ pub(super) async fn status(client: &DaemonClient, output: OutputFormat) -> anyho
         ("Leader", "leader"),
         ("Revision", "revision"),
         ("Managers", "managers"),
+        ("Snapshot", "lastSnapshot"),
         ("Secrets", "secretsEncrypted"),
         ("Waiting", "waitsFor"),
         ("Problem", "problem"),
         ("Warning", "warning"),
     ] {
         if let Some(value_text) = field_text(&status, key) {
-            writeln!(Stdout, "{label:<10}{value_text}")?;
+            output::print_line(&format!("{label:<10}{value_text}"))?;
         }
     }
     Ok(())
@@ -320,7 +338,14 @@ fn field_text(status: &Value, key: &str) -> Option<String> {
         ("cluster", Value::Null) => {
             Some("none; `pontoon init` creates one, `pontoon join` joins one".to_owned())
         }
+        ("lastSnapshot", Value::Null) if status.get(key).is_some() => {
+            Some("none yet; `pontoon settings ls` says how often they are taken".to_owned())
+        }
         (_, Value::Null) => None,
+        ("lastSnapshot", snapshot) => {
+            let age = output::age(&snapshot["time"], jiff::Timestamp::now());
+            Some(format!("{age} old: {}", text(&snapshot["file"])))
+        }
         ("waitsFor", Value::Array(conditions)) => {
             // Do not repeat the problem, which has its own line.
             let problem = status["problem"].as_str().unwrap_or_default();

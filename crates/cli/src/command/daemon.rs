@@ -11,8 +11,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use pontoon_config::node_meta::NodeMeta;
 use pontoon_config::{
-    AuditLevel, AuditOptions, ConsulOptions, DaemonConfig, ETCD_PORT, EtcdListen, FIRST_PROTOCOL,
-    Ports, audit_log_in, parse_address,
+    AuditLevel, AuditOptions, ConsulOptions, DaemonConfig, ETCD_PORT, EtcdListen, EvictionOptions,
+    FIRST_PROTOCOL, Ports, audit_log_in, parse_address,
 };
 use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 use pontoon_node::daemon::Daemon;
@@ -85,6 +85,7 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
         kube_port: options.ports.kube_port,
         vxlan_port: options.ports.vxlan_port,
         protocol: options.protocol,
+        max_round_trip_ms: options.max_round_trip,
         cgroup_parent: options.cgroup_parent,
         insecure_registries: options.registries.insecure_registry,
         registry_mirrors: options.registries.registry_mirror,
@@ -98,12 +99,20 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
         allow_metadata: options.forwarding.allow_metadata,
         allow_spoofing: options.forwarding.allow_spoofing,
         writable_config_volumes: options.writable_config_volumes,
+        apparmor: !options.no_apparmor,
         docker_pod_network: options.docker_pod_network,
         docker_symlink: options.docker_symlink,
         rebalance: !options.no_rebalance,
         pod_security: !options.no_pod_security,
         shutdown_grace_period: Duration::from_secs(options.shutdown_grace_period.into()),
         etcd,
+        eviction: EvictionOptions {
+            transition_period: Duration::from_secs(
+                options.eviction.eviction_pressure_transition_period.into(),
+            ),
+            for_memory: !options.eviction.no_memory_eviction,
+            for_inodes: !options.eviction.no_inode_eviction,
+        },
         audit: audit_options(options.audit, &global.data_dir),
         consul: ConsulOptions {
             api: consul_listener(options.consul_port),

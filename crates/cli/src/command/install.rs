@@ -38,6 +38,15 @@ pub(super) async fn run(global: &Global, options: cli::Install) -> anyhow::Resul
     if options.root.is_none() {
         require_root()?;
     }
+    if options.root.is_none()
+        && let Err(why) = pontoon_container::host::check_kernel()
+    {
+        // The server may be about to boot a newer one.
+        match starts_service {
+            true => bail!(why),
+            false => note(&format!("warning: {why}")),
+        }
+    }
     if starts_service && !systemd::is_running() {
         bail!(
             "this server does not run systemd. `pontoon install --no-start` writes the program, its manual page and \

@@ -149,11 +149,8 @@ async fn set_unschedulable(
     unschedulable: bool,
 ) -> anyhow::Result<()> {
     let path = format!("/api/v1/nodes/{}", encode(node));
-    let body = serde_json::to_vec(&json!({ "spec": { "unschedulable": unschedulable } }))?;
-    let mut request = request(Method::PATCH, &path, full(body))?;
-    let content_type = header::HeaderValue::from_static("application/merge-patch+json");
-    request.headers_mut().insert(header::CONTENT_TYPE, content_type);
-    let response = error_for_status(client.send(request).await?).await;
+    let response =
+        client.merge(&path, &json!({ "spec": { "unschedulable": unschedulable } })).await;
     response.map(drop).map_err(explain_not_found("node", node, "node ls"))
 }
 

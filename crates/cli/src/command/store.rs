@@ -9,9 +9,11 @@ use anyhow::{Context, bail};
 use http::{Method, header};
 use http_body_util::BodyExt;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use pontoon_machine::with_data_dir;
 use pontoon_node::backup::{self, CONFIRMED, Restore};
 use serde_json::{Value, json};
 
+use super::cluster::RETURN_ADVICE;
 use super::daemon::host_name;
 use super::new_file::NewFile;
 use crate::cli::{Global, OutputFormat, SnapshotCommand, StoreCommand};
@@ -44,10 +46,12 @@ pub(super) async fn run(
             advertise_addr: address,
             secrets_keys,
             delete_secrets,
+            replace,
         }) => {
             let node = node_name.map_or_else(host_name, Ok)?;
             let data_dir = global.data_dir.clone();
-            let options = Restore { file, data_dir, node, address, secrets_keys, delete_secrets };
+            let options =
+                Restore { file, data_dir, node, address, secrets_keys, delete_secrets, replace };
             restore(output, options).await?;
         }
         StoreCommand::Verify { offline: true } => return verify_files(global).await,
@@ -155,14 +159,18 @@ async fn restore(output: OutputFormat, options: Restore) -> anyhow::Result<()> {
         options.data_dir.display()
     ));
     let spinner = output::spinner("reading the snapshot and writing the state …");
-    let restored = blocking(move || backup::restore(&options)).await?;
+    let data_dir = options.data_dir.clone();
+    let restore = move || with_data_dir(&data_dir, || backup::restore(&options));
+    let restored = blocking(restore).await.context("mount the disk of the machine")??;
     drop(spinner);
     let message = format!(
         "{dir} has the state of manager {node} at {address}, with {keys} keys.\n\
          Start it with `systemctl start pontoon`, or, without a service, with `pontoon daemon --node-name {node} \
-         --data-dir {dir}`. The other managers in the backup were \
-         removed: let them join again with empty data directories. Workers reconnect by themselves if the address was \
-         a manager's before.",
+         --data-dir {dir}`.\n\
+         The other managers in the backup were removed. {RETURN_ADVICE}\n\
+         Workers reconnect by themselves if the address was a manager's \
+         before.{former}",
+        former = former_state_note(&restored),
         dir = text(&restored["dataDir"]),
         node = text(&restored["node"]),
         address = text(&restored["address"]),
@@ -171,11 +179,20 @@ async fn restore(output: OutputFormat, options: Restore) -> anyhow::Result<()> {
     output::print_result(output, &restored, &message)
 }
 
+/// A line that says where the node's former state is now, if it had one.
+pub(super) fn former_state_note(response: &Value) -> String {
+    response["formerState"].as_str().map_or_else(String::new, |dir| {
+        format!(
+            "\nThe former state is in {dir}. It has the cluster's keys: delete it when all works."
+        )
+    })
+}
+
 /// `pontoon store verify --offline`: checks the files of this node.
 async fn verify_files(global: &Global) -> anyhow::Result<ExitCode> {
     let dir = global.data_dir.clone();
     let spinner = output::spinner(format!("reading the state in {} …", dir.display()));
-    let report = blocking(move || backup::verify(&dir)).await?;
+    let report = blocking(move || with_data_dir(&dir, || backup::verify(&dir))).await??;
     drop(spinner);
     let torn_write = match report["tornBytes"].as_u64() {
         None | Some(0) => String::new(),

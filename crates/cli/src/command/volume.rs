@@ -30,10 +30,11 @@ pub(super) async fn run(
             let claim = VolumeClaim { client, namespace, name: claim };
             backup(output, &claim, file.as_deref(), pause, rate).await
         }
-        VolumeCommand::Restore { claim, file, copy, node, node_is_off, namespace } => {
+        VolumeCommand::Restore { claim, file, copy, node, node_is_off, only, namespace } => {
             let claim = VolumeClaim { client, namespace, name: claim };
             let is_off = ("nodeIsOff", node_is_off.then(|| "true".to_owned()));
-            let options = [("node", node), is_off, ("copy", copy)];
+            let options =
+                [("node", node), is_off, ("copy", copy), ("only", only.then(|| "true".to_owned()))];
             restore(output, &claim, file.as_deref(), &options).await
         }
         VolumeCommand::Move { claim, node, namespace, rate } => {
@@ -218,6 +219,7 @@ async fn backup(
     // What is not removed now expires after a day.
     let removed = claim.client.post(&claim.path("remove-copy", &source), &Value::Null).await;
     written?;
+    output::print_warning(&copy);
     let Some(file) = file else { return Ok(()) };
     let mut summary = json!({
         "claim": claim.to_string(),
@@ -271,7 +273,18 @@ async fn restore(
         None => format!("copy {}", text(&restored["copy"])),
     };
     let node = text(&restored["node"]);
-    let message = format!("restored the volume of {claim} from {from}; its data is on node {node}");
+    let others: Vec<String> =
+        restored["claims"].as_array().into_iter().flatten().skip(1).map(text).collect();
+    let message = if restored["already"] == true {
+        format!("{claim} was restored with another claim of its pod; its data is on node {node}")
+    } else if others.is_empty() {
+        format!("restored the volume of {claim} from {from}; its data is on node {node}")
+    } else {
+        let others = others.join(", ");
+        format!(
+            "restored the volumes of {claim} and {others} from {from}; their data is on node {node}"
+        )
+    };
     output::print_result(output, &restored, &message)
 }
 

@@ -29,6 +29,18 @@ impl Hierarchies {
         }
         Ok(())
     }
+
+    /// Checks what is possible without a cgroup of our own. Returns the version of the hierarchy.
+    pub(crate) fn check_mounts(&self) -> Result<u8, Refusal> {
+        let mut version = 2;
+        for controller in REQUIRED_CONTROLLERS {
+            let hierarchy =
+                self.with_controller(controller).ok_or_else(|| missing_controller(controller))?;
+            check_writable(&hierarchy.mount, &hierarchy.mount)?;
+            version = if hierarchy.v2 { version } else { 1 };
+        }
+        Ok(version)
+    }
 }
 
 fn missing_controller(controller: &str) -> Refusal {

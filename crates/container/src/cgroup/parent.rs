@@ -17,7 +17,7 @@ pub struct CgroupCapacity {
     /// Whole CPUs, at least one.
     pub cpus: Option<u64>,
     pub memory_bytes: Option<u64>,
-    /// The memory that is free, or only has page cache that was not used lately.
+    /// The memory that is free, or only has page cache.
     pub memory_available_bytes: Option<u64>,
 }
 
@@ -38,7 +38,12 @@ impl CgroupCapacity {
             // Read the usage only if there is a limit: it takes time, and most cgroups have none.
             if let Some(limit) = group.memory_limit() {
                 lower(&mut capacity.memory_bytes, limit);
-                let used = group.stats().memory_working_set_bytes;
+                // As in `MemAvailable`, all page cache counts as available. Cgroup v1 has both
+                // counters, of which the first includes the descendants.
+                let usage = group.usage();
+                let counters = ["total_active_file", "active_file"];
+                let cache = counters.iter().find_map(|name| usage.memory.get(*name)).unwrap_or(&0);
+                let used = usage.total.memory_working_set_bytes.saturating_sub(*cache);
                 lower(&mut capacity.memory_available_bytes, limit.saturating_sub(used));
             }
         }

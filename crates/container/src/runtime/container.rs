@@ -47,6 +47,11 @@ impl SandboxRuntime {
         Ok(Cgroup::existing(hierarchies()?, name).usage())
     }
 
+    /// The resource usage of a sandbox, with its containers and its files in memory.
+    pub fn sandbox_usage(&self, sandbox: &str) -> Result<crate::Stats> {
+        Ok(Cgroup::existing(hierarchies()?, self.cgroup(sandbox)).stats())
+    }
+
     fn container_cgroup(&self, sandbox: &str, container: &str) -> String {
         format!("{}/{container}", self.cgroup(sandbox))
     }

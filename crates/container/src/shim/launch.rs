@@ -28,7 +28,7 @@ use super::setup::system_error;
 use super::streams::{self, ProcessStartup, Streams};
 use crate::cgroup::CgroupHandle;
 use crate::error::Refusal;
-use crate::kernel;
+use crate::{apparmor, kernel};
 
 /// Sent by a new process that is set up, and waits. No error message begins with this byte.
 pub(super) const PROCESS_READY: u8 = 0;
@@ -198,10 +198,13 @@ impl ContainerProcess<'_> {
         Ok(pid)
     }
 
-    /// In the child: enters the container's cgroup and installs its stdio.
+    /// In the child: enters the container's cgroup, selects its profile and installs its stdio.
     fn prepare_child(&self) -> io::Result<()> {
         limits::apply(self.program.oom_score_adj)?;
         self.cgroup_handle.enter()?;
+        if self.program.privileges.has_apparmor_profile {
+            apparmor::confine_next_program()?;
+        }
         die_with_shim()?;
         rustix::process::setsid()?;
         let stdio = &self.streams.stdio;

@@ -29,6 +29,7 @@ pub(super) struct Privileges {
     pub(super) no_new_privileges: bool,
     /// The seccomp filter; empty: unconfined.
     pub(super) filter: Rc<Vec<FilterInstruction>>,
+    pub(super) has_apparmor_profile: bool,
     /// The limits that the container's specification names.
     pub(super) limits: Rc<Vec<(Resource, Rlimit)>>,
 }

@@ -72,6 +72,8 @@ pub struct ContainerSpec {
     pub volatile_layer: bool,
     /// Set for the containers of Docker's API.
     pub docker: Option<DockerOptions>,
+    /// Confine it by [`crate::apparmor::PROFILE`], if the kernel has that.
+    pub apparmor: bool,
 }
 
 impl ContainerSpec {

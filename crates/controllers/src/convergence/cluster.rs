@@ -47,11 +47,11 @@ fn pods_of_a_lost_node_are_replaced_in_seconds() {
 fn a_briefly_unreachable_node_keeps_its_pods() {
     for seed in 0..SEEDS {
         let mut world = SimulatedWorld::with_nodes(seed, 3);
-        world.cache.settings.unreachable_seconds = 2;
+        super::failover::set(&mut world, "failover-delay", "2s");
         deploy(&mut world, "web", 6);
         let before: BTreeSet<Key> = world.api.pods().map(|(k, _)| k.clone()).collect();
         world.stop_node("c");
-        // Less than `unreachable_seconds`.
+        // Less than the delay.
         world.settle(1);
         world.start_node("c");
         world.settle(30);
@@ -81,8 +81,10 @@ fn toleration_seconds_delay_eviction() {
     let names = |world: &SimulatedWorld| -> Vec<String> {
         world.api.pods().map(|(k, _)| k.name.clone()).collect()
     };
-    assert_eq!(names(&world), ["tolerates-60-s", "tolerates-all"]);
+    assert_eq!(names(&world), ["tolerates-60-s", "tolerates-all", "tolerates-nothing"]);
     world.settle(40);
+    assert_eq!(names(&world), ["tolerates-all", "tolerates-nothing"]);
+    world.settle(240);
     assert_eq!(names(&world), ["tolerates-all"]);
     assert!(world.api.events.iter().any(|(reason, _)| reason == "TaintManagerEviction"));
 }

@@ -178,7 +178,8 @@ fn check_steps(world: &mut SimulatedWorld, has_fault: Rc<Cell<bool>>) {
     world.invariant = Some(Box::new(move |world| {
         check_replaced(world, &mut bound.borrow_mut());
         let count = active_pods(world, resource::DEPLOYMENTS).count();
-        assert!(count <= MAX_PODS, "{count} pods, more than maxSurge allows");
+        // The stranded pods of a lost node stay beside their replacements.
+        assert!(has_fault.get() || count <= MAX_PODS, "{count} pods, more than maxSurge allows");
         let available = active_pods(world, resource::DEPLOYMENTS).filter(|pod| is_ready(pod));
         let available = available.count();
         assert!(

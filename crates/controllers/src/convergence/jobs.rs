@@ -118,7 +118,7 @@ fn pods_of_a_lost_node_are_replaced() {
         let pods = world.ready_by_node().into_iter();
         let (node, lost) = pods.max_by_key(|(_, pods)| *pods).unwrap();
         world.stop_node(&node);
-        world.settle(30);
+        world.settle(330);
         assert_eq!(world.ready_by_node().values().sum::<usize>(), 6);
         assert!(!world.ready_by_node().contains_key(&node));
         assert_eq!(status(&world).failed, i32::try_from(lost).ok());

@@ -17,7 +17,7 @@ use crate::simulator::SimulatedWorld;
 use crate::{Liveness, NOT_READY_SECONDS, Propagation, pod_state};
 
 /// Creates a Service for the Deployment `web`.
-fn create_service(world: &mut SimulatedWorld) {
+pub(super) fn create_service(world: &mut SimulatedWorld) {
     world.create(
         resource::SERVICES,
         Some("default"),
@@ -36,7 +36,7 @@ fn list<K: DeserializeOwned>(world: &SimulatedWorld, resource: &'static Resource
 }
 
 /// The uids of the pods that are ready in the EndpointSlices, which must be those in the Endpoints.
-fn ready_endpoints(world: &SimulatedWorld) -> BTreeSet<String> {
+pub(super) fn ready_endpoints(world: &SimulatedWorld) -> BTreeSet<String> {
     let slices: Vec<EndpointSlice> = list(world, resource::ENDPOINT_SLICES);
     let endpoints = slices.iter().flat_map(|s| s.endpoints.iter().flatten());
     let ready = endpoints.filter(|e| e.conditions.as_ref().unwrap().ready == Some(true));
@@ -122,7 +122,7 @@ fn a_service_without_pods_has_an_empty_slice() {
 fn pods_of_a_lost_node_leave_the_endpoints_at_once() {
     for seed in 0..SEEDS {
         let mut world = SimulatedWorld::with_nodes(seed, 3);
-        world.cache.settings.unreachable_seconds = 2;
+        super::failover::set(&mut world, "failover-delay", "2s");
         create_service(&mut world);
         deploy(&mut world, "web", 6);
         world.stop_node("b");

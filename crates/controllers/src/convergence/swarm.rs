@@ -36,7 +36,7 @@ pub(super) fn spec(image: &str) -> Value {
 }
 
 /// A replicated service. `update` has its settings, as in Docker's API.
-fn service(replicas: usize, update: &Value) -> Value {
+pub(super) fn service(replicas: usize, update: &Value) -> Value {
     let mut spec = spec("one");
     spec["replicas"] = json!(replicas);
     let annotations = json!({ANNOTATION_UPDATE: json!({"update": update}).to_string()});

@@ -40,8 +40,13 @@ impl SlottedSet {
     fn of(cache: &Cache, set: OwnedReplicaSet, taken: &Slots) -> Self {
         let uid = set.rs.metadata.uid.as_deref().unwrap_or_default();
         let pods = cache.controlled::<Pod>(uid).filter(|pod| pod_state::keeps_its_place(pod));
-        let pods: BTreeMap<u32, Arc<Pod>> =
-            pods.filter_map(|pod| Some((slots::of_pod(pod)?, Arc::clone(pod)))).collect();
+        // A stranded pod shares its slot with its replacement, which is newer and counts.
+        let mut pods: Vec<&Arc<Pod>> = pods.collect();
+        pods.sort_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(|time| time.0));
+        let pods: BTreeMap<u32, Arc<Pod>> = pods
+            .into_iter()
+            .filter_map(|pod| Some((slots::of_pod(pod)?, Arc::clone(pod))))
+            .collect();
         let slots = slots::in_annotation(&set.rs.metadata, ANNOTATION_SLOTS).unwrap_or_else(|| {
             let count = usize::try_from(set.replicas.min(REPLICAS_MAX)).unwrap_or(0);
             let own: Slots = pods.keys().copied().take(count).collect();

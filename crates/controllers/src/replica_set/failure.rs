@@ -16,6 +16,15 @@ use crate::plan::{Plan, PlanAction};
 /// The type of the condition.
 pub(crate) const REPLICA_FAILURE: &str = "ReplicaFailure";
 
+/// Whether the ReplicaSet or ReplicationController with this key has the condition.
+pub(super) fn is_reported(key: &Key, cache: &Cache) -> bool {
+    let status = cache.entry(key).and_then(|entry| match entry.get::<ReplicaSet>() {
+        Some(rs) => rs.status.clone(),
+        None => entry.get::<ReplicationController>()?.status.as_ref().map(as_of_replica_set),
+    });
+    status.is_some_and(|status| find(&status).is_some())
+}
+
 /// Sets the condition after a failure that this Event reports, see [`Plan::failure`]. `None` if the
 /// key is of another kind, or the condition has this reason already: each attempt has another
 /// message, and would be another write.

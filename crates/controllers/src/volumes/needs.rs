@@ -18,10 +18,10 @@ use serde_json::json;
 
 use super::claim::{selected_node, waits_for_pod};
 use super::conditions::BOUND;
-use super::{annotation, choice, claim_key, name_of, provisioning};
+use super::{annotation, choice, claim_key, name_of, provisioning, tasks};
 use crate::cache::{Cache, Liveness};
-use crate::edit;
 use crate::plan::{PatchedPart, PlanAction};
+use crate::{edit, failover};
 
 /// Whether the claims of a pod have their volumes.
 #[derive(Clone, Debug, PartialEq)]
@@ -81,9 +81,14 @@ pub fn prepare_scheduling(cache: &Cache, snapshot: &mut ClusterSnapshot, pods: &
     snapshot.set_volume_needs(all_needs);
 }
 
-/// Which of the pod's volumes is on a node that does not respond. No other node can run the pod.
+/// Which of the pod's volumes is on a node that does not respond, or for which node a task waits.
+/// No other node can run the pod.
 #[must_use]
 pub fn where_volumes_are(cache: &Cache, pod: &Pod) -> Option<String> {
+    if let Some(node) = tasks::node_with_volume(cache, pod) {
+        let volume = pontoon_model::docker::local_volume(&pod.metadata)?;
+        return Some(format!("- {}", failover::waiting_message(&node, &volume)));
+    }
     claims(cache, pod).find_map(|claim| {
         let volume = cache.get::<PersistentVolume>(None, volumes::volume_name(claim)?)?;
         let node = volumes::only_node(volume)?;
@@ -133,9 +138,10 @@ fn needs_of(cache: &Cache, pod: &Pod) -> Option<VolumeNeeds> {
             Err(problem) => return Some(VolumeNeeds { problem: Some(problem), ..needs }),
         }
     }
+    needs.affinity.extend(tasks::node_with_volume(cache, pod).as_deref().map(only_node));
     // Former versions have no lease on the pods of StatefulSets.
     let needs_lease = volumes::runs_once(pod, |_| None);
-    if claims.is_empty() && !needs_lease && !has_new_mounts(spec) {
+    if claims.is_empty() && needs.affinity.is_empty() && !needs_lease && !has_new_mounts(spec) {
         return None;
     }
     // Each gets the smallest volume that fits, so small claims come first.
@@ -216,8 +222,7 @@ fn add_claim(
     };
     add_exclusive(name, sharing, needs);
     if let Some(node) = selected_node(claim) {
-        let fields = vec![Requirement::equals("metadata.name", node)];
-        needs.affinity.push(vec![NodeTerm { labels: Vec::new(), fields }]);
+        needs.affinity.push(only_node(node));
         return Ok(());
     }
     let topologies = class.allowed_topologies.as_deref().unwrap_or_default();
@@ -246,6 +251,10 @@ fn add_exclusive(claim: &str, sharing: Sharing, needs: &mut VolumeNeeds) {
     if sharing != Sharing::Cluster {
         needs.exclusive.push((claim.to_owned(), sharing));
     }
+}
+
+fn only_node(name: &str) -> Vec<NodeTerm> {
+    vec![NodeTerm { labels: Vec::new(), fields: vec![Requirement::equals("metadata.name", name)] }]
 }
 
 fn node_term(term: &TopologySelectorTerm) -> NodeTerm {

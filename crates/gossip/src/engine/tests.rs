@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use self::cluster::{Crash, GossipCluster, name};
-use crate::config::Profile;
 use crate::engine::{EngineAction, EngineConfig, GossipEngine};
 use crate::exchange::{PeerState, SwimState};
 use crate::member::{GossipMember, GossipStatus, MemberMeta};
@@ -379,7 +378,7 @@ fn engine(name: &str) -> GossipEngine {
         name: name.into(),
         address: ([10, 0, 0, name.len() as u8], 7946).into(),
         meta: MemberMeta::default(),
-        profile: Profile::Lan,
+        slowdown: 1,
         now: ms(1_000),
         seed: 1,
     })

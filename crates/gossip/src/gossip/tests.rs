@@ -5,7 +5,6 @@ use std::net::Ipv4Addr;
 use tokio::net::UdpSocket;
 
 use super::*;
-use crate::config::Profile;
 use crate::member::GossipStatus;
 
 /// Starts a node. `key` is each byte of its gossip key. Returns the token that stops it.
@@ -18,7 +17,7 @@ async fn start(name: &str, key: u8) -> (Gossip, CancellationToken) {
         bind: loopback,
         key: [key; 32],
         meta: MemberMeta { role: "worker".into(), ..MemberMeta::default() },
-        profile: Profile::Lan,
+        slowdown: 1,
     };
     (Gossip::start(config, shutdown.clone()).await.unwrap(), shutdown)
 }
@@ -101,7 +100,7 @@ async fn start_fails_on_a_used_port_or_invalid_configuration() {
         bind: a.local_addr(),
         key: [1; 32],
         meta: MemberMeta::default(),
-        profile: Profile::Wan,
+        slowdown: 10,
     };
     let used_port = Gossip::start(config.clone(), stop.clone()).await;
     assert!(matches!(used_port, Err(GossipError::Bind { .. })));

@@ -8,9 +8,12 @@ use super::files::ImageStoreFiles;
 use super::pins::PinSession;
 use crate::digest::{Digest, HashingStream};
 use crate::error::{ImageError, Result};
+use crate::headroom::{self, Meter};
 use crate::image::BlobInfo;
 
 const BUFFER: usize = 128 * 1024;
+/// A blob of this size or more is not even begun if it will not fit.
+const LARGE: u64 = 1 << 20;
 
 /// What a new blob must match.
 #[derive(Debug, Clone, Copy)]
@@ -51,6 +54,10 @@ impl ImageStoreFiles {
         let temporary = self.temporary();
         let failed = |error| ImageError::io("write", &temporary.path)(error);
         let mut out = HashingStream::new(File::create_new(&temporary.path).map_err(failed)?);
+        if let ExpectedBlob::Exactly(blob @ BlobInfo { size: LARGE.., .. }) = expect {
+            headroom::check(&temporary.path, blob.size).map_err(failed)?;
+        }
+        let mut meter = Meter::new(&temporary.path);
         let mut buffer = vec![0; BUFFER];
         let mut size = 0;
         loop {
@@ -64,7 +71,7 @@ impl ImageStoreFiles {
             if size > limit {
                 return Err(ImageError::TooLarge { what: "a blob", limit });
             }
-            out.write_all(&buffer[..read]).map_err(failed)?;
+            meter.add(read).and_then(|()| out.write_all(&buffer[..read])).map_err(failed)?;
             on_progress(size);
         }
         let (file, digest, size) = out.finish();

@@ -12,6 +12,7 @@ use super::pins::Pins;
 use crate::compression::decompress;
 use crate::digest::{Digest, HashingStream};
 use crate::error::{ImageError, Result};
+use crate::headroom::{Meter, Metered};
 use crate::manifest::ChainLayer;
 use crate::progress::{Phase, Progress};
 use crate::tar_reader::TarReader;
@@ -129,6 +130,7 @@ impl LayerUnpacker<'_> {
             |source| unpack_error(unpack::UnpackError { entry: String::new(), source });
         let reader = ProgressReader { inner: blob, layer, read: 0, progress: self.progress };
         let plain = decompress(reader, self.limits.bytes).map_err(read_error)?;
+        let plain = Metered(plain, Meter::new(root));
         let mut tar = TarReader::new(HashingStream::new(plain), self.limits.entries);
         let size = unpack::unpack(&mut tar, root, lower, self.devices).map_err(unpack_error)?;
         let (_, actual, _) = tar.drain().map_err(read_error)?.finish();

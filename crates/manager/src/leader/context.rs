@@ -18,6 +18,8 @@ use crate::view::View;
 pub struct Leader {
     /// The id of the cluster.
     pub cluster: String,
+    /// The factor of the timeouts of probes, for slow links.
+    pub slowdown: u32,
     pub objects: Objects,
     pub view: Arc<View>,
     pub recorder: Arc<Recorder>,

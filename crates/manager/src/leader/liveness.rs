@@ -75,6 +75,7 @@ pub(super) async fn run(mut leader: Leader, stop: CancellationToken) {
             tls: &leader.tls,
             heartbeats: &heartbeats,
             started_at,
+            probe_timeout: PROBE_TIMEOUT * leader.slowdown,
         };
         tokio::select! {
             () = check.update_liveness(&nodes, &gossip_members, &mut verified) => {}
@@ -93,6 +94,8 @@ struct LivenessCheck<'a> {
     heartbeats: &'a Heartbeats,
     /// When this manager began to check the nodes, as the leader of this term.
     started_at: Instant,
+    /// [`PROBE_TIMEOUT`], or a multiple for slow links.
+    probe_timeout: Duration,
 }
 
 /// A node's state before the check.
@@ -276,12 +279,13 @@ impl LivenessCheck<'_> {
     fn verify_node(&self, name: &str) -> impl Future<Output = (String, Option<Liveness>)> + use<> {
         let (tls, records) = (self.tls.clone(), self.records.clone());
         let (name, cluster) = (name.to_owned(), self.cluster.to_owned());
+        let check_timeout = 2 * self.probe_timeout;
         async move {
             let check = async {
                 let address = records.node(&name, Read::Local).await.ok()??.node_api_address();
                 tls.has_other_authority(address, &name, &cluster).await.ok()
             };
-            let is_locked_out = timeout(2 * PROBE_TIMEOUT, check).await.ok().flatten();
+            let is_locked_out = timeout(check_timeout, check).await.ok().flatten();
             let liveness = is_locked_out.map(|is_locked_out| match is_locked_out {
                 true => Liveness::Lost,
                 false => Liveness::Alive,
@@ -298,7 +302,7 @@ impl LivenessCheck<'_> {
         let (tls, records) = (self.tls.clone(), self.records.clone());
         let (name, reported_address) = (node.name.clone(), node.reported_address);
         let was_down = node.liveness == Some(Liveness::DaemonDown);
-        let connect_timeout = if was_down { LONG_PROBE_TIMEOUT } else { PROBE_TIMEOUT };
+        let connect_timeout = if was_down { LONG_PROBE_TIMEOUT } else { self.probe_timeout };
         let was_lost = node.was_lost();
         async move {
             // The address in the record was verified; the reported one is the node's claim.
@@ -322,13 +326,16 @@ pub async fn probe(
     node: &str,
     connect_timeout: Duration,
 ) -> Liveness {
+    let began = Instant::now();
     match is_accepted(connect_timeout, move || TcpStream::connect(address)).await {
         Ok(true) => {}
         Ok(false) => return Liveness::DaemonDown,
         Err(_) => return Liveness::Lost,
     }
     let name = node_dns_name(node);
-    match timeout(PROBE_TIMEOUT, tls.connect(address, &name, ALPN_HTTP1)).await {
+    // TCP and TLS take a round trip each.
+    let handshake_timeout = PROBE_TIMEOUT + 2 * began.elapsed();
+    match timeout(handshake_timeout, tls.connect(address, &name, ALPN_HTTP1)).await {
         Ok(Ok(_)) => Liveness::Alive,
         // The certificate belongs to another node.
         Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => Liveness::Lost,

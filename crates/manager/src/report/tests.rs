@@ -112,3 +112,18 @@ fn a_report_is_written_unless_only_its_times_are_new() {
     extended["allocatable"] = json!({"cpu": "2"});
     assert!(!needs_no_write(extended));
 }
+
+#[test]
+fn transition_times_are_those_of_the_node_object() {
+    let status = |ready: &str, time: &str| json!({"conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": time}]});
+    let (start, outage) = ("2020-01-01T00:00:00Z", "2021-01-01T00:00:00Z");
+    let reported: NodeStatus = serde_json::from_value(status("True", start)).unwrap();
+    let written = |ready: &str| {
+        let node = json!({"metadata": {}, "status": status(ready, outage)});
+        let node: Node = serde_json::from_value(node).unwrap();
+        let conditions = with_transition_times(&reported, Some(&node)).conditions.unwrap();
+        conditions[0].last_transition_time.clone().unwrap().0
+    };
+    assert_eq!(written("True"), outage.parse().unwrap());
+    assert!(written("Unknown") > outage.parse().unwrap());
+}

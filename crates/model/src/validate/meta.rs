@@ -72,7 +72,8 @@ pub(crate) fn check_annotations(
     for (key, value) in annotations {
         // Kubernetes allows upper case in the prefix here.
         errors.all_invalid(at, key, name::qualified_name(&key.to_lowercase()));
-        if let Some(why) = docker::fault(key, value) {
+        if let Some(why) = docker::fault(key, value).or_else(|| crate::settings::fault(key, value))
+        {
             errors.invalid(&at.key(key), value, &why);
         }
     }

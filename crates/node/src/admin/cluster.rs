@@ -84,6 +84,9 @@ struct JoinParameters {
     /// The address of a manager.
     manager: String,
     advertise_addr: Option<IpAddr>,
+    /// Gives up the node's present membership once it is admitted.
+    #[serde(default)]
+    force: bool,
 }
 
 /// Joins a cluster.
@@ -92,11 +95,16 @@ pub(super) async fn join(lifecycle: &Arc<Lifecycle>, body: Incoming) -> Result<V
     let join = {
         let lifecycle = lifecycle.clone();
         async move {
-            let JoinParameters { token, manager, advertise_addr } = options;
-            lifecycle.join(token.as_deref(), &manager, advertise_addr, None).await
+            let JoinParameters { token, manager, advertise_addr, force } = options;
+            let mut former_state = None;
+            if let Some(token) = token.as_deref().filter(|_| force) {
+                former_state = lifecycle.prepare_rejoin(token, &manager, advertise_addr).await?;
+            }
+            let joined = lifecycle.join(token.as_deref(), &manager, advertise_addr, None).await?;
+            Ok((joined, former_state))
         }
     };
-    let Joined { membership, was_member, manager_error } =
+    let (Joined { membership, was_member, manager_error }, former_state) =
         lifecycle.run_to_completion(join).await?;
     Ok(json!({
         "node": membership.node,
@@ -104,6 +112,7 @@ pub(super) async fn join(lifecycle: &Arc<Lifecycle>, body: Incoming) -> Result<V
         "cluster": membership.cluster,
         "already": was_member,
         "unreached": manager_error,
+        "formerState": former_state,
         "problem": lifecycle.failed_membership().map(|failed| failed.problem),
     }))
 }
@@ -205,6 +214,8 @@ pub(super) async fn status(lifecycle: &Arc<Lifecycle>) -> Result<Value, RpcError
             status["problem"] = json!(failed_membership.problem);
         } else {
             status["problem"] = json!(lifecycle.removal_reason());
+            let warnings = lifecycle.running_agent().await.map(|agent| agent.warnings().join("; "));
+            status["warning"] = json!(warnings.filter(|warnings| !warnings.is_empty()));
         }
         return Ok(status);
     };
@@ -222,6 +233,8 @@ pub(super) async fn status(lifecycle: &Arc<Lifecycle>) -> Result<Value, RpcError
         });
         status["leader"] = json!(leader.unwrap_or_else(|| "none".to_owned()));
         status["revision"] = json!(store.revision);
+        status["lastSnapshot"] = manager.snapshots.describe_last();
+        warnings.extend(manager.snapshots.warning());
         status["clusterProtocol"] = json!(manager.store.protocol());
         status["secretsEncrypted"] = json!(member.encrypts_secrets().await);
         warnings.extend(manager.store.members().iter().filter_map(reverted_log_warning));

@@ -11,7 +11,7 @@ use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::records::NodeRecord;
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_cluster::tags;
-use pontoon_controllers::{can_run_pods, is_recorded_lost};
+use pontoon_controllers::{can_run_pods, has_stalled_store, is_recorded_lost};
 use pontoon_model::names;
 use pontoon_objects::ListOptions;
 use pontoon_store::{Read, StoreRole};
@@ -114,12 +114,13 @@ fn pressure(node: &Node) -> Vec<&str> {
     low.map(|condition| condition.type_.as_str()).collect()
 }
 
-/// On a manager, a warning that names the other nodes with pressure.
+/// On a manager, a warning that names the other nodes with pressure or a stalled store.
 pub(super) fn pressure_warning(member: &ClusterMember, own_name: &str) -> Option<String> {
     let view = member.manager().ok()?.view.read();
     let warning = |node: &Arc<Node>| {
         let name = node.metadata.name.as_ref().filter(|name| *name != own_name)?;
-        let pressure = pressure(node);
+        let mut pressure = pressure(node);
+        pressure.extend(has_stalled_store(node).then_some("a stalled store"));
         (!pressure.is_empty()).then(|| format!("node {name} has {}", pressure.join(" and ")))
     };
     let warnings: Vec<String> = view.list::<Node>(None).filter_map(warning).collect();
@@ -170,6 +171,7 @@ fn manager_status(member: &ClusterMember, record: &NodeRecord, object: Option<&N
     json!(match raft_member {
         None => "Joining",
         Some(_) if is_unreachable => "Unreachable",
+        Some(_) if object.is_some_and(has_stalled_store) => "Stalled",
         Some(raft_member) if raft_member.is_leader => "Leader",
         Some(_) if record.learner => "Learner",
         // It gets its vote once it has caught up with the leader.

@@ -52,7 +52,14 @@ pub(super) async fn serve(
     };
     let claim = ClaimName { namespace: namespace.to_owned(), name: name.to_owned() };
     let (node, copy) = (option("node"), option("copy"));
-    if option("nodeIsOff").is_some_and(|is_off| is_off == "true") {
+    let is_set = |name: &str| option(name).is_some_and(|value| value == "true");
+    if is_set("nodeIsOff") {
+        if request == "restore"
+            && copy.is_none()
+            && let Some(result) = volumes.restored_with_set(&claim).await
+        {
+            return Ok(stream_progress(|_| async { Ok(result) }));
+        }
         volumes.declare_node_off(&claim).await?;
     }
     match request {
@@ -69,7 +76,7 @@ pub(super) async fn serve(
         "restore" => {
             let from = match option("archive") {
                 Some(node) => RestoreSource::Archive { node, operation: required("operation")? },
-                None => RestoreSource::Copy(copy),
+                None => RestoreSource::Copy { name: copy, only: is_set("only") },
             };
             Ok(stream_progress(|report| async move {
                 volumes.restore(&claim, from, node.as_deref(), &*report).await

@@ -17,4 +17,6 @@ pub struct Restore {
     pub secrets_keys: Option<PathBuf>,
     /// Deletes the Secrets whose key is missing.
     pub delete_secrets: bool,
+    /// Sets the state of a node in the data directory aside.
+    pub replace: bool,
 }

@@ -114,7 +114,8 @@ impl Backup {
         let (file, data_dir, node) = (self.file.clone(), data_dir.to_owned(), node.to_owned());
         let address = address.map(IpAddr::from);
         let (secrets_keys, delete_secrets) = (None, false);
-        let options = Restore { file, data_dir, node, address, secrets_keys, delete_secrets };
+        let options =
+            Restore { replace: false, file, data_dir, node, address, secrets_keys, delete_secrets };
         let result = restore(&options);
         result.map(drop).map_err(|error| error.message)
     }
@@ -194,7 +195,7 @@ async fn a_restored_manager_is_the_only_one() {
     assert_eq!(verify(&data_dir).unwrap()["good"], true);
     let again = backup.restore(&data_dir, "a", None).unwrap_err();
     assert!(again.contains("belongs to a node already"), "{again}");
-    assert!(again.contains("move only node.json and the content of store"), "{again}");
+    assert!(again.contains("--replace sets its state aside"), "{again}");
     // That is enough, and the volumes stay.
     let volume = data_dir.join("volumes/db");
     fs::create_dir_all(&volume).unwrap();
@@ -293,6 +294,7 @@ async fn a_newer_image_list_on_disk_replaces_that_of_the_backup() {
         fs::write(&list, r#"{"details":{"web:1":{"origin":"shared"}}}"#).unwrap();
         let store = store_in(&data_dir);
         restore(&Restore {
+            replace: false,
             file: file.clone(),
             data_dir,
             node: "a".to_owned(),
@@ -401,6 +403,7 @@ fn encrypted_secrets_are_restored_only_with_their_key() {
         state
     };
     let mut options = Restore {
+        replace: false,
         file: PathBuf::new(),
         data_dir: dir.path().join("data"),
         node: "n1".to_owned(),

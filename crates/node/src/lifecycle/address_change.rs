@@ -101,8 +101,8 @@ impl Lifecycle {
             return Ok(());
         }
         Err(RpcError::conflict(format!(
-            "{node} runs at {saved_address}, and this machine has a copy of its disk; stop this daemon, remove its data directory, start \
-             it again and join as a new node"
+            "{node} runs at {saved_address}, and this machine has a copy of its disk; start the daemon with another --node-name, and \
+             join with --force as a new node"
         )))
     }
 }

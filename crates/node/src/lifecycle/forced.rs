@@ -72,7 +72,7 @@ impl Lifecycle {
     }
 
     /// Restarts the member, and retries in the background if that fails.
-    async fn restart_or_retry(
+    pub(super) async fn restart_or_retry(
         self: &Arc<Self>,
         slot: &mut Option<ClusterMember>,
         membership: Membership,

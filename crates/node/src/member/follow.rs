@@ -1,6 +1,7 @@
 //! Receives this node's assignments: on a manager from its own watch cache, on a worker as a stream
-//! from any manager.
+//! from any manager. A manager whose store is stalled does as a worker.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use pontoon_store::PROTOCOL;
 use tokio::sync::watch;
 
 use super::ClusterMember;
+use super::manager::Manager;
 use crate::assignment::AssignmentEvent;
 use crate::assignment::compressed::decompress;
 use crate::assignment::dispatch::StreamReader;
@@ -23,6 +25,10 @@ use crate::command::MemberCommand;
 const BACKOFF: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(3);
 
+/// How long a manager that was stalled must be in contact with the leader before its node trusts
+/// its watch cache again. An older list than the node has would stop new pods.
+const CATCH_UP_TIME: Duration = Duration::from_secs(10);
+
 /// The stream of this node's assignments.
 pub(super) struct AssignmentStream {
     member: ClusterMember,
@@ -30,12 +36,18 @@ pub(super) struct AssignmentStream {
     /// On a worker: whether a complete list has arrived since the managers last refused to serve
     /// the stream. They refuse it without a leader.
     leader_contact: watch::Sender<bool>,
+    /// On a manager: whether the node may know more than the manager's own store.
+    is_ahead: bool,
+    /// A file that exists while that is so, for the next daemon. It is not on the full disk.
+    ahead_marker: PathBuf,
 }
 
 impl AssignmentStream {
     /// A stream for this member.
     pub(super) fn new(member: ClusterMember, receiver: AssignmentReceiver) -> Self {
-        Self { member, receiver, leader_contact: watch::Sender::new(false) }
+        let ahead_marker = member.inner.config.run_dir.join("follows-other-manager");
+        let (leader_contact, is_ahead) = (watch::Sender::new(false), ahead_marker.exists());
+        Self { member, receiver, leader_contact, is_ahead, ahead_marker }
     }
 
     /// The assignments for the agent. Without a leader they omit endpoints that this node finds
@@ -91,20 +103,72 @@ impl AssignmentStream {
 
     /// Reads one stream to its end. Returns the number of events.
     async fn receive(&mut self) -> Result<usize, RpcError> {
-        if let Some(manager) = &self.member.inner.manager {
-            let node = self.member.membership().record();
-            let stop = self.member.inner.stop.child_token();
-            let mut events = manager.assignment_source.events(&node, StreamReader::OwnNode, stop);
-            let mut count = 0;
-            while let Some(event) = events.recv().await {
-                count += 1;
-                self.apply(event);
+        let Some(manager) = self.member.inner.manager.clone() else {
+            return self.receive_from_other().await;
+        };
+        let mut stall = manager.quorum.stall();
+        if !self.is_ahead {
+            tokio::select! {
+                count = self.receive_from_own(&manager) => return Ok(count),
+                _ = stall.wait_for(Option::is_some) => {}
             }
-            return Ok(count);
+            self.receiver.discard_incomplete_list();
         }
+        let caught_up = wait_until_caught_up(manager.assignment_source.leader_contact.clone());
+        let stop = self.member.inner.stop.clone();
+        let follow_others = async {
+            while !stop.is_cancelled() {
+                if let Err(error) = self.receive_from_other().await {
+                    tracing::debug!(error = error.message, "no other manager serves this node");
+                }
+                self.receiver.discard_incomplete_list();
+                // A node that has learned nothing from the others can go back at once.
+                if !self.is_ahead && stall.borrow().is_none() {
+                    return;
+                }
+                tokio::time::sleep(BACKOFF_MAX / 3).await;
+            }
+        };
+        tokio::select! {
+            () = follow_others => {}
+            () = caught_up => self.set_ahead(false),
+        }
+        Ok(1)
+    }
+
+    async fn receive_from_own(&mut self, manager: &Manager) -> usize {
+        let node = self.member.membership().record();
+        let stop = self.member.inner.stop.child_token();
+        let _ends_stream = stop.clone().drop_guard();
+        let mut events = manager.assignment_source.events(&node, StreamReader::OwnNode, stop);
+        let mut count = 0;
+        while let Some(event) = events.recv().await {
+            count += 1;
+            self.apply(event);
+        }
+        count
+    }
+
+    fn set_ahead(&mut self, is_ahead: bool) {
+        if std::mem::replace(&mut self.is_ahead, is_ahead) == is_ahead {
+            return;
+        }
+        let source = if is_ahead { "another manager" } else { "this manager" };
+        tracing::info!(source, "the node's assignments have a new source");
+        let marked = match is_ahead {
+            true => std::fs::write(&self.ahead_marker, ""),
+            false => std::fs::remove_file(&self.ahead_marker),
+        };
+        if let Err(error) = marked {
+            tracing::warn!(%error, "cannot record the source of the node's assignments");
+        }
+    }
+
+    async fn receive_from_other(&mut self) -> Result<usize, RpcError> {
         let client = self.member.inner.client.accepting(ACCEPT_COMPRESSED);
         let path = format!("/v1/assignments?protocol={PROTOCOL}");
         let response = client.send_checked(Method::GET, &path, bytes::Bytes::new()).await?;
+        self.set_ahead(self.member.inner.manager.is_some());
         let mut lines = JsonLines::new(response.into_body());
         let mut count = 0;
         while let Some(event) = lines.next().await? {
@@ -136,7 +200,8 @@ impl AssignmentStream {
             }
             Some(NodeUpdate::Gossip(keys)) => self.member.set_gossip_keys(&keys),
             Some(NodeUpdate::Current) => self.member.inner.pod_lease.confirm_assignments(),
-            Some(NodeUpdate::DnsChange(change)) => {
+            // A manager derives these records from its own store.
+            Some(NodeUpdate::DnsChange(change)) if self.member.inner.manager.is_none() => {
                 if let Some(domain) = &self.member.inner.domain {
                     domain.apply(&change);
                 }
@@ -147,6 +212,16 @@ impl AssignmentStream {
         if is_complete && self.member.inner.manager.is_none() {
             self.leader_contact.send_replace(true);
             self.member.mark_joined();
+        }
+    }
+}
+
+/// Returns when a manager has had contact with the leader for [`CATCH_UP_TIME`] without a break.
+async fn wait_until_caught_up(mut leader_contact: watch::Receiver<bool>) {
+    while leader_contact.wait_for(|has_contact| *has_contact).await.is_ok() {
+        let lost = leader_contact.wait_for(|has_contact| !has_contact);
+        if tokio::time::timeout(CATCH_UP_TIME, lost).await.is_err() {
+            return;
         }
     }
 }

@@ -7,7 +7,7 @@ use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_cluster::tags;
 use pontoon_config::DaemonConfig;
-use pontoon_gossip::{Gossip, GossipConfig, GossipError, MemberMeta, Profile};
+use pontoon_gossip::{Gossip, GossipConfig, GossipError, MemberMeta};
 use tokio_util::sync::CancellationToken;
 
 use crate::address::unspecified;
@@ -40,7 +40,7 @@ pub(super) async fn start(
         bind: SocketAddr::new(unspecified(membership.advertise), membership.ports.gossip),
         key,
         meta,
-        profile: Profile::Lan,
+        slowdown: config.slowdown(),
     };
     Gossip::start(config, stop.clone()).await.map_err(|error| match error {
         GossipError::Bind { address, source } => {

@@ -23,7 +23,7 @@ use pontoon_manager::leader::{self, Leader};
 use pontoon_manager::report::{ReportHandler, ReportLimiter};
 use pontoon_manager::view::View;
 use pontoon_objects::Objects;
-use pontoon_store::{Store, StoreConfig, StoreMember};
+use pontoon_store::{Store, StoreConfig, StoreMember, StoreTuning};
 use pontoon_tokens::TokenKeys;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
@@ -35,11 +35,15 @@ use super::manager_api::{JOINS_MAX, ManagerService};
 use super::store_threads::StoreThreads;
 use crate::address::unspecified;
 use crate::assignment::dispatch::AssignmentSource;
+use crate::backup::schedule::SnapshotSchedule;
 use crate::dialect::{self, DialectContext, Dialects, ManagerContext};
-use crate::dialects;
+use crate::dialects::{self, ANNOTATIONS};
 use crate::kube_api::{KubeApi, NodeApiProxy};
 use crate::node_removal::NodeRemoval;
 use crate::secrets_keys::{self, SecretsKeys};
+
+/// The reserve of the log for a full disk, in segments of 16 MiB.
+const RESERVE_SEGMENTS: usize = 4;
 
 /// A new cluster whose first manager is this node. Its state has yet to be written.
 pub(crate) struct Bootstrap {
@@ -65,6 +69,7 @@ pub(crate) struct Manager {
     /// The runtime of the store. It runs until this is dropped.
     threads: Arc<StoreThreads>,
     pub(super) access: Access,
+    pub(crate) snapshots: SnapshotSchedule,
 }
 
 impl Manager {
@@ -94,9 +99,8 @@ impl Manager {
         }
         let view = View::new(settings(config, membership));
         let recorder = Arc::new(Recorder::new(objects.clone()));
-        let annotations = dialects::ANNOTATIONS;
-        let report_handler =
-            ReportHandler::new(objects.clone(), view.clone(), recorder.clone(), annotations);
+        let reports =
+            ReportHandler::new(objects.clone(), view.clone(), recorder.clone(), ANNOTATIONS);
         let (records_sender, node_records) = watch::channel(Arc::new(Vec::<NodeRecord>::new()));
         let (contact_sender, leader_contact) = watch::channel(false);
         let (keys_sender, gossip_keys) = watch::channel(None);
@@ -124,6 +128,7 @@ impl Manager {
             token_keys: token_keys_sender,
             admins: access.admins.clone(),
         };
+        let snapshots = SnapshotSchedule::new(config, &membership.cluster);
         let manager = Self {
             store,
             records,
@@ -134,19 +139,35 @@ impl Manager {
             assignment_source,
             quorum,
             kube,
-            report_handler,
+            report_handler: reports,
             threads,
             access,
+            snapshots,
         };
-        context.spawn_until_stop(manager.secrets_keys.clone().run(context.client.clone()));
-        tasks.spawn(manager.view.clone().run(manager.objects.clone(), stop.clone()).boxed());
-        tasks.spawn(manager.records.clone().publish_changes(senders, stop.clone()).boxed());
-        let contact = manager.records.clone().monitor_leader_contact(contact_sender, stop.clone());
-        tasks.spawn(contact.boxed());
-        let leader = manager.leader(context, recorder, gossip_keys, token_keys);
+        manager.follow_store(context, senders, contact_sender);
+        let leader = manager.leader(config, context, recorder, gossip_keys, token_keys);
         tasks.spawn(leader.run(manager.store.leadership(), stop.clone()).boxed());
         tasks.spawn(manager.clone().serve_managers(socket, dialects.clone(), stop).boxed());
         Ok(manager)
+    }
+
+    /// Starts the tasks that follow the store.
+    fn follow_store(
+        &self,
+        context: &DialectContext,
+        senders: RecordSenders,
+        leader_contact: watch::Sender<bool>,
+    ) {
+        let DialectContext { stop, tasks, .. } = context;
+        context.spawn_until_stop(self.secrets_keys.clone().run(context.client.clone()));
+        tasks.spawn(self.view.clone().run(self.objects.clone(), stop.clone()).boxed());
+        tasks.spawn(self.records.clone().publish_changes(senders, stop.clone()).boxed());
+        let contact = self.records.clone().monitor_leader_contact(leader_contact, stop.clone());
+        tasks.spawn(contact.boxed());
+        context.spawn_until_stop(self.quorum.clone().detect_stalls());
+        let contact = self.assignment_source.leader_contact.clone();
+        let (store, view) = (self.store.clone(), self.view.clone());
+        context.spawn_until_stop(self.snapshots.clone().run(store, view, contact));
     }
 
     /// The certificates of administrators and users, and their connections.
@@ -157,6 +178,7 @@ impl Manager {
     /// What this manager needs while it is the leader.
     fn leader(
         &self,
+        config: &DaemonConfig,
         context: &DialectContext,
         recorder: Arc<Recorder>,
         gossip_keys: watch::Receiver<Option<Arc<GossipKeys>>>,
@@ -164,6 +186,7 @@ impl Manager {
     ) -> Leader {
         Leader {
             cluster: context.membership.cluster.clone(),
+            slowdown: config.slowdown(),
             objects: self.objects.clone(),
             view: self.view.clone(),
             recorder,
@@ -276,8 +299,10 @@ async fn open_store(
     gossip_members: watch::Receiver<Arc<Vec<pontoon_gossip::GossipMember>>>,
     threads: &StoreThreads,
 ) -> Result<Store, RpcError> {
+    let tuning = StoreTuning::default().slowed(config.slowdown());
     let store = StoreConfig {
         protocol: config.protocol,
+        tuning: StoreTuning { reserve_segments: RESERVE_SEGMENTS, ..tuning },
         ..StoreConfig::new(config.store_dir(), membership.raft_id)
     };
     let transport = Arc::new(RaftTransport { tls: tls.clone(), gossip_members });

@@ -37,6 +37,7 @@ use crate::address;
 use crate::assignment::dispatch::{AssignmentSource, StreamReader};
 use crate::assignment::encode::put_json;
 use crate::dialect::{self, Dialects, Requester};
+use crate::doctor::probe;
 use crate::images::records::ImageRecords;
 use crate::images::shared;
 use crate::join::{JoinRequest, admit};
@@ -202,6 +203,10 @@ impl ManagerService {
         match (&parts.method, parts.uri.path()) {
             (&Method::GET, "/v1/ca") => return Ok(json(&self.tls.credentials().authority_pem)),
             (&Method::POST, "/v1/join") => return self.join(body, client_address).await,
+            (&Method::POST, probe::PATH) => {
+                let (_permit, request) = self.read_unauthenticated(body).await?;
+                return Ok(json(&probe::handle(&self.records, request, client_address).await?));
+            }
             (&Method::POST, "/v1/revive") => return self.renew_expired(body).await,
             _ => {}
         }

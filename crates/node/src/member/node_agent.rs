@@ -45,6 +45,10 @@ pub(super) fn create_agent(
     agent.allow_metadata = config.allow_metadata;
     agent.allow_spoofing = config.allow_spoofing;
     agent.writable_config_volumes = config.writable_config_volumes;
+    agent.apparmor = config.apparmor && pontoon_container::apparmor::is_enabled();
+    agent.pressure_transition_period = config.eviction.transition_period;
+    agent.evicts_for_memory = config.eviction.for_memory;
+    agent.evicts_for_inodes = config.eviction.for_inodes;
     agent.other_domain = dns_domain;
     agent.tokens = tokens;
     agent.resolver = Some(Arc::new(HostNames));

@@ -1,5 +1,5 @@
 //! Gets the tokens in the volumes of this node's pods: a worker from any manager, a manager from
-//! its own API server.
+//! its own API server unless that is stalled.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use http::Method;
 use pontoon_agent::TokenSource;
 use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_tokens::{PodToken, PodTokenRequest};
+use tokio::sync::watch;
 
 use super::manager::Manager;
 use super::manager_api::POD_TOKEN_PATH;
@@ -21,7 +22,12 @@ pub(super) fn create(
     manager: Option<&Manager>,
 ) -> Arc<dyn TokenSource> {
     match manager {
-        Some(manager) => Arc::new(OwnTokens { node: node.to_owned(), kube: manager.kube.clone() }),
+        Some(manager) => Arc::new(OwnTokens {
+            node: node.to_owned(),
+            kube: manager.kube.clone(),
+            stall: manager.quorum.stall(),
+            remote: RemoteTokens(client.clone()),
+        }),
         None => Arc::new(RemoteTokens(client.clone())),
     }
 }
@@ -47,6 +53,8 @@ impl TokenSource for RemoteTokens {
 struct OwnTokens {
     node: String,
     kube: KubeApi,
+    stall: watch::Receiver<Option<String>>,
+    remote: RemoteTokens,
 }
 
 impl fmt::Debug for OwnTokens {
@@ -57,6 +65,9 @@ impl fmt::Debug for OwnTokens {
 
 impl TokenSource for OwnTokens {
     fn token(&self, request: PodTokenRequest) -> BoxFuture<'_, Result<PodToken, String>> {
+        if self.stall.borrow().is_some() {
+            return self.remote.token(request);
+        }
         Box::pin(async move {
             self.kube.pod_token(&self.node, request).await.map_err(|error| error.message)
         })

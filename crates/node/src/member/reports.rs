@@ -1,4 +1,5 @@
-//! Sends the agent's reports: a worker's to any manager, a manager's to itself.
+//! Sends the agent's reports: a worker's to any manager, a manager's to itself unless its store is
+//! stalled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,13 +7,17 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::Method;
+use k8s_openapi::api::core::v1::NodeCondition;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_agent::{Report, ReportError, Reports};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_cluster::rpc::{BODY_BYTES_MAX, RpcError};
 use pontoon_config::DaemonConfig;
 use pontoon_manager::report::{ReportHandler, Reporter, WireReport};
+use pontoon_model::names::CONDITION_STORE_STALLED;
 use serde_json::value::RawValue;
+use tokio::sync::watch;
 
 use super::manager::Manager;
 use crate::dialects;
@@ -31,9 +36,10 @@ pub(super) fn create(
     manager: Option<&Manager>,
 ) -> Arc<dyn Reports> {
     let receiver: Arc<dyn Reports> = match manager {
-        Some(manager) => Arc::new(LocalReports {
-            node: node.to_owned(),
-            handler: manager.report_handler.clone(),
+        Some(manager) => Arc::new(ManagerReports {
+            local: LocalReports { node: node.to_owned(), handler: manager.report_handler.clone() },
+            remote: RemoteReports(client.clone()),
+            stall: manager.quorum.stall(),
         }),
         None => Arc::new(RemoteReports(client.clone())),
     };
@@ -128,6 +134,31 @@ impl Reports for WithStartOptions {
             }
             self.receiver.report(reports).await
         })
+    }
+}
+
+/// The reports of a manager. While its store is stalled they go to another one, and say so.
+struct ManagerReports {
+    local: LocalReports,
+    remote: RemoteReports,
+    stall: watch::Receiver<Option<String>>,
+}
+
+impl Reports for ManagerReports {
+    fn report(&self, mut reports: Vec<Report>) -> BoxFuture<'_, Result<(), ReportError>> {
+        let Some(reason) = self.stall.borrow().clone() else { return self.local.report(reports) };
+        for report in &mut reports {
+            let Report::NodeStatus { status, .. } = report else { continue };
+            status.conditions.get_or_insert_default().push(NodeCondition {
+                type_: CONDITION_STORE_STALLED.to_owned(),
+                status: "True".to_owned(),
+                reason: Some("NotFollowingLeader".to_owned()),
+                message: Some(reason.clone()),
+                last_transition_time: Some(Time(jiff::Timestamp::now())),
+                last_heartbeat_time: None,
+            });
+        }
+        self.remote.report(reports)
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use pontoon_cluster::records::ClusterRecords;
@@ -64,23 +64,27 @@ pub(super) fn location(volume: &PersistentVolume) -> Option<(&str, VolumeData)> 
     Some((node, VolumeData { volume: volume.metadata.name.clone()?, directory }))
 }
 
-impl ClaimedVolume {
-    /// The description of a copy of the data that the volume has now.
-    pub(super) fn new_copy(&self, purpose: CopyPurpose) -> VolumeCopy {
-        let (created, id) = (Timestamp::now(), Uuid::new_v4().simple().to_string());
+/// The descriptions of copies of the data that these volumes have now. They have one name, and each
+/// lists the other claims.
+pub(super) fn new_copies(volumes: &[ClaimedVolume], purpose: CopyPurpose) -> Vec<VolumeCopy> {
+    let (created, id) = (Timestamp::now(), Uuid::new_v4().simple().to_string());
+    let describe = |volume: &ClaimedVolume| {
+        let others = volumes.iter().filter(|other| other.claim != volume.claim);
         VolumeCopy {
             name: format!("{}-{}", created.strftime("%Y%m%dT%H%M%SZ"), &id[..4]),
-            namespace: self.claim.namespace.clone(),
-            claim: self.claim.name.clone(),
-            volume: Some(self.data.volume.clone()),
+            namespace: volume.claim.namespace.clone(),
+            claim: volume.claim.name.clone(),
+            volume: Some(volume.data.volume.clone()),
+            set: others.map(|other| other.claim.name.clone()).collect(),
             purpose,
-            source: self.node.clone(),
+            source: volume.node.clone(),
             created,
             expires: purpose.expiry(created),
             consistent: true,
             totals: CopyTotals::default(),
         }
-    }
+    };
+    volumes.iter().map(describe).collect()
 }
 
 /// How a copy is made.
@@ -207,16 +211,16 @@ impl VolumeCoordinator {
         Ok(pods)
     }
 
-    /// Copies a volume to a node, as a new copy there.
+    /// Copies volumes of one node to another, as new copies of the same moment. Returns the first.
     pub(super) async fn copy(
         &self,
-        volume: &ClaimedVolume,
+        volumes: &[ClaimedVolume],
         target: &str,
         options: CopyOptions,
         report: &ReportStep,
     ) -> Result<VolumeCopy, RpcError> {
         let operation = new_operation();
-        let transfer = TreeTransfer {
+        let transfers = volumes.iter().map(|volume| TreeTransfer {
             coordinator: self,
             claim: &volume.claim,
             tree: StoredTree::Volume(volume.data.clone()),
@@ -226,53 +230,73 @@ impl VolumeCoordinator {
             operation: &operation,
             rate: options.rate,
             report,
-        };
-        let copy = match options.pause.is_zero() {
-            true => {
-                let copy = volume.new_copy(options.purpose);
-                VolumeCopy { totals: transfer.run_live().await?, consistent: false, ..copy }
+        });
+        let transfers: Vec<TreeTransfer<'_>> = transfers.collect();
+        let mut copies = if options.pause.is_zero() {
+            let mut copies = new_copies(volumes, options.purpose);
+            for (copy, transfer) in copies.iter_mut().zip(&transfers) {
+                (copy.totals, copy.consistent) = (transfer.run_live().await?, false);
             }
-            false => self.copy_paused(volume, &transfer, options).await?,
+            copies
+        } else {
+            self.copy_paused(volumes, &transfers, options).await?
         };
-        if self.find(&volume.claim).await? != *volume {
-            let message = format!("the volume of {} was moved or restored meanwhile", volume.claim);
-            return Err(RpcError::conflict(message));
+        for volume in volumes {
+            if self.find(&volume.claim).await? != *volume {
+                let claim = &volume.claim;
+                let message = format!("the volume of {claim} was moved or restored meanwhile");
+                return Err(RpcError::conflict(message));
+            }
         }
-        let request = FinishRequest { operation, copy: copy.clone() };
-        self.call::<_, ()>(target, "finish", &request).await?;
-        Ok(copy)
+        for copy in &copies {
+            let request = FinishRequest { operation: operation.clone(), copy: copy.clone() };
+            self.call::<_, ()>(target, "finish", &request).await?;
+        }
+        Ok(copies.swap_remove(0))
     }
 
-    /// Copies a volume. The pods are paused during the last pass, so that the copy is consistent.
+    /// Copies volumes. Their pods are paused during the last pass, so that the copies are
+    /// consistent, each in itself and with the others.
     async fn copy_paused(
         &self,
-        volume: &ClaimedVolume,
-        transfer: &TreeTransfer<'_>,
+        volumes: &[ClaimedVolume],
+        transfers: &[TreeTransfer<'_>],
         options: CopyOptions,
-    ) -> Result<VolumeCopy, RpcError> {
+    ) -> Result<Vec<VolumeCopy>, RpcError> {
+        let (first, others) = volumes.split_first().expect("a set has a volume");
+        let others = others.iter().map(|volume| volume.data.clone()).collect();
         let seconds = options.pause.as_secs();
+        let request = PauseRequest { data: first.data.clone(), others, seconds };
         for _ in 0..PAUSES_MAX {
-            transfer.run_live().await?;
-            let request = PauseRequest { data: volume.data.clone(), seconds };
-            let pause: String = self.call(&volume.node, "pause", &request).await?;
-            let copy = volume.new_copy(options.purpose);
-            let copied = transfer.run(SourceUser::Paused).await;
+            for transfer in transfers {
+                transfer.run_live().await?;
+            }
+            let pause: String = self.call(&first.node, "pause", &request).await?;
+            let copies = new_copies(volumes, options.purpose);
+            let passes = transfers.iter().map(|transfer| transfer.run(SourceUser::Paused));
+            let copied = join_all(passes).await;
             // Otherwise the pause was too short. What was copied helps the next attempt.
-            if self.call(&volume.node, "resume", &pause).await? {
-                return Ok(VolumeCopy { totals: copied?, ..copy });
+            if self.call(&first.node, "resume", &pause).await? {
+                let with_totals = copies
+                    .into_iter()
+                    .zip(copied)
+                    .map(|(copy, totals)| totals.map(|totals| VolumeCopy { totals, ..copy }));
+                return with_totals.collect();
             }
         }
         Err(RpcError::conflict(format!(
             "{} changes faster than it can be copied while its pods are paused for {seconds} s; allow a longer pause",
-            volume.claim
+            first.claim
         )))
     }
 
-    /// Turns former data of a volume into a copy.
-    pub(super) async fn retire(&self, former: &ClaimedVolume) -> Result<(), RpcError> {
-        let copy = former.new_copy(CopyPurpose::Former);
-        let request = RetireRequest { data: former.data.clone(), copy };
-        self.call(&former.node, "retire", &request).await
+    /// Turns former data of volumes into copies.
+    pub(super) async fn retire(&self, formers: &[ClaimedVolume]) -> Result<(), RpcError> {
+        for (former, copy) in formers.iter().zip(new_copies(formers, CopyPurpose::Former)) {
+            let request = RetireRequest { data: former.data.clone(), copy };
+            self.call::<_, ()>(&former.node, "retire", &request).await?;
+        }
+        Ok(())
     }
 }
 

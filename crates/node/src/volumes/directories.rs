@@ -420,6 +420,7 @@ mod tests {
 
     fn copy(name: &str) -> VolumeCopy {
         VolumeCopy {
+            set: Vec::new(),
             name: name.to_owned(),
             namespace: "default".to_owned(),
             claim: "data".to_owned(),

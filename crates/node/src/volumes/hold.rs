@@ -72,27 +72,30 @@ impl VolumeHold {
         })
     }
 
-    /// Ends the hold. `location` is the new location of the data, if it was moved. Tries again as
-    /// long as it is unknown whether the store has made the change: its response may be lost.
+    /// Ends holds, all at once. `locations` has the new location of each volume's data, or is empty
+    /// if they stay. Tries again as long as it is unknown whether the store has made the change:
+    /// its response may be lost.
     ///
     /// # Errors
-    /// When the hold has expired: then the application may have started again with its former data.
-    pub(super) async fn release(self, location: Option<VolumeLocation>) -> Result<(), Status> {
+    /// When a hold has expired: then the application may have started again with its former data.
+    pub(super) async fn release(
+        holds: &[Self],
+        locations: &[VolumeLocation],
+    ) -> Result<(), Status> {
+        let Some(Self { objects, .. }) = holds.first() else { return Ok(()) };
+        let names: Vec<&str> = holds.iter().map(|hold| hold.volume.as_str()).collect();
+        let release = |index: usize, volume: &mut Value| {
+            end_hold(volume, names[index], &holds[index].id, locations.get(index))
+        };
         let started = Instant::now();
         loop {
-            let (id, name, location) = (self.id.clone(), self.volume.clone(), location.clone());
-            let release = move |volume: &mut Value| end_hold(volume, &name, &id, location.as_ref());
-            match self.objects.relocate_volume(&self.volume, release).await {
+            match objects.relocate_volumes(&names, release).await {
                 Err(status) if status.code >= 500 && started.elapsed() < EXPIRES_AFTER => {
-                    let volume = &self.volume;
-                    tracing::warn!(
-                        volume,
-                        error = status.message,
-                        "cannot end a volume's hold; retrying"
-                    );
+                    let error = status.message;
+                    tracing::warn!(volumes = ?names, error, "cannot end a volume's hold; retrying");
                     tokio::time::sleep(RELEASE_PAUSE).await;
                 }
-                released => return released.map(drop),
+                released => return released,
             }
         }
     }

@@ -288,8 +288,9 @@ impl LocalVolumes {
     /// # Errors
     /// When a pod cannot be paused.
     pub(super) async fn pause(self: &Arc<Self>, request: PauseRequest) -> io::Result<String> {
-        let directory = self.directories.path(&StoredTree::Volume(request.data))?;
-        let paused = self.agent.pause_users(&directory).await?;
+        let volumes = std::iter::once(request.data).chain(request.others);
+        let directories = volumes.map(|data| self.directories.path(&StoredTree::Volume(data)));
+        let paused = self.agent.pause_users(directories.collect::<io::Result<_>>()?).await?;
         // If the application is not running, the copy can take its time.
         let limit = match paused.is_empty() {
             true => TICKET_LIFETIME,

@@ -1,18 +1,17 @@
-//! What administrators do with volumes: list them, back them up, restore and move them.
+//! What administrators do with volumes: list them, back them up and move them.
 
 use std::collections::BTreeMap;
+use std::slice::from_ref;
 use std::time::Duration;
 
 use futures::future::join_all;
 use http::{Response, StatusCode};
 use hyper::body::Incoming;
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cluster::records::no_such_node;
 use pontoon_cluster::rpc::{Body, RpcError, full, read_json};
-use pontoon_copy::{CopyPurpose, CopySchedule, CopyTotals, SourceUser, VolumeCopy};
+use pontoon_copy::{CopyPurpose, CopySchedule, CopyTotals, SourceUser};
 use pontoon_http::percent;
-use pontoon_model::names::TAINT_OUT_OF_SERVICE;
 use pontoon_model::volumes::only_node;
 use pontoon_objects::ListOptions;
 use pontoon_store::Read;
@@ -29,6 +28,7 @@ use super::requests::{
     StoredVolumes, VolumeData,
 };
 use super::schedules::ANNOTATION;
+use super::sets;
 use crate::kube_api::rpc_error;
 
 /// How many nodes are asked for their copies at the same time.
@@ -38,15 +38,6 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the application may be paused for a backup by default.
 /// Liveness probes tolerate this by default.
 const BACKUP_PAUSE: Duration = Duration::from_secs(20);
-
-/// What a volume is restored from.
-#[derive(Clone, Debug)]
-pub(crate) enum RestoreSource {
-    /// The copy of this name, or the newest one.
-    Copy(Option<String>),
-    /// An archive that [`VolumeCoordinator::upload`] has unpacked.
-    Archive { node: String, operation: String },
-}
 
 impl VolumeCoordinator {
     /// The claims of one namespace or of all, each with its volume and its copies.
@@ -114,29 +105,39 @@ impl VolumeCoordinator {
         let volume = self.find(claim).await?;
         let (purpose, pause) = (CopyPurpose::Backup, pause.unwrap_or(BACKUP_PAUSE));
         let options = CopyOptions { purpose, pause, rate };
-        let copied = self.copy(&volume, &volume.node, options, report).await;
+        let copied = self.copy(from_ref(&volume), &volume.node, options, report).await;
         let (node, copy) = match copied {
             Ok(copy) => (volume.node.clone(), copy),
             Err(error) if error.status == StatusCode::INSUFFICIENT_STORAGE.as_u16() => {
-                let Some(node) = self.node_with_most_space(&volume.node).await else {
+                let Some(node) = self.node_with_most_space(&volume).await else {
                     return Err(error);
                 };
                 report(format!("{}; copying it to node {node} instead", error.message));
-                let copy = self.copy(&volume, &node, options, report).await?;
+                let copy = self.copy(from_ref(&volume), &node, options, report).await?;
                 (node, copy)
             }
             Err(error) => return Err(error),
         };
         let mut described = json!(copy);
         described["node"] = json!(node);
+        let others = sets::other_claims(&self.view.read(), claim).into_iter().collect::<Vec<_>>();
+        if !others.is_empty() {
+            described["warning"] = json!(format!(
+                "its pods also use {}: archives of several claims are of different moments, unless the pods are stopped",
+                others.join(", ")
+            ));
+        }
         Ok(described)
     }
 
-    /// The other node with the most free space.
-    async fn node_with_most_space(&self, except: &str) -> Option<String> {
+    /// The other node with the most free space; if possible one on which the volume's pods can run.
+    pub(super) async fn node_with_most_space(&self, volume: &ClaimedVolume) -> Option<String> {
         let stored = self.stored_volumes().await.into_iter();
-        let others = stored.filter(|(node, _)| node != except);
-        others.max_by_key(|(_, stored)| stored.free_bytes).map(|(node, _)| node)
+        let others = stored.filter(|(node, _)| *node != volume.node);
+        let rank = |(node, stored): &(String, StoredVolumes)| {
+            (self.check_target(volume, node).is_ok(), stored.free_bytes)
+        };
+        others.max_by_key(rank).map(|(node, _)| node)
     }
 
     /// Streams the archive of a copy.
@@ -173,10 +174,11 @@ impl VolumeCoordinator {
     ) -> Result<Value, RpcError> {
         let volume = self.find(claim).await?;
         self.check_application(&volume).await?;
-        let node = match node {
-            Some(node) => node.to_owned(),
-            None if self.live_nodes().contains(&volume.node) => volume.node.clone(),
-            None => self.node_with_most_space(&volume.node).await.ok_or_else(|| {
+        let own = Some(volume.node.clone()).filter(|node| self.live_nodes().contains(node));
+        let beside = || self.node_of_other_claims(from_ref(&volume));
+        let node = match node.map(str::to_owned).or(own).or_else(beside) {
+            Some(node) => node,
+            None => self.node_with_most_space(&volume).await.ok_or_else(|| {
                 RpcError::unavailable("no other node answers; see `pontoon node ls`")
             })?,
         };
@@ -191,88 +193,6 @@ impl VolumeCoordinator {
         let response = self.send(&node, &request, forward(archive)).await?;
         let totals: CopyTotals = read_json(response.into_body()).await?;
         Ok(json!({ "node": node, "operation": operation, "totals": totals }))
-    }
-
-    /// Replaces the data of a volume, on `node` if that is given. The former data becomes a copy.
-    pub(crate) async fn restore(
-        &self,
-        claim: &ClaimName,
-        from: RestoreSource,
-        node: Option<&str>,
-        report: &ReportStep,
-    ) -> Result<Value, RpcError> {
-        let volume = self.find(claim).await?;
-        self.check_application(&volume).await?;
-        let (target, operation, copy) = match from {
-            RestoreSource::Archive { node, operation } => (node, operation, None),
-            RestoreSource::Copy(name) => {
-                let (source, copy) = self.choose_copy(&volume, name.as_deref()).await?;
-                let (target, operation) = (node.unwrap_or(&source).to_owned(), new_operation());
-                self.check_target(&volume, &target)?;
-                let transfer = TreeTransfer {
-                    coordinator: self,
-                    claim,
-                    tree: StoredTree::Copy(claim.clone(), copy.name.clone()),
-                    source: &source,
-                    target: &target,
-                    incoming: IncomingTree::Volume,
-                    operation: &operation,
-                    rate: None,
-                    report,
-                };
-                // The first pass checks the free space, and the second one that nothing is missing.
-                transfer.run(SourceUser::Running).await?;
-                transfer.run(SourceUser::Stopped).await?;
-                (target, operation, Some(copy))
-            }
-        };
-        let hold = self.stop_application(&volume, report).await?;
-        report(format!("replacing the data on node {target}"));
-        let placed = self.replace(&volume, &target, operation).await;
-        self.end_hold(hold, placed).await?;
-        self.retire_now(&volume).await;
-        let node = &volume.node;
-        let is_tainted = *node != target && self.has_off_taint(node);
-        let warning = is_tainted.then(|| {
-            format!(
-                "no pods run on node {node} until you remove its taint: kubectl taint node {node} {TAINT_OUT_OF_SERVICE}-"
-            )
-        });
-        let created = copy.as_ref().map(|copy| copy.created);
-        let copy = copy.map(|copy| copy.name);
-        Ok(json!({ "node": target, "copy": copy, "copied": created, "warning": warning }))
-    }
-
-    /// The copy with this name, or the newest one, and its node.
-    async fn choose_copy(
-        &self,
-        volume: &ClaimedVolume,
-        name: Option<&str>,
-    ) -> Result<(String, VolumeCopy), RpcError> {
-        let stored = self.stored_volumes().await;
-        let silent = self.live_nodes().into_iter().find(|node| !stored.contains_key(node));
-        if let Some(node) = silent.filter(|_| name.is_none()) {
-            return Err(RpcError::unavailable(format!(
-                "node {node} does not answer, and may have a newer copy; try again, or name one of `pontoon volume ls --copies` with --copy"
-            )));
-        }
-        let copies = stored.into_iter().flat_map(|(node, stored)| {
-            stored.copies.into_iter().map(move |copy| (node.clone(), copy))
-        });
-        let of_claim = copies.filter(|(_, copy)| ClaimName::of(copy) == volume.claim);
-        let chosen = of_claim.filter(|(_, copy)| match name {
-            Some(name) => copy.name == name,
-            // Former data is what the last restore has replaced.
-            None => copy.purpose != CopyPurpose::Former,
-        });
-        let now = Timestamp::now();
-        chosen.max_by_key(|(_, copy)| copy.recency(now)).ok_or_else(|| {
-            let which = name.map_or_else(String::new, |name| format!(" {name:?}"));
-            RpcError::not_found(format!(
-                "copy{which} of {} not found on the nodes that answer; see `pontoon volume ls --copies`",
-                volume.claim
-            ))
-        })
     }
 
     /// Moves a volume to another node.
@@ -306,19 +226,19 @@ impl VolumeCoordinator {
         };
         transfer.run_live().await?;
         let stopped = Instant::now();
-        let hold = self.stop_application(&volume, report).await?;
+        let holds = self.stop_application(from_ref(&volume), report).await?;
         let placed = self.move_quiesced(&volume, &transfer).await;
-        self.end_hold(hold, placed).await?;
+        self.end_holds(&holds, placed.map(|location| vec![location])).await?;
         let seconds = stopped.elapsed().as_secs();
-        self.retire_now(&volume).await;
+        self.retire_now(from_ref(&volume)).await;
         Ok(json!({ "node": target, "from": volume.node, "stoppedSeconds": seconds }))
     }
 
-    /// Makes the data that a volume had until now a copy. If its node is off, the leader does that
+    /// Makes the data that volumes had until now copies. If their node is off, the leader does that
     /// later.
-    async fn retire_now(&self, former: &ClaimedVolume) {
-        if self.live_nodes().contains(&former.node)
-            && let Err(error) = self.retire(former).await
+    pub(super) async fn retire_now(&self, formers: &[ClaimedVolume]) {
+        if formers.iter().all(|former| self.live_nodes().contains(&former.node))
+            && let Err(error) = self.retire(formers).await
         {
             tracing::info!(error = error.message, "the former data of a volume is not a copy yet");
         }
@@ -340,21 +260,9 @@ impl VolumeCoordinator {
         self.place(volume, transfer.target, transfer.operation.to_owned()).await
     }
 
-    /// Replaces the data of a volume whose application is stopped.
-    async fn replace(
-        &self,
-        volume: &ClaimedVolume,
-        node: &str,
-        operation: String,
-    ) -> Result<VolumeLocation, RpcError> {
-        // The scheduler may have placed a pod before it knew of the hold.
-        self.evict_pods(volume).await?;
-        self.place(volume, node, operation).await
-    }
-
     /// Moves the incoming tree on a node to its final path. The tree becomes the volume's data when
     /// the hold ends with this location.
-    async fn place(
+    pub(super) async fn place(
         &self,
         volume: &ClaimedVolume,
         node: &str,

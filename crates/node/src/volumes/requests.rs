@@ -145,6 +145,9 @@ pub(super) struct RemoveRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct PauseRequest {
     pub data: VolumeData,
+    /// Further volumes, whose pods are paused at the same time.
+    #[serde(default)]
+    pub others: Vec<VolumeData>,
     pub seconds: u64,
 }
 

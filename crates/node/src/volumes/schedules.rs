@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::EventType;
+use pontoon_controllers::volumes::why_pods_avoid;
 use pontoon_copy::{
     CopyChange, CopyPurpose, CopySchedule, CopyTarget, KeptCopies, VolumeCopy, choose_targets,
     is_due, review_copies,
@@ -24,6 +25,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::coordinator::{ClaimedVolume, CopyOptions, VolumeCoordinator, location};
 use super::hold::{end_expired, held_volumes};
 use super::requests::{ClaimName, StoredVolumes, VolumeData};
+use super::sets;
 use crate::kube_api::rpc_error;
 
 /// The annotation of a claim with its [`CopySchedule`].
@@ -66,14 +68,14 @@ pub(crate) async fn run(
     }
 }
 
-/// A copy that is being made: the claim, and the target node.
-type CopyKey = (ClaimName, String);
+/// A copy that is being made: the claims of its set, and the target node.
+type CopyKey = (Vec<ClaimName>, String);
 
 struct Schedules {
     coordinator: VolumeCoordinator,
     recorder: Arc<Recorder>,
     /// The tasks that make copies. They are aborted when this is dropped.
-    running: JoinSet<(CopyKey, ObjectReference, Result<VolumeCopy, RpcError>)>,
+    running: JoinSet<(CopyKey, Vec<ObjectReference>, Result<VolumeCopy, RpcError>)>,
     /// The claims whose volumes are being copied. Each volume is copied to one node at a time: a
     /// copy must not end the pause of another copy.
     busy: BTreeSet<ClaimName>,
@@ -85,11 +87,36 @@ struct Schedules {
     reviewed_at: Option<Instant>,
 }
 
-/// A claim with a schedule, and its volume.
-struct ScheduledVolume {
-    volume: ClaimedVolume,
+/// The volumes that are copied together: those whose claims have a schedule and share a pod.
+struct ScheduledSet {
+    /// At least one; all are on the same node.
+    volumes: Vec<ClaimedVolume>,
     schedule: CopySchedule,
-    reference: ObjectReference,
+    /// The claims, for events.
+    references: Vec<ObjectReference>,
+    /// The nodes on which the pods could not start.
+    avoided: BTreeSet<String>,
+}
+
+impl ScheduledSet {
+    fn merge(mut self, other: Self) -> Self {
+        self.volumes.extend(other.volumes);
+        self.references.extend(other.references);
+        self.avoided.extend(other.avoided);
+        Self { schedule: self.schedule.together_with(other.schedule), ..self }
+    }
+
+    /// When a node got its last scheduled copy of the whole set. A copy from the future does not
+    /// count: the clock of another leader was wrong.
+    fn newest_copy(&self, stored: &StoredVolumes, now: Timestamp) -> Option<Timestamp> {
+        let newest = |volume: &ClaimedVolume| {
+            let copies = stored.copies.iter().filter(|copy| {
+                copy.purpose == CopyPurpose::Schedule && ClaimName::of(copy) == volume.claim
+            });
+            copies.map(|copy| copy.created).filter(|created| *created <= now).max()
+        };
+        self.volumes.iter().map(newest).min().flatten()
+    }
 }
 
 impl Schedules {
@@ -117,7 +144,7 @@ impl Schedules {
             if self.coordinator.check_protocol().is_err() {
                 continue;
             }
-            let scheduled = self.scheduled_volumes();
+            let scheduled = self.scheduled_sets();
             let is_due = self.reviewed_at.is_none_or(|at| at.elapsed() >= REVIEW_INTERVAL);
             if scheduled.is_empty() && !is_due {
                 continue;
@@ -127,18 +154,22 @@ impl Schedules {
             self.retire_former(&stored).await;
             self.reviewed_at = Some(Instant::now());
             let held = held_volumes(&self.coordinator.view);
-            let is_free = |s: &&ScheduledVolume| !held.contains_key(&s.volume.data.volume);
+            let is_free = |set: &&ScheduledSet| {
+                set.volumes.iter().all(|volume| !held.contains_key(&volume.data.volume))
+            };
             for scheduled in scheduled.iter().filter(is_free) {
                 self.start_due(scheduled, &stored);
             }
         }
     }
 
-    /// The claims with a valid schedule and a volume on a node. Invalid schedules are reported.
-    fn scheduled_volumes(&mut self) -> Vec<ScheduledVolume> {
+    /// The claims with a valid schedule and a volume on a node, in sets. Invalid schedules are
+    /// reported.
+    fn scheduled_sets(&mut self) -> Vec<ScheduledSet> {
+        let live_nodes = self.coordinator.live_nodes();
         let cache = self.coordinator.view.read();
         let reported = std::mem::take(&mut self.reported);
-        let mut scheduled = Vec::new();
+        let mut scheduled = BTreeMap::new();
         for claim in cache.list::<PersistentVolumeClaim>(None) {
             let annotations = claim.metadata.annotations.as_ref();
             let Some(text) = annotations.and_then(|all| all.get(ANNOTATION)) else { continue };
@@ -158,68 +189,93 @@ impl Schedules {
             let volume = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref());
             let volume = volume.and_then(|volume| cache.get::<PersistentVolume>(None, volume));
             let Some((node, data)) = volume.and_then(|volume| location(volume)) else { continue };
-            let volume = ClaimedVolume { claim: name, data, node: node.to_owned() };
-            scheduled.push(ScheduledVolume { volume, schedule, reference });
+            let avoids = |node: &&String| {
+                why_pods_avoid(&cache, node, &name.namespace, &name.name).is_some()
+            };
+            let avoided = live_nodes.iter().filter(avoids).cloned().collect();
+            let volumes = vec![ClaimedVolume { claim: name.clone(), data, node: node.to_owned() }];
+            let set = ScheduledSet { volumes, schedule, references: vec![reference], avoided };
+            scheduled.insert((name, node.to_owned()), set);
         }
-        scheduled
+        let linked = |set: &ScheduledSet| {
+            let ClaimedVolume { claim, node, .. } = &set.volumes[0];
+            let others = sets::other_claims(&cache, claim).into_iter();
+            others.map(|name| (ClaimName { name, ..claim.clone() }, node.clone())).collect()
+        };
+        let sets = sets::group(scheduled, linked).into_iter();
+        sets.filter_map(|set| set.into_iter().reduce(ScheduledSet::merge)).collect()
     }
 
-    /// Starts the copies of a volume that are due.
-    fn start_due(&mut self, scheduled: &ScheduledVolume, stored: &BTreeMap<String, StoredVolumes>) {
-        let ScheduledVolume { volume, schedule, reference } = scheduled;
-        // The volume's node does not answer.
-        if !stored.contains_key(&volume.node) {
+    /// Starts the copies of a set that are due.
+    fn start_due(&mut self, set: &ScheduledSet, stored: &BTreeMap<String, StoredVolumes>) {
+        let ScheduledSet { volumes, schedule, references, .. } = set;
+        // The volumes' node does not answer.
+        if !stored.contains_key(&volumes[0].node) {
             return;
         }
         let now = Timestamp::now();
         // A copy is made a little after a check. Without this, each one would wait for another.
         let soon = now + CHECK_INTERVAL / 2;
-        for node in choose_nodes(scheduled, stored, now) {
-            let newest = stored.get(&node).and_then(|s| newest_copy(s, &volume.claim, now));
-            let key = (volume.claim.clone(), node.clone());
+        let claims: Vec<ClaimName> = volumes.iter().map(|volume| volume.claim.clone()).collect();
+        for node in choose_nodes(set, stored, now) {
+            let newest = stored.get(&node).and_then(|stored| set.newest_copy(stored, now));
+            let key = (claims.clone(), node.clone());
             let has_failed = self.failed.get(&key).is_some_and(|at| at.elapsed() < RETRY_AFTER);
-            let is_possible = !has_failed && self.running.len() < COPIES_MAX;
-            if !is_possible || self.busy.contains(&volume.claim) || !is_due(schedule, newest, soon)
-            {
+            let is_busy = claims.iter().any(|claim| self.busy.contains(claim));
+            let is_possible = !has_failed && !is_busy && self.running.len() < COPIES_MAX;
+            if !is_possible || !is_due(schedule, newest, soon) {
                 continue;
             }
-            self.busy.insert(volume.claim.clone());
+            self.busy.extend(claims.iter().cloned());
             let options = CopyOptions {
                 purpose: CopyPurpose::Schedule,
                 pause: Duration::try_from(schedule.pause).unwrap_or_default(),
                 rate: schedule.rate,
             };
-            let (coordinator, volume) = (self.coordinator.clone(), volume.clone());
-            let reference = reference.clone();
+            let (coordinator, volumes) = (self.coordinator.clone(), volumes.clone());
+            let references = references.clone();
             self.running.spawn(async move {
                 let report = |step: String| tracing::debug!(step, "copying a volume");
-                let copied = coordinator.copy(&volume, &node, options, &report).await;
-                (key, reference, copied)
+                let copied = coordinator.copy(&volumes, &node, options, &report).await;
+                (key, references, copied)
             });
         }
     }
 
-    /// Reports the end of a copy as an event of its claim.
+    /// Reports the end of a copy as an event of its claims.
     fn finish(
         &mut self,
         key: CopyKey,
-        reference: &ObjectReference,
+        references: &[ObjectReference],
         result: Result<VolumeCopy, RpcError>,
     ) {
-        self.busy.remove(&key.0);
-        let event = match result {
+        let (claims, node) = &key;
+        self.busy.retain(|claim| !claims.contains(claim));
+        let (kind, reason, message) = match result {
             Ok(copy) => {
                 self.failed.remove(&key);
-                let message = format!("Copied the volume to node {} as {}", key.1, copy.name);
-                event(EventType::Normal, "VolumeCopied", message)
+                let mut left = sets::other_claims(&self.coordinator.view.read(), &claims[0]);
+                left.retain(|name| !copy.set.contains(name));
+                let message = format!("Copied the volume to node {node} as {}", copy.name);
+                match left.first() {
+                    None => (EventType::Normal, "VolumeCopied", message),
+                    Some(other) => {
+                        let message = format!(
+                            "{message}, but not that of {other}, which its pod also uses; give that claim the annotation {ANNOTATION}, too"
+                        );
+                        (EventType::Warning, "VolumeCopied", message)
+                    }
+                }
             }
             Err(error) => {
-                let message = format!("Error copying to node {}: {}", key.1, error.message);
+                let message = format!("Error copying to node {node}: {}", error.message);
                 self.failed.insert(key, Instant::now());
-                event(EventType::Warning, "VolumeCopyFailed", message)
+                (EventType::Warning, "VolumeCopyFailed", message)
             }
         };
-        self.recorder.record(reference.clone(), event);
+        for reference in references {
+            self.recorder.record(reference.clone(), event(kind, reason, message.clone()));
+        }
     }
 
     /// The claims with a schedule, be it valid or not.
@@ -233,32 +289,33 @@ impl Schedules {
     }
 
     /// Deletes expired copies, and updates the expiry times of other copies.
-    async fn review(
-        &self,
-        scheduled: &[ScheduledVolume],
-        stored: &BTreeMap<String, StoredVolumes>,
-    ) {
+    async fn review(&self, scheduled: &[ScheduledSet], stored: &BTreeMap<String, StoredVolumes>) {
         let now = Timestamp::now();
         let schedules: BTreeMap<&ClaimName, (KeptCopies<'_>, Vec<String>)> = scheduled
             .iter()
-            .map(|s| {
-                let kept = KeptCopies { volume: &s.volume.data.volume, count: s.schedule.keep };
-                (&s.volume.claim, (kept, choose_nodes(s, stored, now)))
+            .flat_map(|set| {
+                let (count, nodes) = (set.schedule.keep, choose_nodes(set, stored, now));
+                set.volumes.iter().map(move |volume| {
+                    let kept = KeptCopies { volume: &volume.data.volume, count };
+                    (&volume.claim, (kept, nodes.clone()))
+                })
             })
             .collect();
         let annotated = self.annotated_claims();
         for (node, stored) in stored {
-            let mut by_claim: BTreeMap<ClaimName, Vec<VolumeCopy>> = BTreeMap::new();
+            let mut by_claim: BTreeMap<(ClaimName, bool), Vec<VolumeCopy>> = BTreeMap::new();
             for copy in &stored.copies {
-                by_claim.entry(ClaimName::of(copy)).or_default().push(copy.clone());
+                let key = (ClaimName::of(copy), sets::is_whole(copy, &stored.copies));
+                by_claim.entry(key).or_default().push(copy.clone());
             }
-            for (claim, copies) in by_claim {
+            for ((claim, is_whole), copies) in by_claim {
                 let schedule = schedules.get(&claim);
                 // Nothing is lost because of a typing error, or because the volume is missing.
                 if schedule.is_none() && annotated.contains(&claim) {
                     continue;
                 }
-                let schedule = schedule.filter(|(_, nodes)| nodes.contains(node));
+                // A part of a set must not replace a whole one.
+                let schedule = schedule.filter(|(_, nodes)| is_whole && nodes.contains(node));
                 for change in review_copies(&copies, schedule.map(|(kept, _)| *kept), now) {
                     let changed = match &change {
                         CopyChange::Remove(name) => {
@@ -316,34 +373,24 @@ impl Schedules {
             name: owner.name.clone().unwrap_or_default(),
         };
         let former = ClaimedVolume { claim, data: data.clone(), node: node.to_owned() };
-        self.coordinator.retire(&former).await
+        self.coordinator.retire(&[former]).await
     }
 }
 
-/// The nodes that get copies of a volume.
+/// The nodes that get copies of a set.
 fn choose_nodes(
-    scheduled: &ScheduledVolume,
+    set: &ScheduledSet,
     stored: &BTreeMap<String, StoredVolumes>,
     now: Timestamp,
 ) -> Vec<String> {
-    let ScheduledVolume { volume, schedule, .. } = scheduled;
-    let others = stored.iter().filter(|(node, _)| **node != volume.node);
+    let others = stored.iter().filter(|(node, _)| **node != set.volumes[0].node);
     let targets = others.map(|(node, stored)| CopyTarget {
         node: node.clone(),
-        newest: newest_copy(stored, &volume.claim, now),
+        can_run_pods: !set.avoided.contains(node),
+        newest: set.newest_copy(stored, now),
         free_bytes: stored.free_bytes,
     });
-    choose_targets(schedule, targets.collect())
-}
-
-/// When a node got its last scheduled copy of a claim's volume. A copy from the future does not
-/// count: the clock of another leader was wrong.
-fn newest_copy(stored: &StoredVolumes, claim: &ClaimName, now: Timestamp) -> Option<Timestamp> {
-    let copies = stored
-        .copies
-        .iter()
-        .filter(|copy| copy.purpose == CopyPurpose::Schedule && ClaimName::of(copy) == *claim);
-    copies.map(|copy| copy.created).filter(|created| *created <= now).max()
+    choose_targets(&set.schedule, targets.collect())
 }
 
 fn name_of(claim: &PersistentVolumeClaim) -> ClaimName {

@@ -58,15 +58,19 @@ impl VolumeCoordinator {
                 "node {node} is cordoned, so the pods of the volume could not start there; see `pontoon node activate`"
             )));
         }
-        // The application is down anyway, and its pods may have to be changed after the restore.
-        if is_out_of_service(&cache, &volume.node) {
-            return Ok(());
-        }
         let claim = &volume.claim;
-        match why_pods_avoid(&cache, node, &claim.namespace, &claim.name) {
+        let obstacle = |node: &str| why_pods_avoid(&cache, node, &claim.namespace, &claim.name);
+        match obstacle(node) {
             None => Ok(()),
+            // No other node is better, so the pods have to be changed after the restore.
+            Some(_)
+                if is_out_of_service(&cache, &volume.node)
+                    && self.live_nodes().iter().all(|node| obstacle(node).is_some()) =>
+            {
+                Ok(())
+            }
             Some(why) => Err(RpcError::conflict(format!(
-                "the pods of {claim} could not start on node {node}: {why}; change the node or the pods first"
+                "the pods of {claim} could not start on node {node}: {why}; choose another node, or change the node or the pods first"
             ))),
         }
     }
@@ -116,29 +120,36 @@ impl VolumeCoordinator {
         taints.any(|taint| taint.key == TAINT_OUT_OF_SERVICE)
     }
 
-    /// Stops the pods of a volume, and keeps new ones from starting. If that fails, the application
-    /// continues.
+    /// Stops the pods of these volumes, and keeps new ones from starting. If that fails, the
+    /// application continues.
     pub(super) async fn stop_application(
         &self,
-        volume: &ClaimedVolume,
+        volumes: &[ClaimedVolume],
         report: &ReportStep,
-    ) -> Result<VolumeHold, RpcError> {
-        self.check_application(volume).await?;
-        report("stopping the application".to_owned());
-        let hold = VolumeHold::take(&self.objects, &volume.data).await.map_err(rpc_error)?;
-        let held = Instant::now();
-        match self.evict_pods(volume).await {
-            Ok(_) => {
-                tokio::time::sleep_until(held + HOLD_KNOWN_AFTER).await;
-                Ok(hold)
+    ) -> Result<Vec<VolumeHold>, RpcError> {
+        let mut holds = Vec::new();
+        let stop = async {
+            for volume in volumes {
+                self.check_application(volume).await?;
             }
-            Err(error) => {
-                if let Err(status) = hold.release(None).await {
-                    tracing::warn!(error = status.message, "cannot end a volume's hold");
-                }
-                Err(error)
+            report("stopping the application".to_owned());
+            for volume in volumes {
+                holds.push(VolumeHold::take(&self.objects, &volume.data).await.map_err(rpc_error)?);
             }
+            let held = Instant::now();
+            for volume in volumes {
+                self.evict_pods(volume).await?;
+            }
+            tokio::time::sleep_until(held + HOLD_KNOWN_AFTER).await;
+            Ok(())
+        };
+        if let Err(error) = stop.await {
+            if let Err(status) = VolumeHold::release(&holds, &[]).await {
+                tracing::warn!(error = status.message, "cannot end a volume's hold");
+            }
+            return Err(error);
         }
+        Ok(holds)
     }
 
     /// Evicts the volume's pods until none is left. Returns whether there was one.
@@ -175,16 +186,12 @@ impl VolumeCoordinator {
     }
 
     /// Lets the application start, with its data at the new place or, after an error, as it was.
-    pub(super) async fn end_hold(
+    pub(super) async fn end_holds(
         &self,
-        hold: VolumeHold,
-        placed: Result<VolumeLocation, RpcError>,
+        holds: &[VolumeHold],
+        placed: Result<Vec<VolumeLocation>, RpcError>,
     ) -> Result<(), RpcError> {
-        let (location, error) = match placed {
-            Ok(location) => (Some(location), None),
-            Err(error) => (None, Some(error)),
-        };
-        let released = hold.release(location).await.map_err(rpc_error);
-        error.map_or(released, Err)
+        let released = VolumeHold::release(holds, placed.as_deref().unwrap_or_default()).await;
+        placed.and(released.map_err(rpc_error))
     }
 }

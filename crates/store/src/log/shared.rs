@@ -52,6 +52,8 @@ pub(super) struct WriterQueue {
     pub(super) jobs: VecDeque<WriterJob>,
     /// The log is closed: the writer finishes the queue and stops.
     pub(super) stop: bool,
+    /// Jobs fail instead of waiting for space.
+    pub(super) gives_up: bool,
 }
 
 impl SharedLog {

@@ -27,7 +27,7 @@ fn record(index: u64, term: u64, len: usize) -> LogRecord {
 }
 
 fn tuning_with(segment_bytes: u64) -> LogTuning {
-    LogTuning { segment_bytes, recycled_segments: 2 }
+    LogTuning { segment_bytes, recycled_segments: 2, reserve_segments: 0 }
 }
 
 fn open(dir: &Path) -> (RaftLog, RecoveredPositions) {

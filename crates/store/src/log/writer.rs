@@ -13,6 +13,7 @@ use super::job::{Callback, WriterJob, copy_error};
 use super::position::Position;
 use super::record::{LogRecord, RecordKind};
 use super::recycle::RetiredSegments;
+use super::reserve::Reserve;
 use super::segment::{LogSegment, SEGMENT_HEADER, SegmentStart};
 use super::shared::{LogHealth, SharedLog};
 use super::vote_file::VoteFile;
@@ -71,6 +72,9 @@ pub(super) struct Writer {
     /// Segments to recycle or remove.
     retired: RetiredSegments,
     segment_bytes: u64,
+    reserve: Reserve,
+    /// The last segment cannot grow: the next group starts one from the reserve.
+    needs_reserve: bool,
     /// The commit index, if it is not in the log yet.
     committed: Option<Position>,
     /// The encoded records of a group.
@@ -87,6 +91,7 @@ impl Writer {
         vote_file: VoteFile,
         segments: Vec<LogSegment>,
         segment_bytes: u64,
+        reserve: Reserve,
     ) -> Writer {
         shared.entries().vote = vote_file.vote().cloned();
         Writer {
@@ -95,6 +100,8 @@ impl Writer {
             segments,
             retired: RetiredSegments::default(),
             segment_bytes,
+            reserve,
+            needs_reserve: false,
             committed: None,
             buffer: Vec::new(),
             pending: None,
@@ -111,7 +118,11 @@ impl Writer {
             let mut queue = self.shared.queue();
             match queue.jobs.pop_front() {
                 Some(job) => job,
-                None if !queue.stop => return Turn::Idle,
+                None if !queue.stop => {
+                    drop(queue);
+                    let has_worked = self.failed.is_none() && self.reserve.refill();
+                    return if has_worked { Turn::More } else { Turn::Idle };
+                }
                 None => {
                     drop(queue);
                     self.write_committed();
@@ -156,6 +167,10 @@ impl Writer {
         };
         match &result {
             Ok(()) => self.report_space(),
+            Err(error) if self.turn_to_reserve(&pending, error) => {
+                self.pending = Some(pending);
+                return Turn::More;
+            }
             Err(error) if is_full(error) => match self.handle_full_disk(error) {
                 Ok(()) => {
                     self.pending = Some(pending);
@@ -220,6 +235,21 @@ impl Writer {
         group
     }
 
+    /// Ends the last segment after a group did not fit, if the reserve has another. The partial
+    /// write is cut off durably first: recovery takes one for damage unless it ends the log.
+    fn turn_to_reserve(&mut self, job: &RetryableJob, error: &io::Error) -> bool {
+        let lacks_space =
+            matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        if !lacks_space || self.reserve.is_empty() || !matches!(job, RetryableJob::Group(_)) {
+            return false;
+        }
+        let cut =
+            |last: &LogSegment| last.file.set_len(last.len).and_then(|()| last.file.sync_all());
+        let is_cut = self.segments.last().is_none_or(|last| cut(last).is_ok());
+        self.needs_reserve |= is_cut;
+        is_cut
+    }
+
     /// Reports that the disk is not full any more.
     fn report_space(&self) {
         if *self.shared.health.borrow() == LogHealth::Full {
@@ -242,12 +272,14 @@ impl Writer {
             );
             self.shared.health.send_replace(LogHealth::Full);
         }
-        if self.shared.queue().stop { Err(copy_error(error)) } else { Ok(()) }
+        let queue = self.shared.queue();
+        if queue.stop || queue.gives_up { Err(copy_error(error)) } else { Ok(()) }
     }
 
     /// Appends records to the last segment; durable when it returns.
     fn write_group(&mut self, records: &[LogRecord]) -> io::Result<()> {
-        if self.segments.last().is_none_or(|segment| segment.len >= self.segment_bytes) {
+        let is_filled = |segment: &LogSegment| segment.len >= self.segment_bytes;
+        if self.needs_reserve || self.segments.last().is_none_or(is_filled) {
             self.start_segment()?;
         }
         let segment = self.segments.last_mut().expect("there is always a segment");
@@ -289,9 +321,14 @@ impl Writer {
             prev: last.and_then(|segment| segment.last),
             reset: false,
         };
-        let recycled = self.shared.recycle_pool.take();
-        let segment = LogSegment::create(&self.shared.dir, start, recycled, self.segment_bytes)?;
+        let mut file = self.shared.recycle_pool.take();
+        if file.is_none() && self.needs_reserve {
+            file = self.reserve.take();
+        }
+        let segment = LogSegment::create(&self.shared.dir, start, file, self.segment_bytes)?;
         self.segments.push(segment);
+        // Not earlier: a failed attempt may have left a segment that follows the last one.
+        self.needs_reserve = false;
         Ok(())
     }
 

@@ -23,7 +23,7 @@ pub(super) const MAX_IN_FLIGHT: usize = 32;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A connection on which this many responses are missing is not used again.
-const MAX_ABANDONED: usize = 16;
+const MAX_ABANDONED: usize = 8;
 
 /// The response to one request, or why there is none.
 pub(super) type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;

@@ -192,7 +192,7 @@ mod tests {
     use crate::log::LogTuning;
 
     fn open(dir: &std::path::Path) -> RaftLog {
-        let tuning = LogTuning { segment_bytes: 4096, recycled_segments: 2 };
+        let tuning = LogTuning { segment_bytes: 4096, recycled_segments: 2, reserve_segments: 0 };
         RaftLog::open(dir, 1, tuning).expect("the log opens").0
     }
 

@@ -18,12 +18,12 @@ use openraft::raft::{
 };
 
 use super::append::{AppendResult, AppendSession, IdleConnection};
+use super::dial::{Dial, Dialer};
 use super::rpc::{CallError, RpcClient};
 use super::state_machine::{RaftSnapshot, SnapshotData};
 use super::types::{Types, Vote};
 use super::wire::{
-    ConnectionKind, Dialer, Frames, PeerCall, PeerResponse, SnapshotDeclined, SnapshotHead, decode,
-    encode,
+    ConnectionKind, Frames, PeerCall, PeerResponse, SnapshotDeclined, SnapshotHead, decode, encode,
 };
 use crate::disk::StoreFile;
 use crate::member::{MemberId, StoreMember};
@@ -59,6 +59,9 @@ pub(crate) struct RaftPeer {
     urgent: RpcClient,
     /// All other calls, such as forwarded writes.
     calls: RpcClient,
+    /// The connections for entries and heartbeats that a candidate opens while it asks for votes.
+    /// Otherwise the member would hear from the new leader too late, and start the next election.
+    early_dials: Mutex<[Dial; 2]>,
     /// Time of the last warning that a snapshot could not be sent.
     last_warning: Mutex<Option<Instant>>,
     acknowledged: Mutex<Acknowledged>,
@@ -90,6 +93,7 @@ impl PeerConnections {
             dialer: Arc::clone(&self.dialer),
             urgent: RpcClient::new(member.clone(), Arc::clone(&self.dialer)),
             calls: RpcClient::new(member.clone(), Arc::clone(&self.dialer)),
+            early_dials: Mutex::default(),
             last_warning: Mutex::new(None),
             acknowledged: Mutex::default(),
         });
@@ -152,6 +156,19 @@ impl RaftPeer {
         );
     }
 
+    /// Begins to open the connections that this member needs if it wins the election.
+    fn dial_early(&self) {
+        for dial in lock(&self.early_dials).iter_mut() {
+            dial.start(&self.dialer, &self.member, ConnectionKind::Append);
+        }
+    }
+
+    /// Takes one of these connections, if there is any.
+    fn take_early_dial(&self) -> Dial {
+        let mut dials = lock(&self.early_dials);
+        dials.iter_mut().map(std::mem::take).find(Dial::is_fresh).unwrap_or_default()
+    }
+
     /// Makes a call that must not queue behind other calls.
     async fn call_urgently(&self, call: PeerCall) -> Result<PeerResponse, RPCError<Types>> {
         self.urgent.call(call, VOTE_TIMEOUT).await.map_err(|error| Unreachable::new(&error).into())
@@ -166,6 +183,7 @@ impl RaftNetworkFactory<Types> for PeerConnections {
             network: self.clone(),
             peer: self.peer(node),
             append: Mutex::new(None),
+            dial: Dial::default(),
             failures: 0,
         }
     }
@@ -179,6 +197,7 @@ pub(crate) struct PeerLink {
     /// An idle connection for AppendEntries. The mutex is never contended; it makes this type
     /// `Sync`.
     append: Mutex<Option<IdleConnection>>,
+    dial: Dial,
     /// Consecutive connection failures.
     failures: u32,
 }
@@ -264,8 +283,11 @@ impl RaftNetworkV2<Types> for PeerLink {
             let idle = match slot.take() {
                 Some(idle) => idle,
                 None => {
-                    match self.peer.dialer.connect(&self.peer.member, ConnectionKind::Append).await
-                    {
+                    if !self.dial.is_fresh() {
+                        self.dial = self.peer.take_early_dial();
+                    }
+                    let RaftPeer { dialer, member, .. } = &*self.peer;
+                    match self.dial.connect(dialer, member, ConnectionKind::Append).await {
                         Ok(stream) => IdleConnection::new(stream),
                         Err(error) => {
                             // Without this pause the engine would retry in a busy loop: a host
@@ -298,6 +320,7 @@ impl RaftNetworkV2<Types> for PeerLink {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.peer.dial_early();
         match self.peer.call_urgently(PeerCall::Vote(request)).await? {
             PeerResponse::Vote(response) => Ok(response),
             _ => Err(unexpected_response()),
@@ -309,6 +332,7 @@ impl RaftNetworkV2<Types> for PeerLink {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.peer.dial_early();
         match self.peer.call_urgently(PeerCall::PreVote(request)).await? {
             PeerResponse::Vote(response) => Ok(response),
             _ => Err(unexpected_response()),
@@ -437,7 +461,11 @@ mod tests {
             let cluster = StoreCluster::new(1, StoreTuning::default()).await;
             let store = cluster.store(1).clone();
             let replica = Arc::clone(&store.core_for_tests().replica);
-            let network = PeerConnections::new(Dialer::new(Arc::new(TcpToStore(store)), replica));
+            let network = PeerConnections::new(Dialer::new(
+                Arc::new(TcpToStore(store)),
+                replica,
+                INSTALL_TIMEOUT,
+            ));
             let peer = network.peer(&member(1));
             let dir = tempfile::tempdir().unwrap();
             // Twice the size of the disk; the file is sparse.

@@ -10,9 +10,10 @@ use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
+use super::dial::{Dial, Dialer};
 use super::wire::{
-    ConnectionKind, Dialer, Frames, PeerCall, PeerError, PeerResponse, RequestFrame, ResponseFrame,
-    decode, encode,
+    ConnectionKind, Frames, PeerCall, PeerError, PeerResponse, RequestFrame, ResponseFrame, decode,
+    encode,
 };
 use crate::member::StoreMember;
 use crate::runtime::{self, Instant};
@@ -48,6 +49,7 @@ pub(crate) struct RpcClient {
 struct PeerConnection {
     /// The queue of calls to send; `None` before the first call.
     calls: Option<mpsc::Sender<PendingCall>>,
+    dial: Dial,
     /// The id of the last call.
     last_id: u64,
 }
@@ -88,7 +90,10 @@ impl RpcClient {
             match &connection.calls {
                 Some(calls) if !calls.is_closed() => (calls.clone(), id),
                 _ => {
-                    let frames = self.dialer.connect(&self.to, ConnectionKind::Call).await?;
+                    let frames = connection
+                        .dial
+                        .connect(&self.dialer, &self.to, ConnectionKind::Call)
+                        .await?;
                     let (calls, queue) = mpsc::channel(MAX_QUEUED);
                     runtime::spawn(run(frames, queue));
                     connection.calls = Some(calls.clone());

@@ -27,6 +27,8 @@ struct WaitingTasks {
     /// The number of the last registered task.
     last_number: u64,
     last_warning: Option<Instant>,
+    /// The store shuts down.
+    gives_up: bool,
 }
 
 /// A task that waits, and what it lacks.
@@ -48,6 +50,16 @@ impl SpaceWaiters {
         let inner = self.lock();
         let recent = inner.waiting.values().find(|task| task.last_attempt >= began);
         recent.map(|task| task.shortage.clone())
+    }
+
+    /// From now on tasks fail instead of waiting.
+    pub(crate) fn give_up(&self) {
+        self.lock().gives_up = true;
+    }
+
+    /// Whether a task that has failed with this error should wait and try again.
+    pub(crate) fn waits_after(&self, error: &io::Error) -> bool {
+        crate::log::is_full(error) && !self.lock().gives_up
     }
 
     /// Registers a task that may have to wait.

@@ -300,7 +300,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
         let space_waiter = replica.space.register();
         let result = loop {
             match self.write(name).await {
-                Err(error) if is_full(&error) => {
+                Err(error) if replica.space.waits_after(&error) => {
                     wait_for_space(&replica, &self.snapshots, (&space_waiter, &error)).await;
                 }
                 result => break result,
@@ -362,7 +362,7 @@ async fn retry_while_full<T: Send + 'static>(
     loop {
         let attempt = Arc::clone(&work);
         match blocking(move || attempt()).await {
-            Err(error) if is_full(&error) => {
+            Err(error) if replica.space.waits_after(&error) => {
                 wait_for_space(replica, snapshots, (&waiter, &error)).await;
             }
             result => return result,

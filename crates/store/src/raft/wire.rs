@@ -1,7 +1,6 @@
 //! The wire protocol between members: length-prefixed postcard frames of bounded size.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +9,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
-use super::replica::Replica;
 use super::types::{SnapshotMeta, Types, Vote};
 use crate::command::{CommandOutcome, Proposal};
 use crate::error::{MemberError, ReadError, WriteError};
@@ -24,8 +22,8 @@ use crate::transport::{BoxedStream, Transport};
 /// The largest frame that is read or written.
 pub(super) const MAX_FRAME: usize = 64 << 20;
 
-/// Connection timeout.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a caller may take to send the handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A byte stream cut into frames.
 pub(super) type Frames = Framed<BoxedStream, LengthDelimitedCodec>;
@@ -183,27 +181,6 @@ pub(super) fn decode<T: DeserializeOwned>(frame: &[u8]) -> io::Result<T> {
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
 }
 
-/// Opens connections to members, with the protocol version that the members have agreed on.
-pub(crate) struct Dialer {
-    transport: Arc<dyn Transport>,
-    replica: Arc<Replica>,
-}
-
-impl Dialer {
-    pub(crate) fn new(transport: Arc<dyn Transport>, replica: Arc<Replica>) -> Dialer {
-        Dialer { transport, replica }
-    }
-
-    pub(super) async fn connect(
-        &self,
-        to: &StoreMember,
-        kind: ConnectionKind,
-    ) -> io::Result<Frames> {
-        let protocol = self.replica.state_when_free().await.protocol();
-        connect(&*self.transport, to, (kind, protocol)).await
-    }
-}
-
 /// Connects to a member and sends the handshake.
 pub(super) async fn connect(
     transport: &dyn Transport,
@@ -211,14 +188,9 @@ pub(super) async fn connect(
     (kind, protocol): (ConnectionKind, u32),
 ) -> io::Result<Frames> {
     use futures::SinkExt;
-    let attempt = async {
-        let mut frames = frames(transport.connect(to).await?);
-        frames.send(encode(&Handshake { version: to_wire(protocol), to: to.id, kind })?).await?;
-        Ok(frames)
-    };
-    runtime::timeout(CONNECT_TIMEOUT, attempt)
-        .await
-        .unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut)))
+    let mut frames = frames(transport.connect(to).await?);
+    frames.send(encode(&Handshake { version: to_wire(protocol), to: to.id, kind })?).await?;
+    Ok(frames)
 }
 
 /// Reads the handshake, and returns the kind of the connection. Fails if the caller expects another
@@ -228,7 +200,7 @@ pub(super) async fn accept(
     (me, supported): (MemberId, u32),
 ) -> io::Result<ConnectionKind> {
     use futures::StreamExt;
-    let first = runtime::timeout(CONNECT_TIMEOUT * 5, frames.next())
+    let first = runtime::timeout(HANDSHAKE_TIMEOUT, frames.next())
         .await
         .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
     let handshake: Handshake = decode(&first.ok_or(io::ErrorKind::UnexpectedEof)??)?;

@@ -6,6 +6,7 @@ mod large_replacements;
 mod leadership;
 mod replication;
 mod resource_exhaustion;
+mod slow_links;
 
 use std::time::Duration;
 

@@ -33,6 +33,8 @@ struct NetworkState {
     dice: Dice,
     /// The usual and the longest delay, in milliseconds.
     delay: (u64, u64),
+    /// The time of a round trip, in addition to these delays.
+    round_trip: Duration,
     /// Number of writes per direction.
     sent: BTreeMap<(MemberId, MemberId), u64>,
 }
@@ -47,7 +49,14 @@ impl NetworkState {
     fn delay(&mut self) -> Duration {
         let (usual, longest) = self.delay;
         let late = self.dice.chance(5);
-        self.dice.ms(0..if late { longest } else { usual } + 1)
+        let delay = self.dice.ms(0..if late { longest } else { usual } + 1);
+        if self.round_trip.is_zero() {
+            return delay;
+        }
+        // One packet in a hundred is lost, and sent again after TCP's timeout.
+        let timeout = self.round_trip + Duration::from_millis(200);
+        let retransmission = if self.dice.chance(1) { timeout } else { Duration::ZERO };
+        delay + self.round_trip / 2 + retransmission
     }
 
     fn is_open(&self, from: MemberId, to: MemberId) -> bool {
@@ -97,6 +106,7 @@ impl SimulatedNetwork {
             pipes: Vec::new(),
             dice,
             delay,
+            round_trip: Duration::ZERO,
             sent: BTreeMap::new(),
         };
         Arc::new(SimulatedNetwork { inner: Mutex::new(inner) })
@@ -105,6 +115,12 @@ impl SimulatedNetwork {
     /// Registers a host. It accepts connections once it has a store.
     pub(crate) fn register(&self, host: &Arc<SimulatedHost>, store: Option<Store>) {
         lock(&self.inner).hosts.insert(host.id, (Arc::clone(host), store));
+    }
+
+    /// From now on a round trip takes this long, and one packet in a hundred is lost.
+    pub(crate) fn slow_down(&self, round_trip: Duration) {
+        let mut inner = lock(&self.inner);
+        (inner.round_trip, inner.delay) = (round_trip, (2, 10));
     }
 
     /// Number of writes from one host to another.
@@ -187,8 +203,12 @@ impl Transport for HostTransport {
     fn connect<'a>(&'a self, to: &'a StoreMember) -> BoxFuture<'a, io::Result<BoxedStream>> {
         Box::pin(async move {
             let (from, to) = (self.host.id, to.id);
-            let delay = lock(&self.net.inner).delay();
-            tokio::time::sleep(delay * 2).await;
+            // One round trip for TCP, and one for TLS.
+            let delay = {
+                let mut inner = lock(&self.net.inner);
+                inner.delay() * 2 + inner.round_trip
+            };
+            tokio::time::sleep(delay).await;
             let (open, host) = {
                 let inner = lock(&self.net.inner);
                 let open = inner.is_open(from, to) && inner.is_open(to, from);

@@ -72,6 +72,7 @@ fn tuning(dice: &mut Dice) -> StoreTuning {
         snapshot_bytes: 1 << 20,
         keep_entries: dice.between(0..50),
         segment_bytes: dice.between(4096..16_384),
+        reserve_segments: usize::try_from(dice.between(0..3)).unwrap_or(0),
         min_history_revisions: dice.between(20..400),
         history_age: dice.ms(1000..20_000),
         watch_queue: usize::try_from(dice.between(4..64)).unwrap_or(4),

@@ -84,6 +84,7 @@ impl PodWorker {
             oom_score_adj: limits::oom_score_adj(&pod, container, node_memory_bytes)?,
             limits: limits::container_limits(container)?,
             security: security::security(&pod, container)?,
+            apparmor: self.shared.config.apparmor && security::wants_apparmor(&pod, container),
             tty: container.tty.unwrap_or(false),
             stdin: container.stdin.unwrap_or(false),
             log: LogConfig { path: Some(self.log_path(name, restarts)), ..LogConfig::default() },

@@ -61,8 +61,8 @@ pub(crate) enum PodEvent {
     Probed { container_id: String, result: ProbeResult },
     /// Docker's health check has run.
     HealthChecked { container_id: String, health: ContainerHealth },
-    /// The pod is evicted, without a grace period if `at_once`.
-    Evicted { failure: PodFailure, at_once: bool },
+    /// The pod is evicted, within `grace` or its own grace period.
+    Evicted { failure: PodFailure, grace: Option<Duration> },
     /// The machine is shutting down: stop the containers by the deadline.
     Shutdown { deadline: Timestamp, guard: ShutdownGuard },
     /// The node is leaving the cluster: stop the containers by the deadline if the pod must not run
@@ -92,7 +92,7 @@ impl PodWorker {
             PodEvent::HealthChecked { container_id, health } => {
                 self.health_checked(&container_id, health)
             }
-            PodEvent::Evicted { failure, at_once } => self.evicted(failure, at_once),
+            PodEvent::Evicted { failure, grace } => self.evicted(failure, grace),
             PodEvent::Shutdown { deadline, guard } => self.shut_down(deadline, guard),
             PodEvent::Leaving { deadline, guard } if self.runs_once() => {
                 self.shut_down(deadline, guard);
@@ -373,16 +373,15 @@ impl PodWorker {
         }
     }
 
-    /// Marks the pod as failed, so that the next plan stops its containers. With `at_once`, they
-    /// get no grace period.
-    fn evicted(&mut self, failure: PodFailure, at_once: bool) {
-        if self.state.failure.is_none() {
-            self.record_event(PodEventType::Warning, "Evicted", failure.message.clone());
-            self.state.failure = Some(failure);
+    /// Marks the pod as failed, so that the next plan stops its containers.
+    fn evicted(&mut self, failure: PodFailure, grace: Option<Duration>) {
+        if self.state.failure.is_some() {
+            return;
         }
-        if at_once && self.state.stop.is_none() {
-            let stop = StopRequest { grace: Duration::ZERO, delete: false };
-            self.request_stop(&stop);
+        self.record_event(PodEventType::Warning, "Evicted", failure.message.clone());
+        self.state.failure = Some(failure);
+        if let Some(grace) = grace.filter(|_| self.state.stop.is_none()) {
+            self.request_stop(&StopRequest { grace, delete: false });
         }
     }
 

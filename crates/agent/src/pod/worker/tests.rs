@@ -550,7 +550,7 @@ async fn an_evicted_pod_fails_with_a_reason_and_without_volumes() {
     let volume = fixture.pod_directory("u-1").join("volumes/v");
     assert!(volume.exists());
     let failure = PodFailure { reason: "Evicted".into(), message: "full".into() };
-    let pod_event = PodEvent::Evicted { failure, at_once: true };
+    let pod_event = PodEvent::Evicted { failure, grace: Some(Duration::ZERO) };
     handle.pod_events.send(pod_event).unwrap();
     fixture.until_called("detach u-1").await;
     let status = fixture.until_status(|status| status.phase.as_deref() == Some("Failed")).await;

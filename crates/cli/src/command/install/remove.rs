@@ -54,6 +54,9 @@ pub(crate) async fn uninstall(global: &Global, options: &cli::Uninstall) -> anyh
     }
     // After a regular leave, the daemon has already done this.
     Daemon::clear(&config).await.context("clean up this node")?;
+    if let Err(why) = pontoon_container::apparmor::unload() {
+        note(&format!("The AppArmor profile stays until the next boot: {why}"));
+    }
     let kept = match (kept_cluster, config.membership_file().exists()) {
         (Some(cluster), _) => RemainingData::Cluster(cluster),
         (None, true) => RemainingData::Membership,

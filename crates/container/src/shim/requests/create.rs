@@ -198,6 +198,7 @@ impl ShimContainers {
             capabilities,
             no_new_privileges: spec.security.no_new_privileges,
             filter: Rc::new(filter),
+            has_apparmor_profile: spec.apparmor,
             limits: Rc::new(limits::parse(&spec.rlimits)?),
         })
     }

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::config::Profile;
 use crate::engine::{ConnectResult, EngineAction, EngineConfig, GossipEngine, SuspicionKey};
 use crate::member::{GossipStatus, MemberMeta};
 
@@ -144,7 +143,7 @@ impl GossipCluster {
             name: name(index),
             address,
             meta: MemberMeta { role: "worker".into(), ..MemberMeta::default() },
-            profile: Profile::Lan,
+            slowdown: 1,
             now: Duration::from_millis(self.now),
             seed: self.rng.random(),
         })

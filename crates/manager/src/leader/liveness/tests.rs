@@ -140,6 +140,7 @@ async fn a_node_that_responds_at_its_recorded_address_is_alive() {
     let node = TestNode::start(&tls).await;
     let view = View::new(pontoon_controllers::ClusterSettings::default());
     let check = LivenessCheck {
+        probe_timeout: PROBE_TIMEOUT,
         cluster: "c",
         view: &view,
         records: &node.records,
@@ -164,6 +165,7 @@ async fn a_node_that_a_ca_rotation_has_locked_out_is_lost_at_once() {
     let node = TestNode::start(&node_tls).await;
     let view = View::new(pontoon_controllers::ClusterSettings::default());
     let check = LivenessCheck {
+        probe_timeout: PROBE_TIMEOUT,
         cluster: "c",
         view: &view,
         records: &node.records,

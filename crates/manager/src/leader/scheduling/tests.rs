@@ -32,6 +32,7 @@ impl SchedulingFixture {
         objects.bootstrap().await.unwrap();
         let authority = Authority::create("c").unwrap();
         let leader = Leader {
+            slowdown: 1,
             cluster: "c".to_owned(),
             view: View::new(ClusterSettings::default()),
             recorder: Arc::new(Recorder::new(objects.clone())),

@@ -52,7 +52,8 @@ fn queued_appends_share_a_sync() {
         let disk = Disk::new(Dice::new(1));
         let host = SimulatedHost::new(1, Arc::clone(&disk), DriftingClock::new(), Dice::new(2));
         let test = async move {
-            let tuning = LogTuning { segment_bytes: 1 << 20, recycled_segments: 0 };
+            let tuning =
+                LogTuning { segment_bytes: 1 << 20, recycled_segments: 0, reserve_segments: 0 };
             let (log, _) = RaftLog::open("/store".as_ref(), 1, tuning).expect("an empty log opens");
             // Sequential appends have a sync each.
             let before = disk.syncs();
@@ -77,7 +78,7 @@ fn queued_appends_share_a_sync() {
 async fn recover(disk: &Arc<Disk>) -> (Option<Position>, Option<Bytes>) {
     let host = SimulatedHost::new(1, Arc::clone(disk), DriftingClock::new(), Dice::new(3));
     let read = async {
-        let tuning = LogTuning { segment_bytes: 4096, recycled_segments: 0 };
+        let tuning = LogTuning { segment_bytes: 4096, recycled_segments: 0, reserve_segments: 0 };
         let (log, _) = RaftLog::open("/store".as_ref(), 1, tuning).expect("the log opens");
         (log.purged_and_last().1, log.vote())
     };
@@ -95,7 +96,8 @@ fn entries_recovered_after_a_kill_survive_a_power_loss() {
             let host = SimulatedHost::new(1, Arc::clone(&disk), DriftingClock::new(), dice.fork());
             let disk_of_log = Arc::clone(&disk);
             host.spawn(async move {
-                let tuning = LogTuning { segment_bytes: 4096, recycled_segments: 0 };
+                let tuning =
+                    LogTuning { segment_bytes: 4096, recycled_segments: 0, reserve_segments: 0 };
                 let (log, _) =
                     RaftLog::open("/store".as_ref(), 1, tuning).expect("an empty log opens");
                 disk_of_log.crash_after(dice.between(1..60), kill_current_process);

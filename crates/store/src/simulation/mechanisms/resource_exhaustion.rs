@@ -32,7 +32,8 @@ where
         let host = SimulatedHost::new(1, Arc::clone(&disk), DriftingClock::new(), Dice::new(seed));
         let work = async move {
             // Each entry has its own segment.
-            let tuning = LogTuning { segment_bytes: 4096, recycled_segments: 2 };
+            let tuning =
+                LogTuning { segment_bytes: 4096, recycled_segments: 2, reserve_segments: 0 };
             let (log, _) = RaftLog::open("/store".as_ref(), 1, tuning).expect("an empty log opens");
             test(log, disk).await;
         };
@@ -201,6 +202,65 @@ fn an_unfinished_snapshot_counts_as_free_space() {
             file.write_all_at(&[1; 8_000], 0).expect("the file can be written");
             assert_eq!(expected_shortage(snapshots, 9_000), None);
             assert!(expected_shortage(snapshots, 11_000).is_some());
+        })
+        .await;
+    });
+}
+
+#[test]
+fn the_log_continues_in_its_reserve_and_fills_it_again() {
+    for seed in 0..SEEDS {
+        run_simulated(async move {
+            let disk = Disk::new(Dice::new(seed));
+            let host =
+                |id| SimulatedHost::new(id, disk.clone(), DriftingClock::new(), Dice::new(0));
+            let tuning =
+                LogTuning { segment_bytes: 16 << 10, recycled_segments: 0, reserve_segments: 3 };
+            let open = move || RaftLog::open("/store".as_ref(), 1, tuning).expect("it opens").0;
+            let (first, shared) = (host(1), Arc::clone(&disk));
+            let work = first.spawn(async move {
+                let log = open();
+                append(&log, 0..4).await;
+                tokio::time::sleep(LONG).await;
+                assert_eq!(files(&shared, "reserve"), 3);
+                // Directories can still change, but no entry fits.
+                shared.leave_space(Some(4096));
+                append(&log, 4..8).await;
+                assert!(files(&shared, "reserve") < 3);
+                log
+            });
+            let log = work.await.expect("the host is alive");
+            first.die(Death::PowerLoss);
+            drop(log);
+            disk.lose_power();
+            disk.unfreeze();
+            disk.leave_space(None);
+            let shared = Arc::clone(&disk);
+            let work = host(2).spawn(async move {
+                let log = open();
+                assert_eq!(log.purged_and_last().1.map(|last| last.index), Some(7));
+                tokio::time::sleep(LONG).await;
+                assert_eq!(files(&shared, "reserve"), 3);
+            });
+            work.await.expect("the host is alive");
+        });
+    }
+}
+
+#[test]
+fn a_follower_with_a_full_disk_refuses_requests_and_shuts_down() {
+    run_simulated(async {
+        let world = world(3, crate::StoreTuning { segment_bytes: 4096, ..long_timeouts() }).await;
+        let (leader, others) = super::leader(&world).await;
+        world.machines[&others[0]].disk.leave_space(Some(0));
+        write(&process(&world, leader), 0..4, 4096).await;
+        tokio::time::sleep(LONG).await;
+        run_on(&process(&world, others[0]), |store| async move {
+            let read = store.range(crate::Range::key("a"), crate::Read::Linearizable).await;
+            assert!(matches!(read, Err(crate::ReadError::DiskFull { .. })), "{read:?}");
+            let written = store.put("a", "b").await;
+            assert!(matches!(written, Err(crate::WriteError::DiskFull { .. })), "{written:?}");
+            store.shutdown().await;
         })
         .await;
     });

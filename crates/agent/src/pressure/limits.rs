@@ -1,6 +1,5 @@
-//! Eviction of pods by their usage of local ephemeral storage.
+//! Measures the ephemeral storage of pods, and evicts those that exceed their limits.
 
-use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -8,28 +7,16 @@ use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use pontoon_model::quantity::bytes;
 
-use super::usage;
+use super::usage::{self, DiskUsage};
 use crate::agent::Agent;
 use crate::kept::ContainerDirectory;
-use crate::node::facts::Facts;
 use crate::pod::record::parse_container_id;
 use crate::pod::spec::{all_containers, spec};
 use crate::pod::state::PodFailure;
 use crate::volume::PodDirs;
 
-/// A pod that uses less is not evicted under disk pressure, because that would not help.
-const MIN_EVICTION_BYTES: u64 = 4 << 20;
-/// With fewer free bytes, an evicted pod gets no grace period: the store's log is on the same disk.
-const CRITICAL_FREE_BYTES: u64 = 512 << 20;
 /// The name of the resource.
 const STORAGE: &str = "ephemeral-storage";
-
-/// A pod's disk usage.
-struct PodUsage {
-    uid: String,
-    pod: Arc<Pod>,
-    bytes: u64,
-}
 
 /// A limit of disk usage.
 #[derive(Debug, PartialEq)]
@@ -40,11 +27,12 @@ struct Limit {
 }
 
 /// Evicts pods that exceed one of their storage limits.
-pub(super) async fn enforce_limits(agent: &Agent) {
+pub(super) async fn enforce(agent: &Agent) {
     for pod in agent.running_pods() {
         if let Some((uid, message)) = exceeded_limit(agent, &pod).await {
-            let at_once = false;
-            agent.evict(&uid, evicted(message), at_once);
+            tracing::warn!(pod = pod.metadata.name, reason = message, "evicting a pod");
+            let own_grace_period = None;
+            agent.evict(&uid, evicted(message), own_grace_period);
         }
     }
 }
@@ -54,7 +42,7 @@ async fn exceeded_limit(agent: &Agent, pod: &Arc<Pod>) -> Option<(String, String
     let uid = pod.metadata.uid.clone()?;
     for (name, limit) in volume_limits(pod) {
         let path = dirs(agent, &uid).volume(&name);
-        if measure(vec![path]).await > limit.bytes {
+        if measure(vec![path]).await.bytes > limit.bytes {
             let limit = limit.text;
             let message =
                 format!("Usage of EmptyDir volume \"{name}\" exceeds the limit \"{limit}\".");
@@ -63,7 +51,7 @@ async fn exceeded_limit(agent: &Agent, pod: &Arc<Pod>) -> Option<(String, String
     }
     for container in all_containers(pod) {
         let Some(limit) = container_limit(container) else { continue };
-        if measure(container_paths(agent, &uid, &container.name)).await > limit.bytes {
+        if measure(container_paths(agent, &uid, &container.name)).await.bytes > limit.bytes {
             let message = format!(
                 "Container {} exceeded its local ephemeral storage limit \"{}\".",
                 container.name, limit.text
@@ -72,7 +60,7 @@ async fn exceeded_limit(agent: &Agent, pod: &Arc<Pod>) -> Option<(String, String
         }
     }
     let limit_bytes = total_limit(pod)?;
-    if measure(pod_paths(agent, &uid, pod)).await > limit_bytes {
+    if measure(pod_paths(agent, &uid, pod)).await.bytes > limit_bytes {
         let message = format!(
             "Pod ephemeral local storage usage exceeds the total limit of containers {limit_bytes}."
         );
@@ -81,38 +69,8 @@ async fn exceeded_limit(agent: &Agent, pod: &Arc<Pod>) -> Option<(String, String
     None
 }
 
-/// Evicts one pod, see [`eviction_candidate`]. The files of a `docker run` container stay, but grow
-/// no more.
-pub(super) async fn evict_one(agent: &Agent, facts: &Facts) {
-    let mut usages = Vec::new();
-    for pod in agent.running_pods() {
-        let Some(uid) = pod.metadata.uid.clone() else { continue };
-        let bytes = measure(pod_paths(agent, &uid, &pod)).await;
-        usages.push(PodUsage { uid, pod, bytes });
-    }
-    let Some(candidate) = eviction_candidate(&usages) else { return };
-    let message = format!(
-        "The node was low on resource: {STORAGE}. Available: {} MiB. The pod was using {} MiB, request is {} MiB.",
-        facts.disk_available_bytes >> 20,
-        candidate.bytes >> 20,
-        request(&candidate.pod) >> 20,
-    );
-    let at_once = facts.disk_available_bytes < CRITICAL_FREE_BYTES;
-    agent.evict(&candidate.uid, evicted(message), at_once);
-}
-
-/// The pod to evict, ranked like kubelet does: pods that exceed their requests first, then those of
-/// a lower priority, then those that use most above their requests.
-fn eviction_candidate(usages: &[PodUsage]) -> Option<&PodUsage> {
-    let rank = |usage: &&PodUsage| {
-        let excess = i128::from(usage.bytes) - i128::from(request(&usage.pod));
-        (excess > 0, Reverse(spec(&usage.pod).priority.unwrap_or(0)), excess)
-    };
-    usages.iter().filter(|usage| usage.bytes >= MIN_EVICTION_BYTES).max_by_key(rank)
-}
-
 /// The failure of an evicted pod.
-fn evicted(message: String) -> PodFailure {
+pub(super) fn evicted(message: String) -> PodFailure {
     PodFailure { reason: "Evicted".to_owned(), message }
 }
 
@@ -122,7 +80,7 @@ fn dirs(agent: &Agent, uid: &str) -> PodDirs {
 
 /// The directories in which a pod's containers write: volumes, logs, termination messages and
 /// writable layers.
-fn pod_paths(agent: &Agent, uid: &str, pod: &Pod) -> Vec<PathBuf> {
+pub(super) fn pod_paths(agent: &Agent, uid: &str, pod: &Pod) -> Vec<PathBuf> {
     let mut paths = vec![dirs(agent, uid).data, agent.writable_layers(uid)];
     paths.extend(kept_path(&agent.config().data_dir, pod));
     paths
@@ -146,10 +104,9 @@ fn container_paths(agent: &Agent, uid: &str, name: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// The disk usage of these directories in bytes.
-async fn measure(paths: Vec<PathBuf>) -> u64 {
-    let work = move || paths.iter().map(|path| usage::disk_usage(path)).sum();
-    tokio::task::spawn_blocking(work).await.unwrap_or(0)
+/// The disk usage of these directories.
+pub(super) async fn measure(paths: Vec<PathBuf>) -> DiskUsage {
+    tokio::task::spawn_blocking(move || usage::of_all(&paths)).await.unwrap_or_default()
 }
 
 /// The size limits of `emptyDir` volumes on disk, by the volumes' names.
@@ -179,15 +136,6 @@ fn total_limit(pod: &Pod) -> Option<u64> {
         sum = sum.saturating_add(container_limit(container)?.bytes);
     }
     Some(sum)
-}
-
-/// The sum of the containers' storage requests, in bytes.
-fn request(pod: &Pod) -> u64 {
-    let container_request = |container: &Container| {
-        let requests = container.resources.as_ref()?.requests.as_ref()?;
-        amount(requests.get(STORAGE)?)
-    };
-    all_containers(pod).filter_map(container_request).sum()
 }
 
 /// A quantity in bytes; `None` if it is invalid.
@@ -220,35 +168,6 @@ mod tests {
         assert_eq!(total_limit(&partly_limited), None);
         let limit = container_limit(&partly_limited.spec.as_ref().unwrap().containers[1]);
         assert_eq!(limit, Some(Limit { text: "2Mi".to_owned(), bytes: 2 << 20 }));
-    }
-
-    #[test]
-    fn pods_that_exceed_their_request_are_evicted_first() {
-        let with_request = pod(json!({"containers": [
-            {"name": "a", "resources": {"requests": {"ephemeral-storage": "1Gi"}}}]}));
-        let without_request = pod(json!({"containers": [{"name": "a"}]}));
-        let usage = |uid: &str, pod: &Arc<Pod>, bytes| PodUsage {
-            uid: uid.to_owned(),
-            pod: pod.clone(),
-            bytes,
-        };
-        let all = [
-            usage("within-request", &with_request, 900 << 20),
-            usage("largest", &without_request, 80 << 20),
-            usage("smaller", &without_request, 70 << 20),
-        ];
-        let candidate =
-            |usages| eviction_candidate(usages).map(|usage: &PodUsage| usage.uid.as_str());
-        assert_eq!(candidate(&all), Some("largest"));
-        assert_eq!(candidate(&all[..1]), Some("within-request"));
-        let important = pod(json!({"containers": [{"name": "a"}], "priority": 1}));
-        let ranked = [
-            usage("important", &important, 90 << 20),
-            usage("most", &with_request, 1100 << 20),
-            usage("most-above-request", &without_request, 80 << 20),
-        ];
-        assert_eq!(candidate(&ranked), Some("most-above-request"));
-        assert_eq!(candidate(&[usage("tiny", &without_request, 1 << 20)]), None);
     }
 
     #[test]

@@ -14,11 +14,15 @@ const BLOCK_BYTES: u64 = 512;
 
 /// The allocated bytes of all files in a directory, without those that cannot be read. Blocking.
 pub(crate) fn disk_usage(path: &Path) -> u64 {
-    let mut counter = UsageCounter::default();
-    if let Ok(dir) = rustix::fs::open(path, FLAGS, Mode::empty()) {
-        counter.add(&dir, 0);
-    }
-    counter.bytes
+    of_all(&[path]).bytes
+}
+
+/// The usage of several directories together. Blocking.
+pub(super) fn of_all(paths: &[impl AsRef<Path>]) -> DiskUsage {
+    let mut usage = DiskUsage::default();
+    let open = |path: &Path| rustix::fs::open(path, FLAGS, Mode::empty()).ok();
+    paths.iter().filter_map(|path| open(path.as_ref())).for_each(|dir| usage.add(&dir, 0));
+    usage
 }
 
 const FLAGS: OFlags =
@@ -26,12 +30,12 @@ const FLAGS: OFlags =
 
 /// The allocated bytes that were counted so far, and the number of entries.
 #[derive(Default)]
-struct UsageCounter {
-    bytes: u64,
-    entries: u64,
+pub(super) struct DiskUsage {
+    pub bytes: u64,
+    pub entries: u64,
 }
 
-impl UsageCounter {
+impl DiskUsage {
     /// Adds the contents of `dir`. `depth` is the number of levels below the first directory.
     fn add(&mut self, dir: &OwnedFd, depth: usize) {
         let Ok(entries) = Dir::read_from(dir) else { return };

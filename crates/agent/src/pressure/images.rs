@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use jiff::{SignedDuration, Timestamp};
-use pontoon_image::{ImageError, ImageReference};
+use pontoon_image::{ImageError, ImageReference, headroom};
 
 use crate::agent::Agent;
 use crate::node::facts::Facts;
@@ -41,11 +41,15 @@ impl ImageGc {
             self.layers_collected_at = Some(now);
             store.collect_garbage(layers_to_keep(agent)).await?;
         }
-        if disk_percent(facts) <= HIGH_PERCENT {
+        // What did not fit has left nothing, so the disk may look empty enough.
+        let needs_all_room = headroom::take_refusal();
+        if disk_percent(facts) <= HIGH_PERCENT && !needs_all_room {
             return Ok(());
         }
         for reference in self.unused(now) {
-            if disk_percent(&Facts::read(&agent.config().data_dir)) <= LOW_PERCENT {
+            if !needs_all_room
+                && disk_percent(&Facts::read(&agent.config().data_dir)) <= LOW_PERCENT
+            {
                 break;
             }
             let removed = store.remove(&reference, layers_to_keep(agent)).await?;
@@ -95,10 +99,14 @@ fn layers_to_keep(agent: &Agent) -> impl Fn(&Path) -> bool + Send + 'static {
     }
 }
 
-/// Disk usage in percent.
+/// Disk usage in percent: of the bytes or of the inodes, whichever is higher.
 fn disk_percent(facts: &Facts) -> u64 {
-    let used = facts.disk_bytes.saturating_sub(facts.disk_available_bytes);
-    (u128::from(used) * 100 / u128::from(facts.disk_bytes.max(1))).try_into().unwrap_or(100)
+    let percent = |all: u64, free: u64| {
+        let used = u128::from(all.saturating_sub(free));
+        (used * 100 / u128::from(all.max(1))).try_into().unwrap_or(100)
+    };
+    percent(facts.disk_bytes, facts.disk_available_bytes)
+        .max(percent(facts.inodes, facts.free_inodes))
 }
 
 #[cfg(test)]

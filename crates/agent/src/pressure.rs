@@ -1,0 +1,85 @@
+//! Keeps the node from running out of memory, disk space and inodes, as kubelet does: reports
+//! pressure, removes unused images, and evicts pods. Also enforces the pods' limits of storage.
+
+mod eviction;
+mod images;
+mod limits;
+mod signals;
+mod usage;
+
+use std::time::{Duration, Instant};
+
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use crate::agent::Agent;
+use crate::node::facts::Facts;
+use images::ImageGc;
+use signals::{Conditions, Resource};
+
+pub(crate) use usage::disk_usage;
+
+/// How often the node's resources are checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often images and the storage of pods are.
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause after no pod was worth evicting. Measuring all pods is costly.
+const NO_VICTIM_PAUSE: Duration = Duration::from_secs(3);
+
+/// Does all that until `shutdown`. The parts run side by side, because each may wait for long.
+pub(crate) async fn run(agent: Agent, shutdown: CancellationToken) {
+    let (low, is_low) = tokio::sync::watch::channel(Vec::new());
+    let images = Mutex::new(ImageGc::default());
+    let report = async {
+        let mut conditions = Conditions::new(agent.config().pressure_transition_period);
+        loop {
+            let facts = agent.facts();
+            for (kind, problem) in conditions.update(Instant::now(), &facts, agent.config()) {
+                agent.set_problem(kind, problem);
+            }
+            let now: Vec<Resource> = Resource::low(&facts).collect();
+            low.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    };
+    let relieve = async |resources: &[Resource]| {
+        let mut is_low = is_low.clone();
+        let applies = |low: &Vec<Resource>| low.iter().any(|low| resources.contains(low));
+        while is_low.wait_for(applies).await.is_ok() {
+            if resources.contains(&Resource::Space) {
+                collect_images(&agent, &images).await;
+            }
+            if !eviction::relieve(&agent, resources).await {
+                tokio::time::sleep(NO_VICTIM_PAUSE).await;
+            }
+        }
+    };
+    let config = agent.config();
+    let memory: &[_] = if config.evicts_for_memory { &[Resource::Memory] } else { &[] };
+    let disk = [Resource::Space, Resource::Inodes];
+    let disk = if config.evicts_for_inodes { &disk[..] } else { &disk[..1] };
+    tokio::select! {
+        () = report => {}
+        () = relieve(memory) => {}
+        () = relieve(disk) => {}
+        () = keep_house(&agent, &images) => {}
+        () = shutdown.cancelled() => {}
+    }
+}
+
+/// Removes unused images, and evicts pods that exceed their limits. Never returns.
+async fn keep_house(agent: &Agent, images: &Mutex<ImageGc>) {
+    loop {
+        collect_images(agent, images).await;
+        limits::enforce(agent).await;
+        tokio::time::sleep(HOUSEKEEPING_INTERVAL).await;
+    }
+}
+
+async fn collect_images(agent: &Agent, images: &Mutex<ImageGc>) {
+    let facts = Facts::read(&agent.config().data_dir);
+    if let Err(error) = images.lock().await.collect(agent, &facts).await {
+        warn!(%error, "cannot remove unused images");
+    }
+}

@@ -1,0 +1,40 @@
+//! How often a node was lost lately. Rebalancing waits longer after each outage, so that a flapping
+//! node does not get the pods of healthy ones.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Node;
+use pontoon_model::docker::annotation;
+use pontoon_model::names::ANNOTATION_OUTAGES;
+use serde::{Deserialize, Serialize};
+
+/// How long a node must be ready after its first outage, or after it has joined.
+pub(crate) const SETTLING_TIME: SignedDuration = SignedDuration::from_secs(60);
+/// That time doubles with each further outage, up to this.
+const SETTLING_TIME_MAX: SignedDuration = SignedDuration::from_hours(1);
+/// Outages are forgotten after this long without another.
+const MEMORY: SignedDuration = SignedDuration::from_hours(6);
+
+/// The value of [`ANNOTATION_OUTAGES`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Outages {
+    count: u32,
+    last: Timestamp,
+}
+
+impl Outages {
+    /// The outages of a node that is lost now.
+    pub(crate) fn with_another(node: &Node, now: Timestamp) -> Self {
+        Self { count: recent(node, now).saturating_add(1), last: now }
+    }
+}
+
+fn recent(node: &Node, now: Timestamp) -> u32 {
+    let outages = annotation::<Outages>(node.metadata.annotations.as_ref(), ANNOTATION_OUTAGES);
+    outages.filter(|outages| now.duration_since(outages.last) < MEMORY).map_or(0, |o| o.count)
+}
+
+/// How long the node must have been ready before pods may move to it.
+pub(crate) fn settling_time(node: &Node, now: Timestamp) -> SignedDuration {
+    let doublings = recent(node, now).saturating_sub(1).min(16);
+    (SETTLING_TIME * (1 << doublings)).min(SETTLING_TIME_MAX)
+}

@@ -1,0 +1,68 @@
+//! `join --force`: a node gives up a membership that the cluster no longer has, as a former manager
+//! does after a restore. Its volumes and images stay, and its state is set aside.
+
+use std::fs;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use pontoon_cluster::rpc::RpcError;
+
+use super::{FailedMembership, Lifecycle, remove_if_exists};
+use crate::address;
+use crate::backup::former_state;
+use crate::join::Joiner;
+
+impl Lifecycle {
+    /// Asks the cluster of `manager` to admit this node, and only then ends its present membership.
+    /// [`Lifecycle::join`] repeats the same request. Returns where the former state is now, if the
+    /// node had one.
+    ///
+    /// # Errors
+    /// When the node is not admitted. It keeps its membership then.
+    pub(crate) async fn prepare_rejoin(
+        self: &Arc<Self>,
+        token: &str,
+        manager: &str,
+        advertise: Option<IpAddr>,
+    ) -> Result<Option<PathBuf>, RpcError> {
+        let mut slot = self.member.write().await;
+        let config = &self.config;
+        let address = advertise.or(config.advertise);
+        if let Some(address) = address {
+            address::check_local(address).await?;
+        }
+        let manager = crate::resolve::manager(manager).await?;
+        let former = self.membership_of(slot.as_ref());
+        let running = slot.take();
+        // The manager may check this node's address at the port of its node API.
+        if let Some(member) = &running {
+            member.stop().await;
+        }
+        if let Err(refusal) = (Joiner { config, address, token, manager }).join().await {
+            if let Some(member) = running
+                && let Err(error) = self.restart_or_retry(&mut slot, member.membership()).await
+            {
+                tracing::error!(error = error.message, "failed to restart the member");
+            }
+            return Err(refusal);
+        }
+        if let Some(former) = former {
+            let problem =
+                "it is giving up its membership: repeat `pontoon join --force`".to_owned();
+            self.set_failed_membership(Some(FailedMembership {
+                membership: former.clone(),
+                problem,
+            }));
+            self.remove_member(&former).await?;
+        }
+        let data_dir = config.data_dir.clone();
+        let moved = tokio::task::spawn_blocking(move || former_state::set_aside(&data_dir)).await;
+        let moved = moved.map_err(|e| RpcError::internal(&e))??;
+        self.set_failed_membership(None);
+        for file in [config.names_file(), config.kubeconfig(), config.secrets_keys_file()] {
+            remove_if_exists(&file, |path| fs::remove_file(path))?;
+        }
+        Ok(moved)
+    }
+}
