@@ -126,6 +126,7 @@ fn assert_removed_by(world: &World, name: &str, commands: [&str; 3]) {
 /// The machine `small` is a cluster of one node.
 fn small_machine() -> Option<World> {
     let mut world = machines(&["plain"])?;
+    world.set_variable("PONTOON_EVICTION_PRESSURE_TRANSITION_PERIOD", "1");
     world.create("small", &["--cpus", "1", "--memory", "640", "--disk", "600"]).expect_ok();
     world.run_inside("small", &["pontoon", "init"]).expect_ok();
     world.wait_for_nodes("small", 1);

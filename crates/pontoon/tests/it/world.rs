@@ -87,14 +87,8 @@ pub(crate) fn machines_with_variable(names: &[&str], variable: &str, value: &str
 /// Creates machines whose daemons have these environment variables, which can set options. Returns
 /// `None` if the test is skipped.
 pub(crate) fn machines_with_variables(names: &[&str], variables: &[(&str, &str)]) -> Option<World> {
-    if !pontoon_testing::is_root() {
-        return None;
-    }
-    let dir = tempfile::Builder::new().prefix("pontoon-it-").tempdir_in("/tmp").unwrap().keep();
-    let names_owned = names.iter().map(|name| (*name).to_owned()).collect();
-    let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    let daemon_variables = variables.collect();
-    let world = World { dir, names: names_owned, daemon_variables };
+    let mut world = no_machines(variables)?;
+    world.names.extend(names.iter().map(|name| (*name).to_owned()));
     let digest_file = |name: &str| world.data_dir(name).join(DIGEST_FILE);
     // Hashing the program would be a large part of each start.
     if let Some(digest) = PROGRAM_DIGEST.get() {
@@ -104,11 +98,30 @@ pub(crate) fn machines_with_variables(names: &[&str], variables: &[(&str, &str)]
             fs::write(file, digest).unwrap();
         }
     }
-    // Nothing listens at this address, so that tests never contact Docker Hub.
-    let mut command_line = vec!["machine", "create", "--default-registry", "127.0.0.1:9"];
-    command_line.extend(names);
+    let command_line = [&["machine", "create"][..], &NO_REGISTRY, names].concat();
     run(world.machine_command(&command_line)).expect_ok();
     PROGRAM_DIGEST.get_or_init(|| fs::read(digest_file(names[0])).unwrap());
+    Some(world)
+}
+
+/// Nothing listens at this address, so that tests never contact Docker Hub.
+const NO_REGISTRY: [&str; 2] = ["--default-registry", "127.0.0.1:9"];
+
+fn no_machines(variables: &[(&str, &str)]) -> Option<World> {
+    if !pontoon_testing::is_root() {
+        return None;
+    }
+    let dir = tempfile::Builder::new().prefix("pontoon-it-").tempdir_in("/tmp").unwrap().keep();
+    let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    Some(World { dir, names: Vec::new(), daemon_variables: variables.collect() })
+}
+
+/// Creates machines with these options, such as a size, whose pressure ends soon after its cause.
+pub(crate) fn small_machines(names: &[&str], options: &[&str]) -> Option<World> {
+    let mut world = no_machines(&[("PONTOON_EVICTION_PRESSURE_TRANSITION_PERIOD", "3")])?;
+    for name in names {
+        world.create(name, &[&NO_REGISTRY, options].concat()).expect_ok();
+    }
     Some(world)
 }
 
@@ -116,15 +129,34 @@ pub(crate) fn machines_with_variables(names: &[&str], variables: &[(&str, &str)]
 /// `None` if the test is skipped.
 pub(crate) fn cluster_of_managers(names: &[&str]) -> Option<World> {
     let world = machines(names)?;
-    world.pontoon(names[0], &["init"]).expect_ok();
-    for name in &names[1..] {
-        world.join(name, names[0], "manager").expect_ok();
-    }
-    world.wait_for_nodes(names[0], names.len());
+    world.form_cluster(names);
     Some(world)
 }
 
 impl World {
+    /// Makes these machines the managers of a new cluster, and waits until all are ready.
+    pub(crate) fn form_cluster(&self, managers: &[&str]) {
+        self.pontoon(managers[0], &["init"]).expect_ok();
+        for name in &managers[1..] {
+            self.join(name, managers[0], "manager").expect_ok();
+        }
+        self.wait_for_nodes(managers[0], managers.len());
+    }
+
+    /// Runs `docker` on the host as a client of a machine's daemon.
+    pub(crate) fn docker(&self, at: &str, args: &[&str]) -> CommandOutput {
+        let mut command = Command::new(require("docker"));
+        let socket = self.run_dir(at).join("docker.sock");
+        command.env("DOCKER_HOST", format!("unix://{}", socket.display()));
+        command.env("DOCKER_CONFIG", self.machine_dir(at).join("docker")).args(args);
+        run(command)
+    }
+
+    /// Gives an environment variable to the daemons of machines that start from now on.
+    pub(crate) fn set_variable(&mut self, name: &str, value: &str) {
+        self.daemon_variables.push((name.to_owned(), value.to_owned()));
+    }
+
     /// Creates one more machine, with these options.
     pub(crate) fn create(&mut self, name: &str, options: &[&str]) -> CommandOutput {
         self.names.push(name.to_owned());

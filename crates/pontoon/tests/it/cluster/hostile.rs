@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use pontoon_gossip::{Gossip, GossipConfig, MemberMeta, Profile};
+use pontoon_gossip::{Gossip, GossipConfig, MemberMeta};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -47,7 +47,7 @@ fn announce_false_leave(world: &World, manager: &str, node: &str) {
         bind: false_address,
         key,
         meta: MemberMeta::default(),
-        profile: Profile::Lan,
+        slowdown: 1,
     };
     in_network(world.pid(manager), move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

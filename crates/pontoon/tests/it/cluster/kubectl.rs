@@ -1,6 +1,7 @@
 //! Commands of the installed kubectl with a real cluster. The tests give them as one line, such as
 //! `kubectl.run("get pods -l 'app in (web)'")`, and expect that they succeed without warnings.
 
+pub(super) mod accidents;
 mod changes;
 pub(super) mod clients;
 mod lifecycle;
@@ -9,6 +10,7 @@ mod pod_problems;
 mod pods;
 mod private_images;
 mod reads;
+mod recovery;
 mod rollout;
 mod state;
 mod streams;

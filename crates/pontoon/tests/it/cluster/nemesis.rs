@@ -2,12 +2,17 @@
 //! API. Then the recorded history of their calls and events is checked against the guarantees of
 //! the store, as Jepsen does.
 //!
+//! [`applications`] is a second run, which judges by what happens to databases and Jobs.
+//!
 //! A run injects faults for 20 s, each kind at least once. `PONTOON_NEMESIS_SECONDS=3600` runs
 //! longer; `PONTOON_NEMESIS_SEED=N` repeats the random choices of an earlier run.
 
+mod accidents;
+mod applications;
 mod client;
 mod connector;
 mod faults;
+mod postgres;
 mod record;
 mod watcher;
 

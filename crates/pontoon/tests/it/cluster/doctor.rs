@@ -1,0 +1,87 @@
+//! `pontoon doctor` on a server that is about to join.
+
+use serde_json::Value;
+
+use crate::harness::{require, scenario};
+use crate::world::{World, machines, text};
+
+scenario!(before_joining: set_up => [
+    a_fit_server_passes_and_joins_nothing,
+    blocked_ports_are_named,
+    a_path_that_loses_large_packets_is_named,
+    a_wrong_token_is_refused,
+    a_member_checks_the_others,
+]);
+
+fn set_up() -> Option<World> {
+    require("nft");
+    let world = machines(&["a", "new"])?;
+    world.form_cluster(&["a"]);
+    Some(world)
+}
+
+/// The exit code and the findings on a machine, with this token or a valid one.
+fn doctor(world: &World, machine: &str, token: Option<&str>) -> (Option<i32>, Vec<Value>) {
+    let valid = text(&world.json("a", &["join-token", "worker"])["token"]);
+    let target = format!("{}@{}", token.unwrap_or(&valid), world.address("a"));
+    let result = world.run_inside(machine, &["pontoon", "doctor", "-o", "json", "--join", &target]);
+    (result.code, serde_json::from_str(&result.out).unwrap_or_else(|_| panic!("{result:?}")))
+}
+
+/// The checks with a result, each with its detail.
+fn with_result(findings: &[Value], result: &str) -> Vec<String> {
+    let found = findings.iter().filter(|finding| finding["result"] == result);
+    found
+        .map(|finding| format!("{}: {}", text(&finding["check"]), text(&finding["detail"])))
+        .collect()
+}
+
+/// The failed checks of the new server while its firewall has a rule.
+fn failures_with_rule(world: &World, hook: &str, rule: &str) -> Vec<String> {
+    let table =
+        format!("table ip test {{ chain c {{ type filter hook {hook} priority 0; {rule}; }}; }}");
+    world.run_inside("new", &["nft", &table]).expect_ok();
+    let (code, findings) = doctor(world, "new", None);
+    world.run_inside("new", &["nft", "delete table ip test"]).expect_ok();
+    assert_eq!(code, Some(1), "{findings:?}");
+    with_result(&findings, "failed")
+}
+
+fn a_fit_server_passes_and_joins_nothing(world: &World) {
+    let (code, findings) = doctor(world, "new", None);
+    assert_eq!(code, Some(0), "{findings:?}");
+    let passed = with_result(&findings, "ok");
+    for check in ["kernel", "cgroups", "ports", "firewall", "clock", "inbound", "MTU", "node a"] {
+        assert!(passed.iter().any(|line| line.starts_with(check)), "{check}: {findings:?}");
+    }
+    assert_eq!(world.json("new", &["status"])["cluster"], Value::Null);
+}
+
+fn blocked_ports_are_named(world: &World) {
+    let failures = failures_with_rule(world, "input", "udp dport 4789 drop; tcp dport 10250 drop");
+    assert!(
+        matches!(&failures[..], [one] if one.contains("on 10250/tcp, 4789/udp:")),
+        "{failures:?}"
+    );
+    let failures = failures_with_rule(world, "output", "tcp dport 6443 drop");
+    let is_named = |line: &String| line.starts_with("node a") && line.contains("on 6443/tcp (");
+    assert!(matches!(&failures[..], [one] if is_named(one)), "{failures:?}");
+}
+
+fn a_path_that_loses_large_packets_is_named(world: &World) {
+    let failures = failures_with_rule(world, "input", "udp length > 1300 drop");
+    assert!(matches!(&failures[..], [one] if one.contains("are lost on the way")), "{failures:?}");
+}
+
+fn a_wrong_token_is_refused(world: &World) {
+    let old = text(&world.json("a", &["join-token", "worker"])["token"]);
+    world.pontoon("a", &["join-token", "worker", "--rotate"]).expect_ok();
+    let failures = with_result(&doctor(world, "new", Some(&old)).1, "failed");
+    assert!(matches!(&failures[..], [one] if one.contains("token is not valid")), "{failures:?}");
+}
+
+fn a_member_checks_the_others(world: &World) {
+    let (code, findings) = doctor(world, "a", None);
+    assert_eq!(code, Some(0), "{findings:?}");
+    assert!(with_result(&findings, "ok").iter().any(|line| line.starts_with("node a")));
+}

@@ -1,0 +1,264 @@
+//! Ordinary accidents: a link that is down for a moment, a pod that takes all of a resource, an
+//! image that does not fit, a manager whose store has no space.
+
+use serde_json::{Value, json};
+
+use super::super::small_disk;
+use super::{Kubectl, box_archive, split_words};
+use crate::harness::{require, scenario, tests};
+use crate::world::{World, machines, small_machines, text, wait_until};
+
+scenario!(with_a_small_worker: set_up => [
+    a_short_outage_destroys_nothing,
+    a_label_lets_a_task_leave_its_volume,
+    the_grace_period_is_a_setting,
+    only_the_pod_that_fills_the_disk_is_evicted,
+    only_the_pod_that_takes_the_inodes_is_evicted,
+    only_the_pod_that_takes_the_memory_is_evicted,
+    an_import_that_does_not_fit_leaves_nothing,
+    names_cannot_act_on_the_terminal,
+]);
+tests![a_manager_with_a_full_store_steps_aside];
+
+/// Scripts that take all of a resource, in the volumes of [`greedy_pod`].
+pub(in super::super) const FILL_DISK: &str =
+    "i=0; while busybox fallocate -l 16M /disk/$i; do i=$((i+1)); done; cat /dev/zero > /disk/rest";
+pub(in super::super) const FILL_INODES: &str = "cd /disk; seq 1000000 | busybox xargs touch 2>&-";
+pub(in super::super) const FILL_MEMORY: &str = "for v in one two three; do \
+    for i in $(seq 200); do busybox fallocate -l 8M /$v/$i || break; sleep 0.02; done; done";
+
+/// A pod without limits that runs a script on a node, with volumes on disk and in memory.
+pub(in super::super) fn greedy_pod(name: &str, node: &str, script: &str) -> Value {
+    let volumes = [("disk", ""), ("one", "Memory"), ("two", "Memory"), ("three", "Memory")];
+    let mounts = volumes.map(|(name, _)| json!({"name": name, "mountPath": format!("/{name}")}));
+    let volumes =
+        volumes.map(|(name, medium)| json!({"name": name, "emptyDir": {"medium": medium}}));
+    let command = json!(["sh", "-c", format!("{script}; sleep 600")]);
+    let container =
+        json!({"name": "main", "image": "box:1", "command": command, "volumeMounts": mounts});
+    let spec = json!({
+        "nodeSelector": {"kubernetes.io/hostname": node},
+        "containers": [container],
+        "volumes": volumes,
+        "terminationGracePeriodSeconds": 1,
+    });
+    json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec})
+}
+
+/// The manager a, and the worker w with a pod of its own.
+fn set_up() -> Option<Kubectl> {
+    for program in ["busybox", "docker", "kubectl"] {
+        require(program);
+    }
+    let mut world = small_machines(&["a"], &[])?;
+    world.create("w", &["--memory", "700", "--disk", "1000"]).expect_ok();
+    world.form_cluster(&["a"]);
+    world.join("w", "a", "worker").expect_ok();
+    world.pontoon("a", &["image", "import", &box_archive(&world), "box:1"]).expect_ok();
+    world.wait_for_nodes("a", 2);
+    let kubectl = Kubectl::new(world);
+    start_pod(&kubectl, "modest", "echo little > /disk/file");
+    Some(kubectl)
+}
+
+fn start_pod(kubectl: &Kubectl, name: &str, script: &str) {
+    kubectl.apply(&greedy_pod(name, "w", script).to_string());
+    kubectl.wait_for_field(&format!("pod {name}"), ".status.phase", "Running");
+}
+
+fn docker(kubectl: &Kubectl, line: &str) -> String {
+    kubectl.world.docker("a", &split_words(line)).expect_ok().out
+}
+
+/// Creates a service with a volume, whose task is on w, but could be on a.
+fn start_task_on_worker(kubectl: &Kubectl, name: &str) {
+    kubectl.run("cordon a");
+    let options = format!("--name {name} --stop-grace-period 0s --mount src={name},dst=/data");
+    docker(kubectl, &format!("service create --detach {options} box:1 sleep 600"));
+    wait_for_tasks(kubectl, name, "w Running");
+    kubectl.run("uncordon a");
+}
+
+fn wait_for_tasks(kubectl: &Kubectl, service: &str, text: &str) {
+    let format = "'{{.Node}} {{.CurrentState}} {{.Error}}'";
+    let line = format!("service ps --no-trunc --format {format} {service}");
+    wait_until(&format!("a task shows `{text}`"), || {
+        docker(kubectl, &line).contains(text).then_some(())
+    });
+}
+
+/// Each pod with its node and the start of its container.
+fn starts(kubectl: &Kubectl) -> String {
+    let start = "{.status.containerStatuses[0].state.running.startedAt}";
+    let pod =
+        format!("{{.metadata.name}},{{.spec.nodeName}},{start},{{.metadata.deletionTimestamp}}");
+    kubectl.run(&format!("get pods -o 'jsonpath={{range .items[*]}}{pod};{{end}}'"))
+}
+
+/// Runs `work` while the cluster takes the worker for lost.
+fn while_lost(kubectl: &Kubectl, work: impl FnOnce()) {
+    let world = &kubectl.world;
+    world.pontoon_on_host(&["machine", "disconnect", "w"]).expect_ok();
+    world.wait_for_nodes("a", 1);
+    work();
+    world.pontoon_on_host(&["machine", "connect", "w"]).expect_ok();
+    world.wait_for_nodes("a", 2);
+}
+
+fn a_short_outage_destroys_nothing(kubectl: &Kubectl) {
+    start_task_on_worker(kubectl, "db");
+    kubectl.run("cordon a");
+    kubectl.run("create job batch --image box:1 -- sleep 600");
+    kubectl.run("create deployment web --image pontoon.local/hello");
+    kubectl.run("expose deployment web --port 8080");
+    kubectl.run("wait --for condition=Available deployment/web");
+    kubectl.wait_for_field("job batch", ".status.ready", "1");
+    let since = r#".status.conditions[?(@.type=="Ready")].lastTransitionTime"#;
+    let (before, ready_since) = (starts(kubectl), kubectl.field("node w", since));
+    while_lost(kubectl, || {
+        wait_for_tasks(kubectl, "db", "waiting for node w, which has the volume db");
+        // The replacement has no node, so the Service keeps its last endpoint.
+        kubectl.wait_for_event_with("reason=FailedScheduling");
+        assert_ne!(kubectl.field("endpoints web", ".subsets[0].addresses[0].ip"), "");
+    });
+    wait_until("the same containers run", || (starts(kubectl) == before).then_some(()));
+    assert!(kubectl.field("node w", since) > ready_since);
+    kubectl.run("uncordon a");
+    // a has more room.
+    docker(kubectl, "service update --force db");
+    let nodes = docker(kubectl, "service ps --format {{.Node}} db");
+    assert_eq!(nodes, "w\nw\n");
+    kubectl.run("delete --wait=false job/batch deployment/web service/web");
+    docker(kubectl, "service rm db");
+}
+
+fn a_label_lets_a_task_leave_its_volume(kubectl: &Kubectl) {
+    start_task_on_worker(kubectl, "cache");
+    while_lost(kubectl, || {
+        wait_for_tasks(kubectl, "cache", "waiting for node w");
+        docker(kubectl, "service update --detach --label-add pontoon.wait-for-node=false cache");
+        wait_for_tasks(kubectl, "cache", "a Running");
+    });
+    docker(kubectl, "service rm cache");
+}
+
+fn the_grace_period_is_a_setting(kubectl: &Kubectl) {
+    let settings =
+        |line: &str| kubectl.world.pontoon("a", &split_words(&format!("settings {line}")));
+    let error = settings("set failover-grace-period=soon").expect_error();
+    assert!(error.contains("such as 90s"), "{error}");
+    settings("set failover-grace-period=1s").expect_ok();
+    while_lost(kubectl, || {
+        wait_until("the pod is deleted", || {
+            let deletion = "get pod modest -o jsonpath={.metadata.deletionTimestamp}";
+            let deletion = kubectl.try_run(deletion);
+            (!deletion.ok || !deletion.out.is_empty()).then_some(())
+        });
+    });
+    settings("unset failover-grace-period").expect_ok();
+    kubectl.run("delete pod modest --ignore-not-found");
+    start_pod(kubectl, "modest", "echo little > /disk/file");
+}
+
+/// Lets a pod take all of a resource. It must be the only one that suffers.
+fn only_the_culprit_is_evicted(kubectl: &Kubectl, script: &str, resource: &str) {
+    let state = || kubectl.field("pod modest", ".status.containerStatuses[0].state");
+    let before = state();
+    let name = format!("takes-{resource}");
+    kubectl.apply(&greedy_pod(&name, "w", script).to_string());
+    kubectl.wait_for_field(&format!("pod {name}"), ".status.reason", "Evicted");
+    let event = kubectl.wait_for_event("Evicted", &name);
+    assert!(event.contains(resource), "{event}");
+    wait_until("the pressure ends", || {
+        kubectl.field("node w", ".spec.taints[*].key").is_empty().then_some(())
+    });
+    assert_eq!(state(), before);
+}
+
+fn only_the_pod_that_fills_the_disk_is_evicted(kubectl: &Kubectl) {
+    only_the_culprit_is_evicted(kubectl, FILL_DISK, "ephemeral-storage");
+}
+
+fn only_the_pod_that_takes_the_inodes_is_evicted(kubectl: &Kubectl) {
+    only_the_culprit_is_evicted(kubectl, FILL_INODES, "inodes");
+}
+
+fn only_the_pod_that_takes_the_memory_is_evicted(kubectl: &Kubectl) {
+    only_the_culprit_is_evicted(kubectl, FILL_MEMORY, "memory");
+}
+
+fn an_import_that_does_not_fit_leaves_nothing(kubectl: &Kubectl) {
+    let world = &kubectl.world;
+    let (data, work) = (world.data_dir("w"), world.machine_dir("w"));
+    let (data, work) = (data.display(), work.display());
+    let shell = |script: &str| world.run_inside("w", &["sh", "-c", script]);
+    let kept = format!("{data}/ballast");
+    shell(&format!("fallocate -l $(($(df --output=avail {data} | tail -1) - 130000))K {kept}"))
+        .expect_ok();
+    shell(&format!("cd {work}; head -c 60M /dev/urandom > large; tar -cf large.tar large"))
+        .expect_ok();
+    let files = || shell(&format!("find {data}/images -type f -size +100k | sort")).expect_ok().out;
+    let before = files();
+    let error =
+        world.docker("w", &["import", &format!("{work}/large.tar"), "large:1"]).expect_error();
+    assert!(error.contains("free"), "{error}");
+    assert_eq!(files(), before);
+    shell(&format!("rm {kept}")).expect_ok();
+}
+
+fn names_cannot_act_on_the_terminal(kubectl: &Kubectl) {
+    let mut pod = greedy_pod("forger", "w", "true");
+    pod["spec"]["containers"][0]["image"] = json!("x\x1b[31m\x07\r\nfake\u{9b}\u{202e}");
+    kubectl.apply(&pod.to_string());
+    kubectl.wait_for_field(
+        "pod forger",
+        ".status.containerStatuses[0].state.waiting.reason",
+        "InvalidImageName",
+    );
+    for line in ["ps", "ps -o wide", "ps -o json", "ps -o yaml", "logs forger"] {
+        let result = kubectl.world.pontoon("a", &split_words(line));
+        let printed = result.out + &result.err;
+        let is_harmful = |c: char| (c.is_control() && c != '\n') || c == '\u{202e}';
+        assert!(
+            !printed.contains(is_harmful) && !printed.contains("\nfake"),
+            "{line}: {printed:?}"
+        );
+    }
+    kubectl.run("delete pod forger");
+}
+
+fn manager_status(world: &World, name: &str) -> Option<String> {
+    let nodes = world.json_or_null("a", &["node", "ls"]);
+    let node = nodes["nodes"].as_array()?.iter().find(|node| node["name"] == name)?;
+    Some(text(&node["managerStatus"]))
+}
+
+fn a_manager_with_a_full_store_steps_aside() {
+    require("kubectl");
+    let Some(world) = machines(&["a", "b", "c"]) else { return };
+    small_disk::mount(&world, "c");
+    world.form_cluster(&["a", "b", "c"]);
+    let kubectl = Kubectl::new(world);
+    let world = &kubectl.world;
+    let is_endpoint = || {
+        let addresses = kubectl.field("endpoints kubernetes", ".subsets[*].addresses[*].ip");
+        addresses.split(' ').any(|address| address == world.address("c").to_string())
+    };
+    small_disk::fill(world, "c", "a", "filling");
+    wait_until("c is marked", || manager_status(world, "c").filter(|status| status == "Stalled"));
+    wait_until("c is no endpoint of the API", || (!is_endpoint()).then_some(()));
+    let refusal = world.kubectl("c", &["get", "pods"]).expect_error();
+    assert!(refusal.contains("full"), "{refusal}");
+    // Its agent hears of this pod only from another manager.
+    let on_c = r#"'--overrides={"spec":{"nodeName":"c"}}'"#;
+    kubectl.run(&format!("run late --image pontoon.local/hello {on_c}"));
+    kubectl.wait_for_field("pod late", ".status.phase", "Running");
+    small_disk::free_space(world, "c");
+    wait_until("c is an endpoint again", || is_endpoint().then_some(()));
+    wait_until("c is healed", || manager_status(world, "c").filter(|status| status == "Reachable"));
+    assert_eq!(kubectl.field("pod late", ".status.containerStatuses[0].restartCount"), "0");
+    small_disk::fill(world, "c", "a", "again");
+    world.run_inside("c", &["pkill", "-TERM", "-f", "pontoon daemon"]).expect_ok();
+    // The machine ends with a daemon that has ended without an error.
+    wait_until("the daemon has ended", || (!world.run_inside("c", &["true"]).ok).then_some(()));
+}
