@@ -28,3 +28,31 @@ pub fn check_controllers() -> Result<u8, String> {
     let hierarchies = Hierarchies::detect().map_err(|e| format!("cannot find cgroups: {e}"))?;
     hierarchies.check_mounts().map_err(|refusal| refusal.to_string())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kernel::FilterInstruction;
+
+    #[test]
+    fn a_kernel_without_mount_setattr_is_named() {
+        assert_eq!(check_kernel(), Ok(()));
+        let instruction =
+            |code, if_false, value| FilterInstruction { code, if_true: 0, if_false, value };
+        // Load the number; unless it is that one, skip an instruction; return; return.
+        let old_kernel = [
+            instruction(0x20, 0, 0),
+            instruction(0x15, 1, libc::SYS_mount_setattr as u32),
+            instruction(0x06, 0, libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32),
+            instruction(0x06, 0, libc::SECCOMP_RET_ALLOW),
+        ];
+        // A filter belongs to its thread.
+        let check = std::thread::spawn(move || {
+            rustix::thread::set_no_new_privs(true).unwrap();
+            kernel::install_filter(&old_kernel).unwrap();
+            check_kernel()
+        });
+        let error = check.join().unwrap().unwrap_err();
+        assert!(error.contains(&kernel_release()) && error.contains("5.12"), "{error}");
+    }
+}

@@ -77,7 +77,7 @@ fn may_hinder_replacement(pod: &Pod) -> bool {
 }
 
 /// The volume that a task would not have on another node, unless its service accepts that, or an
-/// administrator has given the node up. A node that was removed may join again with its volumes.
+/// administrator has drained the node. A node that was removed may join again with its volumes.
 pub(crate) fn volume_left_behind(cache: &Cache, pod: &Pod) -> Option<String> {
     let volume = docker::local_volume(&pod.metadata)?;
     // The task of a global service has no successor on another node.
@@ -89,9 +89,8 @@ pub(crate) fn volume_left_behind(cache: &Cache, pod: &Pod) -> Option<String> {
 /// Whether the tasks of a service stay on this node with their volumes.
 pub(crate) fn stays_on(cache: &Cache, workload: &CachedObject, node: &str) -> bool {
     let mut taints = cache.node(node).into_iter().flat_map(|node| no_execute_taints(node));
-    let is_given_up = taints
-        .any(|taint| [names::TAINT_DRAINED, names::TAINT_OUT_OF_SERVICE].contains(&&*taint.key));
-    waits_for_node(workload) && !is_given_up
+    // Out of service only says that it is off, as for the restore of another volume.
+    waits_for_node(workload) && !taints.any(|taint| taint.key == names::TAINT_DRAINED)
 }
 
 fn waits_for_node(workload: &CachedObject) -> bool {

@@ -153,7 +153,7 @@ pub(super) async fn leave(
     let response = client.post("/pontoon/v1/leave", &json!({ "force": options.force })).await?;
     drop(spinner);
     let mut message =
-        "This node has left its cluster. Only its images and its audit log remain on this machine."
+        "This node has left its cluster. Its volumes, their copies, its images and its audit log remain."
             .to_owned();
     if options.force {
         message.push_str(

@@ -106,10 +106,14 @@ fn a_task_waits_for_the_node_with_its_volume() {
 
         let taints = |key: &str| json!({"spec": {"unschedulable": true, "taints": [{"key": key, "effect": "NoExecute"}]}});
         let label = json!({"metadata": {"annotations": {ANNOTATION_WAIT_FOR_NODE: "false"}}});
-        match seed / 2 % 3 {
+        if seed % 3 == 0 {
+            world.patch(&node_key(&node), taints(TAINT_OUT_OF_SERVICE));
+            world.settle(60);
+            assert_eq!(world.count_ready(), 0, "seed {seed}");
+        }
+        match seed / 2 % 2 {
             0 => world.patch(&deployment_key("web"), label),
-            1 => world.patch(&node_key(&node), taints(TAINT_DRAINED)),
-            _ => world.patch(&node_key(&node), taints(TAINT_OUT_OF_SERVICE)),
+            _ => world.patch(&node_key(&node), taints(TAINT_DRAINED)),
         }
         world.settle(60);
         assert_ne!(only_node(&world), node, "seed {seed}");

@@ -21,7 +21,7 @@ use super::conditions::BOUND;
 use super::{annotation, choice, claim_key, name_of, provisioning, tasks};
 use crate::cache::{Cache, Liveness};
 use crate::plan::{PatchedPart, PlanAction};
-use crate::{edit, failover};
+use crate::{edit, failover, pod_state};
 
 /// Whether the claims of a pod have their volumes.
 #[derive(Clone, Debug, PartialEq)]
@@ -85,7 +85,9 @@ pub fn prepare_scheduling(cache: &Cache, snapshot: &mut ClusterSnapshot, pods: &
 /// No other node can run the pod.
 #[must_use]
 pub fn where_volumes_are(cache: &Cache, pod: &Pod) -> Option<String> {
-    if let Some(node) = tasks::node_with_volume(cache, pod) {
+    if pod_state::node(pod).is_none()
+        && let Some(node) = tasks::node_with_volume(cache, pod)
+    {
         let volume = pontoon_model::docker::local_volume(&pod.metadata)?;
         return Some(format!("- {}", failover::waiting_message(&node, &volume)));
     }

@@ -12,7 +12,7 @@ use crate::task_history::workload_of;
 use crate::{failover, pod_state, slots};
 
 /// The node that has the volume of a new task. `None` if any will do: the slot has not run yet, or
-/// the node is given up, or no longer meets the constraints.
+/// the node is drained, or no longer meets the constraints.
 pub(super) fn node_with_volume(cache: &Cache, pod: &Pod) -> Option<String> {
     docker::local_volume(&pod.metadata)?;
     let (slot, (_, workload)) = (slots::of_pod(pod)?, workload_of(pod, cache)?);

@@ -60,6 +60,10 @@ pub(super) async fn serve(
         {
             return Ok(stream_progress(|_| async { Ok(result) }));
         }
+        if request == "restore" && option("archive").is_none() {
+            // A restore that cannot begin must change nothing.
+            volumes.choose_copy(&claim, copy.as_deref(), is_set("only")).await?;
+        }
         volumes.declare_node_off(&claim).await?;
     }
     match request {

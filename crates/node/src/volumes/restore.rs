@@ -39,10 +39,14 @@ impl VolumeCoordinator {
     ) -> Result<Value, RpcError> {
         let mut volumes = vec![self.find(claim).await?];
         self.check_application(&volumes[0]).await?;
+        let mut passed_over = None;
         let (target, operation, copy) = match from {
             RestoreSource::Archive { node, operation } => (node, operation, None),
             RestoreSource::Copy { name, only } => {
                 let (source, copy) = self.choose_copy(claim, name.as_deref(), only).await?;
+                let former = newest_former(&self.stored_volumes().await, claim).cloned();
+                passed_over =
+                    former.filter(|former| name.is_none() && former.created > copy.created);
                 for other in copy.set.iter().filter(|_| !only) {
                     let other = ClaimName { name: other.clone(), ..claim.clone() };
                     volumes.push(self.find(&other).await.map_err(|error| of_set(&error, claim))?);
@@ -62,7 +66,7 @@ impl VolumeCoordinator {
             "copy": copy.as_ref().map(|copy| &copy.name),
             "copied": copy.as_ref().map(|copy| copy.created),
             "claims": volumes.iter().map(|volume| &volume.claim.name).collect::<Vec<_>>(),
-            "warning": self.warning(&volumes, &target),
+            "warning": self.warning(&volumes, &target, passed_over),
         }))
     }
 
@@ -81,7 +85,7 @@ impl VolumeCoordinator {
     }
 
     /// The copy with this name, or the newest one, and its node.
-    async fn choose_copy(
+    pub(crate) async fn choose_copy(
         &self,
         claim: &ClaimName,
         name: Option<&str>,
@@ -99,6 +103,12 @@ impl VolumeCoordinator {
             if newest_copy(&stored, claim, name, true).is_some() {
                 return RpcError::conflict(format!(
                     "the copy{which} of {claim} lacks other claims of its set; --only restores this claim alone"
+                ));
+            }
+            if let Some(former) = newest_former(&stored, claim).filter(|_| name.is_none()) {
+                return RpcError::conflict(format!(
+                    "{claim} has only data that a move or restore has replaced; --copy {} chooses the newest",
+                    former.name
                 ));
             }
             RpcError::not_found(format!(
@@ -184,8 +194,14 @@ impl VolumeCoordinator {
         Ok(locations)
     }
 
-    /// What the administrator still has to do after a restore on `target`.
-    fn warning(&self, volumes: &[ClaimedVolume], target: &str) -> Option<String> {
+    /// What the administrator still has to do after a restore on `target`, which has not used a
+    /// newer copy of former data.
+    fn warning(
+        &self,
+        volumes: &[ClaimedVolume],
+        target: &str,
+        passed_over: Option<VolumeCopy>,
+    ) -> Option<String> {
         let ClaimedVolume { claim, node, .. } = &volumes[0];
         let is_tainted = node != target && self.has_off_taint(node);
         let cache = self.view.read();
@@ -193,6 +209,9 @@ impl VolumeCoordinator {
         left.retain(|name| volumes.iter().all(|volume| volume.claim.name != *name));
         let left: Vec<String> = left.into_iter().collect();
         let warnings = [
+            passed_over.map(|former| {
+                format!("the data that a move or restore has replaced is newer: --copy {} chooses it", former.name)
+            }),
             why_pods_avoid(&cache, target, &claim.namespace, &claim.name)
                 .map(|why| format!("the pods cannot start on node {target} yet: {why}")),
             (!left.is_empty()).then(|| {
@@ -213,6 +232,17 @@ fn of_set(error: &RpcError, claim: &ClaimName) -> RpcError {
     RpcError::conflict(format!(
         "{message}; it was copied with {claim}, which --only restores alone"
     ))
+}
+
+/// The newest data that a move or restore of the claim has replaced.
+fn newest_former<'s>(
+    stored: &'s BTreeMap<String, StoredVolumes>,
+    claim: &ClaimName,
+) -> Option<&'s VolumeCopy> {
+    let copies = stored.values().flat_map(|stored| &stored.copies);
+    let former =
+        copies.filter(|copy| copy.purpose == CopyPurpose::Former && ClaimName::of(copy) == *claim);
+    former.max_by_key(|copy| copy.created)
 }
 
 /// The newest copy of a claim, with its node. Unless `only`, the node must have its whole set.

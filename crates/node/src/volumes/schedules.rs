@@ -302,7 +302,8 @@ impl Schedules {
             })
             .collect();
         let annotated = self.annotated_claims();
-        for (node, stored) in stored {
+        let all_stored = stored;
+        for (node, stored) in all_stored {
             let mut by_claim: BTreeMap<(ClaimName, bool), Vec<VolumeCopy>> = BTreeMap::new();
             for copy in &stored.copies {
                 let key = (ClaimName::of(copy), sets::is_whole(copy, &stored.copies));
@@ -318,6 +319,9 @@ impl Schedules {
                 let schedule = schedule.filter(|(_, nodes)| is_whole && nodes.contains(node));
                 for change in review_copies(&copies, schedule.map(|(kept, _)| *kept), now) {
                     let changed = match &change {
+                        CopyChange::Remove(_) if self.has_lost_data(&claim, all_stored).await => {
+                            continue;
+                        }
                         CopyChange::Remove(name) => {
                             self.coordinator.remove_copy(&claim, node, name).await
                         }
@@ -334,6 +338,17 @@ impl Schedules {
                 }
             }
         }
+    }
+
+    /// Whether the node of a claim's volume answers without it, as after the restore of an older
+    /// store. One of its copies may be all that is left.
+    async fn has_lost_data(
+        &self,
+        claim: &ClaimName,
+        stored: &BTreeMap<String, StoredVolumes>,
+    ) -> bool {
+        let Ok(volume) = self.coordinator.find(claim).await else { return false };
+        stored.get(&volume.node).is_some_and(|stored| !stored.volumes.contains(&volume.data))
     }
 
     /// Makes data a copy that was a volume until the volume was restored or moved while this node

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use tokio::sync::watch;
 
 use super::{PodEventType, PodWorker};
@@ -43,6 +44,9 @@ impl PodWorker {
     /// starts the next worker.
     pub(super) fn apply_for_admission(&mut self) {
         let has_run = self.sandbox.is_some() || self.state.start_time.is_some();
+        if !has_run && !self.is_ending() {
+            self.continue_runs();
+        }
         if has_run || has_started(&self.pod) || is_exempt(&self.pod) || self.is_ending() {
             return self.update_ledger();
         }
@@ -51,6 +55,23 @@ impl PodWorker {
         let explain_at = Some(after(now, EXPLAIN_AFTER));
         let assignments = self.shared.assignments.clone();
         self.candidate = Some(Candidate { application, explain_at, ledger, assignments });
+    }
+
+    /// Counts on from the runs in the status of a task that this node has forgotten, because it has
+    /// joined again. The history of tasks has those runs, and would take a new one for ended.
+    fn continue_runs(&mut self) {
+        let pod = self.pod.clone();
+        let is_task =
+            pod.metadata.labels.as_ref().is_some_and(|all| all.contains_key(LABEL_DOCKER_SERVICE));
+        let statuses =
+            pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+        for status in statuses.filter(|_| is_task) {
+            let is_used = status.state.as_ref().is_some_and(|state| state.waiting.is_none())
+                || status.last_state.as_ref().is_some_and(|state| state.terminated.is_some());
+            let runs =
+                u32::try_from(status.restart_count).unwrap_or(0).saturating_add(is_used.into());
+            self.state.container_mut(&status.name).restarts = runs;
+        }
     }
 
     /// Admits or rejects a candidate, if it is time for that. Returns when to try again.

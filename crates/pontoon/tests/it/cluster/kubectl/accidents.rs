@@ -1,12 +1,14 @@
 //! Ordinary accidents: a link that is down for a moment, a pod that takes all of a resource, an
 //! image that does not fit, a manager whose store has no space.
 
+use std::process::Command;
+
 use serde_json::{Value, json};
 
 use super::super::small_disk;
 use super::{Kubectl, box_archive, split_words};
 use crate::harness::{require, scenario, tests};
-use crate::world::{World, machines, small_machines, text, wait_until};
+use crate::world::{World, machines, run, small_machines, text, wait_until};
 
 scenario!(with_a_small_worker: set_up => [
     a_short_outage_destroys_nothing,
@@ -16,6 +18,7 @@ scenario!(with_a_small_worker: set_up => [
     only_the_pod_that_takes_the_inodes_is_evicted,
     only_the_pod_that_takes_the_memory_is_evicted,
     an_import_that_does_not_fit_leaves_nothing,
+    a_created_volume_is_on_the_disk,
     names_cannot_act_on_the_terminal,
 ]);
 tests![a_manager_with_a_full_store_steps_aside];
@@ -204,6 +207,17 @@ fn an_import_that_does_not_fit_leaves_nothing(kubectl: &Kubectl) {
     assert!(error.contains("free"), "{error}");
     assert_eq!(files(), before);
     shell(&format!("rm {kept}")).expect_ok();
+}
+
+/// A copy of the machine's disk has what a power failure would leave.
+fn a_created_volume_is_on_the_disk(kubectl: &Kubectl) {
+    let world = &kubectl.world;
+    world.docker("w", &["volume", "create", "durable"]).expect_ok();
+    let script = "cp disk.img copy.img && mkdir copy && mount -o loop copy.img copy && ls copy/docker-volumes";
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", script]).current_dir(world.machine_dir("w"));
+    let volumes = run(command).expect_ok().out;
+    assert!(volumes.lines().any(|name| name == "durable"), "{volumes}");
 }
 
 fn names_cannot_act_on_the_terminal(kubectl: &Kubectl) {

@@ -36,6 +36,9 @@ fn set_up() -> Option<Kubectl> {
         let on_node = json!({"nodeSelector": {"kubernetes.io/hostname": node}});
         kubectl.apply(&stateful_set(node, &["data"], "sleep 3600", &on_node).to_string());
     }
+    let service = "service create --detach --name task --constraint node.hostname==b \
+                   --stop-grace-period 0s --mount src=of-task,dst=/data box:1 sleep 3600";
+    kubectl.world.docker("a", &split_words(service)).expect_ok();
     for node in MANAGERS {
         in_pod(&kubectl, node, &format!("echo {node} > /data/file"));
         in_docker_volume(&kubectl.world, node, &format!("echo {node} > /data/file")).expect_ok();
@@ -85,6 +88,12 @@ fn assert_all_data_is_there(kubectl: &Kubectl) {
         let volume = in_docker_volume(&kubectl.world, node, "cat /data/file").expect_ok();
         assert_eq!(volume.out.trim(), node);
     }
+    wait_until("the task runs", || {
+        let replicas = kubectl
+            .world
+            .docker("a", &split_words("service ls -f name=task --format {{.Replicas}}"));
+        (replicas.out == "1/1\n").then_some(())
+    });
 }
 
 fn pontoon(kubectl: &Kubectl, line: &str) -> CommandOutput {
@@ -177,6 +186,8 @@ fn an_archive_and_a_move_keep_the_data(kubectl: &Kubectl) {
     pontoon(kubectl, &format!("volume move data-db-0 {other}")).expect_ok();
     assert_eq!(in_pod(kubectl, "db", "cat /data/file"), "saved\n");
     assert_eq!(kubectl.field("pod db-0", ".spec.nodeName"), other);
+    let advice = pontoon(kubectl, "volume restore data-db-0").expect_error();
+    assert!(advice.contains("a move or restore has replaced; --copy 2"), "{advice}");
     assert_all_data_is_there(kubectl);
 }
 
@@ -199,6 +210,9 @@ fn the_claims_of_a_pod_are_restored_together(kubectl: &Kubectl) {
     let lost = kubectl.field("pod two-0", ".spec.nodeName");
     kubectl.world.kill(&lost);
     kubectl.world.wait_for_nodes("a", 2);
+    pontoon(kubectl, "volume restore data-two-0 --node-is-off --copy none").expect_error();
+    let taints = kubectl.field(&format!("node {lost}"), ".spec.taints[*].key");
+    assert!(!taints.contains("out-of-service"), "{taints}");
     let restored = pontoon(kubectl, "volume restore data-two-0 --node-is-off").expect_ok();
     assert!(restored.out.contains("data-two-0 and wal-two-0"), "{restored:?}");
     let length = |file: &str| in_pod(kubectl, "two", &format!("cat {file}")).len();
