@@ -21,7 +21,7 @@ scenario!(with_a_small_worker: set_up => [
     a_created_volume_is_on_the_disk,
     names_cannot_act_on_the_terminal,
 ]);
-tests![a_manager_with_a_full_store_steps_aside];
+tests![a_manager_with_a_full_store_steps_aside, a_victim_that_is_slow_to_stop_is_the_only_one];
 
 /// Scripts that take all of a resource, in the volumes of [`greedy_pod`].
 pub(in super::super) const FILL_DISK: &str =
@@ -239,6 +239,32 @@ fn names_cannot_act_on_the_terminal(kubectl: &Kubectl) {
         );
     }
     kubectl.run("delete pod forger");
+}
+
+/// The disk is low, but far from full, and a shell as process 1 ignores SIGTERM.
+fn a_victim_that_is_slow_to_stop_is_the_only_one() {
+    require("busybox");
+    let Some(world) = small_machines(&["a"], &["--disk", "8000"]) else { return };
+    world.form_cluster(&["a"]);
+    world.pontoon("a", &["image", "import", &box_archive(&world), "box:1"]).expect_ok();
+    let pods = "/api/v1/namespaces/default/pods";
+    let status =
+        |name: &str| world.api_get("a", &format!("{pods}/{name}")).unwrap()["status"].clone();
+    let modest = greedy_pod("modest", "a", "busybox fallocate -l 8M /disk/file");
+    world.api_create("a", pods, &modest);
+    wait_until("a pod runs", || (status("modest")["phase"] == "Running").then_some(()));
+    let leave_680_mib =
+        "busybox fallocate -l $(($(busybox stat -fc %a*%S /disk) - (680 << 20))) /disk/file";
+    let mut culprit =
+        greedy_pod("culprit", "a", &format!("{leave_680_mib}; while :; do sleep 1; done"));
+    culprit["spec"]["terminationGracePeriodSeconds"] = json!(30);
+    world.api_create("a", pods, &culprit);
+    wait_until("the culprit has ended", || (status("culprit")["phase"] == "Failed").then_some(()));
+    wait_until("the pressure ends", || {
+        (!world.pontoon("a", &["node", "ls"]).out.contains("Pressure")).then_some(())
+    });
+    assert_eq!(status("culprit")["reason"], "Evicted");
+    assert_eq!(status("modest")["phase"], "Running");
 }
 
 fn manager_status(world: &World, name: &str) -> Option<String> {
