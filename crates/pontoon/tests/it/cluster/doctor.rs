@@ -11,6 +11,7 @@ scenario!(before_joining: set_up => [
     a_path_that_loses_large_packets_is_named,
     a_wrong_token_is_refused,
     a_member_checks_the_others,
+    an_address_behind_nat_is_explained,
 ]);
 
 fn set_up() -> Option<World> {
@@ -84,4 +85,9 @@ fn a_member_checks_the_others(world: &World) {
     let (code, findings) = doctor(world, "a", None);
     assert_eq!(code, Some(0), "{findings:?}");
     assert!(with_result(&findings, "ok").iter().any(|line| line.starts_with("node a")));
+}
+
+fn an_address_behind_nat_is_explained(world: &World) {
+    let error = world.pontoon("new", &["init", "--advertise-addr", "192.0.2.77"]).expect_error();
+    assert!(error.contains("without NAT") && error.contains("VPN"), "{error}");
 }

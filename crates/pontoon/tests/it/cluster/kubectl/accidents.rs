@@ -1,12 +1,14 @@
 //! Ordinary accidents: a link that is down for a moment, a pod that takes all of a resource, an
 //! image that does not fit, a manager whose store has no space.
 
+use std::os::unix::net::UnixStream;
 use std::process::Command;
 
 use serde_json::{Value, json};
 
 use super::super::small_disk;
 use super::{Kubectl, box_archive, split_words};
+use crate::api::send_request;
 use crate::harness::{require, scenario, tests};
 use crate::world::{World, machines, run, small_machines, text, wait_until};
 
@@ -19,6 +21,7 @@ scenario!(with_a_small_worker: set_up => [
     only_the_pod_that_takes_the_memory_is_evicted,
     an_import_that_does_not_fit_leaves_nothing,
     a_created_volume_is_on_the_disk,
+    a_network_is_free_when_its_container_is_gone,
     names_cannot_act_on_the_terminal,
 ]);
 tests![a_manager_with_a_full_store_steps_aside, a_victim_that_is_slow_to_stop_is_the_only_one];
@@ -218,6 +221,29 @@ fn a_created_volume_is_on_the_disk(kubectl: &Kubectl) {
     command.args(["--mount", "sh", "-c", script]).current_dir(world.machine_dir("w"));
     let volumes = run(command).expect_ok().out;
     assert!(volumes.lines().any(|name| name == "durable"), "{volumes}");
+}
+
+/// The `docker` command is too slow to tell.
+fn a_network_is_free_when_its_container_is_gone(kubectl: &Kubectl) {
+    let call = |method: &str, path: &str, body: Value| {
+        let socket = UnixStream::connect(kubectl.world.run_dir("a").join("docker.sock")).unwrap();
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let (code, answer) = send_request(socket, "docker", method, path, &body).unwrap();
+        assert!(code < 300 || (code == 404 && path.contains("/wait")), "{path}: {answer}");
+    };
+    for driver in ["bridge", "overlay"].repeat(10) {
+        call(
+            "POST",
+            "/networks/create",
+            json!({"Name": "brief", "Driver": driver, "Attachable": true}),
+        );
+        let host = json!({"AutoRemove": true, "NetworkMode": "brief", "PublishAllPorts": true});
+        let container = json!({"Image": "box:1", "Cmd": ["echo"], "ExposedPorts": {"80/tcp": {}}, "HostConfig": host});
+        call("POST", "/containers/create?name=brief", container);
+        call("POST", "/containers/brief/start", Value::Null);
+        call("POST", "/containers/brief/wait?condition=removed", Value::Null);
+        call("DELETE", "/networks/brief", Value::Null);
+    }
 }
 
 fn names_cannot_act_on_the_terminal(kubectl: &Kubectl) {
