@@ -220,7 +220,7 @@ mod tests {
         let path = dir.path().join("node.json");
         for (text, expected) in [
             (r#"{"format": 2, "cluster": ["other"]}"#, ["newer version", "install"]),
-            (r#"{"cluster": ["other"]}"#, ["damaged", "join again"]),
+            (r#"{"cluster": ["other"]}"#, ["damaged", "join with --force"]),
         ] {
             fs::write(&path, text).unwrap();
             let error = Membership::load(&path).err().unwrap().to_string();

@@ -4,7 +4,7 @@ use crate::tree::{non_test_code, product_sources};
 
 /// Allowed are this executable itself, programs that the user names (in a container or local
 /// machine, for a lock, in a script check, as a new version), `systemctl` for `pontoon install`,
-/// and `ssh` and `scp` for machines that are servers.
+/// `apparmor_parser`, and `ssh` and `scp` for machines that are servers.
 #[test]
 fn the_source_executes_only_allowed_programs() {
     // What follows `Command::new(` where a file executes this executable itself: by its path, or by
@@ -14,6 +14,7 @@ fn the_source_executes_only_allowed_programs() {
     // The files that execute the other programs.
     let allowed_files = [
         "api-consul/src/agent/probe/script.rs",
+        "container/src/apparmor.rs",
         "machine/src/init.rs",
         "machine/src/enter.rs",
         "machine/src/ssh.rs",
