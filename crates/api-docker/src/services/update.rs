@@ -44,21 +44,34 @@ pub(super) async fn update(
     let revision = version::parse(call, "service")?;
     let request = read_request(call).await?;
     let access = call.guard(server.host.cluster().await?);
-    let found = newest(&access, wanted).await?;
-    check_version(&access, &found, revision).await?;
-    let mut warnings = Vec::new();
-    let (plan, config) = {
-        let cache = access.view.read();
-        match request {
-            UpdateRequest::Spec(spec, config) => {
-                warnings = spec::placement_warnings(&spec.task_template);
-                (plan::update(&found, &spec, config.is_some(), &cache)?, config)
+    let (mut warnings, mut may_retry) = (Vec::new(), true);
+    let uid = loop {
+        let found = newest(&access, wanted).await?;
+        check_version(&access, &found, revision).await?;
+        let (plan, config) = {
+            let cache = access.view.read();
+            match &request {
+                UpdateRequest::Spec(spec, config) => {
+                    warnings = spec::placement_warnings(&spec.task_template);
+                    (plan::update(&found, spec, config.is_some(), &cache)?, config.clone())
+                }
+                UpdateRequest::Rollback => (plan::rollback(&found, &cache)?, None),
             }
-            UpdateRequest::Rollback => (plan::rollback(&found, &cache)?, None),
+        };
+        let uid = found.workload.meta().uid.clone();
+        match complete(write(access.clone(), found, plan, config)).await {
+            // A controller may have restarted the tasks just now, because the same `stack deploy`
+            // has changed a config. If it was another client, the check of the version fails.
+            Err(error)
+                if error == version::out_of_sequence()
+                    && may_retry
+                    && matches!(request, UpdateRequest::Spec(..)) =>
+            {
+                may_retry = false;
+            }
+            result => break result.map(|()| uid)?,
         }
     };
-    let uid = found.workload.meta().uid.clone();
-    complete(write(access.clone(), found, plan, config)).await?;
     warnings.extend(call.admission.notes().warnings);
     warnings.extend(port_warnings(&access, &uid));
     respond::json(&json!({"Warnings": (!warnings.is_empty()).then_some(warnings)}))

@@ -22,6 +22,7 @@ scenario!(with_a_small_worker: set_up => [
     an_import_that_does_not_fit_leaves_nothing,
     a_created_volume_is_on_the_disk,
     a_network_is_free_when_its_container_is_gone,
+    a_changed_config_does_not_outdate_its_service,
     names_cannot_act_on_the_terminal,
 ]);
 tests![a_manager_with_a_full_store_steps_aside, a_victim_that_is_slow_to_stop_is_the_only_one];
@@ -223,14 +224,37 @@ fn a_created_volume_is_on_the_disk(kubectl: &Kubectl) {
     assert!(volumes.lines().any(|name| name == "durable"), "{volumes}");
 }
 
-/// The `docker` command is too slow to tell.
+/// Calls Docker's API, for races that the `docker` command is too slow for.
+fn call_docker(kubectl: &Kubectl, method: &str, path: &str, body: &Value) -> Value {
+    let socket = UnixStream::connect(kubectl.world.run_dir("a").join("docker.sock")).unwrap();
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    let (code, answer) = send_request(socket, "docker", method, path, &body).unwrap();
+    assert!(code < 300 || (code == 404 && path.contains("/wait")), "{path}: {answer}");
+    serde_json::from_str(&answer).unwrap_or_default()
+}
+
+/// As in `docker stack deploy`. The new content restarts the tasks while the service is updated.
+fn a_changed_config_does_not_outdate_its_service(kubectl: &Kubectl) {
+    let call = |method: &str, path: &str, body: Value| call_docker(kubectl, method, path, &body);
+    call("POST", "/configs/create", json!({"Name": "page", "Data": "AAAA"}));
+    docker(kubectl, "service create --detach --name site --replicas 0 --config page box:1");
+    for number in 1000..1040 {
+        let [mut service, config] =
+            ["/services/site", "/configs/page"].map(|path| call("GET", path, Value::Null));
+        let version = |object: &Value| format!("update?version={}", object["Version"]["Index"]);
+        call(
+            "POST",
+            &format!("/configs/page/{}", version(&config)),
+            json!({"Name": "page", "Data": number.to_string()}),
+        );
+        service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] = json!([format!("N={number}")]);
+        call("POST", &format!("/services/site/{}", version(&service)), service["Spec"].clone());
+    }
+    docker(kubectl, "service rm site");
+}
+
 fn a_network_is_free_when_its_container_is_gone(kubectl: &Kubectl) {
-    let call = |method: &str, path: &str, body: Value| {
-        let socket = UnixStream::connect(kubectl.world.run_dir("a").join("docker.sock")).unwrap();
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        let (code, answer) = send_request(socket, "docker", method, path, &body).unwrap();
-        assert!(code < 300 || (code == 404 && path.contains("/wait")), "{path}: {answer}");
-    };
+    let call = |method: &str, path: &str, body: Value| call_docker(kubectl, method, path, &body);
     for driver in ["bridge", "overlay"].repeat(10) {
         call(
             "POST",
