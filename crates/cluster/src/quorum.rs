@@ -87,7 +87,7 @@ impl Quorum {
             if *self.stall.borrow() != stall {
                 match &stall {
                     Some(reason) => tracing::warn!(reason, "the store is stalled"),
-                    None => tracing::info!("the store is no longer stalled"),
+                    None => tracing::info!("the store has recovered"),
                 }
                 self.stall.send_replace(stall);
             }

@@ -188,7 +188,7 @@ fn after(now: Timestamp, taint: &Taint, seconds: i64) -> Option<Timestamp> {
 }
 
 /// For how many seconds the pod's own tolerations allow the taint: `None` if it has none for it,
-/// and `Some(None)` for ever.
+/// and `Some(None)` indefinitely.
 #[expect(clippy::option_option, reason = "the inner one is Kubernetes' `tolerationSeconds`")]
 fn toleration(pod: &Pod, taint: &Taint) -> Option<Option<i64>> {
     let taint = pontoon_scheduler::Taint {

@@ -150,7 +150,7 @@ pub(crate) fn backends_by_ports(service: &Service, cache: &Cache) -> BackendsByP
         }
     }
     if !backends.values().flatten().any(|backend| backend.serving) {
-        // The node may only be cut off from the leader, and there is no other pod to ask.
+        // The node may only be cut off from the leader, and no other pod is ready.
         for backend in backends.values_mut().flatten().filter(|b| is_only_suspected(&b.pod, cache))
         {
             (backend.serving, backend.ready) = (true, true);

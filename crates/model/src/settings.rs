@@ -74,7 +74,7 @@ impl Setting {
     pub fn named(name: &str) -> Result<Self, String> {
         ALL.into_iter().find(|setting| setting.name == name).ok_or_else(|| {
             let names = ALL.map(|setting| setting.name).join(", ");
-            format!("there is no setting {name:?}; the settings are {names}")
+            format!("unknown setting {name:?}; valid settings are {names}")
         })
     }
 

@@ -37,7 +37,7 @@ pub(super) async fn examine(options: &DoctorOptions, role: NodeRole) -> Vec<Find
         Ok(None) => findings.push(Finding::new(
             "address",
             Verdict::Warning,
-            "there is no default route: name the node's address with --advertise-addr",
+            "no default route found: set the node's address with --advertise-addr",
         )),
         Err(why) => findings.push(Finding::new("address", Verdict::Failed, why)),
     }

@@ -124,7 +124,7 @@ async fn send(target: SocketAddr, content: &[u8]) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Connects to each port. Returns the round trip, or why there is no connection.
+/// Connects to each port. Returns the round-trip time, or the error.
 pub(super) async fn try_ports(host: IpAddr, ports: &[u16]) -> Vec<(u16, Result<Duration, String>)> {
     let connect = |port: u16| async move {
         let start = Instant::now();

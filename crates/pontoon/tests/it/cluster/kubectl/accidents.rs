@@ -336,7 +336,7 @@ fn a_manager_with_a_full_store_steps_aside() {
     };
     small_disk::fill(world, "c", "a", "filling");
     wait_until("c is marked", || manager_status(world, "c").filter(|status| status == "Stalled"));
-    wait_until("c is no endpoint of the API", || (!is_endpoint()).then_some(()));
+    wait_until("c has left the API's endpoints", || (!is_endpoint()).then_some(()));
     let refusal = world.kubectl("c", &["get", "pods"]).expect_error();
     assert!(refusal.contains("full"), "{refusal}");
     // Its agent hears of this pod only from another manager.
