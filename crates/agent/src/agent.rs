@@ -1,9 +1,10 @@
-//! The agent's main loop: starts a worker for each assigned pod, recovers pods after a restart, and
-//! reports the node's status. Also provides the state of the pods to the rest of the agent.
+//! The agent's main loop: starts a worker for each assigned pod, and recovers pods after a restart.
+//! Also provides the state of the pods to the rest of the agent.
 
 mod adoption;
 pub(crate) mod containers;
 mod local_pods;
+mod node_status;
 mod observe;
 pub(crate) mod pause;
 pub(crate) mod removal;
@@ -12,13 +13,12 @@ mod shutdown;
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{NodeStatus, Pod, PodStatus};
-use pontoon_container::{RuntimeEvent, SandboxRuntime};
-use pontoon_container::{apparmor, host};
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use pontoon_container::{RuntimeEvent, SandboxRuntime, host};
 use pontoon_image::ImageStore;
 use pontoon_network::{Network, NetworkError, ServiceRules};
 use pontoon_traffic::dns::ClusterZone;
@@ -38,9 +38,6 @@ use crate::node::firewall::FirewallKeeper;
 use crate::node::network::NodeNetwork;
 use crate::node::networks::{KernelSegments, NetworkKeeper, NodeNetworks};
 use crate::node::services::{ServiceUpdater, empty_zone};
-use crate::node::status::{
-    ReportedProblems, condition_events, equals_without_heartbeat, labels, node_status,
-};
 use crate::pod::record::PodRecord;
 use crate::pod::spec::{PodId, is_docker_container, uses_host_network};
 use crate::pod::state::PodFailure;
@@ -50,15 +47,13 @@ use crate::pod::worker::{
 };
 use crate::pod_network::PodNetwork;
 use crate::problems::{self, ProblemKind, Problems};
-use crate::report::{Report, ReportQueue, Reports};
+use crate::report::{ReportQueue, Reports};
 use crate::runtime::ContainerRuntime;
 use crate::shared::WorkerContext;
-use crate::volume::directories::{self, VolumeDirectories};
+use crate::volume::directories::VolumeDirectories;
 use crate::volume::host_mounts::remove_tree;
 use crate::{local, mount_points};
 
-/// Interval of the node status when nothing changes.
-const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Interval at which the machine's resources are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The problem of a machine without the pids cgroup controller.
@@ -139,7 +134,7 @@ impl Agent {
         problems.set(ProblemKind::Kernel, host::check_kernel().err());
         if config.apparmor {
             // Before the first container starts.
-            problems.set(ProblemKind::AppArmor, load_apparmor_profile());
+            problems.set(ProblemKind::AppArmor, node_status::load_apparmor_profile());
         }
         let service_rules = ServiceRules::new(&config.table).map_err(AgentError::Tables)?;
         let network = NodeNetwork::new(network, config.clone()).map_err(AgentError::Tables)?;
@@ -501,60 +496,6 @@ impl Agent {
         }
     }
 
-    /// Reports the node's status when it changes, and at every heartbeat.
-    async fn report_node_status(self, shutdown: CancellationToken) {
-        let config = &self.inner.config;
-        let mut problems = self.inner.problems.subscribe();
-        let mut reported: Option<(NodeStatus, Timestamp)> = None;
-        let mut cgroups_checked_at: Option<Instant> = None;
-        loop {
-            let now = Timestamp::now();
-            let facts = self.facts();
-            if cgroups_checked_at.is_none_or(|at| at.elapsed() >= HEARTBEAT) {
-                cgroups_checked_at = Some(Instant::now());
-                self.inner.problems.set(ProblemKind::Cgroups, self.cgroup_problem().await);
-                if config.apparmor && !apparmor::is_loaded() {
-                    let problem = tokio::task::spawn_blocking(load_apparmor_profile).await;
-                    self.inner.problems.set(ProblemKind::AppArmor, problem.ok().flatten());
-                }
-            }
-            let health = ReportedProblems::of(&problems.borrow_and_update());
-            let last_status = reported.as_ref().map(|(status, _)| status);
-            let status = node_status(now, config, &facts, &health, last_status);
-            let is_due = reported.as_ref().is_none_or(|(old, at)| {
-                let age = Duration::try_from(now.duration_since(*at)).unwrap_or(HEARTBEAT);
-                age >= HEARTBEAT || !equals_without_heartbeat(old, &status)
-            });
-            if is_due {
-                for event in condition_events(config, last_status, &status, now) {
-                    self.inner.report_queue.put(Report::Event(Box::new(event)));
-                }
-                let report = Report::NodeStatus {
-                    status: Box::new(status.clone()),
-                    labels: labels(config),
-                    annotations: directories::annotations(config),
-                };
-                self.inner.report_queue.put(report);
-                reported = Some((status, now));
-            }
-            tokio::select! {
-                () = shutdown.cancelled() => return,
-                changed = problems.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(CHECK_INTERVAL) => {}
-            }
-        }
-    }
-
-    /// Why this machine's cgroups cannot limit pods; `None` if they can.
-    async fn cgroup_problem(&self) -> Option<String> {
-        let runtime = self.inner.runtime.clone();
-        let check = tokio::task::spawn_blocking(move || runtime.check_cgroups());
-        match check.await {
-            Ok(result) => result.err().map(|error| error.to_string()),
-            Err(error) => Some(error.to_string()),
-        }
-    }
-
     /// The state of the pod with this name.
     pub(crate) fn pod_snapshot(&self, namespace: &str, name: &str) -> Option<PodSnapshot> {
         let pods = self.lock();
@@ -628,9 +569,4 @@ fn has_failed(status: &PodStatus) -> bool {
 fn is_terminal(pod: &Pod) -> bool {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     matches!(phase, Some("Succeeded" | "Failed"))
-}
-
-/// Loads the AppArmor profile of containers, or returns why that failed.
-fn load_apparmor_profile() -> Option<String> {
-    apparmor::load().err().map(|why| format!("containers run without an AppArmor profile: {why}"))
 }

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
-    ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service, ServicePort,
+    ConfigMap, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service,
+    ServicePort,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_network::TransportProtocol;
 pub use pontoon_traffic::services::{ObjectKey, ObjectMap, is_ready, old_and_new};
 
@@ -39,12 +41,23 @@ pub struct Assignments {
     pub slices: ObjectMap<EndpointSlice>,
     /// All Nodes by name, for the overlay's peers.
     pub nodes: BTreeMap<String, Arc<Node>>,
+    /// The namespace `kube-system`, for the cluster's settings. Older managers do not send it.
+    pub system: Option<Arc<Namespace>>,
+    /// The Ingresses that nodes serve.
+    pub ingresses: ObjectMap<Ingress>,
+    /// The Secrets that these use, if this node serves them.
+    pub ingress_secrets: ObjectMap<Secret>,
 }
 
 impl Assignments {
     /// Whether there is any state, from a manager or from disk.
     pub(crate) fn is_known(&self) -> bool {
         self.complete || self.remembered
+    }
+
+    /// The annotations that have the cluster's settings.
+    pub fn settings(&self) -> Option<&BTreeMap<String, String>> {
+        self.system.as_ref()?.metadata.annotations.as_ref()
     }
 
     /// The Service that has this port on all nodes, if any.

@@ -35,6 +35,12 @@ pub(crate) enum ProblemKind {
     Reports,
     /// Host processes or pods already use published ports.
     PublishedPorts,
+    /// The proxy of Ingresses does not run, or lacks a port.
+    Ingress,
+    /// The node cannot hold or announce an address of the load balancers' pool.
+    PoolAddresses,
+    /// NetworkPolicies cannot be enforced.
+    Policies,
     /// The kernel lacks source address filtering (anti-spoofing).
     SourceFilter,
     /// The kernel cannot limit the number of a pod's processes.

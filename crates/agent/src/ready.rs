@@ -27,6 +27,7 @@ impl Agent {
         problems.remove(&ProblemKind::FirewallCheck);
         // Someone has to stop a program or change a Service.
         problems.remove(&ProblemKind::PublishedPorts);
+        problems.remove(&ProblemKind::Ingress);
         problems.remove(&ProblemKind::Bridges);
         problems.retain(|kind, _| !kind.is_warning());
         let mut reasons: Vec<String> = problems.into_values().collect();

@@ -428,8 +428,13 @@ impl Cache {
 
     /// The value of a setting of the cluster.
     pub fn setting(&self, setting: Setting) -> i64 {
-        let system = self.entry(&Key::new(resource::NAMESPACES, None, NAMESPACE_SYSTEM));
-        setting.value(system.map(|namespace| &namespace.meta().annotations))
+        setting.value(self.setting_annotations())
+    }
+
+    /// The annotations that have the cluster's settings.
+    pub fn setting_annotations(&self) -> Option<&BTreeMap<String, String>> {
+        let system = self.entry(&Key::new(resource::NAMESPACES, None, NAMESPACE_SYSTEM))?;
+        Some(&system.meta().annotations)
     }
 
     /// A node by name.

@@ -17,7 +17,7 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::node_labels;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::{EventType, Key};
-use pontoon_model::names::{ANNOTATION_ANY_PORT, MANAGER_NODE};
+use pontoon_model::names::{ANNOTATION_ANY_PORT, ANNOTATION_SERVES_TRAFFIC, MANAGER_NODE};
 use pontoon_model::object::Object;
 use pontoon_model::status::Status;
 use pontoon_model::volumes::VolumeState;
@@ -97,6 +97,12 @@ pub struct OwnAnnotation {
     /// annotation.
     pub accept: fn(&str) -> Option<String>,
 }
+
+/// Those that every node may set, whatever its dialects.
+const BUILT_IN: [OwnAnnotation; 2] = [
+    volumes::DIRECTORY,
+    OwnAnnotation { key: ANNOTATION_SERVES_TRAFFIC, accept: |_| Some("true".to_owned()) },
+];
 
 /// Applies reports to the API objects.
 #[derive(Clone)]
@@ -336,7 +342,7 @@ impl ReportHandler {
         // The annotations to write. In a merge patch, null removes one.
         let mut annotations = json!({ OWN_LABELS: own_labels });
         let mut has_new_annotations = false;
-        for OwnAnnotation { key, accept } in self.annotations.iter().chain([&volumes::DIRECTORY]) {
+        for OwnAnnotation { key, accept } in self.annotations.iter().chain(&BUILT_IN) {
             let current =
                 existing.as_ref().and_then(|existing| existing.meta.annotations.get(*key));
             let accepted = reported_annotations.get(*key).and_then(|value| accept(value));

@@ -153,6 +153,28 @@ pub const ANNOTATIONS_DEFAULT_CLASS: [&str; 2] = [
 pub const ANNOTATION_DEFAULT_INGRESS_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 /// The former place of the class of an Ingress, which many manifests still use.
 pub const ANNOTATION_INGRESS_CLASS: &str = "kubernetes.io/ingress.class";
+/// The IngressClass that every cluster has, and the controller of classes that nodes serve.
+pub const INGRESS_CLASS: &str = "pontoon";
+pub const INGRESS_CONTROLLER: &str = "pontoon.io/ingress";
+/// `false` on a node: it serves no Ingresses, and gets none of their Secrets.
+pub const LABEL_INGRESS: &str = "pontoon.io/ingress";
+/// The condition of a node whose proxy does not run, or lacks a port.
+pub const CONDITION_INGRESS_UNAVAILABLE: &str = "IngressUnavailable";
+/// What is wrong with an Ingress, a sentence a line. The ingress controller writes it.
+pub const ANNOTATION_INGRESS_PROBLEMS: &str = "pontoon.io/ingress-problems";
+/// On an Ingress: why its routes refuse all requests.
+pub const ANNOTATION_CLOSED: &str = "pontoon.io/closed";
+/// On the oldest Ingress of a host: the other namespaces that may have routes there, or `*`.
+pub const ANNOTATION_SHARE_HOSTS: &str = "pontoon.io/share-hosts";
+/// `true` on a Secret whose certificate the leader orders and renews: label.
+pub const LABEL_MANAGED_CERTIFICATE: &str = "pontoon.io/managed-certificate";
+/// On such a Secret: why it has no certificate from the CA, or no new one.
+pub const ANNOTATION_CERTIFICATE_PROBLEM: &str = "pontoon.io/certificate-problem";
+/// The thumbprint of the ACME account's key, on the namespace `kube-system`.
+pub const ANNOTATION_ACME_THUMBPRINT: &str = "pontoon.io/acme-thumbprint";
+/// `true` on a node whose version serves Ingresses, load balancers and NetworkPolicies.
+pub const ANNOTATION_SERVES_TRAFFIC: &str = "pontoon.io/serves-traffic";
+
 /// The former place of the StorageClass of a claim or a PersistentVolume, which is still read.
 pub const ANNOTATION_STORAGE_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 /// The provisioner that created a PersistentVolume.

@@ -94,6 +94,9 @@ pub struct Resource {
     pub has_generation: bool,
     /// The parts of an object whose changes the generation counts, as JSON pointers.
     pub counted_changes: &'static [&'static str],
+    /// Whether the older of two objects wins a conflict. Their UIDs then rise with the time, since
+    /// `creationTimestamp` has only seconds.
+    pub ranked_by_age: bool,
     /// Whether an update creates an object that does not exist, as with some of Kubernetes' kinds.
     pub created_by_update: bool,
     /// Whether objects can contain secrets. The audit log omits them.

@@ -2,7 +2,10 @@
 //! the namespace `kube-system`, so that all managers have the same value.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::ops::RangeInclusive;
 
+use ipnet::IpNet;
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 
 /// The prefix of the annotations.
@@ -44,9 +47,71 @@ pub const SNAPSHOT_RETENTION: Setting = Setting {
     range: (1, 1_000),
 };
 
+/// Whether nodes serve Ingresses.
+pub const INGRESS: Setting = flag("ingress", "serve Ingresses on ports 80 and 443", "true");
+
+/// Whether the proxies write a line for each request.
+pub const INGRESS_ACCESS_LOG: Setting =
+    flag("ingress-access-log", "log each request on its node", "true");
+
+/// The address of the pool at which a proxy answers, too.
+pub const INGRESS_ADDRESS: Setting =
+    addresses("ingress-address", "address of the pool for Ingresses", Unit::Address);
+
+/// Whether the trusted proxies may begin their connections with the PROXY protocol.
+pub const INGRESS_PROXY_PROTOCOL: Setting =
+    flag("ingress-proxy-protocol", "read the PROXY protocol from trusted proxies", "false");
+
+/// Whether Traefik's labels on Swarm services become Ingresses.
+pub const INGRESS_TRAEFIK_LABELS: Setting =
+    flag("ingress-traefik-labels", "route by Traefik's labels on Swarm services", "false");
+
+/// The peers whose word on a client's address counts.
+pub const INGRESS_TRUSTED_PROXIES: Setting =
+    addresses("ingress-trusted-proxies", "proxies in front of the nodes", Unit::Ranges);
+
+/// Whether Services of the type LoadBalancer get addresses.
+pub const LOAD_BALANCER: Setting =
+    flag("load-balancer", "give LoadBalancer Services addresses", "true");
+
+/// The addresses for such Services, which nodes announce by ARP.
+pub const LOAD_BALANCER_POOL: Setting =
+    addresses("load-balancer-pool", "their addresses; empty: those of the nodes", Unit::Ipv4Ranges);
+
+/// The addresses that Services may have in `externalIPs`.
+pub const EXTERNAL_IP_RANGES: Setting =
+    addresses("external-ip-ranges", "addresses allowed in externalIPs", Unit::Ipv4Ranges);
+
 /// All settings.
-pub const ALL: [Setting; 4] =
-    [FAILOVER_DELAY, FAILOVER_GRACE_PERIOD, SNAPSHOT_INTERVAL, SNAPSHOT_RETENTION];
+pub const ALL: [Setting; 13] = [
+    EXTERNAL_IP_RANGES,
+    FAILOVER_DELAY,
+    FAILOVER_GRACE_PERIOD,
+    INGRESS,
+    INGRESS_ACCESS_LOG,
+    INGRESS_ADDRESS,
+    INGRESS_PROXY_PROTOCOL,
+    INGRESS_TRAEFIK_LABELS,
+    INGRESS_TRUSTED_PROXIES,
+    LOAD_BALANCER,
+    LOAD_BALANCER_POOL,
+    SNAPSHOT_INTERVAL,
+    SNAPSHOT_RETENTION,
+];
+
+/// The most ranges in a setting.
+const RANGES_MAX: i64 = 256;
+
+const fn flag(name: &'static str, help: &'static str, default: &'static str) -> Setting {
+    Setting { name, help, unit: Unit::Flag, default, range: (0, 1) }
+}
+
+const fn addresses(name: &'static str, help: &'static str, unit: Unit) -> Setting {
+    Setting { name, help, unit, default: "", range: (0, RANGES_MAX) }
+}
+
+/// The addresses from one to another of the same family.
+pub type AddressRange = RangeInclusive<IpAddr>;
 
 /// A setting of the cluster.
 #[derive(Clone, Copy, Debug)]
@@ -64,6 +129,13 @@ pub struct Setting {
 enum Unit {
     Seconds,
     Count,
+    /// `true` or `false`.
+    Flag,
+    /// An IPv4 address, or nothing.
+    Address,
+    /// See [`address_ranges`].
+    Ranges,
+    Ipv4Ranges,
 }
 
 impl Setting {
@@ -92,7 +164,21 @@ impl Setting {
         value.unwrap_or_else(|| self.parse(self.default).expect("the default is valid"))
     }
 
-    /// Parses a value. Times are in seconds.
+    /// Whether a setting that is `true` or `false` is `true`.
+    #[must_use]
+    pub fn is_on(&self, annotations: Option<&BTreeMap<String, String>>) -> bool {
+        self.value(annotations) != 0
+    }
+
+    /// The addresses in a setting that has some.
+    #[must_use]
+    pub fn ranges(&self, annotations: Option<&BTreeMap<String, String>>) -> Vec<AddressRange> {
+        let text = annotations.and_then(|all| all.get(&self.annotation()));
+        let valid = text.filter(|text| self.parse(text).is_ok());
+        valid.and_then(|text| address_ranges(text)).unwrap_or_default()
+    }
+
+    /// Parses a value. Times are in seconds, `true` is 1, and ranges of addresses are counted.
     ///
     /// # Errors
     /// When it is malformed or out of range, with what is allowed.
@@ -101,14 +187,43 @@ impl Setting {
         let value = match self.unit {
             Unit::Seconds => seconds(text),
             Unit::Count => text.parse().ok(),
+            Unit::Flag => text.parse::<bool>().ok().map(i64::from),
+            Unit::Address if text.is_empty() => Some(0),
+            Unit::Address => text.parse::<Ipv4Addr>().ok().map(|_| 1),
+            Unit::Ranges => address_ranges(text).and_then(|all| all.len().try_into().ok()),
+            Unit::Ipv4Ranges => address_ranges(text)
+                .filter(|all| all.iter().all(|range| range.start().is_ipv4()))
+                .and_then(|all| all.len().try_into().ok()),
         };
         value.filter(|value| (least..=most).contains(value)).ok_or_else(|| match self.unit {
             Unit::Seconds => {
                 format!("must be a time in whole seconds up to {}d, such as 90s or 5m", most / DAY)
             }
             Unit::Count => format!("must be a number from {least} to {most}"),
+            Unit::Flag => "must be true or false".to_owned(),
+            Unit::Address => "must be an IPv4 address".to_owned(),
+            Unit::Ranges | Unit::Ipv4Ranges => format!(
+                "must be up to {most} {}addresses or ranges with commas between them, such as \
+                 192.0.2.0/28,192.0.2.40-192.0.2.49",
+                if matches!(self.unit, Unit::Ipv4Ranges) { "IPv4 " } else { "" }
+            ),
         })
     }
+}
+
+/// Parses a list such as `192.0.2.1, 192.0.2.16/28, 192.0.2.40-192.0.2.49`, which may be empty.
+#[must_use]
+pub fn address_ranges(text: &str) -> Option<Vec<AddressRange>> {
+    let range = |text: &str| {
+        if let Ok(network) = text.parse::<IpNet>() {
+            return Some(network.network()..=network.broadcast());
+        }
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        let (first, last): (IpAddr, IpAddr) =
+            (first.trim().parse().ok()?, last.trim().parse().ok()?);
+        (first <= last && first.is_ipv4() == last.is_ipv4()).then_some(first..=last)
+    };
+    text.split(',').map(str::trim).filter(|text| !text.is_empty()).map(range).collect()
 }
 
 /// Parses a time with units, such as `90s` or `1h30m`; `0` needs none.

@@ -77,6 +77,8 @@ pub(crate) enum AssignedKind {
     Claim,
     /// A PersistentVolume.
     Volume,
+    /// The namespace `kube-system`, for the settings. Nodes before protocol version 7 do not get it.
+    Namespace,
 }
 
 impl AssignedKind {
@@ -92,6 +94,7 @@ impl AssignedKind {
             (resource::NODES, Self::Node),
             (resource::PERSISTENT_VOLUME_CLAIMS, Self::Claim),
             (resource::PERSISTENT_VOLUMES, Self::Volume),
+            (resource::NAMESPACES, Self::Namespace),
         ];
         let found =
             table.iter().find(|(r, _)| r.plural == resource.plural && r.group == resource.group);

@@ -21,6 +21,10 @@ use crate::networks;
 use crate::objects::Objects;
 use crate::options::WrittenPart;
 
+/// The first protocol version in which managers and nodes serve Ingresses, load balancers and
+/// NetworkPolicies.
+pub const TRAFFIC_PROTOCOL: u32 = 7;
+
 impl Objects {
     /// Sets defaults of a new object, and rejects it if it conflicts with other objects.
     pub(crate) async fn admit_new(

@@ -2,6 +2,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use pontoon_model::object::timestamp;
+use pontoon_model::resource::Resource;
 use uuid::Uuid;
 
 /// The characters of generated names: no vowels and lookalikes, as in Kubernetes.
@@ -20,8 +21,9 @@ pub(crate) fn in_seconds(seconds: i64) -> String {
     timestamp(now.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(now))
 }
 
-pub(crate) fn uid() -> String {
-    Uuid::new_v4().to_string()
+/// The UID of a new object.
+pub(crate) fn uid(resource: &Resource) -> String {
+    if resource.ranked_by_age { Uuid::now_v7() } else { Uuid::new_v4() }.to_string()
 }
 
 /// An unpredictable number.

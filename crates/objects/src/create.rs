@@ -359,7 +359,7 @@ fn set_system_metadata(resource: &'static Resource, namespace: Option<&str>, val
         let name = clock::generate_name(text(meta, "generateName"));
         meta.insert("name".to_owned(), json!(name));
     }
-    meta.insert("uid".to_owned(), json!(clock::uid()));
+    meta.insert("uid".to_owned(), json!(clock::uid(resource)));
     meta.insert("creationTimestamp".to_owned(), json!(clock::now()));
     if resource.has_generation {
         meta.insert("generation".to_owned(), json!(1));

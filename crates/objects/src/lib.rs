@@ -44,6 +44,7 @@ mod watch_cache;
 mod write_check;
 
 pub use account::TOKENS_PROTOCOL;
+pub use admission::TRAFFIC_PROTOCOL;
 pub use bind::PodBinding;
 pub use change::ObjectRef;
 pub use create::strict_decoding_error;

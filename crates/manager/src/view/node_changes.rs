@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_controllers::{CacheChange, CachedObject, is_recorded_lost};
+use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::{self, Resource};
 use tokio::sync::{broadcast, mpsc};
 
@@ -105,6 +106,9 @@ impl NodeSenders {
         } else if key.is(resource::NODES) {
             self.send_to(&key.name, change);
             concerns_other_nodes(change)
+        } else if key.is(resource::NAMESPACES) {
+            // It has the settings.
+            key.name == NAMESPACE_SYSTEM
         } else {
             SHARED_RESOURCES.contains(&key.resource)
         };

@@ -1,4 +1,4 @@
-//! Ingresses. The ingress controllers that users install serve them; this cluster stores them only.
+//! Ingresses.
 
 use std::net::IpAddr;
 
@@ -11,13 +11,8 @@ use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{NONE, list, shortened, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, name, string};
 use crate::resource::{Admission, Resource, RoleAccess, Typed, resource, status, typed};
-use crate::unsupported::{When, warn};
 use crate::validate::name::{dns_label_1035, dns_subdomain, port_name};
 use crate::validate::{ErrorList, FieldPath, SPEC};
-
-/// The warning for clients, which may expect that the cluster itself forwards requests.
-const WARNING: &str =
-    "has an effect only if an ingress controller, such as Traefik, runs in the cluster";
 
 /// The resource `ingresses`.
 pub const INGRESSES: &Resource = &RESOURCE;
@@ -26,6 +21,7 @@ static RESOURCE: Resource = Resource {
     short_names: &["ing"],
     subresources: &[status("networking.k8s.io", "v1", "Ingress")],
     has_generation: true,
+    ranked_by_age: true,
     merge: &MergeType {
         name: "Ingress",
         fields: &[
@@ -54,10 +50,6 @@ static RESOURCE: Resource = Resource {
             ),
         ],
     },
-    ignored_fields: &[
-        warn(&["defaultBackend"], When::Set, WARNING),
-        warn(&["rules"], When::Set, WARNING),
-    ],
     admission: &[Admission::IngressClass],
     role_access: RoleAccess::ViewAndEdit,
     printer: Printer {

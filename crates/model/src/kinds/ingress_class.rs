@@ -1,4 +1,4 @@
-//! IngressClasses. Ingress controllers use them; this cluster stores them only.
+//! IngressClasses.
 
 use k8s_openapi::api::networking::v1::IngressClass;
 use serde_json::Value;

@@ -35,6 +35,7 @@ static RESOURCE: Resource = Resource {
         },
         status("", "v1", "Service"),
     ],
+    ranked_by_age: true,
     created_by_update: true,
     returns_deleted: true,
     selectable_fields: &["spec.clusterIP", "spec.type"],

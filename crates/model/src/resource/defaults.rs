@@ -65,6 +65,7 @@ impl Resource {
         storage_version: None,
         has_generation: false,
         counted_changes: &["/spec"],
+        ranked_by_age: false,
         created_by_update: false,
         sensitive: false,
         expires: false,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_agent::Assignments;
@@ -49,10 +49,12 @@ struct CachedAssignments {
     nodes: Vec<Arc<Node>>,
     services: Vec<Arc<Service>>,
     slices: Vec<Arc<EndpointSlice>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    system: Option<Arc<Namespace>>,
 }
 
 /// The fields of [`CachedAssignments`].
-const ASSIGNMENT_FIELDS: [&str; 3] = ["nodes", "services", "slices"];
+const ASSIGNMENT_FIELDS: [&str; 4] = ["nodes", "services", "slices", "system"];
 
 /// The DNS records of each dialect's [`DnsDomain`], by the domain's key.
 pub(crate) type CachedDnsRecords = BTreeMap<String, Box<RawValue>>;
@@ -86,6 +88,7 @@ impl CachedAssignments {
             nodes: all.nodes.values().map(|one| Arc::new(other_node(one))).collect(),
             services: all.services.values().map(|one| Arc::new(service(one))).collect(),
             slices: all.slices.values().map(|one| Arc::new(slice(one))).collect(),
+            system: all.system.clone(),
         }
     }
 
@@ -102,6 +105,7 @@ impl CachedAssignments {
         };
         Assignments {
             remembered: true,
+            system: self.system,
             node: nodes.get(this_node).cloned(),
             nodes,
             services: self.services.into_iter().map(|one| (key(&one.metadata), one)).collect(),

@@ -13,7 +13,7 @@ use pontoon_cluster::records::{Authorities, NodeRecord, manager_addresses};
 use pontoon_controllers::volumes::{is_claim_used_on, is_needed_on, volumes_on};
 use pontoon_controllers::{CacheChange, CachedObject, Key};
 use pontoon_manager::view::{Lagged, NodeChanges, View};
-use pontoon_model::names::ANNOTATION_ATTACHMENTS;
+use pontoon_model::names::{ANNOTATION_ATTACHMENTS, NAMESPACE_SYSTEM};
 use pontoon_model::pod_references::{self, PodReference};
 use pontoon_model::resource::{self, Resource};
 use pontoon_model::volumes::volume_name;
@@ -267,6 +267,8 @@ impl NodeWatch {
         let mut found = Vec::new();
         let own_node = cache.entry(&Key::new(resource::NODES, None, &self.node));
         found.extend(own_node.map(|entry| (AssignedKind::Node, entry.clone())));
+        let system = cache.entry(&Key::new(resource::NAMESPACES, None, NAMESPACE_SYSTEM));
+        found.extend(system.map(|entry| (AssignedKind::Namespace, entry.clone())));
         for key in volumes_on(&cache, &self.node) {
             found.extend(cache.entry(&key).map(|entry| (AssignedKind::Volume, entry.clone())));
         }
@@ -286,7 +288,10 @@ impl NodeWatch {
     async fn send_change(&mut self, change: &CacheChange) -> Result<(), Ended> {
         let Some(kind) = AssignedKind::of(change.key.resource) else { return Ok(()) };
         match kind {
-            AssignedKind::Node | AssignedKind::Service | AssignedKind::Slice => match &change.new {
+            AssignedKind::Node
+            | AssignedKind::Service
+            | AssignedKind::Slice
+            | AssignedKind::Namespace => match &change.new {
                 Some(entry) => self.send_object(kind, entry).await,
                 None => self.send_removal(kind, &change.key).await,
             },
@@ -441,6 +446,9 @@ impl NodeWatch {
         entry: &Arc<CachedObject>,
     ) -> Result<(), Ended> {
         if matches!(kind, AssignedKind::Claim | AssignedKind::Volume) && !self.serves.volumes {
+            return Ok(());
+        }
+        if kind == AssignedKind::Namespace && !self.serves.traffic {
             return Ok(());
         }
         let meta = entry.meta();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_controllers::CachedObject;
 use pontoon_model::object::value_of;
-use pontoon_objects::{DOCKER_PROTOCOL, TOKENS_PROTOCOL, VOLUMES_PROTOCOL};
+use pontoon_objects::{DOCKER_PROTOCOL, TOKENS_PROTOCOL, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -22,6 +22,8 @@ pub(super) struct ServedFeatures {
     pub volumes: bool,
     /// `Network`s, and host processes that stay reachable at their ports.
     pub networks: bool,
+    /// Ingresses, load balancers, NetworkPolicies and the cluster's settings.
+    pub traffic: bool,
 }
 
 impl ServedFeatures {
@@ -31,6 +33,7 @@ impl ServedFeatures {
             tokens: protocol >= TOKENS_PROTOCOL,
             volumes: protocol >= VOLUMES_PROTOCOL,
             networks: protocol >= DOCKER_PROTOCOL,
+            traffic: protocol >= TRAFFIC_PROTOCOL,
         }
     }
 }

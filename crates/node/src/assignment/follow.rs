@@ -112,6 +112,7 @@ fn put(all: &mut Assignments, this_node: &str, kind: AssignedKind, raw: &RawValu
         AssignedKind::Slice => insert(&mut all.slices, read::<EndpointSlice>(raw)),
         AssignedKind::Claim => insert(&mut all.claims, read::<PersistentVolumeClaim>(raw)),
         AssignedKind::Volume => insert(&mut all.volumes, read::<PersistentVolume>(raw)),
+        AssignedKind::Namespace => all.system = read(raw),
         AssignedKind::Node => {
             let Some(object) = read::<Node>(raw) else { return };
             let name = object.metadata.name.clone().unwrap_or_default();
@@ -152,6 +153,7 @@ fn remove(all: &mut Assignments, this_node: &str, kind: AssignedKind, key: &(Str
         AssignedKind::Slice => drop(all.slices.remove(key)),
         AssignedKind::Claim => drop(all.claims.remove(key)),
         AssignedKind::Volume => drop(all.volumes.remove(key)),
+        AssignedKind::Namespace => all.system = None,
         AssignedKind::Node => {
             let (_, name) = key;
             if name == this_node {

@@ -1,0 +1,83 @@
+//! Checks the host, and reports the node's status.
+
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::NodeStatus;
+use pontoon_container::apparmor;
+use pontoon_model::names::ANNOTATION_SERVES_TRAFFIC;
+use tokio_util::sync::CancellationToken;
+
+use super::{Agent, CHECK_INTERVAL};
+use crate::node::status::{
+    ReportedProblems, condition_events, equals_without_heartbeat, labels, node_status,
+};
+use crate::problems::ProblemKind;
+use crate::report::Report;
+use crate::volume::directories;
+
+/// Interval of the node status when nothing changes.
+const HEARTBEAT: Duration = Duration::from_secs(10);
+
+impl Agent {
+    /// Reports the node's status when it changes, and at every heartbeat.
+    pub(super) async fn report_node_status(self, shutdown: CancellationToken) {
+        let config = &self.inner.config;
+        let mut problems = self.inner.problems.subscribe();
+        let mut reported: Option<(NodeStatus, Timestamp)> = None;
+        let mut cgroups_checked_at: Option<Instant> = None;
+        loop {
+            let now = Timestamp::now();
+            let facts = self.facts();
+            if cgroups_checked_at.is_none_or(|at| at.elapsed() >= HEARTBEAT) {
+                cgroups_checked_at = Some(Instant::now());
+                self.inner.problems.set(ProblemKind::Cgroups, self.cgroup_problem().await);
+                if config.apparmor && !apparmor::is_loaded() {
+                    let problem = tokio::task::spawn_blocking(load_apparmor_profile).await;
+                    self.inner.problems.set(ProblemKind::AppArmor, problem.ok().flatten());
+                }
+            }
+            let health = ReportedProblems::of(&problems.borrow_and_update());
+            let last_status = reported.as_ref().map(|(status, _)| status);
+            let status = node_status(now, config, &facts, &health, last_status);
+            let is_due = reported.as_ref().is_none_or(|(old, at)| {
+                let age = Duration::try_from(now.duration_since(*at)).unwrap_or(HEARTBEAT);
+                age >= HEARTBEAT || !equals_without_heartbeat(old, &status)
+            });
+            if is_due {
+                for event in condition_events(config, last_status, &status, now) {
+                    self.inner.report_queue.put(Report::Event(Box::new(event)));
+                }
+                let mut annotations = directories::annotations(config);
+                annotations.insert(ANNOTATION_SERVES_TRAFFIC.to_owned(), "true".to_owned());
+                let report = Report::NodeStatus {
+                    status: Box::new(status.clone()),
+                    labels: labels(config),
+                    annotations,
+                };
+                self.inner.report_queue.put(report);
+                reported = Some((status, now));
+            }
+            tokio::select! {
+                () = shutdown.cancelled() => return,
+                changed = problems.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Why this machine's cgroups cannot limit pods; `None` if they can.
+    async fn cgroup_problem(&self) -> Option<String> {
+        let runtime = self.inner.runtime.clone();
+        let check = tokio::task::spawn_blocking(move || runtime.check_cgroups());
+        match check.await {
+            Ok(result) => result.err().map(|error| error.to_string()),
+            Err(error) => Some(error.to_string()),
+        }
+    }
+}
+
+/// Loads the AppArmor profile of containers, or returns why that failed.
+pub(super) fn load_apparmor_profile() -> Option<String> {
+    apparmor::load().err().map(|why| format!("containers run without an AppArmor profile: {why}"))
+}
