@@ -312,6 +312,7 @@ impl Agent {
             problems: self.inner.problems.clone(),
         };
         tasks.spawn(keeper.run(shutdown.clone()).boxed());
+        let published = watch::Sender::default();
         let services = ServiceUpdater {
             config: self.inner.config.clone(),
             network: self.inner.network.clone(),
@@ -320,6 +321,7 @@ impl Agent {
             assignments,
             pod_ports: shared.pod_ports.subscribe(),
             zone,
+            published,
             problems: self.inner.problems.clone(),
             report_queue: self.inner.report_queue.clone(),
         };

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::Ingress;
+use pontoon_model::load_balancer::Grant;
 use pontoon_network::TransportProtocol;
 pub use pontoon_traffic::services::{ObjectKey, ObjectMap, is_ready, old_and_new};
 
@@ -62,14 +63,17 @@ impl Assignments {
 
     /// The Service that has this port on all nodes, if any.
     pub(crate) fn service_at(&self, protocol: TransportProtocol, port: u16) -> Option<&Service> {
-        let has_port = |one: &ServicePort| {
+        let has_port = |service: &Service, one: &ServicePort| {
             let named = one.protocol.as_deref().unwrap_or("TCP");
             let is_same = named.eq_ignore_ascii_case(&protocol.to_string());
-            is_same && one.node_port == Some(i32::from(port))
+            let is_balanced = || Grant::of(service).is_some_and(|grant| grant.opens(one));
+            let port = i32::from(port);
+            is_same && (one.node_port == Some(port) || (one.port == port && is_balanced()))
         };
         let mut services = self.services.values().map(AsRef::as_ref);
         services.find(|service: &&Service| {
-            service.spec.iter().flat_map(|spec| spec.ports.iter().flatten()).any(has_port)
+            let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+            ports.any(|one| has_port(service, one))
         })
     }
 }

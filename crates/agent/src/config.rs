@@ -24,6 +24,8 @@ pub struct AgentConfig {
     pub node_name: String,
     /// The address by which other nodes reach this one.
     pub node_address: Ipv4Addr,
+    /// The address by which clients outside of the cluster reach it, if that is another one.
+    pub public_address: Option<Ipv4Addr>,
     /// Persistent data: pod records, logs and disk volumes are in `pods/`.
     pub data_dir: PathBuf,
     /// Runtime data, preferably on a tmpfs: Secrets and ConfigMaps of pods are in `pods/`.
@@ -99,6 +101,7 @@ impl AgentConfig {
         Self {
             node_name: node_name.into(),
             node_address,
+            public_address: None,
             data_dir: data_dir.into(),
             run_dir: run_dir.into(),
             in_cluster: true,

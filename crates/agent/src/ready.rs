@@ -29,6 +29,7 @@ impl Agent {
         problems.remove(&ProblemKind::PublishedPorts);
         problems.remove(&ProblemKind::Ingress);
         problems.remove(&ProblemKind::Bridges);
+        problems.remove(&ProblemKind::PoolAddresses);
         problems.retain(|kind, _| !kind.is_warning());
         let mut reasons: Vec<String> = problems.into_values().collect();
         if !self.has_adopted() {

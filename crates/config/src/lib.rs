@@ -93,6 +93,8 @@ pub struct DaemonConfig {
     pub registry_ca: Vec<PathBuf>,
     /// Labels of the Node object.
     pub labels: Vec<(String, String)>,
+    /// The address by which clients outside of the cluster reach this node, if it has another.
+    pub public_address: Option<std::net::Ipv4Addr>,
     /// Maximum number of pods on this node.
     pub max_pods: u32,
     /// Maximum number of processes and threads per pod; `None` disables the limit.
@@ -334,6 +336,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         default_registry: None,
         registry_ca: Vec::new(),
         labels: Vec::new(),
+        public_address: None,
         max_pods: DEFAULT_MAX_PODS,
         pod_pids_limit: Some(DEFAULT_POD_PIDS_LIMIT),
         forward_from: Vec::new(),

@@ -12,6 +12,7 @@ mod failover;
 mod generations;
 mod histories;
 mod jobs;
+mod load_balancers;
 mod networks;
 mod policy;
 mod restarts;

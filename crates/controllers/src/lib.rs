@@ -22,12 +22,14 @@ mod endpoint_slice_mirroring;
 mod endpoint_slices;
 mod endpoints;
 mod entry;
+mod external_addresses;
 mod failover;
 pub mod fencing;
 mod garbage;
 mod generated_name;
 mod job;
 mod key;
+mod load_balancer;
 mod namespace;
 mod network_protection;
 mod network_slices;
@@ -189,6 +191,17 @@ pub const ALL: &[Controller] = &[
         watches: &[resource::SERVICES, resource::ENDPOINTS, resource::ENDPOINT_SLICES],
         keys: endpoint_slice_mirroring::keys,
         reconcile: endpoint_slice_mirroring::reconcile,
+    },
+    Controller {
+        name: "load-balancer-controller",
+        watches: &[
+            resource::SERVICES,
+            resource::ENDPOINT_SLICES,
+            resource::NODES,
+            resource::NAMESPACES,
+        ],
+        keys: load_balancer::keys,
+        reconcile: load_balancer::reconcile,
     },
     Controller {
         name: "network-controller",

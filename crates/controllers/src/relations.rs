@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, S
 use pontoon_model::{networks, volumes};
 
 use crate::entry::CachedObject;
+use crate::load_balancer;
 
 /// A value by which the cache finds pods, Services, claims or volumes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,6 +24,11 @@ pub(crate) enum Relation {
     On(String),
     /// Pods and Services with an address in the `Network` with this uid.
     MemberOf(String),
+    /// Services whose status the controller of load balancers writes, unless a setting forbids it.
+    Balanced,
+    /// Other Services that it must know: they have an address or a port that it might grant, or
+    /// still have its condition.
+    Exposed,
 }
 
 /// The relations of a pod, a Service, a claim or a volume. Most pods have none.
@@ -39,7 +45,7 @@ pub(crate) fn of(entry: &CachedObject) -> Vec<Relation> {
             .collect();
     }
     if entry.get::<Service>().is_some() {
-        return memberships().collect();
+        return memberships().chain(load_balancer::relation(entry)).collect();
     }
     if let Some(claim) = entry.get::<PersistentVolumeClaim>() {
         let class = volumes::class_of_claim(claim).map(str::to_owned);

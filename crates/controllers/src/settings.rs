@@ -1,5 +1,6 @@
 //! The cluster settings that reconcilers use.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
@@ -21,6 +22,8 @@ pub struct ClusterSettings {
     pub service_cidr: Ipv4Net,
     /// The port of the API server on managers.
     pub api_port: u16,
+    /// The ports that the cluster itself uses on its nodes, such as `6443/TCP`, and what for.
+    pub own_ports: BTreeMap<String, &'static str>,
     /// The prefix length of a node's part of `cluster_cidr`.
     pub node_prefix: u8,
     /// The CA (PEM) of the API server's certificate, if it is to be published.
@@ -44,6 +47,7 @@ impl Default for ClusterSettings {
     fn default() -> Self {
         Self {
             api_port: 6443,
+            own_ports: BTreeMap::new(),
             cluster_cidr: names::CLUSTER_CIDR.parse().expect("the default is a network"),
             service_cidr: names::SERVICE_CIDR.parse().expect("the default is a network"),
             node_prefix: names::NODE_SUBNET_PREFIX,

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, NodeStatus, ObjectReference, Pod, PodStatus};
+use k8s_openapi::api::core::v1::{Node, NodeStatus, ObjectReference, Pod, PodStatus, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::node_labels;
@@ -21,7 +21,7 @@ use pontoon_model::names::{ANNOTATION_ANY_PORT, ANNOTATION_SERVES_TRAFFIC, MANAG
 use pontoon_model::object::Object;
 use pontoon_model::status::Status;
 use pontoon_model::volumes::VolumeState;
-use pontoon_model::{quantity, resource};
+use pontoon_model::{load_balancer, quantity, resource};
 use pontoon_objects::{DeleteOptions, Objects, WriteOptions, WrittenPart};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -286,6 +286,7 @@ impl ReportHandler {
                 let service = view.entry(&key).filter(|service| service.meta().uid == uid);
                 let has_any_port = service.is_some_and(|service| {
                     service.meta().annotations.contains_key(ANNOTATION_ANY_PORT)
+                        || service.get::<Service>().is_some_and(|one| load_balancer::is_served(one))
                 });
                 return Ok(has_any_port.then_some(subject));
             }

@@ -10,6 +10,7 @@ pub mod docker;
 mod ephemeral;
 mod kinds;
 pub mod limit_range;
+pub mod load_balancer;
 pub mod managed_fields;
 pub mod names;
 pub mod networks;

@@ -248,7 +248,8 @@ mod tests {
 
     #[test]
     fn values_are_parsed_and_checked() {
-        assert_eq!(ALL.map(|setting| setting.value(None)), [0, 300, 43_200, 5]);
+        let defaults = [0, 0, 300, 1, 1, 0, 0, 0, 0, 1, 0, 43_200, 5];
+        assert_eq!(ALL.map(|setting| setting.value(None)), defaults);
         for (text, seconds) in [("0", 0), ("90s", 90), ("1h30m", 5_400), ("2d", 172_800)] {
             assert_eq!(FAILOVER_GRACE_PERIOD.parse(text), Ok(seconds));
         }

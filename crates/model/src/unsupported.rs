@@ -361,7 +361,7 @@ mod tests {
         );
         let service =
             json!({"spec": {"trafficDistribution": "PreferClose", "loadBalancerIP": "1.2.3.4"}});
-        assert_eq!(warnings(resource::SERVICES, &service).len(), 2);
+        assert_eq!(warnings(resource::SERVICES, &service).len(), 1);
         let plain = json!({"spec": {"automountServiceAccountToken": true, "containers": [{}]}});
         assert!(warnings(resource::PODS, &plain).is_empty());
     }

@@ -28,13 +28,13 @@ pub use attachment::{Attached, Attachment, MachineLink};
 pub use error::NetworkError;
 pub use firewall::{BlockedTraffic, Firewall, RequiredTraffic};
 pub use links::is_link_down;
-pub use listeners::Listener;
+pub use listeners::{Listener, PROXY_UID};
 pub use name_server::{EMBEDDED_DNS, NameServerSockets};
 pub use netns::Netns;
 pub use network::Network;
 pub use nft::{
-    DockerUser, ForwardGuard, ForwardingSettings, HostPortForward, Masquerade, OverlayGuard,
-    Partitions, PortGuard, ServicePortKey, ServiceRules, ServiceTable, SyncResult,
+    DockerUser, ExternalAccess, ForwardGuard, ForwardingSettings, HostPortForward, Masquerade,
+    OverlayGuard, Partitions, PortGuard, ServicePortKey, ServiceRules, ServiceTable, SyncResult,
     TransportProtocol, VirtualService,
 };
 pub use types::{

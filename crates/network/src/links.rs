@@ -6,6 +6,7 @@ mod forwarding;
 mod host_bridge;
 mod inventory;
 mod overlay;
+mod pool;
 mod return_paths;
 mod segment;
 

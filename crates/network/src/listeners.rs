@@ -10,12 +10,16 @@ const TCP_LISTEN: u32 = 10;
 /// The state of unconnected UDP sockets, both servers and clients: the kernel does not distinguish
 /// them.
 const TCP_CLOSE: u32 = 7;
-/// Sizes of `inet_diag_req_v2` and `inet_diag_msg`, and the offset of the inode in the latter.
+/// Sizes of `inet_diag_req_v2` and `inet_diag_msg`, and offsets in the latter.
 const REQUEST_SIZE: usize = 56;
 const INFO_SIZE: usize = 72;
+const INFO_UID: usize = 64;
 const INFO_INODE: usize = 68;
 /// Set if the socket accepts only IPv6.
 const INET_DIAG_SKV6ONLY: u16 = 11;
+
+/// The user that owns the sockets of the Ingress proxy, which yields its ports to all others.
+pub const PROXY_UID: u32 = 65_523;
 
 /// A socket that accepts IPv4 clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +30,8 @@ pub struct Listener {
     pub port: u16,
     /// The inode, as in the symlinks of `/proc/<pid>/fd`: `socket:[<inode>]`.
     pub inode: u32,
+    /// The socket's owner, which `fchown` changes.
+    pub uid: u32,
 }
 
 /// The listeners of the calling thread's namespace, on this port or on all. The list is empty if
@@ -80,7 +86,8 @@ fn parse(payload: &[u8], protocol: TransportProtocol) -> Option<Listener> {
         }
     };
     let address = Some(address).filter(|address| !address.is_unspecified());
-    (port != 0).then(|| Listener { address, protocol, port, inode: ne_u32(&info[INFO_INODE..]) })
+    let (inode, uid) = (ne_u32(&info[INFO_INODE..]), ne_u32(&info[INFO_UID..]));
+    (port != 0).then_some(Listener { address, protocol, port, inode, uid })
 }
 
 #[cfg(test)]

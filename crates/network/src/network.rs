@@ -6,7 +6,10 @@ use crate::{
     NetworkError, OverlayPeer, PeerChange, Result, Route, TransportProtocol, Vxlan, listeners,
 };
 use ipnet::Ipv4Net;
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The links of the network namespace in which it was created, whatever thread calls it. Cheap to
 /// clone. Every link that it creates has its owner's name in its alias, by which
@@ -144,7 +147,25 @@ impl Network {
         self.run("list routes", Links::routes).await
     }
 
-    /// All IPv4 addresses of the namespace, loopback's too.
+    /// The addresses of the load balancers' pool that this namespace has.
+    pub async fn held_addresses(&self) -> Result<BTreeSet<Ipv4Addr>> {
+        self.run("list the addresses of load balancers", Links::held_addresses).await
+    }
+
+    /// Holds these addresses of the load balancers' pool, and no others, and announces them by ARP.
+    /// The kernel removes each after `lifetime`, unless another call renews it. Returns why some
+    /// cannot be held, a sentence for each.
+    pub async fn hold_addresses(
+        &self,
+        addresses: BTreeSet<Ipv4Addr>,
+        lifetime: Duration,
+    ) -> Result<Vec<String>> {
+        let hold = move |links: &Links| links.hold_addresses(&addresses, lifetime);
+        self.run("hold the addresses of load balancers", hold).await
+    }
+
+    /// All IPv4 addresses of the namespace, loopback's too, but not those that it holds for load
+    /// balancers.
     pub async fn addresses(&self) -> Result<Vec<HostAddress>> {
         self.run("list addresses", Links::addresses).await
     }

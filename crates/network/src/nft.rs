@@ -44,5 +44,6 @@ pub use ports::PortGuard;
 pub(crate) use return_marks::{MARK, MARK_MASK, PeerMarks, ReturnMarks};
 pub use sync::ServiceRules;
 pub use table::{
-    HostPortForward, ServicePortKey, ServiceTable, SyncResult, TransportProtocol, VirtualService,
+    ExternalAccess, HostPortForward, ServicePortKey, ServiceTable, SyncResult, TransportProtocol,
+    VirtualService,
 };

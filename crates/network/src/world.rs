@@ -382,6 +382,7 @@ pub(crate) fn service(ip: [u8; 4], backends: &[&WorldPod]) -> VirtualService {
         internal_local: false,
         keep_client_address: false,
         affinity: None,
+        external: crate::ExternalAccess::default(),
     }
 }
 

@@ -15,6 +15,7 @@ mod encryption;
 mod error;
 mod event_lease;
 mod evict;
+mod external_ips;
 mod informer;
 mod list;
 mod merge;

@@ -39,7 +39,7 @@ fn node_port(port: &Value) -> Option<u16> {
 }
 
 /// The protocol of one of a service's ports.
-fn protocol(port: &Value) -> &'static str {
+pub(crate) fn protocol(port: &Value) -> &'static str {
     match port["protocol"].as_str() {
         Some("UDP") => "UDP",
         Some("SCTP") => "SCTP",
@@ -102,11 +102,13 @@ fn clear_obsolete_fields(new: &mut Spec, old: &Spec) {
         obsolete.extend([&["clusterIP", "clusterIPs"][..], &["ipFamilies"], &["ipFamilyPolicy"]]);
         obsolete.push(&["internalTrafficPolicy"]);
     }
-    if !matches!(new_type.as_str(), "NodePort" | "LoadBalancer") {
+    let external_ips = new.get("externalIPs").and_then(Value::as_array);
+    let has_external_ips = external_ips.is_some_and(|all| !all.is_empty());
+    if !matches!(new_type.as_str(), "NodePort" | "LoadBalancer") && !has_external_ips {
         obsolete.push(&["externalTrafficPolicy"]);
     }
     if new_type != "LoadBalancer" {
-        obsolete.push(&["allocateLoadBalancerNodePorts"]);
+        obsolete.extend([&["allocateLoadBalancerNodePorts"][..], &["loadBalancerClass"]]);
     }
     for fields in obsolete {
         let is_unchanged = |field: &&str| {
@@ -154,6 +156,7 @@ impl Objects {
         if any_port {
             self.check_docker_protocol(SERVICES, name, "ports outside of the range of node ports")?;
         }
+        self.admit_external_ips(name, new, old).await?;
         if let Some(spec) = new.get_mut("spec").and_then(Value::as_object_mut) {
             let address = self.check_address(spec, &old_allocations, is_api_service);
             let ports = self.check_node_ports(spec, &old_allocations, any_port);

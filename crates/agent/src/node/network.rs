@@ -369,6 +369,7 @@ impl NodeNetwork {
 
     /// Removes the node's network devices, and its rules in the host's firewall.
     pub(crate) async fn remove(&self) -> Result<(), PodNetworkError> {
+        self.network.hold_addresses(BTreeSet::new(), std::time::Duration::ZERO).await?;
         self.network.cleanup().await?;
         self.overlay_guard.remove().await?;
         self.stop_forwarding().await?;

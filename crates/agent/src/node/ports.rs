@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use ipnet::Ipv4Net;
-use pontoon_network::{Listener, Network, NetworkError, TransportProtocol};
+use pontoon_network::{Listener, Network, NetworkError, PROXY_UID, TransportProtocol};
 use tracing::warn;
 
 use crate::pod::host_ports::PodPort;
@@ -24,6 +24,17 @@ impl PodPort {
     }
 }
 
+/// The listeners of the host's programs. The Ingress proxy is none: it yields its ports.
+async fn programs(
+    network: &Network,
+    protocol: TransportProtocol,
+    port: Option<u16>,
+) -> Result<Vec<Listener>, NetworkError> {
+    let mut listeners = network.listeners(protocol, port).await?;
+    listeners.retain(|listener| listener.uid != PROXY_UID);
+    Ok(listeners)
+}
+
 /// Describes the first of these ports that is in use by a program of the host, as in `80/tcp is in
 /// use by nginx (process 7)`; `None` if all are free. A UDP client whose socket is not connected
 /// counts, too: the kernel does not distinguish it from a server. Docker refuses such a port as
@@ -35,7 +46,7 @@ pub(crate) async fn first_conflict(
 ) -> Option<String> {
     for port in ports {
         let protocol = port.protocol;
-        let listeners = match network.listeners(protocol, Some(port.host_port)).await {
+        let listeners = match programs(network, protocol, Some(port.host_port)).await {
             Ok(listeners) => listeners,
             Err(error) => {
                 warn!(%error, port = port.host_port, "cannot check whether a host port is in use");
@@ -55,7 +66,7 @@ pub(crate) async fn program_at(
     address: Ipv4Addr,
     (protocol, port): (TransportProtocol, u16),
 ) -> Option<String> {
-    let listeners = network.listeners(protocol, Some(port)).await.ok()?;
+    let listeners = programs(network, protocol, Some(port)).await.ok()?;
     let shares_address = |one: &&Listener| {
         address.is_unspecified() || one.address.is_none_or(|other| other == address)
     };
@@ -64,7 +75,7 @@ pub(crate) async fn program_at(
 
 /// A listener's port with its program: `80/tcp is in use at 192.0.2.1 by nginx (process 7)`.
 async fn description(listener: &Listener) -> String {
-    let Listener { address, protocol, port, inode } = *listener;
+    let Listener { address, protocol, port, inode, .. } = *listener;
     let at = address.map_or_else(String::new, |address| format!(" at {address}"));
     let owner = tokio::task::spawn_blocking(move || socket_owner(Path::new("/proc"), inode));
     let owner = owner.await.ok().flatten();
@@ -80,7 +91,7 @@ pub(crate) async fn kept_ports(
 ) -> Result<BTreeSet<(TransportProtocol, u16)>, NetworkError> {
     let mut kept = BTreeSet::new();
     for protocol in [TransportProtocol::Tcp, TransportProtocol::Udp] {
-        let listeners = network.listeners(protocol, None).await?;
+        let listeners = programs(network, protocol, None).await?;
         let is_on_loopback =
             |one: &&Listener| one.address.is_none_or(|address| address == Ipv4Addr::LOCALHOST);
         let ports = listeners.iter().filter(is_on_loopback).map(|one| (protocol, one.port));
@@ -115,7 +126,7 @@ mod tests {
 
     fn listener(address: Option<&str>) -> Listener {
         let address = address.map(|address| address.parse().unwrap());
-        Listener { address, protocol: TransportProtocol::Udp, port: 53, inode: 1 }
+        Listener { address, protocol: TransportProtocol::Udp, port: 53, inode: 1, uid: 0 }
     }
 
     #[test]
@@ -196,6 +207,12 @@ mod tests {
             let gateway = Ipv4Addr::new(10, 244, 1, 1);
             assert_eq!(program_at(&network, gateway, dns_port).await, None);
             assert!(program_at(&network, gateway, (TransportProtocol::Tcp, 80)).await.is_some());
+            // The proxy yields.
+            std::os::unix::fs::fchown(&tcp, Some(PROXY_UID), None).unwrap();
+            assert_eq!(first_conflict(&network, pod_range, &ports).await, None);
+            let kept = kept_ports(&network, |port| published.contains(port)).await.unwrap();
+            assert_eq!(kept, [(TransportProtocol::Udp, 53)].into());
+            std::os::unix::fs::fchown(&tcp, Some(0), None).unwrap();
             drop((tcp, udp));
             assert_eq!(first_conflict(&network, pod_range, &ports[1..]).await, None);
         };

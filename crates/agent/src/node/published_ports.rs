@@ -1,7 +1,8 @@
 //! Conflicts between node ports and other users of the same ports on this node. Pods keep their
 //! host ports. Programs of the host may listen on node ports outside of the usual range, such as
 //! 80: the node binds a socket to those, so that no program can listen there later. If a program
-//! listens there already, the node does not publish the port.
+//! listens there already, the node does not publish the port. The ports of load balancers at the
+//! nodes' addresses count as node ports.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -16,6 +17,7 @@ use pontoon_network::{ServicePortKey, TransportProtocol, VirtualService};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
 use tracing::debug;
 
+use super::service_ports::ports_on_node;
 use crate::assignments::Assignments;
 use crate::pod::host_ports::PodPort;
 use crate::pod::spec::is_docker_container;
@@ -26,6 +28,10 @@ type ServicePortMap = OrdMap<ServicePortKey, Arc<VirtualService>>;
 
 /// The pods that have host ports, by port. Each is described, as in `the container web`.
 pub(super) type PortHolders = BTreeMap<(TransportProtocol, u16), String>;
+
+/// The Services that have TCP ports at this node's addresses, apart from the usual node ports. Each
+/// is described, as in `the Service default/traefik`.
+pub(crate) type PortOwners = BTreeMap<u16, String>;
 
 /// A node port that something else on this node has, so that clients do not reach the Service here.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +51,10 @@ pub(super) struct PublishedPorts {
     claims: BTreeMap<(TransportProtocol, u16), OwnedFd>,
     /// The ports that programs of the host or pods have.
     taken: BTreeMap<(TransportProtocol, u16), TakenPort>,
+    /// The node ports that a load balancer has: the controller grants it a port only if it is older.
+    outranked: BTreeMap<(TransportProtocol, u16), TakenPort>,
+    /// The Services with TCP ports outside of the usual range.
+    owners: PortOwners,
 }
 
 impl PublishedPorts {
@@ -57,11 +67,12 @@ impl PublishedPorts {
         pods: &PortHolders,
     ) -> Vec<TakenPort> {
         let usual = NODE_PORTS.0..=NODE_PORTS.1;
-        let published = services.iter().filter_map(|(service, port)| {
-            let port = (port.protocol, port.node_port?);
-            (!usual.contains(&port.1) || pods.contains_key(&port)).then_some((port, service))
+        let (mut published, outranked) = owners(services);
+        published.retain(|port, _| !usual.contains(&port.1) || pods.contains_key(port));
+        let unusual = published.iter().filter(|((protocol, number), _)| {
+            *protocol == TransportProtocol::Tcp && !usual.contains(number)
         });
-        let published: BTreeMap<_, _> = published.collect();
+        self.owners = unusual.map(|((_, number), key)| (*number, describe_service(key))).collect();
         self.claims.retain(|port, _| published.contains_key(port));
         let mut taken = BTreeMap::new();
         for (port, service) in published {
@@ -70,18 +81,21 @@ impl PublishedPorts {
             let by_program = pod.is_none();
             let holder = if by_program { self.claim(network, port).await } else { pod };
             if let Some(holder) = holder {
-                let message = format!(
-                    "{holder}: on this node, clients reach that instead of the Service {}/{}; stop \
-                     it, or publish another port",
-                    service.namespace, service.name
-                );
-                taken.insert(port, TakenPort { service: service.clone(), message, by_program });
+                taken.insert(port, TakenPort::new(service, &holder, by_program));
             }
         }
-        let is_new = |(port, taken): &(&_, &TakenPort)| self.taken.get(*port) != Some(*taken);
-        let new = taken.iter().filter(is_new).map(|(_, taken)| taken.clone()).collect();
-        self.taken = taken;
+        let mut new = Vec::new();
+        for (known, now) in [(&mut self.taken, taken), (&mut self.outranked, outranked)] {
+            let is_new = |(port, taken): &(&_, &TakenPort)| known.get(*port) != Some(*taken);
+            new.extend(now.iter().filter(is_new).map(|(_, taken)| taken.clone()));
+            *known = now;
+        }
         new
+    }
+
+    /// The Services that have TCP ports outside of the usual range.
+    pub(super) fn owners(&self) -> &PortOwners {
+        &self.owners
     }
 
     /// Claims a port, unless that was done before. Returns the program that has it, if any.
@@ -99,7 +113,8 @@ impl PublishedPorts {
                 self.claims.insert(port, socket);
                 None
             }
-            // A program that only listens on a loopback address does not conflict.
+            // A program that only listens on a loopback address does not conflict, nor does the
+            // Ingress proxy. The next update tries again.
             Err(error) => {
                 debug!(%error, %protocol, number, "cannot claim a published port");
                 program_at(network, protocol, number).await
@@ -107,19 +122,24 @@ impl PublishedPorts {
         }
     }
 
-    /// Removes the node ports that programs of the host use. Those that pods have can stay: the
-    /// service table prefers host ports.
+    /// Removes the node ports that programs of the host or load balancers have. Those that pods have
+    /// can stay: the service table prefers host ports.
     pub(super) fn served(&self, services: &ServicePortMap) -> ServicePortMap {
         let mut served = services.clone();
-        if self.taken.is_empty() {
+        if self.taken.is_empty() && self.outranked.is_empty() {
             return served;
         }
         for (key, service) in services {
-            let port = service.node_port.map(|number| (service.protocol, number));
-            let taken = port.and_then(|port| self.taken.get(&port));
-            if taken.is_some_and(|taken| taken.by_program) {
+            let has_program = |number| {
+                self.taken.get(&(service.protocol, number)).is_some_and(|taken| taken.by_program)
+            };
+            let node_port = service.node_port.filter(|number| {
+                !has_program(*number) && !self.outranked.contains_key(&(service.protocol, *number))
+            });
+            let on_node = service.external.on_node && !has_program(service.port);
+            if (node_port, on_node) != (service.node_port, service.external.on_node) {
                 let mut service = VirtualService::clone(service);
-                service.node_port = None;
+                (service.node_port, service.external.on_node) = (node_port, on_node);
                 served.insert(key.clone(), Arc::new(service));
             }
         }
@@ -133,9 +153,49 @@ impl PublishedPorts {
 
     /// Describes the ports at which clients do not reach the Services, if any.
     pub(super) fn problem(&self) -> Option<String> {
-        let messages: Vec<&str> = self.taken.values().map(|taken| taken.message.as_str()).collect();
+        let taken = self.taken.values().chain(self.outranked.values());
+        let messages: Vec<&str> = taken.map(|taken| taken.message.as_str()).collect();
         (!messages.is_empty()).then(|| messages.join("; "))
     }
+}
+
+impl TakenPort {
+    /// `holder` is a sentence such as `80/tcp is in use by nginx (process 7)`.
+    fn new(service: &ServicePortKey, holder: &str, by_program: bool) -> Self {
+        let message = format!(
+            "{holder}: on this node, clients reach that instead of {}; stop it, or publish another \
+             port",
+            describe_service(service)
+        );
+        Self { service: service.clone(), message, by_program }
+    }
+}
+
+/// Something for each port of the node.
+type ByPort<T> = BTreeMap<(TransportProtocol, u16), T>;
+
+/// The Service that has each port of the node, and the node ports that load balancers have.
+fn owners(services: &ServicePortMap) -> (ByPort<&ServicePortKey>, ByPort<TakenPort>) {
+    let (mut owners, mut outranked) = (ByPort::new(), ByPort::new());
+    for (key, service) in services {
+        for port in ports_on_node(service) {
+            let is_balancer = service.external.on_node && service.port == port.1;
+            let other: &ServicePortKey = owners.entry(port).or_insert(key);
+            if other != key {
+                let (winner, loser) = if is_balancer { (key, other) } else { (other, key) };
+                owners.insert(port, winner);
+                let (protocol, number) = port;
+                let holder =
+                    format!("{number}/{protocol} is in use by {}", describe_service(winner));
+                outranked.insert(port, TakenPort::new(loser, &holder, false));
+            }
+        }
+    }
+    (owners, outranked)
+}
+
+fn describe_service(key: &ServicePortKey) -> String {
+    format!("the Service {}/{}", key.namespace, key.name)
 }
 
 /// Finds the pods that have host ports. As for programs, ports at loopback addresses do not
@@ -244,6 +304,8 @@ mod tests {
             assert_eq!(ports.problem().as_ref(), Some(&new[0].message));
             assert_eq!(served_ports(&ports, &services), [30080, 443, 80]);
             assert!(listen(Ipv4Addr::UNSPECIFIED, 80).is_err(), "the Service has it");
+            assert_eq!(Vec::from_iter(ports.owners().keys()), [&22, &80, &443]);
+            assert_eq!(ports.owners()[&80], "the Service default/web");
             listen(Ipv4Addr::UNSPECIFIED, 30080).unwrap();
             assert_eq!(ports.update(&network, &services, &no_pods).await, [], "it was reported");
             drop(ssh);
@@ -260,6 +322,25 @@ mod tests {
             runtime.enable_all().build().unwrap().block_on(check());
         };
         Netns::create().unwrap().run(in_namespace).unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_load_balancer_has_its_port_before_a_node_port() {
+        let mut services = service_ports(&[30080]);
+        let (key, published) = services.get_min().cloned().unwrap();
+        let mut balancer = VirtualService { port: 30080, node_port: None, ..(*published).clone() };
+        balancer.external.on_node = true;
+        for name in ["after-web", "zebra"] {
+            let key = ServicePortKey { name: name.to_owned(), ..key.clone() };
+            services.insert(key.clone(), Arc::new(balancer.clone()));
+            let mut ports = PublishedPorts::default();
+            let new = ports.update(&FakeNetwork, &services, &PortHolders::new()).await;
+            let expected = format!("30080/tcp is in use by the Service default/{name}: ");
+            assert!(new[0].service.name == "web" && new[0].message.starts_with(&expected));
+            assert_eq!(served_ports(&ports, &services), [0; 0]);
+            assert!(ports.served(&services)[&key].external.on_node);
+            services.remove(&key);
+        }
     }
 
     #[test]

@@ -2,30 +2,31 @@
 //! Services (the service table) and the DNS zone up to date with the assignments. Changes that
 //! arrive during an update are applied together.
 
+mod dns;
+
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use ipnet::Ipv4Net;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
 use pontoon_network::{
-    HostPortForward, OverlayPeer, ServicePortKey, ServiceRules, ServiceTable, TransportProtocol,
-    VirtualService,
+    HostPortForward, OverlayPeer, ServiceRules, ServiceTable, TransportProtocol,
 };
-use pontoon_traffic::dns::{ClusterZone, DnsServer, Resolver};
+use pontoon_traffic::dns::ClusterZone;
 use pontoon_traffic::services::ServiceIndex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
+use tracing::{debug, warn};
 
+use super::external_access::AccessScope;
 use super::network::{NodeNetwork, internal_address, own_range, peers, pod_range};
 use super::networks::NodeNetworks;
-use super::published_ports::{PublishedPorts, port_holders};
-use super::resolv_conf;
+use super::pool_holder::{self, HeldAddresses};
+use super::published_ports::{PortOwners, PublishedPorts, port_holders};
 use super::service_ports::ServicePorts;
 use crate::assignments::{Assignments, same_objects};
 use crate::config::AgentConfig;
@@ -34,6 +35,7 @@ use crate::pod_network::{PodNetwork, PodNetworkError};
 use crate::problems::{ProblemKind, Problems};
 use crate::report::{NodeEvent, Report, ReportQueue};
 use crate::shared::PodPorts;
+use dns::{DNS_PORT, dns_redirects};
 
 /// Changes within this interval are applied together.
 const BATCH_DELAY: Duration = Duration::from_millis(3);
@@ -45,11 +47,6 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// The shortest interval between two resyncs that notifications trigger: some notifications are
 /// about this node's own changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
-const DNS_PORT: u16 = 53;
-/// The DNS server's port if a program of the host listens on port 53 of all addresses. The service
-/// table then leads port 53 of the gateway there.
-const SPARE_DNS_PORT: u16 = 20_053;
-
 /// The task that keeps network devices, service table and DNS zone up to date.
 pub(crate) struct ServiceUpdater {
     pub config: AgentConfig,
@@ -62,6 +59,9 @@ pub(crate) struct ServiceUpdater {
     pub pod_ports: watch::Receiver<PodPorts>,
     /// Gets the cluster's names.
     pub zone: watch::Sender<Arc<ClusterZone>>,
+    /// Gets the Services that have TCP ports at this node's addresses, once they have claimed or
+    /// released them.
+    pub published: watch::Sender<PortOwners>,
     pub problems: Arc<Problems>,
     pub report_queue: Arc<ReportQueue>,
 }
@@ -110,24 +110,20 @@ impl ServiceUpdater {
         }
     }
 
-    pub(crate) async fn run(mut self, shutdown: CancellationToken) {
-        let mut applied = AppliedState {
-            computed_from: None,
-            services: ServiceIndex::default(),
-            service_ports: ServicePorts::new(&self.config.node_name),
-            applied_from: None,
-            table: None,
-            applied_ports: PodPorts::new(),
-            host_ports: BTreeSet::new(),
-            kept_ports: None,
-            published_ports: PublishedPorts::default(),
-            peers: None,
-            return_paths: None,
-            unreachable: BTreeSet::new(),
-            zone: self.zone.clone(),
-            dns: None,
-            dns_failed: false,
-        };
+    pub(crate) async fn run(self, shutdown: CancellationToken) {
+        let (held, wanted) = watch::channel(None);
+        let (network, problems) = (self.network.clone(), self.problems.clone());
+        let holder = pool_holder::run(network.kernel(), &problems, wanted);
+        tokio::join!(self.follow(held, shutdown), holder);
+    }
+
+    /// Applies changes until `shutdown`. `held` gets the addresses of the pool for this node.
+    async fn follow(
+        mut self,
+        held: watch::Sender<Option<HeldAddresses>>,
+        shutdown: CancellationToken,
+    ) {
+        let mut applied = AppliedState::new(&self.config.node_name, self.zone.clone());
         let mut retry = INITIAL_BACKOFF;
         // Whether to compare everything with the kernel, or only apply what changed in the
         // assignments.
@@ -141,6 +137,10 @@ impl ServiceUpdater {
                 applied.applied_from = None;
                 let outcome =
                     self.reconcile(&assignments, &pod_ports, &mut applied, resync, &shutdown).await;
+                // After the table, which keeps clients from the host's programs at these addresses.
+                let addresses = applied.service_ports.held_addresses();
+                let new = Some(HeldAddresses { addresses, is_confirmed: assignments.complete });
+                held.send_if_modified(|old| std::mem::replace(old, new.clone()) != new);
                 applied.applied_from = outcome.is_ok().then_some((assignments, pod_ports));
                 outcome
             } else {
@@ -205,7 +205,7 @@ impl ServiceUpdater {
         }
         // DNS comes first: it is cheap, and a name without a working service is better than a
         // service without a name.
-        applied.update_zone_and_ports(assignments);
+        applied.update_zone_and_ports(&self.config, assignments);
         // The table in the kernel may be newer than assignments that were restored from disk. The
         // table is not changed then.
         let keeps_table =
@@ -297,62 +297,6 @@ impl ServiceUpdater {
         self.network.route_loopback().await
     }
 
-    /// Starts the DNS server on the bridge's address, if it is not running there. A failure is
-    /// reported, and retried by the caller.
-    async fn ensure_dns(
-        &self,
-        gateway: Ipv4Addr,
-        applied: &mut AppliedState,
-        shutdown: &CancellationToken,
-    ) {
-        let is_served = |(address, stop): &(SocketAddrV4, CancellationToken)| {
-            *address.ip() == gateway && !stop.is_cancelled()
-        };
-        if shutdown.is_cancelled() || applied.dns.as_ref().is_some_and(is_served) {
-            return;
-        }
-        applied.dns_failed = false;
-        if let Some((_, stop_old_server)) = applied.dns.take() {
-            stop_old_server.cancel();
-        }
-        let upstream = resolv_conf::follow(&self.config, gateway);
-        let [address, spare_address] =
-            [DNS_PORT, SPARE_DNS_PORT].map(|port| SocketAddrV4::new(gateway, port));
-        let other_domain = self.config.other_domain.clone();
-        let (zone, networks) = (applied.zone.subscribe(), self.networks.zones());
-        let resolver = Arc::new(Resolver::new(zone, networks, other_domain, upstream));
-        let bound = match DnsServer::bind(&[address.into()], resolver.clone()).await {
-            Ok(server) => Ok((server, address)),
-            Err(error) => {
-                let spare = DnsServer::bind(&[spare_address.into()], resolver).await;
-                spare.map(|server| (server, spare_address)).or(Err(error))
-            }
-        };
-        match bound {
-            Ok((server, address)) => {
-                let stop = shutdown.child_token();
-                tokio::spawn(server.run(stop.clone()).boxed());
-                info!(%address, "DNS server started");
-                applied.dns = Some((address, stop));
-                self.problems.set(ProblemKind::Dns, None);
-            }
-            Err(error) => {
-                applied.dns_failed = true;
-                let cause = match self.network.program_at_gateway(DNS_PORT).await {
-                    Some(program) => {
-                        format!("{program}; configure it to listen on other addresses only")
-                    }
-                    None => error.to_string(),
-                };
-                let problem = format!(
-                    "pods cannot look up names: cannot start the name server on {address}, \
-                     retrying: {cause}"
-                );
-                self.problems.set(ProblemKind::Dns, Some(problem));
-            }
-        }
-    }
-
     /// The service table for the applied service ports and these host ports. With `resync`, also
     /// finds out again which ports programs of the host use.
     async fn service_table(
@@ -407,6 +351,8 @@ impl ServiceUpdater {
         let pods = assignments.map(|all| port_holders(pod_ports, all)).unwrap_or_default();
         let new = applied.published_ports.update(network, services, &pods).await;
         self.problems.set(ProblemKind::PublishedPorts, applied.published_ports.problem());
+        let owners = applied.published_ports.owners();
+        self.published.send_if_modified(|old| std::mem::replace(old, owners.clone()) != *owners);
         for port in new {
             let key = (port.service.namespace.clone(), port.service.name.clone());
             let service = applied.services.get(&key);
@@ -427,6 +373,26 @@ impl ServiceUpdater {
 }
 
 impl AppliedState {
+    fn new(node_name: &str, zone: watch::Sender<Arc<ClusterZone>>) -> Self {
+        Self {
+            computed_from: None,
+            services: ServiceIndex::default(),
+            service_ports: ServicePorts::new(node_name),
+            applied_from: None,
+            table: None,
+            applied_ports: PodPorts::new(),
+            host_ports: BTreeSet::new(),
+            kept_ports: None,
+            published_ports: PublishedPorts::default(),
+            peers: None,
+            return_paths: None,
+            unreachable: BTreeSet::new(),
+            zone,
+            dns: None,
+            dns_failed: false,
+        }
+    }
+
     /// Whether the assignments and host ports differ from the applied ones in a way that affects
     /// DNS or the network. Most changes are pod status updates, which do not affect them.
     fn must_change_for(&self, assignments: &Assignments, pod_ports: &PodPorts) -> bool {
@@ -436,13 +402,20 @@ impl AppliedState {
                 || !same_objects(&applied.slices, &assignments.slices)
                 || !same_pod_addresses(applied, assignments)
                 || !same_nodes(applied, assignments)
+                || applied.settings() != assignments.settings()
                 || applied_ports != pod_ports
         })
     }
 
     /// Updates the DNS zone and the service ports with what has changed in the assignments.
-    fn update_zone_and_ports(&mut self, assignments: &Arc<Assignments>) {
-        let changed = self.services.update(&assignments.services, &assignments.slices);
+    fn update_zone_and_ports(&mut self, config: &AgentConfig, assignments: &Arc<Assignments>) {
+        let mut changed = self.services.update(&assignments.services, &assignments.slices);
+        let has_same_scope = self.computed_from.as_ref().is_some_and(|old| {
+            old.settings() == assignments.settings() && same_nodes(old, assignments)
+        });
+        if !has_same_scope && self.service_ports.set_scope(AccessScope::of(config, assignments)) {
+            changed.extend(assignments.services.keys().cloned());
+        }
         if self.service_ports.update(&self.services, &changed) {
             self.kept_ports = None;
         }
@@ -507,27 +480,6 @@ fn is_lost(node: &Node) -> bool {
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
     let mut conditions = conditions.into_iter().flatten();
     conditions.any(|condition| condition.type_ == "Ready" && condition.status == "Unknown")
-}
-
-/// The entries that lead port 53 of the DNS server's address to its own port.
-fn dns_redirects(server: SocketAddrV4) -> [(ServicePortKey, Arc<VirtualService>); 2] {
-    [TransportProtocol::Tcp, TransportProtocol::Udp].map(|protocol| {
-        // No Service has an empty namespace.
-        let (namespace, name) = (String::new(), "dns".to_owned());
-        let redirect = VirtualService {
-            ip: *server.ip(),
-            protocol,
-            port: DNS_PORT,
-            node_port: None,
-            backends: vec![server],
-            local_backends: Vec::new(),
-            external_local: false,
-            internal_local: false,
-            keep_client_address: false,
-            affinity: None,
-        };
-        (ServicePortKey { namespace, name, port: protocol.to_string() }, Arc::new(redirect))
-    })
 }
 
 /// A pod's host port as the service table has it.

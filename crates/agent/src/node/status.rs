@@ -87,11 +87,11 @@ pub(crate) fn node_status(
 ) -> NodeStatus {
     let address = |type_: &str, address: String| NodeAddress { type_: type_.to_owned(), address };
     let port = i32::from(config.api_port);
+    let mut addresses = vec![address("InternalIP", config.node_address.to_string())];
+    addresses.extend(config.public_address.map(|ip| address("ExternalIP", ip.to_string())));
+    addresses.push(address("Hostname", config.node_name.clone()));
     NodeStatus {
-        addresses: Some(vec![
-            address("InternalIP", config.node_address.to_string()),
-            address("Hostname", config.node_name.clone()),
-        ]),
+        addresses: Some(addresses),
         capacity: Some(resources(config, facts, facts.memory_bytes)),
         allocatable: Some(resources(
             config,

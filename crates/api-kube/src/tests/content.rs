@@ -271,5 +271,5 @@ async fn ignored_fields_cause_warnings() {
     service["spec"]["externalIPs"] = json!(["192.0.2.1"]);
     let (code, _, message) = cluster.post(path, &service).await.error();
     assert_eq!(code, 422);
-    assert!(message.contains("spec.externalIPs: Forbidden"), "{message}");
+    assert!(message.contains("the setting external-ip-ranges"), "{message}");
 }

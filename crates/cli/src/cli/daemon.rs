@@ -1,6 +1,6 @@
 //! Options of `daemon`, `up`, `init`, `join` and `leave`.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
@@ -16,7 +16,7 @@ use super::audit::AuditLogOptions;
 use super::forwarding::ForwardingOptions;
 use super::values::{
     cgroup_path, cluster_range, join_target, manager_address, max_pods, node_label, node_meta,
-    node_name, pids_limit, seconds, service_range,
+    node_name, pids_limit, public_address, seconds, service_range,
 };
 
 /// Options of `daemon`.
@@ -29,6 +29,10 @@ pub(crate) struct DaemonOptions {
     /// previous one, or that of the default route]
     #[arg(long, env = "PONTOON_ADVERTISE_ADDR", hide_env_values = true, value_name = "ADDR")]
     pub advertise_addr: Option<IpAddr>,
+    /// Address by which clients reach this node, for load balancers and Ingresses; behind NAT it is
+    /// not on an interface [default: the advertised one]
+    #[arg(long, env = "PONTOON_PUBLIC_ADDR", hide_env_values = true, value_name = "ADDR", value_parser = public_address)]
+    pub public_addr: Option<Ipv4Addr>,
     #[command(flatten)]
     pub ports: PortOptions,
     /// Newest protocol version to use with other managers; an older one keeps a downgrade possible

@@ -1,5 +1,6 @@
 //! Value parsers for the command line, with readable error messages.
 
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -20,6 +21,12 @@ pub(super) fn number<T: FromStr>(text: &str) -> Result<T, String> {
 pub(super) fn replicas(text: &str) -> Result<u32, String> {
     let count = text.parse().ok().filter(|count| i32::try_from(*count).is_ok());
     count.ok_or_else(|| format!("{text:?} is not a whole number from 0 to {}", i32::MAX))
+}
+
+/// The public address of a node.
+pub(super) fn public_address(text: &str) -> Result<Ipv4Addr, String> {
+    let address = text.parse().ok().filter(|ip| pontoon_model::load_balancer::is_unicast(*ip));
+    address.ok_or_else(|| format!("{text:?} is not an IPv4 address that other hosts can reach"))
 }
 
 /// The maximum number of pods on a node.

@@ -1,6 +1,7 @@
 //! Services.
 
 mod defaults;
+mod external;
 mod printer;
 mod quota;
 mod validation;
@@ -71,29 +72,16 @@ static RESOURCE: Resource = Resource {
 };
 
 const UNSUPPORTED: &[UnsupportedField] = &[
-    reject(&["externalIPs"], When::Set),
     reject(&["healthCheckNodePort"], When::NotZero),
     reject(&["ipFamilyPolicy"], When::Is("RequireDualStack")),
     reject(&["ports", "*", "protocol"], When::Is("SCTP")),
 ];
 
-const NO_BALANCER: &str =
-    "this cluster has no load balancer of its own; the service is reached at its node ports";
-
-const IGNORED: &[IgnoredField] = &[
-    warn(
-        &["trafficDistribution"],
-        When::Set,
-        "connections go to all endpoints in turn, near or far",
-    ),
-    warn(&["loadBalancerIP"], When::Set, NO_BALANCER),
-    warn(&["loadBalancerClass"], When::Set, NO_BALANCER),
-    warn(
-        &["loadBalancerSourceRanges"],
-        When::Set,
-        "this cluster has no load balancer of its own; node ports are open to everybody",
-    ),
-];
+const IGNORED: &[IgnoredField] = &[warn(
+    &["trafficDistribution"],
+    When::Set,
+    "connections go to all endpoints in turn, near or far",
+)];
 
 impl Typed for Service {
     const RESOURCE: &'static Resource = SERVICES;
@@ -125,11 +113,13 @@ impl Typed for Service {
             Some(spec) => validation::check(spec, is_in_network, errors),
             None => errors.required(&SPEC, ""),
         }
+        external::check(self, errors);
     }
 
     fn validate_update(&self, old: &Self, errors: &mut ErrorList) {
         if let (Some(new), Some(old)) = (&self.spec, &old.spec) {
             validation::check_update(new, old, errors);
+            external::check_update(new, old, errors);
         }
     }
 }

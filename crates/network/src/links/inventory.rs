@@ -27,7 +27,8 @@ impl Links {
     pub(crate) fn addresses(&self) -> Result<Vec<HostAddress>> {
         let links = self.links()?;
         let addresses = address::list(&mut self.socket())?;
-        Ok(addresses.iter().filter_map(|address| host_address(&links, address)).collect())
+        let own = addresses.iter().filter(|address| !address.leased);
+        Ok(own.filter_map(|address| host_address(&links, address)).collect())
     }
 
     pub(crate) fn default_address(&self) -> Result<Option<HostAddress>> {

@@ -1,10 +1,12 @@
 //! Compiles one service or port to the elements and chains that it adds to the table, as plain
 //! data.
 
+mod external;
+
 use super::element::{Data, address_pair, destination, protocol_port, target};
 use super::schema::{
-    ADDRESSES, DESTINATIONS, DROPPED_PORTS, HAIRPIN, HOST_PORTS, HOST_PORTS_AT, KEPT_PORTS,
-    NODE_PORTS, REFUSED, REFUSED_ADDRESSES, REFUSED_PORTS,
+    ADDRESSES, DESTINATIONS, HAIRPIN, HOST_PORTS, HOST_PORTS_AT, KEPT_PORTS, REFUSED,
+    REFUSED_ADDRESSES,
 };
 use super::table::{HostPortForward, ServicePortKey, TransportProtocol, VirtualService};
 use crate::conntrack::Frontend;
@@ -36,6 +38,9 @@ pub(super) enum ChainBody {
         local_backends: Vec<SocketAddrV4>,
         affinity: Option<SessionAffinity>,
     },
+    /// A load balancer with source ranges: their clients continue in the chain `next`, or without
+    /// one reach the host. The packets of others are dropped.
+    Admit { sources: Vec<Ipv4Net>, next: Option<String> },
     /// DNAT to this backend, which adds the client to its set.
     Backend { backend: SocketAddrV4, affinity: SessionAffinity },
 }
@@ -126,22 +131,14 @@ impl Part {
     }
 
     fn add_service(&mut self, key: &ServicePortKey, service: &VirtualService) {
-        let node_port = service.node_port.map(|port| protocol_port(service.protocol, port));
+        let chain = format!("service-{key}");
+        self.add_external(key, service, &chain);
         if service.backends.is_empty() {
-            self.refuse(service);
-            if let Some(port) = node_port {
-                self.add(REFUSED_PORTS, port, Data::Member);
-            }
-            return;
+            return self.refuse(service);
         }
         self.add_frontends(service);
-        let chain = format!("service-{key}");
         let affinity = SessionAffinity::of(key, service);
         self.add_cluster_ip(key, service, &chain);
-        if let Some(port) = node_port {
-            let goto = self.node_port_chain(key, service, &port, &chain);
-            self.add(NODE_PORTS, port, Data::Goto(goto));
-        }
         for backend in &service.backends {
             self.add_hairpin(*backend);
         }
@@ -163,10 +160,6 @@ impl Part {
         for protocol in all_protocols.into_iter().filter(|one| port == 0 || *one == protocol) {
             let cluster_ip = Frontend { address, protocol, port };
             self.frontends.insert(cluster_ip, service.cluster_ip_backends());
-        }
-        if let Some(port) = service.node_port {
-            let node_port = Frontend { address: None, protocol, port };
-            self.frontends.insert(node_port, service.backends.clone());
         }
     }
 
@@ -202,30 +195,6 @@ impl Part {
             port => (REFUSED, destination(service.ip, service.protocol, port)),
         };
         self.add(set, destination, Data::Member);
-    }
-
-    /// The chain for a node port: `chain_of_all`, the chain for all backends, or a separate chain
-    /// if `externalTrafficPolicy` is `Local`.
-    fn node_port_chain(
-        &mut self,
-        key: &ServicePortKey,
-        service: &VirtualService,
-        port: &[u8],
-        chain_of_all: &str,
-    ) -> String {
-        if !service.external_local {
-            return chain_of_all.to_owned();
-        }
-        let local_backends = service.backends_on_node();
-        if local_backends.is_empty() {
-            self.add(DROPPED_PORTS, port.to_vec(), Data::Member);
-        }
-        let chain = format!("external-{key}");
-        let affinity = SessionAffinity::of(key, service);
-        let chain_of_all = chain_of_all.to_owned();
-        let body = ChainBody::External { chain_of_all, local_backends, affinity };
-        self.chains.insert(chain.clone(), body);
-        chain
     }
 
     /// A pod that connects to itself through a service must be masqueraded. Otherwise it would

@@ -3,7 +3,7 @@
 
 use super::element::{Data, address_pair};
 use super::part::{ChainBody, Element, Part};
-use super::schema::HAIRPIN;
+use super::schema::{HAIRPIN, POOL};
 use super::table::{
     HostPortForward, ServicePortKey, ServiceTable, TransportProtocol, VirtualService,
 };
@@ -131,8 +131,8 @@ impl TableProgram {
     /// which has the element.
     fn compare(&self, element: Element, old: Option<&Data>, difference: &mut Difference) {
         let set = element.0;
-        // Several services and ports may lead to the same pod.
-        if set != HAIRPIN {
+        // Several services and ports may lead to the same pod, or have the same address.
+        if set != HAIRPIN && set != POOL {
             let other_owners = owners(&self.elements, &element).skip(1);
             difference.not_served.extend(other_owners.map(|(owner, _)| {
                 format!("{owner}: its address or port is already in use ({set})")
@@ -368,6 +368,12 @@ mod tests {
                     internal_local,
                     keep_client_address,
                     affinity: seconds.map(Duration::from_secs),
+                    external: crate::ExternalAccess {
+                        on_node: port != 0 && local == 1,
+                        pool_address: (port != 0 && local == 2).then(|| [192, 0, 2, ip].into()),
+                        source_ranges: seconds.map(|_| Vec::new()),
+                        ..crate::ExternalAccess::default()
+                    },
                 }
             },
         )

@@ -4,13 +4,15 @@
 //!
 //! ```text
 //! prerouting (raw)          drop packets from other devices with a loopback address
-//! prerouting, output (nat)  → dispatch: services → service-… or internal-…
+//! prerouting, output (nat)  first for addresses of the pool: services → balancer-…
+//! prerouting, output (nat)  → dispatch: services → service-…, internal-…, external-… or balancer-…
 //!                             service-addresses → service-…
-//!                             local address → host-ports, node-ports → service-… or external-…
+//!                             local address → host-ports, node-ports → the same
 //! postrouting (nat)         masquerade: marked, from a pod to itself (hairpin), from loopback,
 //!                             from a pod to outside
 //! forward                   drop pods' packets in state invalid
-//! forward, input, output    → refuse: services without backends, unused service addresses
+//! forward, input, output    → refuse: services without backends, unused service addresses,
+//!                             unused ports of the pool's addresses
 //!                             → rejection: a reset or an ICMP error
 //! ```
 
@@ -42,6 +44,12 @@ pub(super) const REFUSED_ADDRESSES: &str = "refused-addresses";
 pub(super) const REFUSED_PORTS: &str = "refused-ports";
 /// Node ports with `externalTrafficPolicy: Local` and no local backend.
 pub(super) const DROPPED_PORTS: &str = "dropped-ports";
+/// The same for address . protocol . port.
+pub(super) const DROPPED: &str = "dropped";
+/// The load balancers' own addresses, which this node or another one has.
+pub(super) const POOL: &str = "pool";
+/// address . protocol . port: the open ports of these.
+pub(super) const POOL_PORTS: &str = "pool-ports";
 
 /// Published ports on which a program of the host already listens at 127.0.0.1. There, they are not
 /// forwarded to pods.
@@ -89,6 +97,9 @@ pub(super) fn add(batch: &mut NftBatch, table: &ServiceTable) {
     add_masquerade(batch, table.cluster_cidr);
     add_hooks(batch, table.cluster_cidr);
     add_loopback_guard(batch);
+    if table.service_cidr.is_some() {
+        add_pool_hooks(batch);
+    }
 }
 
 fn add_sets(batch: &mut NftBatch) {
@@ -103,6 +114,9 @@ fn add_sets(batch: &mut NftBatch) {
         (REFUSED_ADDRESSES, ADDRESS, MapValues::None),
         (REFUSED_PORTS, PROTOCOL_PORT, MapValues::None),
         (DROPPED_PORTS, PROTOCOL_PORT, MapValues::None),
+        (DROPPED, DESTINATION, MapValues::None),
+        (POOL, ADDRESS, MapValues::None),
+        (POOL_PORTS, DESTINATION, MapValues::None),
         (KEPT_PORTS, PROTOCOL_PORT, MapValues::None),
     ];
     for (name, key, values) in sets {
@@ -116,6 +130,12 @@ fn add_dispatch(batch: &mut NftBatch, cluster: Ipv4Net) {
     });
     batch.add_rule(DISPATCH, |rule| {
         rule.address(PacketEnd::Destination, KEY).vmap(SetRef::Named(ADDRESSES), KEY);
+    });
+    // An address of the pool has no host ports and node ports, even on its holder.
+    batch.add_rule(DISPATCH, |rule| {
+        rule.address(PacketEnd::Destination, KEY)
+            .if_member(SetRef::Named(POOL), KEY)
+            .verdict(RuleVerdict::Accept);
     });
     batch.add_rule(DISPATCH, |rule| {
         rule.if_local_address(PacketEnd::Destination)
@@ -166,6 +186,18 @@ fn add_refusal(batch: &mut NftBatch, cluster: Ipv4Net, service_cidr: Option<Ipv4
     if let Some(range) = service_cidr {
         batch.add_rule(REFUSE, |rule| {
             rule.if_in(PacketEnd::Destination, range).verdict(reject);
+        });
+        batch.add_rule(REFUSE, |rule| {
+            rule.destination(KEY).if_member(SetRef::Named(DROPPED), KEY).verdict(RuleVerdict::Drop);
+        });
+        // By the original destination: another table may have led the connection to a container.
+        batch.add_rule(REFUSE, |rule| {
+            rule.original_destination(KEY)
+                .if_member(SetRef::Named(POOL), KEY)
+                .if_not_icmp()
+                .original_destination_port(KEY)
+                .if_not_member(SetRef::Named(POOL_PORTS), KEY)
+                .verdict(reject);
         });
     }
     // The cluster's DNS answers even if a service without backends has its port.
@@ -230,6 +262,22 @@ fn add_loopback_guard(batch: &mut NftBatch) {
     for end in [PacketEnd::Source, PacketEnd::Destination] {
         batch.add_rule(RAW, |rule| {
             rule.if_from_outside().if_in(end, loopback()).verdict(RuleVerdict::Drop);
+        });
+    }
+}
+
+/// An address of the pool is a local one on its holder. Its services come before other tables,
+/// which publish the ports of containers at all local addresses.
+fn add_pool_hooks(batch: &mut NftBatch) {
+    let hooks =
+        [("pool-prerouting", libc::NF_INET_PRE_ROUTING), ("pool-output", libc::NF_INET_LOCAL_OUT)];
+    for (chain, number) in hooks {
+        batch.add_hook(Hook { chain, kind: "nat", number, priority: libc::NF_IP_PRI_NAT_DST - 1 });
+        batch.add_rule(chain, |rule| {
+            rule.address(PacketEnd::Destination, KEY)
+                .if_member(SetRef::Named(POOL), KEY)
+                .destination(KEY)
+                .vmap(SetRef::Named(DESTINATIONS), KEY);
         });
     }
 }

@@ -81,6 +81,23 @@ pub struct VirtualService {
     /// `sessionAffinity: ClientIP`: a client keeps its backend until it has been idle for this long
     /// (1 s to 86,400 s).
     pub affinity: Option<Duration>,
+    pub external: ExternalAccess,
+}
+
+/// Where clients outside of the cluster reach a service's port, beside its node port.
+/// [`VirtualService::external_local`] applies to all of it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ExternalAccess {
+    /// Whether the port is open as a node port is, for a load balancer.
+    pub on_node: bool,
+    /// The load balancer's own address. Its ports without a service are refused.
+    pub pool_address: Option<Ipv4Addr>,
+    /// The clients of the load balancer; `None`: all. The packets of others are dropped.
+    pub source_ranges: Option<Vec<Ipv4Net>>,
+    /// Whether a program on the node with `pool_address` gets its connections, and no backend.
+    pub to_host: bool,
+    /// More addresses with the port, for all clients.
+    pub addresses: Vec<Ipv4Addr>,
 }
 
 impl VirtualService {
@@ -176,6 +193,7 @@ pub(super) mod tests {
             internal_local: false,
             keep_client_address: false,
             affinity: None,
+            external: super::ExternalAccess::default(),
         }
     }
 

@@ -90,6 +90,17 @@ fn write_chain(batch: &mut NftBatch, cluster: Ipv4Net, name: &str, body: &ChainB
             }
             write_balance(batch, name, backends, affinity.as_ref());
         }
+        ChainBody::Admit { sources, next } => {
+            let admit = next.as_deref().map_or(RuleVerdict::Accept, RuleVerdict::Goto);
+            for source in sources {
+                batch.add_rule(name, |rule| {
+                    rule.if_in(PacketEnd::Source, *source).verdict(admit);
+                });
+            }
+            batch.add_rule(name, |rule| {
+                rule.verdict(RuleVerdict::Drop);
+            });
+        }
         ChainBody::External { chain_of_all, local_backends, affinity } => {
             // Clients in pods and on this node are not external.
             batch.add_rule(name, |rule| {

@@ -7,10 +7,15 @@ use ipnet::Ipv4Net;
 use libc::{
     IFA_ADDRESS, IFA_F_NOPREFIXROUTE, IFA_FLAGS, IFA_LOCAL, RTM_DELADDR, RTM_GETADDR, RTM_NEWADDR,
 };
+use std::net::Ipv4Addr;
 
 /// Bytes of `ifaddrmsg`.
 const INFO: usize = 8;
 const SCOPE_UNIVERSE: u8 = 0;
+const SCOPE_LINK: u8 = 253;
+/// `IFA_RT_PRIORITY`, and its value that marks an address of the load balancers' pool.
+const METRIC: u16 = 9;
+const POOL_METRIC: u32 = 2377;
 
 /// An address with the index of its link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +24,8 @@ pub(crate) struct LinkAddress {
     pub(crate) address: Ipv4Net,
     /// Whether it has global scope.
     pub(crate) global: bool,
+    /// Whether [`lease`] has added it.
+    pub(crate) leased: bool,
 }
 
 pub(crate) fn list(socket: &mut NetlinkSocket) -> Result<Vec<LinkAddress>> {
@@ -55,6 +62,25 @@ pub(crate) fn add_without_route(
     let what = format!("add the address {address} to the network interface with index {link}");
     let mut request = message(RTM_NEWADDR, REPLACE, link, address, what);
     request.put_u32(IFA_FLAGS, IFA_F_NOPREFIXROUTE);
+    socket.request(request)
+}
+
+/// Adds an address for this many seconds, or renews it. With its scope the kernel does not choose
+/// it as the source of the host's own connections.
+pub(crate) fn lease(
+    socket: &mut NetlinkSocket,
+    link: u32,
+    address: Ipv4Addr,
+    seconds: u32,
+) -> Result<()> {
+    let what = format!("add the address {address} to the network interface with index {link}");
+    let mut header = header(32, link);
+    header[3] = SCOPE_LINK;
+    let mut request = NetlinkMessage::new(RTM_NEWADDR, REPLACE, &header, what);
+    // `ifa_cacheinfo`: the preferred and the valid lifetime, and two times that the kernel sets.
+    let lifetimes = [seconds, seconds, 0, 0].map(u32::to_ne_bytes).concat();
+    request.put_ipv4(IFA_LOCAL, address).put_ipv4(IFA_ADDRESS, address);
+    request.put(libc::IFA_CACHEINFO, &lifetimes).put_u32(METRIC, POOL_METRIC);
     socket.request(request)
 }
 
@@ -103,5 +129,7 @@ fn parse(response: NetlinkResponse<'_>) -> Option<LinkAddress> {
         link: ne_u32(&info[4..]),
         address: Ipv4Net::new(address, info[1]).ok()?,
         global: info[3] == SCOPE_UNIVERSE,
+        leased: info[3] == SCOPE_LINK
+            && attributes(rest).any(|a| a.kind == METRIC && ne_u32(a.value) == POOL_METRIC),
     })
 }

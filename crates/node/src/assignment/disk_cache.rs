@@ -14,6 +14,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_agent::Assignments;
 use pontoon_files::write_private;
+use pontoon_model::load_balancer;
 use pontoon_model::names::{
     ANNOTATION_ALIASES, ANNOTATION_ATTACHMENTS, ANNOTATION_CLIENT_ADDRESS, ANNOTATION_DOCKER_NAME,
     ANNOTATION_NETWORKS,
@@ -34,13 +35,14 @@ const BYTES_PER_SECOND: usize = 512 << 10;
 /// The largest file that is written or read; no supported cluster needs more.
 const BYTES_MAX: usize = 256 << 20;
 
-/// The annotations that `Network`s and published ports need.
-const ANNOTATIONS: [&str; 5] = [
+/// The annotations that `Network`s, published ports and load balancers need.
+const ANNOTATIONS: [&str; 6] = [
     ANNOTATION_ALIASES,
     ANNOTATION_ATTACHMENTS,
     ANNOTATION_CLIENT_ADDRESS,
     ANNOTATION_DOCKER_NAME,
     ANNOTATION_NETWORKS,
+    load_balancer::ANNOTATION_SOURCE_RANGES,
 ];
 
 /// The cached part of the [`Assignments`].
@@ -75,7 +77,7 @@ impl CachedAssignments {
         let service = |service: &Arc<Service>| Service {
             metadata: object_name(&service.metadata),
             spec: service.spec.clone(),
-            status: None,
+            status: service.status.clone().filter(|_| load_balancer::is_served(service)),
         };
         let slice = |slice: &Arc<EndpointSlice>| EndpointSlice {
             metadata: ObjectMeta {

@@ -1,6 +1,6 @@
 //! Failure detection without a leader. While the managers have no quorum, nobody removes the
 //! endpoints of dead nodes, so each node probes the others itself and drops those endpoints from
-//! its own service tables.
+//! its own service tables. It also takes over the addresses of load balancers from them.
 //!
 //! The suspects are the nodes that gossip does not see alive. They are probed in the same way as by
 //! the leader, so a node whose daemon only restarts keeps its endpoints. A new leader takes over
@@ -21,6 +21,7 @@ use pontoon_cluster::tls::Tls;
 use pontoon_controllers::Liveness;
 use pontoon_gossip::GossipMember;
 use pontoon_manager::leader::liveness::{LONG_PROBE_TIMEOUT, UNKNOWN_GRACE, api_address, probe};
+use pontoon_model::load_balancer::without_holders;
 use pontoon_model::names::{LABEL_NETWORK, LABEL_SERVICE_NAME};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -205,6 +206,12 @@ fn without_dead_endpoints(
     // The service ports that still have an endpoint.
     let served: BTreeSet<ServicePortId> = serving_slices.flat_map(|slice| ports(slice)).collect();
     let mut filtered = all.clone();
+    // All nodes choose the same successor of a dead holder: the next in the Service's list.
+    for (key, service) in all.services.iter().filter(|_| !dead.is_empty()) {
+        if let Some(service) = without_holders(service, |node| dead.contains(node)) {
+            filtered.services.insert(key.clone(), Arc::new(service));
+        }
+    }
     // The members of networks stay: the slices of Services say which of them respond.
     let of_services = all.slices.iter().filter(|(_, slice)| !has_label(slice, LABEL_NETWORK));
     for (key, slice) in of_services {

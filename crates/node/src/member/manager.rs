@@ -97,7 +97,7 @@ impl Manager {
         if let Some(bootstrap) = bootstrap {
             bootstrap_store(&records, &objects, membership, &bootstrap).await?;
         }
-        let view = View::new(settings(config, membership));
+        let view = View::new(settings(config, membership, dialects));
         let recorder = Arc::new(Recorder::new(objects.clone()));
         let reports =
             ReportHandler::new(objects.clone(), view.clone(), recorder.clone(), ANNOTATIONS);
@@ -280,8 +280,16 @@ fn objects(store: &Store, membership: &Membership, dialects: &Dialects) -> Objec
 }
 
 /// The controllers' settings.
-fn settings(config: &DaemonConfig, membership: &Membership) -> ClusterSettings {
+fn settings(
+    config: &DaemonConfig,
+    membership: &Membership,
+    dialects: &Dialects,
+) -> ClusterSettings {
+    let own_ports = listeners(membership, dialects).into_iter().flat_map(|one| {
+        one.protocols.iter().map(move |protocol| (format!("{}/{protocol}", one.port), one.purpose))
+    });
     ClusterSettings {
+        own_ports: own_ports.collect(),
         rebalance: config.rebalance,
         cluster_cidr: membership.cluster_cidr,
         service_cidr: membership.service_cidr,

@@ -24,6 +24,7 @@ mod images;
 mod joining;
 mod kubectl;
 mod load;
+mod load_balancers;
 mod misuse;
 mod mounts;
 mod moving;

@@ -67,6 +67,7 @@ fn virtual_service(service: &NetworkService, port: &NetworkServicePort) -> Optio
         internal_local: service.internal_local,
         affinity: service.affinity,
         keep_client_address: false,
+        external: pontoon_network::ExternalAccess::default(),
     })
 }
 

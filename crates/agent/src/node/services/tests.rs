@@ -99,6 +99,7 @@ fn with_node(test: impl AsyncFnOnce(HostFixture) + Send) {
                 service_rules: service_rules.clone(),
                 assignments: assignments.clone(),
                 pod_ports,
+                published: watch::Sender::default(),
                 problems: problems.clone(),
                 report_queue: Arc::default(),
             };

@@ -39,7 +39,9 @@ pub(super) fn set_spec_defaults(spec: &mut JsonObject) {
     set_default(spec, "internalTrafficPolicy", json!("Cluster"));
     set_default(spec, "ipFamilyPolicy", json!("SingleStack"));
     set_default(spec, "ipFamilies", json!(["IPv4"]));
-    if service_type == "NodePort" || service_type == "LoadBalancer" {
+    let external_ips = spec.get("externalIPs").and_then(Value::as_array);
+    let has_external_ips = external_ips.is_some_and(|all| !all.is_empty());
+    if service_type == "NodePort" || service_type == "LoadBalancer" || has_external_ips {
         set_default_text(spec, "externalTrafficPolicy", "Cluster");
     }
     if service_type == "LoadBalancer" {

@@ -55,6 +55,11 @@ impl RuleWriter<'_> {
         self.meta(libc::NFT_META_PKTTYPE as u32, KEY).if_not_equal(KEY, &[TO_HOST])
     }
 
+    /// Matches packets of all protocols but ICMP.
+    pub(in crate::nft) fn if_not_icmp(&mut self) -> &mut Self {
+        self.meta(libc::NFT_META_L4PROTO as u32, KEY).if_not_equal(KEY, &[libc::IPPROTO_ICMP as u8])
+    }
+
     /// Matches packets with DNAT.
     pub(in crate::nft) fn if_dnat(&mut self) -> &mut Self {
         self.conntrack_bits(libc::NFT_CT_STATUS, STATUS_DNAT).if_not_equal(KEY, &[0; 4])

@@ -1,0 +1,228 @@
+//! The controller of load balancers: gives Services of the type LoadBalancer the addresses of the
+//! nodes or one of the pool, and names the node that holds the latter. It writes only their status.
+
+mod ingress_service;
+mod nodes;
+mod pool;
+mod ports;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use pontoon_model::load_balancer::{
+    self, ANNOTATION_NODE_ADDRESSES, AllowedAddresses, CONDITION, Grant, INGRESS_SERVICE,
+    Placement, is_of_ingress, is_served, status_addresses,
+};
+use pontoon_model::names::{ANNOTATION_ANY_PORT, LABEL_SERVICE_NAME, NAMESPACE_SYSTEM};
+use pontoon_model::resource;
+use pontoon_model::settings::LOAD_BALANCER;
+
+use crate::cache::{Cache, CacheChange};
+use crate::edit;
+use crate::entry::CachedObject;
+use crate::external_addresses::{has_foreign_status, status_managers};
+use crate::key::Key;
+use crate::plan::{EventType, Plan};
+use crate::relations::Relation;
+use nodes::Candidates;
+use pool::Pool;
+use ports::NodePorts;
+
+/// Why a Service stays pending.
+#[derive(Debug)]
+struct Refusal {
+    reason: &'static str,
+    message: String,
+}
+
+/// A Service's addresses with what is granted at them.
+type Decision = Result<(Vec<String>, Grant), Refusal>;
+
+/// How the controller is concerned with an object, if it is.
+pub(crate) fn relation(entry: &CachedObject) -> Option<Relation> {
+    let service = entry.get::<Service>()?;
+    let has_condition = load_balancer::condition(service).is_some();
+    let has_address = status_addresses(service).next().is_some();
+    // An earlier version may have dropped the field manager of another controller.
+    let is_foreign = || match has_address && !has_condition {
+        true => status_managers(entry).is_empty() || has_foreign_status(entry),
+        false => has_foreign_status(entry),
+    };
+    if is_served(service) && !is_foreign() {
+        return Some(Relation::Balanced);
+    }
+    let has_any_port = entry.meta().annotations.contains_key(ANNOTATION_ANY_PORT);
+    (has_condition || has_address || has_any_port).then_some(Relation::Exposed)
+}
+
+/// One key for all Services, with an empty name: separate plans could grant the same address.
+pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
+    let key = &change.key;
+    let has_balancers = || cache.related::<Service>(&Relation::Balanced).next().is_some();
+    let is_relevant = if key.is(resource::SERVICES) {
+        key.name == INGRESS_SERVICE || change.states().any(|state| relation(state).is_some())
+    } else if key.is(resource::NODES) {
+        has_balancers() && nodes::is_changed(change)
+    } else if key.is(resource::ENDPOINT_SLICES) {
+        let names = change.states().filter_map(|state| state.meta().labels.get(LABEL_SERVICE_NAME));
+        let mut services =
+            names.filter_map(|name| cache.get::<Service>(key.namespace.as_deref(), name));
+        services.any(|service| is_served(service) && nodes::is_local(service))
+    } else {
+        key.name == NAMESPACE_SYSTEM
+    };
+    is_relevant.then(|| Key::new(resource::SERVICES, None, "")).into_iter().collect()
+}
+
+/// Decides for all load balancers, the oldest first.
+pub(crate) fn reconcile(now: Timestamp, _key: &Key, cache: &Cache) -> Plan {
+    let mut plan = Plan::none();
+    let (settings, ranges) = (cache.setting_annotations(), &cache.settings);
+    let allowed = AllowedAddresses::new(settings, [ranges.cluster_cidr, ranges.service_cidr]);
+    let related = |relation| cache.related::<Service>(&relation).map(Arc::as_ref);
+    let is_on = LOAD_BALANCER.is_on(settings);
+    let (mut served, switched_off): (Vec<&Service>, Vec<_>) = related(Relation::Balanced)
+        .partition(|service| is_on || (is_of_ingress(service) && allowed.ingress.is_some()));
+    served.sort_by_key(|service| age(service));
+    let others: Vec<&Service> = related(Relation::Exposed).collect();
+    for service in switched_off {
+        write_status(&mut plan, service, Some(&[]), None);
+    }
+    for service in &others {
+        write_status(&mut plan, service, None, None);
+    }
+    let mut nodes = Candidates::new(now, cache, &served);
+    let mut ports = NodePorts::new(cache, served.iter().chain(&others).copied());
+    let mut pool = Pool::new(&allowed, cache, &served, &others);
+    let masquerades = nodes.has_older_version();
+    for service in served {
+        let decision = if wants_pool(service, &allowed) {
+            pool.address_of(service).map(|address| {
+                (vec![address.to_string()], Placement::Pool { holders: nodes.holders(service) })
+            })
+        } else {
+            let ports = ports.claim(service);
+            ports.map(|ports| (nodes.addresses(service), Placement::Nodes { ports }))
+        };
+        let granted = |(addresses, placement)| (addresses, Grant { placement, masquerades });
+        report(&mut plan, now, cache, service, decision.map(granted));
+    }
+    if let Some(after) = nodes.next_expiry() {
+        plan.requeue_in(after);
+    }
+    ingress_service::keep(&mut plan, cache, allowed.ingress);
+    plan
+}
+
+/// Whether the Service needs an address of its own.
+fn wants_pool(service: &Service, allowed: &AllowedAddresses) -> bool {
+    let annotations = service.metadata.annotations.as_ref();
+    let on_nodes = annotations.and_then(|all| all.get(ANNOTATION_NODE_ADDRESSES));
+    pool::requested(service).is_some()
+        || (!allowed.pool.is_empty() && on_nodes.is_none_or(|value| value != "true"))
+}
+
+/// The order in which Services get addresses and ports.
+fn age(service: &Service) -> (Option<Timestamp>, Option<&str>) {
+    let meta = &service.metadata;
+    (meta.creation_timestamp.as_ref().map(|time| time.0), meta.uid.as_deref())
+}
+
+fn key_of(service: &Service) -> Key {
+    let meta = &service.metadata;
+    let name = meta.name.as_deref().unwrap_or_default();
+    Key::new(resource::SERVICES, meta.namespace.as_deref(), name)
+}
+
+/// A Service in messages.
+fn describe(service: &Service) -> String {
+    let key = key_of(service);
+    format!("the Service {}/{}", key.namespace(), key.name)
+}
+
+/// Writes a decision to the Service's status, with an Event if it is news.
+fn report(plan: &mut Plan, now: Timestamp, cache: &Cache, service: &Service, decision: Decision) {
+    let (addresses, status, reason, message) = match &decision {
+        Ok((addresses, grant)) => (&addresses[..], "True", grant.reason(), grant.to_string()),
+        Err(refusal) => (&[][..], "False", refusal.reason, refusal.message.clone()),
+    };
+    let old = load_balancer::condition(service);
+    let unchanged_since = old.filter(|old| old.status == status);
+    let condition = Condition {
+        type_: CONDITION.to_owned(),
+        status: status.to_owned(),
+        reason: reason.to_owned(),
+        message: message.clone(),
+        last_transition_time: unchanged_since.map_or(Time(now), |c| c.last_transition_time.clone()),
+        observed_generation: None,
+    };
+    if !write_status(plan, service, Some(addresses), Some(condition)) {
+        return;
+    }
+    let has_new_text = old.is_none_or(|old| old.message != message);
+    let event = match &decision {
+        Err(_) => has_new_text.then_some((EventType::Warning, message)),
+        Ok((_, Grant { placement: Placement::Nodes { .. }, .. })) => {
+            has_new_text.then_some((EventType::Normal, message))
+        }
+        Ok((addresses, grant)) => holder_event(service, &addresses.concat(), grant),
+    };
+    if let Some((kind, message)) = event {
+        plan.event(&edit::object_reference(cache, &key_of(service)), kind, reason, message);
+    }
+}
+
+/// The Event about a new address of the pool, or a new holder. New standbys have none.
+fn holder_event(service: &Service, address: &str, grant: &Grant) -> Option<(EventType, String)> {
+    let holder = grant.holders().first();
+    let has_address = status_addresses(service).any(|old| old.to_string() == address);
+    if has_address && Grant::of(service).is_some_and(|old| old.holders().first() == holder) {
+        return None;
+    }
+    Some(match holder {
+        Some(node) => (EventType::Normal, format!("the node {node} holds {address}")),
+        None => {
+            let advice = "see the labels and conditions of the nodes";
+            (EventType::Warning, format!("no node can hold {address}; {advice}"))
+        }
+    })
+}
+
+/// Sets or removes the condition, and sets the addresses if there is a list. Returns whether that
+/// changes the Service.
+fn write_status(
+    plan: &mut Plan,
+    service: &Service,
+    addresses: Option<&[String]>,
+    condition: Option<Condition>,
+) -> bool {
+    let old = service.status.clone().unwrap_or_default();
+    let mut new = old.clone();
+    let mut conditions = new.conditions.take().unwrap_or_default();
+    match (conditions.iter().position(|one| one.type_ == CONDITION), condition) {
+        (Some(index), Some(condition)) => conditions[index] = condition,
+        (Some(index), None) => drop(conditions.remove(index)),
+        (None, condition) => conditions.extend(condition),
+    }
+    new.conditions = Some(conditions).filter(|all| !all.is_empty());
+    if let Some(addresses) = addresses {
+        let mut seen = BTreeSet::new();
+        let points = addresses.iter().filter(|ip| seen.insert(*ip)).map(|ip| LoadBalancerIngress {
+            ip: Some(ip.clone()),
+            ip_mode: Some("VIP".to_owned()),
+            ..LoadBalancerIngress::default()
+        });
+        let points = Some(points.collect::<Vec<_>>()).filter(|all| !all.is_empty());
+        if points.is_some() || new.load_balancer.is_some() {
+            new.load_balancer.get_or_insert_default().ingress = points;
+        }
+    }
+    if new == old {
+        return false;
+    }
+    plan.actions.extend(edit::status_patch(&key_of(service), &service.metadata, Some(&old), &new));
+    true
+}

@@ -1,0 +1,73 @@
+//! Decides which Service has a port at the addresses of the nodes.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{Service, ServicePort};
+use pontoon_model::load_balancer::port_name;
+use pontoon_model::names::NODE_PORTS;
+
+use super::{Refusal, age, describe};
+use crate::cache::Cache;
+
+/// The ports of the nodes, such as `80/TCP`.
+pub(super) struct NodePorts<'c> {
+    cache: &'c Cache,
+    /// The Services by their node ports, with the number of the port that has it.
+    published: BTreeMap<String, (&'c Service, i32)>,
+    /// The load balancers that have claimed ports so far.
+    claimed: BTreeMap<String, &'c Service>,
+}
+
+fn ports_of(service: &Service) -> impl Iterator<Item = &ServicePort> {
+    service.spec.iter().flat_map(|spec| spec.ports.iter().flatten())
+}
+
+impl<'c> NodePorts<'c> {
+    /// `services` are all that may have node ports outside of the usual range.
+    pub(super) fn new(cache: &'c Cache, services: impl Iterator<Item = &'c Service>) -> Self {
+        let mut published = BTreeMap::new();
+        for service in services {
+            for port in ports_of(service) {
+                let Some(number) = port.node_port else { continue };
+                let name = port_name(&ServicePort { port: number, ..port.clone() });
+                published.insert(name, (service, port.port));
+            }
+        }
+        Self { cache, published, claimed: BTreeMap::new() }
+    }
+
+    /// Gives a Service all of its ports, or none. Older Services must have claimed theirs.
+    pub(super) fn claim(&mut self, service: &'c Service) -> Result<Vec<String>, Refusal> {
+        for port in ports_of(service) {
+            if let Some(why) = self.obstacle(service, port) {
+                let message = format!(
+                    "the port {} of the nodes {why}; choose another port, or give load balancers \
+                     addresses of their own with the setting load-balancer-pool",
+                    port_name(port)
+                );
+                return Err(Refusal { reason: "PortInUse", message });
+            }
+        }
+        let ports: Vec<String> = ports_of(service).map(port_name).collect();
+        self.claimed.extend(ports.iter().map(|port| (port.clone(), service)));
+        Ok(ports)
+    }
+
+    /// Why the Service cannot have this port.
+    fn obstacle(&self, service: &Service, port: &ServicePort) -> Option<String> {
+        let name = port_name(port);
+        if let Some(purpose) = self.cache.settings.own_ports.get(&name) {
+            return Some(format!("is used by the cluster itself, for {purpose}"));
+        }
+        let (first, last) = NODE_PORTS;
+        // Any Service may be allocated such a port later.
+        if (first.into()..=last.into()).contains(&port.port) && port.node_port != Some(port.port) {
+            return Some(format!("is in the range of node ports, {first}-{last}"));
+        }
+        let published = self.published.get(&name).filter(|(other, number)| {
+            age(other) < age(service) || (age(other) == age(service) && *number != port.port)
+        });
+        let other = published.map(|(other, _)| other).or_else(|| self.claimed.get(&name))?;
+        Some(format!("is in use by {}", describe(other)))
+    }
+}
