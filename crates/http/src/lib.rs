@@ -4,6 +4,7 @@
 pub mod client;
 mod connection;
 mod frames;
+mod linger;
 mod loopback;
 mod node_proxy;
 pub mod percent;

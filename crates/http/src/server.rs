@@ -1,11 +1,14 @@
 //! The HTTP server of all APIs: connections with timeouts and limits.
 
 use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::{Request, Response};
+use http::{Request, Response, StatusCode, Version};
+use http_body::Body;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
@@ -15,6 +18,7 @@ use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::frames::FrameGatherer;
+use crate::linger::Lingering;
 use crate::{ByteStream, HttpConnection, NewRequests};
 
 /// The timeouts and limits of a server's connections.
@@ -75,7 +79,7 @@ type RequestHandler =
 pub fn serve<T, B, F, H>(stream: T, limits: ConnectionLimits, handler: H) -> BoxFuture<'static, ()>
 where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    B: http_body::Body<Data = Bytes> + Send + 'static,
+    B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     F: Future<Output = Response<B>> + Send + 'static,
     H: Fn(Request<Incoming>) -> F + Send + 'static,
@@ -93,9 +97,22 @@ async fn serve_boxed(
     limits: ConnectionLimits,
     handler: RequestHandler,
 ) {
-    let service = service_fn(move |request| {
+    let may_upload = Arc::new(AtomicBool::new(false));
+    let stream = Lingering::new(stream, Arc::clone(&may_upload));
+    let service = service_fn(move |request: Request<Incoming>| {
+        // HTTP/2 ends an upload without closing the connection.
+        let has_body = request.version() < Version::HTTP_2 && !request.body().is_end_stream();
+        may_upload.store(false, Ordering::Relaxed);
+        let may_upload = has_body.then(|| Arc::clone(&may_upload));
         let response = handler(request);
-        async move { Ok::<_, Infallible>(response.await) }
+        async move {
+            let response = response.await;
+            if let Some(may_upload) = may_upload {
+                let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+                may_upload.store(!is_upgrade, Ordering::Relaxed);
+            }
+            Ok::<_, Infallible>(response)
+        }
     });
     let new_requests = NewRequests::default();
     let io = TokioIo::new(FrameGatherer::new(stream));

@@ -210,7 +210,22 @@ fn an_import_that_does_not_fit_leaves_nothing(kubectl: &Kubectl) {
         world.docker("w", &["import", &format!("{work}/large.tar"), "large:1"]).expect_error();
     assert!(error.contains("free"), "{error}");
     assert_eq!(files(), before);
+    for (socket, path) in [
+        ("docker.sock", "/images/create?fromSrc=-&repo=large"),
+        ("pontoon.sock", "/pontoon/v1/images/import?reference=large:1"),
+    ] {
+        let error = upload_before_reading(world, socket, path);
+        assert!(error.contains("free"), "{path}: {error}");
+        assert_eq!(files(), before);
+    }
     shell(&format!("rm {kept}")).expect_ok();
+}
+
+/// The response of w to 40 MiB. `docker` reads while it writes, and so only sometimes notices a
+/// server that hangs up on an upload. This client always does.
+fn upload_before_reading(world: &World, socket: &str, path: &str) -> String {
+    let socket = UnixStream::connect(world.run_dir("w").join(socket)).unwrap();
+    send_request(socket, "pontoon", "POST", path, &"x".repeat(40 << 20)).unwrap().1
 }
 
 /// A copy of the machine's disk has what a power failure would leave.
