@@ -30,6 +30,7 @@ mod workload;
 
 use k8s_openapi::api::core::v1::{Container, Pod, Service};
 use pontoon_controllers::CachedObject;
+use pontoon_controllers::label_routes::LABEL_ROUTES;
 use pontoon_model::docker;
 use pontoon_model::names::{
     ANNOTATION_DOCKER_DEFAULTS, ANNOTATION_DOCKER_NAME, ANNOTATION_RESTART_ON_CHANGE,
@@ -140,6 +141,7 @@ pub(crate) fn parse(mut request: Value) -> DockerResult<DockerServiceSpec> {
     if request.pointer("/TaskTemplate/ContainerSpec").is_none_or(Value::is_null) {
         return Err(DockerError::bad_request("mismatched Runtime and *Spec fields"));
     }
+    own_labels::check_place_of_routes(&spec)?;
     Ok(spec)
 }
 
@@ -203,6 +205,7 @@ pub(crate) fn build(
         (ANNOTATION_RUN_TO_COMPLETION, runs_once),
         (ANNOTATION_RESTART_ON_CHANGE, restarts_on_change.map(|restarts| restarts.to_string())),
         (ANNOTATION_WAIT_FOR_NODE, own.waits_for_node.map(|waits| waits.to_string())),
+        (LABEL_ROUTES, own.routes),
     ] {
         names::set_annotation(&mut workload, name, value);
     }
@@ -258,6 +261,7 @@ pub(crate) fn read(
             .annotations
             .get(ANNOTATION_WAIT_FOR_NODE)
             .and_then(|text| text.parse().ok()),
+        routes: own_labels::read_routes(&meta.annotations, &mode),
     };
     let mut labels = names::shown_labels(meta);
     own.add_to(&mut labels);

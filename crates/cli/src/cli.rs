@@ -295,7 +295,7 @@ pub(crate) enum CliCommand {
     Volume(VolumeCommand),
     /// Run an application: creates a Deployment, and a Service if it has a port
     #[command(
-        after_help = "Examples:\n  pontoon run hello --image pontoon.local/hello --replicas 6 --port 80:8080\n  pontoon run hello --publish 80:8080        opens port 80 on every node\n\n`kubectl scale deployment hello --replicas 9` changes the number of pods; `pontoon service rm hello` removes the application."
+        after_help = "Examples:\n  pontoon run hello --image pontoon.local/hello --replicas 6 --port 80:8080\n  pontoon run hello --publish 80:8080        opens port 80 on every node\n  pontoon run hello --port 8080 --host hello.example.com\n\n`kubectl scale deployment hello --replicas 9` changes the number of pods; `pontoon service rm hello` removes the application."
     )]
     Run(RunOptions),
     /// Run the services of Compose files, as `docker stack deploy` does

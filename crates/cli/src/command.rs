@@ -2,6 +2,7 @@
 
 mod acl;
 mod application;
+mod application_ingress;
 mod audit;
 mod ca;
 mod cert;

@@ -8,6 +8,7 @@ mod ports;
 mod program;
 mod reach;
 mod security;
+mod x_ports;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -205,6 +206,7 @@ fn read(
     mounts::read(&mut fields, &mut context, &mut draft)?;
     reach::read(&mut fields, &mut context, &mut draft)?;
     deploy::read(&mut fields, &mut context, &mut draft)?;
+    x_ports::read(&mut fields, &mut context, &mut draft)?;
     let dependencies = read_dependencies(&mut fields, context.notices)?;
     // These fields were read before.
     for known in ["container_name", "links", "profiles"] {

@@ -12,6 +12,7 @@ mod failover;
 mod generations;
 mod histories;
 mod jobs;
+mod label_routes;
 mod load_balancers;
 mod networks;
 mod policy;

@@ -29,6 +29,7 @@ mod garbage;
 mod generated_name;
 mod job;
 mod key;
+pub mod label_routes;
 mod load_balancer;
 mod namespace;
 mod network_protection;
@@ -173,6 +174,19 @@ pub const ALL: &[Controller] = &[
         ],
         keys: restart_on_change::keys,
         reconcile: restart_on_change::reconcile,
+    },
+    Controller {
+        name: "label-routes-controller",
+        watches: &[
+            resource::DEPLOYMENTS,
+            resource::STATEFUL_SETS,
+            resource::DAEMON_SETS,
+            resource::SERVICES,
+            resource::INGRESSES,
+            resource::NAMESPACES,
+        ],
+        keys: label_routes::keys,
+        reconcile: label_routes::reconcile,
     },
     Controller {
         name: "endpoint-controller",

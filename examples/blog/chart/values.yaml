@@ -1,6 +1,8 @@
 wordpress:
   image: wordpress:7.1
   nodePort: 30081
+  # Every node also serves https://HOST.
+  host: ""
   storage: 1Gi
   # Lines of php.ini.
   config: |

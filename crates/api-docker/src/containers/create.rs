@@ -7,6 +7,7 @@ use http::header::CONTENT_TYPE;
 use http::{Response, StatusCode};
 use jiff::Timestamp;
 use pontoon_agent::{ContainerDirectory, NamedVolumes};
+use pontoon_controllers::label_routes::LABEL_ROUTES;
 use pontoon_image::Image;
 use serde_json::{Map, Value, json};
 
@@ -57,10 +58,16 @@ pub(super) async fn create(
     }
     let id = id::random();
     let (mut record, image) = prepare(server, &id, body, call.parameter("platform")).await?;
-    let warnings = match cgroups::is_unified() {
+    let mut warnings = match cgroups::is_unified() {
         true => options::discard_those_of_v1(&mut Arc::make_mut(&mut record.request).host),
         false => Vec::new(),
     };
+    if record.request.config().labels.contains_key(LABEL_ROUTES) {
+        warnings.push(format!(
+            "The label {LABEL_ROUTES} has no effect on a container; give it to a service, with \
+             `docker service create --label`."
+        ));
+    }
     let container = add(server, &id, name, record, Arc::clone(&image)).await?;
     record_event(server, &FoundContainer::Own(Arc::clone(&container)), "create", &[]);
     // The image may have been removed meanwhile, by a client that did not see this container.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
+use pontoon_controllers::label_routes::LABEL_FROM_LABELS;
 use pontoon_controllers::{Cache, CachedObject, Key};
 use pontoon_model::resource::SERVICES;
 
@@ -68,6 +69,7 @@ fn candidate(workload: &Arc<CachedObject>) -> LookupCandidate<&Arc<CachedObject>
 }
 
 /// The Service whose selector selects the pods of a workload: that with the same name, if it does.
+/// The backend of its Ingresses does not count.
 fn endpoint<'c>(cache: &'c Cache, workload: &CachedObject) -> Option<&'c Arc<CachedObject>> {
     let labels = pod_labels(workload)?;
     let meta = workload.meta();
@@ -75,6 +77,7 @@ fn endpoint<'c>(cache: &'c Cache, workload: &CachedObject) -> Option<&'c Arc<Cac
         let spec = entry.get::<Service>().and_then(|service| service.spec.as_ref());
         let selector = spec.and_then(|spec| spec.selector.as_ref());
         !entry.meta().is_terminating()
+            && !entry.meta().labels.contains_key(LABEL_FROM_LABELS)
             && selector.is_some_and(|selector| {
                 !selector.is_empty()
                     && selector.iter().all(|(name, value)| labels.get(name) == Some(value))

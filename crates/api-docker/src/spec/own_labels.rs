@@ -1,9 +1,11 @@
 //! Labels of services that are options of Pontoon, because Swarm's API has no fields for them. They
 //! are not stored as labels: each sets a field of the workload, and is read back from there.
 
+use pontoon_controllers::label_routes::{self, LABEL_ROUTES};
 use pontoon_model::cron_schedule::CronSchedule;
 use pontoon_model::docker::DeviceMapping;
 
+use super::service::{DockerServiceSpec, ServiceMode};
 use crate::error::{DockerError, DockerResult, invalid};
 use crate::names::Labels;
 
@@ -30,6 +32,8 @@ pub(super) struct OwnLabels {
     pub(super) restarts_on_change: Option<bool>,
     /// Whether a task stays with a lost node that has its volumes, which is the default.
     pub(super) waits_for_node: Option<bool>,
+    /// The host names and paths by which the nodes' proxies reach the tasks.
+    pub(super) routes: Option<String>,
 }
 
 impl OwnLabels {
@@ -60,6 +64,11 @@ impl OwnLabels {
                     own.restarts_on_change = Some(boolean(RESTART_ON_CHANGE, &value)?);
                 }
                 WAIT_FOR_NODE => own.waits_for_node = Some(boolean(WAIT_FOR_NODE, &value)?),
+                LABEL_ROUTES => {
+                    label_routes::check_label(&value)
+                        .map_err(|why| invalid(format!("the label {LABEL_ROUTES}: {why}")))?;
+                    own.routes = Some(value);
+                }
                 unknown => {
                     let known = [
                         LABEL_SCHEDULE,
@@ -68,6 +77,7 @@ impl OwnLabels {
                         LABEL_DEVICES,
                         RESTART_ON_CHANGE,
                         WAIT_FOR_NODE,
+                        LABEL_ROUTES,
                     ]
                     .join(", ");
                     return Err(invalid(format!(
@@ -92,9 +102,38 @@ impl OwnLabels {
             (LABEL_DEVICES, (!devices.is_empty()).then(|| devices.join(","))),
             (RESTART_ON_CHANGE, self.restarts_on_change.map(|restarts| restarts.to_string())),
             (WAIT_FOR_NODE, self.waits_for_node.map(|waits| waits.to_string())),
+            (LABEL_ROUTES, self.routes),
         ];
         labels.extend(texts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))));
     }
+}
+
+/// Refuses the label with routes where it would have no effect.
+pub(super) fn check_place_of_routes(spec: &DockerServiceSpec) -> DockerResult<()> {
+    if spec.task_template.container_spec.labels.contains_key(LABEL_ROUTES) {
+        return Err(invalid(format!(
+            "{LABEL_ROUTES} must be a label of the service, not of its containers: use `--label`, \
+             or `deploy.labels` in a Compose file"
+        )));
+    }
+    if spec.labels.contains_key(LABEL_ROUTES) && is_job(&spec.mode) {
+        return Err(invalid(format!(
+            "a service with the label {LABEL_ROUTES} needs the mode replicated or global: the \
+             tasks of a job end"
+        )));
+    }
+    Ok(())
+}
+
+/// The routes of a workload. An annotation that Docker's API would refuse is not shown, since
+/// clients send back what they read.
+pub(super) fn read_routes(annotations: &Labels, mode: &ServiceMode) -> Option<String> {
+    let routes = annotations.get(LABEL_ROUTES).filter(|_| !is_job(mode))?;
+    label_routes::check_label(routes).is_ok().then(|| routes.clone())
+}
+
+fn is_job(mode: &ServiceMode) -> bool {
+    mode.replicated_job.is_some() || mode.global_job.is_some()
 }
 
 fn malformed(label: &str, value: &str, why: &str) -> DockerError {
@@ -149,6 +188,7 @@ mod tests {
             (LABEL_PRIVILEGED, "true"),
             (LABEL_DEVICES, "/dev/fuse,/dev/sda:/dev/xvda:r"),
             (RESTART_ON_CHANGE, "false"),
+            (LABEL_ROUTES, "Blog.example.com:8080, example.com/blog:8080/http"),
         ]);
         let mut rest = all.clone();
         let own = OwnLabels::take(&mut rest).unwrap();
@@ -167,6 +207,7 @@ mod tests {
             (LABEL_DEVICES, "/dev/../etc"),
             (LABEL_DEVICES, "/dev/a:/dev/b:x"),
             (RESTART_ON_CHANGE, ""),
+            (LABEL_ROUTES, "blog.example.com"),
             ("pontoon.privilaged", "true"),
         ] {
             let error = OwnLabels::take(&mut labels(&[(name, value)])).unwrap_err();

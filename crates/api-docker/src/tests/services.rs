@@ -423,3 +423,37 @@ async fn contents_that_a_service_uses_cannot_be_removed() {
         assert!(left.items.is_empty());
     }
 }
+
+#[tokio::test]
+async fn the_label_with_routes_changes_neither_tasks_nor_endpoint() {
+    use pontoon_controllers::label_routes::{LABEL_FROM_LABELS, LABEL_ROUTES};
+
+    let node = manager().await;
+    create(&node, "services", &spec("web", 1)).await;
+    let before = node.get("/services/web").await;
+    // As the controller creates it.
+    let backend = json!({
+        "metadata": {
+            "name": "web-ingress", "namespace": "default", "labels": {LABEL_FROM_LABELS: "true"},
+        },
+        "spec": {"clusterIP": "None", "selector": {"pontoon.io/docker-service": "web"}},
+    });
+    node.host.create(SERVICES, backend).await;
+    let labels = json!({LABEL_ROUTES: "blog.example.com:8080"});
+    let (status, answer) = update(&node, "web", |spec| spec["Labels"] = labels.clone()).await;
+    assert_eq!(status, StatusCode::OK, "{answer}");
+    let mut expected = before["Spec"].clone();
+    expected["Labels"] = labels.clone();
+    assert_eq!(node.get("/services/web").await["Spec"], expected);
+    update(&node, "web", |spec| spec["Labels"] = json!({})).await;
+    assert_eq!(node.get("/services/web").await["Spec"], before["Spec"]);
+
+    let (mut job, mut of_containers) = (spec("job", 1), spec("other", 1));
+    (job["Labels"], job["Mode"]) = (labels.clone(), json!({"GlobalJob": {}}));
+    of_containers["TaskTemplate"]["ContainerSpec"]["Labels"] = labels;
+    for (body, advice) in [(job, "replicated or global"), (of_containers, "`deploy.labels`")] {
+        let (status, answer) = node.send(Method::POST, "/services/create", &body).await;
+        assert_eq!(status, StatusCode::BAD_REQUEST);
+        assert!(answer["message"].as_str().unwrap().contains(advice), "{answer}");
+    }
+}

@@ -1,10 +1,11 @@
 //! Value parsers for the command line, with readable error messages.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use pontoon_config::{HIGHEST_MAX_PODS, HIGHEST_POD_PIDS_LIMIT, longest_prefix, parse_range};
+use pontoon_model::validate::name::dns_subdomain;
 
 use super::PortMapping;
 
@@ -109,6 +110,16 @@ pub(super) fn ssh_host(text: &str) -> Result<String, String> {
         return Err(format!("{text:?} is not a name or address for ssh"));
     }
     Ok(text.to_owned())
+}
+
+/// The name of a site, whose first label can be `*`.
+pub(super) fn host_name(text: &str) -> Result<String, String> {
+    let host = text.to_ascii_lowercase();
+    let errors = dns_subdomain(host.strip_prefix("*.").unwrap_or(&host));
+    if !errors.is_empty() || host.parse::<IpAddr>().is_ok() {
+        return Err(format!("{text:?} is not a DNS name, such as blog.example.com"));
+    }
+    Ok(host)
 }
 
 /// The port of a service and that of its containers, PORT[:CONTAINER-PORT].

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::values::{label, number, ports, published_ports, replicas};
+use super::values::{host_name, label, number, ports, published_ports, replicas};
 
 /// The image of the demo application, which every node has.
 pub(crate) const DEMO_IMAGE: &str = "pontoon.local/hello";
@@ -43,6 +43,15 @@ pub(crate) struct RunOptions {
     /// Also expose the port on every node (NodePort)
     #[arg(long, requires = "port")]
     pub node_port: bool,
+    /// Serve the port at https://NAME on every node; repeatable
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_parser = host_name,
+        requires = "port",
+        conflicts_with = "publish"
+    )]
+    pub host: Vec<String>,
     /// Environment variable, NAME=VALUE; repeatable
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = label)]
     pub env: Vec<(String, String)>,
@@ -60,7 +69,7 @@ pub(crate) enum ServiceCommand {
     /// List the services
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon service ls")]
     Ls(NamespaceOptions),
-    /// Remove applications: the Deployment and the Service of each name
+    /// Remove applications: the Deployment, Service and Ingress of each name
     #[command(after_help = "Examples:\n  pontoon service rm hello web")]
     Rm {
         /// Names of the applications

@@ -1,4 +1,5 @@
-//! `pontoon run` and `pontoon service rm`: creates and removes a Deployment with its Service.
+//! `pontoon run` and `pontoon service rm`: creates and removes a Deployment with its Service and
+//! Ingress.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use pontoon_model::names::{ANNOTATION_ANY_PORT, ANNOTATION_CLIENT_ADDRESS};
 use pontoon_model::validate::name::{LABEL_MAX, dns_label, dns_label_1035};
 use serde_json::{Value, json};
 
-use super::pod_problem;
+use super::{application_ingress, pod_problem};
 use crate::cli::{OutputFormat, PortMapping, RunOptions};
 use crate::client::{DaemonClient, already_exists, is_not_found};
 use crate::output;
@@ -29,8 +30,8 @@ const CHECKS_MAX_BUILT_IN: usize = 40;
 /// How often a pod's events are read, too, which takes another request.
 const CHECKS_PER_EVENT_LOOKUP: usize = 40;
 
-/// Creates a Deployment, and a Service if there is a port, and waits until a pod runs. If the
-/// Service is refused or the image cannot be pulled, both are removed again.
+/// Creates a Deployment, a Service if there is a port, and an Ingress if there are hosts, and waits
+/// until a pod runs. If one is refused or the image cannot be pulled, all are removed again.
 ///
 /// # Errors
 /// When the name is invalid, the server rejects one of them, or the image cannot be pulled.
@@ -56,8 +57,7 @@ pub(super) async fn run(
         created["service"] = match client.post(&path, &service(&options)).await {
             Ok(service) => service,
             Err(error) => {
-                let [_, (_, deployment)] = object_paths(&options.namespace, &options.name);
-                client.call(Method::DELETE, &deployment, None).await?;
+                undo(client, &options, &created).await?;
                 return Err(without_service(&options, error));
             }
         };
@@ -69,20 +69,38 @@ pub(super) async fn run(
             let word = if node_ports.len() == 1 { "port" } else { "ports" };
             description.push_str(&format!(" ({word} {} on every node)", node_ports.join(", ")));
         }
+        if !options.host.is_empty() {
+            match application_ingress::create(client, &options, first.port, &deployment).await {
+                Ok(ingress) => created["ingress"] = ingress,
+                Err(error) => return undo(client, &options, &created).await.and(Err(error)),
+            }
+            let urls = application_ingress::urls(&options);
+            description.push_str(&format!(", at {}", urls.join(" and ")));
+            created["urls"] = json!(urls);
+        }
     }
     match wait_for_startup(client, &options).await? {
         ApplicationStartup::Running => {}
         ApplicationStartup::Waiting(reason) => created["warning"] = json!(reason),
         ApplicationStartup::ImagePullFailed(reason) => {
-            for (kind, path) in object_paths(&options.namespace, &options.name) {
-                if created[kind].is_object() {
-                    client.call(Method::DELETE, &path, None).await?;
-                }
-            }
+            undo(client, &options, &created).await?;
             bail!("{} was not started: {reason}", options.name);
         }
     }
     output::print_result(output, &created, &format!("created {description}"))
+}
+
+/// Removes the objects that `created` has.
+async fn undo(client: &DaemonClient, options: &RunOptions, created: &Value) -> anyhow::Result<()> {
+    if created["ingress"].is_object() {
+        application_ingress::remove(client, &options.namespace, &options.name).await?;
+    }
+    for (kind, path) in object_paths(&options.namespace, &options.name) {
+        if created[kind].is_object() {
+            client.call(Method::DELETE, &path, None).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks the name of an application. Only that of a Service must begin with a letter.
@@ -218,6 +236,9 @@ pub(super) async fn remove(
 ) -> anyhow::Result<()> {
     for name in names {
         let mut removed = Vec::new();
+        if application_ingress::remove(client, namespace, name).await? {
+            removed.push("ingress");
+        }
         for (kind, path) in object_paths(namespace, name) {
             match client.call(Method::DELETE, &path, None).await {
                 Ok(_) => removed.push(kind),
@@ -334,6 +355,7 @@ mod tests {
             port: None,
             publish: Vec::new(),
             node_port: false,
+            host: Vec::new(),
             env: vec![("POD_NAME".to_owned(), "mine".to_owned())],
             namespace: "default".to_owned(),
             args: Vec::new(),
@@ -363,6 +385,21 @@ mod tests {
         for invalid in ["Hello_World", "a.b", "web-", "7-zip --port 80", "7-zip --publish 80"] {
             let error = check_name(&options(invalid)).unwrap_err().to_string();
             assert!(error.starts_with("invalid name") && !error.contains("regex"), "{error}");
+        }
+    }
+
+    #[test]
+    fn hosts_are_dns_names_and_need_a_port() {
+        let options = options("a --port 80 --host A.test --host *.b.test --host a.test");
+        assert_eq!(application_ingress::urls(&options), ["https://a.test", "https://*.b.test"]);
+        for wrong in [
+            "--host a.test",
+            "--host a.test --publish 80",
+            "--port 80 --host https://a.test",
+            "--port 80 --host 192.0.2.1",
+        ] {
+            let words = ["pontoon", "run", "a"].into_iter().chain(wrong.split(' '));
+            assert!(Cli::try_parse_from(words).is_err(), "{wrong}");
         }
     }
 

@@ -136,6 +136,7 @@ async fn deploy(client: &DaemonClient) -> anyhow::Result<()> {
         replicas: u32::try_from(REPLICAS)?,
         port: Some(cli::PortMapping { port: 80, container_port: 8080, protocol: "TCP" }),
         node_port: false,
+        host: Vec::new(),
         publish: Vec::new(),
         env: Vec::new(),
         namespace: "default".to_owned(),

@@ -38,29 +38,31 @@ fn port_name(text: &str) -> String {
     name.trim_matches('-').to_owned()
 }
 
+/// A port in Docker's API. The number 0 publishes any port.
+pub(super) fn published_port(numbers: (u16, u16), protocol: &str, mode: &str, name: &str) -> Value {
+    let (published, target) = numbers;
+    let protocol = if protocol.is_empty() { "tcp".to_owned() } else { protocol.to_lowercase() };
+    let mut port = JsonMembers::new();
+    put(&mut port, "Name", port_name(name));
+    put(&mut port, "Protocol", protocol);
+    put(&mut port, "TargetPort", target);
+    put(&mut port, "PublishedPort", (published != 0).then_some(published));
+    put(&mut port, "PublishMode", mode);
+    Value::Object(port)
+}
+
 fn read_port(
     item: &ComposeField<'_>,
     context: &mut ServiceContext<'_>,
     ports: &mut Vec<Value>,
 ) -> ComposeResult<()> {
-    let port = |(published, target): (u16, u16), protocol: &str, mode: &str, name: &str| {
-        let mut port = JsonMembers::new();
-        put(&mut port, "Name", port_name(name));
-        put(
-            &mut port,
-            "Protocol",
-            if protocol.is_empty() { "tcp".into() } else { protocol.to_lowercase() },
-        );
-        put(&mut port, "TargetPort", target);
-        put(&mut port, "PublishedPort", (published != 0).then_some(published));
-        put(&mut port, "PublishMode", mode);
-        Value::Object(port)
-    };
     if let Some(text) = item.node.text() {
         let ShortPorts { address, ports: numbers, protocol } =
             ShortPorts::parse(text).map_err(|why| item.error(why))?;
         if is_published(item, address, context)? {
-            ports.extend(numbers.into_iter().map(|pair| port(pair, protocol, INGRESS, "")));
+            ports.extend(
+                numbers.into_iter().map(|pair| published_port(pair, protocol, INGRESS, "")),
+            );
         }
         return Ok(());
     }
@@ -77,7 +79,7 @@ fn read_port(
         let protocol = protocol.as_deref().unwrap_or("tcp");
         let mode = mode.as_deref().unwrap_or(INGRESS);
         let numbers = pairs(&published, &target).map_err(|why| item.error(why))?;
-        ports.extend(numbers.into_iter().map(|pair| port(pair, protocol, mode, &name)));
+        ports.extend(numbers.into_iter().map(|pair| published_port(pair, protocol, mode, &name)));
     }
     Ok(())
 }

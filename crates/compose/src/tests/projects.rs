@@ -232,12 +232,43 @@ fn refusals_name_file_line_and_field() {
         ("secrets: [s]\nsecrets:\n  s:\n    file: /empty", "8: secrets.s: is empty"),
         ("user: me\nnetworks:\n  default:\n    driver: macvlan", "9: networks.default.driver: the"),
         ("user: a: b", "6: "),
+        ("x-ports:\n    - a.test:1\n    - 80/https", "8: services.web.x-ports[1]: needs a host"),
+        ("x-ports: [a.test:8443:1/https]", "6: services.web.x-ports[0]: nodes serve https on"),
+        ("x-ports: [a.test:1/tcp]", "6: services.web.x-ports[0]: the protocol \"tcp\""),
+        ("x-ports: [a_b:1]", "6: services.web.x-ports[0]: \"a_b\" is not a DNS name"),
+        ("x-ports: [127.0.0.1:1:1@host]", "6: services.web.x-ports[0]: the port would be open"),
+        ("x-ports: [10.0.0.0/8:1:1@host]", "6: services.web.x-ports[0]: the port would be open"),
+        ("x-ports: [80@host]", "6: services.web.x-ports[0]: EndpointSpec: port 80 has the mode"),
+        ("x-ports:\n    - a.test:1\n    - a.test:2", "8: services.web.x-ports[1]: the label"),
+        ("labels:\n      pontoon.io/ingress: a.test:1", "7: services.web.labels.pontoon.io/ingr"),
     ] {
         let error = load(end).unwrap_err();
         assert!(error.starts_with(&format!("/srv/My Shop/compose.yaml:{expected}")), "{error}");
     }
     let unused = load("user: me\nsecrets: {a: {file: /empty}, b: {file: /none}}").unwrap();
     assert_eq!((unused.notices.len(), unused.secrets.len()), (2, 0));
+}
+
+#[test]
+fn x_ports_are_routes_and_published_ports() {
+    let text = "name: p\nservices:\n  a:\n    image: a\n    ports: ['81:1']\n    \
+        deploy: {labels: [pontoon.io/ingress=z.test/api:2]}\n    \
+        x-ports: [a.test:8000, b.test:443:1/https, c.test:1/http, 82:2/tcp, '[::]:53:3/udp@host']";
+    let requests =
+        loaded(&options(&[]), &[("/srv/My Shop/compose.yaml", text)]).unwrap().requests();
+    let routes = "z.test/api:2,a.test:8000/https,b.test:1/https,c.test:1/http";
+    assert_eq!(requests.services[0]["Labels"]["pontoon.io/ingress"], routes);
+    let port = |published: u16, target: u16, protocol: &str, mode: &str| {
+        json!({
+            "PublishedPort": published, "TargetPort": target,
+            "Protocol": protocol, "PublishMode": mode,
+        })
+    };
+    let ports =
+        [port(81, 1, "tcp", "ingress"), port(82, 2, "tcp", "ingress"), port(53, 3, "udp", "host")];
+    assert_eq!(requests.services[0]["EndpointSpec"]["Ports"], json!(ports));
+    let workload = pontoon_api_docker::manifests(&requests).unwrap().pop().unwrap();
+    assert_eq!(workload["metadata"]["annotations"]["pontoon.io/ingress"], routes);
 }
 
 #[test]

@@ -23,6 +23,7 @@ mod hostile;
 mod images;
 mod joining;
 mod kubectl;
+mod label_routes;
 mod load;
 mod load_balancers;
 mod misuse;

@@ -33,6 +33,10 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ .Release.Name }}
+  {{- with .Values.wordpress.host }}
+  annotations:
+    pontoon.io/ingress: {{ printf "%s:80" . | quote }}
+  {{- end }}
 spec:
   # One pod at a time has the claim.
   strategy: {type: Recreate}

@@ -1,0 +1,103 @@
+//! Reads `x-ports`, Uncloud's extension of Compose files: routes by host name, which become the
+//! label `pontoon.io/ingress`, and published ports.
+
+use std::net::IpAddr;
+
+use pontoon_api_docker::{LABEL_ROUTES, check_routes_label};
+use serde_json::Value;
+
+use super::{ServiceContext, ServiceDraft, ports};
+use crate::error::ComposeResult;
+use crate::fields::FieldReader;
+use crate::objects::put;
+
+const FORMS: &str = "write HOST:PORT/https, HOST:PORT/http or PORT:PORT/tcp@host";
+
+/// An item of `x-ports`.
+#[derive(Debug, PartialEq)]
+enum ExtensionPort {
+    /// A part of the label.
+    Route(String),
+    Published(Value),
+}
+
+/// Adds `x-ports` to what `ports` and the labels say.
+pub(super) fn read(
+    fields: &mut FieldReader<'_>,
+    context: &mut ServiceContext<'_>,
+    draft: &mut ServiceDraft,
+) -> ComposeResult<()> {
+    let Some(field) = fields.take("x-ports") else { return Ok(()) };
+    let mut networks = draft.task.get("Networks").and_then(Value::as_array).into_iter().flatten();
+    let is_in_host = networks.any(|network| network["Target"] == "host");
+    let mut routes: Vec<String> = draft.labels.remove(LABEL_ROUTES).into_iter().collect();
+    let earlier = draft.endpoint.get("Ports").and_then(Value::as_array);
+    let mut published = earlier.cloned().unwrap_or_default();
+    for item in field.items()? {
+        match parse(&item.text()?).map_err(|why| item.error(why))? {
+            ExtensionPort::Route(route) => routes.push(route),
+            ExtensionPort::Published(_) if is_in_host => {
+                let why = "has no effect: containers open the ports of their node themselves";
+                context.notices.push(item.message(why));
+            }
+            ExtensionPort::Published(port) if published.contains(&port) => {}
+            ExtensionPort::Published(port) => published.push(port),
+        }
+    }
+    put(&mut draft.endpoint, "Ports", published);
+    if !routes.is_empty() {
+        draft.labels.insert(LABEL_ROUTES.to_owned(), routes.join(","));
+    }
+    Ok(())
+}
+
+/// Parses `[HOST:][PORT:]PORT[/PROTOCOL]` or `[ADDRESS:]PORT:PORT[/PROTOCOL]@host`.
+fn parse(text: &str) -> Result<ExtensionPort, String> {
+    let (text, mode) = text.strip_suffix("@host").map_or((text, "ingress"), |rest| (rest, "host"));
+    let (front, last) = text.rsplit_once(':').unwrap_or(("", text));
+    let (target, protocol) = last.split_once('/').unwrap_or((last, ""));
+    let is_number = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_digit());
+    let (name, published) = match front.rsplit_once(':') {
+        Some(parts) => parts,
+        None if is_number(front) => ("", front),
+        None => (front, ""),
+    };
+    let number = |text: &str| {
+        let port = text.parse::<u16>().ok().filter(|port| *port != 0);
+        port.ok_or_else(|| format!("{text:?} is not a port; {FORMS}"))
+    };
+    let target = number(target)?;
+    let published = (!published.is_empty()).then(|| number(published)).transpose()?;
+    let is_route = mode == "ingress" && !name.is_empty();
+    match protocol {
+        "" | "https" if is_route => route(name, published, target, ("https", 443)),
+        "http" if is_route => route(name, published, target, ("http", 80)),
+        "http" | "https" if mode == "ingress" => {
+            Err(format!("needs a host name, since the cluster has no domain; {FORMS}"))
+        }
+        "" | "tcp" | "udp" if !is_route => {
+            let address = name.trim_matches(['[', ']']).parse::<IpAddr>();
+            if !name.is_empty() && !address.is_ok_and(|address| address.is_unspecified()) {
+                return Err(format!(
+                    "the port would be open on all addresses of the nodes; remove {name} to allow that"
+                ));
+            }
+            let port = ports::published_port((published.unwrap_or(0), target), protocol, mode, "");
+            Ok(ExtensionPort::Published(port))
+        }
+        _ => Err(format!("the protocol {protocol:?} is not possible here; {FORMS}")),
+    }
+}
+
+fn route(
+    host: &str,
+    published: Option<u16>,
+    target: u16,
+    (scheme, usual): (&str, u16),
+) -> Result<ExtensionPort, String> {
+    if let Some(port) = published.filter(|port| *port != usual) {
+        return Err(format!("nodes serve {scheme} on port {usual}, not on {port}"));
+    }
+    let route = format!("{host}:{target}/{scheme}");
+    check_routes_label(&route).map(|()| ExtensionPort::Route(route))
+}

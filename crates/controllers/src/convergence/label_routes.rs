@@ -1,0 +1,131 @@
+//! Tests of the Services and Ingresses that workloads get for their labels.
+
+use pontoon_model::names::{ANNOTATION_CLOSED, ANNOTATION_DOCKER_LABELS, NAMESPACE_SYSTEM};
+use pontoon_model::resource::{self, DEPLOYMENTS, INGRESSES, Resource, SERVICES};
+use pontoon_model::settings::INGRESS_TRAEFIK_LABELS;
+use pontoon_model::validate::name::dns_label_1035;
+use serde_json::{Value, json};
+
+use super::{SEEDS, count, deploy, deployment, deployment_key};
+use crate::key::Key;
+use crate::label_routes::{LABEL_FROM_LABELS, LABEL_ROUTES};
+use crate::plan::Propagation;
+use crate::simulator::{SimulatedWorld, namespace};
+
+fn annotate(world: &mut SimulatedWorld, key: &Key, name: &str, value: Option<&str>) {
+    world.patch(key, json!({"metadata": {"annotations": {name: value}}}));
+    world.settle(30);
+}
+
+fn from_labels(world: &SimulatedWorld, resource: &'static Resource) -> Vec<(Key, Value)> {
+    let own = world.api.list(resource);
+    let own = own.filter(|(_, object)| object["metadata"]["labels"][LABEL_FROM_LABELS] == "true");
+    own.map(|(key, object)| (key.clone(), object.clone())).collect()
+}
+
+#[test]
+fn the_objects_follow_the_label() {
+    for seed in 0..SEEDS {
+        let mut world = SimulatedWorld::with_nodes(seed, 2);
+        deploy(&mut world, "web", 2);
+        let web = deployment_key("web");
+        annotate(&mut world, &web, LABEL_ROUTES, Some("a.test:8080"));
+        let [(service, _)] = &from_labels(&world, SERVICES)[..] else { panic!("one Service") };
+        let [(ingress, object)] = &from_labels(&world, INGRESSES)[..] else {
+            panic!("one Ingress")
+        };
+        let backend = json!({"service": {"name": service.name, "port": {"number": 8080}}});
+        let paths = json!([{"path": "/", "pathType": "Prefix", "backend": backend}]);
+        let expected = json!({
+            "ingressClassName": "pontoon",
+            "rules": [{"host": "a.test", "http": {"paths": paths}}],
+            "tls": [{"hosts": ["a.test"]}],
+        });
+        assert_eq!(object["spec"], expected);
+        let mut slices = world.api.list(resource::ENDPOINT_SLICES);
+        let (_, slice) = slices.find(|(key, _)| key.name.starts_with(&service.name)).unwrap();
+        assert_eq!(slice["endpoints"].as_array().unwrap().len(), 2);
+        drop(slices);
+
+        // It changes in place, and keeps what a user has added.
+        let added = "nginx.ingress.kubernetes.io/whitelist-source-range";
+        annotate(&mut world, ingress, added, Some("192.0.2.0/24"));
+        annotate(&mut world, &web, LABEL_ROUTES, Some("b.test:81,c.test:81/http"));
+        let changed = &world.api.objects[ingress];
+        assert_eq!(changed["spec"]["tls"], json!([{"hosts": ["b.test"]}]));
+        assert_eq!(changed["metadata"]["annotations"][added], "192.0.2.0/24");
+        assert_eq!(count(&world, INGRESSES), 2);
+        let ports = &world.api.objects[service]["spec"]["ports"];
+        assert!(ports[0]["port"] == 81 && ports[1].is_null(), "{ports}");
+
+        world.delete(service, Propagation::Background);
+        world.settle(30);
+        assert!(world.api.objects.contains_key(service));
+
+        match seed % 4 < 2 {
+            true => annotate(&mut world, &web, LABEL_ROUTES, None),
+            false => world.delete(&web, Propagation::Background),
+        }
+        world.settle(30);
+        assert_eq!((count(&world, INGRESSES), from_labels(&world, SERVICES).len()), (0, 0));
+        assert_eq!(world.api.created["pods"], 2);
+    }
+}
+
+#[test]
+fn objects_of_others_stay_as_they_are() {
+    let mut world = SimulatedWorld::with_nodes(0, 1);
+    let name = format!("7.{}", "z".repeat(61));
+    world.create(DEPLOYMENTS, Some("default"), deployment(&name, 0, "one"));
+    annotate(&mut world, &deployment_key(&name), LABEL_ROUTES, Some("a.test:80"));
+    let keys = [SERVICES, INGRESSES].map(|resource| from_labels(&world, resource).remove(0).0);
+    for key in &keys {
+        assert!(dns_label_1035(&key.name).is_empty(), "{key}");
+        world.patch(key, json!({"metadata": {"ownerReferences": null, "labels": null}}));
+    }
+    let before = keys.clone().map(|key| world.api.objects[&key].clone());
+    annotate(&mut world, &deployment_key(&name), LABEL_ROUTES, Some("b.test:81"));
+    assert_eq!((from_labels(&world, SERVICES).len(), count(&world, INGRESSES)), (1, 2));
+    annotate(&mut world, &deployment_key(&name), LABEL_ROUTES, None);
+    assert_eq!(keys.map(|key| world.api.objects[&key].clone()), before);
+}
+
+#[test]
+fn a_malformed_annotation_is_reported() {
+    let mut world = SimulatedWorld::with_nodes(0, 1);
+    deploy(&mut world, "web", 0);
+    annotate(&mut world, &deployment_key("web"), LABEL_ROUTES, Some("a.test"));
+    let mut events = world.api.events.iter().filter(|(reason, _)| reason == "LabelIgnored");
+    assert!(events.next().unwrap().1.contains("lacks the port"));
+    assert_eq!(count(&world, INGRESSES), 0);
+}
+
+#[test]
+fn the_setting_turns_traefiks_labels_on_and_closed_routes_come_first() {
+    let labels = json!({
+        "traefik.enable": "true",
+        "traefik.http.routers.all.rule": "Host(`a.test`)",
+        "traefik.http.routers.secret.rule": "Host(`a.test`) && PathPrefix(`/admin`)",
+        "traefik.http.routers.secret.middlewares": "auth@file",
+        "traefik.http.services.web.loadbalancer.server.port": "80",
+    });
+    for seed in 0..SEEDS {
+        let mut world = SimulatedWorld::with_nodes(seed, 1);
+        world.create(resource::NAMESPACES, None, namespace(NAMESPACE_SYSTEM));
+        deploy(&mut world, "web", 0);
+        let labels = labels.to_string();
+        annotate(&mut world, &deployment_key("web"), ANNOTATION_DOCKER_LABELS, Some(&labels));
+        assert_eq!(count(&world, INGRESSES), 0);
+
+        world.invariant = Some(Box::new(|world| {
+            let all = from_labels(world, INGRESSES);
+            let is_closed = |o: &Value| o["metadata"]["annotations"][ANNOTATION_CLOSED].is_string();
+            assert!(all.is_empty() || all.iter().any(|(_, object)| is_closed(object)));
+        }));
+        let system = Key::new(resource::NAMESPACES, None, NAMESPACE_SYSTEM);
+        annotate(&mut world, &system, &INGRESS_TRAEFIK_LABELS.annotation(), Some("true"));
+        assert_eq!(count(&world, INGRESSES), 2);
+        annotate(&mut world, &system, &INGRESS_TRAEFIK_LABELS.annotation(), None);
+        assert_eq!((count(&world, INGRESSES), from_labels(&world, SERVICES).len()), (0, 0));
+    }
+}

@@ -1,0 +1,195 @@
+//! Plans the writes of a workload's Service and Ingresses. Others may add annotations to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::networking::v1::Ingress;
+use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, INGRESS_CLASS};
+use pontoon_model::resource::{INGRESSES, Resource, SERVICES};
+use serde_json::{Value, json};
+
+use super::site::{RESTRICTIONS, Site, SiteOptions, Sites, restricts};
+use super::{LABEL_FROM_LABELS, Labels};
+use crate::cache::Cache;
+use crate::edit;
+use crate::entry::CachedObject;
+use crate::generated_name::{SUFFIX_LENGTH, hash_text, join};
+use crate::key::Key;
+use crate::plan::{EventType, PatchedPart, Plan, PlanAction};
+
+/// The names of the annotations that come from labels, with commas. Only these are ever removed.
+const ANNOTATION_WRITTEN: &str = "pontoon.io/annotations-from-labels";
+/// The most problems that are reported for a workload.
+const PROBLEMS_MAX: usize = 10;
+
+/// The objects of one workload.
+pub(super) struct RouteObjects<'a> {
+    pub key: &'a Key,
+    pub uid: &'a str,
+    pub selector: Labels,
+    pub cache: &'a Cache,
+}
+
+impl RouteObjects<'_> {
+    /// Plans the first of these steps that is not done: the Service, the Ingresses that restrict
+    /// access, the other ones, and the deletions. So `/` is never open before `/admin` is closed.
+    /// Each write makes the controller run again.
+    pub(super) fn plan(&self, wanted: &Sites) -> Plan {
+        let regarding = edit::object_reference(self.cache, self.key);
+        let mut plan = Plan { subject: Some(Box::new(regarding.clone())), ..Plan::none() };
+        let mut kept = BTreeSet::new();
+        let service = self.choose_key(SERVICES, "", &kept);
+        if !wanted.sites.is_empty() || !wanted.problems.is_empty() {
+            // The Service remembers which problems were reported.
+            let problems = &wanted.problems[..wanted.problems.len().min(PROBLEMS_MAX)];
+            let text = (!problems.is_empty()).then(|| problems.join("\n"));
+            let annotations = text.map(|text| (ANNOTATION_INGRESS_PROBLEMS, text));
+            let spec = self.service_spec(&wanted.sites);
+            if let Some(write) = self.write(&service, spec, &annotations.into_iter().collect()) {
+                plan.push(write);
+                for problem in problems {
+                    plan.event(&regarding, EventType::Warning, "LabelIgnored", problem.clone());
+                }
+                return plan;
+            }
+            kept.insert(service.clone());
+        }
+        let mut open = Vec::new();
+        for site in &wanted.sites {
+            let key = self.choose_key(INGRESSES, &site.id, &kept);
+            let step = if restricts(&site.options) { &mut plan.actions } else { &mut open };
+            step.extend(self.write(&key, ingress_spec(site, &service.name), &site.options));
+            kept.insert(key);
+        }
+        if plan.is_empty() {
+            plan.actions = open;
+        }
+        if plan.is_empty() {
+            plan.actions = self.deletions(&kept);
+        }
+        plan
+    }
+
+    /// Deletes the other objects: first those that restrict nothing.
+    fn deletions(&self, kept: &BTreeSet<Key>) -> Vec<PlanAction> {
+        let (mut open, mut restricting) = (Vec::new(), Vec::new());
+        for (key, entry) in self.owned().filter(|(key, _)| !kept.contains(*key)) {
+            let meta = entry.meta();
+            let restricts = RESTRICTIONS.iter().any(|name| meta.annotations.contains_key(*name));
+            let step = if restricts { &mut restricting } else { &mut open };
+            if !meta.is_terminating() {
+                step.push(PlanAction::delete(key.clone(), meta.uid.clone()));
+            }
+        }
+        if open.is_empty() { restricting } else { open }
+    }
+
+    fn is_own(&self, entry: &CachedObject) -> bool {
+        entry.controller() == Some(self.uid) && entry.meta().labels.contains_key(LABEL_FROM_LABELS)
+    }
+
+    fn owned(&self) -> impl Iterator<Item = (&Key, &Arc<CachedObject>)> {
+        let dependents = self.cache.dependents(self.uid);
+        dependents
+            .filter(|(key, entry)| (key.is(SERVICES) || key.is(INGRESSES)) && self.is_own(entry))
+    }
+
+    /// The first name of a fixed sequence that no object of somebody else has.
+    fn choose_key(&self, resource: &'static Resource, id: &str, taken: &BTreeSet<Key>) -> Key {
+        // Names of Services begin with a letter, and have no dots.
+        let name = self.key.name.replace('.', "-");
+        let letter = if name.starts_with(|c: char| c.is_ascii_lowercase()) { "" } else { "d" };
+        let base = format!("{letter}{name}{}", if resource == SERVICES { "-ingress" } else { "" });
+        let key = |n: u64| {
+            let name = join(&base, &hash_text(&(self.uid, id, n), SUFFIX_LENGTH));
+            Key::new(resource, self.key.namespace.as_deref(), &name)
+        };
+        let is_usable = |key: &Key| {
+            !taken.contains(key) && self.cache.entry(key).is_none_or(|entry| self.is_own(entry))
+        };
+        (0..u64::MAX).map(key).find(is_usable).expect("objects have only some of the names")
+    }
+
+    /// The Service keeps a port until no Ingress uses it.
+    fn service_spec(&self, sites: &[Site]) -> Value {
+        let ingresses = self.owned().filter_map(|(_, entry)| entry.get::<Ingress>());
+        let rules = ingresses.filter_map(|ingress| ingress.spec.as_ref()?.rules.as_ref()).flatten();
+        let paths = rules.filter_map(|rule| rule.http.as_ref()).flat_map(|http| &http.paths);
+        let used = paths.filter_map(|path| path.backend.service.as_ref()?.port.as_ref()?.number);
+        let wanted = sites.iter().flat_map(|site| &site.routes).map(|route| i32::from(route.port));
+        let numbers: BTreeSet<i32> = wanted.chain(used).collect();
+        let port = |number: &i32| {
+            let name = format!("tcp-{number}");
+            json!({"name": name, "port": number, "protocol": "TCP", "targetPort": number})
+        };
+        let mut spec = json!({"clusterIP": "None"});
+        if !numbers.is_empty() {
+            spec["ports"] = numbers.iter().map(port).collect();
+            spec["selector"] = json!(self.selector);
+        }
+        spec
+    }
+
+    /// Creates or patches an object; `None` if it is as it should be.
+    fn write(&self, key: &Key, spec: Value, options: &SiteOptions) -> Option<PlanAction> {
+        let mut annotations = json!(options);
+        if !options.is_empty() {
+            let names: Vec<&str> = options.keys().copied().collect();
+            annotations[ANNOTATION_WRITTEN] = json!(names.join(","));
+        }
+        let mut body = json!({"metadata": {"annotations": annotations}, "spec": spec});
+        if let Some(entry) = self.cache.entry(key) {
+            let mut patch = edit::difference(&written_part(entry), &body)?;
+            patch["metadata"]["resourceVersion"] = json!(entry.meta().resource_version.to_string());
+            return Some(PlanAction::Patch { key: key.clone(), sub: PatchedPart::Whole, patch });
+        }
+        body["apiVersion"] = json!(key.resource.api_version());
+        body["kind"] = json!(key.resource.kind);
+        let metadata = &mut body["metadata"];
+        metadata["name"] = json!(key.name);
+        metadata["labels"] = json!({LABEL_FROM_LABELS: "true"});
+        metadata["ownerReferences"] = json!([edit::controller_reference(self.key, self.uid)]);
+        Some(PlanAction::Create { resource: key.resource, namespace: key.namespace.clone(), body })
+    }
+}
+
+/// The fields of an object that come from labels.
+fn written_part(entry: &CachedObject) -> Value {
+    let all = &entry.meta().annotations;
+    let names = all.get(ANNOTATION_WRITTEN).into_iter().flat_map(|names| names.split(','));
+    let annotations: BTreeMap<_, _> =
+        names.chain([ANNOTATION_WRITTEN]).filter_map(|name| all.get_key_value(name)).collect();
+    let spec = match entry.get::<Service>() {
+        Some(service) => {
+            let mut spec = json!(service.spec);
+            if let Some(fields) = spec.as_object_mut() {
+                fields
+                    .retain(|name, _| ["clusterIP", "ports", "selector"].contains(&name.as_str()));
+            }
+            spec
+        }
+        None => json!(entry.get::<Ingress>().map(|ingress| &ingress.spec)),
+    };
+    json!({"metadata": {"annotations": annotations}, "spec": spec})
+}
+
+fn ingress_spec(site: &Site, service: &str) -> Value {
+    let mut hosts: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
+    for route in &site.routes {
+        let backend = json!({"service": {"name": service, "port": {"number": route.port}}});
+        let path = json!({"path": route.path, "pathType": route.path_type, "backend": backend});
+        hosts.entry(&route.host).or_default().push(path);
+    }
+    let rule = |(host, paths): (&&str, &Vec<Value>)| match *host {
+        "" => json!({"http": {"paths": paths}}),
+        host => json!({"host": host, "http": {"paths": paths}}),
+    };
+    let rules: Vec<Value> = hosts.iter().map(rule).collect();
+    let mut spec = json!({"ingressClassName": INGRESS_CLASS, "rules": rules});
+    let names: Vec<&str> = hosts.into_keys().filter(|host| !host.is_empty()).collect();
+    if site.has_tls && !names.is_empty() {
+        spec["tls"] = json!([{"hosts": names}]);
+    }
+    spec
+}

@@ -1,0 +1,155 @@
+//! Parses the rule of a router, such as ``Host(`a`) && (Path(`/b`) || PathPrefix(`/c`))``, into its
+//! alternatives.
+
+use crate::label_routes::site::{ROUTES_MAX, host_name, is_plain_path, quoted};
+
+/// The longest rule.
+const LENGTH_MAX: usize = 4096;
+/// The deepest nesting of parentheses and negations.
+const DEPTH_MAX: usize = 16;
+
+/// The paths that an alternative matches.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum RulePath {
+    Exact(String),
+    /// All that begin with this text, which need not end with a segment.
+    Prefix(String),
+}
+
+/// An alternative of a rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct RuleMatch {
+    /// Empty for all hosts.
+    pub host: String,
+    pub path: RulePath,
+    /// Why a further condition cannot be checked. The rule matches only some of the requests then.
+    pub unsupported: Option<String>,
+}
+
+impl RulePath {
+    /// Whether it matches all that another one does.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Prefix(prefix), Self::Prefix(path) | Self::Exact(path)) => {
+                path.starts_with(prefix.as_str())
+            }
+            (Self::Exact(_), _) => self == other,
+        }
+    }
+}
+
+impl RuleMatch {
+    fn all() -> Self {
+        Self { host: String::new(), path: RulePath::Prefix("/".to_owned()), unsupported: None }
+    }
+
+    fn unsupported(why: String) -> Self {
+        Self { unsupported: Some(why), ..Self::all() }
+    }
+
+    /// What both match; `None` if that is nothing.
+    fn and(&self, other: &Self) -> Option<Self> {
+        let host = match (self.host.as_str(), other.host.as_str()) {
+            ("", host) | (host, "") => host,
+            (host, same) => Some(host).filter(|_| host == same)?,
+        };
+        let path = match self.path.covers(&other.path) {
+            true => &other.path,
+            false => Some(&self.path).filter(|path| other.path.covers(path))?,
+        };
+        let unsupported = self.unsupported.clone().or_else(|| other.unsupported.clone());
+        Some(Self { host: host.to_owned(), path: path.clone(), unsupported })
+    }
+}
+
+/// The alternatives of a rule. One that cannot be read might match anything.
+pub(super) fn parse(rule: &str) -> Vec<RuleMatch> {
+    let mut parser = RuleParser { rest: rule };
+    let read = (rule.len() <= LENGTH_MAX).then(|| parser.any_of(0)).flatten();
+    read.filter(|_| parser.rest.trim().is_empty()).unwrap_or_else(|| {
+        vec![RuleMatch::unsupported(format!("the rule {} is malformed or too large", quoted(rule)))]
+    })
+}
+
+/// Its functions return `None` for a syntax error, and beyond the limits.
+struct RuleParser<'r> {
+    rest: &'r str,
+}
+
+impl<'r> RuleParser<'r> {
+    fn take(&mut self, token: &str) -> bool {
+        let rest = self.rest.trim_start().strip_prefix(token);
+        self.rest = rest.unwrap_or(self.rest);
+        rest.is_some()
+    }
+
+    fn any_of(&mut self, depth: usize) -> Option<Vec<RuleMatch>> {
+        let mut matches = self.all_of(depth)?;
+        while matches.len() <= ROUTES_MAX && self.take("||") {
+            matches.extend(self.all_of(depth)?);
+        }
+        (matches.len() <= ROUTES_MAX).then_some(matches)
+    }
+
+    fn all_of(&mut self, depth: usize) -> Option<Vec<RuleMatch>> {
+        let mut matches = self.operand(depth)?;
+        while self.take("&&") {
+            let others = self.operand(depth)?;
+            if matches.len() * others.len() > ROUTES_MAX {
+                return None;
+            }
+            let both = matches.iter().flat_map(|a| others.iter().filter_map(move |b| a.and(b)));
+            matches = both.collect();
+        }
+        Some(matches)
+    }
+
+    fn operand(&mut self, depth: usize) -> Option<Vec<RuleMatch>> {
+        if depth > DEPTH_MAX {
+            return None;
+        }
+        if self.take("!") {
+            self.operand(depth + 1)?;
+            return Some(vec![RuleMatch::unsupported("`!` in rules is not supported".to_owned())]);
+        }
+        if self.take("(") {
+            let matches = self.any_of(depth + 1)?;
+            return self.take(")").then_some(matches);
+        }
+        let (name, rest) = self.rest.split_once('(')?;
+        let name = name.trim();
+        if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphabetic()) {
+            return None;
+        }
+        self.rest = rest;
+        // In version 2, a matcher has any number of alternatives.
+        let mut matches = vec![matcher(name, self.argument()?)];
+        while self.take(",") {
+            matches.push(matcher(name, self.argument()?));
+        }
+        matches.dedup();
+        self.take(")").then_some(matches)
+    }
+
+    fn argument(&mut self) -> Option<&'r str> {
+        let quote = ["`", "\""].into_iter().find(|quote| self.take(quote))?;
+        let (text, rest) = self.rest.split_once(quote)?;
+        self.rest = rest;
+        Some(text)
+    }
+}
+
+fn matcher(name: &str, argument: &str) -> RuleMatch {
+    let wrong = |what: &str| RuleMatch::unsupported(format!("{} is not {what}", quoted(argument)));
+    let path = |path: RulePath| RuleMatch { path, ..RuleMatch::all() };
+    match name.to_ascii_lowercase().as_str() {
+        "host" => match host_name(argument) {
+            Some(host) => RuleMatch { host, ..RuleMatch::all() },
+            None => wrong("a DNS name"),
+        },
+        "path" | "pathprefix" if !is_plain_path(argument) => wrong("a plain path"),
+        "path" => path(RulePath::Exact(argument.to_owned())),
+        "pathprefix" => path(RulePath::Prefix(argument.to_owned())),
+        _ => RuleMatch::unsupported(format!("the matcher {} is not supported", quoted(name))),
+    }
+}
