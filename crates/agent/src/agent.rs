@@ -35,6 +35,7 @@ use crate::node::bridges::NodeBridges;
 use crate::node::docker_networks::DockerNetworks;
 use crate::node::facts::Facts;
 use crate::node::firewall::FirewallKeeper;
+use crate::node::ingress::ProxyKeeper;
 use crate::node::network::NodeNetwork;
 use crate::node::networks::{KernelSegments, NetworkKeeper, NodeNetworks};
 use crate::node::services::{ServiceUpdater, empty_zone};
@@ -313,6 +314,12 @@ impl Agent {
         };
         tasks.spawn(keeper.run(shutdown.clone()).boxed());
         let published = watch::Sender::default();
+        if self.inner.config.in_cluster {
+            let (network, problems) = (self.inner.network.clone(), self.inner.problems.clone());
+            let (assignments, published) = (assignments.clone(), published.subscribe());
+            let keeper = ProxyKeeper { network, assignments, published, problems };
+            tasks.spawn(keeper.run(shutdown.clone()).boxed());
+        }
         let services = ServiceUpdater {
             config: self.inner.config.clone(),
             network: self.inner.network.clone(),

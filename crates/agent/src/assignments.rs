@@ -46,7 +46,8 @@ pub struct Assignments {
     pub system: Option<Arc<Namespace>>,
     /// The Ingresses that nodes serve.
     pub ingresses: ObjectMap<Ingress>,
-    /// The Secrets that these use, if this node serves them.
+    /// Whether this node serves them, and then the Secrets that they use.
+    pub serves_ingress: bool,
     pub ingress_secrets: ObjectMap<Secret>,
 }
 

@@ -9,6 +9,7 @@ mod external_access;
 pub(crate) mod facts;
 pub(crate) mod firewall;
 mod firewalld;
+pub(crate) mod ingress;
 pub(crate) mod network;
 pub(crate) mod networks;
 mod pool_holder;

@@ -56,7 +56,8 @@ pub(crate) enum ProblemKind {
 impl ProblemKind {
     /// Whether the node works in spite of it.
     pub(crate) fn is_warning(self) -> bool {
-        self.is_protection() || matches!(self, Self::MemoryPressure | Self::DiskPressure)
+        self.is_protection()
+            || matches!(self, Self::Ingress | Self::MemoryPressure | Self::DiskPressure)
     }
 
     /// Whether only a protection of pods from each other is missing. Pods also run without it.

@@ -11,6 +11,7 @@ mod etcd;
 mod forwarding;
 mod hints;
 mod image;
+mod ingress;
 mod install;
 mod local;
 mod machine;
@@ -41,6 +42,7 @@ pub(crate) use daemon::{
 };
 pub(crate) use etcd::EtcdPort;
 pub(crate) use image::ImageCommand;
+pub(crate) use ingress::{IngressCommand, IngressLogs};
 pub(crate) use install::{Install, Uninstall, Upgrade};
 pub(crate) use local::{Demo, Hello, HelloCommand, MachineCommand, MachineNames};
 pub(crate) use machine::{
@@ -315,6 +317,12 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon service ls\n  pontoon service rm hello\n\n`kubectl scale deployment hello --replicas 9` changes the number of pods."
     )]
     Service(ServiceCommand),
+    /// Show the hosts that Ingresses serve, and their requests
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  pontoon ingress ls\n  pontoon ingress logs --follow"
+    )]
+    Ingress(IngressCommand),
     /// List the cluster's pods
     #[command(after_help = "Examples:\n  pontoon ps -A")]
     Ps(NamespaceOptions),

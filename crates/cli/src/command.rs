@@ -16,6 +16,7 @@ mod etcd;
 mod exec;
 mod image;
 mod import;
+mod ingress;
 mod install;
 mod kube;
 mod kv;
@@ -88,6 +89,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Service(ServiceCommand::Rm { names, namespace }) => {
             application::remove(&client, output, &namespace, &names).await?;
         }
+        CliCommand::Ingress(command) => ingress::run(&client, &global, command).await?,
         CliCommand::Ps(scope) => kube::print_list(&client, output, &scope, "pods").await?,
         CliCommand::Logs(options) => kube::logs(&client, &options).await?,
         CliCommand::Exec(options) => return exec::run(&client, options).await,

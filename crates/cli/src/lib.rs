@@ -21,10 +21,11 @@ const BLOCKING_THREAD_IDLE: Duration = Duration::from_secs(1);
 
 /// Dispatches on the program's name and arguments.
 pub fn main() -> ExitCode {
-    // Container shims, the init of local machines and the launcher of check scripts are this same
-    // executable. They must run before any thread is started.
+    // Container shims, the proxy, the init of local machines and the launcher of check scripts are
+    // this same executable. They must run before any thread is started.
     pontoon_container::shim::run_if_shim();
     pontoon_api_consul::probe::run_if_check();
+    pontoon_proxy::run_if_proxy();
     pontoon_machine::run_if_machine(hide_tokens);
     let cli = cli::Cli::read();
     hide_tokens();

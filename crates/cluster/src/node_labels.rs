@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use pontoon_model::names::{LABEL_ARCH, LABEL_CONTROL_PLANE, LABEL_HOSTNAME, LABEL_OS, LABEL_ZONE};
+use pontoon_model::names::{
+    LABEL_ARCH, LABEL_CONTROL_PLANE, LABEL_HOSTNAME, LABEL_INGRESS, LABEL_OS, LABEL_ZONE,
+};
 use pontoon_model::validate::name;
 
 use crate::identity::NodeRole;
@@ -30,7 +32,7 @@ const ALLOWED: &[&str] = &[
 const ALLOWED_PREFIXES: &[&str] = &["node.kubernetes.io", "kubelet.kubernetes.io"];
 
 /// Whether a node may set this label on its own Node object: any whose prefix is not reserved for
-/// Kubernetes, and some whose prefix is.
+/// Kubernetes, and some whose prefix is. Never the one by which it gets the keys of Ingresses.
 #[must_use]
 pub fn is_allowed(label: &str) -> bool {
     let Some((prefix, _)) = label.split_once('/') else { return true };
@@ -39,7 +41,7 @@ pub fn is_allowed(label: &str) -> bool {
         prefix == domain || prefix.strip_suffix(domain).is_some_and(|head| head.ends_with('.'))
     };
     let is_reserved = is_in_domain("kubernetes.io") || is_in_domain("k8s.io");
-    !is_reserved
+    (!is_reserved && label != LABEL_INGRESS)
         || ALLOWED.contains(&label)
         || ALLOWED_PREFIXES.iter().any(|allowed| is_in_domain(allowed))
 }

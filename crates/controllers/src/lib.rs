@@ -27,6 +27,7 @@ mod failover;
 pub mod fencing;
 mod garbage;
 mod generated_name;
+pub mod ingress;
 mod job;
 mod key;
 pub mod label_routes;
@@ -216,6 +217,19 @@ pub const ALL: &[Controller] = &[
         ],
         keys: load_balancer::keys,
         reconcile: load_balancer::reconcile,
+    },
+    Controller {
+        name: "ingress-controller",
+        watches: &[
+            resource::INGRESSES,
+            resource::INGRESS_CLASSES,
+            resource::NAMESPACES,
+            resource::NODES,
+            resource::SECRETS,
+            resource::SERVICES,
+        ],
+        keys: ingress::keys,
+        reconcile: ingress::reconcile,
     },
     Controller {
         name: "network-controller",

@@ -1,5 +1,5 @@
-//! Relations between pods, Services, claims, volumes and networks, which are the keys of an index
-//! of the cache.
+//! Relations between objects, such as a pod and its claims, which are the keys of an index of the
+//! cache.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Service};
 use pontoon_model::{networks, volumes};
@@ -7,9 +7,17 @@ use pontoon_model::{networks, volumes};
 use crate::entry::CachedObject;
 use crate::load_balancer;
 
-/// A value by which the cache finds pods, Services, claims or volumes.
+/// A value by which the cache finds objects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Relation {
+    /// Ingresses that name this host.
+    Host(String),
+    /// Ingresses that name the Secret with this namespace and name.
+    ServedWith(String, String),
+    /// Ingresses that lead to the Service with this namespace and name.
+    RoutesTo(String, String),
+    /// Nodes whose label says that they serve Ingresses.
+    ChosenForIngress,
     /// Pods that use the claim with this namespace and name.
     UserOf(String, String),
     /// Claims without a volume, by their StorageClass; `None` if they wait for a default class.
@@ -31,7 +39,7 @@ pub(crate) enum Relation {
     Exposed,
 }
 
-/// The relations of a pod, a Service, a claim or a volume. Most pods have none.
+/// The relations of an object. Most pods have none.
 pub(crate) fn of(entry: &CachedObject) -> Vec<Relation> {
     let memberships = || {
         let attachments = networks::attachments(&entry.meta().annotations).into_iter();
@@ -54,7 +62,9 @@ pub(crate) fn of(entry: &CachedObject) -> Vec<Relation> {
             None => Relation::Unbound(class),
         }];
     }
-    let Some(volume) = entry.get::<PersistentVolume>() else { return Vec::new() };
+    let Some(volume) = entry.get::<PersistentVolume>() else {
+        return crate::ingress::relations(entry);
+    };
     let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
     let owner = match claim {

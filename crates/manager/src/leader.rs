@@ -26,9 +26,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use pontoon_model::names::{ANNOTATIONS_DEFAULT_CLASS, PROVISIONER_LOCAL, STORAGE_CLASS_LOCAL};
+use pontoon_model::names::{
+    ANNOTATIONS_DEFAULT_CLASS, INGRESS_CLASS, INGRESS_CONTROLLER, PROVISIONER_LOCAL,
+    STORAGE_CLASS_LOCAL,
+};
 use pontoon_model::priority::SYSTEM_CLASSES;
-use pontoon_model::resource::{PRIORITY_CLASSES, STORAGE_CLASSES};
+use pontoon_model::resource::{INGRESS_CLASSES, PRIORITY_CLASSES, STORAGE_CLASSES};
 use pontoon_model::status::Status;
 use pontoon_objects::{Objects, VOLUMES_PROTOCOL};
 use pontoon_store::Leadership;
@@ -176,8 +179,8 @@ async fn restart_on_panic<F: Future<Output = ()>>(
     }
 }
 
-/// Creates the default namespaces, priority classes, roles, bindings and StorageClass, and adds
-/// what existing roles lack.
+/// Creates the default namespaces, priority classes, roles, bindings, IngressClass and
+/// StorageClass, and adds what existing roles lack.
 ///
 /// # Errors
 /// When the store cannot be read or written.
@@ -186,6 +189,9 @@ pub async fn create_default_objects(objects: &Objects) -> Result<(), Status> {
     let classes = SYSTEM_CLASSES.iter().map(|class| (PRIORITY_CLASSES, class.object()));
     objects.ensure(&classes.collect::<Vec<_>>(), |_, _| None).await?;
     objects.ensure(&pontoon_rbac::default_objects(), pontoon_rbac::reconcile).await?;
+    let class =
+        json!({"metadata": {"name": INGRESS_CLASS}, "spec": {"controller": INGRESS_CONTROLLER}});
+    objects.ensure(&[(INGRESS_CLASSES, class)], |_, _| None).await?;
     if serves_volumes(objects) {
         // What users have changed in the class stays.
         objects.ensure(&[(STORAGE_CLASSES, default_class())], |_, _| None).await?;

@@ -156,7 +156,8 @@ pub const ANNOTATION_INGRESS_CLASS: &str = "kubernetes.io/ingress.class";
 /// The IngressClass that every cluster has, and the controller of classes that nodes serve.
 pub const INGRESS_CLASS: &str = "pontoon";
 pub const INGRESS_CONTROLLER: &str = "pontoon.io/ingress";
-/// `false` on a node: it serves no Ingresses, and gets none of their Secrets.
+/// On a node: whether it serves Ingresses, and gets their Secrets. Once any has `true`, no other
+/// does.
 pub const LABEL_INGRESS: &str = "pontoon.io/ingress";
 /// The condition of a node whose proxy does not run, or lacks a port.
 pub const CONDITION_INGRESS_UNAVAILABLE: &str = "IngressUnavailable";

@@ -20,6 +20,7 @@ mod network;
 mod nft;
 mod rtnl;
 pub mod segments;
+mod source_address;
 mod sysctl;
 mod types;
 mod watch;
@@ -37,6 +38,7 @@ pub use nft::{
     OverlayGuard, Partitions, PortGuard, ServicePortKey, ServiceRules, ServiceTable, SyncResult,
     TransportProtocol, VirtualService,
 };
+pub use source_address::bind_source;
 pub use types::{
     Bridge, HostAddress, HostForwarding, Link, LinkKind, OverlayPeer, PeerChange, Route, Vxlan,
 };

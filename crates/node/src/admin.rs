@@ -6,6 +6,7 @@ mod certificates;
 mod cluster;
 mod encryption;
 mod images;
+mod ingress;
 pub(crate) mod nodes;
 mod store;
 mod users;
@@ -161,6 +162,7 @@ async fn route(
             };
             lifecycle.with_member(forward).await
         }
+        (&Method::GET, ["ingress"]) => ingress::list(lifecycle).await.map(|v| json(&v)),
         (&Method::GET, ["nodes"]) => nodes::list(lifecycle).await.map(|v| json(&v)),
         (&Method::POST, ["nodes", name, "role"]) => {
             nodes::change_role(lifecycle, name, body).await.map(|v| json(&v))

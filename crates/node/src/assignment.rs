@@ -6,6 +6,7 @@ pub(crate) mod disk_cache;
 pub(crate) mod dispatch;
 pub(crate) mod encode;
 pub(crate) mod follow;
+mod ingresses;
 pub(crate) mod leaderless;
 mod older_nodes;
 mod pacing;
@@ -49,6 +50,8 @@ pub(crate) enum AssignmentEvent {
     Nodes { nodes: Vec<KnownNode> },
     /// The role that the node must take.
     Role { role: NodeRole },
+    /// Whether the node serves Ingresses. A full list says so only if it does.
+    ServesIngress(bool),
     /// The gossip keys: all decrypt, the first one encrypts.
     Gossip { keys: Vec<GossipKey> },
     /// A change of the DNS records of a dialect's domain.
@@ -77,8 +80,11 @@ pub(crate) enum AssignedKind {
     Claim,
     /// A PersistentVolume.
     Volume,
-    /// The namespace `kube-system`, for the settings. Nodes before protocol version 7 do not get it.
+    /// The namespace `kube-system`, for the settings, from protocol version 7 on.
     Namespace,
+    /// An Ingress, and a Secret that one names. The same holds for them.
+    Ingress,
+    IngressSecret,
 }
 
 impl AssignedKind {

@@ -1,1 +1,35 @@
-//! The HTTP proxy.
+//! The HTTP proxy that serves a route table. It is an unprivileged process of its own, which
+//! outlives the daemon: [`ProxyHandle`] is the daemon's side, and [`run_if_proxy`] the process.
+//!
+//! Each core has a thread with a runtime, its clients and its connections to backends (`worker`),
+//! so that a request never changes its thread. A connection (`connection`) has requests
+//! (`request`), which pass their route's filters (`filters`) and go to an endpoint (`forward`,
+//! `pool`).
+
+mod access_log;
+mod body;
+mod client;
+mod connection;
+mod control;
+mod filters;
+mod forward;
+mod handle;
+mod headers;
+mod pool;
+mod prefixed;
+mod process;
+mod refusal;
+mod request;
+mod served;
+#[cfg(test)]
+mod tests;
+mod tunnel;
+mod worker;
+
+pub use access_log::{ACCESS_LOG, ROTATED_ACCESS_LOG};
+pub use handle::{Listeners, ProxyHandle, ProxyPaths, listen};
+pub use process::run_if_proxy;
+
+/// The port without TLS, and that with it.
+pub const HTTP_PORT: u16 = 80;
+pub const HTTPS_PORT: u16 = 443;

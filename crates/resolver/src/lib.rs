@@ -4,5 +4,5 @@
 mod lookup;
 mod upstream;
 
-pub use lookup::{LookupError, addresses};
+pub use lookup::{LookupError, addresses, addresses_at};
 pub use upstream::{DnsTransport, ForwardError, SocketSource, Upstream};

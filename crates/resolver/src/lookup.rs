@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fs;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
@@ -43,6 +43,22 @@ pub async fn addresses(name: &str) -> Result<Vec<IpAddr>, LookupError> {
     let host_name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let configuration = ResolvConf::parse(&decode(&text), host_name.trim());
     configuration.addresses(name).await
+}
+
+/// The same by these servers alone, without the machine's files.
+///
+/// # Errors
+/// When the name has no address, or no name server answers.
+pub async fn addresses_at(
+    servers: Vec<SocketAddr>,
+    name: &str,
+) -> Result<Vec<IpAddr>, LookupError> {
+    if let Ok(address) = name.parse() {
+        return Ok(vec![address]);
+    }
+    ResolvConf { servers: Upstream::new(servers), search: Vec::new(), dots: 1 }
+        .addresses(name)
+        .await
 }
 
 /// The text of a file, without the byte order mark with which editors on Windows begin it.

@@ -1,1 +1,9 @@
-//! The route table of the proxy.
+//! The routes of the proxy: the route table ([`table`]), how a request finds its route there
+//! ([`path`], [`table::RouteTable::find`]), and the translation of Ingresses ([`ingress`]). Pure,
+//! so that managers report the same problems that nodes meet.
+
+pub mod certificate;
+pub mod ingress;
+pub mod path;
+pub mod table;
+pub mod template;

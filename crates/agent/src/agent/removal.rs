@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use pontoon_proxy::ProxyPaths;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -47,6 +48,9 @@ impl Agent {
             note_failure("the runtime's directories", released.err().map(|e| e.to_string()));
             let removed = inner.service_rules.remove().await;
             note_failure("the nftables table", removed.err().map(|e| e.to_string()));
+            let removed =
+                ProxyPaths::new(&inner.config.data_dir, &inner.config.run_dir).remove().await;
+            note_failure("the proxy", removed.err().map(|e| e.to_string()));
             let removed = inner.segments.remove_all().await;
             note_failure("the networks of pods", removed.err().map(|e| e.to_string()));
             if scope == RemovalScope::Everything {

@@ -51,7 +51,8 @@ pub(super) struct PublishedPorts {
     claims: BTreeMap<(TransportProtocol, u16), OwnedFd>,
     /// The ports that programs of the host or pods have.
     taken: BTreeMap<(TransportProtocol, u16), TakenPort>,
-    /// The node ports that a load balancer has: the controller grants it a port only if it is older.
+    /// The node ports that a load balancer has: the controller grants it a port only if it is
+    /// older.
     outranked: BTreeMap<(TransportProtocol, u16), TakenPort>,
     /// The Services with TCP ports outside of the usual range.
     owners: PortOwners,
@@ -122,8 +123,8 @@ impl PublishedPorts {
         }
     }
 
-    /// Removes the node ports that programs of the host or load balancers have. Those that pods have
-    /// can stay: the service table prefers host ports.
+    /// Removes the node ports that programs of the host or load balancers have. Those that pods
+    /// have can stay: the service table prefers host ports.
     pub(super) fn served(&self, services: &ServicePortMap) -> ServicePortMap {
         let mut served = services.clone();
         if self.taken.is_empty() && self.outranked.is_empty() {
@@ -213,7 +214,7 @@ pub(super) fn port_holders(pod_ports: &PodPorts, assignments: &Assignments) -> P
     holders
 }
 
-fn describe(pod: &Pod) -> String {
+pub(super) fn describe(pod: &Pod) -> String {
     let meta = &pod.metadata;
     let name = meta.name.as_deref().unwrap_or_default();
     if is_docker_container(pod) {

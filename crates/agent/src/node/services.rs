@@ -466,7 +466,7 @@ fn same_pod_addresses(a: &Assignments, b: &Assignments) -> bool {
 
 /// The addresses of the lost nodes and the ranges of their pods. `name` is the name of this node,
 /// which is not lost for itself.
-fn lost_ranges(assignments: &Assignments, name: &str) -> BTreeSet<Ipv4Net> {
+pub(super) fn lost_ranges(assignments: &Assignments, name: &str) -> BTreeSet<Ipv4Net> {
     let lost = assignments.nodes.iter().filter(|(other, node)| *other != name && is_lost(node));
     let ranges = |(_, node): (&String, &Arc<Node>)| {
         [internal_address(node).map(Ipv4Net::from), pod_range(node)]

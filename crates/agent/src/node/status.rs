@@ -10,7 +10,8 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_model::names::{
-    FIREWALL_BLOCKS_PODS, LABEL_ARCH, LABEL_HOSTNAME, LABEL_OS, RESOURCE_VOLUMES,
+    CONDITION_INGRESS_UNAVAILABLE, FIREWALL_BLOCKS_PODS, LABEL_ARCH, LABEL_HOSTNAME, LABEL_OS,
+    RESOURCE_VOLUMES,
 };
 
 use super::facts::Facts;
@@ -43,6 +44,8 @@ pub(crate) struct ReportedProblems {
     pub dns_problem: Option<String>,
     /// Which ports of Services the node does not serve, if any.
     pub ports_problem: Option<String>,
+    /// Why the proxy does not serve Ingresses, if so.
+    pub ingress_problem: Option<String>,
     /// The protections that the kernel does not have, if any.
     pub missing_protections: Option<String>,
     pub memory_pressure: bool,
@@ -69,6 +72,7 @@ impl ReportedProblems {
             firewall_problem: problem(ProblemKind::Firewall),
             dns_problem: problem(ProblemKind::Dns),
             ports_problem: problem(ProblemKind::PublishedPorts),
+            ingress_problem: problem(ProblemKind::Ingress),
             missing_protections: (!missing.is_empty()).then(|| missing.join("; ")),
             memory_pressure: problems.contains_key(&ProblemKind::MemoryPressure),
             disk_pressure: problems.contains_key(&ProblemKind::DiskPressure),
@@ -254,6 +258,12 @@ fn conditions(
     let missing =
         NodeConditionValue::problem(PROTECTION_CONDITION, "KernelFeatureMissing", missing);
     let all = always_reported.into_iter().chain(firewall).chain(dns).chain(ports).chain(missing);
+    let ingress = health.ingress_problem.as_ref();
+    let all = all.chain(NodeConditionValue::problem(
+        CONDITION_INGRESS_UNAVAILABLE,
+        "ProxyUnavailable",
+        ingress,
+    ));
     all.map(|condition| condition.at(now, last_reported)).collect()
 }
 

@@ -321,6 +321,7 @@ pub(super) async fn status(client: &DaemonClient, output: OutputFormat) -> anyho
         ("Managers", "managers"),
         ("Snapshot", "lastSnapshot"),
         ("Secrets", "secretsEncrypted"),
+        ("HTTPS", "certificates"),
         ("Waiting", "waitsFor"),
         ("Problem", "problem"),
         ("Warning", "warning"),
@@ -354,6 +355,7 @@ fn field_text(status: &Value, key: &str) -> Option<String> {
             let others: Vec<String> = others.collect();
             (!others.is_empty()).then(|| others.join("; "))
         }
+        ("certificates", certificates) => Some(super::ingress::certificates_text(certificates)),
         ("managers", managers) => Some(manager_names(managers)),
         ("secretsEncrypted", Value::Bool(true)) => Some("encrypted on disk".to_owned()),
         ("secretsEncrypted", _) => {

@@ -8,13 +8,12 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use pontoon_model::load_balancer::{Grant, LABEL_EXCLUDED, is_of_ingress};
-use pontoon_model::names::{
-    ANNOTATION_SERVES_TRAFFIC, CONDITION_INGRESS_UNAVAILABLE, LABEL_INGRESS, LABEL_SERVICE_NAME,
-};
+use pontoon_model::names::{ANNOTATION_SERVES_TRAFFIC, LABEL_SERVICE_NAME};
 
 use crate::cache::{Cache, CacheChange, Liveness};
 use crate::entry::CachedObject;
 use crate::external_addresses::node_address;
+use crate::ingress::{changes_node_labels, may_serve, proxy_problem};
 use crate::node_lifecycle::is_recorded_lost;
 use crate::service_backends::selector;
 use crate::settings::SERVING_SECONDS;
@@ -56,8 +55,7 @@ impl<'c> Facts<'c> {
             serves_traffic: annotations.is_some_and(|a| a.contains_key(ANNOTATION_SERVES_TRAFFIC)),
             is_excluded: label(LABEL_EXCLUDED).is_some(),
             is_cordoned: node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true),
-            has_proxy: label(LABEL_INGRESS).is_none_or(|value| value != "false")
-                && condition(CONDITION_INGRESS_UNAVAILABLE).is_none_or(|c| c.status != "True"),
+            has_proxy: proxy_problem(node).is_none(),
             is_recorded_lost: is_recorded_lost(node),
             unready_since,
         }
@@ -69,7 +67,9 @@ pub(super) fn is_changed(change: &CacheChange) -> bool {
     fn facts(state: Option<&Arc<CachedObject>>) -> Option<Facts<'_>> {
         state?.get::<Node>().map(|node| Facts::of(node))
     }
-    change.liveness_changed || facts(change.old.as_ref()) != facts(change.new.as_ref())
+    change.liveness_changed
+        || changes_node_labels(change)
+        || facts(change.old.as_ref()) != facts(change.new.as_ref())
 }
 
 /// Whether the Service has `externalTrafficPolicy: Local`.
@@ -137,7 +137,10 @@ impl<'c> Candidates<'c> {
         let needs_proxy = is_of_ingress(service);
         // What is wrong with each node, the worst first. Only the best nodes are used.
         let mut flaws: Vec<(&'c str, [bool; 3])> = Vec::new();
-        for (name, node) in self.nodes.iter().filter(|(_, node)| node.has_proxy || !needs_proxy) {
+        for (name, node) in &self.nodes {
+            if needs_proxy && !(node.has_proxy && may_serve(self.cache, name)) {
+                continue;
+            }
             let is_holder = before.first().is_some_and(|holder| holder == name);
             let is_down = self.cache.liveness(name).is_some_and(|one| one != Liveness::Alive);
             // A move would break the connections that a restart of the daemon leaves alone.

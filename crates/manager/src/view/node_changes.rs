@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use pontoon_controllers::{CacheChange, CachedObject, is_recorded_lost};
+use pontoon_controllers::{CacheChange, CachedObject, ingress, is_recorded_lost};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::{self, Resource};
 use tokio::sync::{broadcast, mpsc};
@@ -18,7 +18,9 @@ const SHARED_BUFFERED: usize = 4096;
 
 /// The resources whose objects several nodes may need. A change of any other must not wake the
 /// streams of all nodes.
-pub const SHARED_RESOURCES: [&Resource; 6] = [
+pub const SHARED_RESOURCES: [&Resource; 8] = [
+    resource::INGRESSES,
+    resource::INGRESS_CLASSES,
     resource::SERVICES,
     resource::ENDPOINT_SLICES,
     resource::CONFIG_MAPS,
@@ -105,7 +107,7 @@ impl NodeSenders {
             false
         } else if key.is(resource::NODES) {
             self.send_to(&key.name, change);
-            concerns_other_nodes(change)
+            concerns_other_nodes(change) || ingress::changes_node_labels(change)
         } else if key.is(resource::NAMESPACES) {
             // It has the settings.
             key.name == NAMESPACE_SYSTEM

@@ -15,6 +15,7 @@ use pontoon_cluster::quorum::{is_alive, redundancy_warning};
 use pontoon_cluster::records::TokenRequest;
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_config::{ClusterRanges, longest_prefix, parse_range};
+use pontoon_proxy::ProxyPaths;
 use pontoon_store::MemberStatus;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -255,6 +256,7 @@ pub(super) async fn status(lifecycle: &Arc<Lifecycle>) -> Result<Value, RpcError
         warnings.extend(super::nodes::pressure_warning(&member, &lifecycle.config.node_name));
         warnings.extend(rotation_warning(&member.membership()));
         warnings.extend(member.outsider_warnings().await);
+        warnings.extend(super::ingress::add_certificates(manager, &mut status));
     }
     warnings.extend(member.extend_output(ExtendedCommand::Status, &mut status).await);
     warnings.extend(audit::problem());
@@ -288,6 +290,8 @@ fn reverted_log_warning(member: &MemberStatus) -> Option<String> {
 fn add_membership(status: &mut Value, membership: &Membership, lifecycle: &Lifecycle) {
     let node_ports = lifecycle.config_with(membership.manager_port).ports;
     let cluster_ports = membership.cluster_ports;
+    let config = &lifecycle.config;
+    status["ingressLogs"] = json!(ProxyPaths::new(&config.data_dir, &config.run_dir).logs.to_str());
     status["ports"] = json!({
         "manager": node_ports.manager,
         "gossip": node_ports.gossip,

@@ -1,6 +1,6 @@
-//! The on-disk cache of services, endpoints, nodes and the DNS records of a dialect. With it, a
-//! daemon that starts while no manager responds still serves DNS and routes services. It has no
-//! Secrets, ConfigMaps or pods.
+//! The on-disk cache of services, endpoints, nodes, Ingresses and the DNS records of a dialect.
+//! With it, a daemon that starts while no manager responds still serves DNS, services and sites. It
+//! has no pods or ConfigMaps, and of the Secrets only those of Ingresses; only root can read it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Namespace, Node, Service};
+use k8s_openapi::api::core::v1::{Namespace, Node, Secret, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_agent::Assignments;
 use pontoon_files::write_private;
@@ -53,10 +54,20 @@ struct CachedAssignments {
     slices: Vec<Arc<EndpointSlice>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     system: Option<Arc<Namespace>>,
+    /// `None` on a node that serves no Ingress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ingress: Option<CachedIngresses>,
+}
+
+/// The Ingresses that a node serves, and their Secrets.
+#[derive(Default, Serialize, Deserialize)]
+struct CachedIngresses {
+    ingresses: Vec<Arc<Ingress>>,
+    secrets: Vec<Arc<Secret>>,
 }
 
 /// The fields of [`CachedAssignments`].
-const ASSIGNMENT_FIELDS: [&str; 4] = ["nodes", "services", "slices", "system"];
+const ASSIGNMENT_FIELDS: [&str; 5] = ["nodes", "services", "slices", "system", "ingress"];
 
 /// The DNS records of each dialect's [`DnsDomain`], by the domain's key.
 pub(crate) type CachedDnsRecords = BTreeMap<String, Box<RawValue>>;
@@ -91,6 +102,10 @@ impl CachedAssignments {
             services: all.services.values().map(|one| Arc::new(service(one))).collect(),
             slices: all.slices.values().map(|one| Arc::new(slice(one))).collect(),
             system: all.system.clone(),
+            ingress: (all.serves_ingress && !all.ingresses.is_empty()).then(|| CachedIngresses {
+                ingresses: all.ingresses.values().cloned().collect(),
+                secrets: all.ingress_secrets.values().cloned().collect(),
+            }),
         }
     }
 
@@ -105,7 +120,12 @@ impl CachedAssignments {
         let key = |meta: &ObjectMeta| {
             (meta.namespace.clone().unwrap_or_default(), meta.name.clone().unwrap_or_default())
         };
+        let serves_ingress = self.ingress.is_some();
+        let CachedIngresses { ingresses, secrets } = self.ingress.unwrap_or_default();
         Assignments {
+            serves_ingress,
+            ingresses: ingresses.into_iter().map(|one| (key(&one.metadata), one)).collect(),
+            ingress_secrets: secrets.into_iter().map(|one| (key(&one.metadata), one)).collect(),
             remembered: true,
             system: self.system,
             node: nodes.get(this_node).cloned(),

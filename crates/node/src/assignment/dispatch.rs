@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::compressed::ListCompressor;
 use super::encode::{ServedFeatures, put_event};
+use super::ingresses::IngressFeed;
 use super::pacing::StreamPacing;
 use super::shared_list::SharedList;
 use super::{AssignedKind, AssignmentEvent};
@@ -112,6 +113,7 @@ struct NodeWatch {
     /// Whether the node can read compressed events.
     decompresses: bool,
     serves: ServedFeatures,
+    ingresses: IngressFeed,
     /// Whether the node records have changed since the node has received them, and when it may
     /// receive them again.
     has_unsent_records: bool,
@@ -147,6 +149,7 @@ impl NodeWatch {
             is_own,
             decompresses,
             serves: ServedFeatures::of(protocol),
+            ingresses: IngressFeed::new(&node.name, ServedFeatures::of(protocol)),
             has_unsent_records: false,
             records_from: Instant::now(),
             has_seen_record: false,
@@ -252,7 +255,10 @@ impl NodeWatch {
         self.sent.clear();
         self.send_records().await?;
         let (view, shared) = (&self.source.view, &self.source.shared.objects);
-        for event in shared.events(view, self.serves, self.decompresses) {
+        let ingresses = self.ingresses.list(&view.read());
+        for event in
+            shared.events(view, self.serves, self.decompresses).into_iter().chain(ingresses)
+        {
             self.send(event).await?;
         }
         for (kind, entry) in self.own_objects() {
@@ -286,6 +292,10 @@ impl NodeWatch {
 
     /// Sends a change of an object, if the node needs the object or has it.
     async fn send_change(&mut self, change: &CacheChange) -> Result<(), Ended> {
+        let events = self.ingresses.change(change, &self.source.view.read());
+        for event in events {
+            self.send(event).await?;
+        }
         let Some(kind) = AssignedKind::of(change.key.resource) else { return Ok(()) };
         match kind {
             AssignedKind::Node
@@ -296,6 +306,7 @@ impl NodeWatch {
                 None => self.send_removal(kind, &change.key).await,
             },
             AssignedKind::Pod => self.send_pod(change).await,
+            AssignedKind::Ingress | AssignedKind::IngressSecret => Ok(()),
             AssignedKind::ConfigMap
             | AssignedKind::Secret
             | AssignedKind::Claim

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_controllers::CachedObject;
+use pontoon_model::names::ANNOTATION_LAST_APPLIED;
 use pontoon_model::object::value_of;
 use pontoon_objects::{DOCKER_PROTOCOL, TOKENS_PROTOCOL, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL};
 use serde_json::Value;
@@ -87,6 +89,7 @@ fn assigned_json(
         AssignedKind::Pod if !serves.tokens => raw(&without_token(entry)),
         AssignedKind::Service if !serves.networks => raw(&without_other_ports(entry)),
         AssignedKind::Service | AssignedKind::Slice => entry.shared_json(whole),
+        AssignedKind::Ingress => entry.shared_json(ingress_json),
         AssignedKind::Node if entry.meta().name != receiver => {
             entry.shared_json(|entry| match entry.get::<Node>() {
                 Some(node) => other_node_json(node),
@@ -105,6 +108,15 @@ fn other_node_json(node: &Node) -> Option<Arc<RawValue>> {
         info.retain(|_, text| text != "");
     }
     raw(json.to_string().as_bytes())
+}
+
+/// An Ingress without what nodes do not read, which would be most of it.
+fn ingress_json(entry: &CachedObject) -> Option<Arc<RawValue>> {
+    let mut ingress = Ingress { status: None, ..Ingress::clone(entry.get::<Ingress>()?) };
+    let meta = &mut ingress.metadata;
+    (meta.labels, meta.managed_fields, meta.owner_references) = (None, None, None);
+    meta.annotations.as_mut().map(|all| all.remove(ANNOTATION_LAST_APPLIED));
+    raw(&serde_json::to_vec(&ingress).ok()?)
 }
 
 fn whole(entry: &CachedObject) -> Option<Arc<RawValue>> {

@@ -76,6 +76,12 @@ impl AssignmentReceiver {
                 let key = (namespace.unwrap_or_default(), name);
                 self.change(|all, this_node| remove(all, this_node, kind, &key));
             }
+            AssignmentEvent::ServesIngress(serves) => self.change(|all, _| {
+                all.serves_ingress = serves;
+                if !serves {
+                    all.ingress_secrets.clear();
+                }
+            }),
             AssignmentEvent::Managers { managers, authorities } => {
                 return Some(NodeUpdate::Managers(managers, authorities));
             }
@@ -113,6 +119,8 @@ fn put(all: &mut Assignments, this_node: &str, kind: AssignedKind, raw: &RawValu
         AssignedKind::Claim => insert(&mut all.claims, read::<PersistentVolumeClaim>(raw)),
         AssignedKind::Volume => insert(&mut all.volumes, read::<PersistentVolume>(raw)),
         AssignedKind::Namespace => all.system = read(raw),
+        AssignedKind::Ingress => insert(&mut all.ingresses, read(raw)),
+        AssignedKind::IngressSecret => insert(&mut all.ingress_secrets, read(raw)),
         AssignedKind::Node => {
             let Some(object) = read::<Node>(raw) else { return };
             let name = object.metadata.name.clone().unwrap_or_default();
@@ -154,6 +162,8 @@ fn remove(all: &mut Assignments, this_node: &str, kind: AssignedKind, key: &(Str
         AssignedKind::Claim => drop(all.claims.remove(key)),
         AssignedKind::Volume => drop(all.volumes.remove(key)),
         AssignedKind::Namespace => all.system = None,
+        AssignedKind::Ingress => drop(all.ingresses.remove(key)),
+        AssignedKind::IngressSecret => drop(all.ingress_secrets.remove(key)),
         AssignedKind::Node => {
             let (_, name) = key;
             if name == this_node {

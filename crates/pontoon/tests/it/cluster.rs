@@ -21,6 +21,7 @@ mod failure;
 mod helm;
 mod hostile;
 mod images;
+mod ingress;
 mod joining;
 mod kubectl;
 mod label_routes;

@@ -228,7 +228,10 @@ fn streams_are_told_of_all_that_nodes_receive() {
     for served in ResourceRegistry::default().iter() {
         let is_own = [resource::PODS, resource::NODES].contains(&served);
         let is_told = is_own || SHARED_RESOURCES.contains(&served);
-        assert_eq!(is_told, AssignedKind::of(served).is_some(), "{served}");
+        let is_sent = AssignedKind::of(served).is_some()
+            || [resource::INGRESSES, resource::INGRESS_CLASSES].contains(&served);
+        // Of the namespaces, only `kube-system` is.
+        assert_eq!(is_told || served == resource::NAMESPACES, is_sent, "{served}");
     }
 }
 

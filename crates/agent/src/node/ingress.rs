@@ -1,0 +1,183 @@
+//! Keeps the node's proxy running while there are routes, and its table up to date.
+
+mod ports;
+mod table;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pontoon_proxy::{Listeners, ProxyHandle, ProxyPaths};
+use pontoon_routes::table::RouteTable;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::network::NodeNetwork;
+use crate::assignments::Assignments;
+use crate::problems::{ProblemKind, Problems};
+use ports::ProxyPorts;
+use table::TableSource;
+
+/// First and longest back-off after the proxy has failed.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// How often a port that another has is checked.
+const PORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The task that keeps the proxy.
+pub(crate) struct ProxyKeeper {
+    pub network: Arc<NodeNetwork>,
+    pub assignments: watch::Receiver<Arc<Assignments>>,
+    /// The TCP ports that Services have on this node, each with who that is.
+    pub published: watch::Receiver<BTreeMap<u16, String>>,
+    pub problems: Arc<Problems>,
+}
+
+/// The proxies of the node.
+struct Proxies {
+    paths: ProxyPaths,
+    ports: ProxyPorts,
+    /// The one that gets the table.
+    current: Option<ProxyHandle>,
+    /// Those of another binary, or of a node that has no routes any more. They are told to drain.
+    former: Vec<ProxyHandle>,
+    /// Whether those of an earlier daemon, or those that a failure has disconnected, were looked
+    /// for.
+    are_found: bool,
+    /// Whether this daemon has given any a table.
+    has_served: bool,
+}
+
+impl ProxyKeeper {
+    /// Runs until `shutdown`, which leaves the proxy running.
+    pub(crate) async fn run(mut self, shutdown: CancellationToken) {
+        let config = self.network.config().clone();
+        let mut proxies = Proxies {
+            paths: ProxyPaths::new(&config.data_dir, &config.run_dir),
+            ports: ProxyPorts::default(),
+            current: None,
+            former: Vec::new(),
+            are_found: false,
+            has_served: false,
+        };
+        let mut source = TableSource::default();
+        let (mut backoff, mut failed_at) = (INITIAL_BACKOFF, Instant::now());
+        let keep = async {
+            loop {
+                let assignments = self.assignments.borrow_and_update().clone();
+                let published = self.published.borrow_and_update().clone();
+                let table = source.update(&assignments, &config);
+                let failure = match proxies
+                    .sync(&self.network, &assignments, table, &published)
+                    .await
+                {
+                    Ok(port_problem) => {
+                        let must_check_ports = port_problem.is_some() || proxies.ports.is_waiting();
+                        self.problems.set(ProblemKind::Ingress, port_problem);
+                        tokio::select! {
+                            changed = self.assignments.changed() => if changed.is_err() { return } else { continue },
+                            Ok(()) = self.published.changed() => continue,
+                            () = tokio::time::sleep(PORT_INTERVAL), if must_check_ports => continue,
+                            () = proxies.ended() => io::Error::other("it has ended"),
+                        }
+                    }
+                    Err(error) => error,
+                };
+                warn!(error = %failure, "the proxy has failed; starting it again");
+                (proxies.current, proxies.are_found) = (None, false);
+                let is_repeated =
+                    std::mem::replace(&mut failed_at, Instant::now()).elapsed() < 2 * MAX_BACKOFF;
+                backoff =
+                    if is_repeated { (backoff * 2).min(MAX_BACKOFF) } else { INITIAL_BACKOFF };
+                // Until then, new clients wait in the queues of the listeners.
+                if backoff == MAX_BACKOFF {
+                    proxies.ports = ProxyPorts::default();
+                    self.problems.set(
+                        ProblemKind::Ingress,
+                        Some(format!("the proxy does not run: {failure}")),
+                    );
+                }
+                tokio::time::sleep(backoff).await;
+            }
+        };
+        shutdown.run_until_cancelled(keep).await;
+    }
+}
+
+impl Proxies {
+    /// Makes one proxy serve the table, or none if it is empty. Returns which ports it lacks, and
+    /// why.
+    async fn sync(
+        &mut self,
+        network: &NodeNetwork,
+        assignments: &Assignments,
+        table: &RouteTable,
+        published: &BTreeMap<u16, String>,
+    ) -> io::Result<Option<String>> {
+        if !self.are_found {
+            self.find().await?;
+        }
+        // A proxy that runs may know more than the assignments from the disk.
+        let is_running = self.current.is_some() || !self.former.is_empty();
+        if !assignments.complete && is_running && !self.has_served {
+            return Ok(None);
+        }
+        let mut problem = None;
+        if table.hosts.is_empty() {
+            self.ports = ProxyPorts::default();
+        } else {
+            problem = self.ports.update(network, assignments, published).await;
+        }
+        match self.ports.listeners.is_empty() {
+            true => self.former.extend(self.current.take()),
+            false => self.serve(table, &self.ports.listeners.clone()).await?,
+        }
+        // Their successor accepts connections by now.
+        for former in std::mem::take(&mut self.former) {
+            info!("a proxy finishes its connections, and exits");
+            if let Err(error) = former.drain().await {
+                warn!(%error, "a former proxy has not confirmed its end");
+            }
+        }
+        Ok(problem)
+    }
+
+    /// Takes over the proxies that run, with their listeners.
+    async fn find(&mut self) -> io::Result<()> {
+        self.former.clear();
+        for proxy in
+            ProxyHandle::find(&self.paths).await?.into_iter().filter(ProxyHandle::is_active)
+        {
+            self.ports.listeners.extend(proxy.listeners.clone());
+            match proxy.is_current() && self.current.is_none() {
+                true => self.current = Some(proxy),
+                false => self.former.push(proxy),
+            }
+        }
+        self.are_found = true;
+        Ok(())
+    }
+
+    async fn serve(&mut self, table: &RouteTable, listeners: &Listeners) -> io::Result<()> {
+        let proxy = match &mut self.current {
+            Some(proxy) => proxy,
+            None => {
+                info!("starting the proxy");
+                self.current.insert(ProxyHandle::start(&self.paths).await?)
+            }
+        };
+        self.has_served = true;
+        proxy.serve(table, listeners).await
+    }
+
+    /// Returns when the proxy that serves has ended. Cancel safe.
+    async fn ended(&mut self) {
+        match self.current.as_mut().or(self.former.first_mut()) {
+            Some(proxy) => proxy.closed().await,
+            None => std::future::pending().await,
+        }
+    }
+}

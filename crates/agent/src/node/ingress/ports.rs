@@ -1,0 +1,120 @@
+//! The proxy's ports, which it has only while nothing else wants them: a program of the host, a pod
+//! with a host port, or a Service.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::core::v1::{ContainerPort, Pod};
+use pontoon_network::TransportProtocol;
+use pontoon_proxy::{HTTP_PORT, HTTPS_PORT, Listeners};
+
+use crate::assignments::{Assignments, ObjectMap};
+use crate::node::network::NodeNetwork;
+use crate::node::ports::program_at;
+use crate::node::published_ports::describe;
+use crate::pod::spec::{all_containers, uses_host_network};
+
+const PORTS: [u16; 2] = [HTTP_PORT, HTTPS_PORT];
+/// How long the port of a host's program must have been free, so that the program can restart.
+const RESTART_TIME: Duration = Duration::from_secs(10);
+/// How often such a program is looked for.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a port may be taken by no listener before that is reported: its last holder, such as a
+/// draining proxy or a removed Service, may still be releasing it.
+const RELEASE_TIME: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub(super) struct ProxyPorts {
+    pub listeners: Listeners,
+    /// The programs of the host that have a port, each with when it was last seen.
+    programs: BTreeMap<u16, (String, Instant)>,
+    /// Since when a port cannot be bound for another reason.
+    failing: BTreeMap<u16, Instant>,
+    /// The node's pods, and those of them that have a port.
+    pods: (ObjectMap<Pod>, BTreeMap<u16, String>),
+}
+
+impl ProxyPorts {
+    /// Opens and closes listeners. Returns who has the other ports, and what to do.
+    pub(super) async fn update(
+        &mut self,
+        network: &NodeNetwork,
+        assignments: &Assignments,
+        published: &BTreeMap<u16, String>,
+    ) -> Option<String> {
+        if !self.pods.0.ptr_eq(&assignments.pods) {
+            let holder = |port: u16| {
+                Some((port, describe(assignments.pods.values().find(|pod| wants(pod, port))?)))
+            };
+            self.pods = (assignments.pods.clone(), PORTS.into_iter().filter_map(holder).collect());
+        }
+        let mut problems = Vec::new();
+        for port in PORTS {
+            if let Some(holder) = self.pods.1.get(&port).or(published.get(&port)) {
+                self.listeners.remove(&port);
+                self.failing.remove(&port);
+                problems.push(format!("{port}/tcp is in use by {holder}"));
+            } else if !self.listeners.contains_key(&port) {
+                problems.extend(self.open(network, port).await.err());
+            }
+        }
+        (!problems.is_empty())
+            .then(|| format!("{}, so Ingresses are not served there", problems.join(", and ")))
+    }
+
+    /// Whether a port that is not reported as taken has yet to be opened.
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.failing.is_empty()
+    }
+
+    async fn open(&mut self, network: &NodeNetwork, port: u16) -> Result<(), String> {
+        let look_up =
+            || program_at(network.kernel(), Ipv4Addr::UNSPECIFIED, (TransportProtocol::Tcp, port));
+        if let Some((program, seen_at)) = self.programs.get_mut(&port) {
+            if seen_at.elapsed() >= LOOKUP_INTERVAL
+                && let Some(newest) = look_up().await
+            {
+                (*program, *seen_at) = (newest, Instant::now());
+            }
+            if seen_at.elapsed() < RESTART_TIME {
+                return Err(program.clone());
+            }
+            self.programs.remove(&port);
+        }
+        let error = match pontoon_proxy::listen(port) {
+            Ok(socket) => {
+                self.failing.remove(&port);
+                self.listeners.insert(port, Arc::new(socket));
+                return Ok(());
+            }
+            Err(error) => error,
+        };
+        if error.kind() == ErrorKind::AddrInUse
+            && let Some(program) = look_up().await
+        {
+            self.programs.insert(port, (program.clone(), Instant::now()));
+            return Err(program);
+        }
+        let is_lasting =
+            self.failing.entry(port).or_insert_with(Instant::now).elapsed() > RELEASE_TIME;
+        if is_lasting { Err(format!("cannot listen on {port}/tcp: {error}")) } else { Ok(()) }
+    }
+}
+
+/// Whether a pod has a port of the node, or will. A host port on one address leaves the others to
+/// the proxy, unless the pod listens itself.
+fn wants(pod: &Pod, number: u16) -> bool {
+    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+    let is_it = |port: &ContainerPort| {
+        let is_everywhere =
+            port.host_ip.as_deref().is_none_or(|ip| ["", "0.0.0.0", "::"].contains(&ip));
+        port.host_port == Some(number.into())
+            && port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP")
+            && (is_everywhere || uses_host_network(pod))
+    };
+    !matches!(phase, Some("Succeeded" | "Failed"))
+        && all_containers(pod).flat_map(|container| container.ports.iter().flatten()).any(is_it)
+}

@@ -1,0 +1,200 @@
+//! `pontoon ingress`.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{BufRead, BufReader, ErrorKind, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context;
+use pontoon_proxy::{ACCESS_LOG, ProxyPaths, ROTATED_ACCESS_LOG};
+use rustix::fs::{Mode, OFlags};
+use serde_json::Value;
+
+use crate::cli::{Global, IngressCommand, IngressLogs, OutputFormat};
+use crate::client::DaemonClient;
+use crate::output::{self, TextTable, text};
+
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
+/// Far above what the proxy writes.
+const LINE_BYTES_MAX: u64 = 64 << 10;
+
+/// Runs a command.
+///
+/// # Errors
+/// When hosts are listed on a worker, or the log cannot be read.
+pub(super) async fn run(
+    client: &DaemonClient,
+    global: &Global,
+    command: IngressCommand,
+) -> anyhow::Result<()> {
+    match command {
+        IngressCommand::Ls => list(client, global.output).await,
+        IngressCommand::Logs(options) => logs(client, global, &options).await,
+    }
+}
+
+/// Prints a row for each route, and below them the problems in full.
+async fn list(client: &DaemonClient, format: OutputFormat) -> anyhow::Result<()> {
+    let listed = client.get("/pontoon/v1/ingress").await?;
+    let items = |list: &Value| list.as_array().cloned().unwrap_or_default();
+    output::print(format, &listed, |listed| {
+        let headings = ["HOST", "PATH", "BACKEND", "READY", "CERTIFICATE", "PROBLEMS", "INGRESS"];
+        let mut table = TextTable::new(&headings).with_wide_columns(1);
+        for host in items(&listed["hosts"]) {
+            let problems = items(&host["problems"]).len().to_string();
+            let routes = Some(items(&host["routes"])).filter(|routes| !routes.is_empty());
+            for route in routes.unwrap_or(vec![Value::Null]) {
+                let [path, backend, ready, ingress] =
+                    ["path", "backend", "endpoints", "ingress"].map(|field| text(&route[field]));
+                table.row(vec![
+                    text(&host["host"]),
+                    path,
+                    backend,
+                    ready,
+                    certificate(&host["certificate"]),
+                    problems.clone(),
+                    ingress,
+                ]);
+            }
+        }
+        table
+    })?;
+    if !matches!(format, OutputFormat::Json | OutputFormat::Yaml) {
+        let hosts = items(&listed["hosts"]);
+        let problems = hosts.iter().flat_map(|host| {
+            items(&host["problems"])
+                .into_iter()
+                .map(|one| format!("{}: {}", text(&host["host"]), text(&one)))
+        });
+        for (index, problem) in problems.enumerate() {
+            (index == 0).then(|| output::print_line("")).transpose()?;
+            output::print_line(&problem)?;
+        }
+    }
+    Ok(())
+}
+
+/// Who has signed a certificate, and until when it is valid.
+fn certificate(certificate: &Value) -> String {
+    match certificate["notAfter"].as_str() {
+        None => "-".to_owned(),
+        Some(_) if certificate["selfSigned"] == true => "self-signed".to_owned(),
+        Some(end) => format!("{}, until {}", text(&certificate["issuer"]), day(end)),
+    }
+}
+
+fn day(time: &str) -> &str {
+    time.split('T').next().unwrap_or(time)
+}
+
+/// The line of `pontoon status` on the certificates of Ingresses.
+pub(super) fn certificates_text(certificates: &Value) -> String {
+    let first = &certificates["firstToExpire"];
+    let self_signed = match certificates["selfSigned"].as_u64().unwrap_or(0) {
+        0 => String::new(),
+        count => format!(" ({count} self-signed)"),
+    };
+    let (count, name) =
+        (&certificates["count"], text(first["names"].get(0).unwrap_or(&first["secret"])));
+    let noun = if *count == 1 { "certificate" } else { "certificates" };
+    format!(
+        "{count} {noun}{self_signed}; the next expires on {}: {name}",
+        day(&text(&first["notAfter"]))
+    )
+}
+
+async fn logs(client: &DaemonClient, global: &Global, options: &IngressLogs) -> anyhow::Result<()> {
+    let status = client.get("/pontoon/v1/status").await.unwrap_or_default();
+    // The directory is the daemon's option. Without a daemon, try this command's.
+    let directory = status["ingressLogs"].as_str().map(PathBuf::from);
+    let directory = directory.unwrap_or(ProxyPaths::new(&global.data_dir, &global.run_dir).logs);
+    let is_wanted = |request: &Value| {
+        options.host.as_ref().is_none_or(|host| text(&request["host"]).eq_ignore_ascii_case(host))
+    };
+    let (mut last, mut log) = (VecDeque::new(), None);
+    for name in [ROTATED_ACCESS_LOG, ACCESS_LOG] {
+        log = LogFile::open(&directory.join(name))?;
+        for request in log.iter_mut().flatten().filter(is_wanted) {
+            last.push_back(request);
+            last.drain(..last.len().saturating_sub(options.tail));
+        }
+    }
+    last.iter().try_for_each(|request| print_request(global.output, request))?;
+    if !options.follow {
+        return Ok(());
+    }
+    loop {
+        tokio::time::sleep(FOLLOW_INTERVAL).await;
+        let newest = LogFile::open(&directory.join(ACCESS_LOG))?;
+        log.iter_mut()
+            .flatten()
+            .filter(is_wanted)
+            .try_for_each(|request| print_request(global.output, &request))?;
+        if newest.as_ref().is_some_and(|new| log.as_ref().is_none_or(|old| old.inode != new.inode))
+        {
+            log = newest;
+        }
+    }
+}
+
+fn print_request(format: OutputFormat, request: &Value) -> anyhow::Result<()> {
+    if format == OutputFormat::Json {
+        return Ok(output::print_json(&request.to_string())?);
+    }
+    if format == OutputFormat::Yaml {
+        return output::print_document(format, &Value::Array(vec![request.clone()]));
+    }
+    let [time, client, status, method, host, path, bytes, endpoint] =
+        ["time", "client", "status", "method", "host", "path", "bytes", "endpoint"]
+            .map(|field| text(&request[field]));
+    let milliseconds = request["micros"].as_f64().unwrap_or_default() / 1_000.0;
+    let error = request["error"].as_str().unwrap_or_default();
+    let line = format!(
+        "{time} {client} {status} {method} {host}{path} {bytes}B {milliseconds:.1}ms {endpoint} {error}"
+    );
+    Ok(output::print_line(line.trim_end())?)
+}
+
+/// The requests in a log file that may grow.
+struct LogFile {
+    reader: BufReader<File>,
+    inode: u64,
+    /// The beginning of a line whose end has not been written yet.
+    line: Vec<u8>,
+}
+
+impl LogFile {
+    /// The file belongs to the proxy's user, who must not lead root to another one.
+    fn open(path: &Path) -> anyhow::Result<Option<Self>> {
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file = match rustix::fs::open(path, flags, Mode::empty()).map_err(std::io::Error::from)
+        {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            opened => File::from(opened.with_context(|| format!("read {}", path.display()))?),
+        };
+        Ok(Some(Self {
+            inode: file.metadata()?.ino(),
+            reader: BufReader::new(file),
+            line: Vec::new(),
+        }))
+    }
+}
+
+impl Iterator for LogFile {
+    type Item = Value;
+
+    /// Skips lines that a full disk has cut.
+    fn next(&mut self) -> Option<Value> {
+        while self.reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut self.line).ok()? > 0
+        {
+            if (self.line.ends_with(b"\n") || self.line.len() as u64 >= LINE_BYTES_MAX)
+                && let Ok(request) = serde_json::from_slice(&std::mem::take(&mut self.line))
+            {
+                return Some(request);
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,158 @@
+//! The ingress controller: writes the addresses of the Ingresses that nodes serve, and their
+//! problems. Also tells the rest of a manager which Ingresses and Secrets nodes need, and which
+//! certificates the cluster must have.
+
+mod certificates;
+mod problems;
+mod served;
+mod summary;
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::networking::v1::Ingress;
+use pontoon_model::load_balancer::{INGRESS_SERVICE, status_addresses};
+use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, NAMESPACE_SYSTEM};
+use pontoon_model::resource;
+use pontoon_routes::ingress::References;
+use serde_json::json;
+
+use crate::cache::{Cache, CacheChange};
+use crate::edit;
+use crate::entry::CachedObject;
+use crate::external_addresses::{has_foreign_status, node_address};
+use crate::key::Key;
+use crate::plan::{EventType, PatchedPart, Plan};
+use crate::relations::Relation;
+
+pub use certificates::{WantedCertificate, certificate_keys, wanted_certificate};
+pub use served::{
+    changes_classes, changes_node_labels, has_same_routes, is_secret_used, is_served, may_serve,
+    secrets_of, serving_nodes,
+};
+pub(crate) use served::{proxy_problem, relations};
+pub use summary::{CertificateSummary, HostSummary, RouteSummary, certificates, hosts};
+
+/// The most addresses in a status. All nodes serve, whether they are listed or not.
+const ADDRESSES_MAX: usize = 32;
+/// The most problems that an Ingress shows.
+const PROBLEMS_MAX: usize = 20;
+
+/// The Ingresses that a change affects.
+pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
+    let (namespace, name) = (change.key.namespace().to_owned(), change.key.name.clone());
+    let is_of_proxy = change.key.is(resource::SERVICES)
+        && (&*namespace, &*name) == (NAMESPACE_SYSTEM, INGRESS_SERVICE);
+    if changes_classes(change) || changes_nodes(change) || is_of_proxy {
+        return cache.entries(resource::INGRESSES, None).map(|(key, _)| key.clone()).collect();
+    }
+    let related =
+        |relation| Vec::from_iter(cache.related(&relation).map(|ingress| key_of(ingress)));
+    if change.key.is(resource::SERVICES) {
+        return related(Relation::RoutesTo(namespace, name));
+    }
+    if change.key.is(resource::SECRETS) {
+        return related(Relation::ServedWith(namespace, name));
+    }
+    if !change.key.is(resource::INGRESSES) {
+        return Vec::new();
+    }
+    // A new Ingress is the youngest, and takes nothing from the others on its hosts.
+    let may_be_affected =
+        |other: &&Arc<Ingress>| change.old.is_some() || !problems::written(other).is_empty();
+    let neighbours = neighbours(change, cache).filter(may_be_affected).map(|other| key_of(other));
+    neighbours.chain([change.key.clone()]).collect()
+}
+
+fn key_of(ingress: &Ingress) -> Key {
+    let meta = &ingress.metadata;
+    Key::new(
+        resource::INGRESSES,
+        meta.namespace.as_deref(),
+        meta.name.as_deref().unwrap_or_default(),
+    )
+}
+
+/// The Ingresses on the hosts that a changed one has or had, unless only its status has changed.
+fn neighbours<'c>(
+    change: &CacheChange,
+    cache: &'c Cache,
+) -> impl Iterator<Item = &'c Arc<Ingress>> + use<'c> {
+    let states = change
+        .states()
+        .filter(|_| !has_same_routes(change))
+        .filter_map(|state| state.get::<Ingress>());
+    let mut hosts =
+        Vec::from_iter(states.flat_map(|ingress| References::of(ingress).hosts.into_keys()));
+    hosts.sort();
+    hosts.dedup();
+    hosts.into_iter().flat_map(|host| cache.related(&Relation::Host(host)))
+}
+
+/// Whether a node has changed in what the statuses and problems of Ingresses say about it.
+fn changes_nodes(change: &CacheChange) -> bool {
+    fn facts(state: Option<&Arc<CachedObject>>) -> Option<impl PartialEq> {
+        let node = state?.get::<Node>()?;
+        Some((node_address(node), served::is_up(node), proxy_problem(node)))
+    }
+    changes_node_labels(change) || facts(change.old.as_ref()) != facts(change.new.as_ref())
+}
+
+/// Writes an Ingress's addresses and problems, with an event for each new problem.
+pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
+    let mut plan = Plan::none();
+    let Some((entry, ingress)) =
+        cache.entry(key).and_then(|entry| Some((entry, entry.get::<Ingress>()?)))
+    else {
+        return plan;
+    };
+    let is_served = is_served(cache, ingress);
+    let mut problems =
+        if is_served { problems::find(now, ingress, cache, &mut plan) } else { Vec::new() };
+    problems.truncate(PROBLEMS_MAX);
+    let mut patch = json!({});
+    let written = problems::written(ingress);
+    if problems != written {
+        let text = (!problems.is_empty()).then(|| problems.join("\n"));
+        patch["metadata"]["annotations"][ANNOTATION_INGRESS_PROBLEMS] = json!(text);
+    }
+    let addresses = if is_served { addresses(cache) } else { Vec::new() };
+    let listed =
+        ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+    let listed = listed.into_iter().flatten().map(|point| point.ip.as_deref().unwrap_or_default());
+    // Another controller may serve an Ingress without a class, too. Its status stays.
+    if !listed.eq(&addresses) && !has_foreign_status(entry) {
+        let points = Vec::from_iter(addresses.iter().map(|address| json!({"ip": address})));
+        patch["status"]["loadBalancer"]["ingress"] = json!((!points.is_empty()).then_some(points));
+    }
+    if patch != json!({}) {
+        plan.push(edit::conditional_patch(
+            key,
+            &ingress.metadata,
+            PatchedPart::StatusAndMetadata,
+            patch,
+        ));
+    }
+    let regarding = edit::object_reference(cache, key);
+    for problem in problems.into_iter().filter(|problem| !written.contains(&problem.as_str())) {
+        plan.event(&regarding, EventType::Warning, problems::reason(&problem), problem);
+    }
+    plan
+}
+
+/// Where clients reach the proxies: the address of the pool, or those of the nodes.
+fn addresses(cache: &Cache) -> Vec<String> {
+    let service = cache.get::<Service>(Some(NAMESPACE_SYSTEM), INGRESS_SERVICE);
+    if let Some(address) = service.and_then(|service| status_addresses(service).next()) {
+        return vec![address.to_string()];
+    }
+    let mut addresses: Vec<String> = Vec::new();
+    for address in serving_nodes(cache).filter_map(|node| node_address(node)).take(ADDRESSES_MAX) {
+        // Nodes behind one router have the same public address.
+        if !addresses.iter().any(|other| other == address) {
+            addresses.push(address.to_owned());
+        }
+    }
+    addresses
+}

@@ -1,0 +1,152 @@
+//! What is wrong with an Ingress: in itself, beside the others on its hosts, in the objects that it
+//! names, and on the nodes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::networking::v1::Ingress;
+use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, LABEL_INGRESS};
+use pontoon_routes::certificate::inspect;
+use pontoon_routes::ingress::{Site, age, assemble};
+use pontoon_routes::table::ANY_HOST;
+
+use super::served::{expected_nodes, proxy_problem, secret, served, site};
+use crate::cache::Cache;
+use crate::plan::Plan;
+use crate::relations::Relation;
+
+/// The most nodes whose problems an Ingress repeats.
+const NODES_MAX: usize = 3;
+/// Longer problems are cut.
+const PROBLEM_BYTES_MAX: usize = 500;
+
+/// The problems in an Ingress's annotation.
+pub(super) fn written(ingress: &Ingress) -> Vec<&str> {
+    let text =
+        ingress.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION_INGRESS_PROBLEMS));
+    text.map(|text| text.lines().collect()).unwrap_or_default()
+}
+
+/// The reason of a problem's event.
+pub(super) fn reason(problem: &str) -> &'static str {
+    [
+        ("the routes are closed", "RouteClosed"),
+        ("the path ", "RouteClosed"),
+        ("a backend is closed", "RouteClosed"),
+        ("the host ", "HostConflict"),
+        ("the older Ingress ", "PathConflict"),
+        ("the Service ", "BackendNotFound"),
+        ("the certificate ", "InvalidCertificate"),
+        ("node ", "ProxyUnavailable"),
+        ("no node ", "ProxyUnavailable"),
+    ]
+    .into_iter()
+    .find_map(|(start, reason)| problem.starts_with(start).then_some(reason))
+    .unwrap_or("InvalidAnnotation")
+}
+
+/// The problems of a served Ingress, a line each. The plan gets the time at which one may arise.
+pub(super) fn find(
+    now: Timestamp,
+    ingress: &Arc<Ingress>,
+    cache: &Cache,
+    plan: &mut Plan,
+) -> Vec<String> {
+    let own = site(cache, ingress);
+    let mut problems = own.problems.clone();
+    // What closes a route matters most.
+    problems.sort_by_key(|problem| reason(problem) != "RouteClosed");
+    for (host, tls) in &own.references.hosts {
+        let rivals = rivals(cache, host, ingress);
+        let assembled = assemble(host, rivals.iter().chain([&own]).collect());
+        let conflicts = assembled.into_iter().flat_map(|assembled| assembled.conflicts);
+        problems
+            .extend(conflicts.filter(|(site, _)| site.source == own.source).map(|(_, why)| why));
+        // The leader reports on the certificates that it orders.
+        let is_named = |name: &&String| ingress_names_secret(ingress, name);
+        let unmanaged =
+            tls.as_ref().filter(|tls| !tls.is_managed).and_then(|tls| tls.secret.as_ref());
+        if let Some(name) = unmanaged.filter(is_named) {
+            let fault = check_certificate(now, cache, (&own.namespace, name), host, plan).err();
+            problems.extend(fault.map(|why| format!("the certificate in the Secret {name} {why}")));
+        }
+    }
+    for port in own.backends() {
+        let (namespace, name) = &port.service;
+        let is_external = |service: &Service| {
+            service.spec.as_ref().is_some_and(|spec| spec.external_name.is_some())
+        };
+        problems.extend(match cache.get::<Service>(Some(namespace), name) {
+            None => Some(format!("the Service {name} does not exist")),
+            Some(service) if port.find(service).is_some() => None,
+            Some(service) if is_external(service) && port.port.parse::<u16>().is_ok() => None,
+            Some(_) => Some(format!("the Service {name} has no TCP port {}", port.port)),
+        });
+    }
+    problems.extend(of_nodes(cache));
+    let mut seen = BTreeSet::new();
+    let line = |text: String| {
+        text[..text.floor_char_boundary(PROBLEM_BYTES_MAX)].replace(char::is_control, " ")
+    };
+    problems.into_iter().map(line).filter(|problem| seen.insert(problem.clone())).collect()
+}
+
+fn ingress_names_secret(ingress: &Ingress, name: &str) -> bool {
+    let mut entries = ingress.spec.iter().flat_map(|spec| spec.tls.iter().flatten());
+    entries.any(|entry| entry.secret_name.as_deref() == Some(name))
+}
+
+/// The other Ingresses on a host that can take something from this one: the oldest, and those with
+/// one of its paths. A host may have thousands.
+fn rivals(cache: &Cache, host: &str, ingress: &Ingress) -> Vec<Site> {
+    fn paths(ingress: &Ingress) -> impl Iterator<Item = &str> {
+        let rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
+        let paths = rules.flat_map(|rule| &rule.http).flat_map(|http| &http.paths);
+        let paths =
+            paths.map(|path| path.path.as_deref().unwrap_or_default().trim_end_matches(['/', '*']));
+        paths.chain(ingress.spec.iter().flat_map(|spec| &spec.default_backend).map(|_| "*"))
+    }
+    let others = served(cache, &Relation::Host(host.to_owned()));
+    let others = Vec::from_iter(others.filter(|other| other.metadata.uid != ingress.metadata.uid));
+    let (oldest, own) =
+        (others.iter().map(|other| age(other)).min(), BTreeSet::from_iter(paths(ingress)));
+    let is_rival = |other: &&&Arc<Ingress>| {
+        Some(age(other)) == oldest || paths(other).any(|path| own.contains(path))
+    };
+    others.iter().filter(is_rival).map(|other| site(cache, other)).collect()
+}
+
+fn check_certificate(
+    now: Timestamp,
+    cache: &Cache,
+    (namespace, name): (&str, &str),
+    host: &str,
+    plan: &mut Plan,
+) -> Result<(), String> {
+    let secret = secret(cache, namespace, name).ok_or(
+        "is missing; create the Secret, or omit secretName to get a certificate automatically",
+    )?;
+    let info = inspect(&secret).map_err(|why| format!("is unusable: {why}"))?;
+    let left = Duration::try_from(info.not_after.duration_since(now));
+    let left = left.map_err(|_| format!("expired on {}", info.not_after.strftime("%F")))?;
+    // Further off, the periodic resync is soon enough.
+    if left < Duration::from_secs(3_600) {
+        plan.requeue_in(left + Duration::from_secs(1));
+    }
+    (host == ANY_HOST || info.covers(host)).then_some(()).ok_or(format!("is not for {host}"))
+}
+
+fn of_nodes(cache: &Cache) -> Vec<String> {
+    if expected_nodes(cache).next().is_none() {
+        return vec![format!(
+            "no node serves Ingresses; see the nodes' versions, and their label {LABEL_INGRESS}"
+        )];
+    }
+    let problems = expected_nodes(cache).filter_map(|node| {
+        Some(format!("node {}: {}", node.metadata.name.as_deref()?, proxy_problem(node)?))
+    });
+    problems.take(NODES_MAX).collect()
+}

@@ -1,0 +1,165 @@
+//! Which Ingresses are served, by which nodes, and with which Secrets.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Node, Secret};
+use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
+use pontoon_model::names::{
+    ANNOTATION_DEFAULT_INGRESS_CLASS, ANNOTATION_INGRESS_PROBLEMS, ANNOTATION_SERVES_TRAFFIC,
+    CONDITION_INGRESS_UNAVAILABLE, INGRESS_CLASS, INGRESS_CONTROLLER, LABEL_INGRESS,
+    NAMESPACE_SYSTEM,
+};
+use pontoon_model::object::newest_marked;
+use pontoon_model::resource;
+use pontoon_model::settings::INGRESS;
+use pontoon_routes::ingress::{NGINX_CLASS, References, Site, class_of};
+
+use crate::cache::{Cache, CacheChange};
+use crate::entry::CachedObject;
+use crate::key::Key;
+use crate::node_lifecycle::is_recorded_lost;
+use crate::relations::Relation;
+
+/// The relations by which the cache finds an Ingress, or a node that is chosen to serve.
+pub(crate) fn relations(entry: &CachedObject) -> Vec<Relation> {
+    if label(entry) == Some("true") {
+        return vec![Relation::ChosenForIngress];
+    }
+    let Some(ingress) = entry.get::<Ingress>() else { return Vec::new() };
+    let References { hosts, secrets, services, .. } = References::of(ingress);
+    let namespace = || entry.meta().namespace.clone().unwrap_or_default();
+    let secrets = secrets.into_iter().map(|name| Relation::ServedWith(namespace(), name));
+    let services = services.into_iter().map(|name| Relation::RoutesTo(namespace(), name));
+    hosts.into_keys().map(Relation::Host).chain(secrets).chain(services).collect()
+}
+
+/// The value of a node's label that says whether it serves.
+fn label(entry: &CachedObject) -> Option<&str> {
+    entry.get::<Node>()?.metadata.labels.as_ref()?.get(LABEL_INGRESS).map(String::as_str)
+}
+
+/// Whether nodes serve an Ingress. They do if its class has their controller; if it is `nginx`
+/// while no IngressClass has that name; and if it has none, unless the default class is another's.
+#[must_use]
+pub fn is_served(cache: &Cache, ingress: &Ingress) -> bool {
+    let default = || {
+        let classes = cache.entries(resource::INGRESS_CLASSES, None).map(|(_, class)| class.meta());
+        newest_marked(classes, &[ANNOTATION_DEFAULT_INGRESS_CLASS]).unwrap_or(INGRESS_CLASS)
+    };
+    let name = class_of(ingress).unwrap_or_else(default);
+    let is_ours = match cache.get::<IngressClass>(None, name) {
+        Some(class) => {
+            class.spec.as_ref().and_then(|spec| spec.controller.as_deref())
+                == Some(INGRESS_CONTROLLER)
+        }
+        None => [INGRESS_CLASS, NGINX_CLASS].contains(&name),
+    };
+    is_ours && INGRESS.is_on(cache.setting_annotations())
+}
+
+/// Whether a change may alter [`is_served`] for any Ingress.
+#[must_use]
+pub fn changes_classes(change: &CacheChange) -> bool {
+    let is_on = |state: &Option<Arc<CachedObject>>| {
+        INGRESS.is_on(state.as_ref().map(|entry| &entry.meta().annotations))
+    };
+    let is_system = change.key.is(resource::NAMESPACES) && change.key.name == NAMESPACE_SYSTEM;
+    change.key.is(resource::INGRESS_CLASSES)
+        || (is_system && is_on(&change.old) != is_on(&change.new))
+}
+
+/// Whether the labels let a node serve: never with `false`, and only with `true` once any has that.
+#[must_use]
+pub fn may_serve(cache: &Cache, node: &str) -> bool {
+    cache.entry(&Key::new(resource::NODES, None, node)).is_some_and(|node| match label(node) {
+        Some(value) => value == "true",
+        None => cache.related::<Node>(&Relation::ChosenForIngress).next().is_none(),
+    })
+}
+
+/// Whether a change of a node's label may alter [`may_serve`] for any node.
+#[must_use]
+pub fn changes_node_labels(change: &CacheChange) -> bool {
+    change.old.as_deref().and_then(label) != change.new.as_deref().and_then(label)
+}
+
+/// Whether a node's version has a proxy, and its machine responds.
+pub(super) fn is_up(node: &Node) -> bool {
+    let annotations = node.metadata.annotations.as_ref();
+    annotations.is_some_and(|all| all.contains_key(ANNOTATION_SERVES_TRAFFIC))
+        && !is_recorded_lost(node)
+}
+
+/// Why a node's proxy does not serve, as the node says.
+pub(crate) fn proxy_problem(node: &Node) -> Option<&str> {
+    let mut conditions = node.status.as_ref()?.conditions.as_ref()?.iter();
+    let found =
+        conditions.find(|one| one.type_ == CONDITION_INGRESS_UNAVAILABLE && one.status == "True");
+    found?.message.as_deref()
+}
+
+/// The nodes that should serve now.
+pub(super) fn expected_nodes(cache: &Cache) -> impl Iterator<Item = &Arc<Node>> {
+    let is_chosen =
+        |node: &Node| may_serve(cache, node.metadata.name.as_deref().unwrap_or_default());
+    cache.list::<Node>(None).filter(move |node| is_up(node) && is_chosen(node))
+}
+
+/// Those of them that do.
+pub fn serving_nodes(cache: &Cache) -> impl Iterator<Item = &Arc<Node>> {
+    expected_nodes(cache).filter(|node| proxy_problem(node).is_none())
+}
+
+/// The Secrets that an Ingress names.
+#[must_use]
+pub fn secrets_of(ingress: &Ingress) -> Vec<Key> {
+    let key =
+        |name: String| Key::new(resource::SECRETS, ingress.metadata.namespace.as_deref(), &name);
+    References::of(ingress).secrets.into_iter().map(key).collect()
+}
+
+/// The served Ingresses with a relation.
+pub(super) fn served<'c>(
+    cache: &'c Cache,
+    relation: &Relation,
+) -> impl Iterator<Item = &'c Arc<Ingress>> + use<'c> {
+    cache.related::<Ingress>(relation).filter(|ingress| is_served(cache, ingress))
+}
+
+/// Whether an Ingress that is served names this Secret.
+#[must_use]
+pub fn is_secret_used(cache: &Cache, secret: &Key) -> bool {
+    served(cache, &Relation::ServedWith(secret.namespace().to_owned(), secret.name.clone()))
+        .next()
+        .is_some()
+}
+
+/// Whether an Ingress has changed only in what this controller writes, or in its labels.
+#[must_use]
+pub fn has_same_routes(change: &CacheChange) -> bool {
+    fn annotations(entry: &CachedObject) -> impl Iterator<Item = (&String, &String)> {
+        entry.meta().annotations.iter().filter(|(name, _)| *name != ANNOTATION_INGRESS_PROBLEMS)
+    }
+    change.old.as_ref().zip(change.new.as_ref()).is_some_and(|(old, new)| {
+        old.meta().uid == new.meta().uid
+            && old.has_same_spec(new)
+            && annotations(old).eq(annotations(new))
+    })
+}
+
+/// A Secret, which the cache keeps as JSON.
+pub(super) fn secret(cache: &Cache, namespace: &str, name: &str) -> Option<Arc<Secret>> {
+    cache
+        .entry(&Key::new(resource::SECRETS, Some(namespace), name))?
+        .object
+        .typed()
+        .ok()
+        .map(Arc::new)
+}
+
+/// An Ingress as nodes translate it.
+pub(super) fn site(cache: &Cache, ingress: &Arc<Ingress>) -> Site {
+    Site::read(ingress, |name| {
+        secret(cache, ingress.metadata.namespace.as_deref().unwrap_or_default(), name)
+    })
+}

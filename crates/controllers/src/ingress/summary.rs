@@ -1,0 +1,151 @@
+//! The served hosts with their backends, certificates and problems, for `pontoon ingress ls` and
+//! `pontoon status`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Endpoints, Service};
+use k8s_openapi::api::networking::v1::Ingress;
+use pontoon_model::names::ANNOTATION_CERTIFICATE_PROBLEM;
+use pontoon_routes::certificate::inspect;
+use pontoon_routes::ingress::{References, ServicePort, Site, assemble};
+use pontoon_routes::table::ANY_HOST;
+use serde::Serialize;
+
+use super::problems;
+use super::served::{is_served, secret, site};
+use crate::cache::Cache;
+
+#[derive(Debug, Serialize)]
+pub struct HostSummary {
+    /// `*` for the rules without a host.
+    pub host: String,
+    pub routes: Vec<RouteSummary>,
+    pub certificate: Option<CertificateSummary>,
+    pub problems: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct RouteSummary {
+    /// `*` for a default backend.
+    pub path: String,
+    /// As `NAMESPACE/NAME`.
+    pub ingress: String,
+    /// As `SERVICE:PORT`.
+    pub backend: String,
+    /// How many are ready; `None` for an ExternalName.
+    pub endpoints: Option<usize>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CertificateSummary {
+    /// As `NAMESPACE/NAME`.
+    pub secret: String,
+    pub names: Vec<String>,
+    pub issuer: String,
+    pub self_signed: bool,
+    pub not_before: Timestamp,
+    pub not_after: Timestamp,
+    /// Why the cluster has got no certificate from the CA, or no new one.
+    pub problem: Option<String>,
+}
+
+/// All hosts, by name.
+#[must_use]
+pub fn hosts(cache: &Cache) -> Vec<HostSummary> {
+    let served = cache.list::<Ingress>(None).filter(|ingress| is_served(cache, ingress));
+    let sites = Vec::from_iter(served.map(|ingress| site(cache, ingress)));
+    let mut by_host: BTreeMap<&str, Vec<&Site>> = BTreeMap::new();
+    for site in &sites {
+        site.references.hosts.keys().for_each(|host| by_host.entry(host).or_default().push(site));
+    }
+    by_host.into_iter().filter_map(|(name, sites)| host(cache, name, &sites)).collect()
+}
+
+fn host(cache: &Cache, name: &str, sites: &[&Site]) -> Option<HostSummary> {
+    let assembled = assemble(name, sites.to_vec())?;
+    let certificate = assembled
+        .tls
+        .and_then(|(site, tls)| certificate(cache, &site.namespace, tls.secret.as_ref()?));
+    let (mut routes, mut problems) = (Vec::new(), Vec::new());
+    for site in sites {
+        let own = problems::written(&site.ingress).into_iter().map(|problem| match sites.len() {
+            1 => problem.to_owned(),
+            _ => format!("{}: {problem}", site.source),
+        });
+        problems.extend(own);
+        for (path, port) in
+            site.paths(name).filter(|_| assembled.admitted.contains(&site.source.as_str()))
+        {
+            let (backend, endpoints) =
+                (format!("{}:{}", port.service.1, port.port), ready_endpoints(cache, port));
+            let is_known = cache.get::<Service>(Some(&port.service.0), &port.service.1).is_some();
+            problems.extend(
+                (endpoints == Some(0) && is_known)
+                    .then(|| format!("{backend} has no ready endpoint")),
+            );
+            routes.push(RouteSummary {
+                path: path.to_owned(),
+                ingress: site.source.clone(),
+                backend,
+                endpoints,
+            });
+        }
+    }
+    problems.extend(certificate.as_ref().and_then(|certificate| certificate.problem.clone()));
+    problems.dedup();
+    let host = if name == ANY_HOST { "*" } else { name }.to_owned();
+    Some(HostSummary { host, routes, certificate, problems })
+}
+
+fn ready_endpoints(cache: &Cache, port: &ServicePort) -> Option<usize> {
+    let (namespace, name) = (Some(port.service.0.as_str()), &port.service.1);
+    let Some(service) = cache.get::<Service>(namespace, name) else { return Some(0) };
+    service.spec.as_ref()?.external_name.is_none().then(|| {
+        let port_name = port.find(service).map(|port| port.name.as_deref().unwrap_or_default());
+        let subsets = cache
+            .get::<Endpoints>(namespace, name)
+            .into_iter()
+            .flat_map(|all| all.subsets.iter().flatten());
+        let with_port = subsets.filter(|subset| {
+            subset
+                .ports
+                .iter()
+                .flatten()
+                .any(|one| Some(one.name.as_deref().unwrap_or_default()) == port_name)
+        });
+        with_port.map(|subset| subset.addresses.as_ref().map_or(0, Vec::len)).sum()
+    })
+}
+
+fn certificate(cache: &Cache, namespace: &str, name: &str) -> Option<CertificateSummary> {
+    let secret = secret(cache, namespace, name)?;
+    let info = inspect(&secret).ok()?;
+    let problem = secret
+        .metadata
+        .annotations
+        .as_ref()
+        .and_then(|all| all.get(ANNOTATION_CERTIFICATE_PROBLEM));
+    Some(CertificateSummary {
+        secret: format!("{namespace}/{name}"),
+        names: info.names,
+        issuer: info.issuer,
+        self_signed: info.is_self_signed,
+        not_before: info.not_before,
+        not_after: info.not_after,
+        problem: problem.cloned(),
+    })
+}
+
+/// The certificates of the served Ingresses.
+#[must_use]
+pub fn certificates(cache: &Cache) -> Vec<CertificateSummary> {
+    let mut secrets = BTreeSet::new();
+    for ingress in cache.list::<Ingress>(None).filter(|ingress| is_served(cache, ingress)) {
+        let namespace = ingress.metadata.namespace.as_deref().unwrap_or_default();
+        let names = References::of(ingress).hosts.into_values().filter_map(|tls| tls?.secret);
+        secrets.extend(names.map(|name| (namespace, name)));
+    }
+    secrets.iter().filter_map(|(namespace, name)| certificate(cache, namespace, name)).collect()
+}

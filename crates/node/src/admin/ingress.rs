@@ -1,0 +1,39 @@
+//! Admin API: the hosts that Ingresses serve, and their certificates.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_controllers::ingress::{self, CertificateSummary};
+use serde_json::{Value, json};
+
+use crate::lifecycle::Lifecycle;
+use crate::member::manager::Manager;
+
+/// Lists the hosts.
+pub(super) async fn list(lifecycle: &Arc<Lifecycle>) -> Result<Value, RpcError> {
+    let manager = lifecycle.with_member(async |member| Ok(member.manager()?.clone())).await?;
+    let hosts = ingress::hosts(&manager.view.read());
+    Ok(json!({ "hosts": hosts, "warning": manager.quorum.problem() }))
+}
+
+/// Adds the number of certificates to the status, with the one that expires first. Returns a
+/// warning if that has less than a quarter of its lifetime left: it is renewed with a third.
+pub(super) fn add_certificates(manager: &Manager, status: &mut Value) -> Option<String> {
+    let all = ingress::certificates(&manager.view.read());
+    let first = all.iter().min_by_key(|certificate| certificate.not_after)?;
+    let self_signed = all.iter().filter(|certificate| certificate.self_signed).count();
+    status["certificates"] =
+        json!({"count": all.len(), "selfSigned": self_signed, "firstToExpire": first});
+    let now = Timestamp::now();
+    let is_overdue = |one: &&CertificateSummary| {
+        one.not_after.duration_since(now) < one.not_after.duration_since(one.not_before) / 4
+    };
+    let overdue = all.iter().filter(is_overdue).min_by_key(|certificate| certificate.not_after)?;
+    let verb = if overdue.not_after < now { "expired" } else { "expires" };
+    Some(format!(
+        "the certificate in the Secret {} {verb} on {}; see `pontoon ingress ls`",
+        overdue.secret,
+        overdue.not_after.strftime("%F")
+    ))
+}

@@ -1,0 +1,125 @@
+//! The proxy as a process of its node: when it runs, with which ports, and what it reports.
+
+use std::io::ErrorKind;
+use std::net::TcpListener;
+
+use serde_json::json;
+
+use super::client::{connect, get};
+use super::{INGRESSES, NAMES, SERVICES, addresses, delete, proxies, rule, serve, wait_for_status};
+use crate::world::{World, in_network, text, wait_until};
+
+fn wait_for_no_proxy(world: &World, nodes: &[&str]) {
+    for node in nodes {
+        wait_until(&format!("{node} has no proxy"), || {
+            proxies(world, node).is_empty().then_some(())
+        });
+        assert_eq!(
+            connect(world.address(node), 443).unwrap_err().kind(),
+            ErrorKind::ConnectionRefused
+        );
+    }
+}
+
+#[track_caller]
+fn wait_for_event(world: &World, name: &str, reason: &str, words: &str) {
+    let path =
+        format!("/api/v1/namespaces/default/events?fieldSelector=involvedObject.name%3D{name}");
+    wait_until(&format!("{name} has the event {reason}: {words}"), || {
+        let events = world.api_get("a", &path)?;
+        let is_it = |event: &serde_json::Value| {
+            event["reason"] == reason && text(&event["message"]).contains(words)
+        };
+        events["items"].as_array()?.iter().any(is_it).then_some(())
+    });
+}
+
+pub(super) fn a_proxy_runs_only_while_there_are_routes(world: &World) {
+    wait_for_no_proxy(world, &NAMES);
+    serve(world, "first", &NAMES);
+    let status = format!("/proc/{}/status", proxies(world, "a")[0]);
+    let status = world.run_inside("a", &["cat", &status]).expect_ok().out;
+    for line in ["Uid:\t65523\t65523", "CapEff:\t0000000000000000", "NoNewPrivs:\t1"] {
+        assert!(status.contains(line), "{status}");
+    }
+    wait_until("the request is logged", || {
+        let log = world.pontoon("a", &["ingress", "logs", "first.test"]).expect_ok().out;
+        log.contains(" 200 GET first.test/ ").then_some(())
+    });
+    world.pontoon("a", &["settings", "set", "ingress=false"]).expect_ok();
+    wait_for_no_proxy(world, &NAMES);
+    wait_until("it has no address", || addresses(world, "first").is_empty().then_some(()));
+    world.pontoon("a", &["settings", "set", "ingress=true"]).expect_ok();
+    wait_for_status(world, &NAMES, "first.test", 200);
+    delete(world, "first");
+    wait_for_no_proxy(world, &NAMES);
+}
+
+pub(super) fn problems_are_shown_and_closed_routes_refuse(world: &World) {
+    for (name, annotation, reason, status) in [
+        ("guarded", "auth-tls-secret", "RouteClosed", 503),
+        ("tuned", "proxy-nonsense", "InvalidAnnotation", 200),
+    ] {
+        let annotations = json!({format!("nginx.ingress.kubernetes.io/{annotation}"): "a"});
+        let spec = json!({"ingressClassName": "nginx", "rules": [rule(&format!("{name}.test"), &["Prefix / web"])]});
+        let ingress = json!({"metadata": {"name": name, "annotations": annotations}, "spec": spec});
+        world.api_create("a", INGRESSES, &ingress);
+        wait_for_event(world, name, reason, annotation);
+        wait_for_status(world, &["b"], &format!("{name}.test"), status);
+    }
+    let listed = world.pontoon("a", &["ingress", "ls"]).expect_ok().out;
+    let row = listed.lines().find(|line| line.starts_with("tuned.test ")).unwrap();
+    assert_eq!(
+        row.split_whitespace().take(4).collect::<Vec<_>>(),
+        ["tuned.test", "/", "web:80", "3"]
+    );
+    assert!(
+        listed
+            .lines()
+            .any(|line| line.starts_with("guarded.test: ") && line.contains("auth-tls-secret"))
+    );
+    ["guarded", "tuned"].iter().for_each(|name| delete(world, name));
+    wait_for_no_proxy(world, &NAMES);
+}
+
+pub(super) fn others_keep_the_ports_that_they_have(world: &World) {
+    let program = in_network(world.pid("b"), || TcpListener::bind("0.0.0.0:80")).unwrap();
+    serve(world, "ports", &["a", "c"]);
+    wait_for_event(world, "ports", "ProxyUnavailable", "node b: 80/tcp is in use by ");
+    let without_b = ["a", "c"].map(|name| world.address(name));
+    wait_until("b is not listed", || (addresses(world, "ports") == without_b).then_some(()));
+    drop(program);
+    wait_for_status(world, &["b"], "ports.test", 200);
+
+    // As the Service of an ingress controller that the cluster had before.
+    let spec = json!({"type": "LoadBalancer", "selector": {"app": "wild"}, "ports": [{"port": 80, "targetPort": 8080}]});
+    world.api_create("a", SERVICES, &json!({"metadata": {"name": "edge"}, "spec": spec}));
+    wait_for_event(world, "ports", "ProxyUnavailable", "default/edge");
+    let responder = |expected: &str| {
+        (get(world.address("a"), "ports.test").ok()?.responder() == expected).then_some(())
+    };
+    wait_until("the Service has the port", || responder("wild"));
+    world.kubectl("a", &["delete", "service", "edge"]).expect_ok();
+    wait_until("the proxy has it again", || responder("web"));
+}
+
+pub(super) fn a_label_chooses_the_nodes(world: &World) {
+    let label =
+        |label| world.kubectl("a", &["label", "--overwrite", "node", "c", label]).expect_ok();
+    for (value, serving, idle) in [
+        ("pontoon.io/ingress=false", &["a", "b"][..], &["c"][..]),
+        ("pontoon.io/ingress=true", &["c"], &["a", "b"]),
+        ("pontoon.io/ingress-", &NAMES, &[]),
+    ] {
+        label(value);
+        wait_for_no_proxy(world, idle);
+        wait_for_status(world, serving, "ports.test", 200);
+        let expected = Vec::from_iter(serving.iter().map(|name| world.address(name)));
+        wait_until("they are listed", || (addresses(world, "ports") == expected).then_some(()));
+    }
+}
+
+pub(super) fn the_proxy_leaves_with_its_node(world: &World) {
+    world.pontoon("c", &["leave", "--force"]).expect_ok();
+    wait_for_no_proxy(world, &["c"]);
+}

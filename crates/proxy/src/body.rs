@@ -1,0 +1,282 @@
+//! The bodies of requests and responses, which stream, with their limits and timeouts.
+
+use std::cell::Cell;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http::StatusCode;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use pontoon_routes::table::Forwarding;
+use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
+
+use crate::access_log::Exchange;
+use crate::pool::Lease;
+use crate::refusal::Refusal;
+
+/// A body up to this size that arrives within this time is read before a backend is chosen. Its
+/// request can be sent again, and a slow client keeps no backend waiting meanwhile.
+const SMALL_BYTES: u64 = 64 << 10;
+const SMALL_TIME: Duration = Duration::from_secs(1);
+/// A body of known length must arrive within this time, plus a second for each 500 bytes, and
+/// without a pause of this time.
+const UPLOAD_TIME: Duration = Duration::from_secs(60);
+const UPLOAD_TIME_PER_BYTE: Duration = Duration::from_millis(2);
+/// How long the body of a refused request is read, so that a reset does not overtake the response.
+const LINGER: Duration = Duration::from_secs(5);
+
+pub(crate) fn seconds(count: u32) -> Duration {
+    Duration::from_secs(count.into())
+}
+
+type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
+
+/// A timer that is made only when a body has to wait.
+#[derive(Default)]
+struct Stall {
+    timer: Option<Pin<Box<Sleep>>>,
+    is_running: bool,
+}
+
+impl Stall {
+    /// Whether the deadline has passed. `deadline` is asked when the wait begins.
+    fn is_over(&mut self, cx: &mut Context<'_>, deadline: impl FnOnce() -> Instant) -> bool {
+        if !std::mem::replace(&mut self.is_running, true) {
+            match &mut self.timer {
+                Some(timer) => timer.as_mut().reset(deadline()),
+                None => self.timer = Some(Box::pin(sleep_until(deadline()))),
+            }
+        }
+        self.timer.as_mut().is_some_and(|timer| timer.as_mut().poll(cx).is_ready())
+    }
+}
+
+/// How an upload goes, for the request that waits for its response.
+pub(crate) struct UploadState {
+    /// When the backend last took a part of it; `None` while it waits for the client.
+    pub taken_at: Cell<Option<Instant>>,
+    pub is_complete: Cell<bool>,
+    /// The status for a fault of the client, with the reason.
+    pub fault: Cell<Option<(StatusCode, &'static str)>>,
+}
+
+/// The part of a request's body that has yet to arrive.
+struct Upload {
+    incoming: Incoming,
+    state: Rc<UploadState>,
+    /// How many more bytes it may have.
+    allowed: u64,
+    /// The longest pause, and when all must have arrived.
+    pause: Duration,
+    deadline: Option<Instant>,
+    stall: Stall,
+}
+
+#[derive(Default)]
+pub(crate) struct RequestBody {
+    arrived: Bytes,
+    upload: Option<Box<Upload>>,
+}
+
+impl RequestBody {
+    /// Reads a small body, and prepares the others to stream.
+    pub(crate) async fn read(
+        body: &mut Option<Incoming>,
+        options: &Forwarding,
+    ) -> Result<Self, Refusal> {
+        let length = body.as_ref().map_or(Some(0), |body| body.size_hint().exact());
+        let allowed = options.max_body.unwrap_or(u64::MAX);
+        if length.is_some_and(|length| length > allowed) {
+            return Err(Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "the body is too large"));
+        }
+        let Some(mut incoming) = body.take().filter(|body| !body.is_end_stream()) else {
+            return Ok(Self::default());
+        };
+        let (mut arrived, now) = (BytesMut::new(), Instant::now());
+        while length.is_some_and(|length| length <= SMALL_BYTES) {
+            let Ok(frame) = timeout_at(now + SMALL_TIME, incoming.frame()).await else { break };
+            let frame =
+                frame.transpose().map_err(|_| Refusal::bad_request("the body is incomplete"))?;
+            let Some(frame) = frame else {
+                return Ok(Self { arrived: arrived.freeze(), upload: None });
+            };
+            arrived.extend_from_slice(frame.data_ref().map_or(&[], |data| &data[..]));
+        }
+        let state = UploadState {
+            taken_at: Cell::new(Some(now)),
+            is_complete: Cell::new(false),
+            fault: Cell::new(None),
+        };
+        let upload = Upload {
+            incoming,
+            state: Rc::new(state),
+            allowed,
+            // A stream, as of gRPC, may be silent for long.
+            pause: if length.is_some() { UPLOAD_TIME } else { seconds(options.send_timeout) },
+            deadline: length.map(|_| now + UPLOAD_TIME),
+            stall: Stall::default(),
+        };
+        Ok(Self { arrived: arrived.freeze(), upload: Some(Box::new(upload)) })
+    }
+
+    /// A copy, if the whole body is at hand.
+    pub(crate) fn try_clone(&self) -> Option<Self> {
+        self.upload.is_none().then(|| Self { arrived: self.arrived.clone(), upload: None })
+    }
+
+    pub(crate) fn upload_state(&self) -> Option<Rc<UploadState>> {
+        self.upload.as_ref().map(|upload| upload.state.clone())
+    }
+}
+
+/// Reads and drops the body of a refused request.
+pub(crate) fn discard(mut body: Incoming) {
+    if !body.is_end_stream() {
+        tokio::task::spawn_local(timeout(LINGER, async move {
+            while let Some(Ok(_)) = body.frame().await {}
+        }));
+    }
+}
+
+impl Upload {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Polled {
+        let Poll::Ready(frame) = Pin::new(&mut self.incoming).poll_frame(cx) else {
+            self.state.taken_at.set(None);
+            let after_pause = || Instant::now() + self.pause;
+            let deadline = || self.deadline.map_or_else(after_pause, |end| end.min(after_pause()));
+            return match self.stall.is_over(cx, deadline) {
+                true => self.fail(StatusCode::REQUEST_TIMEOUT, "the client sends too slowly"),
+                false => Poll::Pending,
+            };
+        };
+        self.stall.is_running = false;
+        self.state.taken_at.set(Some(Instant::now()));
+        self.state.is_complete.set(frame.is_none() || self.incoming.is_end_stream());
+        let Ok(frame) = frame.transpose() else {
+            return self.fail(StatusCode::BAD_REQUEST, "the body is incomplete or malformed");
+        };
+        let bytes = frame.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len);
+        let Some(allowed) = self.allowed.checked_sub(bytes as u64) else {
+            return self.fail(StatusCode::PAYLOAD_TOO_LARGE, "the body is too large");
+        };
+        let earned = UPLOAD_TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX);
+        (self.allowed, self.deadline) =
+            (allowed, self.deadline.and_then(|end| end.checked_add(earned)));
+        Poll::Ready(frame.map(Ok))
+    }
+
+    fn fail(&self, status: StatusCode, reason: &'static str) -> Polled {
+        self.state.fault.set(Some((status, reason)));
+        Poll::Ready(Some(Err(io::Error::other(reason))))
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+        if !self.arrived.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.arrived)))));
+        }
+        self.upload.as_mut().map_or(Poll::Ready(None), |upload| upload.poll(cx))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.arrived.is_empty()
+            && self.upload.as_ref().is_none_or(|rest| rest.incoming.is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let rest = self.upload.as_ref().map_or(Some(0), |rest| rest.incoming.size_hint().exact());
+        rest.map(|rest| SizeHint::with_exact(rest.saturating_add(self.arrived.len() as u64)))
+            .unwrap_or_default()
+    }
+}
+
+/// A backend's response body, with the connection that it comes on.
+pub(crate) struct Download {
+    pub incoming: Incoming,
+    pub lease: Lease,
+    pub upload: Option<Rc<UploadState>>,
+    pub timeout: Duration,
+}
+
+pub(crate) enum Content {
+    Own(Bytes),
+    Proxied(Download),
+}
+
+/// A response body. The request is logged when it is dropped.
+pub(crate) struct ResponseBody {
+    content: Content,
+    stall: Stall,
+    exchange: Exchange,
+}
+
+impl ResponseBody {
+    pub(crate) fn new(content: Content, mut exchange: Exchange) -> Self {
+        exchange.set_waiting(false);
+        Self { content, stall: Stall::default(), exchange }
+    }
+
+    fn poll_content(&mut self, cx: &mut Context<'_>) -> Polled {
+        let download = match &mut self.content {
+            Content::Own(bytes) if bytes.is_empty() => return Poll::Ready(None),
+            Content::Own(bytes) => {
+                return Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes)))));
+            }
+            Content::Proxied(download) => download,
+        };
+        if let Poll::Ready(frame) = Pin::new(&mut download.incoming).poll_frame(cx) {
+            self.stall.is_running = false;
+            self.exchange.set_waiting(false);
+            return Poll::Ready(frame.map(|frame| frame.map_err(io::Error::other)));
+        }
+        self.exchange.set_waiting(true);
+        let mut deadline = None;
+        while self.stall.is_over(cx, || deadline.unwrap_or(Instant::now() + download.timeout)) {
+            // A backend that takes more of the request is not silent.
+            let taken_at = download.upload.as_ref().and_then(|upload| upload.taken_at.get());
+            deadline = taken_at.map(|at| at + download.timeout).filter(|end| *end > Instant::now());
+            if deadline.is_none() {
+                return Poll::Ready(Some(Err(io::Error::other("the backend stopped sending"))));
+            }
+            self.stall.is_running = false;
+        }
+        Poll::Pending
+    }
+}
+
+impl Body for ResponseBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+        let frame = ready!(self.poll_content(cx));
+        match &frame {
+            Some(Ok(frame)) => self.exchange.count(frame.data_ref().map_or(0, Bytes::len)),
+            Some(Err(error)) => self.exchange.error = error.to_string().into(),
+            None => {}
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.content {
+            Content::Own(bytes) => bytes.is_empty(),
+            Content::Proxied(download) => download.incoming.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.content {
+            Content::Own(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Content::Proxied(download) => download.incoming.size_hint(),
+        }
+    }
+}

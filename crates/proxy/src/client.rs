@@ -1,0 +1,117 @@
+//! A client's connection as its requests see it, and the clock of its timeouts.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::task::{Context, Waker};
+
+use http::HeaderValue;
+
+use crate::tunnel::Upgrade;
+use crate::worker::Worker;
+
+/// The seconds that a new connection has until the end of its first request's head.
+const FIRST_REQUEST_SECONDS: u32 = 15;
+/// The seconds in which a client must take more of a response, or send the head of another request.
+const IDLE_SECONDS: u32 = 75;
+/// The seconds after which a draining proxy closes an idle connection. Until then a client learns
+/// from its next response that it must connect again, and no request meets the close.
+const DRAIN_SECONDS: u32 = 5;
+
+pub(crate) struct Client {
+    pub worker: Rc<Worker>,
+    /// That of the peer, or the one that it has given by the PROXY protocol.
+    pub address: IpAddr,
+    /// The same for headers.
+    pub address_text: HeaderValue,
+    /// The port of the listener.
+    pub port: u16,
+    pub is_tls: bool,
+    pub activity: Rc<Activity>,
+    /// What the connection turns into after the current response.
+    pub upgrade: RefCell<Option<Box<Upgrade>>>,
+}
+
+/// What a connection waits for, and since when.
+#[derive(Default)]
+pub(crate) struct Activity {
+    /// The requests whose responses have not ended.
+    requests: Cell<u32>,
+    /// Those of them that wait for a backend, and have timeouts of their own.
+    waiting: Cell<u32>,
+    quiet_seconds: Cell<u32>,
+    /// The most such seconds; `None` before the first request.
+    limit: Cell<Option<u32>>,
+    must_close: Cell<bool>,
+    task: OnceCell<Waker>,
+}
+
+impl Activity {
+    pub(crate) fn begin_request(&self) {
+        self.requests.set(self.requests.get() + 1);
+        self.set_limit(IDLE_SECONDS);
+    }
+
+    pub(crate) fn end_request(&self) {
+        self.requests.set(self.requests.get() - 1);
+        self.progress();
+    }
+
+    /// Counts a request that begins or ends to wait for its backend.
+    pub(crate) fn set_waiting(&self, is_waiting: bool) {
+        self.waiting.set(if is_waiting { self.waiting.get() + 1 } else { self.waiting.get() - 1 });
+    }
+
+    pub(crate) fn set_limit(&self, seconds: u32) {
+        self.limit.set(Some(seconds));
+        self.progress();
+    }
+
+    pub(crate) fn progress(&self) {
+        self.quiet_seconds.set(0);
+    }
+
+    /// Higher for a connection whose loss hurts less.
+    pub(crate) fn idleness(&self) -> (bool, u32) {
+        (self.requests.get() == 0, self.quiet_seconds.get())
+    }
+
+    /// Counts a second. Returns whether the connection is overdue.
+    pub(crate) fn tick(&self, is_draining: bool) -> bool {
+        let quiet = if self.waiting.get() > 0 { 0 } else { self.quiet_seconds.get() + 1 };
+        self.quiet_seconds.set(quiet);
+        if is_draining && self.requests.get() == 0 && quiet > DRAIN_SECONDS {
+            self.close();
+        }
+        quiet > self.limit.get().unwrap_or(FIRST_REQUEST_SECONDS)
+    }
+
+    /// Closes the connection after the requests that it has.
+    pub(crate) fn close(&self) {
+        self.must_close.set(true);
+        self.task.get().inspect(|task| task.wake_by_ref());
+    }
+
+    /// Whether [`Self::close`] was called since the last call of this. The connection's task asks.
+    pub(crate) fn poll_close(&self, context: &Context<'_>) -> bool {
+        self.task.get_or_init(|| context.waker().clone());
+        self.must_close.take()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_time_that_a_client_takes_counts() {
+        let seconds = |activity: &Activity| (1..1_000).find(|_| activity.tick(false));
+        assert_eq!(seconds(&Activity::default()), Some(FIRST_REQUEST_SECONDS + 1));
+        let activity = Activity::default();
+        activity.begin_request();
+        activity.set_waiting(true);
+        assert_eq!(seconds(&activity), None);
+        activity.set_waiting(false);
+        assert_eq!(seconds(&activity), Some(IDLE_SECONDS + 1));
+    }
+}

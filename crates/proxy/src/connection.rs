@@ -1,0 +1,189 @@
+//! A client's connection: the PROXY protocol, TLS or its passthrough, and HTTP/1 or HTTP/2.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Buf;
+use hyper::server::conn::{http1, http2};
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use pontoon_routes::table::Route;
+use ppp::{PartialResult, v1, v2};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+
+use crate::client::{Activity, Client};
+use crate::headers::{address_value, is_trusted};
+use crate::prefixed::Prefixed;
+use crate::worker::{LocalExecutor, Worker};
+use crate::{HTTPS_PORT, request, tunnel};
+
+/// The most bytes in the head of a request or response. With HTTP/1, hyper also allows 100 headers.
+pub(crate) const HEAD_BYTES_MAX: usize = 64 << 10;
+/// The most bytes of a body that a connection or stream holds in each direction.
+pub(crate) const BUFFER_BYTES: usize = 128 << 10;
+/// The most concurrent requests on a connection with HTTP/2.
+const STREAMS_MAX: u32 = 128;
+/// The most bytes of a TLS hello that are read for its name.
+const HELLO_BYTES_MAX: usize = 64 << 10;
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0";
+
+/// Serves a connection until it ends. Its large states are boxed, so that a client costs little
+/// until it has said something.
+pub(crate) async fn serve(
+    worker: Rc<Worker>,
+    stream: TcpStream,
+    peer: IpAddr,
+    port: u16,
+    activity: Rc<Activity>,
+) -> io::Result<()> {
+    let mut stream = Prefixed::new(stream);
+    stream.read_ahead().await?;
+    let settings = worker.served().table.settings.clone();
+    let mut address = peer;
+    if settings.proxy_protocol && is_trusted(&settings, peer) {
+        address =
+            read_proxy_header(&mut stream).await?.map_or(peer, |client| client.to_canonical());
+    }
+    let (is_tls, address_text) = (port == HTTPS_PORT, address_value(address));
+    let upgrade = RefCell::default();
+    let client = Rc::new(Client { worker, address, address_text, port, is_tls, activity, upgrade });
+    if is_tls {
+        return Box::pin(serve_tls(client, stream)).await;
+    }
+    match stream.starts_with(HTTP2_PREFACE).await? {
+        true => Box::pin(serve_http2(client, stream)).await,
+        false => Box::pin(serve_http1(client, stream)).await,
+    }
+}
+
+/// Reads the header of the PROXY protocol, if there is one, and returns the client that it names.
+async fn read_proxy_header(stream: &mut Prefixed) -> io::Result<Option<IpAddr>> {
+    let is_text = stream.starts_with(b"PROXY ").await?;
+    if !is_text && !stream.starts_with(v2::PROTOCOL_PREFIX).await? {
+        return Ok(None);
+    }
+    let (length, source) = loop {
+        let bytes = &stream.prefix[..];
+        if !is_text {
+            match v2::Header::try_from(bytes) {
+                Ok(header) => break (header.len(), binary_source(&header)),
+                Err(error) if error.is_incomplete() => {}
+                Err(error) => return Err(io::Error::other(error)),
+            }
+        } else if bytes.contains(&b'\n') || bytes.len() > READ_LINE_MAX {
+            let header = v1::Header::try_from(bytes).map_err(io::Error::other)?;
+            let source = match header.addresses {
+                v1::Addresses::Tcp4(addresses) => Some(addresses.source_address.into()),
+                v1::Addresses::Tcp6(addresses) => Some(addresses.source_address.into()),
+                v1::Addresses::Unknown => None,
+            };
+            break (header.header.len(), source);
+        }
+        stream.read_ahead().await?;
+    };
+    stream.prefix.advance(length);
+    Ok(source)
+}
+
+/// The longest header of the PROXY protocol's version 1.
+const READ_LINE_MAX: usize = 107;
+
+fn binary_source(header: &v2::Header<'_>) -> Option<IpAddr> {
+    match (header.command, header.addresses) {
+        (v2::Command::Proxy, v2::Addresses::IPv4(addresses)) => {
+            Some(addresses.source_address.into())
+        }
+        (v2::Command::Proxy, v2::Addresses::IPv6(addresses)) => {
+            Some(addresses.source_address.into())
+        }
+        _ => None,
+    }
+}
+
+async fn serve_tls(client: Rc<Client>, mut stream: Prefixed) -> io::Result<()> {
+    if let Some(route) = passthrough_route(&client.worker, &mut stream).await? {
+        return Box::pin(tunnel::pass_through(&client, stream, &route)).await;
+    }
+    let stream = TlsAcceptor::from(client.worker.shared.server_tls.clone()).accept(stream).await?;
+    match stream.get_ref().1.alpn_protocol() {
+        Some(b"h2") => Box::pin(serve_http2(client, stream)).await,
+        _ => Box::pin(serve_http1(client, stream)).await,
+    }
+}
+
+/// Reads ahead to the end of the TLS hello. Returns the route if its host does TLS itself.
+async fn passthrough_route(
+    worker: &Worker,
+    stream: &mut Prefixed,
+) -> io::Result<Option<Arc<Route>>> {
+    let (mut acceptor, mut parsed) = (rustls::server::Acceptor::default(), 0);
+    while parsed < HELLO_BYTES_MAX {
+        if parsed == stream.prefix.len() {
+            stream.read_ahead().await?;
+        }
+        parsed += acceptor.read_tls(&mut &stream.prefix[parsed..])?;
+        match acceptor.accept() {
+            Ok(None) => {}
+            Ok(Some(accepted)) => {
+                let (served, hello) = (worker.served(), accepted.client_hello());
+                let host = |name| served.table.host(name, |host| !host.routes.is_empty());
+                return Ok(hello
+                    .server_name()
+                    .and_then(host)
+                    .and_then(|host| host.passthrough.clone()));
+            }
+            // The handshake sends the alert.
+            Err(_) => break,
+        }
+    }
+    Ok(None)
+}
+
+async fn serve_http1(
+    client: Rc<Client>,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> io::Result<()> {
+    let service = service_fn(|request| request::handle(client.clone(), request));
+    let mut builder = http1::Builder::new();
+    builder.max_buf_size(BUFFER_BYTES).max_header_size(HEAD_BYTES_MAX).title_case_headers(true);
+    let mut connection =
+        pin!(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
+    let serving = poll_fn(|cx| {
+        if client.activity.poll_close(cx) {
+            connection.as_mut().graceful_shutdown();
+        }
+        connection.as_mut().poll(cx)
+    });
+    let result = serving.await;
+    let upgrade = client.upgrade.take();
+    match (result, upgrade) {
+        (Ok(()), Some(upgrade)) => Box::pin(upgrade.run(&client)).await,
+        (result, _) => result.map_err(io::Error::other),
+    }
+}
+
+async fn serve_http2(
+    client: Rc<Client>,
+    stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+) -> io::Result<()> {
+    let activity = client.activity.clone();
+    let service = service_fn(move |request| request::handle(client.clone(), request));
+    let mut builder = http2::Builder::new(LocalExecutor);
+    builder.max_concurrent_streams(STREAMS_MAX).max_send_buf_size(BUFFER_BYTES);
+    builder.max_header_list_size(HEAD_BYTES_MAX as u32);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let serving = poll_fn(|cx| {
+        if activity.poll_close(cx) {
+            connection.as_mut().graceful_shutdown();
+        }
+        connection.as_mut().poll(cx)
+    });
+    serving.await.map_err(io::Error::other)
+}

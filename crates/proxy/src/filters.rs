@@ -1,0 +1,215 @@
+//! Applies the filters of a route to a request.
+
+mod external_auth;
+mod passwords;
+mod rate_limit;
+
+use std::net::IpAddr;
+
+use http::header::{
+    ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, SET_COOKIE,
+    STRICT_TRANSPORT_SECURITY, VARY,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use pontoon_routes::path::{RequestPath, encode};
+use pontoon_routes::table::{Cors, Filter, Route};
+use pontoon_routes::template::{Part, Template};
+
+use crate::headers::Origin;
+use crate::refusal::Refusal;
+use crate::served::Shared;
+use crate::worker::Worker;
+
+pub(crate) use passwords::PasswordChecker;
+pub(crate) use rate_limit::RateLimiter;
+
+/// A request that has found its route.
+pub(crate) struct Routed<'r> {
+    pub worker: &'r Worker,
+    pub route: &'r Route,
+    pub origin: Origin,
+    pub method: Method,
+    pub authority: &'r HeaderValue,
+    pub host: &'r str,
+    pub path: &'r RequestPath<'r>,
+    pub query: Option<&'r str>,
+}
+
+/// Applies the filters to the request's headers, and adds those for the response to `added`.
+/// Returns the path and query for the backend, if they are rewritten.
+pub(crate) async fn apply(
+    request: &Routed<'_>,
+    headers: &mut HeaderMap,
+    added: &mut HeaderMap,
+) -> Result<Option<String>, Refusal> {
+    let (route, shared) = (request.route, &request.worker.shared);
+    let mut target = None;
+    for filter in &route.filters {
+        match filter {
+            Filter::Closed
+            | Filter::AllowClients(_)
+            | Filter::DenyClients(_)
+            | Filter::RateLimit(_) => {
+                admit(filter, route, request.origin.address, shared)?;
+            }
+            Filter::RedirectToHttps if !request.origin.is_https => {
+                let location = format!("https://{}{}", request.host, request.path_and_query());
+                return Err(Refusal::redirect(308, location));
+            }
+            Filter::StrictTransportSecurity if request.origin.is_https => {
+                let year = HeaderValue::from_static("max-age=31536000; includeSubDomains");
+                added.insert(STRICT_TRANSPORT_SECURITY, year);
+            }
+            Filter::RedirectToHttps | Filter::StrictTransportSecurity => {}
+            Filter::Redirect { status, location } => {
+                return Err(Refusal::redirect(*status, request.expand(location)));
+            }
+            Filter::Cors(cors) => share_with_origin(cors, &request.method, headers, added)?,
+            Filter::BasicAuth(auth) => Box::pin(shared.passwords.check(auth, headers)).await?,
+            Filter::ExternalAuth(auth) => {
+                Box::pin(external_auth::ask(auth, request, headers, added)).await?
+            }
+            Filter::Rewrite(template) => target = Some(request.rewrite(template)?),
+            Filter::SetRequestHeader { name, value } => set(headers, name, &request.expand(value)),
+        }
+    }
+    Ok(target)
+}
+
+/// Applies the filters that need only the client's address, for a connection without requests.
+pub(crate) fn check_client(route: &Route, client: IpAddr, shared: &Shared) -> Result<(), Refusal> {
+    route.filters.iter().try_for_each(|filter| admit(filter, route, client, shared))
+}
+
+fn admit(filter: &Filter, route: &Route, client: IpAddr, shared: &Shared) -> Result<(), Refusal> {
+    let is_in = |ranges: &[ipnet::IpNet]| ranges.iter().any(|range| range.contains(&client));
+    let (status, reason) = match filter {
+        Filter::Closed => {
+            (StatusCode::SERVICE_UNAVAILABLE, "the route is closed; see `pontoon ingress ls`")
+        }
+        Filter::AllowClients(ranges) if !is_in(ranges) => {
+            (StatusCode::FORBIDDEN, "the client is not allowed")
+        }
+        Filter::DenyClients(ranges) if is_in(ranges) => {
+            (StatusCode::FORBIDDEN, "the client is denied")
+        }
+        Filter::RateLimit(limit) if !shared.rate_limiter.admits(&route.source, client, *limit) => {
+            let status =
+                StatusCode::from_u16(limit.status).unwrap_or(StatusCode::TOO_MANY_REQUESTS);
+            (status, "the client exceeds the rate limit")
+        }
+        _ => return Ok(()),
+    };
+    Err(Refusal::new(status, reason))
+}
+
+/// Adds the headers of CORS for an allowed origin, and answers a preflight request.
+fn share_with_origin(
+    cors: &Cors,
+    method: &Method,
+    headers: &HeaderMap,
+    added: &mut HeaderMap,
+) -> Result<(), Refusal> {
+    let named =
+        headers.get(ORIGIN).filter(|origin| origin.to_str().is_ok_and(|text| cors.names(text)));
+    let any =
+        cors.origins.iter().any(|origin| origin == "*").then(|| HeaderValue::from_static("*"));
+    if cors.origins != ["*"] {
+        added.append(VARY, HeaderValue::from_static("Origin"));
+    }
+    if let Some(origin) = named.cloned().or(any) {
+        added.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        cors.headers.iter().for_each(|(name, value)| set(added, name, value));
+    }
+    match method == Method::OPTIONS
+        && (headers.contains_key(ORIGIN) || headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD))
+    {
+        true => Err(Refusal::answer(StatusCode::NO_CONTENT, "")),
+        false => Ok(()),
+    }
+}
+
+fn set(headers: &mut HeaderMap, name: &str, value: &str) {
+    if let (Ok(name), Ok(value)) =
+        (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_bytes()))
+    {
+        headers.insert(name, value);
+    }
+}
+
+/// Gives a response the headers of filters. They replace the backend's, except for lists.
+pub(crate) fn add_to_response(added: &HeaderMap, headers: &mut HeaderMap) {
+    for (name, value) in added {
+        match name == SET_COOKIE || name == VARY {
+            true => drop(headers.append(name, value.clone())),
+            false => drop(headers.insert(name, value.clone())),
+        }
+    }
+}
+
+impl Routed<'_> {
+    pub(crate) fn path_and_query(&self) -> String {
+        match self.query {
+            Some(query) => format!("{}?{query}", self.path.encoded),
+            None => self.path.encoded.to_string(),
+        }
+    }
+
+    /// A template's text with the values of this request.
+    fn expand(&self, template: &Template) -> String {
+        let (mut text, mut groups) = (String::new(), None);
+        for part in &template.0 {
+            match part {
+                Part::Text(fixed) => text += fixed,
+                Part::Group(number) => {
+                    let groups =
+                        groups.get_or_insert_with(|| self.route.path.captures(&self.path.decoded));
+                    let group = groups.as_ref().and_then(|groups| groups.get(usize::from(*number)));
+                    let group = encode(group.map_or("", |group| group.as_str()));
+                    // In a query, it must not add parameters.
+                    text += &if text.contains('?') {
+                        group.replace('&', "%26").replace('+', "%2B")
+                    } else {
+                        group.into()
+                    };
+                }
+                Part::Scheme => text += self.origin.scheme(),
+                Part::Host => text += self.host,
+                Part::Authority => text += self.authority.to_str().unwrap_or_default(),
+                Part::Path => text += &self.path.encoded,
+                Part::Query => text += self.query.unwrap_or_default(),
+                Part::QueryMark => text.extend(self.query.map(|_| '?')),
+                Part::PathAndQuery => text += &self.path_and_query(),
+                Part::EscapedPathAndQuery => {
+                    text.extend(utf8_percent_encode(&self.path_and_query(), NON_ALPHANUMERIC))
+                }
+                Part::Method => text += self.method.as_str(),
+                Part::ClientAddress => text += &self.origin.address.to_string(),
+            }
+        }
+        text
+    }
+
+    /// The path and query that a template makes. A group can bring dots together, as `/api(.*)` to
+    /// `/public/$1` does with `/api../secret`; such a path is refused.
+    fn rewrite(&self, template: &Template) -> Result<String, Refusal> {
+        let expanded = self.expand(template);
+        let (path, own_query) = expanded
+            .split_once('?')
+            .map_or((&*expanded, None), |(path, query)| (path, Some(query)));
+        let path = format!("/{}", path.trim_start_matches('/'));
+        let has_dots = pontoon_routes::path::decode(&path).split('/').any(|part| part == "..");
+        let parsed = RequestPath::parse(&path).filter(|_| !has_dots);
+        let path = parsed.ok_or(Refusal::bad_request("the rewritten path is invalid"))?.encoded;
+        // As in nginx, a template that ends in `?` drops the request's query.
+        let queries = [own_query, self.query.filter(|_| !expanded.ends_with('?'))];
+        let query = queries
+            .into_iter()
+            .flatten()
+            .filter(|query| !query.is_empty())
+            .collect::<Vec<_>>()
+            .join("&");
+        Ok(if query.is_empty() { path.into_owned() } else { format!("{path}?{query}") })
+    }
+}

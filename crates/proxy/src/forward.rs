@@ -1,0 +1,286 @@
+//! Sends a request to an endpoint, and to others while that is safe: always if it has not left the
+//! proxy, and otherwise if it is idempotent and its body is at hand.
+
+use std::io;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use http::header::{CONTENT_LENGTH, HOST, TE, TRANSFER_ENCODING};
+use http::uri::{Authority, PathAndQuery, Scheme};
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
+use hyper::body::{Body, Incoming};
+use hyper::client::conn::TrySendError;
+use pontoon_routes::table::{Forwarding, Protocol};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::body::{Download, RequestBody, UploadState, seconds};
+use crate::pool::{Endpoint, Lease, Sender, Upstream};
+use crate::refusal::Refusal;
+use crate::worker::Worker;
+
+/// The time to connect while there are other endpoints to try. That of a dead node does not refuse.
+const SHORT_CONNECT: Duration = Duration::from_millis(500);
+/// Endpoints that have only just begun to refuse are tried again for this long: a new container may
+/// not listen yet.
+const STARTING: Duration = Duration::from_secs(3);
+const STARTING_PAUSE: Duration = Duration::from_millis(50);
+/// How often a request may be sent, and how often a closed connection may hand it back.
+const SENDS_MAX: u32 = 3;
+const RETURNS_MAX: u32 = 16;
+/// Counts the passes of a request through proxies (RFC 8586). Unlike `Via`, it changes no response.
+static LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+const PASSES_MAX: usize = 4;
+
+/// Where a request goes.
+#[derive(Clone, Copy)]
+pub(crate) enum Destination<'d> {
+    /// A backend of the table.
+    Backend(&'d str),
+    Server(&'d str, u16),
+}
+
+/// The search for an endpoint that accepts a connection.
+pub(crate) struct Attempts<'a> {
+    worker: &'a Worker,
+    destination: Destination<'a>,
+    options: &'a Forwarding,
+    /// The value of the client's sticky cookie.
+    cookie: Option<&'a str>,
+    tried: Vec<Rc<Endpoint>>,
+    /// When the first connection was begun.
+    began: Option<Instant>,
+    failure: Option<Refusal>,
+}
+
+impl<'a> Attempts<'a> {
+    pub(crate) fn new(
+        worker: &'a Worker,
+        destination: Destination<'a>,
+        options: &'a Forwarding,
+        cookie: Option<&'a str>,
+    ) -> Self {
+        Self { worker, destination, options, cookie, tried: Vec::new(), began: None, failure: None }
+    }
+
+    /// The next endpoint to try, by the newest table, and the backend's protocol.
+    pub(crate) async fn next(
+        &mut self,
+    ) -> Result<(Rc<Upstream>, Rc<Endpoint>, Option<Protocol>), Refusal> {
+        loop {
+            let (upstream, protocol) = self.upstream().await?;
+            let elapsed = self.began.map_or(Duration::ZERO, |began| began.elapsed());
+            let is_late = self.began.is_some() && elapsed >= seconds(self.options.connect_timeout);
+            if let Some(endpoint) = upstream.choose(self.cookie, &self.tried).filter(|_| !is_late) {
+                return Ok((upstream, endpoint, protocol));
+            }
+            let is_new = |endpoint: &Rc<Endpoint>| endpoint.failing_for() < STARTING;
+            if is_late || elapsed >= STARTING || !upstream.endpoints.iter().any(is_new) {
+                return Err(self.failure.take().unwrap_or_else(no_endpoints));
+            }
+            sleep(STARTING_PAUSE + elapsed / 4).await;
+            self.tried.clear();
+        }
+    }
+
+    async fn upstream(&self) -> Result<(Rc<Upstream>, Option<Protocol>), Refusal> {
+        let (served, pool) = (self.worker.served(), &self.worker.pool);
+        let resolve = async |name: &str, port| {
+            Box::pin(pool.resolve(name, port, &served.table.settings))
+                .await
+                .map_err(Refusal::bad_gateway)
+        };
+        let upstream = match self.destination {
+            Destination::Backend(name) => {
+                pool.backend(name, &served.table).ok_or_else(no_endpoints)?
+            }
+            Destination::Server(name, port) => resolve(name, port).await?,
+        };
+        let protocol = self.options.protocol.or(upstream.backend.protocol);
+        match &upstream.backend.external {
+            Some((name, port)) => Ok((resolve(name, *port).await?, protocol)),
+            None => Ok((upstream, protocol)),
+        }
+    }
+
+    /// Waits for a connection to an endpoint of `upstream`, and records how that goes.
+    pub(crate) async fn connect<T>(
+        &mut self,
+        upstream: &Upstream,
+        endpoint: &Rc<Endpoint>,
+        connecting: impl Future<Output = io::Result<T>>,
+    ) -> Option<T> {
+        let now = Instant::now();
+        let mut deadline = *self.began.get_or_insert(now) + seconds(self.options.connect_timeout);
+        if self.tried.len() + 1 < upstream.endpoints.len() {
+            // Longer each time, since all may be slow.
+            let attempt = u32::try_from(self.tried.len() + 1).unwrap_or(1);
+            deadline = deadline.min(now + SHORT_CONNECT * attempt);
+        }
+        let (status, why) = match timeout_at(deadline, connecting).await {
+            Ok(Ok(connection)) => {
+                endpoint.record(true);
+                return Some(connection);
+            }
+            Ok(Err(error)) => (StatusCode::BAD_GATEWAY, error.to_string()),
+            Err(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout".to_owned()),
+        };
+        endpoint.record(false);
+        self.tried.push(endpoint.clone());
+        self.failure = Some(Refusal::new(status, format!("connect to {}: {why}", endpoint.text)));
+        None
+    }
+}
+
+fn no_endpoints() -> Refusal {
+    Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the backend has no ready endpoint")
+}
+
+/// Sends a request whose URI is a path, and whose header `Host` is set. `default` is the protocol
+/// if neither route nor backend name one.
+pub(crate) async fn send(
+    mut attempts: Attempts<'_>,
+    mut request: Request<RequestBody>,
+    default: Protocol,
+) -> Result<Response<Download>, Refusal> {
+    let (worker, options) = (attempts.worker, attempts.options);
+    let (upload, mut is_counted) = (request.body().upload_state(), false);
+    let (mut sends, mut returns) = (0, 0);
+    loop {
+        let (upstream, endpoint, protocol) = attempts.next().await?;
+        let protocol = protocol.unwrap_or(default);
+        if upstream.may_loop && !std::mem::replace(&mut is_counted, true) {
+            count_pass(&mut request)?;
+        }
+        // After a failure, the other idle connections may be just as dead.
+        let lease = match (sends == 0).then(|| endpoint.reuse(protocol)).flatten() {
+            Some(lease) => Some(lease),
+            None => {
+                let settings = worker.served().table.settings.clone();
+                let connecting = Box::pin(endpoint.connect(protocol, &settings, &worker.shared));
+                attempts.connect(&upstream, &endpoint, connecting).await
+            }
+        };
+        let Some(mut lease) = lease else { continue };
+        frame(&mut request, protocol)?;
+        let copy = copy_if_repeatable(&request);
+        let mut error = match exchange(&mut lease, request, options, upload.as_deref()).await? {
+            Ok(response) => {
+                let timeout = seconds(options.read_timeout);
+                return Ok(response.map(|incoming| Download { incoming, lease, upload, timeout }));
+            }
+            Err(error) => error,
+        };
+        if let Some((status, reason)) = upload.as_ref().and_then(|upload| upload.fault.get()) {
+            return Err(Refusal::new(status, reason));
+        }
+        let returned = error.take_message();
+        *(if returned.is_some() { &mut returns } else { &mut sends }) += 1;
+        let is_malformed = error.error().is_parse();
+        match returned
+            .or(copy)
+            .filter(|_| sends < SENDS_MAX && returns < RETURNS_MAX && !is_malformed)
+        {
+            Some(again) => request = again,
+            None => {
+                return Err(Refusal::bad_gateway(format!("{}: {}", endpoint.text, error.error())));
+            }
+        }
+        attempts.began = None;
+    }
+}
+
+fn count_pass(request: &mut Request<RequestBody>) -> Result<(), Refusal> {
+    let passes = request.headers().get_all(&LOOP).iter().flat_map(|value| value.to_str().ok());
+    if passes.flat_map(|value| value.matches("pontoon")).count() >= PASSES_MAX {
+        return Err(Refusal::new(StatusCode::LOOP_DETECTED, "the backend leads back to the proxy"));
+    }
+    request.headers_mut().append(&LOOP, HeaderValue::from_static("pontoon"));
+    Ok(())
+}
+
+/// Puts a request into the form of a protocol. Its length is that of the body itself, whatever the
+/// client has said.
+fn frame(request: &mut Request<RequestBody>, protocol: Protocol) -> Result<(), Refusal> {
+    let is_http2 = matches!(protocol, Protocol::H2c | Protocol::H2);
+    let path = |uri: &Uri| uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/"));
+    // An earlier attempt had another protocol.
+    if let Some(host) = request.uri().authority().and_then(|host| host.as_str().parse().ok()) {
+        request.headers_mut().insert(HOST, host);
+        *request.uri_mut() = path(request.uri()).into();
+    }
+    *request.version_mut() = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
+    let (length, is_empty) = (request.body().size_hint().exact(), request.body().is_end_stream());
+    let headers = request.headers_mut();
+    let has_length = headers.remove(CONTENT_LENGTH).is_some();
+    headers.remove(TRANSFER_ENCODING);
+    match length {
+        Some(length) if has_length || !is_empty => {
+            drop(headers.insert(CONTENT_LENGTH, length.into()))
+        }
+        // Otherwise hyper would drop the body of a GET.
+        None if !is_http2 && !is_empty => {
+            drop(headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked")))
+        }
+        _ => {}
+    }
+    if !is_http2 {
+        headers.remove(TE);
+        return Ok(());
+    }
+    let host = headers.remove(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let scheme = if protocol == Protocol::H2 { Scheme::HTTPS } else { Scheme::HTTP };
+    let uri = host.map(|host| {
+        Uri::builder().scheme(scheme).authority(host).path_and_query(path(request.uri()))
+    });
+    let uri = uri.and_then(|uri| uri.build().ok());
+    *request.uri_mut() = uri.ok_or(Refusal::bad_request("the request has no host"))?;
+    Ok(())
+}
+
+fn copy_if_repeatable(request: &Request<RequestBody>) -> Option<Request<RequestBody>> {
+    let is_idempotent = request.method().is_idempotent() && request.method() != Method::TRACE;
+    let mut copy = Request::new(is_idempotent.then(|| request.body().try_clone())??);
+    *copy.method_mut() = request.method().clone();
+    *copy.uri_mut() = request.uri().clone();
+    *copy.headers_mut() = request.headers().clone();
+    Some(copy)
+}
+
+type Sent = Result<Response<Incoming>, TrySendError<Request<RequestBody>>>;
+
+/// Sends a request, and waits for the head of the response as long as the upload goes on.
+async fn exchange(
+    lease: &mut Lease,
+    request: Request<RequestBody>,
+    options: &Forwarding,
+    upload: Option<&UploadState>,
+) -> Result<Sent, Refusal> {
+    let mut response = pin!(match &mut lease.sender {
+        Some(Sender::Http1(sender)) =>
+            futures::future::Either::Left(sender.try_send_request(request)),
+        Some(Sender::Http2(shared)) =>
+            futures::future::Either::Right((**shared).clone().try_send_request(request)),
+        None => return Err(no_endpoints()),
+    });
+    let (read, write) = (seconds(options.read_timeout), seconds(options.send_timeout));
+    let mut deadline = Instant::now() + if upload.is_some() { read.min(write) } else { read };
+    loop {
+        if let Ok(sent) = timeout_at(deadline, &mut response).await {
+            return Ok(sent);
+        }
+        let now = Instant::now();
+        let later = upload.map(|upload| match upload.taken_at.get() {
+            // The upload has a timeout of its own for the client.
+            None => now + read.min(write),
+            Some(at) => at + if upload.is_complete.get() { read } else { write },
+        });
+        let timeout = || {
+            Refusal::new(
+                StatusCode::GATEWAY_TIMEOUT,
+                format!("{}: no response in time", lease.endpoint.text),
+            )
+        };
+        deadline = later.filter(|later| *later > now).ok_or_else(timeout)?;
+    }
+}

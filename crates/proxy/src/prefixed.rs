@@ -1,0 +1,91 @@
+//! A stream of which the first bytes have been read already.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::{Buf, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+/// Most requests and TLS hellos come in one read of this size.
+const READ_BYTES: usize = 4096;
+
+pub(crate) struct Prefixed {
+    /// What the next reads return.
+    pub prefix: BytesMut,
+    stream: TcpStream,
+}
+
+impl Prefixed {
+    pub(crate) fn new(stream: TcpStream) -> Self {
+        Self { prefix: BytesMut::new(), stream }
+    }
+
+    /// Reads more into the prefix. A silent client costs no buffer.
+    pub(crate) async fn read_ahead(&mut self) -> io::Result<()> {
+        self.stream.readable().await?;
+        self.prefix.reserve(READ_BYTES);
+        match self.stream.read_buf(&mut self.prefix).await? {
+            0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the stream begins with these bytes. Reads no further than it must to tell.
+    pub(crate) async fn starts_with(&mut self, bytes: &[u8]) -> io::Result<bool> {
+        while self.prefix.len() < bytes.len() && bytes.starts_with(&self.prefix) {
+            self.read_ahead().await?;
+        }
+        Ok(self.prefix.starts_with(bytes))
+    }
+}
+
+impl AsyncRead for Prefixed {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.prefix.is_empty() {
+            return Pin::new(&mut self.stream).poll_read(cx, buffer);
+        }
+        let length = self.prefix.len().min(buffer.remaining());
+        buffer.put_slice(&self.prefix[..length]);
+        self.prefix.advance(length);
+        if self.prefix.is_empty() {
+            self.prefix = BytesMut::new();
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Prefixed {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,121 @@
+//! The proxy's process: gives up root's rights, starts the workers, and obeys the daemon.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pontoon_network::PROXY_UID;
+use rustix::process::{DumpableBehavior, Gid, Uid};
+use tokio::net::{UnixListener, UnixStream};
+
+use crate::control::{self, Hello, Order};
+use crate::served::Shared;
+use crate::{Listeners, worker};
+
+/// The `argv[0]` by which [`run_if_proxy`] recognizes the process.
+pub(crate) const NAME: &str = "pontoon-proxy";
+/// When memory runs out, the kernel kills most containers before the proxy, but the daemon after
+/// it.
+const OOM_SCORE: &str = "-500";
+const WORKERS_MAX: usize = 16;
+/// How often a draining proxy checks for connections, and the pause after a failed `accept`.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// If this process was started as the proxy, serves and never returns. Call it first in `main`,
+/// before any thread is started.
+pub fn run_if_proxy() {
+    let arguments: Vec<_> = std::env::args_os().collect();
+    let [name, binary, root] = arguments.as_slice() else { return };
+    if name != NAME {
+        return;
+    }
+    if let Err(error) = run(binary.to_string_lossy().into_owned(), Path::new(root)) {
+        eprintln!("the proxy exits: {error}");
+        std::process::exit(1);
+    }
+    std::process::exit(0);
+}
+
+fn run(binary: String, root: &Path) -> io::Result<()> {
+    let control = std::os::unix::net::UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
+    control.set_nonblocking(true)?;
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    confine(root)?;
+    let shared = worker::start(cores.min(WORKERS_MAX), Path::new("/"))?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let control = UnixListener::from_std(control)?;
+        let accept = async {
+            loop {
+                match control.accept().await {
+                    Ok((daemon, _)) => {
+                        drop(tokio::spawn(obey(daemon, binary.clone(), shared.clone())))
+                    }
+                    Err(_) => tokio::time::sleep(PAUSE).await,
+                }
+            }
+        };
+        tokio::select! {
+            () = accept => {}
+            () = drained(&shared) => {}
+        }
+        Ok(())
+    })
+}
+
+/// Leaves the daemon's session, and keeps no rights and no files but those below `root`.
+fn confine(root: &Path) -> io::Result<()> {
+    let (user, group) = (Uid::from_raw(PROXY_UID), Gid::from_raw(PROXY_UID));
+    drop(std::fs::write("/proc/self/oom_score_adj", OOM_SCORE));
+    rustix::thread::set_name(c"pontoon-proxy")?;
+    rustix::process::setsid()?;
+    rustix::process::chdir(root)?;
+    rustix::process::chroot(".")?;
+    // There is only this thread, from which all others inherit.
+    rustix::thread::set_thread_groups(&[])?;
+    rustix::thread::set_thread_res_gid(group, group, group)?;
+    rustix::thread::set_thread_res_uid(user, user, user)?;
+    rustix::thread::set_no_new_privs(true)?;
+    // Its memory has the keys of the sites.
+    Ok(rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
+}
+
+/// Carries out the orders of a daemon until it disconnects.
+async fn obey(mut daemon: UnixStream, binary: String, shared: Arc<Shared>) -> io::Result<()> {
+    let served = shared.served.borrow().clone();
+    let hello = Hello { binary, is_draining: served.is_draining };
+    control::send(&mut daemon, &hello, &served.listeners).await?;
+    // It would keep the listeners open.
+    drop(served);
+    let mut is_first_update = true;
+    loop {
+        match control::receive(&mut daemon).await? {
+            (Order::Update(update), _) => {
+                shared.update(update, std::mem::take(&mut is_first_update))
+            }
+            (Order::Listen, listeners) => {
+                shared.served.send_modify(|served| served.listeners = listeners)
+            }
+            (Order::Drain, _) => shared.drain(),
+            (Order::Exit, _) => std::process::exit(0),
+        }
+        control::send(&mut daemon, &(), &Listeners::new()).await?;
+    }
+}
+
+/// Returns when the proxy drains, has no connection left, and has written its log.
+async fn drained(shared: &Shared) {
+    drop(shared.served.subscribe().wait_for(|served| served.is_draining).await);
+    loop {
+        // A worker may accept a last connection before it learns of the order.
+        tokio::time::sleep(PAUSE).await;
+        if shared.connections() == 0 {
+            tokio::time::sleep(worker::SWEEP_INTERVAL + PAUSE).await;
+            if shared.connections() == 0 {
+                return;
+            }
+        }
+    }
+}

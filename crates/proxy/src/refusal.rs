@@ -1,0 +1,60 @@
+//! The responses that the proxy gives itself.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, LOCATION};
+use http::{HeaderName, HeaderValue, Response, StatusCode};
+
+/// Why a request does not reach a backend, or gets no response from it.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub status: StatusCode,
+    /// For the access log. Clients get only the status.
+    pub reason: Cow<'static, str>,
+    headers: Vec<(HeaderName, HeaderValue)>,
+    body: Option<Bytes>,
+}
+
+impl Refusal {
+    pub(crate) fn new(status: StatusCode, reason: impl Into<Cow<'static, str>>) -> Self {
+        Self { status, reason: reason.into(), headers: Vec::new(), body: None }
+    }
+
+    pub(crate) fn bad_request(reason: &'static str) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, reason)
+    }
+
+    pub(crate) fn bad_gateway(reason: impl Into<Cow<'static, str>>) -> Self {
+        Self::new(StatusCode::BAD_GATEWAY, reason)
+    }
+
+    pub(crate) fn redirect(status: u16, location: String) -> Self {
+        match (StatusCode::from_u16(status), HeaderValue::try_from(location)) {
+            (Ok(status), Ok(location)) => Self::new(status, "").with_header(LOCATION, location),
+            _ => Self::bad_request("the redirect's location is invalid"),
+        }
+    }
+
+    /// A response that is no error.
+    pub(crate) fn answer(status: StatusCode, body: impl Into<Bytes>) -> Self {
+        Self { body: Some(body.into()), ..Self::new(status, "") }
+    }
+
+    pub(crate) fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
+        self.headers.push((name, value));
+        self
+    }
+
+    pub(crate) fn into_response(self) -> Response<Bytes> {
+        let mut response =
+            Response::new(self.body.unwrap_or_else(|| format!("{}\n", self.status).into()));
+        *response.status_mut() = self.status;
+        if !response.body().is_empty() {
+            let text = HeaderValue::from_static("text/plain; charset=utf-8");
+            response.headers_mut().insert(CONTENT_TYPE, text);
+        }
+        response.headers_mut().extend(self.headers);
+        response
+    }
+}

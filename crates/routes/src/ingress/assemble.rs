@@ -1,0 +1,133 @@
+//! Joins the Ingresses that name one host. The host belongs to the namespace of the oldest, and
+//! each path to the oldest that has it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use pontoon_model::names::ANNOTATION_SHARE_HOSTS;
+
+use super::hosts::{HostTls, age};
+use super::site::{Rule, Site, Target};
+use crate::table::{ANY_HOST, Filter, Host, Route, WeightedBackend};
+
+/// A host, and how it came about.
+#[derive(Debug)]
+pub struct Assembled<'s> {
+    pub host: Host,
+    /// The Ingress whose certificate it has.
+    pub tls: Option<(&'s Site, &'s HostTls)>,
+    /// The sources of the Ingresses that may have routes here.
+    pub admitted: Vec<&'s str>,
+    /// What an Ingress cannot have here, a sentence each.
+    pub conflicts: Vec<(&'s Site, String)>,
+}
+
+/// A rule that has won its path.
+struct Chosen<'s> {
+    site: &'s Site,
+    rule: &'s Rule,
+    canary: Option<(&'s Site, &'s Rule)>,
+}
+
+/// The host with this name; `None` without Ingresses.
+#[must_use]
+pub fn assemble<'s>(name: &str, mut sites: Vec<&'s Site>) -> Option<Assembled<'s>> {
+    let is_alias = |site: &Site| site.references.aliases.contains_key(name);
+    sites.sort_by_key(|site| age(&site.ingress));
+    let owner = *sites.first()?;
+    let mut conflicts = Vec::new();
+    sites.retain(|site| {
+        let is_admitted = name == ANY_HOST || owner.admits(&site.namespace);
+        let why = format!(
+            "the host {name} belongs to the namespace {}, whose oldest Ingress can share it by the \
+             annotation {ANNOTATION_SHARE_HOSTS}",
+            owner.namespace
+        );
+        conflicts.extend((!is_admitted).then_some((*site, why)));
+        is_admitted
+    });
+    let tls =
+        sites.iter().find_map(|site| Some((*site, site.references.hosts.get(name)?.as_ref()?)));
+    // Canaries need the main routes, and a redirect to or from `www` gives way to real routes.
+    sites.sort_by_key(|site| (site.options.canary.is_some(), is_alias(site)));
+    let chosen = choose(name, &sites, &mut conflicts);
+    let routes = chosen.iter().flat_map(|chosen| routes(chosen, tls.is_some())).map(Arc::new);
+    let passthrough = chosen.iter().rev().find(|chosen| {
+        chosen.site.options.is_passthrough && !matches!(chosen.rule.target, Target::Redirect(..))
+    });
+    let host = Host {
+        tenant: owner.namespace.clone(),
+        certificate: tls
+            .and_then(|(site, tls)| Some(format!("{}/{}", site.namespace, tls.secret.as_ref()?))),
+        answers_challenges: tls.is_some_and(|(_, tls)| tls.is_managed),
+        passthrough: passthrough.map(|chosen| Arc::new(chosen.site.route(chosen.rule, true))),
+        routes: routes.collect(),
+    };
+    let admitted = sites.iter().map(|site| site.source.as_str()).collect();
+    Some(Assembled { host, tls, admitted, conflicts })
+}
+
+/// The rules of a host in their order, one for each path.
+fn choose<'s>(
+    name: &str,
+    sites: &[&'s Site],
+    conflicts: &mut Vec<(&'s Site, String)>,
+) -> Vec<Chosen<'s>> {
+    let mut chosen: BTreeMap<_, Chosen<'s>> = BTreeMap::new();
+    for &site in sites {
+        for rule in site.rules.get(name).into_iter().flatten() {
+            let path = || {
+                format!(
+                    "{}{}",
+                    if name == ANY_HOST { "*" } else { name },
+                    rule.text.trim_start_matches('*')
+                )
+            };
+            let is_canary = site.options.canary.is_some();
+            let Some(main) = chosen.get_mut(&rule.rank()) else {
+                match is_canary {
+                    true => conflicts
+                        .push((site, format!("the canary of {} has no main Ingress", path()))),
+                    false => drop(chosen.insert(rule.rank(), Chosen { site, rule, canary: None })),
+                }
+                continue;
+            };
+            // On a host that nobody owns, a canary could take another namespace's requests.
+            if is_canary && main.canary.is_none() && main.site.admits(&site.namespace) {
+                main.canary = Some((site, rule));
+            } else if main.site.source != site.source {
+                let other = main.canary.filter(|_| is_canary).map_or(main.site, |(site, _)| site);
+                conflicts
+                    .push((site, format!("the older Ingress {} has {}", other.source, path())));
+            }
+        }
+    }
+    chosen.into_values().collect()
+}
+
+/// The routes of a rule: one, and before it one for each condition of its canary.
+fn routes(chosen: &Chosen<'_>, has_tls: bool) -> Vec<Route> {
+    let has_tls = has_tls || chosen.site.options.is_passthrough;
+    let main = chosen.site.route(chosen.rule, has_tls);
+    let canary =
+        chosen.canary.filter(|(site, _)| !site.is_closed && main.filters != [Filter::Closed]);
+    let canary =
+        canary.and_then(|(site, rule)| Some((site.options.canary.as_ref()?, &rule.target)));
+    let (Some((canary, Target::Service(port))), [backend]) = (canary, main.backends.as_slice())
+    else {
+        return vec![main];
+    };
+    let split = |(canary, rest): (u32, u32)| {
+        let backends = [(port.to_string(), canary), (backend.name.clone(), rest)].into_iter();
+        backends
+            .filter(|(_, weight)| *weight > 0)
+            .map(|(name, weight)| WeightedBackend { name, weight })
+    };
+    let mut routes = Vec::new();
+    for (condition, is_for_canary) in &canary.conditions {
+        let backends = split(if *is_for_canary { (1, 0) } else { (0, 1) }).collect();
+        routes.push(Route { conditions: vec![condition.clone()], backends, ..main.clone() });
+    }
+    routes.push(Route { backends: split(canary.weights).collect(), ..main.clone() });
+    routes
+}

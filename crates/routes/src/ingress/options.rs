@@ -1,0 +1,220 @@
+//! What the annotations of an Ingress say about all its routes.
+
+use k8s_openapi::api::core::v1::Secret;
+
+use super::access;
+use super::annotations::{Annotations, token};
+use super::{NGINX_CLASS, class_of};
+use crate::table::{Condition, Filter, Forwarding, Pattern, Protocol, StickyCookie};
+use crate::template::Template;
+
+/// The timeouts in seconds: to connect, and between two reads or writes. The latter is long,
+/// because WebSockets and event streams may be silent; that of ingress-nginx is a minute.
+const CONNECT_TIMEOUT: u32 = 5;
+const IDLE_TIMEOUT: u32 = 3_600;
+const NGINX_IDLE_TIMEOUT: u32 = 60;
+const NGINX_MAX_BODY: u64 = 1 << 20;
+
+/// The options of an Ingress.
+#[derive(Debug)]
+pub(super) struct Options {
+    pub(super) is_nginx: bool,
+    /// The filters on the client's address, which come first.
+    pub(super) client_filters: Vec<Filter>,
+    /// Whether requests without TLS are redirected; `None` if that is so for hosts with TLS.
+    pub(super) redirects_to_https: Option<bool>,
+    /// The filters after that redirect.
+    pub(super) filters: Vec<Filter>,
+    pub(super) forwarding: Forwarding,
+    pub(super) has_regex_paths: bool,
+    pub(super) by_cluster_ip: bool,
+    pub(super) is_passthrough: bool,
+    /// Where requests for `/` are redirected.
+    pub(super) app_root: Option<Template>,
+    pub(super) canary: Option<Canary>,
+}
+
+/// Which requests of another Ingress's routes this one's backends get.
+#[derive(Debug)]
+pub(super) struct Canary {
+    /// In order, each with whether its requests go to the canary.
+    pub(super) conditions: Vec<(Condition, bool)>,
+    /// The shares of the other requests: that of the canary, and that of the main backend.
+    pub(super) weights: (u32, u32),
+}
+
+impl Options {
+    /// Reads the options. `secret` is that of basic authentication.
+    pub(super) fn read(
+        annotations: &mut Annotations<'_>,
+        secret: Option<&Secret>,
+        has_any_host: bool,
+    ) -> Self {
+        let is_nginx = class_of(annotations.ingress) == Some(NGINX_CLASS);
+        let mut filters = Vec::from_iter(is_nginx.then_some(Filter::StrictTransportSecurity));
+        filters.extend(redirect(annotations, "permanent-redirect", "permanent-redirect-code", 301));
+        filters.extend(redirect(annotations, "temporal-redirect", "temporal-redirect-code", 302));
+        filters.extend(access::rate_limits(annotations, if is_nginx { 503 } else { 429 }));
+        // Browsers send no credentials with a preflight request.
+        filters.extend(access::cors(annotations));
+        let basic_auth = access::basic_auth(annotations, secret);
+        let external_auth = access::external_auth(annotations, has_any_host);
+        let is_passthrough = annotations.flag("ssl-passthrough").unwrap_or(false);
+        if is_passthrough && (basic_auth.is_some() || external_auth.is_some()) {
+            annotations.close("with ssl-passthrough the proxy cannot authenticate requests");
+        }
+        filters.extend(basic_auth.into_iter().chain(external_auth));
+        for (annotation, name) in
+            [("upstream-vhost", "host"), ("x-forwarded-prefix", "x-forwarded-prefix")]
+        {
+            let value = annotations.parse(annotation, Template::parse);
+            filters
+                .extend(value.map(|value| Filter::SetRequestHeader { name: name.into(), value }));
+        }
+        filters.extend(rewrite(annotations));
+        let is_forced = annotations.flag("force-ssl-redirect") == Some(true);
+        let is_off = annotations.flag("ssl-redirect") == Some(false);
+        // `References` serves it.
+        annotations.flag("from-to-www-redirect");
+        Self {
+            is_nginx,
+            client_filters: access::client_filters(annotations),
+            redirects_to_https: (is_forced || is_off).then_some(is_forced),
+            filters,
+            forwarding: forwarding(annotations, is_nginx),
+            has_regex_paths: annotations.flag("use-regex") == Some(true)
+                || annotations.text("rewrite-target").is_some(),
+            by_cluster_ip: annotations.flag("service-upstream") == Some(true),
+            is_passthrough,
+            app_root: annotations.parse("app-root", Template::parse),
+            canary: canary(annotations),
+        }
+    }
+}
+
+fn redirect(
+    annotations: &mut Annotations<'_>,
+    name: &'static str,
+    code: &'static str,
+    default: u16,
+) -> Option<Filter> {
+    let status = annotations.parse(code, |text| {
+        let status = text.parse().ok().filter(|status| (300..=308).contains(status));
+        status.ok_or("write a status from 300 to 308".to_owned())
+    });
+    let location = annotations.parse(name, Template::parse)?;
+    Some(Filter::Redirect { status: status.unwrap_or(default), location })
+}
+
+fn rewrite(annotations: &mut Annotations<'_>) -> Option<Filter> {
+    let target = annotations.text("rewrite-target")?;
+    let is_url = ["http://", "https://", "$scheme"].iter().any(|url| target.starts_with(url));
+    let filter = match is_url {
+        true => Template::parse(&format!("{target}$is_args$args"))
+            .map(|location| Filter::Redirect { status: 302, location }),
+        false => Template::parse(target).map(Filter::Rewrite),
+    };
+    // Without it, the backend would get paths that its owner has not published.
+    filter.map_err(|why| annotations.close(format!("rewrite-target is invalid: {why}"))).ok()
+}
+
+fn forwarding(annotations: &mut Annotations<'_>, is_nginx: bool) -> Forwarding {
+    let protocol =
+        annotations.parse("backend-protocol", |text| match text.to_ascii_uppercase().as_str() {
+            "HTTP" => Ok(Some(Protocol::Http)),
+            "HTTPS" => Ok(Some(Protocol::Https)),
+            "GRPC" => Ok(Some(Protocol::H2c)),
+            "GRPCS" => Ok(Some(Protocol::H2)),
+            "AUTO_HTTP" => Ok(None),
+            _ => Err("write HTTP, HTTPS, GRPC or GRPCS".to_owned()),
+        });
+    let max_body =
+        annotations.parse("proxy-body-size", size).or(is_nginx.then_some(NGINX_MAX_BODY));
+    let idle_timeout = if is_nginx { NGINX_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
+    let mut seconds = |name, default| {
+        let seconds = |text: &str| text.trim_end_matches('s').parse().ok().filter(|n| *n > 0);
+        let parsed =
+            annotations.parse(name, |text| seconds(text).ok_or("write seconds".to_owned()));
+        parsed.unwrap_or(default)
+    };
+    Forwarding {
+        protocol: protocol.flatten(),
+        max_body: max_body.filter(|bytes| *bytes > 0),
+        connect_timeout: seconds("proxy-connect-timeout", CONNECT_TIMEOUT),
+        read_timeout: seconds("proxy-read-timeout", idle_timeout),
+        send_timeout: seconds("proxy-send-timeout", idle_timeout),
+        sticky_cookie: sticky_cookie(annotations).map(Box::new),
+        nginx_headers: is_nginx,
+    }
+}
+
+/// Parses a size such as `8m`.
+fn size(text: &str) -> Result<u64, String> {
+    let digits = text.trim_end_matches(char::is_alphabetic);
+    let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
+        "" => Some(0),
+        "k" => Some(10),
+        "m" => Some(20),
+        "g" => Some(30),
+        _ => None,
+    };
+    let bytes = digits.parse::<u64>().ok().zip(shift).and_then(|(n, by)| n.checked_mul(1 << by));
+    bytes.ok_or("write a size such as 8m, or 0 for any".to_owned())
+}
+
+fn sticky_cookie(annotations: &mut Annotations<'_>) -> Option<StickyCookie> {
+    let name = annotations.parse("session-cookie-name", token).unwrap_or("INGRESSCOOKIE".into());
+    let mut value = |name| annotations.header_value(name).map(|text| text.replace(';', ""));
+    let attributes = [
+        ("Path", value("session-cookie-path").or(Some("/".to_owned()))),
+        ("Domain", value("session-cookie-domain")),
+        ("SameSite", value("session-cookie-samesite")),
+        (
+            "Max-Age",
+            value("session-cookie-expires")
+                .into_iter()
+                .chain(value("session-cookie-max-age"))
+                .last(),
+        ),
+    ];
+    let attribute = |(name, value): (&str, Option<String>)| Some(format!("; {name}={}", value?));
+    let mut attributes: String = attributes.into_iter().filter_map(attribute).collect();
+    attributes += "; HttpOnly";
+    if annotations.flag("session-cookie-secure") == Some(true) {
+        attributes += "; Secure";
+    }
+    let only = |served: &'static str| {
+        move |text: &str| {
+            (text == served).then_some(()).ok_or(format!("only {served} is supported"))
+        }
+    };
+    annotations.parse("affinity-mode", only("persistent"));
+    annotations.parse("affinity", only("cookie")).map(|()| StickyCookie { name, attributes })
+}
+
+fn canary(annotations: &mut Annotations<'_>) -> Option<Canary> {
+    let value = annotations.text("canary-by-header-value");
+    let pattern =
+        annotations.parse("canary-by-header-pattern", |text| Pattern::try_from(text.to_owned()));
+    let always_and_never = [("always", true), ("never", false)];
+    let mut conditions = Vec::new();
+    if let Some(name) = annotations.parse("canary-by-header", token) {
+        let header =
+            |value: &str| Condition::Header { name: name.clone(), value: value.to_owned() };
+        conditions = match (value, pattern) {
+            (Some(value), _) => vec![(header(value), true)],
+            (None, Some(pattern)) => {
+                vec![(Condition::HeaderPattern { name: name.clone(), pattern }, true)]
+            }
+            (None, None) => always_and_never.map(|(value, to)| (header(value), to)).into(),
+        };
+    }
+    if let Some(name) = annotations.parse("canary-by-cookie", token) {
+        let cookie =
+            |value: &str| Condition::Cookie { name: name.clone(), value: value.to_owned() };
+        conditions.extend(always_and_never.map(|(value, to)| (cookie(value), to)));
+    }
+    let total = annotations.number::<u32>("canary-weight-total").unwrap_or(100).max(1);
+    let weight = annotations.number::<u32>("canary-weight").unwrap_or(0).min(total);
+    annotations.flag("canary")?.then_some(Canary { conditions, weights: (weight, total - weight) })
+}

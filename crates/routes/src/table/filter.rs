@@ -1,0 +1,100 @@
+//! The filters of routes.
+
+use std::collections::BTreeMap;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use crate::template::Template;
+
+/// A step that changes a request or its response, or answers the request.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Filter {
+    /// Refuses all requests.
+    Closed,
+    /// Refuses clients outside of these ranges.
+    AllowClients(Vec<IpNet>),
+    /// Refuses clients in these ranges.
+    DenyClients(Vec<IpNet>),
+    /// Redirects requests without TLS.
+    RedirectToHttps,
+    /// Tells browsers to use only HTTPS for a year, also for subdomains.
+    StrictTransportSecurity,
+    Redirect {
+        status: u16,
+        location: Template,
+    },
+    RateLimit(RateLimit),
+    Cors(Box<Cors>),
+    BasicAuth(Box<BasicAuth>),
+    ExternalAuth(Box<ExternalAuth>),
+    /// Replaces the path. The query stays, after that of the template.
+    Rewrite(Template),
+    SetRequestHeader {
+        name: String,
+        value: Template,
+    },
+}
+
+/// A token bucket for each client, on each node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RateLimit {
+    pub per_minute: u32,
+    /// How many requests may come at once.
+    pub burst: u32,
+    /// The status of refusals.
+    pub status: u16,
+}
+
+/// Cross-origin resource sharing.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Cors {
+    /// Each is `*`, or an origin whose first label may be `*`.
+    pub origins: Vec<String>,
+    /// The other headers of responses to these, with their values.
+    pub headers: Vec<(String, String)>,
+}
+
+/// HTTP's basic authentication.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct BasicAuth {
+    pub realm: String,
+    /// The hashes of the users' passwords, as in an htpasswd file.
+    pub users: BTreeMap<String, String>,
+}
+
+impl std::fmt::Debug for BasicAuth {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.users.keys()).finish()
+    }
+}
+
+/// Another server decides on each request, by its headers.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ExternalAuth {
+    pub url: Template,
+    pub method: String,
+    /// Where clients go after the status 401.
+    pub sign_in: Option<Template>,
+    /// The value of `X-Auth-Request-Redirect`.
+    pub redirect: Template,
+    /// The headers that the backend gets from that server, and never from the client.
+    pub response_headers: Vec<String>,
+}
+
+impl Cors {
+    /// Whether an origin is one of those that are named. `*` does not count.
+    #[must_use]
+    pub fn names(&self, origin: &str) -> bool {
+        self.origins.iter().any(|allowed| match allowed.split_once("://*.") {
+            None => allowed.eq_ignore_ascii_case(origin),
+            Some((scheme, domain)) => {
+                let host = origin.strip_prefix(scheme).and_then(|rest| rest.strip_prefix("://"));
+                host.and_then(|host| host.split_once('.')).is_some_and(|(label, rest)| {
+                    let is_label = label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+                    is_label && !label.is_empty() && rest.eq_ignore_ascii_case(domain)
+                })
+            }
+        })
+    }
+}
