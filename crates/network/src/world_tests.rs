@@ -5,6 +5,7 @@ mod forward;
 mod frames;
 mod guard;
 mod links;
+mod load_balancers;
 mod lost_nodes;
 mod pods;
 mod ports;

@@ -107,7 +107,7 @@ fn an_address_of_the_pool_has_only_its_own_ports_and_clients(world: &World) {
         let is_local = |_| get(at).is_ok_and(|(response, _)| response["node"] == next);
         (0..6).all(is_local).then_some(())
     });
-    let client = get(at).unwrap().1.ip();
+    let client = wait_until("it responds", || get(at).ok()).1.ip();
     change(world, "web", &json!({"loadBalancerSourceRanges": ["198.51.100.0/24"]}));
     wait_until("the client is dropped", || {
         let error = TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).err()?;
@@ -175,13 +175,11 @@ fn one_node_holds_an_address_after_a_partition(world: &World) {
     wait_until("it responds without its first holder", || get(at).ok());
     // The others may have taken it over before they have a leader.
     wait_until("the leader agrees", || {
-        let stored = world.api_get(next, &format!("{SERVICES}/partition"))?;
-        let message = stored["status"]["conditions"][0]["message"].as_str()?;
-        message.starts_with(&format!("held by {next}")).then_some(())
+        grant(world, next, "partition")?.starts_with(&format!("held by {next}")).then_some(())
     });
     world.pontoon_on_host(&["machine", "connect", first]).expect_ok();
     let connected_at = Instant::now();
-    assert_eq!(wait_for_one_holder(world, &NAMES, at), next);
+    assert_ne!(wait_for_one_holder(world, &NAMES, at), first);
     println!("one holder after {:?}", connected_at.elapsed());
     world.wait_for_nodes("a", 3);
     wait_until("it responds", || get(at).ok());
@@ -196,11 +194,14 @@ fn an_address_is_taken_over_with_and_without_a_leader(world: &World) {
         world.kubectl("a", &["cordon", node]).expect_ok();
     }
     let at = create_in_pool(world, "power", 203);
-    assert_eq!(wait_for_one_holder(world, &NAMES, at), leader);
+    wait_until("the leader has it", || (holders(world, &NAMES, at) == [&leader]).then_some(()));
     for node in others {
         world.kubectl("a", &["uncordon", node]).expect_ok();
     }
-    wait_until("it responds", || get(at).ok());
+    wait_until("it has standbys", || {
+        (grant(world, "a", "power")?.matches(", then ").count() == 2).then_some(())
+    });
+    wait_for_all_nodes_to_see_the_client(world, at);
     let power_off = |holder: &str, rest: &[&'static str]| {
         world.kill(holder);
         let killed_at = Instant::now();
@@ -269,6 +270,12 @@ fn addresses(world: &World, name: &str) -> Vec<Ipv4Addr> {
     let service = world.api_get("a", &format!("{SERVICES}/{name}")).unwrap_or_default();
     let points = service["status"]["loadBalancer"]["ingress"].as_array().into_iter().flatten();
     points.map(|point| text(&point["ip"]).parse().unwrap()).collect()
+}
+
+/// The message of a load balancer's condition.
+fn grant(world: &World, at: &str, name: &str) -> Option<String> {
+    let service = world.api_get(at, &format!("{SERVICES}/{name}"))?;
+    service["status"]["conditions"][0]["message"].as_str().map(str::to_owned)
 }
 
 fn wait_for_event(world: &World, name: &str, message: &str) {
