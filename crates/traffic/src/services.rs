@@ -176,9 +176,11 @@ impl ServiceEndpoints<'_> {
         protocol: PortProtocol,
         node: Option<&str>,
     ) -> Vec<SocketAddrV4> {
+        // A headless Service has no service rules, but may be the backend of an Ingress.
+        let is_headless = self.cluster_ip().is_none();
         let targets = |is_included: fn(&Endpoint) -> bool| {
             let mut targets = BTreeSet::new();
-            for slice in self.slices.iter().filter(|slice| is_proxied(&slice.metadata)) {
+            for slice in self.slices.iter().filter(|s| is_headless || is_proxied(&s.metadata)) {
                 let Some(number) = slice_port(slice, port, protocol) else { continue };
                 let all = slice.endpoints.iter().flatten().filter(|e| is_included(e));
                 let near = all.filter(|e| node.is_none() || e.node_name.as_deref() == node);
