@@ -20,7 +20,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use pontoon_container::{RuntimeEvent, SandboxRuntime, host};
 use pontoon_image::ImageStore;
-use pontoon_network::{Network, NetworkError, ServiceRules};
+use pontoon_network::{Network, NetworkError, PolicyGuard, ServiceRules};
 use pontoon_traffic::dns::ClusterZone;
 use thiserror::Error;
 use tokio::sync::{broadcast, watch};
@@ -38,6 +38,7 @@ use crate::node::firewall::FirewallKeeper;
 use crate::node::ingress::ProxyKeeper;
 use crate::node::network::NodeNetwork;
 use crate::node::networks::{KernelSegments, NetworkKeeper, NodeNetworks};
+use crate::node::policies::PolicyEnforcer;
 use crate::node::services::{ServiceUpdater, empty_zone};
 use crate::pod::record::PodRecord;
 use crate::pod::spec::{PodId, is_docker_container, uses_host_network};
@@ -46,7 +47,6 @@ use crate::pod::update::PodUpdate;
 use crate::pod::worker::{
     PodEvent, PodHandle, PodSnapshot, PodWorker, RecoveredPod, WaitingClients, has_no_network,
 };
-use crate::pod_network::PodNetwork;
 use crate::problems::{self, ProblemKind, Problems};
 use crate::report::{ReportQueue, Reports};
 use crate::runtime::ContainerRuntime;
@@ -104,6 +104,7 @@ struct AgentInner {
     /// The local pods, until they are removed from the node.
     local: watch::Sender<ObjectMap<Pod>>,
     service_rules: ServiceRules,
+    policy_guard: PolicyGuard,
     reports: Arc<dyn Reports>,
     report_queue: Arc<ReportQueue>,
     problems: Arc<Problems>,
@@ -138,6 +139,7 @@ impl Agent {
             problems.set(ProblemKind::AppArmor, node_status::load_apparmor_profile());
         }
         let service_rules = ServiceRules::new(&config.table).map_err(AgentError::Tables)?;
+        let policy_guard = PolicyGuard::new(&format!("{}-policy", config.table));
         let network = NodeNetwork::new(network, config.clone()).map_err(AgentError::Tables)?;
         let network = Arc::new(network);
         let segments = KernelSegments::new(&config).map_err(AgentError::Networks)?;
@@ -153,6 +155,7 @@ impl Agent {
                 bridges: Arc::new(bridges),
                 local: watch::Sender::default(),
                 service_rules,
+                policy_guard: policy_guard.map_err(AgentError::Tables)?,
                 reports,
                 report_queue: Arc::new(ReportQueue::with_starting_delay()),
                 problems,
@@ -203,13 +206,21 @@ impl Agent {
         let (config, segments) = (self.inner.config.clone(), self.inner.segments.clone());
         let zone = empty_zone(&config);
         let networks = Arc::new(NodeNetworks::new(config, segments, assignments.clone()));
-        let shared = self.create_shared(assignments, networks.clone(), zone.subscribe());
+        let policies = PolicyEnforcer::new(
+            self.inner.network.clone(),
+            self.inner.policy_guard.clone(),
+            assignments.clone(),
+            self.inner.report_queue.clone(),
+        );
+        let shared =
+            self.create_shared(assignments, policies.clone(), networks.clone(), zone.subscribe());
         self.adopt(sandboxes, &shared, shutdown).await;
         self.inner.adopted.store(true, Ordering::Release);
         self.inner.problems.set(ProblemKind::Agent, None);
         let mut network_up = self.inner.network.up();
         let mut local = self.inner.local.subscribe();
         let mut tasks = self.spawn_tasks(&shared, networks, zone, events, shutdown);
+        tasks.spawn(policies.run(self.inner.problems.clone(), shutdown.clone()).boxed());
         let mut has_removed_stale_pods = false;
         let mut applied = Arc::default();
         let result = loop {
@@ -257,6 +268,7 @@ impl Agent {
     fn create_shared(
         &self,
         assignments: watch::Receiver<Arc<Assignments>>,
+        pod_network: Arc<PolicyEnforcer>,
         overlays: Arc<NodeNetworks>,
         zone: watch::Receiver<Arc<ClusterZone>>,
     ) -> Arc<WorkerContext> {
@@ -266,7 +278,6 @@ impl Agent {
         let facts = self.facts();
         let runtime: Arc<dyn ContainerRuntime> = Arc::new(inner.runtime.clone());
         let images: Arc<dyn ImageManager> = inner.images.clone();
-        let pod_network: Arc<dyn PodNetwork> = inner.network.clone();
         Arc::new(WorkerContext {
             config: inner.config.clone(),
             runtime,

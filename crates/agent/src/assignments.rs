@@ -11,6 +11,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_model::load_balancer::Grant;
 use pontoon_network::TransportProtocol;
+use pontoon_traffic::policy::Policies;
 pub use pontoon_traffic::services::{ObjectKey, ObjectMap, is_ready, old_and_new};
 
 /// The desired state of one node. Objects are shared and compared by pointer first, so that the
@@ -40,6 +41,8 @@ pub struct Assignments {
     pub services: ObjectMap<Service>,
     /// All EndpointSlices.
     pub slices: ObjectMap<EndpointSlice>,
+    /// All NetworkPolicies, and the sets of peers that the pods of this node need.
+    pub policies: Policies,
     /// All Nodes by name, for the overlay's peers.
     pub nodes: BTreeMap<String, Arc<Node>>,
     /// The namespace `kube-system`, for the cluster's settings. Older managers do not send it.

@@ -65,6 +65,11 @@ impl Ipam {
         self.owners.get(owner).copied()
     }
 
+    /// The addresses by owner.
+    pub(crate) fn owners(&self) -> &BTreeMap<String, Ipv4Addr> {
+        &self.owners
+    }
+
     /// Allocates an address for `owner`, or returns the one it has.
     pub(crate) fn allocate(&mut self, owner: &str) -> Result<Ipv4Addr, IpamError> {
         if let Some(address) = self.address(owner) {

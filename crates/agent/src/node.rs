@@ -2,6 +2,7 @@
 //! networks of its pods (`networks`, `bridges`, `docker_networks`), services and DNS (`services`,
 //! `service_ports`), load balancers (`external_access`, `pool_holder`), and the host's firewall
 //! (`firewall`), programs (`ports`, `published_ports`) and resolver (`resolv_conf`).
+//! `policies` enforces NetworkPolicies.
 
 pub(crate) mod bridges;
 pub(crate) mod docker_networks;
@@ -12,6 +13,7 @@ mod firewalld;
 pub(crate) mod ingress;
 pub(crate) mod network;
 pub(crate) mod networks;
+pub(crate) mod policies;
 mod pool_holder;
 pub(crate) mod ports;
 mod published_ports;

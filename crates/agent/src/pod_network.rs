@@ -18,6 +18,8 @@ use crate::pod::membership::NetworkPod;
 pub(crate) enum PodNetworkError {
     #[error("the node has no pod range yet")]
     NoRange,
+    #[error("the node waits for its NetworkPolicies, which it gets from a manager")]
+    NoPolicies,
     #[error(transparent)]
     Address(#[from] IpamError),
     #[error(transparent)]

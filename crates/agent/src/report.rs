@@ -1,5 +1,7 @@
 //! Status reports to the managers. Their queue keeps only the newest status of each object.
 
+mod urgent;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -88,6 +90,8 @@ struct PendingReports {
     starting_delay: Duration,
     /// The status of each pod, and when it is due.
     statuses: BTreeMap<ReportedPod, (Instant, Box<PodStatus>)>,
+    /// The uids of the pods whose status is not delayed.
+    urgent: BTreeSet<String>,
     /// The pods that were removed from the node.
     removed: BTreeSet<ReportedPod>,
     /// The node's status, labels and annotations.
@@ -103,7 +107,8 @@ impl PendingReports {
     fn put(&mut self, report: Report, now: Instant) {
         match report {
             Report::PodStatus { namespace, name, uid, status } => {
-                let due = if is_starting(&status) { now + self.starting_delay } else { now };
+                let is_delayed = is_starting(&status) && !self.urgent.contains(&uid);
+                let due = if is_delayed { now + self.starting_delay } else { now };
                 self.put_status((namespace, name, uid), status, due);
             }
             Report::PodRemoved { namespace, name, uid } => {

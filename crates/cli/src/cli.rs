@@ -15,6 +15,7 @@ mod ingress;
 mod install;
 mod local;
 mod machine;
+mod policy;
 #[cfg(test)]
 mod released;
 mod secrets_key;
@@ -48,6 +49,7 @@ pub(crate) use local::{Demo, Hello, HelloCommand, MachineCommand, MachineNames};
 pub(crate) use machine::{
     MachineCopy, MachineDriver, MachineEnvironment, MachineRemoval, NewMachine, ShellName,
 };
+pub(crate) use policy::{PolicyCommand, PolicyQuestion};
 pub(crate) use secrets_key::SecretsKeyCommand;
 pub(crate) use settings::SettingsCommand;
 pub(crate) use store::{SnapshotCommand, StoreCommand};
@@ -323,6 +325,12 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon ingress ls\n  pontoon ingress logs --follow"
     )]
     Ingress(IngressCommand),
+    /// Ask what NetworkPolicies allow (on a manager)
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  pontoon policy explain web-0 db-0 --port 5432"
+    )]
+    Policy(PolicyCommand),
     /// List the cluster's pods
     #[command(after_help = "Examples:\n  pontoon ps -A")]
     Ps(NamespaceOptions),

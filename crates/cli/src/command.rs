@@ -26,6 +26,7 @@ mod machine;
 mod new_file;
 mod node;
 mod pod_problem;
+mod policy;
 mod secret;
 mod secrets_key;
 mod settings;
@@ -90,6 +91,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             application::remove(&client, output, &namespace, &names).await?;
         }
         CliCommand::Ingress(command) => ingress::run(&client, &global, command).await?,
+        CliCommand::Policy(command) => policy::run(&client, output, command).await?,
         CliCommand::Ps(scope) => kube::print_list(&client, output, &scope, "pods").await?,
         CliCommand::Logs(options) => kube::logs(&client, &options).await?,
         CliCommand::Exec(options) => return exec::run(&client, options).await,

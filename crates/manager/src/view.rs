@@ -2,6 +2,7 @@
 //! broadcast of changes.
 
 mod node_changes;
+mod policies;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -11,6 +12,7 @@ use pontoon_model::names::SECRET_TYPE_TOKEN;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{self, Resource};
 use pontoon_objects::{Informer, InformerUpdate, List, ListOptions, ObjectChange, Objects};
+use pontoon_traffic::policy::Policies;
 use tokio::sync::{broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -27,6 +29,7 @@ pub struct View {
     changes: broadcast::Sender<Arc<CacheChange>>,
     /// The same for nodes, each with what it may need.
     nodes: NodeSenders,
+    policies: policies::IndexedPolicies,
     /// Whether every resource has been listed once.
     synced: watch::Sender<bool>,
     /// The resources that this manager has yet to list in its current term as the leader.
@@ -41,7 +44,8 @@ impl View {
         let (synced, _) = watch::channel(false);
         let (unlisted, _) = watch::channel(BTreeSet::new());
         let (cache, nodes) = (RwLock::new(Cache::new(settings)), NodeSenders::default());
-        Arc::new(Self { cache, changes, nodes, synced, unlisted })
+        let policies = policies::IndexedPolicies::default();
+        Arc::new(Self { cache, changes, nodes, policies, synced, unlisted })
     }
 
     /// Locks the cache for reading. Hold the guard briefly, and never across an await.
@@ -59,6 +63,12 @@ impl View {
     #[must_use]
     pub fn subscribe_node(&self, node: &str) -> NodeChanges {
         self.nodes.subscribe(node)
+    }
+
+    /// The NetworkPolicies with their sets, never older than a change that a subscriber gets.
+    #[must_use]
+    pub fn policies(&self) -> watch::Receiver<Policies> {
+        self.policies.subscribe()
     }
 
     /// A number that grows with each change of [`LISTED_FOR_ALL`] that is sent to all nodes. While
@@ -219,8 +229,9 @@ impl View {
 
     /// Broadcasts a change, if there is one, while the cache is still locked. Otherwise changes
     /// could be sent out of order, and subscribers would keep an object's older state.
-    fn publish(&self, changed: Option<CacheChange>, _cache: &RwLockWriteGuard<'_, Cache>) {
+    fn publish(&self, changed: Option<CacheChange>, cache: &RwLockWriteGuard<'_, Cache>) {
         let Some(change) = changed.map(Arc::new) else { return };
+        self.policies.apply(&change, cache);
         self.nodes.send(&change);
         // Fails without subscribers, which is not an error.
         drop(self.changes.send(change));

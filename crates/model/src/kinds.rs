@@ -42,6 +42,7 @@ kinds! {
     event_v1::EVENTS_V1,
     ingress_class::INGRESS_CLASSES,
     ingress::INGRESSES,
+    network_policy::NETWORK_POLICIES,
     runtime_class::RUNTIME_CLASSES,
     pod_disruption_budget::POD_DISRUPTION_BUDGETS,
     network::NETWORKS,

@@ -48,6 +48,8 @@ pub enum Admission {
     Volumes,
     /// All managers must support the volumes of the pod.
     PodVolumes,
+    /// All managers must support the kind, which came together with the proxy of Ingresses.
+    TrafficProtocol,
     /// The claim gets the default StorageClass. It can only grow if its class allows that.
     StorageClass,
     /// The time zone in `spec.timeZone` must exist.

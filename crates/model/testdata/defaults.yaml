@@ -224,3 +224,13 @@
   object: {}
   want: {spec: {driver: overlay, internal: false, attachable: true}}
   absent: [/spec/subnet, /spec/vni]
+
+- name: a NetworkPolicy without egress rules
+  kind: NetworkPolicy
+  object: {spec: {egress: []}}
+  want: {spec: {podSelector: {}, policyTypes: [Ingress]}}
+
+- name: a NetworkPolicy with egress rules
+  kind: NetworkPolicy
+  object: {spec: {egress: [{ports: [{port: 53}]}]}}
+  want: {spec: {policyTypes: [Ingress, Egress], egress: [{ports: [{port: 53, protocol: TCP}]}]}}

@@ -220,6 +220,11 @@ networking.v1.IngressServiceBackend:
   port: {atomic: true}
 networking.v1.IngressSpec:
   defaultBackend: {of: networking.v1.IngressBackend}
+networking.v1.NetworkPolicy:
+  metadata: {of: meta.v1.ObjectMeta}
+  spec: {of: networking.v1.NetworkPolicySpec}
+networking.v1.NetworkPolicySpec:
+  podSelector: {atomic: true}
 node.v1.RuntimeClass:
   metadata: {of: meta.v1.ObjectMeta}
   scheduling: {of: node.v1.Scheduling}

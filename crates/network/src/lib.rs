@@ -38,6 +38,7 @@ pub use nft::{
     OverlayGuard, Partitions, PortGuard, ServicePortKey, ServiceRules, ServiceTable, SyncResult,
     TransportProtocol, VirtualService,
 };
+pub use nft::{PolicyDirection, PolicyGuard, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable};
 pub use source_address::bind_source;
 pub use types::{
     Bridge, HostAddress, HostForwarding, Link, LinkKind, OverlayPeer, PeerChange, Route, Vxlan,

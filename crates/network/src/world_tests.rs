@@ -8,6 +8,7 @@ mod links;
 mod load_balancers;
 mod lost_nodes;
 mod pods;
+mod policies;
 mod ports;
 mod repair;
 mod return_paths;

@@ -10,6 +10,7 @@ mod ingresses;
 pub(crate) mod leaderless;
 mod older_nodes;
 mod pacing;
+mod policies;
 pub(crate) mod reboots;
 mod shared_list;
 
@@ -23,6 +24,7 @@ use pontoon_cluster::known_nodes::{KnownNode, ManagerAddress};
 use pontoon_cluster::records::Authorities;
 use pontoon_controllers::{CachedObject, is_recorded_lost};
 use pontoon_model::resource::{self, Resource};
+use pontoon_traffic::policy::PolicyChange;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -41,6 +43,8 @@ pub(crate) enum AssignmentEvent {
     PutPod(Arc<CachedObject>),
     /// An object was deleted, or the node does not need it any more.
     Gone { kind: AssignedKind, namespace: Option<String>, name: String },
+    /// A change of the NetworkPolicies or their sets. Nodes before protocol version 7 get none.
+    Policy(PolicyChange),
     /// The full list ends.
     Complete,
     /// The managers' addresses, and the certificate authorities to trust. Managers before protocol

@@ -40,6 +40,12 @@ impl Objects {
             self.admit_account(name, object).await?;
         }
         self.check_volumes_protocol(resource, name, object)?;
+        if resource.admits(Admission::TrafficProtocol) && self.store().protocol() < TRAFFIC_PROTOCOL
+        {
+            let why = "this kind is served once all managers have run a version that supports it \
+                       for an hour";
+            return Err(Status::forbidden(resource, name, why));
+        }
         if resource.admits(Admission::StorageClass) {
             self.set_default_class(object).await?;
         }

@@ -51,6 +51,8 @@ impl Agent {
             let removed =
                 ProxyPaths::new(&inner.config.data_dir, &inner.config.run_dir).remove().await;
             note_failure("the proxy", removed.err().map(|e| e.to_string()));
+            let removed = inner.policy_guard.remove().await;
+            note_failure("the tables of NetworkPolicies", removed.err().map(|e| e.to_string()));
             let removed = inner.segments.remove_all().await;
             note_failure("the networks of pods", removed.err().map(|e| e.to_string()));
             if scope == RemovalScope::Everything {

@@ -13,7 +13,7 @@ use pontoon_network::{
     Attached, Attachment, Bridge, ForwardGuard, ForwardingSettings, HostForwarding, Network,
     NetworkError, NetworkWatch, OverlayGuard, OverlayPeer, PortGuard, TransportProtocol, Vxlan,
 };
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tracing::{debug, info, warn};
 
 use crate::assignments::Assignments;
@@ -43,6 +43,8 @@ pub(crate) struct NodeNetwork {
     state: Mutex<PodAddresses>,
     /// Whether pods can be connected.
     up: watch::Sender<bool>,
+    /// Notified at each resync, for the table of the NetworkPolicies.
+    pub(super) resynced: Notify,
 }
 
 /// The pods' bridge ports, which are the host's ends of their veth pairs: the address of each pod
@@ -92,6 +94,7 @@ impl NodeNetwork {
             config,
             state: Mutex::default(),
             up: watch::Sender::new(false),
+            resynced: Notify::new(),
         })
     }
 
@@ -113,6 +116,12 @@ impl NodeNetwork {
                 state.recovered.insert(uid.to_owned(), address);
             }
         }
+    }
+
+    /// The pods' uids and addresses.
+    pub(crate) fn addresses(&self) -> Vec<(String, Ipv4Addr)> {
+        let state = self.lock();
+        state.ipam.as_ref().map_or(&state.recovered, Ipam::owners).clone().into_iter().collect()
     }
 
     pub(crate) fn config(&self) -> &AgentConfig {

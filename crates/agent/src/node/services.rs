@@ -2,7 +2,7 @@
 //! Services (the service table) and the DNS zone up to date with the assignments. Changes that
 //! arrive during an update are applied together.
 
-mod dns;
+pub(super) mod dns;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
@@ -150,6 +150,7 @@ impl ServiceUpdater {
             self.report_problem(outcome.err());
             if resync {
                 self.networks.check();
+                self.network.resynced.notify_one();
                 last_resync = Instant::now();
                 next_resync = last_resync + RESYNC_INTERVAL;
             }

@@ -37,7 +37,7 @@ fn main() -> io::Result<()> {
         coordination::Lease,
         discovery::EndpointSlice,
         events::Event,
-        networking::Ingress, networking::IngressClass,
+        networking::Ingress, networking::IngressClass, networking::NetworkPolicy,
         node::RuntimeClass,
         rbac::Role, rbac::ClusterRole,
         rbac::RoleBinding, rbac::ClusterRoleBinding,

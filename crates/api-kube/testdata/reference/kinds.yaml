@@ -192,6 +192,8 @@
   steps: [{merge: {spec: {ingressClassName: a}}}]
 - object: {apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: class}, spec: {controller: example.test/a, parameters: {kind: A, name: a, apiGroup: null}}}
   steps: [{merge: {spec: {parameters: {name: b}}}}]
+- object: {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: policy}, spec: {egress: [{ports: [{port: 53}], to: [{namespaceSelector: {}}]}]}}
+  steps: [{merge: {spec: {podSelector: {matchLabels: {a: b}}, ingress: [{from: [{ipBlock: {cidr: 10.0.0.0/8, except: [10.1.0.0/16]}}]}]}}}]
 - object: {apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: class}, handler: a, overhead: {podFixed: {cpu: 0.1}}}
 - object:
     apiVersion: storage.k8s.io/v1

@@ -24,10 +24,11 @@ const MAPS_OF_STRINGS: &str = "allocatedResourceStatuses annotations attachmentM
 const MAPS_OF_QUANTITIES: &str = "allocatable allocatedResources capacity default defaultRequest \
     hard max maxLimitRequestRatio min overhead podFixed used";
 const LISTS_OF_STRINGS: &str = "accessModes add apiGroups args bindMountOptions clusterIPs command \
-    declaredFeatures disableResizePreemption drop externalIPs failed finalizers hostnames hosts \
-    ipFamilies loadBalancerSourceRanges matchLabelKeys mismatchLabelKeys monitors mountOptions \
-    names nameservers namespaces nonResourceURLs podCIDRs portals resourceNames scopes searches \
-    succeeded targetWWNs topologyKeys values verbs volumeLifecycleModes volumesInUse wwids";
+    declaredFeatures disableResizePreemption drop except externalIPs failed finalizers hostnames \
+    hosts ipFamilies loadBalancerSourceRanges matchLabelKeys mismatchLabelKeys monitors \
+    mountOptions names nameservers namespaces nonResourceURLs podCIDRs policyTypes portals \
+    resourceNames scopes searches succeeded targetWWNs topologyKeys values verbs \
+    volumeLifecycleModes volumesInUse wwids";
 
 /// Leaves no `null` in an object, and gives required fields their zero values.
 pub fn remove_nulls(resource: &Resource, object: &mut Value) {

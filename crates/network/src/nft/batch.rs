@@ -86,6 +86,10 @@ impl NftBatch {
         Self { family, table: table.to_owned(), messages: Vec::new(), sets: 0 }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
     pub(super) fn into_messages(self) -> Vec<NetlinkMessage> {
         self.messages
     }

@@ -2,8 +2,11 @@
 //! Functions named `if_…` add a condition: the rest of the rule applies only to packets that meet
 //! it.
 
+mod connection;
 mod marks;
 mod vxlan;
+
+pub(super) use connection::ConnectionField;
 
 use super::element::Data;
 use super::table::TransportProtocol;

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// The shortest time between two transactions. The kernel keeps two generations of rules. A packet
 /// that is processed during two transactions in quick succession can meet rules whose sets are not
 /// active yet, and would be refused.
-const MIN_COMMIT_INTERVAL: Duration = Duration::from_millis(5);
+pub(super) const MIN_COMMIT_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A chain that makes the kernel track connections and translate their addresses.
 const TRANSLATION: Hook =

@@ -27,6 +27,7 @@ use super::compressed::ListCompressor;
 use super::encode::{ServedFeatures, put_event};
 use super::ingresses::IngressFeed;
 use super::pacing::StreamPacing;
+use super::policies::PolicyStream;
 use super::shared_list::SharedList;
 use super::{AssignedKind, AssignmentEvent};
 use crate::dialect::LatestDnsRecords;
@@ -126,6 +127,7 @@ struct NodeWatch {
     sent: BTreeSet<AssignedObjectId>,
     /// The DNS records that the node has; `None` before the first were sent.
     dns_records: LatestDnsRecords,
+    policies: PolicyStream,
 }
 
 impl NodeWatch {
@@ -143,6 +145,7 @@ impl NodeWatch {
         // A manager already has the DNS records that it sends.
         let domain = source.domain.filter(|_| !is_own);
         Self {
+            policies: PolicyStream::new(&source.view, ServedFeatures::of(protocol)),
             source: AssignmentSource { domain, ..source },
             node: node.name.clone(),
             node_id: node.node_id,
@@ -178,6 +181,7 @@ impl NodeWatch {
                         // Changes were lost, so a new full list is sent.
                         Err(Lagged) => break,
                     },
+                    () = self.policies.changed() => self.send_policies().await?,
                     changed = self.source.node_records.changed() => {
                         changed.map_err(|_| Ended)?;
                         let records = self.source.node_records.borrow().clone();
@@ -244,6 +248,13 @@ impl NodeWatch {
         self.out.send(event).await.map_err(|_| Ended)
     }
 
+    async fn send_policies(&mut self) -> Result<(), Ended> {
+        for event in self.policies.events() {
+            self.send(event).await?;
+        }
+        Ok(())
+    }
+
     async fn send_keepalive(&self) -> Result<(), Ended> {
         let is_current = self.serves.volumes && *self.source.leader_contact.borrow();
         self.send(if is_current { AssignmentEvent::Current } else { AssignmentEvent::Ping }).await
@@ -253,6 +264,8 @@ impl NodeWatch {
     async fn send_full_list(&mut self) -> Result<(), Ended> {
         self.send(AssignmentEvent::Begin).await?;
         self.sent.clear();
+        self.policies.restart(&self.source.view, &self.node);
+        self.send_policies().await?;
         self.send_records().await?;
         let (view, shared) = (&self.source.view, &self.source.shared.objects);
         let ingresses = self.ingresses.list(&view.read());
@@ -475,6 +488,10 @@ impl NodeWatch {
         let Some(event) = put_event(kind, entry, &self.node, self.serves) else {
             return Ok(());
         };
+        if kind == AssignedKind::Pod {
+            self.policies.set_pod(entry);
+            self.send_policies().await?;
+        }
         if !kind.is_for_all_nodes() {
             self.sent.insert((kind, meta.namespace.clone().unwrap_or_default(), meta.name.clone()));
         }
@@ -482,6 +499,7 @@ impl NodeWatch {
     }
 
     async fn send_removal(&mut self, kind: AssignedKind, key: &Key) -> Result<(), Ended> {
+        self.policies.remove(key);
         self.sent.remove(&(kind, key.namespace().to_owned(), key.name.clone()));
         self.send(AssignmentEvent::Gone {
             kind,

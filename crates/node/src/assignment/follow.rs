@@ -82,6 +82,7 @@ impl AssignmentReceiver {
                     all.ingress_secrets.clear();
                 }
             }),
+            AssignmentEvent::Policy(change) => self.change(|all, _| all.policies.apply(change)),
             AssignmentEvent::Managers { managers, authorities } => {
                 return Some(NodeUpdate::Managers(managers, authorities));
             }

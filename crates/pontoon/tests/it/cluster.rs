@@ -31,6 +31,7 @@ mod misuse;
 mod mounts;
 mod moving;
 mod nemesis;
+mod network_policies;
 mod networks;
 mod no_manager;
 mod outage;

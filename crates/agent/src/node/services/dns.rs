@@ -13,10 +13,10 @@ use super::{AppliedState, ServiceUpdater};
 use crate::node::resolv_conf;
 use crate::problems::ProblemKind;
 
-pub(super) const DNS_PORT: u16 = 53;
+pub(in crate::node) const DNS_PORT: u16 = 53;
 /// The DNS server's port if a program of the host listens on port 53 of all addresses. The service
 /// table then leads port 53 of the gateway there.
-const SPARE_DNS_PORT: u16 = 20_053;
+pub(in crate::node) const SPARE_DNS_PORT: u16 = 20_053;
 
 impl ServiceUpdater {
     /// Starts the DNS server on the bridge's address, if it is not running there. A failure is

@@ -269,3 +269,31 @@ async fn a_compressed_list_has_the_same_objects_and_the_whole_own_node() {
     }
     assert!(lists[0] == lists[1]);
 }
+
+#[tokio::test]
+async fn sets_and_policies_come_before_their_pod_and_not_to_older_nodes() {
+    let fixture = SourceFixture::new();
+    let view = &fixture.source.view;
+    let add = |resource, body: Value| {
+        view.apply_written(Object::from_value(resource, body, 1).unwrap());
+    };
+    let meta = |name: &str| json!({ "name": name, "namespace": "n", "uid": name });
+    let rule = json!({ "from": [{ "podSelector": {} }] });
+    let spec = json!({ "policyTypes": ["Ingress"], "ingress": [rule] });
+    add(resource::NETWORK_POLICIES, json!({ "metadata": meta("policy"), "spec": spec }));
+    add(resource::PODS, json!({ "metadata": meta("far"), "status": { "podIP": "10.0.0.2" } }));
+    add(resource::PODS, pod("near", "s").unwrap());
+    for (protocol, expected) in [(PROTOCOL, &["added", "policy", "pod"][..]), (6, &["pod"])] {
+        let (out, mut events) = mpsc::channel(EVENTS_BUFFERED);
+        let reader = StreamReader::OtherNode { protocol, decompresses: false };
+        let mut stream = NodeWatch::new(fixture.source.clone(), &record("here"), reader, out);
+        assert!(stream.send_full_list().await.is_ok());
+        let mut kinds = Vec::new();
+        while let Ok(event) = events.try_recv() {
+            let event = json!(transmit(&event));
+            kinds.extend(event["policy"].as_object().into_iter().flatten().map(|(k, _)| k.clone()));
+            kinds.extend(event["put"]["kind"].as_str().map(str::to_owned));
+        }
+        assert_eq!(kinds, expected);
+    }
+}
