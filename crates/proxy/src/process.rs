@@ -71,6 +71,8 @@ fn confine(root: &Path) -> io::Result<()> {
     drop(std::fs::write("/proc/self/oom_score_adj", OOM_SCORE));
     rustix::thread::set_name(c"pontoon-proxy")?;
     rustix::process::setsid()?;
+    // A static binary gets randomness from /dev/urandom, which it keeps open after the first use.
+    rand::random::<u8>();
     rustix::process::chdir(root)?;
     rustix::process::chroot(".")?;
     // There is only this thread, from which all others inherit.
