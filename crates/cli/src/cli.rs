@@ -1,5 +1,6 @@
 //! The clap definitions of all commands, each with an example.
 
+mod acme;
 mod audit;
 mod ca;
 mod cert;
@@ -29,6 +30,7 @@ mod workload;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+pub(crate) use acme::{AcmeCommand, AcmeOptions};
 pub(crate) use audit::{AuditLevelName, AuditLogOptions, AuditQuery};
 pub(crate) use ca::Ca;
 pub(crate) use cert::Cert;
@@ -251,6 +253,12 @@ pub(crate) enum CliCommand {
     /// Show or rotate the cluster's certificate authority (on a manager)
     #[command(subcommand, after_help = "Examples:\n  pontoon ca status\n  pontoon ca rotate")]
     Ca(Ca),
+    /// Get certificates for Ingresses from Let's Encrypt or another ACME server (on a manager)
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  pontoon acme enable --accept-terms\n  pontoon acme status"
+    )]
+    Acme(AcmeCommand),
     /// Print this node's audit log: who did what, from where, and with which result
     #[command(
         after_help = "Examples:\n  pontoon audit --since 1h --user admin\n  pontoon audit -f --verb delete\n  pontoon audit -o json | jq .objectRef\n\nEach manager has the requests that it answered."

@@ -1,6 +1,7 @@
 //! Dispatches commands to their modules.
 
 mod acl;
+mod acme;
 mod application;
 mod application_ingress;
 mod audit;
@@ -69,6 +70,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Settings(command) => settings::run(&client, output, command).await?,
         CliCommand::Kubeconfig(options) => cluster::kubeconfig(&client, output, &options).await?,
         CliCommand::Ca(command) => ca::run(&client, output, command).await?,
+        CliCommand::Acme(command) => acme::run(&client, output, command).await?,
         CliCommand::User(command) => user::run(&client, output, command).await?,
         CliCommand::Cert(command) => cert::run(&client, output, command).await?,
         CliCommand::Audit(query) => audit::run(&global, &client, &query).await?,

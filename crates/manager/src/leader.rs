@@ -1,11 +1,12 @@
 //! The leader's work: controllers, the scheduler, node health, node leases, the rotation of gossip
 //! keys, the keys of service accounts' tokens, the encryption of Secrets, reserved addresses, the
-//! networks of removed nodes, and the protocol version.
+//! networks of removed nodes, the certificates of Ingresses, and the protocol version.
 //!
 //! For a short time two managers may believe that they lead. So every write depends on the revision
 //! that it is based on, and those of the old leader fail.
 
 mod actions;
+mod certificates;
 mod context;
 mod controllers;
 mod enqueue;
@@ -127,6 +128,9 @@ impl Leader {
         let (leader, stop) = (self.clone(), term_end.clone());
         let delete_networks = move || node_networks::run(leader.clone(), stop.clone());
         tasks.spawn(restart_on_panic("node-networks", term_end.clone(), delete_networks).boxed());
+        let (leader, stop) = (self.clone(), term_end.clone());
+        let certify = move || certificates::run(leader.clone(), stop.clone());
+        tasks.spawn(restart_on_panic("certificates", term_end.clone(), certify).boxed());
         let (leader, stop) = (self.clone(), term_end.clone());
         let schedule = move || scheduling::run(leader.clone(), stop.clone());
         tasks.spawn(restart_on_panic("scheduling", term_end.clone(), schedule).boxed());

@@ -1,5 +1,6 @@
 //! Clusters of real daemons on local machines.
 
+mod acme;
 mod alone;
 mod authority;
 mod certificates;

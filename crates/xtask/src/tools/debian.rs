@@ -9,7 +9,7 @@ use super::{link, wrap};
 use crate::command::{self, CommandExt, quote};
 use crate::workspace::Workspace;
 
-const DEBIAN12_PACKAGES: [&str; 11] = [
+const DEBIAN12_PACKAGES: [&str; 21] = [
     "busybox-static",
     "docker-registry",
     "etcd-client",
@@ -23,11 +23,28 @@ const DEBIAN12_PACKAGES: [&str; 11] = [
     "openssh-server",
     "libssl3",
     "libwrap0",
+    // An ACME server, and a DNS server with those of its libraries that a system may lack.
+    "pebble",
+    "knot",
+    "libbpf1",
+    "libdnssec9",
+    "libelf1",
+    "libknot13",
+    "liblmdb0",
+    "liburcu8",
+    "libxdp1",
+    "libzscanner4",
 ];
 /// The programs that need no library but glibc.
-const PLAIN_PROGRAMS: [&str; 4] =
-    ["bin/busybox", "usr/bin/docker-registry", "usr/bin/etcd", "usr/bin/etcdctl"];
-const PROGRAMS_WITH_LIBRARIES: [&str; 2] = ["usr/bin/protoc", "usr/sbin/sshd"];
+const PLAIN_PROGRAMS: [&str; 6] = [
+    "bin/busybox",
+    "usr/bin/docker-registry",
+    "usr/bin/etcd",
+    "usr/bin/etcdctl",
+    "usr/bin/pebble",
+    "usr/bin/pebble-challtestsrv",
+];
+const PROGRAMS_WITH_LIBRARIES: [&str; 3] = ["usr/bin/protoc", "usr/sbin/knotd", "usr/sbin/sshd"];
 
 /// Gets Consul 1.8.7, and the last Docker engine that can keep its networks in Consul.
 pub(super) fn unpack_debian11(workspace: &Workspace, bin: &Path) -> Result<()> {

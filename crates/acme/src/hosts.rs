@@ -1,0 +1,88 @@
+//! Which names a CA can certify, and by which challenge.
+
+use crate::config::{Config, DnsConfig};
+
+/// Top-level domains that are reserved or in private use, so that no public CA certifies them.
+const PRIVATE_DOMAINS: [&str; 17] = [
+    "alt",
+    "arpa",
+    "consul",
+    "corp",
+    "docker",
+    "example",
+    "home",
+    "internal",
+    "intranet",
+    "invalid",
+    "lan",
+    "local",
+    "localdomain",
+    "localhost",
+    "private",
+    "svc",
+    "test",
+];
+
+fn is_private(host: &str) -> bool {
+    let name = host.strip_prefix("*.").unwrap_or(host);
+    name.rsplit_once('.').is_none_or(|(_, top)| {
+        PRIVATE_DOMAINS.contains(&top) || top.bytes().all(|byte| byte.is_ascii_digit())
+    })
+}
+
+/// Why no CA is asked to certify this host; `None` if one is.
+pub(crate) fn obstacle(host: &str, config: Option<&Config>) -> Option<String> {
+    if is_private(host) && !config.is_some_and(|config| config.private_names) {
+        return Some(format!(
+            "{host} is a private name, which only a CA of your own can certify \
+             (`pontoon acme enable --private-names`)"
+        ));
+    }
+    let Some(config) = config else {
+        return Some(
+            "no CA issues or renews certificates until you run `pontoon acme enable`".into(),
+        );
+    };
+    (host.starts_with("*.") && config.dns.is_none()).then(|| {
+        format!(
+            "{host} is a wildcard, which needs DNS-01: run `pontoon acme enable` with \
+             --dns-server and --dns-key-file"
+        )
+    })
+}
+
+/// Whether the host is validated by DNS-01, and not by HTTP-01.
+pub(crate) fn uses_dns(host: &str, dns: Option<&DnsConfig>) -> bool {
+    dns.is_some_and(|dns| dns.all_names || host.starts_with("*."))
+}
+
+/// Whether a certificate with these names is valid for the host.
+pub(crate) fn covers(names: &[String], host: &str) -> bool {
+    let parent = host.split_once('.').map(|(_, parent)| parent);
+    names.iter().any(|name| name == host || parent.is_some() && name.strip_prefix("*.") == parent)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn private_names_are_known() {
+        for host in
+            ["blog", "a.local", "a.b.internal", "nas.home.arpa", "*.lan", "*.com", "10.0.0.1"]
+        {
+            assert!(is_private(host), "{host}");
+        }
+        for host in ["blog.example.com", "local.dev", "*.example.org", "a.contest"] {
+            assert!(!is_private(host), "{host}");
+        }
+    }
+
+    #[test]
+    fn a_wildcard_covers_one_label() {
+        let names = ["*.example.com".to_owned()];
+        assert!(covers(&names, "a.example.com") && covers(&names, "*.example.com"));
+        assert!(!covers(&names, "example.com") && !covers(&names, "a.b.example.com"));
+        assert!(!covers(&["a".to_owned()], "b"));
+    }
+}

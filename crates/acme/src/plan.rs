@@ -1,0 +1,304 @@
+//! Decides the next step for one certificate. Pure: the time is an argument.
+
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+use crate::config::Config;
+use crate::hosts;
+use crate::state::{Account, Issued, Order, Record, Request, digest, later};
+
+/// Without ARI, a certificate is renewed when one part in so many of its lifetime is left.
+const RENEWAL_SHARE: u32 = 3;
+/// ARI cannot put the renewal off beyond this share.
+const LATEST_RENEWAL_SHARE: u32 = 5;
+/// From this share on, users are warned.
+const WARNING_SHARE: u32 = 6;
+/// A new certificate is not renewed before it has this age, or a third of its lifetime: a wrong
+/// clock or window must not use up the CA's limits.
+const AGE_MIN: Duration = Duration::from_hours(1);
+/// The most hosts whose obstacles are named.
+const OBSTACLES_MAX: usize = 3;
+
+/// A certificate whose key is at hand.
+#[derive(Clone, Debug)]
+pub struct Certificate {
+    pub names: Vec<String>,
+    pub not_before: Timestamp,
+    pub not_after: Timestamp,
+    pub is_self_signed: bool,
+    /// Its ARI id.
+    pub id: Option<String>,
+    /// `None` if Pontoon has not ordered it.
+    pub issued: Option<Box<Issued>>,
+}
+
+/// What is in the place of the Secret.
+#[derive(Clone, Debug)]
+pub enum SecretState {
+    Missing,
+    /// A Secret that Pontoon must not change.
+    Foreign,
+    /// One that it may change.
+    Managed {
+        certificate: Option<Certificate>,
+        problem: Option<String>,
+        /// False for one of cert-manager that Pontoon has not written to yet.
+        is_labelled: bool,
+    },
+}
+
+/// When to ask the CA again for the renewal window of a certificate. It is not stored, so that an
+/// unchanged answer causes no write.
+#[derive(Clone, Debug)]
+pub struct RenewalCheck {
+    pub certificate: String,
+    pub next_at: Timestamp,
+}
+
+/// All that the next step depends on.
+#[derive(Clone, Debug)]
+pub struct Situation {
+    pub now: Timestamp,
+    /// The hosts that Ingresses want in the Secret, sorted; `None` if none wants it.
+    pub hosts: Option<Vec<String>>,
+    pub secret: SecretState,
+    pub record: Record,
+    /// `None` until a CA's terms are accepted.
+    pub config: Option<Config>,
+    pub account: Option<Account>,
+    pub renewal_check: Option<RenewalCheck>,
+}
+
+/// What to do next. After each step but `Wait`, plan again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Nothing until this time, or until something changes.
+    Wait(Option<Timestamp>),
+    /// Put a self-signed certificate into the Secret, with this problem.
+    SelfSign(Option<String>),
+    SetProblem(Option<String>),
+    DeleteSecret,
+    /// Store this record, or delete it if it is empty.
+    Store(Box<Record>),
+    /// Remove the TXT records of the leftover with this index.
+    RemoveRecords(usize),
+    /// Give this order a key, store it, and place it.
+    Begin(Box<Order>),
+    /// Take the next step of the stored order.
+    Advance,
+    /// Ask the CA when to renew the certificate with this ARI id.
+    CheckRenewal(String),
+}
+
+/// The next step.
+#[must_use]
+pub fn plan(situation: &Situation) -> Step {
+    let Situation { now, record, .. } = situation;
+    let hosts = situation.wanted_hosts();
+    let request = hosts.and_then(|hosts| situation.request(hosts));
+    let due = request.as_ref().filter(|request| situation.due_at(request) <= *now);
+    if let Some(step) = situation.secret_step(due) {
+        return step;
+    }
+    let tidy = situation.tidy_record(due);
+    if tidy != *record {
+        return Step::Store(Box::new(tidy));
+    }
+    // An order in progress may use the same records as an earlier one.
+    let leftover = record.leftovers.iter().position(|leftover| leftover.remove_at <= *now);
+    if let Some(index) = leftover.filter(|_| record.order.is_none()) {
+        return Step::RemoveRecords(index);
+    }
+    let step = request.as_ref().and_then(|request| situation.ca_step(request, due.is_some()));
+    step.unwrap_or_else(|| Step::Wait(situation.next_time(request.as_ref())))
+}
+
+impl Certificate {
+    fn lifetime(&self) -> Duration {
+        Duration::try_from(self.not_after.duration_since(self.not_before)).unwrap_or_default()
+    }
+
+    /// The time when one part in `share` of the lifetime is left.
+    fn with_left(&self, share: u32) -> Timestamp {
+        later(self.not_before, self.lifetime() - self.lifetime() / share)
+    }
+}
+
+impl Situation {
+    /// The certificate in the Secret, valid or not.
+    #[must_use]
+    pub fn certificate(&self) -> Option<&Certificate> {
+        match &self.secret {
+            SecretState::Managed { certificate, .. } => certificate.as_ref(),
+            SecretState::Missing | SecretState::Foreign => None,
+        }
+    }
+
+    /// The end of a wanted certificate from a CA, if it should have been renewed by now.
+    #[must_use]
+    pub fn near_expiry(&self) -> Option<Timestamp> {
+        let certificate = self.wanted_hosts().and(self.valid_ca_certificate())?;
+        (certificate.with_left(WARNING_SHARE) <= self.now).then_some(certificate.not_after)
+    }
+
+    fn wanted_hosts(&self) -> Option<&[String]> {
+        self.hosts.as_deref().filter(|_| !matches!(self.secret, SecretState::Foreign))
+    }
+
+    fn valid_ca_certificate(&self) -> Option<&Certificate> {
+        self.certificate().filter(|c| !c.is_self_signed && self.now < c.not_after)
+    }
+
+    /// What the CA should certify: those of the hosts that it can.
+    fn request(&self, hosts: &[String]) -> Option<Request> {
+        let config = self.config.as_ref()?;
+        let possible = hosts.iter().filter(|host| hosts::obstacle(host, Some(config)).is_none());
+        let hosts: Vec<String> = possible.cloned().collect();
+        let (server, profile) = (config.server.clone(), config.profile.clone());
+        (!hosts.is_empty()).then_some(Request { server, hosts, profile })
+    }
+
+    /// When to order a certificate for this request.
+    fn due_at(&self, request: &Request) -> Timestamp {
+        let Some(certificate) = self.valid_ca_certificate() else { return Timestamp::MIN };
+        let by_lifetime = certificate.with_left(RENEWAL_SHARE);
+        let Some(issued) = &certificate.issued else {
+            let covers = request.hosts.iter().all(|host| hosts::covers(&certificate.names, host));
+            return if covers { by_lifetime } else { Timestamp::MIN };
+        };
+        if issued.request != *request {
+            return Timestamp::MIN;
+        }
+        let latest = certificate.with_left(LATEST_RENEWAL_SHARE);
+        let earliest = later(issued.at, AGE_MIN.min(certificate.lifetime() / 3));
+        self.suggested_renewal().map_or(by_lifetime, |at| at.min(latest)).max(earliest)
+    }
+
+    /// A time in the CA's window: any, so that its load is spread, but the same on each leader.
+    fn suggested_renewal(&self) -> Option<Timestamp> {
+        let id = self.certificate()?.id.as_ref()?;
+        let window = self.record.window.as_ref().filter(|window| window.certificate == *id)?;
+        let length = Duration::try_from(window.end.duration_since(window.start)).ok()?;
+        let thousandths = u32::try_from(digest(id) % 1000).ok()?;
+        Some(later(window.start, length / 1000 * thousandths))
+    }
+
+    /// What the Secret itself needs, if anything.
+    fn secret_step(&self, due: Option<&Request>) -> Option<Step> {
+        let has_ca_certificate = self.valid_ca_certificate().is_some();
+        let Some(hosts) = self.wanted_hosts() else {
+            // A CA's certificate stays: the Ingress may come back, and the CA limits orders.
+            let is_ours = matches!(self.secret, SecretState::Managed { is_labelled: true, .. });
+            return (is_ours && !has_ca_certificate).then_some(Step::DeleteSecret);
+        };
+        let problem = self.problem(hosts, due);
+        let is_good_self_signed = |certificate: &Certificate| {
+            certificate.is_self_signed
+                && self.now < certificate.with_left(RENEWAL_SHARE)
+                && hosts.iter().all(|host| hosts::covers(&certificate.names, host))
+        };
+        if !has_ca_certificate && !self.certificate().is_some_and(is_good_self_signed) {
+            return Some(Step::SelfSign(problem));
+        }
+        let is_current =
+            matches!(&self.secret, SecretState::Managed { problem: old, .. } if *old == problem);
+        (!is_current).then_some(Step::SetProblem(problem))
+    }
+
+    /// Why the Secret lacks a certificate from the CA for some host, or gets no new one.
+    fn problem(&self, hosts: &[String], due: Option<&Request>) -> Option<String> {
+        let config = self.config.as_ref();
+        let failure = config.zip(due).and_then(|(config, request)| {
+            let of_order = self.record.backoff.as_ref();
+            let of_order = of_order.filter(|backoff| backoff.is_about(config, &request.hosts));
+            self.account.as_ref().and_then(|account| account.failed(config)).or(of_order)
+        });
+        let mut obstacles: Vec<String> =
+            hosts.iter().filter_map(|host| hosts::obstacle(host, config)).collect();
+        obstacles.sort();
+        obstacles.dedup();
+        let problems = failure.map(|backoff| backoff.problem.clone()).into_iter();
+        let problems: Vec<_> = problems.chain(obstacles.into_iter().take(OBSTACLES_MAX)).collect();
+        (!problems.is_empty()).then(|| problems.join("; "))
+    }
+
+    /// The record without what no longer applies.
+    fn tidy_record(&self, due: Option<&Request>) -> Record {
+        let mut record = self.record.clone();
+        let due = self.config.as_ref().zip(due);
+        let is_needed = |order: &Order| {
+            let is_of_account = self.account.as_ref().is_some_and(|a| a.url == order.account);
+            let is_for = |(config, request): (&Config, &Request)| {
+                order.request == *request && order.dns == config.dns
+            };
+            is_of_account && due.is_some_and(is_for)
+        };
+        if !record.order.as_ref().is_none_or(is_needed) {
+            record.end_order(self.now);
+        }
+        let is_wanted = self.wanted_hosts().is_some();
+        record.backoff = record.backoff.take().filter(|backoff| match due {
+            Some((config, request)) => backoff.is_about(config, &request.hosts),
+            // Deleting the Ingress and creating it again does not end a back-off.
+            None => !is_wanted && self.now < backoff.until,
+        });
+        let id = self.certificate().and_then(|certificate| certificate.id.as_ref());
+        record.window = record.window.take().filter(|window| Some(&window.certificate) == id);
+        record
+    }
+
+    /// What to ask of the CA now, if anything.
+    fn ca_step(&self, request: &Request, is_due: bool) -> Option<Step> {
+        let config = self.config.as_ref()?;
+        let account = self.account.as_ref().filter(|account| account.is_registered(config))?;
+        let certificate = self.valid_ca_certificate();
+        let renewed =
+            certificate.filter(|c| c.issued.as_ref().is_some_and(|i| i.request == *request));
+        let id = renewed.and_then(|certificate| certificate.id.clone());
+        if !is_due {
+            let id = id?;
+            let is_fresh =
+                |check: &RenewalCheck| check.certificate == id && self.now < check.next_at;
+            let is_checked = self.renewal_check.as_ref().is_some_and(is_fresh);
+            return (!is_checked).then_some(Step::CheckRenewal(id));
+        }
+        if self.record.backoff.as_ref().is_some_and(|backoff| self.now < backoff.until) {
+            return None;
+        }
+        match &self.record.order {
+            Some(order) if order.records_ready_at.is_some_and(|at| self.now < at) => None,
+            Some(_) => Some(Step::Advance),
+            None => Some(Step::Begin(Box::new(Order {
+                request: request.clone(),
+                account: account.url.clone(),
+                replaces: id,
+                dns: config.dns.clone(),
+                since: self.now,
+                ..Order::default()
+            }))),
+        }
+    }
+
+    /// The next time at which the plan may differ.
+    fn next_time(&self, request: Option<&Request>) -> Option<Timestamp> {
+        let record = &self.record;
+        let of_certificate = self.certificate().into_iter().flat_map(|certificate| {
+            let [renewal, warning] =
+                [RENEWAL_SHARE, WARNING_SHARE].map(|share| certificate.with_left(share));
+            [renewal, warning, certificate.not_after]
+        });
+        let others = [
+            request.map(|request| self.due_at(request)),
+            record.backoff.as_ref().map(|backoff| backoff.until),
+            record.order.as_ref().and_then(|order| order.records_ready_at),
+            self.renewal_check.as_ref().map(|check| check.next_at),
+        ];
+        let removals = record.leftovers.iter().map(|leftover| leftover.remove_at);
+        let times = of_certificate.chain(others.into_iter().flatten()).chain(removals);
+        times.filter(|time| self.now < *time).min()
+    }
+}

@@ -1,0 +1,58 @@
+//! Waits until the nodes answer HTTP-01 challenges, so that the CA does not ask too early.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use http::Request;
+use http::header::HOST;
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// Nodes answer any well-formed token.
+const TOKEN: &str = "pontoon-checks-that-this-node-answers-00000";
+/// The first and the longest pause between two requests to a node.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+const BODY_BYTES_MAX: usize = 1024;
+
+/// Waits until each node answers for each host, but no longer than `limit`. Returns the nodes that
+/// do not.
+pub async fn wait_for_answers(
+    nodes: &[SocketAddr],
+    hosts: &[&str],
+    thumbprint: &str,
+    limit: Duration,
+) -> Vec<SocketAddr> {
+    let (deadline, expected) = (Instant::now() + limit, format!("{TOKEN}.{thumbprint}"));
+    let mut checks = Vec::new();
+    for node in nodes {
+        checks.push(timeout_at(deadline, wait_for_node(*node, hosts, &expected)));
+    }
+    let results = join_all(checks).await;
+    nodes.iter().zip(results).filter(|(_, result)| result.is_err()).map(|(node, _)| *node).collect()
+}
+
+async fn wait_for_node(node: SocketAddr, hosts: &[&str], expected: &str) {
+    let mut pause = PAUSE.0;
+    for host in hosts {
+        while ask(node, host).await.is_none_or(|body| body.trim_ascii() != expected.as_bytes()) {
+            sleep(pause).await;
+            pause = (pause * 2).min(PAUSE.1);
+        }
+    }
+}
+
+async fn ask(node: SocketAddr, host: &str) -> Option<Bytes> {
+    let stream = TcpStream::connect(node).await.ok()?;
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.ok()?;
+    // Ends when the sender is dropped.
+    drop(tokio::spawn(connection));
+    let request = Request::get(format!("/.well-known/acme-challenge/{TOKEN}")).header(HOST, host);
+    let response = sender.send_request(request.body(Empty::<Bytes>::new()).ok()?).await.ok()?;
+    let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await.ok()?;
+    Some(body.to_bytes())
+}

@@ -1,0 +1,342 @@
+//! `pontoon acme`. The commands write and read Secrets in `kube-system`; the leader talks to the CA.
+
+use std::io::Read;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use http::Method;
+use jiff::Timestamp;
+use pontoon_acme::{
+    Account, Backoff, Config, DnsConfig, ExternalAccount, LETS_ENCRYPT, LETS_ENCRYPT_TERMS, Record,
+    STATE_KEY, Stored, TsigKey, terms_of_service,
+};
+use pontoon_http::percent::encode;
+use pontoon_model::names::NAMESPACE_SYSTEM;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::secret;
+use crate::cli::{AcmeCommand, AcmeOptions, OutputFormat};
+use crate::client::{DaemonClient, is_not_found};
+use crate::output::{self, TextTable, text};
+
+/// How long `enable` waits for the leader, and how often it looks.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const CA_FILE_BYTES_MAX: u64 = 64 << 10;
+const DISABLED: &str = "No CA issues or renews certificates; `pontoon acme enable` sets one up.";
+
+/// Runs a `pontoon acme` command.
+///
+/// # Errors
+/// When this node is not a manager, or the CA refuses the account.
+pub(super) async fn run(
+    client: &DaemonClient,
+    output: OutputFormat,
+    command: AcmeCommand,
+) -> anyhow::Result<()> {
+    match command {
+        AcmeCommand::Enable(options) => enable(client, output, *options).await,
+        AcmeCommand::Disable => {
+            delete(client, Config::NAME).await?;
+            output::print_result(output, &json!({"enabled": false}), DISABLED)
+        }
+        AcmeCommand::Status => print_status(output, &status(client).await?),
+        AcmeCommand::Retry { host } => retry(client, output, host).await,
+    }
+}
+
+async fn enable(
+    client: &DaemonClient,
+    output: OutputFormat,
+    options: AcmeOptions,
+) -> anyhow::Result<()> {
+    let accepts_terms = options.accept_terms;
+    let config = config(options)?;
+    let server = &config.server;
+    if !accepts_terms {
+        let terms = match server == LETS_ENCRYPT {
+            true => Some(LETS_ENCRYPT_TERMS.to_owned()),
+            false => terms_of_service(&config).await?,
+        };
+        let Some(terms) = terms else {
+            bail!("{server} names no terms; add --accept-terms to use it")
+        };
+        bail!("read the CA's terms at {terms}, and add --accept-terms if you agree to them");
+    }
+    let former = read::<Config>(client, Config::NAME).await?;
+    write(client, Config::NAME, &config).await?;
+    let spinner = output::spinner(format!("registering at {server} …"));
+    let registration = wait_for_account(client, &config).await;
+    drop(spinner);
+    if let Err(error) = registration {
+        undo(client, &config, former).await.with_context(|| format!("{error}; undo the change"))?;
+        bail!("{error}; nothing was changed");
+    }
+    let message =
+        format!("{server} now certifies the hosts of Ingresses; `pontoon ingress ls` shows them.");
+    output::print_result(output, &status(client).await?, &message)
+}
+
+fn config(options: AcmeOptions) -> anyhow::Result<Config> {
+    let external_account = match options.eab_key_id.zip(options.eab_key_file) {
+        Some((id, file)) => Some(ExternalAccount { id, key: secret::read(&file)? }),
+        None => None,
+    };
+    let dns = match options.dns_server.zip(options.dns_key_file) {
+        Some((server, file)) => {
+            let key = TsigKey::parse(&secret::read(&file)?);
+            let key = key.map_err(|why| anyhow!("read the key in {}: {why}", file.display()))?;
+            let (wait_seconds, all_names) = (options.dns_wait, options.dns_all_names);
+            Some(DnsConfig { server, key, wait_seconds, all_names })
+        }
+        None => None,
+    };
+    let config = Config {
+        accepted_at: Timestamp::now(),
+        server: options.server,
+        email: options.email,
+        server_roots: options.ca_file.as_deref().map(read_ca_file).transpose()?,
+        external_account,
+        profile: options.profile,
+        private_names: options.private_names,
+        dns,
+    };
+    config.check().map_err(anyhow::Error::msg)?;
+    Ok(config)
+}
+
+fn read_ca_file(path: &Path) -> anyhow::Result<String> {
+    let mut content = Vec::new();
+    let file = std::fs::File::open(path);
+    let read = file.and_then(|file| file.take(CA_FILE_BYTES_MAX + 1).read_to_end(&mut content));
+    if read.with_context(|| format!("read {}", path.display()))? as u64 > CA_FILE_BYTES_MAX {
+        bail!(
+            "{} has more than {CA_FILE_BYTES_MAX} bytes; give only the CA's root",
+            path.display()
+        );
+    }
+    Ok(String::from_utf8_lossy(&content).into_owned())
+}
+
+async fn wait_for_account(client: &DaemonClient, config: &Config) -> anyhow::Result<()> {
+    let deadline = Instant::now() + REGISTRATION_TIMEOUT;
+    while Instant::now() < deadline {
+        // A read fails while a leader is elected.
+        if let Ok(Some(account)) = read::<Account>(client, &config.account_name()).await {
+            if account.is_registered(config) {
+                return Ok(());
+            }
+            if let Some(failed) = account.failed(config) {
+                bail!("{}", failed.problem);
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    bail!("the leader has not registered the account; all managers must have this version")
+}
+
+/// Goes back to the former configuration, so that a mistake stops no renewals.
+async fn undo(
+    client: &DaemonClient,
+    failed: &Config,
+    former: Option<Config>,
+) -> anyhow::Result<()> {
+    match &former {
+        Some(former) => write(client, Config::NAME, former).await?,
+        None => delete(client, Config::NAME).await?,
+    }
+    let name = failed.account_name();
+    let is_in_use = former.is_some_and(|former| former.server == failed.server);
+    if !is_in_use && read::<Account>(client, &name).await?.is_some_and(|a| a.url.is_empty()) {
+        delete(client, &name).await?;
+    }
+    Ok(())
+}
+
+/// The state, without keys.
+async fn status(client: &DaemonClient) -> anyhow::Result<Value> {
+    let Some(config) = read::<Config>(client, Config::NAME).await? else {
+        return Ok(json!({"enabled": false, "orders": []}));
+    };
+    let account = read::<Account>(client, &config.account_name()).await?.unwrap_or_default();
+    let records = list::<Record>(client).await?;
+    let orders: Vec<Value> = records.iter().filter_map(|(_, record)| describe(record)).collect();
+    let dns = config.dns.as_ref().map(|dns| {
+        let DnsConfig { server, key, wait_seconds, all_names } = dns;
+        json!({"server": server, "keyName": key.name, "waitSeconds": wait_seconds, "allNames": all_names})
+    });
+    Ok(json!({
+        "enabled": true,
+        "server": config.server,
+        "termsAcceptedAt": format!("{:.0}", config.accepted_at),
+        "account": account.is_registered(&config).then_some(&account.url),
+        "problem": account.failed(&config).map(|failed| &failed.problem),
+        "email": config.email,
+        "externalAccount": config.external_account.as_ref().map(|external| &external.id),
+        "profile": config.profile,
+        "privateNames": config.private_names,
+        "dns": dns,
+        "orders": orders,
+    }))
+}
+
+/// An order that is in progress or has failed.
+fn describe(record: &Record) -> Option<Value> {
+    let (order, backoff) = (record.order.as_ref(), record.backoff.as_ref());
+    let hosts = order.map(|order| &order.request.hosts).or(backoff.map(|b| &b.hosts))?;
+    let next_attempt = backoff.map(|backoff| backoff.until).filter(|at| Timestamp::now() < *at);
+    let state = match order {
+        _ if next_attempt.is_some() => "failed",
+        Some(order) if order.is_validating => "validating",
+        _ => "ordering",
+    };
+    Some(json!({
+        "namespace": record.namespace,
+        "secret": record.secret,
+        "hosts": hosts,
+        "state": state,
+        "url": order.and_then(|order| order.url.as_ref()),
+        "failures": backoff.map_or(0, |backoff| backoff.refusals.saturating_add(backoff.outages)),
+        "nextAttempt": next_attempt.map(|at| format!("{at:.0}")),
+        "problem": backoff.map(|backoff| &backoff.problem),
+    }))
+}
+
+fn print_status(output: OutputFormat, status: &Value) -> anyhow::Result<()> {
+    if status["enabled"] == false {
+        return output::print_result(output, status, DISABLED);
+    }
+    let dns = &status["dns"];
+    let names = if dns["allNames"] == true { "all names" } else { "wildcards" };
+    let dns = json!(dns["server"].as_str().map(|server| format!("{server}, for {names}")));
+    let fields = [
+        ("Server:", &status["server"]),
+        ("Terms accepted:", &status["termsAcceptedAt"]),
+        ("Account:", &status["account"]),
+        ("Problem:", &status["problem"]),
+        ("Email:", &status["email"]),
+        ("External account:", &status["externalAccount"]),
+        ("Profile:", &status["profile"]),
+        ("Private names:", &status["privateNames"]),
+        ("DNS-01:", &dns),
+    ];
+    let fields = fields.iter().filter(|(_, value)| !value.is_null());
+    let lines: Vec<_> = fields.map(|(name, value)| format!("{name:18}{}", text(value))).collect();
+    output::print_result(output, status, &lines.join("\n"))?;
+    let orders = status["orders"].as_array().map_or(&[][..], Vec::as_slice);
+    if orders.is_empty() || matches!(output, OutputFormat::Json | OutputFormat::Yaml) {
+        return Ok(());
+    }
+    output::print_line("")?;
+    output::print(output, status, |_| {
+        let mut table = TextTable::new(&["NAMESPACE", "HOSTS", "STATE", "NEXT ATTEMPT", "PROBLEM"]);
+        for order in orders {
+            let hosts: Vec<_> = order["hosts"].as_array().into_iter().flatten().map(text).collect();
+            let [namespace, state, next, problem] =
+                ["namespace", "state", "nextAttempt", "problem"].map(|field| text(&order[field]));
+            table.row(vec![namespace, hosts.join(","), state, next, problem]);
+        }
+        table
+    })
+}
+
+async fn retry(
+    client: &DaemonClient,
+    output: OutputFormat,
+    host: Option<String>,
+) -> anyhow::Result<()> {
+    let Some(config) = read::<Config>(client, Config::NAME).await? else { bail!("{DISABLED}") };
+    let host = host.map(|host| host.to_ascii_lowercase());
+    // False if the back-off has ended: then the leader is at work, and writes the Secret itself.
+    let end = |backoff: &mut Backoff| {
+        std::mem::replace(&mut backoff.until, Timestamp::UNIX_EPOCH) > Timestamp::now()
+    };
+    let mut retried = Vec::new();
+    for (secret, mut account) in list::<Account>(client).await? {
+        let is_current = secret["metadata"]["name"] == config.account_name();
+        if let Some(backoff) = account.backoff.as_mut().filter(|_| is_current) {
+            retried.push(config.server.clone());
+            if end(backoff) {
+                replace(client, &secret, &account).await?;
+            }
+        }
+    }
+    for (secret, mut record) in list::<Record>(client).await? {
+        let has_host = |b: &&mut Backoff| host.as_ref().is_none_or(|host| b.hosts.contains(host));
+        if let Some(backoff) = record.backoff.as_mut().filter(has_host) {
+            retried.extend(backoff.hosts.clone());
+            if end(backoff) {
+                replace(client, &secret, &record).await?;
+            }
+        }
+    }
+    let message = match (&host, retried.is_empty()) {
+        (Some(host), true) => bail!("no order of {host} has failed; see `pontoon acme status`"),
+        (None, true) => "No order has failed.".to_owned(),
+        (_, false) => format!("Trying again: {}", retried.join(", ")),
+    };
+    output::print_result(output, &json!({"retried": retried}), &message)
+}
+
+fn secrets_path() -> String {
+    format!("/api/v1/namespaces/{NAMESPACE_SYSTEM}/secrets")
+}
+
+fn decode<T: Stored>(secret: &Value) -> Option<T> {
+    serde_json::from_slice(&BASE64_STANDARD.decode(secret["data"][STATE_KEY].as_str()?).ok()?).ok()
+}
+
+async fn read<T: Stored>(client: &DaemonClient, name: &str) -> anyhow::Result<Option<T>> {
+    match client.get(&format!("{}/{name}", secrets_path())).await {
+        Ok(secret) => Ok(decode(&secret)),
+        Err(error) if is_not_found(&error) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// The Secrets of a type, each with its state.
+async fn list<T: Stored>(client: &DaemonClient) -> anyhow::Result<Vec<(Value, T)>> {
+    let selector = encode(&format!("type={}", T::TYPE)).to_string();
+    let list = client.get(&format!("{}?fieldSelector={selector}", secrets_path())).await?;
+    let secrets = list["items"].as_array().into_iter().flatten();
+    Ok(secrets.filter_map(|secret| Some((secret.clone(), decode(secret)?))).collect())
+}
+
+/// Creates or replaces the state with this name.
+async fn write<T: Stored>(client: &DaemonClient, name: &str, state: &T) -> anyhow::Result<()> {
+    let secret = json!({
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "metadata": {"name": name},
+        "type": T::TYPE,
+        "stringData": {STATE_KEY: serde_json::to_string(state)?},
+    });
+    match client.merge(&format!("{}/{name}", secrets_path()), &secret).await {
+        Err(error) if is_not_found(&error) => client.post(&secrets_path(), &secret).await.map(drop),
+        result => result.map(drop),
+    }
+}
+
+/// Replaces the state in a Secret, unless that has changed since it was read.
+async fn replace<T: Stored>(
+    client: &DaemonClient,
+    secret: &Value,
+    state: &T,
+) -> anyhow::Result<()> {
+    let meta = &secret["metadata"];
+    let patch = json!({
+        "metadata": {"resourceVersion": meta["resourceVersion"]},
+        "stringData": {STATE_KEY: serde_json::to_string(state)?},
+    });
+    client.merge(&format!("{}/{}", secrets_path(), text(&meta["name"])), &patch).await.map(drop)
+}
+
+async fn delete(client: &DaemonClient, name: &str) -> anyhow::Result<()> {
+    match client.call(Method::DELETE, &format!("{}/{name}", secrets_path()), None).await {
+        Err(error) if !is_not_found(&error) => Err(error),
+        _ => Ok(()),
+    }
+}
