@@ -13,7 +13,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
 use pontoon_model::docker::{self, ContainerSettings};
 use pontoon_model::names::{
-    ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS, LABEL_DOCKER_SERVICE, NAMESPACE_SYSTEM,
+    ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS, LABEL_DOCKER_SERVICE, LABEL_INGRESS,
+    NAMESPACE_SYSTEM,
 };
 use pontoon_model::resource::{self, Resource};
 use pontoon_model::settings::INGRESS_TRAEFIK_LABELS;
@@ -26,8 +27,9 @@ use crate::plan::Plan;
 use objects::RouteObjects;
 use site::Sites;
 
-/// The label of a Docker service, and the annotation in which its workload stores it.
-pub const LABEL_ROUTES: &str = "pontoon.io/ingress";
+/// The label of a Docker service, and the annotation in which its workload stores it. Nodes have a
+/// label of the same name.
+pub const LABEL_ROUTES: &str = LABEL_INGRESS;
 /// `true` on the Services and Ingresses that this controller writes.
 pub const LABEL_FROM_LABELS: &str = "pontoon.io/from-labels";
 

@@ -102,7 +102,7 @@ fn run_creates_and_removes_its_own_ingress(world: &World) {
     pontoon(world, "service rm site").expect_ok();
     assert!(hosts(world).is_empty());
 
-    let error = pontoon(world, &format!("{line} --image pontoon.local/none")).expect_error();
+    let error = pontoon(world, &format!("{line} --image missing:1")).expect_error();
     assert!(error.contains("was not started") && hosts(world).is_empty(), "{error}");
 
     // Somebody else's Ingress has the name.
