@@ -11,6 +11,7 @@ mod daemons;
 mod failover;
 mod generations;
 mod histories;
+mod ingresses;
 mod jobs;
 mod label_routes;
 mod load_balancers;

@@ -165,6 +165,8 @@ pub const CONDITION_INGRESS_UNAVAILABLE: &str = "IngressUnavailable";
 pub const ANNOTATION_INGRESS_PROBLEMS: &str = "pontoon.io/ingress-problems";
 /// On an Ingress: why its routes refuse all requests.
 pub const ANNOTATION_CLOSED: &str = "pontoon.io/closed";
+/// On an Ingress, by the server: when updates have added hosts, as `HOST=TIME` with commas.
+pub const ANNOTATION_ADDED_HOSTS: &str = "pontoon.io/added-hosts";
 /// On the oldest Ingress of a host: the other namespaces that may have routes there, or `*`.
 pub const ANNOTATION_SHARE_HOSTS: &str = "pontoon.io/share-hosts";
 /// `true` on a Secret whose certificate the leader orders and renews: label.

@@ -2,6 +2,7 @@
 //! Kubernetes' semantics, and admission. Apart from caches, all state is in the store.
 
 mod account;
+mod added_hosts;
 mod admission;
 mod allocation;
 mod apply;

@@ -8,6 +8,7 @@ use pontoon_model::{defaults, quantity, validate};
 use pontoon_store::{FIRST_PROTOCOL, Read};
 use serde_json::{Value, json};
 
+use crate::added_hosts;
 use crate::allocation::AllocationChanges;
 use crate::change::{NewVersion, ObjectRef, ObjectWrite, WriteDecision};
 use crate::create::{check_kind, check_unknown_fields, metadata_mut};
@@ -169,6 +170,9 @@ impl Objects {
         time_zone::admit(resource, name, &merged, Some(old)).await?;
         let sent = sent_managed_fields.as_ref();
         let managed_fields = ownership.after_change(resource, sub, &stored, sent, &merged);
+        if changes_annotations && resource.admits(Admission::IngressClass) {
+            added_hosts::record(&mut merged, old, &jiff::Timestamp::now().to_string());
+        }
         let read = Read::Linearizable;
         let allocations = if sub == WrittenPart::None {
             self.allocate(resource, name, &mut merged, Some(old), read).await?

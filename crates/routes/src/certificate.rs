@@ -73,9 +73,19 @@ impl Certificate {
 /// # Errors
 /// When a server cannot use it, with the reason.
 pub fn inspect(secret: &Secret) -> Result<CertificateInfo, String> {
-    let loaded = Certificate::of(secret).ok_or("it lacks tls.crt or tls.key")?.load()?;
-    let first = loaded.end_entity_cert().map_err(|error| error.to_string())?;
-    let (_, certificate) = x509_parser::parse_x509_certificate(first)
+    let certificate = Certificate::of(secret).ok_or("it lacks tls.crt or tls.key")?;
+    certificate.load()?;
+    describe(&certificate)
+}
+
+/// Reads a certificate without its key, which takes much longer.
+///
+/// # Errors
+/// When it is malformed.
+pub fn describe(certificate: &Certificate) -> Result<CertificateInfo, String> {
+    let first = CertificateDer::from_pem_slice(certificate.chain.as_bytes());
+    let first = first.map_err(|error| error.to_string())?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(&first)
         .map_err(|error| format!("tls.crt is malformed: {error}"))?;
     let alternatives = certificate.subject_alternative_name().ok().flatten();
     let names = alternatives.iter().flat_map(|all| &all.value.general_names);

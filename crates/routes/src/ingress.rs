@@ -18,7 +18,7 @@ use pontoon_model::names::ANNOTATION_INGRESS_CLASS;
 
 pub use assemble::{Assembled, assemble};
 pub use compiler::{Compiler, ObjectKey, ObjectMap};
-pub use hosts::{HostTls, References, age};
+pub use hosts::{HostTls, References, age, age_on};
 pub use site::Site;
 
 /// The class of ingress-nginx. Its Ingresses keep that controller's defaults.

@@ -45,6 +45,8 @@ pub struct ProxySettings {
     pub gateway: Option<Ipv4Addr>,
     /// The address range of all pods.
     pub pod_range: Option<IpNet>,
+    /// That of the Services, which lead to pods.
+    pub service_range: Option<IpNet>,
     /// The addresses of lost nodes and of their pods, which cannot close their connections.
     pub unreachable: Vec<IpNet>,
 }

@@ -16,7 +16,7 @@ use crate::key::Key;
 use crate::plan::Propagation;
 use crate::simulator::{SimulatedWorld, namespace};
 
-fn node_key(name: &str) -> Key {
+pub(super) fn node_key(name: &str) -> Key {
     Key::new(resource::NODES, None, name)
 }
 
@@ -26,7 +26,7 @@ fn service_key(name: &str) -> Key {
 }
 
 /// The nodes a, b and c at 192.0.2.1 to 192.0.2.3.
-fn cluster(seed: u64) -> SimulatedWorld {
+pub(super) fn cluster(seed: u64) -> SimulatedWorld {
     let mut world = SimulatedWorld::with_nodes(seed, 3);
     world.create(resource::NAMESPACES, None, namespace("kube-system"));
     for (number, name) in (1..).zip(["a", "b", "c"]) {
@@ -39,7 +39,7 @@ fn cluster(seed: u64) -> SimulatedWorld {
     world
 }
 
-fn set(world: &mut SimulatedWorld, setting: &str, value: &str) {
+pub(super) fn set(world: &mut SimulatedWorld, setting: &str, value: &str) {
     let annotations = json!({format!("settings.pontoon.io/{setting}"): value});
     let system = Key::new(resource::NAMESPACES, None, "kube-system");
     world.patch(&system, json!({"metadata": {"annotations": annotations}}));

@@ -24,7 +24,7 @@ pub struct WantedCertificate {
 }
 
 /// The certificate that served Ingresses want in a Secret. It has only hosts that are served with
-/// this Secret, so that no namespace gets the key for another's host.
+/// this Secret, so that no namespace gets the key for another's host, except by a wildcard.
 #[must_use]
 pub fn wanted_certificate(cache: &Cache, secret: &Key) -> Option<WantedCertificate> {
     let relation = Relation::ServedWith(secret.namespace().to_owned(), secret.name.clone());

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, LABEL_INGRESS};
 use pontoon_routes::certificate::inspect;
-use pontoon_routes::ingress::{Site, age, assemble};
+use pontoon_routes::ingress::{Site, age_on, assemble};
 use pontoon_routes::table::ANY_HOST;
 
 use super::served::{expected_nodes, proxy_problem, secret, served, site};
@@ -38,6 +38,7 @@ pub(super) fn reason(problem: &str) -> &'static str {
         ("a backend is closed", "RouteClosed"),
         ("the host ", "HostConflict"),
         ("the older Ingress ", "PathConflict"),
+        ("the canary ", "PathConflict"),
         ("the Service ", "BackendNotFound"),
         ("the certificate ", "InvalidCertificate"),
         ("node ", "ProxyUnavailable"),
@@ -112,9 +113,9 @@ fn rivals(cache: &Cache, host: &str, ingress: &Ingress) -> Vec<Site> {
     let others = served(cache, &Relation::Host(host.to_owned()));
     let others = Vec::from_iter(others.filter(|other| other.metadata.uid != ingress.metadata.uid));
     let (oldest, own) =
-        (others.iter().map(|other| age(other)).min(), BTreeSet::from_iter(paths(ingress)));
+        (others.iter().map(|other| age_on(other, host)).min(), BTreeSet::from_iter(paths(ingress)));
     let is_rival = |other: &&&Arc<Ingress>| {
-        Some(age(other)) == oldest || paths(other).any(|path| own.contains(path))
+        Some(age_on(other, host)) == oldest || paths(other).any(|path| own.contains(path))
     };
     others.iter().filter(is_rival).map(|other| site(cache, other)).collect()
 }

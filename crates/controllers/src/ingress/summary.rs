@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_model::names::ANNOTATION_CERTIFICATE_PROBLEM;
-use pontoon_routes::certificate::inspect;
+use pontoon_routes::certificate::describe;
 use pontoon_routes::ingress::{References, ServicePort, Site, assemble};
-use pontoon_routes::table::ANY_HOST;
+use pontoon_routes::table::{ANY_HOST, Certificate};
 use serde::Serialize;
 
 use super::problems;
@@ -121,7 +121,7 @@ fn ready_endpoints(cache: &Cache, port: &ServicePort) -> Option<usize> {
 
 fn certificate(cache: &Cache, namespace: &str, name: &str) -> Option<CertificateSummary> {
     let secret = secret(cache, namespace, name)?;
-    let info = inspect(&secret).ok()?;
+    let info = describe(&Certificate::of(&secret)?).ok()?;
     let problem = secret
         .metadata
         .annotations

@@ -313,6 +313,18 @@ mod tests {
     }
 
     #[test]
+    fn load_balancers_keep_their_status_and_source_ranges() {
+        let annotations = json!({load_balancer::ANNOTATION_SOURCE_RANGES: "192.0.2.0/24"});
+        let service = json!({"metadata": {"annotations": annotations},
+            "spec": {"type": "LoadBalancer"},
+            "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.9"}]}}});
+        let service: Arc<Service> = Arc::new(serde_json::from_value(service).unwrap());
+        let mut all = Assignments::default();
+        all.services.insert(Default::default(), service.clone());
+        assert_eq!(CachedAssignments::of(&all).services, [service]);
+    }
+
+    #[test]
     fn changes_of_what_is_not_cached_cause_no_write() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("names.json");

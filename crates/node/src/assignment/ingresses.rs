@@ -119,3 +119,53 @@ impl IngressFeed {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use pontoon_controllers::ClusterSettings;
+    use pontoon_model::names::LABEL_INGRESS;
+    use pontoon_model::object::Object;
+    use pontoon_model::resource::{INGRESSES, NODES, Resource, SECRETS};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_serves_has_the_secrets_of_served_ingresses() {
+        let mut cache = Cache::new(ClusterSettings::default());
+        let mut feed = IngressFeed::new("here", ServedFeatures::of(u32::MAX));
+        let mut revision = 0;
+        let mut put = |resource: &'static Resource, name: &str, mut body: Value| {
+            let namespace = (resource != NODES).then_some("n");
+            for (field, value) in
+                [("name", Some(name)), ("uid", Some(name)), ("namespace", namespace)]
+            {
+                body["metadata"][field] = json!(value);
+            }
+            revision += 1;
+            let object = Object::from_value(resource, body, revision).unwrap();
+            let change = cache.apply(resource, namespace, name, Some(object)).unwrap().unwrap();
+            let describe = |event: &AssignmentEvent| match event {
+                AssignmentEvent::Gone { kind, .. } => format!("no {kind:?}"),
+                AssignmentEvent::ServesIngress(serves) => format!("serves {serves}"),
+                _ if serde_json::to_string(event).unwrap().contains("ingresssecret") => {
+                    "IngressSecret".to_owned()
+                }
+                _ => "Ingress".to_owned(),
+            };
+            Vec::from_iter(feed.change(&change, &cache).iter().map(describe)).join(", ")
+        };
+        let node = |value: &str| json!({"metadata": {"labels": {LABEL_INGRESS: value}}});
+        let ingress = |class: &str| json!({"spec": {"ingressClassName": class, "tls": [{"hosts": ["a"], "secretName": "key"}]}});
+        assert_eq!(put(NODES, "here", node("false")), "");
+        assert_eq!(put(SECRETS, "key", json!({})), "");
+        assert_eq!(put(INGRESSES, "site", ingress("pontoon")), "Ingress");
+        assert_eq!(put(SECRETS, "key", json!({"type": "a"})), "");
+        assert_eq!(put(NODES, "here", node("true")), "IngressSecret, Ingress, serves true");
+        assert_eq!(put(SECRETS, "key", json!({"type": "b"})), "IngressSecret");
+        assert_eq!(put(SECRETS, "unrelated", json!({})), "");
+        assert_eq!(put(INGRESSES, "site", ingress("other")), "no Ingress, no IngressSecret");
+        assert_eq!(put(SECRETS, "key", json!({"type": "c"})), "");
+        assert_eq!(put(NODES, "here", node("false")), "no Ingress, serves false");
+    }
+}

@@ -160,7 +160,8 @@ fn auth_url(url: &str, has_any_host: bool) -> Result<Template, String> {
     // The port in the request is the client's choice.
     let fixed = server.replace("$http_host", "$host").replace("$best_http_host", "$host");
     if server.is_empty() || !Template::parse(&fixed)?.0.iter().all(is_fixed) {
-        return Err("name the server; it can be $host if all rules have a host".to_owned());
+        return Err("name the server; it can be $host if all rules have a host without a wildcard"
+            .to_owned());
     }
     Template::parse(&url.replacen(server, &fixed, 1))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use pontoon_model::names::ANNOTATION_SHARE_HOSTS;
 
-use super::hosts::{HostTls, age};
+use super::hosts::{HostTls, age_on};
 use super::site::{Rule, Site, Target};
 use crate::table::{ANY_HOST, Filter, Host, Route, WeightedBackend};
 
@@ -33,7 +33,8 @@ struct Chosen<'s> {
 #[must_use]
 pub fn assemble<'s>(name: &str, mut sites: Vec<&'s Site>) -> Option<Assembled<'s>> {
     let is_alias = |site: &Site| site.references.aliases.contains_key(name);
-    sites.sort_by_key(|site| age(&site.ingress));
+    // A redirect to or from `www` gives way to real routes.
+    sites.sort_by_key(|site| (is_alias(site), age_on(&site.ingress, name)));
     let owner = *sites.first()?;
     let mut conflicts = Vec::new();
     sites.retain(|site| {
@@ -48,8 +49,8 @@ pub fn assemble<'s>(name: &str, mut sites: Vec<&'s Site>) -> Option<Assembled<'s
     });
     let tls =
         sites.iter().find_map(|site| Some((*site, site.references.hosts.get(name)?.as_ref()?)));
-    // Canaries need the main routes, and a redirect to or from `www` gives way to real routes.
-    sites.sort_by_key(|site| (site.options.canary.is_some(), is_alias(site)));
+    // Canaries need the main routes.
+    sites.sort_by_key(|site| site.options.canary.is_some());
     let chosen = choose(name, &sites, &mut conflicts);
     let routes = chosen.iter().flat_map(|chosen| routes(chosen, tls.is_some())).map(Arc::new);
     let passthrough = chosen.iter().rev().find(|chosen| {
@@ -59,7 +60,12 @@ pub fn assemble<'s>(name: &str, mut sites: Vec<&'s Site>) -> Option<Assembled<'s
         tenant: owner.namespace.clone(),
         certificate: tls
             .and_then(|(site, tls)| Some(format!("{}/{}", site.namespace, tls.secret.as_ref()?))),
-        answers_challenges: tls.is_some_and(|(_, tls)| tls.is_managed),
+        answers_challenges: tls.is_some_and(|(first, tls)| {
+            // Often only one of the Ingresses that name a Secret asks for its certificate.
+            let others = sites.iter().filter(|site| site.namespace == first.namespace);
+            let mut others = others.filter_map(|site| site.references.hosts.get(name)?.as_ref());
+            others.any(|other| other.is_managed && other.secret == tls.secret)
+        }),
         passthrough: passthrough.map(|chosen| Arc::new(chosen.site.route(chosen.rule, true))),
         routes: routes.collect(),
     };
@@ -94,7 +100,20 @@ fn choose<'s>(
             };
             // On a host that nobody owns, a canary could take another namespace's requests.
             if is_canary && main.canary.is_none() && main.site.admits(&site.namespace) {
-                main.canary = Some((site, rule));
+                // Its requests pass the filters of the main route.
+                let is_weaker = site
+                    .options
+                    .guards()
+                    .any(|one| !main.site.options.guards().any(|other| other == one));
+                let why = || {
+                    format!(
+                        "the canary of {} gets no requests: it restricts access, and {} does not in the same way",
+                        path(),
+                        main.site.source
+                    )
+                };
+                conflicts.extend(is_weaker.then(|| (site, why())));
+                main.canary = (!is_weaker).then_some((site, rule));
             } else if main.site.source != site.source {
                 let other = main.canary.filter(|_| is_canary).map_or(main.site, |(site, _)| site);
                 conflicts

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{Ingress, IngressBackend};
+use pontoon_model::names::ANNOTATION_ADDED_HOSTS;
 
 use super::annotations::nginx_value;
 use super::{NGINX_CLASS, class_of};
@@ -141,4 +142,15 @@ pub(super) fn auth_secret(ingress: &Ingress) -> Option<Result<&str, String>> {
 pub fn age(ingress: &Ingress) -> (Option<Timestamp>, &str) {
     let meta = &ingress.metadata;
     (meta.creation_timestamp.as_ref().map(|time| time.0), meta.uid.as_deref().unwrap_or_default())
+}
+
+/// Orders Ingresses by when they have named a host.
+#[must_use]
+pub fn age_on<'i>(ingress: &'i Ingress, host: &str) -> (Option<Timestamp>, &'i str) {
+    let annotations = ingress.metadata.annotations.as_ref();
+    let entries = annotations.and_then(|all| all.get(ANNOTATION_ADDED_HOSTS));
+    let mut entries = entries.into_iter().flat_map(|entries| entries.split(','));
+    let added = entries.find_map(|entry| entry.strip_prefix(host)?.strip_prefix('=')?.parse().ok());
+    let (created, uid) = age(ingress);
+    (created.max(added), uid)
 }

@@ -90,6 +90,12 @@ impl Options {
             canary: canary(annotations),
         }
     }
+
+    /// The filters that decide who reaches the backend.
+    pub(super) fn guards(&self) -> impl Iterator<Item = &Filter> {
+        let is_auth = |one: &&Filter| matches!(one, Filter::BasicAuth(_) | Filter::ExternalAuth(_));
+        self.client_filters.iter().chain(self.filters.iter().filter(is_auth))
+    }
 }
 
 fn redirect(

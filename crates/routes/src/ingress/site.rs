@@ -15,6 +15,9 @@ use crate::path::decode;
 use crate::table::{ANY_HOST, Filter, PathMatch, Pattern, Route, WeightedBackend};
 use crate::template::{Part, Template};
 
+/// The most of an invalid expression's beginning that its closed route matches.
+const LITERAL_BYTES_MAX: usize = 256;
+
 /// An Ingress as routes.
 #[derive(Debug)]
 pub struct Site {
@@ -59,7 +62,8 @@ impl Site {
         let references = References::of(ingress);
         let secret = auth_secret(ingress).and_then(Result::ok).and_then(secret);
         let mut annotations = Annotations::new(ingress);
-        let has_any_host = references.hosts.contains_key(ANY_HOST);
+        let has_any_host =
+            references.hosts.keys().any(|host| host == ANY_HOST || host.starts_with('*'));
         let options = Options::read(&mut annotations, secret.as_deref(), has_any_host);
         annotations.check_others();
         let Annotations { problems, is_closed, .. } = annotations;
@@ -141,8 +145,8 @@ impl Site {
                     Err(why) => {
                         self.problems.push(format!("the path {text:?} is closed: {why}"));
                         target = Target::Closed;
-                        let is_literal = |c: char| c.is_alphanumeric() || "/-_".contains(c);
-                        PathMatch::StartsWith(text.chars().take_while(|c| is_literal(*c)).collect())
+                        let wider = Pattern::try_from(format!("(?is)^{}", literal_start(&text)));
+                        wider.map_or(PathMatch::Prefix(String::new()), PathMatch::Regex)
                     }
                 }
             }
@@ -177,7 +181,10 @@ impl Site {
         );
         match &rule.target {
             Target::Service(port) if !self.is_closed => {
-                filters.extend(options.filters.iter().cloned());
+                // As in ingress-nginx, a target that is the path itself rewrites nothing.
+                let path = if rule.is_default { "/" } else { &rule.text };
+                let idle = Filter::Rewrite(Template(vec![Part::Text(path.to_owned())]));
+                filters.extend(options.filters.iter().filter(|one| **one != idle).cloned());
                 backends.push(WeightedBackend { name: port.to_string(), weight: 1 });
             }
             Target::Redirect(status, location) if !self.is_closed => {
@@ -189,6 +196,21 @@ impl Site {
             (self.source.clone(), rule.path.clone(), options.forwarding.clone());
         Route { source, path, conditions: Vec::new(), filters, backends, forwarding }
     }
+}
+
+/// The simple beginning of a regular expression, which matches all that the whole does.
+fn literal_start(expression: &str) -> &str {
+    let depth_at = |end: usize| {
+        let before = expression.get(..end).unwrap_or_default();
+        before.matches('(').count().saturating_sub(before.matches(')').count())
+    };
+    if expression.match_indices('|').any(|(index, _)| depth_at(index) == 0) {
+        return "";
+    }
+    let is_literal = |byte: &u8| byte.is_ascii_alphanumeric() || b"/-_.".contains(byte);
+    let length = expression.bytes().take(LITERAL_BYTES_MAX).take_while(is_literal).count();
+    let is_last_optional = expression.as_bytes().get(length).is_some_and(|b| b"?*{".contains(b));
+    expression.get(..length.saturating_sub(is_last_optional.into())).unwrap_or_default()
 }
 
 /// The rule for all requests that no other has.

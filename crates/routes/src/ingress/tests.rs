@@ -138,7 +138,7 @@ fn expressions_match_prefixes_in_any_case_and_only_in_their_ingress() {
     assert!(site(&broken).problems[0].contains("look-around"));
     let cases = [("a/API/x", "api"), ("a/apix", "none"), ("a/v1.0", "plain"), ("a/v1x0", "none")];
     check(&table(&[rewriting, plain.clone()]), &cases);
-    check(&table(&[plain, broken]), &[("a/v1/in", "closed"), ("a/v1.0", "plain")]);
+    check(&table(&[plain, broken]), &[("a/v1.0/in", "closed"), ("a/v1.0", "plain")]);
 }
 
 #[test]
@@ -284,5 +284,57 @@ proptest! {
             apply(&mut received.backends, sent.backends);
             prop_assert_eq!(&received, &table(&ingresses));
         }
+    }
+}
+
+#[test]
+fn an_update_takes_no_host_from_who_has_named_it_before() {
+    let added = [("pontoon.io/added-hosts", "b=2020-01-01T00:00:00Z,a=2026-01-01T00:00:00Z")];
+    let mut owner = ingress("a/2", &["a Prefix / owner"], &[]);
+    owner["metadata"]["creationTimestamp"] = json!("2025-01-01T00:00:00Z");
+    let alias = ingress("c/0", &["www.a Prefix / x"], &[("from-to-www-redirect", "true")]);
+    check(&table(&[ingress("b/1", &["a Prefix / x"], &added), owner, alias]), &[("a/", "owner")]);
+}
+
+#[test]
+fn a_closed_expression_keeps_all_its_requests() {
+    let regex = [("use-regex", "true")];
+    let paths = ["a Prefix /api(?!/pub).* x", "b Prefix /apis?(?!a) x", "c Prefix /a|/b(?!a) x"];
+    let public = [
+        "a Prefix /(.*) web",
+        "b Prefix /(.*) web",
+        "c Prefix /(.*) web",
+        r"d Prefix /(\w{40}) web",
+    ];
+    let table = table(&[ingress("n/1", &paths, &regex), ingress("n/2", &public, &regex)]);
+    check(
+        &table,
+        &[("a/api/x", "closed"), ("a/API/x", "closed"), ("b/api", "closed"), ("c/b", "closed")],
+    );
+    check(&table, &[("a/other", "web"), (&format!("d/{}", "a".repeat(40)), "web")]);
+}
+
+#[test]
+fn no_protection_depends_on_the_client_or_is_dropped() {
+    let by_host = [("auth-url", "https://$host/auth")];
+    let guarded =
+        [("canary", "true"), ("canary-weight", "50"), ("allowlist-source-range", "10.0.0.0/8")];
+    let table = table(&[
+        ingress("n/1", &["*.a Prefix / web"], &by_host),
+        ingress("n/2", &["b Prefix / web"], &by_host),
+        ingress("n/3", &["b Prefix / canary"], &guarded),
+    ]);
+    check(&table, &[("x.a/", "closed"), ("b/", "web")]);
+}
+
+#[test]
+fn any_ingress_of_a_secret_can_ask_for_its_certificate() {
+    let issuer = [("cert-manager.io/issuer", "a")];
+    let mut both =
+        [ingress("n/1", &["a Prefix / x"], &[]), ingress("n/2", &["a Prefix /b x"], &issuer)];
+    for (secret, is_managed) in [("key", true), ("other", false)] {
+        both[0]["spec"]["tls"] = json!([{"hosts": ["a"], "secretName": "key"}]);
+        both[1]["spec"]["tls"] = json!([{"hosts": ["a"], "secretName": secret}]);
+        assert_eq!(table(&both).hosts["a"].answers_challenges, is_managed);
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use http::header::COOKIE;
-use regex::{Captures, Regex, RegexBuilder};
+use regex::bytes::{Captures, Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 
 use super::{ANY_HOST, Host, Route, RouteTable};
@@ -41,7 +41,12 @@ impl TryFrom<String> for Pattern {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        match RegexBuilder::new(&text).size_limit(PATTERN_BYTES_MAX).build() {
+        // As in nginx, classes such as `\w` are of ASCII. Those of Unicode are large.
+        match RegexBuilder::new(&text)
+            .unicode(!text.is_ascii())
+            .size_limit(PATTERN_BYTES_MAX)
+            .build()
+        {
             Ok(regex) => Ok(Self(Arc::new(regex))),
             // The lines before the last one repeat the expression.
             Err(error) => {
@@ -72,7 +77,7 @@ impl PathMatch {
                 .strip_prefix(prefix.as_str())
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
             Self::StartsWith(text) => path.starts_with(text.as_str()),
-            Self::Regex(pattern) => pattern.0.is_match(path),
+            Self::Regex(pattern) => pattern.0.is_match(path.as_bytes()),
         }
     }
 
@@ -80,7 +85,7 @@ impl PathMatch {
     #[must_use]
     pub fn captures<'p>(&self, path: &'p str) -> Option<Captures<'p>> {
         match self {
-            Self::Regex(pattern) => pattern.0.captures(path),
+            Self::Regex(pattern) => pattern.0.captures(path.as_bytes()),
             _ => None,
         }
     }
@@ -92,7 +97,7 @@ impl Condition {
         match self {
             Self::Header { name, value } => header(name) == Some(value),
             Self::HeaderPattern { name, pattern } => {
-                header(name).is_some_and(|value| pattern.0.is_match(value))
+                header(name).is_some_and(|value| pattern.0.is_match(value.as_bytes()))
             }
             Self::Cookie { name, value } => cookie(headers, name) == Some(value),
         }

@@ -1,0 +1,127 @@
+//! Tests for the statuses and problems of Ingresses.
+
+use pontoon_model::names::{
+    ANNOTATION_DEFAULT_INGRESS_CLASS, ANNOTATION_INGRESS_PROBLEMS, ANNOTATION_SHARE_HOSTS,
+    CONDITION_INGRESS_UNAVAILABLE, LABEL_INGRESS,
+};
+use pontoon_model::resource;
+use serde_json::{Value, json};
+
+use super::SEEDS;
+use super::load_balancers::{cluster, node_key, set};
+use crate::key::Key;
+use crate::plan::Propagation;
+use crate::simulator::{SimulatedWorld, namespace};
+
+const ALL: &str = "192.0.2.1 192.0.2.2 192.0.2.3";
+
+fn key(namespace: &str, name: &str) -> Key {
+    Key::new(resource::INGRESSES, Some(namespace), name)
+}
+
+/// Creates an Ingress from a path of `a.test` to the Service `web`, younger than all others.
+fn create(world: &mut SimulatedWorld, namespace: &str, name: &str, path: &str, class: Value) {
+    let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+    let paths = json!([{"path": path, "pathType": "Prefix", "backend": backend}]);
+    let spec =
+        json!({"ingressClassName": class, "rules": [{"host": "a.test", "http": {"paths": paths}}]});
+    world.create(
+        resource::INGRESSES,
+        Some(namespace),
+        json!({"metadata": {"name": name}, "spec": spec}),
+    );
+    world.settle(2);
+}
+
+fn create_service(world: &mut SimulatedWorld, namespace: &str) {
+    let service = json!({"metadata": {"name": "web"}, "spec": {"ports": [{"port": 80}]}});
+    world.create(resource::SERVICES, Some(namespace), service);
+    world.settle(1);
+}
+
+fn addresses(world: &SimulatedWorld, name: &str) -> String {
+    let points =
+        world.api.objects[&key("default", name)]["status"]["loadBalancer"]["ingress"].as_array();
+    Vec::from_iter(points.into_iter().flatten().filter_map(|point| point["ip"].as_str())).join(" ")
+}
+
+fn problems<'w>(world: &'w SimulatedWorld, namespace: &str, name: &str) -> &'w str {
+    let annotations = &world.api.objects[&key(namespace, name)]["metadata"]["annotations"];
+    annotations[ANNOTATION_INGRESS_PROBLEMS].as_str().unwrap_or_default()
+}
+
+#[test]
+fn another_controller_keeps_the_ingresses_of_its_class() {
+    for seed in 0..SEEDS {
+        let mut world = cluster(seed);
+        let names = ["pontoon", "nginx", "none", "traefik"];
+        for name in names {
+            let class = json!(Some(name).filter(|name| *name != "none"));
+            create(&mut world, "default", name, &format!("/{name}"), class);
+        }
+        assert_eq!(names.map(|name| addresses(&world, name)), [ALL, ALL, ALL, ""]);
+        let meta =
+            json!({"name": "nginx", "annotations": {ANNOTATION_DEFAULT_INGRESS_CLASS: "true"}});
+        let class = json!({"metadata": meta, "spec": {"controller": "k8s.io/ingress-nginx"}});
+        world.create(resource::INGRESS_CLASSES, None, class);
+        world.settle(1);
+        assert_eq!(names.map(|name| addresses(&world, name)), [ALL, "", "", ""]);
+        assert_eq!(problems(&world, "default", "nginx"), "");
+        set(&mut world, "ingress", "false");
+        assert_eq!(addresses(&world, "pontoon"), "");
+    }
+}
+
+#[test]
+fn the_status_has_the_nodes_that_serve() {
+    for seed in 0..SEEDS {
+        let mut world = cluster(seed);
+        create_service(&mut world, "default");
+        create(&mut world, "default", "site", "/", Value::Null);
+        let label = |world: &mut SimulatedWorld, node, value: &str| {
+            world.patch(&node_key(node), json!({"metadata": {"labels": {LABEL_INGRESS: value}}}));
+            world.settle(1);
+            addresses(world, "site")
+        };
+        assert_eq!(label(&mut world, "a", "false"), "192.0.2.2 192.0.2.3");
+        assert_eq!(label(&mut world, "c", "true"), "192.0.2.3");
+        let mut conditions = world.api.objects[&node_key("c")]["status"]["conditions"].clone();
+        let taken =
+            json!({"type": CONDITION_INGRESS_UNAVAILABLE, "status": "True", "message": "taken"});
+        conditions.as_array_mut().unwrap().push(taken);
+        world.report(&node_key("c"), json!({ "conditions": conditions }));
+        world.settle(1);
+        assert_eq!(
+            (&*addresses(&world, "site"), problems(&world, "default", "site")),
+            ("", "node c: taken")
+        );
+    }
+}
+
+#[test]
+fn a_problem_ends_with_its_cause() {
+    for seed in 0..SEEDS {
+        let mut world = cluster(seed);
+        world.create(resource::NAMESPACES, None, namespace("other"));
+        create(&mut world, "default", "first", "/", Value::Null);
+        assert_eq!(problems(&world, "default", "first"), "the Service web does not exist");
+        create_service(&mut world, "default");
+        create_service(&mut world, "other");
+        create(&mut world, "other", "second", "/", Value::Null);
+        assert_eq!(problems(&world, "default", "first"), "");
+        assert!(problems(&world, "other", "second").contains("belongs to the namespace default"));
+        let shared = json!({"metadata": {"annotations": {ANNOTATION_SHARE_HOSTS: "other"}}});
+        world.patch(&key("default", "first"), shared);
+        world.settle(1);
+        assert_eq!(
+            problems(&world, "other", "second"),
+            "the older Ingress default/first has a.test/"
+        );
+        world.delete(&key("default", "first"), Propagation::Background);
+        world.settle(1);
+        assert_eq!(problems(&world, "other", "second"), "");
+        for reason in ["BackendNotFound", "HostConflict", "PathConflict"] {
+            assert!(world.api.events.iter().any(|(one, _)| one == reason), "{reason}");
+        }
+    }
+}
