@@ -70,6 +70,7 @@ impl AccessLog {
     pub(crate) fn flush(&self) {
         let lines = self.lines.take();
         if !lines.is_empty() {
+            self.lines.borrow_mut().reserve(lines.len());
             drop(self.writer.0.try_send(lines));
         }
     }
@@ -119,6 +120,8 @@ pub(crate) struct Exchange {
     /// The members of its line that are known so far.
     fields: Vec<u8>,
     is_waiting: bool,
+    /// See `Activity::set_sending`.
+    period: Option<usize>,
     pub status: u16,
     bytes: u64,
     pub endpoint: Option<Rc<Endpoint>>,
@@ -134,6 +137,7 @@ impl Exchange {
             began: is_logged.then(Instant::now),
             fields: Vec::with_capacity(if is_logged { 256 } else { 0 }),
             is_waiting: true,
+            period: None,
             status: CLIENT_LEFT,
             bytes: 0,
             endpoint: None,
@@ -161,6 +165,12 @@ impl Exchange {
         }
     }
 
+    /// Says whether the client has yet to take a part of the response's body.
+    pub(crate) fn set_sending(&mut self, is_sending: bool) {
+        self.set_waiting(!is_sending);
+        self.client.activity.set_sending(&mut self.period, is_sending);
+    }
+
     /// Counts bytes of the response's body.
     pub(crate) fn count(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
@@ -171,6 +181,7 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         self.set_waiting(false);
+        self.client.activity.set_sending(&mut self.period, false);
         self.client.activity.end_request();
         if let Some(began) = self.began {
             self.client.worker.log.write(self, began);

@@ -220,7 +220,7 @@ pub(crate) struct ResponseBody {
 
 impl ResponseBody {
     pub(crate) fn new(content: Content, mut exchange: Exchange) -> Self {
-        exchange.set_waiting(false);
+        exchange.set_sending(true);
         Self { content, stall: Stall::default(), exchange }
     }
 
@@ -234,10 +234,10 @@ impl ResponseBody {
         };
         if let Poll::Ready(frame) = Pin::new(&mut download.incoming).poll_frame(cx) {
             self.stall.is_running = false;
-            self.exchange.set_waiting(false);
+            self.exchange.set_sending(true);
             return Poll::Ready(frame.map(|frame| frame.map_err(io::Error::other)));
         }
-        self.exchange.set_waiting(true);
+        self.exchange.set_sending(false);
         let mut deadline = None;
         while self.stall.is_over(cx, || deadline.unwrap_or(Instant::now() + download.timeout)) {
             // A backend that takes more of the request is not silent.

@@ -124,7 +124,7 @@ async fn passthrough_route(
     stream: &mut Prefixed,
 ) -> io::Result<Option<Arc<Route>>> {
     let (mut acceptor, mut parsed) = (rustls::server::Acceptor::default(), 0);
-    while parsed < HELLO_BYTES_MAX {
+    while parsed < HELLO_BYTES_MAX && !worker.served().passthrough.is_empty() {
         if parsed == stream.prefix.len() {
             stream.read_ahead().await?;
         }

@@ -66,7 +66,9 @@ pub(crate) async fn apply(
                 return Err(Refusal::redirect(*status, request.expand(location)));
             }
             Filter::Cors(cors) => share_with_origin(cors, &request.method, headers, added)?,
-            Filter::BasicAuth(auth) => Box::pin(shared.passwords.check(auth, headers)).await?,
+            Filter::BasicAuth(auth) => {
+                Box::pin(shared.passwords.check(auth, request.origin.address, headers)).await?
+            }
             Filter::ExternalAuth(auth) => {
                 Box::pin(external_auth::ask(auth, request, headers, added)).await?
             }
@@ -166,7 +168,9 @@ impl Routed<'_> {
                     let groups =
                         groups.get_or_insert_with(|| self.route.path.captures(&self.path.decoded));
                     let group = groups.as_ref().and_then(|groups| groups.get(usize::from(*number)));
-                    let group = encode(group.map_or("", |group| group.as_str()));
+                    let group =
+                        String::from_utf8_lossy(group.map_or(b"", |group| group.as_bytes()));
+                    let group = encode(&group);
                     // In a query, it must not add parameters.
                     text += &if text.contains('?') {
                         group.replace('&', "%26").replace('+', "%2B")

@@ -15,6 +15,7 @@ use std::time::Duration;
 use pontoon_network::PROXY_UID;
 use pontoon_routes::table::RouteTable;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::process::Command;
@@ -107,7 +108,7 @@ impl ProxyHandle {
     /// Connects to the proxies that run, and removes the sockets of those that have ended.
     ///
     /// # Errors
-    /// When one does not answer.
+    /// When one does not answer. It is killed then.
     pub async fn find(paths: &ProxyPaths) -> io::Result<Vec<Self>> {
         let mut found = Vec::new();
         for entry in fs::read_dir(&paths.sockets).into_iter().flatten().flatten() {
@@ -117,7 +118,14 @@ impl ProxyHandle {
             }
             match Self::connect(&path).await {
                 Ok(proxy) => found.push(proxy),
-                Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
+                Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                    // It hangs, and has the ports. Its socket shows that the id is still its own.
+                    let id = path.file_stem().and_then(|id| id.to_str()?.parse().ok());
+                    if let Some(pid) = id.filter(|id| *id > 1).and_then(Pid::from_raw) {
+                        kill_process(pid, Signal::KILL)?;
+                    }
+                    return Err(error);
+                }
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
                     drop(fs::remove_file(path))
                 }
@@ -141,7 +149,7 @@ impl ProxyHandle {
             Ok(()) => &paths.logs,
             Err(_) => &paths.sockets,
         };
-        let socket = paths.sockets.join(format!("{:08x}.sock", rand::random::<u32>()));
+        let socket = paths.sockets.join(format!("new-{:08x}.sock", rand::random::<u32>()));
         let errors = paths.sockets.join("errors.log");
         let mut command = Command::new("/proc/self/exe");
         command.arg0(NAME).arg(this_binary()?).arg(root).env_clear();
@@ -149,6 +157,8 @@ impl ProxyHandle {
         let mut child = command.stdout(Stdio::null()).stderr(File::create(&errors)?).spawn()?;
         // Only the proxy may have the socket, so that its end refuses the connection.
         drop(command);
+        let named = child.id().map(|pid| paths.sockets.join(format!("{pid}.sock")));
+        let socket = named.filter(|named| fs::rename(&socket, named).is_ok()).unwrap_or(socket);
         tokio::spawn(async move { child.wait().await });
         Self::connect(&socket).await.map_err(|error| match fs::read_to_string(errors) {
             Ok(reason) if !reason.is_empty() => io::Error::other(reason.trim().to_owned()),

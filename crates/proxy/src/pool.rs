@@ -251,6 +251,11 @@ impl Endpoint {
     /// An open connection that can take a request.
     pub(crate) fn reuse(self: &Rc<Self>, protocol: Protocol) -> Option<Lease> {
         let mut idle = self.idle.borrow_mut();
+        // Some servers close each connection after its response.
+        while idle
+            .pop_if(|(sender, ..)| matches!(sender, Sender::Http1(one) if one.is_closed()))
+            .is_some()
+        {}
         let is_free = |(sender, of, _): &(Sender, Protocol, u8)| {
             *of == protocol
                 && match sender {
@@ -283,7 +288,8 @@ impl Endpoint {
         let socket =
             if self.address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         socket.set_nodelay(true)?;
-        if let Some(gateway) = settings.gateway.filter(|_| is_pod(settings, ip)) {
+        let is_service = settings.service_range.is_some_and(|range| range.contains(&ip));
+        if let Some(gateway) = settings.gateway.filter(|_| is_service || is_pod(settings, ip)) {
             // It fails while the node's network is being set up. Only policies need the address.
             drop(pontoon_network::bind_source(&socket, gateway));
         }

@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pontoon_network::PROXY_UID;
 use rustix::process::{DumpableBehavior, Gid, Uid};
@@ -22,6 +22,8 @@ const OOM_SCORE: &str = "-500";
 const WORKERS_MAX: usize = 16;
 /// How often a draining proxy checks for connections, and the pause after a failed `accept`.
 const PAUSE: Duration = Duration::from_millis(200);
+/// The longest time that a former proxy keeps its connections, such as WebSockets.
+const DRAIN_TIME: Duration = Duration::from_secs(24 * 3_600);
 
 /// If this process was started as the proxy, serves and never returns. Call it first in `main`,
 /// before any thread is started.
@@ -32,7 +34,10 @@ pub fn run_if_proxy() {
         return;
     }
     if let Err(error) = run(binary.to_string_lossy().into_owned(), Path::new(root)) {
-        eprintln!("the proxy exits: {error}");
+        drop(io::Write::write_all(
+            &mut io::stderr(),
+            format!("the proxy exits: {error}").as_bytes(),
+        ));
         std::process::exit(1);
     }
     std::process::exit(0);
@@ -110,7 +115,8 @@ async fn obey(mut daemon: UnixStream, binary: String, shared: Arc<Shared>) -> io
 /// Returns when the proxy drains, has no connection left, and has written its log.
 async fn drained(shared: &Shared) {
     drop(shared.served.subscribe().wait_for(|served| served.is_draining).await);
-    loop {
+    let began = Instant::now();
+    while began.elapsed() < DRAIN_TIME {
         // A worker may accept a last connection before it learns of the order.
         tokio::time::sleep(PAUSE).await;
         if shared.connections() == 0 {

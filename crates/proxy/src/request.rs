@@ -173,7 +173,8 @@ async fn pass_on(
     let sticky = route.forwarding.sticky_cookie.as_deref();
     let cookie =
         sticky.and_then(|sticky| cookie(request.headers(), &sticky.name)).map(str::to_owned);
-    let destination = Destination::Backend(choose_backend(route));
+    let destination = cookie.as_deref().and_then(|cookie| backend_with(client, route, cookie));
+    let destination = Destination::Backend(destination.unwrap_or_else(|| choose_backend(route)));
     let attempts = Attempts::new(&client.worker, destination, &route.forwarding, cookie.as_deref());
     let protocol = if is_grpc { Protocol::H2c } else { Protocol::Http };
     let mut response = forward::send(attempts, request, protocol).await?;
@@ -185,6 +186,15 @@ async fn pass_on(
         response.headers_mut().append(SET_COOKIE, cookie);
     }
     Ok(response)
+}
+
+/// The backend that has the endpoint of a sticky cookie, so that a session stays with a canary.
+fn backend_with<'r>(client: &Client, route: &'r Route, cookie: &str) -> Option<&'r str> {
+    let served = client.worker.served();
+    route.backends.iter().map(|backend| backend.name.as_str()).find(|name| {
+        let upstream = client.worker.pool.backend(name, &served.table);
+        upstream.is_some_and(|upstream| upstream.endpoints.iter().any(|one| one.cookie == cookie))
+    })
 }
 
 /// A backend by the weights.

@@ -1,10 +1,11 @@
 //! What the workers of a proxy share: the table with its keys, the listeners, and a few counters.
 
+use std::collections::HashSet;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use pontoon_routes::table::{self, ANY_HOST, Certificate, Host, RouteTable, TableUpdate};
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -22,6 +23,8 @@ pub(crate) struct Served {
     /// Its certificates are in `keys`.
     pub table: RouteTable,
     keys: OrdMap<String, Arc<CertifiedKey>>,
+    /// The hosts whose backends terminate TLS.
+    pub passthrough: OrdSet<String>,
     pub listeners: Listeners,
     pub is_draining: bool,
 }
@@ -41,6 +44,8 @@ pub(crate) struct Shared {
     pub backend_tls: [Arc<ClientConfig>; 2],
     pub rate_limiter: RateLimiter,
     pub passwords: PasswordChecker,
+    /// The beginnings of the TLS hellos that are being passed through.
+    pub hellos: Mutex<HashSet<Vec<u8>>>,
     pub log: LogWriter,
 }
 
@@ -63,20 +68,27 @@ impl Shared {
             backend_tls: [backend_tls(b"http/1.1")?, backend_tls(b"h2")?],
             rate_limiter: RateLimiter::default(),
             passwords: PasswordChecker::default(),
+            hellos: Mutex::default(),
             log,
         })
     }
 
     /// Changes the table in one step. With `replace` the update is the whole table.
     pub(crate) fn update(&self, update: TableUpdate, replace: bool) {
-        let (mut table, mut keys) = match replace {
+        let (mut table, mut keys, mut passthrough) = match replace {
             true => Default::default(),
             false => {
                 let served = self.served.borrow();
-                (served.table.clone(), served.keys.clone())
+                (served.table.clone(), served.keys.clone(), served.passthrough.clone())
             }
         };
         table.settings = update.settings;
+        for (name, host) in &update.hosts {
+            match host.as_ref().is_some_and(|host| host.passthrough.is_some()) {
+                true => passthrough.insert(name.clone()),
+                false => passthrough.remove(name),
+            };
+        }
         table::apply(&mut table.hosts, update.hosts);
         table::apply(&mut table.backends, update.backends);
         // Managers report the certificates that cannot be loaded.
@@ -84,7 +96,9 @@ impl Shared {
             (name, certificate.and_then(|certificate| certificate.load().ok()).map(Arc::new))
         };
         table::apply(&mut keys, update.certificates.into_iter().map(load).collect());
-        self.served.send_modify(|served| (served.table, served.keys) = (table, keys));
+        self.served.send_modify(|served| {
+            (served.table, served.keys, served.passthrough) = (table, keys, passthrough)
+        });
     }
 
     pub(crate) fn drain(&self) {
@@ -109,7 +123,13 @@ impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let served = self.served.borrow();
         let key = |host: &Host| served.keys.get(host.certificate.as_ref()?).cloned();
-        let of_name = |name: &str| key(served.table.host(name, |host| key(host).is_some())?);
+        let of_name = |name: &str| {
+            // A wildcard's certificate is not for the names of other tenants.
+            let tenant = served.table.hosts.get(name).map(|host| &host.tenant);
+            let has_key =
+                |host: &Host| key(host).is_some() && tenant.is_none_or(|own| *own == host.tenant);
+            key(served.table.host(name, has_key)?)
+        };
         let named = hello.server_name().and_then(|name| of_name(name.trim_end_matches('.')));
         named.or_else(|| of_name(ANY_HOST)).or_else(|| Some(self.default.clone()))
     }

@@ -4,8 +4,10 @@
 use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::PoisonError;
 use std::task::Poll;
 
+use http::StatusCode;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use pontoon_routes::table::Route;
@@ -18,6 +20,28 @@ use crate::forward::{Attempts, Destination};
 use crate::pool::Endpoint;
 use crate::prefixed::Prefixed;
 use crate::refusal::Refusal;
+use crate::served::Shared;
+
+/// The bytes of a TLS hello up to the end of its random number.
+const HELLO_ID_BYTES: usize = 43;
+
+/// A connection that is being passed through. If its hello arrives again, it has come in a circle.
+struct Passing<'s>(&'s Shared, Vec<u8>);
+
+impl<'s> Passing<'s> {
+    fn begin(shared: &'s Shared, hello: &[u8]) -> Option<Self> {
+        let id = hello.get(..HELLO_ID_BYTES)?.to_vec();
+        let is_new =
+            shared.hellos.lock().unwrap_or_else(PoisonError::into_inner).insert(id.clone());
+        is_new.then(|| Self(shared, id))
+    }
+}
+
+impl Drop for Passing<'_> {
+    fn drop(&mut self) {
+        self.0.hellos.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.1);
+    }
+}
 
 /// The two connections of a request that the backend has answered with the status 101.
 pub(crate) struct Upgrade {
@@ -47,7 +71,14 @@ pub(crate) async fn pass_through(
     let mut exchange = Exchange::begin(client.clone(), settings.access_log);
     exchange.note("client", &client.address.to_string());
     exchange.note("ingress", &route.source);
+    let passing = Passing::begin(&client.worker.shared, &stream.prefix);
     let connect = async {
+        if passing.is_none() {
+            return Err(Refusal::new(
+                StatusCode::LOOP_DETECTED,
+                "the backend leads back to the proxy",
+            ));
+        }
         filters::check_client(route, client.address, &client.worker.shared)?;
         let backend = route.backends.first().map_or("", |backend| &backend.name);
         let mut attempts =

@@ -18,8 +18,9 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, LocalSet, spawn_local};
 
 use crate::access_log::{AccessLog, LogWriter};
-use crate::client::Activity;
+use crate::client::{Activity, subscriber};
 use crate::connection;
+use crate::headers::is_trusted;
 use crate::pool::Pool;
 use crate::served::{Served, Shared, WorkerSlot};
 
@@ -194,9 +195,13 @@ impl Worker {
     fn shed(&self) {
         let mut clients = self.clients.borrow_mut();
         let mut counts: HashMap<IpAddr, usize> = HashMap::new();
-        clients.values().for_each(|client| *counts.entry(client.peer).or_default() += 1);
+        let settings = self.served().table.settings.clone();
+        for client in clients.values().filter(|client| !is_trusted(&settings, client.peer)) {
+            *counts.entry(subscriber(client.peer)).or_default() += 1;
+        }
         let rank = |(id, client): (&u64, &Connected)| {
-            let order_of_magnitude = counts.get(&client.peer).map_or(0, |count| count.ilog10());
+            let order_of_magnitude =
+                counts.get(&subscriber(client.peer)).map_or(0, |count| count.ilog10());
             (order_of_magnitude, client.activity.idleness(), std::cmp::Reverse(*id))
         };
         let mut ranked: Vec<_> = clients.iter().map(rank).collect();

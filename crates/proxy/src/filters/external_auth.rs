@@ -79,6 +79,8 @@ async fn send(
     for (name, value) in [
         (HOST.as_str(), server.as_str()),
         ("x-original-url", &format!("{}://{authority}{target}", request.origin.scheme())),
+        // A trusted proxy may pass on what its client has sent.
+        ("x-forwarded-host", authority),
         ("x-original-uri", &target),
         ("x-original-method", request.method.as_str()),
         ("x-forwarded-uri", &target),

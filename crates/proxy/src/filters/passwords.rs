@@ -1,7 +1,8 @@
 //! Basic authentication with the hashes of htpasswd files.
 
-use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,6 +14,7 @@ use ring::{digest, hmac};
 use sha_crypt::{PasswordVerifier, ShaCrypt};
 use tokio::sync::Semaphore;
 
+use crate::client::subscriber;
 use crate::refusal::Refusal;
 
 /// The most passwords that are remembered as right, and the most checks that wait for their turn.
@@ -27,6 +29,8 @@ pub(crate) struct PasswordChecker {
     /// A secret of this process, under which hash and password are remembered.
     key: hmac::Key,
     right: Mutex<HashSet<Vec<u8>>>,
+    /// A client has one place in the queue, so that it cannot keep others out.
+    clients: Mutex<HashMap<IpAddr, Weak<Semaphore>>>,
     queue: Semaphore,
     turn: Arc<Semaphore>,
 }
@@ -36,6 +40,7 @@ impl Default for PasswordChecker {
         Self {
             key: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
             right: Mutex::default(),
+            clients: Mutex::default(),
             queue: Semaphore::new(WAITING_MAX),
             turn: Arc::new(Semaphore::new(1)),
         }
@@ -47,11 +52,12 @@ impl PasswordChecker {
     pub(crate) async fn check(
         &self,
         auth: &BasicAuth,
+        client: IpAddr,
         headers: &mut HeaderMap,
     ) -> Result<(), Refusal> {
         if let Some((user, password)) = headers.remove(AUTHORIZATION).as_ref().and_then(credentials)
             && let Some(hash) = auth.users.get(&user)
-            && self.is_right(hash, password).await?
+            && self.is_right(client, hash, password).await?
         {
             return Ok(());
         }
@@ -62,7 +68,22 @@ impl PasswordChecker {
             .with_header(WWW_AUTHENTICATE, challenge))
     }
 
-    async fn is_right(&self, hash: &str, password: Vec<u8>) -> Result<bool, Refusal> {
+    /// What the requests of a client wait at for its place.
+    fn gate(&self, client: IpAddr) -> Arc<Semaphore> {
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        clients.retain(|_, gate| gate.strong_count() > 0);
+        let known = clients.entry(subscriber(client)).or_default();
+        let gate = known.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(1)));
+        *known = Arc::downgrade(&gate);
+        gate
+    }
+
+    async fn is_right(
+        &self,
+        client: IpAddr,
+        hash: &str,
+        password: Vec<u8>,
+    ) -> Result<bool, Refusal> {
         let tag =
             hmac::sign(&self.key, &[hash.as_bytes(), b":", &password].concat()).as_ref().to_vec();
         let right = || self.right.lock().unwrap_or_else(PoisonError::into_inner);
@@ -70,6 +91,7 @@ impl PasswordChecker {
             return Ok(true);
         }
         let busy = || Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "too many passwords to check");
+        let _own = self.gate(client).acquire_owned().await.map_err(|_| busy())?;
         let _place = self.queue.try_acquire().map_err(|_| busy())?;
         let turn = self.turn.clone().acquire_owned().await.map_err(|_| busy())?;
         // A browser sends many requests at once.

@@ -17,6 +17,8 @@ fn a_rewrite_keeps_captures_as_text() {
         assert!(request.word(1).eq_ignore_ascii_case(got), "{sent}: {request:?}");
         assert_eq!(request.headers("x-forwarded-prefix"), ["/app"]);
     }
+    let proxy = Setup::plain(echo().0, &[("rewrite-target", "/")]).start();
+    assert_eq!(proxy.get("/app.css", "").echoed().word(1), "/app.css");
 }
 
 #[test]
@@ -24,7 +26,7 @@ fn redirects_name_their_location() {
     for (annotation, path, status, location) in [
         (("force-ssl-redirect", "true"), "/a?b", 308, "https://a.test/a?b"),
         (("permanent-redirect", "https://b.test$request_uri"), "/a?b", 301, "https://b.test/a?b"),
-        (("app-root", "/app"), "/", 302, "http://a.test/app"),
+        (("app-root", "/app"), "/", 302, "/app"),
     ] {
         let response = Setup::plain(echo().0, &[annotation]).start().get(path, "");
         assert_eq!((response.status(), response.headers("location")), (status, vec![location]));

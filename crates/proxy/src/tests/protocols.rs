@@ -111,7 +111,7 @@ async fn http2_reaches_a_backend_as_http1() {
 async fn grpc_keeps_http2_and_its_trailers() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy = Setup::plain(listener.local_addr().unwrap(), &[]).start();
-    let answer = async |request: Request<Incoming>| {
+    let answer = |request: Request<Incoming>| async {
         assert_eq!((request.version(), request.uri().host()), (Version::HTTP_2, Some("a.test")));
         assert_eq!(request.headers()["te"], "trailers");
         let mut trailers = HeaderMap::new();
@@ -168,4 +168,21 @@ async fn passthrough_hands_the_hello_to_the_backend() {
     let mut hello = vec![0; u16::from_be_bytes([record[3], record[4]]).into()];
     stream.read_exact(&mut hello).await.unwrap();
     assert!(record[0] == 22 && hello.windows(6).any(|name| name == b"a.test"));
+}
+
+#[tokio::test]
+async fn passthrough_to_the_proxy_itself_ends_at_once() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy =
+        Setup::plain(listener.local_addr().unwrap(), &[("ssl-passthrough", "true")]).start();
+    let client = tokio::spawn(connect_tls(proxy.https, "a.test"));
+    let mut near = listener.accept().await.unwrap().0;
+    let mut far = TcpStream::connect(proxy.https).await.unwrap();
+    tokio::select! {
+        _ = tokio::io::copy(&mut near, &mut far) => panic!("the first connection has ended"),
+        _ = listener.accept() => panic!("the hello has passed twice"),
+        () = tokio::time::sleep(std::time::Duration::from_millis(300)) => {}
+    }
+    assert_eq!(far.read(&mut [0]).await.unwrap_or(0), 0);
+    client.abort();
 }

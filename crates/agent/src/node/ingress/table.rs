@@ -64,6 +64,7 @@ fn settings(assignments: &Assignments, config: &AgentConfig) -> ProxySettings {
         acme_thumbprint: all.and_then(|all| all.get(ANNOTATION_ACME_THUMBPRINT)).cloned(),
         gateway: own_range(assignments, node).and_then(|range| range.hosts().next()),
         pod_range: Some(config.cluster_cidr.into()),
+        service_range: Some(config.service_cidr.into()),
         unreachable: lost_ranges(assignments, node).into_iter().map(Into::into).collect(),
     }
 }
