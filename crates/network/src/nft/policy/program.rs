@@ -15,6 +15,7 @@
 //! by empty ones, so that established connections are judged again.
 
 use super::{PolicyDirection, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable};
+use crate::listeners::PROXY_UID;
 use crate::nft::batch::{Hook, MapValues, NftBatch, SetSpec};
 use crate::nft::element::{Data, ElementField, target};
 use crate::nft::rule::ConnectionField::{self, Client, Port, Protocol, Server};
@@ -36,6 +37,11 @@ const HOOKS: [(PolicyDirection, Hook); 3] = [
         Hook { chain: "forward-ingress", priority: PRIORITY + 1, ..forward::HOOK },
     ),
 ];
+/// Of all that the node itself sends to pods, only the proxy's packets are judged: whoever writes
+/// an Ingress chooses where they go.
+const OUTPUT: Hook =
+    Hook { chain: "output", kind: "filter", number: libc::NF_INET_LOCAL_OUT, priority: PRIORITY };
+const FROM_PROXY: &str = "proxy-ingress";
 /// How long a verdict is remembered. A set has room for 65,535; more are judged for each packet.
 const ALLOWED_SECONDS: u32 = 60;
 const ALLOWED_KEY: [ConnectionField; 4] = [Client, Server, Protocol, Port];
@@ -70,19 +76,26 @@ impl PolicyProgram {
             batch.add_chain(&direction.named("check"));
             batch.add_chain(&direction.named("allow"));
         }
-        for (direction, hook) in HOOKS {
+        HOOKS.iter().for_each(|(_, hook)| batch.add_hook(*hook));
+        batch.add_hook(OUTPUT);
+        batch.add_chain(FROM_PROXY);
+        batch.add_rule(OUTPUT.chain, |rule| {
+            rule.if_sent_by(PROXY_UID).verdict(RuleVerdict::Jump(FROM_PROXY));
+        });
+        let chains = HOOKS.map(|(direction, hook)| (direction, hook.chain));
+        for (direction, chain) in chains.into_iter().chain([(PolicyDirection::Ingress, FROM_PROXY)])
+        {
             let pods = SetRef::Named(direction.pods());
-            batch.add_hook(hook);
-            batch.add_rule(hook.chain, |rule| {
+            batch.add_rule(chain, |rule| {
                 rule.connection(&[direction.pod()])
                     .if_not_member(pods, KEY)
                     .verdict(RuleVerdict::Accept);
             });
-            batch.add_rule(hook.chain, |rule| {
+            batch.add_rule(chain, |rule| {
                 rule.verdict(RuleVerdict::Jump(&direction.named("check")));
             });
             // Packets without a connection: invalid ones, and those that the host does not track.
-            batch.add_rule(hook.chain, |rule| {
+            batch.add_rule(chain, |rule| {
                 rule.address(direction.end(), KEY).if_member(pods, KEY).verdict(RuleVerdict::Drop);
             });
         }

@@ -17,6 +17,11 @@ impl RuleWriter<'_> {
         self.meta(libc::NFT_META_IIF as u32, KEY).if_equal(KEY, &index.to_ne_bytes())
     }
 
+    /// Matches packets from the sockets of a user.
+    pub(in crate::nft) fn if_sent_by(&mut self, uid: u32) -> &mut Self {
+        self.meta(libc::NFT_META_SKUID as u32, KEY).if_equal(KEY, &uid.to_ne_bytes())
+    }
+
     /// Matches packets that leave by the device with this index.
     pub(in crate::nft) fn if_to_device(&mut self, index: u32) -> &mut Self {
         self.meta(libc::NFT_META_OIF as u32, KEY).if_equal(KEY, &index.to_ne_bytes())

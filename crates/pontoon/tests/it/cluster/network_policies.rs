@@ -203,7 +203,28 @@ fn proxies_reach_only_the_ports_that_an_ingress_names(pods: &Pods) {
     let gateway = pods.members[1].gateway().to_string();
     assert_eq!(pods.explain(&gateway, "x/p", "8080")["allowed"], true);
     assert_eq!(pods.explain(&gateway, "x/p", "9000")["allowed"], false);
-    assert_eq!(world.api_request("a", "DELETE", path, &Value::Null).unwrap().0, 200);
+    // Another namespace's Ingress opens no other port, not even at the pod's own node.
+    let external = json!({"type": "ExternalName", "externalName": format!("{}.x.pod.cluster.local", server.to_string().replace('.', "-"))});
+    world.api_create(
+        "a",
+        "/api/v1/namespaces/y/services",
+        &json!({"metadata": {"name": "detour"}, "spec": external}),
+    );
+    let detours = path.replace("/x/", "/y/");
+    for (port, status) in [(8080, 200), (9000, 504)] {
+        let host = format!("port-{port}.test");
+        let backend = json!({"service": {"name": "detour", "port": {"number": port}}});
+        let paths = json!([{"path": "/", "pathType": "Prefix", "backend": backend}]);
+        let meta = json!({"name": host, "annotations": {"nginx.ingress.kubernetes.io/proxy-connect-timeout": "1"}});
+        world.api_create("a", &detours, &json!({"metadata": meta, "spec": {"rules": [{"host": host, "http": {"paths": paths}}]}}));
+        wait_until(&format!("{host} answers {status}"), || {
+            let stream = TcpStream::connect((world.address("a"), 80)).ok()?;
+            (send_request(stream, &host, "GET", "/", "").ok()?.0 == status).then_some(())
+        });
+    }
+    for path in [path, &detours] {
+        assert_eq!(world.api_request("a", "DELETE", path, &Value::Null).unwrap().0, 200);
+    }
 }
 
 /// Pods that connect as soon as they start. The server accepts all of them by their label, but
