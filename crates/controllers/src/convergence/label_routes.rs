@@ -58,6 +58,11 @@ fn the_objects_follow_the_label() {
         let ports = &world.api.objects[service]["spec"]["ports"];
         assert!(ports[0]["port"] == 81 && ports[1].is_null(), "{ports}");
 
+        // A route takes that along to the Ingress of another scheme.
+        annotate(&mut world, &web, LABEL_ROUTES, Some("b.test:81,b.test:81/http"));
+        let [(_, both)] = &from_labels(&world, INGRESSES)[..] else { panic!("one Ingress") };
+        assert_eq!(both["metadata"]["annotations"][added], "192.0.2.0/24");
+
         world.delete(service, Propagation::Background);
         world.settle(30);
         assert!(world.api.objects.contains_key(service));

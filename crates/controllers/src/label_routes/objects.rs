@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
-use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, INGRESS_CLASS};
+use pontoon_model::names::{ANNOTATION_ADDED_HOSTS, ANNOTATION_INGRESS_PROBLEMS, INGRESS_CLASS};
 use pontoon_model::resource::{INGRESSES, Resource, SERVICES};
 use serde_json::{Value, json};
 
@@ -131,6 +131,28 @@ impl RouteObjects<'_> {
         spec
     }
 
+    /// The annotations that others have added to the Ingresses from which this one takes routes.
+    /// They may restrict access.
+    fn inherited(&self, key: &Key, spec: &Value) -> Vec<(String, String)> {
+        let of = |entry: &CachedObject| routes(&json!(entry.get::<Ingress>().map(|one| &one.spec)));
+        let had = self.cache.entry(key).map(|entry| of(entry)).unwrap_or_default();
+        let new = &routes(spec) - &had;
+        let mut found = Vec::new();
+        for (_, entry) in
+            self.owned().filter(|(_, entry)| !new.is_empty() && !of(entry).is_disjoint(&new))
+        {
+            let written = written_part(entry);
+            let is_added = |name: &str| {
+                written["metadata"]["annotations"][name].is_null()
+                    && ![ANNOTATION_INGRESS_PROBLEMS, ANNOTATION_ADDED_HOSTS].contains(&name)
+            };
+            found.extend(
+                entry.meta().annotations.clone().into_iter().filter(|(name, _)| is_added(name)),
+            );
+        }
+        found
+    }
+
     /// Creates or patches an object; `None` if it is as it should be.
     fn write(&self, key: &Key, spec: Value, options: &SiteOptions) -> Option<PlanAction> {
         let mut annotations = json!(options);
@@ -139,6 +161,9 @@ impl RouteObjects<'_> {
             annotations[ANNOTATION_WRITTEN] = json!(names.join(","));
         }
         let mut body = json!({"metadata": {"annotations": annotations}, "spec": spec});
+        for (name, value) in self.inherited(key, &body["spec"]) {
+            body["metadata"]["annotations"][name] = json!(value);
+        }
         if let Some(entry) = self.cache.entry(key) {
             let mut patch = edit::difference(&written_part(entry), &body)?;
             patch["metadata"]["resourceVersion"] = json!(entry.meta().resource_version.to_string());
@@ -152,6 +177,16 @@ impl RouteObjects<'_> {
         metadata["ownerReferences"] = json!([edit::controller_reference(self.key, self.uid)]);
         Some(PlanAction::Create { resource: key.resource, namespace: key.namespace.clone(), body })
     }
+}
+
+/// The hosts and paths in the spec of an Ingress.
+fn routes(spec: &Value) -> BTreeSet<String> {
+    let rules = spec["rules"].as_array().into_iter().flatten();
+    let of_rule = |rule: &Value| {
+        let paths = rule["http"]["paths"].as_array().into_iter().flatten();
+        Vec::from_iter(paths.map(|path| format!("{}{}", rule["host"], path["path"])))
+    };
+    rules.flat_map(of_rule).collect()
 }
 
 /// The fields of an object that come from labels.

@@ -34,6 +34,8 @@ struct Candidate<'l> {
     options: SiteOptions,
     /// Whether it is for HTTP alone, and has a middleware that redirects to HTTPS, or might.
     may_redirect: bool,
+    /// Whether Traefik may prefer it to the routes below its path. It is closed then.
+    may_outrank: bool,
 }
 
 /// The sites for the labels of a service. They need `traefik.enable=true`: whether Traefik exposes
@@ -64,6 +66,7 @@ pub(super) fn sites(labels: &Labels) -> Sites {
         return Sites { sites: Vec::new(), problems: vec![why] };
     }
     remove_redirects(&mut candidates);
+    close_outranked(&mut candidates);
     let mut routes: BTreeMap<(String, RulePath), Vec<Candidate<'_>>> = BTreeMap::new();
     for candidate in candidates {
         routes.entry((candidate.host.clone(), candidate.path.clone())).or_default().push(candidate);
@@ -108,6 +111,7 @@ fn candidates_of<'l>(router: &Router<'l>) -> Vec<Candidate<'l>> {
             port: router.port,
             options,
             may_redirect: is_plain && (router.redirects || router.bad_middleware.is_some()),
+            may_outrank: one.unsupported.is_some() || router.has_priority,
         }
     };
     router.matches.iter().filter(is_needed).map(candidate).collect()
@@ -183,6 +187,18 @@ fn remove_redirects(candidates: &mut Vec<Candidate<'_>>) {
         }
     }
     *candidates = others;
+}
+
+/// Closes the routes whose requests may be those of a closed router with a shorter path.
+fn close_outranked(candidates: &mut [Candidate<'_>]) {
+    let closed = Vec::from_iter(candidates.iter().filter(|one| one.may_outrank).cloned());
+    for one in candidates.iter_mut().filter(|one| !one.options.contains_key(ANNOTATION_CLOSED)) {
+        let outranks =
+            |other: &&Candidate<'_>| other.host == one.host && other.path.covers(&one.path);
+        if let Some(other) = closed.iter().find(outranks) {
+            one.options = other.options.clone();
+        }
+    }
 }
 
 /// Makes one route of all with the same host and path.

@@ -10,7 +10,7 @@ use super::rule::{self, RuleMatch};
 use crate::label_routes::Labels;
 use crate::label_routes::site::{
     AFFINITY, BACKEND_PROTOCOL, COOKIE_NAME, SOURCE_RANGES, Scheme, SiteOptions, is_plain_path,
-    port_number, quoted,
+    port_number, quoted, restricts,
 };
 
 /// The middleware in Dokploy's own configuration file.
@@ -46,6 +46,7 @@ pub(super) struct Router<'l> {
     pub edits: Vec<PathEdit<'l>>,
     /// Whether a middleware redirects to HTTPS.
     pub redirects: bool,
+    pub has_priority: bool,
     /// Why a middleware cannot be served.
     pub bad_middleware: Option<String>,
     /// Why anything else cannot.
@@ -107,6 +108,7 @@ impl<'l> TraefikLabels<'l> {
             options: SiteOptions::new(),
             edits: Vec::new(),
             redirects: false,
+            has_priority: options.contains_key("priority"),
             bad_middleware: None,
             problem: None,
         };
@@ -209,6 +211,8 @@ fn read_scheme(options: &Options<'_>, router: &mut Router<'_>) -> Result<(), Str
     router.scheme = match scheme {
         _ if has_tls => Scheme::Https,
         None | Some(Scheme::Both) if router.redirects => Scheme::Https,
+        // Such a router is on all entry points, so it also guards the routes for HTTPS.
+        None if router.bad_middleware.is_some() || restricts(&router.options) => Scheme::Both,
         scheme => scheme.unwrap_or(Scheme::Http),
     };
     Ok(())
