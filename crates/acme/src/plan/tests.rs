@@ -220,6 +220,9 @@ fn other_hosts_another_ca_or_another_profile_order_anew() {
     assert_eq!(model.orders.len(), 1);
     model.situation.hosts = Some(names(&[BLOG, "www.example.com"]));
     model.settle();
+    model.situation.hosts = Some(names(&[BLOG]));
+    model.settle();
+    assert_eq!(model.orders.len(), 2);
     model.enable(|config| config.profile = Some("shortlived".into()));
     model.settle();
     model.enable(|config| config.server = "https://other.test".into());

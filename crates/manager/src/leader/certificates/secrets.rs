@@ -94,7 +94,10 @@ impl Slot {
         issued: Option<&Issued>,
         problem: Option<&str>,
     ) -> Result<(), Status> {
-        let mut secret = managed(problem);
+        let mut secret = with_problem(problem);
+        // From now on the label alone says whose it is.
+        secret["metadata"]["labels"][LABEL_MANAGED_CERTIFICATE] = json!("true");
+        secret["metadata"]["annotations"][ANNOTATION_CERT_MANAGER] = Value::Null;
         let issued = issued.map(|issued| json!(issued).to_string());
         secret["metadata"]["annotations"][ANNOTATION_ISSUED] = json!(issued);
         secret["type"] = json!(TYPE_TLS);
@@ -109,7 +112,7 @@ impl Slot {
         leader: &Leader,
         problem: Option<&str>,
     ) -> Result<(), Status> {
-        self.write(leader, managed(problem)).await
+        self.write(leader, with_problem(problem)).await
     }
 
     pub(super) async fn delete(&mut self, leader: &Leader) -> Result<(), Status> {
@@ -171,10 +174,8 @@ fn data<'s>(secret: &'s Secret, key: &str) -> Option<&'s [u8]> {
     Some(&secret.data.as_ref()?.get(key)?.0)
 }
 
-/// The patch that marks a Secret as managed, with this problem.
-fn managed(problem: Option<&str>) -> Value {
+fn with_problem(problem: Option<&str>) -> Value {
     json!({"metadata": {
-        "labels": {LABEL_MANAGED_CERTIFICATE: "true"},
         "annotations": {ANNOTATION_CERTIFICATE_PROBLEM: problem},
     }})
 }
