@@ -60,8 +60,8 @@ pub(super) fn daemon(program: &Path) -> String {
          Description=Pontoon, which runs containers on this server as part of a cluster\n\
          Documentation=man:pontoon(1)\n\
          Wants=network-online.target {PODS}\n\
-         # DNS servers of the host get port 53 first.\n\
-         After=network-online.target nss-lookup.target\n\
+         # DNS and SSH servers of the host get their ports first.\n\
+         After=network-online.target nss-lookup.target ssh.service sshd.service ssh.socket\n\
          StartLimitIntervalSec=0\n\
          \n\
          [Service]\n\
