@@ -1,5 +1,7 @@
 //! `pontoon demo`: runs an application on three local machines, kills one and shows the recovery.
 
+mod site;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -104,7 +106,9 @@ async fn show_demo(machines: &Machines, data_dir: &Path, once: bool) -> anyhow::
     ));
     deploy(&first).await?;
     check_load_balancing(&first).await?;
+    check_site(&running_machines).await?;
     kill_one(machines, &running_machines).await?;
+    check_site(&running_machines[..2]).await?;
     if !once {
         print_next_steps(data_dir, &running_machines[0]);
     }
@@ -136,7 +140,7 @@ async fn deploy(client: &DaemonClient) -> anyhow::Result<()> {
         replicas: u32::try_from(REPLICAS)?,
         port: Some(cli::PortMapping { port: 80, container_port: 8080, protocol: "TCP" }),
         node_port: false,
-        host: Vec::new(),
+        host: vec![site::HOST.to_owned()],
         publish: Vec::new(),
         env: Vec::new(),
         namespace: "default".to_owned(),
@@ -180,6 +184,17 @@ async fn check_load_balancing(client: &DaemonClient) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Requests the application by its host name at each of these machines.
+async fn check_site(machines: &[Machine]) -> anyhow::Result<()> {
+    progress(&format!("each node serves https://{}/ to this computer:", site::HOST));
+    for Machine { name, address, .. } in machines {
+        let what = format!("{name} serves the site");
+        let pod = wait_for(&what, || site::responding_pod(address.addr()), |_| true).await?;
+        progress(&format!("    {name} at {}: {pod}", address.addr()));
+    }
+    Ok(())
+}
+
 /// Kills a machine, and measures the time until all replicas run again.
 async fn kill_one(machines: &Machines, running_machines: &[Machine]) -> anyhow::Result<()> {
     let client = DaemonClient::new(&running_machines[0].run_dir());
@@ -203,6 +218,7 @@ fn print_next_steps(data_dir: &Path, first: &Machine) {
     let kubeconfig = first.data_dir().join("admin.kubeconfig");
     progress(&format!(
         "\nThe cluster stays up until Ctrl-C. In another terminal:\n\n    \
+         curl -k --resolve {host}:443:{address} https://{host}/\n    \
          export KUBECONFIG={}\n    kubectl get pods -o wide\n    kubectl scale deployment hello --replicas=9\n    \
          pontoon --run-dir {run} members\n    pontoon --run-dir {run} ps -o wide\n    \
          pontoon --data-dir {data} machine ls\n    pontoon --data-dir {data} machine ssh {name} -- pontoon status\n    \
@@ -211,6 +227,8 @@ fn print_next_steps(data_dir: &Path, first: &Machine) {
         run = first.run_dir().display(),
         data = data_dir.display(),
         name = first.name,
+        host = site::HOST,
+        address = first.address.addr(),
     ));
 }
 
