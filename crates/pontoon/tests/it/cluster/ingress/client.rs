@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::world::WAIT_TIMEOUT;
 
 /// Between the requests of each client of a load.
-const PAUSE: Duration = Duration::from_millis(10);
+const PAUSE: Duration = Duration::from_millis(25);
 
 #[derive(Debug)]
 pub(super) struct Response {

@@ -31,6 +31,7 @@ fn change(world: &World, path: &str, edit: impl Fn(&mut serde_json::Value)) {
 pub(super) fn fifty_rolling_updates_cost_no_request(world: &World) {
     let path = "/apis/apps/v1/namespaces/default/deployments/web";
     serve(world, "site", &NAMES);
+    change(world, path, |web| web["spec"]["strategy"]["rollingUpdate"]["maxSurge"] = json!(3));
     while_posting(world, || {
         for version in 0..50 {
             change(world, path, |web| {
