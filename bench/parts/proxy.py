@@ -1,0 +1,349 @@
+"""The ingress proxy beside nginx and haproxy: requests per second on one core, the time until a new
+route answers, and memory.
+
+The proxies run in turn on the first core of one machine, with the same backend, key and headers.
+The client and the backend, an nginx, share the second core."""
+
+# The other parts have no annotations.
+# mypy: allow-untyped-calls
+
+import argparse
+import concurrent.futures
+import contextlib
+import dataclasses
+import functools
+import http.client
+import ipaddress
+import math
+import os
+import pathlib
+import re
+import shutil
+import signal
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from typing import Any
+
+from cluster import Cluster, comm
+from load import Cgroup, CpuOfOthers
+from memory import cpu_seconds, memory_mb
+from parked import wait_until_idle
+from table import Table, series, summary
+
+HOST = "bench.test"
+INGRESSES = "/apis/networking.k8s.io/v1/namespaces/default/ingresses"
+BACKEND_PORT = 8081
+CONNECTIONS = 64
+# The routes beside which a new one is added, and those for the memory.
+ROUTES, MANY_ROUTES = 3000, 5000
+NEW_ROUTES = 20
+PORTS = {"Pontoon": (80, 443), "nginx": (8080, 8443), "haproxy": (9080, 9443)}
+LOADS = ("plain", "TLS", "HTTP/2", "a connection each", "a TLS connection each")
+NGINX = """
+daemon off; worker_processes 1; pid {dir}/{name}.pid; error_log {dir}/{name}.log;
+events {{ worker_connections 8192; }}
+http {{
+    access_log off; keepalive_requests 100000000; server_names_hash_max_size 65536;
+    client_body_temp_path {dir}; proxy_temp_path {dir}; fastcgi_temp_path {dir};
+    uwsgi_temp_path {dir}; scgi_temp_path {dir};
+    {body}
+}}
+"""
+NGINX_PROXY = """
+    upstream web {{ server {backend}; keepalive 256; keepalive_requests 100000000; }}
+    ssl_certificate {dir}/site.pem; ssl_certificate_key {dir}/site.pem;
+    ssl_protocols TLSv1.3; proxy_http_version 1.1; proxy_set_header Connection '';
+    proxy_set_header Host $http_host; proxy_set_header X-Forwarded-Host $http_host;
+    proxy_set_header X-Forwarded-For $remote_addr; proxy_set_header X-Real-IP $remote_addr;
+    proxy_set_header X-Forwarded-Proto $scheme; proxy_set_header X-Forwarded-Port $server_port;
+    server {{ listen 8080 default_server backlog=4096; return 404; }}
+    server {{
+        listen 8080; listen 8443 ssl http2 backlog=4096; server_name {host};
+        location / {{ proxy_pass http://web; }}
+    }}
+"""
+NGINX_ROUTE = (
+    "server {{ listen 8080; server_name {host}; location / {{ proxy_pass http://web; }} }}\n"
+)
+HAPROXY = """
+global
+    nbthread 1
+    maxconn 4000
+defaults
+    mode http
+    timeout connect 5s
+    timeout client 30s
+    timeout server 30s
+    http-reuse always
+frontend site
+    bind :9080
+    bind :9443 ssl crt {dir}/site.pem alpn h2,http/1.1
+    http-request set-header X-Forwarded-For %[src]
+    http-request set-header X-Real-IP %[src]
+    http-request set-header X-Forwarded-Host %[req.hdr(host)]
+    http-request set-header X-Forwarded-Port %[dst_port]
+    http-request set-header X-Forwarded-Proto %[ssl_fc,iif(https,http)]
+    use_backend web if {{ req.hdr(host),field(1,:) -i {host} }}
+backend web
+    server web {backend}
+"""
+
+
+@dataclasses.dataclass
+class Site:
+    """A machine with a backend. `address` is its own in the pod network."""
+
+    cluster: Cluster
+    dir: pathlib.Path
+    address: str
+    stack: contextlib.ExitStack
+
+    def command(self, core: int, *args: str) -> list[str]:
+        init = str(self.cluster.machine(self.cluster.names[0])["pid"])
+        return ["nsenter", "-t", init, "-n", "taskset", "-c", str(core), *args]
+
+    def spawn(self, core: int, *args: str) -> int:
+        process = self.stack.enter_context(subprocess.Popen(self.command(core, *args)))
+        self.stack.callback(process.terminate)
+        return process.pid
+
+    def fill(self, text: str, **more: str) -> str:
+        return text.format(
+            dir=self.dir, host=HOST, backend=f"{self.address}:{BACKEND_PORT}", **more
+        )
+
+    def write_nginx(self, name: str, body: str) -> str:
+        path = self.dir / f"{name}.conf"
+        path.write_text(self.fill(NGINX, name=name, body=body))
+        return str(path)
+
+    def write_routes(self, count: int) -> str:
+        routes = "".join(NGINX_ROUTE.format(host=f"r{number}.test") for number in range(count))
+        return self.write_nginx("proxy", self.fill(NGINX_PROXY) + routes)
+
+    def create(self, path: str, name: str, **fields: object) -> None:
+        body = {"metadata": {"name": name}, **fields}
+        self.cluster.api(self.cluster.names[0], "POST", path, body=body)
+
+    def create_route(self, number: int) -> None:
+        self.create(INGRESSES, f"r{number}", spec={"rules": [rule(f"r{number}.test")]})
+
+    def create_routes(self, first: int, count: int) -> None:
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            list(pool.map(self.create_route, range(first, count)))
+
+    def wait_for(self, host: str, port: int, names: list[str] | None = None) -> None:
+        for address in [addresses(self.cluster)[name] for name in names or self.cluster.names[:1]]:
+            self.cluster.wait_until(Answers(address, port, host), f"{host} answers", pause=0.001)
+
+    def proxy(self) -> int:
+        return next(
+            pid
+            for pid in children(self.cluster.daemon(self.cluster.names[0]))
+            if comm(pid) == "pontoon-proxy"
+        )
+
+
+@dataclasses.dataclass
+class Answers:
+    """Whether a proxy serves a host."""
+
+    address: str
+    port: int
+    host: str
+
+    def __call__(self) -> bool:
+        with contextlib.closing(http.client.HTTPConnection(self.address, self.port, 10)) as client:
+            client.request("GET", "/", headers={"Host": self.host})
+            return client.getresponse().status == http.client.OK
+
+
+@functools.cache
+def addresses(cluster: Cluster) -> dict[str, str]:
+    return {name: cluster.machine(name)["address"] for name in cluster.names}
+
+
+def children(pid: int) -> list[int]:
+    lists = pathlib.Path(f"/proc/{pid}/task").glob("*/children")
+    return [int(child) for path in lists for child in path.read_text().split()]
+
+
+def rule(host: str) -> dict[str, Any]:
+    backend = {"service": {"name": "web", "port": {"number": 80}}}
+    return {
+        "host": host,
+        "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]},
+    }
+
+
+@contextlib.contextmanager
+def site(options: argparse.Namespace, workers: int, cores: set[int]) -> Iterator[Site]:
+    """A cluster on these cores that serves HOST."""
+    own_cores = os.sched_getaffinity(0)
+    with contextlib.ExitStack() as stack:
+        os.sched_setaffinity(0, cores)
+        stack.callback(os.sched_setaffinity, 0, own_cores)
+        cluster = stack.enter_context(Cluster(options, 1, workers=workers))
+        os.sched_setaffinity(0, own_cores)
+        directory = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        first = cluster.names[0]
+        pod_range = cluster.api(first, "GET", f"/api/v1/nodes/{first}")["spec"]["podCIDR"]
+        made = Site(cluster, directory, str(ipaddress.ip_network(pod_range)[1]), stack)
+        key, certificate = directory / "key.pem", directory / "certificate.pem"
+        request = [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:P-256",
+        ]
+        request += ["-nodes", "-subj", f"/CN={HOST}", "-keyout", str(key), "-out", str(certificate)]
+        subprocess.run(request, check=True, capture_output=True)
+        (directory / "site.pem").write_text(certificate.read_text() + key.read_text())
+        backend = f"server {{ listen {BACKEND_PORT} backlog=4096; return 200 hello; }}"
+        made.spawn(1, "nginx", "-e", "stderr", "-c", made.write_nginx("backend", backend))
+        cluster.on(first, "settings", "set", "ingress-access-log=false")
+        core = "/api/v1/namespaces/default"
+        data = {"tls.crt": certificate.read_text(), "tls.key": key.read_text()}
+        made.create(f"{core}/secrets", "site", stringData=data)
+        made.create(f"{core}/services", "web", spec={"ports": [{"port": 80}]})
+        subset = {"addresses": [{"ip": made.address}], "ports": [{"port": BACKEND_PORT}]}
+        made.create(f"{core}/endpoints", "web", subsets=[subset])
+        meta = {
+            "name": "site",
+            "annotations": {"nginx.ingress.kubernetes.io/ssl-redirect": "false"},
+        }
+        # The rule without a host gives the certificate to clients that name none.
+        spec = {"rules": [rule(HOST), {}], "tls": [{"secretName": "site"}]}
+        made.create(INGRESSES, "site", metadata=meta, spec=spec)
+        made.wait_for(HOST, 80, cluster.names)
+        yield made
+
+
+def run_load(made: Site, load: str, ports: tuple[int, int], seconds: int) -> tuple[float, float]:
+    """Returns the requests per second, and the 99th percentile of their times in ms."""
+    is_secure = "TLS" in load or load == "HTTP/2"
+    url = (
+        f"https://{made.address}:{ports[1]}/" if is_secure else f"http://{made.address}:{ports[0]}/"
+    )
+    if load == "HTTP/2":
+        log = made.dir / "times"
+        log.unlink(missing_ok=True)
+        args = ["h2load", "-c8", f"-m{CONNECTIONS // 8}", f"-D{seconds}", f"-H:authority: {HOST}"]
+        subprocess.run(
+            made.command(1, *args, f"--log-file={log}", url), check=True, capture_output=True
+        )
+        lines = [line.split() for line in log.read_text().splitlines()]
+        if any(line[1] != "200" for line in lines):
+            raise RuntimeError(f"requests to {url} have failed")
+        times = [int(line[2]) / 1e3 for line in lines]
+        return len(times) / seconds, statistics.quantiles(times, n=100)[-1]
+    args = ["wrk", "-t1", f"-c{CONNECTIONS}", f"-d{seconds}", "--latency", "-H", f"Host: {HOST}"]
+    args += ["-H", "Connection: close"] if "connection" in load else []
+    out = subprocess.run(
+        made.command(1, *args, url), check=True, capture_output=True, text=True
+    ).stdout
+    found = re.search(r"99% +([\d.]+)(us|ms|s).*Requests/sec: +([\d.]+)", out, re.DOTALL)
+    if not found or "Non-2xx" in out:
+        raise RuntimeError(f"requests to {url} have failed: {out}")
+    return float(found[3]), float(found[1]) * {"us": 1e-3, "ms": 1, "s": 1e3}[found[2]]
+
+
+def throughput(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
+    with site(options, 0, {0}) as made:
+        (made.dir / "haproxy.cfg").write_text(made.fill(HAPROXY))
+        master = made.spawn(0, "nginx", "-e", "stderr", "-c", made.write_routes(0))
+        pids = {
+            "Pontoon": made.proxy(),
+            "haproxy": made.spawn(0, "haproxy", "-db", "-f", str(made.dir / "haproxy.cfg")),
+        }
+        for ports in PORTS.values():
+            made.wait_for(HOST, ports[0])
+        pids["nginx"] = children(master)[0]
+        seconds = math.ceil(options.seconds)
+        for load in LOADS:
+            runs: dict[str, list[tuple[float, ...]]] = {name: [] for name in PORTS}
+            with CpuOfOthers(group) as others:
+                for name in list(PORTS) * options.repeats:
+                    before = cpu_seconds(pids[name])
+                    rate, p99 = run_load(made, load, PORTS[name], seconds)
+                    runs[name].append(
+                        (rate, p99, (cpu_seconds(pids[name]) - before) / (rate * seconds) * 1e6)
+                    )
+            medians = {
+                name: list(map(statistics.median, zip(*runs[name], strict=True))) for name in PORTS
+            }
+            print(f"   {load}: requests/s, p99 in ms, CPU in µs: {medians}", flush=True)
+            peer = max(("nginx", "haproxy"), key=medians.__getitem__)
+            ours, theirs = ([run[0] for run in runs[name]] for name in ("Pontoon", peer))
+            rows.add(
+                f"proxy on one core: {load}",
+                summary(ours, "req/s", others),
+                peer,
+                summary(theirs, "req/s", others),
+                True,
+            )
+            costs = [(series(medians[name][1:], "", others)) for name in ("Pontoon", peer)]
+            rows.add(
+                "the same: p99 in ms · the proxy's CPU time per request in µs",
+                costs[0],
+                peer,
+                costs[1],
+            )
+
+
+def routes(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
+    with site(options, 2, os.sched_getaffinity(0)) as made, CpuOfOthers(group) as others:
+        master = made.spawn(0, "nginx", "-e", "stderr", "-c", made.write_routes(0))
+
+        def reload(count: int) -> float:
+            made.write_routes(count)
+            began = time.monotonic()
+            os.kill(master, signal.SIGHUP)
+            made.wait_for(f"r{count - 1}.test", 8080)
+            return (time.monotonic() - began) * 1e3
+
+        def memory() -> tuple[float, float]:
+            time.sleep(5)
+            return memory_mb(made.proxy())[1], sum(
+                memory_mb(pid)[1] for pid in [master, *children(master)]
+            )
+
+        made.wait_for(HOST, 8080)
+        idle = memory()
+        made.create_routes(0, ROUTES)
+        ours, theirs = [], []
+        for number in range(ROUTES, ROUTES + NEW_ROUTES):
+            for name in made.cluster.names:
+                wait_until_idle(made.cluster.daemon(name))
+            began = time.monotonic()
+            made.create_route(number)
+            made.wait_for(f"r{number}.test", 80, made.cluster.names)
+            ours.append((time.monotonic() - began) * 1e3)
+            theirs.append(reload(number + 1))
+        made.create_routes(ROUTES + NEW_ROUTES, MANY_ROUTES)
+        made.wait_for(f"r{MANY_ROUTES - 1}.test", 80)
+        reload(MANY_ROUTES)
+        sizes = [series(pair, "MB", others) for pair in zip(idle, memory(), strict=True)]
+    what = f"a new route answers on 3 nodes, beside {ROUTES:,} others"
+    rows.add(
+        what, summary(ours, "ms", others), "a reload of one nginx", summary(theirs, "ms", others)
+    )
+    rows.add(
+        f"the proxy's memory (PSS) with 1 · {MANY_ROUTES:,} routes", sizes[0], "nginx", sizes[1]
+    )
+
+
+def measure(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
+    if not all(map(shutil.which, ("nginx", "haproxy", "wrk", "h2load", "openssl"))):
+        print(
+            "   skipped: needs the Debian packages nginx, haproxy, wrk, nghttp2-client and openssl"
+        )
+        return
+    throughput(options, rows, group)
+    routes(options, rows, group)
