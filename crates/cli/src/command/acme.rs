@@ -1,4 +1,4 @@
-//! `pontoon acme`. The commands write and read Secrets in `kube-system`; the leader talks to the CA.
+//! `pontoon acme`. The commands write and read Secrets in `kube-system`; the leader asks the CA.
 
 use std::io::Read;
 use std::path::Path;
