@@ -4,10 +4,11 @@ use std::borrow::Cow;
 use std::convert::Infallible;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use http::header::{CONNECTION, EXPECT, SERVER, SET_COOKIE, UPGRADE};
 use http::request::Parts;
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, Version};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use pontoon_routes::path::RequestPath;
@@ -32,6 +33,7 @@ pub(crate) async fn handle(
     let mut exchange = Exchange::begin(client.clone(), served.table.settings.access_log);
     let (head, body) = request.into_parts();
     let (version, awaits_continue) = (head.version, head.headers.contains_key(EXPECT));
+    let is_head = head.method == Method::HEAD;
     // Filters add headers to whatever response there is.
     let (mut body, mut added) = (Some(body), HeaderMap::new());
     let mut response = match serve(&served.table, head, &mut body, &mut added, &mut exchange).await
@@ -42,7 +44,10 @@ pub(crate) async fn handle(
                 body::discard(body);
             }
             exchange.error = std::mem::take(&mut refusal.reason);
-            refusal.into_response().map(Content::Own)
+            // With HTTP/2, hyper would send the body.
+            refusal
+                .into_response()
+                .map(|body| Content::Own(if is_head { Bytes::new() } else { body }))
         }
     };
     filters::add_to_response(&added, response.headers_mut());

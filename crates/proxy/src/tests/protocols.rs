@@ -108,6 +108,15 @@ async fn http2_reaches_a_backend_as_http1() {
 }
 
 #[tokio::test]
+async fn the_refusal_of_head_has_no_body() {
+    let proxy = Setup::plain(echo().0, &[]).start();
+    let request = Request::head("https://b.test/").body(Full::default()).unwrap();
+    let response = send_http2(proxy.https, request).await;
+    assert_eq!(response.status(), 404);
+    assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "");
+}
+
+#[tokio::test]
 async fn grpc_keeps_http2_and_its_trailers() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy = Setup::plain(listener.local_addr().unwrap(), &[]).start();
