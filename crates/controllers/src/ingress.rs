@@ -32,7 +32,7 @@ pub use served::{
     secrets_of, serving_nodes,
 };
 pub(crate) use served::{proxy_problem, relations};
-pub use summary::{CertificateSummary, HostSummary, RouteSummary, certificates, hosts};
+pub use summary::{CertificateSummary, HostSummary, RouteSummary, certificates, hosts, unserved};
 
 /// The most addresses in a status. All nodes serve, whether they are listed or not.
 const ADDRESSES_MAX: usize = 32;

@@ -1,6 +1,6 @@
 //! `pontoon ingress`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{BufRead, BufReader, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
@@ -19,6 +19,10 @@ use crate::output::{self, TextTable, text};
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
 /// Far above what the proxy writes.
 const LINE_BYTES_MAX: u64 = 64 << 10;
+/// The most hosts that are named before a problem.
+const NAMES_MAX: usize = 3;
+const UNSERVED: &str =
+    "not served: the class is another controller's, or the setting `ingress` is false";
 
 /// Runs a command.
 ///
@@ -62,18 +66,32 @@ async fn list(client: &DaemonClient, format: OutputFormat) -> anyhow::Result<()>
         table
     })?;
     if !matches!(format, OutputFormat::Json | OutputFormat::Yaml) {
-        let hosts = items(&listed["hosts"]);
-        let problems = hosts.iter().flat_map(|host| {
-            items(&host["problems"])
-                .into_iter()
-                .map(|one| format!("{}: {}", text(&host["host"]), text(&one)))
-        });
-        for (index, problem) in problems.enumerate() {
+        for (index, line) in problem_lines(&listed).iter().enumerate() {
             (index == 0).then(|| output::print_line("")).transpose()?;
-            output::print_line(&problem)?;
+            output::print_line(line)?;
         }
     }
     Ok(())
+}
+
+/// Each problem once, after those who have it.
+fn problem_lines(listed: &Value) -> Vec<String> {
+    let mut problems: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for host in listed["hosts"].as_array().into_iter().flatten() {
+        for problem in host["problems"].as_array().into_iter().flatten() {
+            problems.entry(text(problem)).or_default().push(text(&host["host"]));
+        }
+    }
+    for ingress in listed["unserved"].as_array().into_iter().flatten() {
+        problems.entry(UNSERVED.to_owned()).or_default().push(text(ingress));
+    }
+    let line = |(problem, names): (String, Vec<String>)| match names.split_at_checked(NAMES_MAX) {
+        Some((first, rest)) if !rest.is_empty() => {
+            format!("{} and {} more: {problem}", first.join(", "), rest.len())
+        }
+        _ => format!("{}: {problem}", names.join(", ")),
+    };
+    problems.into_iter().map(line).collect()
 }
 
 /// Who has signed a certificate, and until when it is valid.
@@ -120,6 +138,9 @@ async fn logs(client: &DaemonClient, global: &Global, options: &IngressLogs) -> 
             last.push_back(request);
             last.drain(..last.len().saturating_sub(options.tail));
         }
+    }
+    if last.is_empty() && options.tail > 0 {
+        output::note("this node has logged no such request; each node logs those that it serves");
     }
     last.iter().try_for_each(|request| print_request(global.output, request))?;
     if !options.follow {

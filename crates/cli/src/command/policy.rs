@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
+use pontoon_model::networks::attachments;
 use pontoon_model::resource::Typed;
 use pontoon_traffic::policy::explain::{Connection, Decision, Objects, gateway};
 use pontoon_traffic::services::{ObjectKey, ObjectMap};
@@ -46,6 +47,11 @@ pub(super) async fn run(
         text(&answer["egress"]["reason"]),
         text(&answer["ingress"]["reason"]),
     );
+    if let Some(network) = answer["sharedNetworks"][0].as_str() {
+        output::note(&format!(
+            "both pods are also in the network {network}, where no policy applies"
+        ));
+    }
     output::print_result(output, &answer, &message)
 }
 
@@ -87,7 +93,13 @@ fn explain(objects: &Objects, question: &PolicyQuestion) -> anyhow::Result<Value
         let namespace = pod.and_then(|meta| meta.namespace.as_deref()).unwrap_or_default();
         describe(decision, namespace, direction)
     };
+    let networks = |address| {
+        let annotations = objects.pod_at(address).and_then(|pod| pod.metadata.annotations.as_ref());
+        let all = annotations.map(attachments).unwrap_or_default().into_iter();
+        BTreeSet::from_iter(all.map(|one| format!("{}/{}", one.namespace, one.network)))
+    };
     Ok(json!({
+        "sharedNetworks": &networks(client) & &networks(server),
         "allowed": egress.allows() && ingress.allows(),
         "client": client, "server": server, "port": port, "protocol": protocol.word(),
         "egress": describe(&egress, client, "egress"),

@@ -63,6 +63,14 @@ pub fn hosts(cache: &Cache) -> Vec<HostSummary> {
     by_host.into_iter().filter_map(|(name, sites)| host(cache, name, &sites)).collect()
 }
 
+/// The Ingresses that nodes do not serve, as `NAMESPACE/NAME`.
+#[must_use]
+pub fn unserved(cache: &Cache) -> Vec<String> {
+    let others = cache.list::<Ingress>(None).filter(|ingress| !is_served(cache, ingress));
+    let keys = others.map(|ingress| super::key_of(ingress));
+    keys.map(|key| format!("{}/{}", key.namespace(), key.name)).collect()
+}
+
 fn host(cache: &Cache, name: &str, sites: &[&Site]) -> Option<HostSummary> {
     let assembled = assemble(name, sites.to_vec())?;
     let certificate = assembled

@@ -14,7 +14,8 @@ use crate::member::manager::Manager;
 pub(super) async fn list(lifecycle: &Arc<Lifecycle>) -> Result<Value, RpcError> {
     let manager = lifecycle.with_member(async |member| Ok(member.manager()?.clone())).await?;
     let hosts = ingress::hosts(&manager.view.read());
-    Ok(json!({ "hosts": hosts, "warning": manager.quorum.problem() }))
+    let unserved = ingress::unserved(&manager.view.read());
+    Ok(json!({ "hosts": hosts, "unserved": unserved, "warning": manager.quorum.problem() }))
 }
 
 /// Adds the number of certificates to the status, with the one that expires first. Returns a

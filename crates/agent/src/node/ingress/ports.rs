@@ -62,7 +62,7 @@ impl ProxyPorts {
             }
         }
         (!problems.is_empty())
-            .then(|| format!("{}, so Ingresses are not served there", problems.join(", and ")))
+            .then(|| format!("{}, so the proxy lacks that port", problems.join(", and ")))
     }
 
     /// Whether a port that is not reported as taken has yet to be opened.

@@ -120,6 +120,8 @@ pub(super) fn an_unknown_class_is_left_alone(world: &World) {
     wait_until("the later one has addresses", || addresses(world, "later").pop());
     assert!(addresses(world, "foreign").is_empty());
     assert_eq!(get(world.address("a"), "foreign.test").unwrap().status, 404);
+    let listed = world.pontoon("a", &["ingress", "ls"]).expect_ok().out;
+    assert!(listed.contains("default/foreign: not served: "), "{listed}");
     ["foreign", "later"].iter().for_each(|name| delete(world, name));
 }
 
