@@ -2,12 +2,13 @@
 //! `pontoon run --host`.
 
 use std::fs;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
 use super::kubectl::split_words;
 use crate::harness::{require, scenario};
-use crate::world::{CommandOutput, World, cluster_of_managers, text, wait_until};
+use crate::world::{CommandOutput, World, cluster_of_managers, run, text, wait_until};
 
 const INGRESSES: &str = "/apis/networking.k8s.io/v1/namespaces/default/ingresses";
 const SERVICES: &str = "/api/v1/namespaces/default/services";
@@ -16,9 +17,11 @@ scenario!(one_node: set_up => [
     a_label_comes_and_goes_without_new_tasks,
     x_ports_end_with_their_stack,
     run_creates_and_removes_its_own_ingress,
+    traefiks_labels_open_and_close_routes,
 ]);
 
 fn set_up() -> Option<World> {
+    require("curl");
     require("docker");
     cluster_of_managers(&["a"])
 }
@@ -48,6 +51,26 @@ fn wait_for_hosts(world: &World, expected: &[&str]) {
     wait_until(&format!("the hosts are {expected:?}"), || (hosts(world) == expected).then_some(()));
 }
 
+/// The status of the response to a URL, and for 200 the path that the pod has seen.
+fn answer(world: &World, url: &str) -> String {
+    let mut curl = Command::new(require("curl"));
+    curl.args(["--silent", "--insecure", "--noproxy", "*", "--max-time", "10"]);
+    curl.args(["--connect-to", &format!("::{}:", world.address("a"))]);
+    curl.args(["--write-out", "|%{http_code}", url]);
+    let response = run(curl).out;
+    let (body, status) = response.rsplit_once('|').unwrap_or_default();
+    let body: Value = serde_json::from_str(body).unwrap_or_default();
+    body["path"].as_str().map_or(status.to_owned(), |path| format!("{status} {path}"))
+}
+
+fn wait_for_answers(world: &World, expected: &[(&str, &str)]) {
+    for (url, expected) in expected {
+        wait_until(&format!("{url} gives {expected}"), || {
+            (answer(world, url) == *expected).then_some(())
+        });
+    }
+}
+
 fn wait_until_nothing_is_left(world: &World) {
     wait_for_hosts(world, &[]);
     wait_until("only the API has a Service", || (list(world, SERVICES).len() == 1).then_some(()));
@@ -59,14 +82,19 @@ fn a_label_comes_and_goes_without_new_tasks(world: &World) {
         world,
         &format!("service create --detach --name blog --label {label} pontoon.local/hello"),
     );
-    wait_for_hosts(world, &["blog.test"]);
+    wait_for_answers(world, &[("https://blog.test/", "200 /"), ("http://blog.test/", "308")]);
     let tasks = || docker(world, "service ps --quiet blog");
-    let before = wait_until("the task exists", || Some(tasks()).filter(|ids| !ids.is_empty()));
+    let before = tasks();
     assert_eq!(docker(world, "service ls --format {{.Name}}"), "blog\n");
 
     let routes = "blog.test/api:8080,plain.test:8080/http";
     docker(world, &format!("service update --detach --label-add pontoon.io/ingress={routes} blog"));
-    wait_for_hosts(world, &["blog.test", "plain.test"]);
+    let expected = [
+        ("http://plain.test/", "200 /"),
+        ("https://blog.test/", "404"),
+        ("https://blog.test/api/x", "200 /api/x"),
+    ];
+    wait_for_answers(world, &expected);
     let shown: Value = serde_json::from_str(&docker(world, "service inspect blog")).unwrap();
     assert_eq!(shown[0]["Spec"]["Labels"], json!({"pontoon.io/ingress": routes}));
     assert_eq!(shown[0]["Spec"]["EndpointSpec"]["Mode"], "vip");
@@ -89,7 +117,7 @@ networks:
   default: {internal: true}";
     fs::write(&file, project).unwrap();
     pontoon(world, &format!("compose -f {} up", file.display())).expect_ok();
-    wait_for_hosts(world, &["shop.test"]);
+    wait_for_answers(world, &[("https://shop.test/", "200 /")]);
     docker(world, "stack rm shop");
     wait_until_nothing_is_left(world);
 }
@@ -98,11 +126,15 @@ fn run_creates_and_removes_its_own_ingress(world: &World) {
     let line = "run site --port 80:8080 --host site.test --host www.site.test";
     let printed = pontoon(world, line).expect_ok().out;
     assert!(printed.contains("at https://site.test and https://www.site.test"), "{printed}");
-    assert_eq!(hosts(world), ["site.test", "www.site.test"]);
+    wait_for_answers(
+        world,
+        &[("https://site.test/", "200 /"), ("https://www.site.test/", "200 /")],
+    );
     pontoon(world, "service rm site").expect_ok();
     assert!(hosts(world).is_empty());
 
-    let error = pontoon(world, &format!("{line} --image missing:1")).expect_error();
+    let without_image = "run lost --image missing:1 --port 80 --host lost.test";
+    let error = pontoon(world, without_image).expect_error();
     assert!(error.contains("was not started") && hosts(world).is_empty(), "{error}");
 
     // Somebody else's Ingress has the name.
@@ -114,4 +146,59 @@ fn run_creates_and_removes_its_own_ingress(world: &World) {
     pontoon(world, "service rm site").expect_ok();
     assert_eq!(hosts(world), ["other.test"]);
     world.api_request("a", "DELETE", &format!("{INGRESSES}/site"), &Value::Null).unwrap();
+}
+
+const TRAEFIK_STACK: &str = "services:
+  web:
+    image: pontoon.local/hello
+    deploy:
+      labels:
+        - traefik.enable=true
+        - traefik.http.services.web.loadbalancer.server.port=8080
+        - traefik.http.routers.plain.rule=Host(`old.test`)
+        - traefik.http.routers.plain.entrypoints=web
+        - traefik.http.routers.plain.middlewares=redirect-to-https@file
+        - traefik.http.routers.secure.rule=Host(`old.test`)
+        - traefik.http.routers.secure.tls.certresolver=letsencrypt
+        - traefik.http.routers.admin.rule=Host(`old.test`) && PathPrefix(`/api/x`)
+        - traefik.http.routers.admin.tls=true
+        - traefik.http.routers.admin.middlewares=auth@file
+        - traefik.http.routers.api.rule=Host(`old.test`) && (PathPrefix(`/api`) || Path(`/one`))
+        - traefik.http.routers.api.tls=true
+        - traefik.http.routers.api.middlewares=strip,add
+        - traefik.http.middlewares.strip.stripprefix.prefixes=/api
+        - traefik.http.middlewares.add.addprefix.prefix=/v1
+        - traefik.http.routers.office.rule=Host(`office.test`)
+        - traefik.http.routers.office.middlewares=office
+        - traefik.http.middlewares.office.ipallowlist.sourcerange=192.0.2.0/24
+        - traefik.http.routers.everybody.rule=Host(`everybody.test`)
+        - traefik.http.routers.everybody.middlewares=everybody
+        - traefik.http.middlewares.everybody.ipallowlist.sourcerange=192.0.2.1,0.0.0.0/0";
+
+fn traefiks_labels_open_and_close_routes(world: &World) {
+    let file = world.machine_dir("a").join("stack.yaml");
+    fs::write(&file, TRAEFIK_STACK).unwrap();
+    pontoon(world, &format!("compose -p old -f {} up", file.display())).expect_ok();
+    assert!(hosts(world).is_empty());
+    pontoon(world, "settings set ingress-traefik-labels=true").expect_ok();
+    let expected = [
+        ("https://old.test/", "200 /"),
+        ("http://old.test/", "308"),
+        ("https://old.test/api", "200 /v1/"),
+        ("https://old.test/api/a/b?c=d", "200 /v1/a/b?c=d"),
+        ("https://old.test/apiary", "200 /v1/ary"),
+        ("https://old.test/one", "200 /v1/one"),
+        ("https://old.test/one/two", "200 /one/two"),
+        ("https://old.test/api/x.php", "503"),
+        ("http://everybody.test/", "200 /"),
+        ("http://office.test/", "403"),
+    ];
+    wait_for_answers(world, &expected);
+    wait_until("an event says why a route is closed", || {
+        let events = list(world, "/api/v1/namespaces/default/events");
+        events.iter().any(|event| text(&event["message"]).contains("auth@file")).then_some(())
+    });
+    pontoon(world, "settings unset ingress-traefik-labels").expect_ok();
+    wait_for_hosts(world, &[]);
+    docker(world, "stack rm old");
 }
