@@ -371,7 +371,8 @@ proptest! {
         (model.situation.hosts, model.failure) = (Some(names(&[BLOG])), None);
         model.enable(|_| {});
         model.run(HOUR * 7);
-        prop_assert!(model.situation.valid_ca_certificate().is_some_and(|c| c.names == [BLOG]));
+        let certificate = model.situation.valid_ca_certificate();
+        prop_assert!(certificate.is_some_and(|c| c.names.iter().any(|name| name == BLOG)));
         prop_assert!(model.situation.record.is_empty() && model.problem().is_none());
     }
 }

@@ -241,7 +241,7 @@ fn the_address_of_ingresses_has_a_service_whose_holder_runs_a_proxy() {
         create(&mut world, "web", json!({}));
         world.patch(&node_key("a"), json!({"metadata": {"labels": {LABEL_INGRESS: "false"}}}));
         let conditions = json!([{"type": "Ready", "status": "True"},
-            {"type": "IngressUnavailable", "status": "True"}]);
+            {"type": "IngressUnavailable", "status": "True", "message": "80/tcp is in use"}]);
         world.report(&node_key("b"), json!({ "conditions": conditions }));
         set(&mut world, "ingress-address", "192.0.2.9");
         let states = [INGRESS_SERVICE, "web"].map(|name| state(&world, name));

@@ -200,7 +200,9 @@ impl SimulatedApi {
             merge(&mut changed["status"], &patch["status"]);
         } else {
             let mut patch = patch.clone();
-            patch.as_object_mut().unwrap().remove("status");
+            if sub != PatchedPart::StatusAndMetadata {
+                patch.as_object_mut().unwrap().remove("status");
+            }
             merge(&mut changed, &patch);
             if changed["spec"] != current["spec"] {
                 let generation = current["metadata"]["generation"].as_i64().unwrap();

@@ -143,6 +143,7 @@ mod tests {
                 body["metadata"][field] = json!(value);
             }
             revision += 1;
+            body["metadata"]["generation"] = json!(revision);
             let object = Object::from_value(resource, body, revision).unwrap();
             let change = cache.apply(resource, namespace, name, Some(object)).unwrap().unwrap();
             let describe = |event: &AssignmentEvent| match event {
