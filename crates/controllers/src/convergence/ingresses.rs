@@ -102,6 +102,8 @@ fn the_status_has_the_nodes_that_serve() {
 fn a_problem_ends_with_its_cause() {
     for seed in 0..SEEDS {
         let mut world = cluster(seed);
+        // A leader that stops after the annotation writes no event.
+        world.interrupts_plans = false;
         world.create(resource::NAMESPACES, None, namespace("other"));
         create(&mut world, "default", "first", "/", Value::Null);
         assert_eq!(problems(&world, "default", "first"), "the Service web does not exist");
