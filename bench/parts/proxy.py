@@ -54,7 +54,6 @@ http {{
 """
 NGINX_PROXY = """
     upstream web {{ server {backend}; keepalive 256; keepalive_requests 100000000; }}
-    ssl_certificate {dir}/site.pem; ssl_certificate_key {dir}/site.pem;
     ssl_protocols TLSv1.3; proxy_http_version 1.1; proxy_set_header Connection '';
     proxy_set_header Host $http_host; proxy_set_header X-Forwarded-Host $http_host;
     proxy_set_header X-Forwarded-For $remote_addr; proxy_set_header X-Real-IP $remote_addr;
@@ -62,6 +61,7 @@ NGINX_PROXY = """
     server {{ listen 8080 default_server backlog=4096; return 404; }}
     server {{
         listen 8080; listen 8443 ssl http2 backlog=4096; server_name {host};
+        ssl_certificate {dir}/site.pem; ssl_certificate_key {dir}/site.pem;
         location / {{ proxy_pass http://web; }}
     }}
 """
