@@ -170,7 +170,7 @@ impl Situation {
             let covers = request.hosts.iter().all(|host| hosts::covers(&certificate.names, host));
             return if covers { by_lifetime } else { Timestamp::MIN };
         };
-        // Fewer hosts are no reason: they may come back, and the CA limits orders.
+        // Do not reissue for removed hosts: they may come back, and the CA limits orders.
         let Request { server, hosts, profile } = &issued.request;
         if (server, profile) != (&request.server, &request.profile)
             || !request.hosts.iter().all(|host| hosts.contains(host))

@@ -36,7 +36,7 @@ impl Refusal {
         }
     }
 
-    /// A response that is no error.
+    /// A successful response.
     pub(crate) fn answer(status: StatusCode, body: impl Into<Bytes>) -> Self {
         Self { body: Some(body.into()), ..Self::new(status, "") }
     }

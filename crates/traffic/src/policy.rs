@@ -71,7 +71,7 @@ pub enum Ports {
 }
 
 impl Policies {
-    /// Whether there is no policy.
+    /// Whether the set of policies is empty.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }

@@ -12,8 +12,8 @@ use tracing::info;
 
 use crate::problems::{ProblemKind, Problems};
 
-/// How long an address stays without a daemon: longer than a restart, but not for ever on a node
-/// that has been replaced.
+/// How long the kernel keeps an address without a daemon. It outlasts a restart, and expires on a
+/// node that has been replaced.
 const LIFETIME: Duration = Duration::from_secs(30);
 /// How often addresses are renewed and announced. After a partition, neighbours may have learnt
 /// from a former holder.

@@ -119,7 +119,7 @@ fn address(objects: &Objects, given: &str, namespace: &str) -> anyhow::Result<Ip
     let (namespace, name) = given.split_once('/').unwrap_or((namespace, given));
     let pod = objects.pods.get(&(namespace.to_owned(), name.to_owned()));
     let pod = pod.with_context(|| {
-        format!("there is no pod {name} in the namespace {namespace}; `pontoon ps -A` lists them")
+        format!("pod {name} not found in the namespace {namespace}; `pontoon ps -A` lists them")
     })?;
     let status = pod.status.as_ref();
     let status = status.filter(|one| !matches!(one.phase.as_deref(), Some("Succeeded" | "Failed")));

@@ -93,7 +93,7 @@ impl PolicyGuard {
     }
 
     /// Applies what has changed since the last call, atomically. The first call replaces the
-    /// tables, and so does one that finds them missing. Without pods there are no tables. Without
+    /// tables, and so does one that finds them missing. An empty state deletes the tables. Without
     /// nftables' family `bridge` in the kernel, frames are not filtered.
     pub async fn set(&self, desired: Arc<PolicyTable>) -> Result<()> {
         if desired.pods.is_empty() {

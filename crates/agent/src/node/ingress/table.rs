@@ -69,7 +69,7 @@ fn settings(assignments: &Assignments, config: &AgentConfig) -> ProxySettings {
     }
 }
 
-/// Where a port of a Service leads; `None` if there is no such port.
+/// Resolves a Service port to its backend. Returns `None` if the port does not exist.
 fn backend(services: &ServiceIndex, wanted: &ServicePort) -> Option<Backend> {
     let found = services.get(&wanted.service)?;
     let port = wanted.find(found.service);

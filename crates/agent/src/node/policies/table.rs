@@ -36,8 +36,8 @@ struct CompiledPod {
 }
 
 impl TableCompiler {
-    /// The table for the pods with these uids and addresses. A pod that is no longer assigned is
-    /// judged by its last labels.
+    /// Compiles the table for the pods with these uids and addresses. An unassigned pod keeps its
+    /// last known labels.
     pub(super) fn table(
         &mut self,
         all: &Arc<Assignments>,

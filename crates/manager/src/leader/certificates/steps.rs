@@ -324,7 +324,7 @@ fn is_remote(step: &Step) -> bool {
 async fn connect(case: &Case) -> Result<Client, Failure> {
     match (&case.situation.config, &case.situation.account) {
         (Some(config), Some(account)) => Client::connect(config, account).await,
-        _ => Err(Failure::unavailable("there is no account at the CA")),
+        _ => Err(Failure::unavailable("the ACME account is not registered")),
     }
 }
 
