@@ -94,6 +94,8 @@ fn all_patch_types_work(kubectl: &Kubectl) {
     // A strategic merge patch is the default. The others are a JSON merge patch and a JSON patch.
     kubectl.run(r#"patch deploy api -n shop -p '{"spec":{"replicas":2}}'"#);
     assert_replicas("2");
+    // kubectl compares the whole object before and after, so the status must be at rest.
+    kubectl.run("rollout status deploy/api -n shop");
     let second_patch = kubectl.run(r#"patch deploy api -n shop -p '{"spec":{"replicas":2}}'"#);
     assert_contains(&second_patch, "no change");
     kubectl.run(r#"patch deploy api -n shop --type=merge -p '{"spec":{"replicas":3}}'"#);
