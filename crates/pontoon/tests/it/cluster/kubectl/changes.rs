@@ -167,7 +167,7 @@ fn scale_set_and_expose_work(kubectl: &Kubectl) {
     kubectl.run("set resources deploy/api --limits=cpu=500m,memory=64Mi -n shop");
     kubectl.run("rollout status deploy/api -n shop");
     kubectl.run("expose deploy api --name=api2 --port=81 --target-port=8080 -n shop");
-    kubectl.run("wait --for=jsonpath={.subsets[0].ports[0].port}=8080 endpoints/api2 -n shop");
+    kubectl.wait_for_field("endpoints api2 -n shop", ".subsets[0].ports[0].port", "8080");
 }
 
 fn invalid_manifests_are_refused(kubectl: &Kubectl) {

@@ -73,7 +73,7 @@ fn the_api_proxies_to_pods_and_services(kubectl: &Kubectl) {
         assert_eq!((&response["pod"], &response["path"]), (&pod.into(), &"/a/b?c=d".into()));
     }
     kubectl.run("create service clusterip monitor --tcp=80:8080");
-    kubectl.run("wait --for=jsonpath={.subsets[0].ports[0].port}=8080 endpoints/monitor");
+    kubectl.wait_for_field("endpoints monitor", ".subsets[0].ports[0].port", "8080");
     let service_pod = get("services/monitor:80/proxy/")["pod"].clone();
     assert!(pods.split_whitespace().any(|pod| service_pod == pod), "{service_pod}");
     kubectl.run("delete service monitor");
