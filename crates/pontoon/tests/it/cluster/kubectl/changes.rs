@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::{Kubectl, assert_contains, reads};
 use crate::harness::scenario;
-use crate::world::CommandOutput;
+use crate::world::{CommandOutput, wait_until};
 
 /// The namespace `shop` with three objects.
 const SHOP: &str = "
@@ -88,6 +88,11 @@ fn apply_creates_and_updates(kubectl: &Kubectl) {
 }
 
 fn all_patch_types_work(kubectl: &Kubectl) {
+    // `rollout status` does not wait for this, and the end of a pod changes the status.
+    wait_until("the pod of the first revision has ended", || {
+        let terminating = kubectl.field("deploy api -n shop", ".status.terminatingReplicas");
+        matches!(terminating.as_str(), "" | "0").then_some(())
+    });
     let assert_replicas = |expected: &str| {
         assert_eq!(kubectl.field("deploy api -n shop", ".spec.replicas"), expected);
     };
