@@ -127,7 +127,10 @@ pub(super) fn a_volume_survives_a_restart_and_grows(kubectl: &Kubectl) {
     assert_contains(&kubectl.run("describe pvc posts"), &pod);
     kubectl.run("rollout restart deploy/db");
     kubectl.run("rollout status deploy/db");
-    let read = kubectl.run("exec deploy/blog -- /pontoon hello get http://db/posts");
+    let read = wait_until("the blog's node knows the new endpoint", || {
+        let read = kubectl.try_run("exec deploy/blog -- /pontoon hello get http://db/posts");
+        read.ok.then_some(read.out)
+    });
     assert_eq!(read, "[\"first\"]\n");
     assert_ne!(database_field(kubectl, "metadata.name"), pod);
     assert_eq!(database_field(kubectl, "spec.nodeName"), node, "the pod follows its volume");
