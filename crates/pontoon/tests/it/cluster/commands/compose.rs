@@ -44,10 +44,15 @@ pub(super) fn convert_prints_objects_for_kubectl(OneNode { world, .. }: &OneNode
 pub(super) fn a_project_runs_and_is_removed(OneNode { world, pod }: &OneNode) {
     compose(world, &["up"]).expect_ok();
     wait_for_port(world, pod, 88);
-    let tasks = compose(world, &["ps", "--output", "json"]).expect_ok().out;
-    let tasks: Value = serde_json::from_str(&tasks).unwrap();
-    let states = tasks["tasks"].as_array().unwrap().iter();
-    let states: Vec<_> = states.map(|task| (text(&task["task"]), text(&task["state"]))).collect();
+    // `up` also returns while the client still runs, or is about to try again.
+    let states = wait_until("the client has completed", || {
+        let tasks = compose(world, &["ps", "--output", "json"]).expect_ok().out;
+        let tasks: Value = serde_json::from_str(&tasks).unwrap();
+        let tasks = tasks["tasks"].as_array().unwrap().iter();
+        let states: Vec<_> =
+            tasks.map(|task| (text(&task["task"]), text(&task["state"]))).collect();
+        states.iter().any(|(_, state)| state == "complete").then_some(states)
+    });
     let expected = [("client.1", "complete"), ("web.1", "running")];
     assert_eq!(states, expected.map(|(task, state)| (task.to_owned(), state.to_owned())));
     let log = compose(world, &["logs", "client"]).expect_ok().out;
