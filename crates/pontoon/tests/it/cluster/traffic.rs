@@ -50,12 +50,15 @@ pub(super) fn a_service_balances_in_turn(world: &World) {
     for client_pod in one_pod_per_node(pods) {
         // Three rounds of six requests: the pods respond in turn, always in the same order.
         let request_count = 3 * pods.len();
-        let responders = wait_until("all six pods respond", || {
+        let responses_of_all = || {
             let responders =
                 world.responding_pods("a", &client_pod, "http://hello/", request_count);
             let have_all_responded = distinct_count(&responders) == pods.len();
             (responders.len() == request_count && have_all_responded).then_some(responders)
-        });
+        };
+        // The node may learn of the last pod in the middle of these requests.
+        wait_until("the node knows all six pods", responses_of_all);
+        let responders = wait_until("all six pods respond", responses_of_all);
         let (first_round, later_rounds) = responders.split_at(pods.len());
         assert_eq!(distinct_count(first_round), pods.len(), "{responders:?}");
         for round in later_rounds.chunks(pods.len()) {
