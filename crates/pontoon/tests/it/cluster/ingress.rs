@@ -33,22 +33,25 @@ scenario!(routing: start_cluster => [
     a_proxy_runs_only_while_there_are_routes,
     a_default_backend_gets_all_requests,
     hosts_match_exactly_or_by_one_label,
-    paths_match_by_their_type,
+    paths_match_by_their_type (after hosts_match_exactly_or_by_one_label),
     an_unknown_class_is_left_alone,
     requests_reach_all_of_ten_pods,
     problems_are_shown_and_closed_routes_refuse,
-    others_keep_the_ports_that_they_have,
-    a_label_chooses_the_nodes,
-    the_proxy_leaves_with_its_node,
+    others_keep_the_ports_that_they_have (after hosts_match_exactly_or_by_one_label),
+    a_label_chooses_the_nodes (after others_keep_the_ports_that_they_have),
+    the_proxy_leaves_with_its_node (after others_keep_the_ports_that_they_have),
 ]);
 
 scenario!(changes: start_cluster => [
     fifty_rolling_updates_cost_no_request,
-    route_changes_cost_no_request,
-    a_restart_and_an_upgrade_cost_no_request,
-    idle_connections_delay_nobody,
-    a_dead_node_costs_only_its_own_connections,
-    a_node_serves_after_a_boot_without_managers,
+    route_changes_cost_no_request (after fifty_rolling_updates_cost_no_request),
+    a_restart_and_an_upgrade_cost_no_request (after fifty_rolling_updates_cost_no_request),
+    idle_connections_delay_nobody (after fifty_rolling_updates_cost_no_request),
+    a_dead_node_costs_only_its_own_connections (after fifty_rolling_updates_cost_no_request),
+    a_node_serves_after_a_boot_without_managers (after
+        a_restart_and_an_upgrade_cost_no_request,
+        a_dead_node_costs_only_its_own_connections
+    ),
 ]);
 
 fn start_cluster() -> Option<World> {
