@@ -393,8 +393,11 @@ fn one_manager_of_three_can_be_forced_to_continue() {
     let node_names: Vec<String> =
         nodes["nodes"].as_array().unwrap().iter().map(|node| text(&node["name"])).collect();
     assert_eq!(node_names, ["a"]);
-    let pods = world.wait_for_pods("a", "hello", 3);
-    assert!(pods.iter().all(|(_, node)| node == "a"), "{pods:?}");
+    // At first the pods of the lost nodes are still listed as ready.
+    wait_until("three pods run on a", || {
+        let pods = world.ready_pods("a", "hello");
+        (pods.len() == 3 && pods.iter().all(|(_, node)| node == "a")).then_some(())
+    });
     assert!(world.data_dir("a").join("store.before-force").exists(), "the previous state is kept");
     let second_error = world.pontoon("a", &force).expect_error();
     assert!(second_error.contains("only manager already"), "{second_error}");
