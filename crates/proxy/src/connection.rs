@@ -174,7 +174,8 @@ async fn serve_http2(
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
 ) -> io::Result<()> {
     let activity = client.activity.clone();
-    let service = service_fn(move |request| request::handle(client.clone(), request));
+    // Each stream's task is moved several times before it runs, which a box makes cheap.
+    let service = service_fn(move |request| Box::pin(request::handle(client.clone(), request)));
     let mut builder = http2::Builder::new(LocalExecutor);
     builder.max_concurrent_streams(STREAMS_MAX).max_send_buf_size(BUFFER_BYTES);
     builder.max_header_list_size(HEAD_BYTES_MAX as u32);

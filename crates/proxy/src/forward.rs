@@ -2,20 +2,19 @@
 //! proxy, and otherwise if it is idempotent and its body is at hand.
 
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
 
 use http::header::{CONTENT_LENGTH, HOST, TE, TRANSFER_ENCODING};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
-use hyper::body::{Body, Incoming};
-use hyper::client::conn::TrySendError;
+use hyper::body::Body;
 use pontoon_routes::table::{Forwarding, Protocol};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::body::{Download, RequestBody, UploadState, seconds};
-use crate::pool::{Endpoint, Lease, Sender, Upstream};
+use crate::pool::{Endpoint, Upstream};
 use crate::refusal::Refusal;
 use crate::worker::Worker;
 
@@ -164,7 +163,8 @@ pub(crate) async fn send(
         let Some(mut lease) = lease else { continue };
         frame(&mut request, protocol)?;
         let copy = copy_if_repeatable(&request);
-        let mut error = match exchange(&mut lease, request, options, upload.as_deref()).await? {
+        let response = pin!(lease.send(request).ok_or_else(no_endpoints)?);
+        let mut error = match wait(response, &endpoint, options, upload.as_deref()).await? {
             Ok(response) => {
                 let timeout = seconds(options.read_timeout);
                 return Ok(response.map(|incoming| Download { incoming, lease, upload, timeout }));
@@ -247,22 +247,13 @@ fn copy_if_repeatable(request: &Request<RequestBody>) -> Option<Request<RequestB
     Some(copy)
 }
 
-type Sent = Result<Response<Incoming>, TrySendError<Request<RequestBody>>>;
-
-/// Sends a request, and waits for the head of the response as long as the upload goes on.
-async fn exchange(
-    lease: &mut Lease,
-    request: Request<RequestBody>,
+/// Waits for the head of a response as long as the upload goes on.
+async fn wait<T>(
+    mut response: Pin<&mut impl Future<Output = T>>,
+    endpoint: &Endpoint,
     options: &Forwarding,
     upload: Option<&UploadState>,
-) -> Result<Sent, Refusal> {
-    let mut response = pin!(match &mut lease.sender {
-        Some(Sender::Http1(sender)) =>
-            futures::future::Either::Left(sender.try_send_request(request)),
-        Some(Sender::Http2(shared)) =>
-            futures::future::Either::Right((**shared).clone().try_send_request(request)),
-        None => return Err(no_endpoints()),
-    });
+) -> Result<T, Refusal> {
     let (read, write) = (seconds(options.read_timeout), seconds(options.send_timeout));
     let mut deadline = Instant::now() + if upload.is_some() { read.min(write) } else { read };
     loop {
@@ -278,7 +269,7 @@ async fn exchange(
         let timeout = || {
             Refusal::new(
                 StatusCode::GATEWAY_TIMEOUT,
-                format!("{}: no response in time", lease.endpoint.text),
+                format!("{}: no response in time", endpoint.text),
             )
         };
         deadline = later.filter(|later| *later > now).ok_or_else(timeout)?;

@@ -9,7 +9,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::client::conn::{http1, http2};
+use futures::future::Either;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::client::conn::{TrySendError, http1, http2};
 use hyper::rt::Executor;
 use hyper_util::rt::TokioIo;
 use pontoon_routes::table::{Backend, Protocol, ProxySettings, RouteTable};
@@ -22,6 +25,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::body::RequestBody;
 use crate::connection::{BUFFER_BYTES, HEAD_BYTES_MAX};
+use crate::prefixed::Prefixed;
 use crate::served::Shared;
 
 /// The sweeps that an idle connection survives. Node.js closes its own after 5 s, and a request
@@ -74,7 +78,7 @@ pub(crate) struct Endpoint {
     pub lost: Rc<Notify>,
 }
 
-pub(crate) enum Sender {
+enum Sender {
     Http1(http1::SendRequest<RequestBody>),
     /// Each request holds a reference, and so does the list of idle connections.
     Http2(Rc<http2::SendRequest<RequestBody>>),
@@ -84,7 +88,22 @@ pub(crate) enum Sender {
 pub(crate) struct Lease {
     pub endpoint: Rc<Endpoint>,
     protocol: Protocol,
-    pub sender: Option<Sender>,
+    sender: Option<Sender>,
+}
+
+type Sent = Result<Response<Incoming>, TrySendError<Request<RequestBody>>>;
+
+impl Lease {
+    /// Sends a request. The future gives the head of its response.
+    pub(crate) fn send(
+        &mut self,
+        request: Request<RequestBody>,
+    ) -> Option<impl Future<Output = Sent> + use<>> {
+        Some(match self.sender.as_mut()? {
+            Sender::Http1(sender) => Either::Left(sender.try_send_request(request)),
+            Sender::Http2(shared) => Either::Right((**shared).clone().try_send_request(request)),
+        })
+    }
 }
 
 impl Drop for Lease {
@@ -306,7 +325,7 @@ impl Endpoint {
         settings: &ProxySettings,
         shared: &Shared,
     ) -> io::Result<Lease> {
-        let stream = self.dial(settings).await?;
+        let stream = Prefixed::new(self.dial(settings).await?);
         let is_http2 = matches!(protocol, Protocol::H2c | Protocol::H2);
         let sender = if matches!(protocol, Protocol::Http | Protocol::H2c) {
             self.handshake(stream, is_http2).await?

@@ -1,15 +1,17 @@
-//! A stream of which the first bytes have been read already.
+//! A socket whose first bytes can be read ahead, and which joins small writes.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 /// Most requests and TLS hellos come in one read of this size.
 const READ_BYTES: usize = 4096;
+/// Slices up to this total are copied and sent as one: `writev` costs more than the copy.
+const JOINED_BYTES: usize = 1024;
 
 pub(crate) struct Prefixed {
     /// What the next reads return.
@@ -74,7 +76,18 @@ impl AsyncWrite for Prefixed {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+        let stream = Pin::new(&mut self.stream);
+        if let [only] = slices {
+            return stream.poll_write(cx, only);
+        }
+        let length: usize = slices.iter().map(|slice| slice.len()).sum();
+        if length > JOINED_BYTES {
+            return stream.poll_write_vectored(cx, slices);
+        }
+        let mut joined = [0; JOINED_BYTES];
+        let mut rest = &mut joined[..];
+        slices.iter().for_each(|slice| rest.put_slice(slice));
+        stream.poll_write(cx, &joined[..length])
     }
 
     fn is_write_vectored(&self) -> bool {

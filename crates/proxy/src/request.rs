@@ -146,6 +146,7 @@ fn find_route<'t>(
     };
     // The client has reused a connection for another name, and must connect again.
     if client.is_tls
+        && !client.worker.served().passthrough.is_empty()
         && table
             .host(host, |host| !host.routes.is_empty())
             .is_some_and(|host| host.passthrough.is_some())
