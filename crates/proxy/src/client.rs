@@ -90,6 +90,11 @@ impl Activity {
         period.inspect(|new| self.sending[*new].update(|count| count + 1));
     }
 
+    /// The responses beyond the first that wait for the client. Each holds its buffers.
+    pub(crate) fn backlog(&self) -> usize {
+        (self.sending[0].get() + self.sending[1].get()).saturating_sub(1) as usize
+    }
+
     fn period(&self) -> usize {
         (self.seconds.get() / IDLE_SECONDS % 2) as usize
     }

@@ -27,6 +27,8 @@ use crate::served::{Served, Shared, WorkerSlot};
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The most connections of clients, if the limit of open files allows twice as many and more.
 const CONNECTIONS_MAX: u64 = 50_000;
+/// The most responses that wait for slow clients with HTTP/2, beyond one for each connection.
+const BACKLOG_MAX: usize = 4_096;
 /// The pause after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
@@ -218,9 +220,25 @@ impl Worker {
                 client.task.abort();
             }
         }
+        let clients = self.clients.borrow();
+        let backlogs = clients.values().map(|client| (client.activity.backlog(), &client.task));
+        let limit = BACKLOG_MAX / self.shared.workers.len();
+        largest_beyond(limit, backlogs).into_iter().for_each(AbortHandle::abort);
         self.pool.sweep();
         self.log.flush();
     }
+}
+
+/// The fewest items without which the sizes of the others are within the limit.
+fn largest_beyond<T>(limit: usize, items: impl Iterator<Item = (usize, T)>) -> Vec<T> {
+    let mut items: Vec<_> = items.filter(|(size, _)| *size > 0).collect();
+    items.sort_unstable_by_key(|(size, _)| *size);
+    let mut total = 0;
+    let beyond = items.into_iter().filter(|(size, _)| {
+        total += size;
+        total > limit
+    });
+    beyond.map(|(_, item)| item).collect()
 }
 
 /// Runs hyper's tasks on the current worker.
@@ -230,5 +248,26 @@ pub(crate) struct LocalExecutor;
 impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
     fn execute(&self, future: F) {
         spawn_local(future);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_connections_with_the_most_waiting_responses_go_first() {
+        let closed = |limit| {
+            let backlogs = [("many", 128), ("one", 1), ("none", 0), ("some", 11)];
+            let backlogs = backlogs.into_iter().map(|(name, responses)| {
+                let activity = Activity::default();
+                (0..responses).for_each(|_| activity.set_sending(&mut None, true));
+                (activity.backlog(), name)
+            });
+            largest_beyond(limit, backlogs)
+        };
+        assert_eq!(closed(137), [""; 0]);
+        assert_eq!(closed(136), ["many"]);
+        assert_eq!(closed(0), ["some", "many"]);
     }
 }
