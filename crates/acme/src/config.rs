@@ -11,12 +11,17 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 
+use crate::budget::PARTS;
 use crate::dns::TsigKey;
 
 /// The directory of the default CA.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 /// The page with its terms.
 pub const LETS_ENCRYPT_TERMS: &str = "https://letsencrypt.org/repository/";
+/// The new orders that it allows an account in three hours.
+const LETS_ENCRYPT_ORDERS: u32 = 300;
+/// The highest limit of orders. All orders that count are in one Secret.
+const ORDER_LIMIT_MAX: u32 = 3000;
 
 /// Which CA certifies the cluster's sites, and how.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +40,17 @@ pub struct Config {
     #[serde(default)]
     pub private_names: bool,
     pub dns: Option<DnsConfig>,
+    /// See [`Config::orders_max`].
+    pub order_limit: Option<u32>,
+    /// `Some` until the CA has accepted these options.
+    pub trial: Option<Box<Trial>>,
+}
+
+/// What the leader needs to undo `pontoon acme enable`, which may have been interrupted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trial {
+    /// The last configuration that a CA has accepted.
+    pub former: Option<Config>,
 }
 
 /// The credentials of an external account binding (EAB).
@@ -59,6 +75,28 @@ pub struct DnsConfig {
 }
 
 impl Config {
+    /// How many new orders the CA allows in three hours, if it is known to have a limit.
+    #[must_use]
+    pub fn orders_max(&self) -> Option<u32> {
+        self.order_limit.or((self.server == LETS_ENCRYPT).then_some(LETS_ENCRYPT_ORDERS))
+    }
+
+    /// This configuration, on trial in place of the stored one.
+    #[must_use]
+    pub fn replacing(self, stored: Option<Self>) -> Self {
+        let former = stored.and_then(Self::last_accepted);
+        Self { trial: Some(Box::new(Trial { former })), ..self }
+    }
+
+    /// This configuration, or the former one if this is on trial.
+    #[must_use]
+    pub fn last_accepted(self) -> Option<Self> {
+        match self.trial {
+            Some(trial) => trial.former,
+            None => Some(self),
+        }
+    }
+
     /// Checks what can be checked without a server.
     ///
     /// # Errors
@@ -70,6 +108,9 @@ impl Config {
         }
         if let Some(email) = self.email.as_ref().filter(|email| !email.contains('@')) {
             return Err(format!("{email:?} is not an email address"));
+        }
+        if self.order_limit.is_some_and(|limit| !(PARTS..=ORDER_LIMIT_MAX).contains(&limit)) {
+            return Err(format!("--order-limit must be from {PARTS} to {ORDER_LIMIT_MAX}"));
         }
         self.own_trust()?;
         self.external_account.as_ref().map(ExternalAccount::decoded_key).transpose()?;
@@ -105,6 +146,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn options_that_no_ca_has_accepted_never_come_back() {
+        let config = |server: &str| Config { server: server.into(), ..Config::default() };
+        for accepted in [None, Some(config("accepted"))] {
+            let interrupted = config("interrupted").replacing(accepted.clone());
+            assert_eq!(config("refused").replacing(Some(interrupted)).last_accepted(), accepted);
+        }
+    }
+
+    #[test]
+    fn only_lets_encrypt_has_a_limit_of_orders_by_default() {
+        let limit = |server: &str, order_limit| {
+            Config { server: server.into(), order_limit, ..Config::default() }.orders_max()
+        };
+        assert_eq!(limit(LETS_ENCRYPT, None), Some(300));
+        assert_eq!(limit(LETS_ENCRYPT, Some(900)), Some(900));
+        assert_eq!(limit("https://ca.test", None), None);
+    }
+
+    #[test]
     fn mistakes_are_named() {
         let good = Config { server: "https://ca.test/dir".into(), ..Config::default() };
         assert_eq!(good.check(), Ok(()));
@@ -116,6 +176,7 @@ mod tests {
             (Config { email: Some("me".into()), ..good.clone() }, "email"),
             (Config { server_roots: Some("text".into()), ..good.clone() }, "PEM"),
             (Config { external_account: account("?"), ..good.clone() }, "base64"),
+            (Config { order_limit: Some(14), ..good.clone() }, "--order-limit"),
         ] {
             assert!(config.check().unwrap_err().contains(word), "{config:?}");
         }

@@ -4,6 +4,7 @@
 //! at a time, and keeps nothing between two steps: the caller stores the [`Record`], so that
 //! another process can take the next step.
 
+mod budget;
 mod client;
 mod config;
 mod dns;
@@ -15,8 +16,9 @@ mod self_check;
 mod state;
 mod transport;
 
+pub use budget::Budget;
 pub use client::{Client, Progress, register, terms_of_service};
-pub use config::{Config, DnsConfig, ExternalAccount, LETS_ENCRYPT, LETS_ENCRYPT_TERMS};
+pub use config::{Config, DnsConfig, ExternalAccount, LETS_ENCRYPT, LETS_ENCRYPT_TERMS, Trial};
 pub use dns::{DnsUpdater, TsigKey, TxtRecord};
 pub use failure::{Failure, FailureKind};
 pub use keys::{certificate_id, new_account_key, new_certificate_key, self_signed};

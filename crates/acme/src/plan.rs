@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
+use crate::budget::{Budget, Purpose};
 use crate::config::Config;
 use crate::hosts;
-use crate::state::{Account, Issued, Order, Record, Request, digest, later};
+use crate::state::{Account, Issued, Order, Record, Request, digest, is_awaited, later};
 
 /// Without ARI, a certificate is renewed when one part in so many of its lifetime is left.
 const RENEWAL_SHARE: u32 = 3;
@@ -20,6 +21,12 @@ const WARNING_SHARE: u32 = 6;
 /// A new certificate is not renewed before it has this age, or a third of its lifetime: a wrong
 /// clock or window must not use up the CA's limits.
 const AGE_MIN: Duration = Duration::from_hours(1);
+/// If a third of its lifetime seemed to be over when it came, the leader's clock is ahead, and the
+/// next one would seem as old. It is then kept for one part in so many of its lifetime.
+const SUSPECT_AGE_SHARE: u32 = 9;
+/// It has no time, since that would change in all waiting Secrets with each order.
+const WAITS_FOR_BUDGET: &str = "the order waits for its turn: this namespace or the cluster has \
+                                used its share of the orders that the CA allows in 3 hours";
 /// The most hosts whose obstacles are named.
 const OBSTACLES_MAX: usize = 3;
 
@@ -71,6 +78,7 @@ pub struct Situation {
     pub config: Option<Config>,
     pub account: Option<Account>,
     pub renewal_check: Option<RenewalCheck>,
+    pub budget: Budget,
 }
 
 /// What to do next. After each step but `Wait`, plan again.
@@ -86,7 +94,7 @@ pub enum Step {
     Store(Box<Record>),
     /// Remove the TXT records of the leftover with this index.
     RemoveRecords(usize),
-    /// Give this order a key, store it, and place it.
+    /// Store [`Situation::budget_with`] this order. Give it a key, store it, and place it.
     Begin(Box<Order>),
     /// Take the next step of the stored order.
     Advance,
@@ -126,6 +134,20 @@ impl Certificate {
     fn with_left(&self, share: u32) -> Timestamp {
         later(self.not_before, self.lifetime() - self.lifetime() / share)
     }
+
+    /// The time before which it is not renewed, even if it seems to have expired.
+    fn kept_until(&self, issued: &Issued, now: Timestamp) -> Timestamp {
+        // The clock was ahead then, or is behind now.
+        if issued.at > later(now, AGE_MIN) {
+            return Timestamp::MIN;
+        }
+        let third = self.lifetime() / 3;
+        let mut age = AGE_MIN.min(third);
+        if issued.at > later(self.not_before, third) {
+            age = age.max(self.lifetime() / SUSPECT_AGE_SHARE);
+        }
+        later(issued.at, age)
+    }
 }
 
 impl Situation {
@@ -138,19 +160,50 @@ impl Situation {
         }
     }
 
-    /// The end of a wanted certificate from a CA, if it should have been renewed by now.
+    /// The end of a wanted certificate from a CA, if it should have been renewed by now. It may
+    /// have passed.
     #[must_use]
     pub fn near_expiry(&self) -> Option<Timestamp> {
-        let certificate = self.wanted_hosts().and(self.valid_ca_certificate())?;
+        let certificate = self.wanted_hosts().and(self.ca_certificate())?;
         (certificate.with_left(WARNING_SHARE) <= self.now).then_some(certificate.not_after)
+    }
+
+    /// The budget after an order for this request has begun; `None` if the CA has no limit.
+    #[must_use]
+    pub fn budget_with(&self, request: &Request) -> Option<Budget> {
+        self.config.as_ref()?.orders_max()?;
+        Some(self.budget.with(&self.record.namespace, self.purpose(request), self.now))
+    }
+
+    /// Until when the budget has no room for an order for this request.
+    fn exhausted_until(&self, request: &Request) -> Option<Timestamp> {
+        let (limit, purpose) = (self.config.as_ref()?.orders_max()?, self.purpose(request));
+        self.budget.exhausted_until(limit, &self.record.namespace, purpose, self.now)
+    }
+
+    fn purpose(&self, request: &Request) -> Purpose {
+        let is_renewal = self.ca_certificate().is_some_and(|old| {
+            old.issued.as_ref().is_none_or(|issued| issued.request.server == request.server)
+                && request.hosts.iter().all(|host| hosts::covers(&old.names, host))
+        });
+        let was_refused = self.record.backoff.as_ref().is_some_and(|b| b.refusals > 0);
+        match (is_renewal, was_refused) {
+            (false, _) => Purpose::New,
+            (true, false) => Purpose::Renewal,
+            (true, true) => Purpose::RefusedRenewal,
+        }
     }
 
     fn wanted_hosts(&self) -> Option<&[String]> {
         self.hosts.as_deref().filter(|_| !matches!(self.secret, SecretState::Foreign))
     }
 
+    fn ca_certificate(&self) -> Option<&Certificate> {
+        self.certificate().filter(|certificate| !certificate.is_self_signed)
+    }
+
     fn valid_ca_certificate(&self) -> Option<&Certificate> {
-        self.certificate().filter(|c| !c.is_self_signed && self.now < c.not_after)
+        self.ca_certificate().filter(|certificate| self.now < certificate.not_after)
     }
 
     /// What the CA should certify: those of the hosts that it can.
@@ -164,7 +217,7 @@ impl Situation {
 
     /// When to order a certificate for this request.
     fn due_at(&self, request: &Request) -> Timestamp {
-        let Some(certificate) = self.valid_ca_certificate() else { return Timestamp::MIN };
+        let Some(certificate) = self.ca_certificate() else { return Timestamp::MIN };
         let by_lifetime = certificate.with_left(RENEWAL_SHARE);
         let Some(issued) = &certificate.issued else {
             let covers = request.hosts.iter().all(|host| hosts::covers(&certificate.names, host));
@@ -178,7 +231,7 @@ impl Situation {
             return Timestamp::MIN;
         }
         let latest = certificate.with_left(LATEST_RENEWAL_SHARE);
-        let earliest = later(issued.at, AGE_MIN.min(certificate.lifetime() / 3));
+        let earliest = certificate.kept_until(issued, self.now);
         self.suggested_renewal().map_or(by_lifetime, |at| at.min(latest)).max(earliest)
     }
 
@@ -193,19 +246,22 @@ impl Situation {
 
     /// What the Secret itself needs, if anything.
     fn secret_step(&self, due: Option<&Request>) -> Option<Step> {
-        let has_ca_certificate = self.valid_ca_certificate().is_some();
         let Some(hosts) = self.wanted_hosts() else {
             // A CA's certificate stays: the Ingress may come back, and the CA limits orders.
             let is_ours = matches!(self.secret, SecretState::Managed { is_labelled: true, .. });
-            return (is_ours && !has_ca_certificate).then_some(Step::DeleteSecret);
+            let is_useful = self.valid_ca_certificate().is_some();
+            return (is_ours && !is_useful).then_some(Step::DeleteSecret);
         };
         let problem = self.problem(hosts, due);
         let is_good_self_signed = |certificate: &Certificate| {
             certificate.is_self_signed
+                && certificate.not_before <= self.now
                 && self.now < certificate.with_left(RENEWAL_SHARE)
                 && hosts.iter().all(|host| hosts::covers(&certificate.names, host))
         };
-        if !has_ca_certificate && !self.certificate().is_some_and(is_good_self_signed) {
+        // One from a CA stays even after its end: the clock may be wrong, and clients would refuse
+        // a self-signed one, too.
+        if self.ca_certificate().is_none() && !self.certificate().is_some_and(is_good_self_signed) {
             return Some(Step::SelfSign(problem));
         }
         let is_current =
@@ -225,9 +281,25 @@ impl Situation {
             hosts.iter().filter_map(|host| hosts::obstacle(host, config)).collect();
         obstacles.sort();
         obstacles.dedup();
-        let problems = failure.map(|backoff| backoff.problem.clone()).into_iter();
+        let waiting = due.filter(|request| self.waits_for_budget(request));
+        let of_order = failure.map(|backoff| backoff.problem.clone());
+        let of_order = of_order.or(waiting.map(|_| WAITS_FOR_BUDGET.to_owned()));
+        let expiry = self.ca_certificate().filter(|c| c.not_after <= self.now).map(|c| {
+            format!(
+                "the certificate has expired at {}, if the leader's clock is right",
+                c.not_after
+            )
+        });
+        let problems = expiry.into_iter().chain(of_order);
         let problems: Vec<_> = problems.chain(obstacles.into_iter().take(OBSTACLES_MAX)).collect();
         (!problems.is_empty()).then(|| problems.join("; "))
+    }
+
+    /// Once true, this holds until the order begins: another one may take the room in the budget.
+    fn waits_for_budget(&self, request: &Request) -> bool {
+        let has_waited = matches!(&self.secret, SecretState::Managed { problem: Some(old), .. }
+            if old.contains(WAITS_FOR_BUDGET));
+        self.record.order.is_none() && (has_waited || self.exhausted_until(request).is_some())
     }
 
     /// The record without what no longer applies.
@@ -248,7 +320,7 @@ impl Situation {
         record.backoff = record.backoff.take().filter(|backoff| match due {
             Some((config, request)) => backoff.is_about(config, &request.hosts),
             // Deleting the Ingress and creating it again does not end a back-off.
-            None => !is_wanted && self.now < backoff.until,
+            None => !is_wanted && backoff.lasts(self.now),
         });
         let id = self.certificate().and_then(|certificate| certificate.id.as_ref());
         record.window = record.window.take().filter(|window| Some(&window.certificate) == id);
@@ -270,12 +342,15 @@ impl Situation {
             let is_checked = self.renewal_check.as_ref().is_some_and(is_fresh);
             return (!is_checked).then_some(Step::CheckRenewal(id));
         }
-        if self.record.backoff.as_ref().is_some_and(|backoff| self.now < backoff.until) {
+        if self.record.backoff.as_ref().is_some_and(|backoff| backoff.lasts(self.now)) {
             return None;
         }
         match &self.record.order {
-            Some(order) if order.records_ready_at.is_some_and(|at| self.now < at) => None,
+            Some(order) if order.records_ready_at.is_some_and(|at| is_awaited(at, self.now)) => {
+                None
+            }
             Some(_) => Some(Step::Advance),
+            None if self.exhausted_until(request).is_some() => None,
             None => Some(Step::Begin(Box::new(Order {
                 request: request.clone(),
                 account: account.url.clone(),
@@ -295,8 +370,10 @@ impl Situation {
                 [RENEWAL_SHARE, WARNING_SHARE].map(|share| certificate.with_left(share));
             [renewal, warning, certificate.not_after]
         });
+        let due = request.filter(|request| self.due_at(request) <= self.now);
         let others = [
             request.map(|request| self.due_at(request)),
+            due.and_then(|request| self.exhausted_until(request)),
             record.backoff.as_ref().map(|backoff| backoff.until),
             record.order.as_ref().and_then(|order| order.records_ready_at),
             self.renewal_check.as_ref().map(|check| check.next_at),

@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::budget::Budget;
 use crate::config::{Config, DnsConfig};
 use crate::dns::TxtRecord;
 use crate::failure::{Failure, FailureKind};
@@ -21,6 +22,8 @@ const REMOVAL_ATTEMPTS: u32 = 6;
 const REMOVAL_INTERVAL: Duration = Duration::from_mins(10);
 /// The most orders of a certificate whose TXT records wait for their removal.
 const LEFTOVERS_MAX: usize = 8;
+/// Longer than any pause, of which the longest is a week of `Retry-After`.
+const PAUSE_MAX: Duration = Duration::from_hours(8 * 24);
 
 /// A value that is stored in a Secret.
 pub trait Stored: Serialize + DeserializeOwned {
@@ -36,6 +39,10 @@ impl Stored for Account {
     const TYPE: &'static str = "pontoon.io/acme-account";
 }
 
+impl Stored for Budget {
+    const TYPE: &'static str = "pontoon.io/acme-budget";
+}
+
 impl Stored for Record {
     const TYPE: &'static str = "pontoon.io/acme-order";
 }
@@ -48,6 +55,12 @@ impl Config {
     #[must_use]
     pub fn account_name(&self) -> String {
         format!("pontoon-acme-account-{:032x}", digest(&self.server))
+    }
+
+    /// The name of the Secret with the recent orders at this server.
+    #[must_use]
+    pub fn budget_name(&self) -> String {
+        format!("pontoon-acme-budget-{:032x}", digest(&self.server))
     }
 }
 
@@ -176,6 +189,12 @@ impl Backoff {
         }
     }
 
+    /// Whether the next attempt has to wait.
+    #[must_use]
+    pub fn lasts(&self, now: Timestamp) -> bool {
+        is_awaited(self.until, now)
+    }
+
     pub(crate) fn is_about(&self, config: &Config, hosts: &[String]) -> bool {
         self.accepted_at == config.accepted_at && self.hosts == hosts
     }
@@ -260,6 +279,11 @@ impl Record {
 /// The time so much later.
 pub(crate) fn later(time: Timestamp, by: Duration) -> Timestamp {
     time.checked_add(by).unwrap_or(Timestamp::MAX)
+}
+
+/// Whether a stored pause lasts. One that ends too late is from a leader whose clock was ahead.
+pub(crate) fn is_awaited(end: Timestamp, now: Timestamp) -> bool {
+    now < end && end <= later(now, PAUSE_MAX)
 }
 
 /// The first half of a text's SHA-256.

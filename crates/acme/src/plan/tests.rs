@@ -21,6 +21,8 @@ struct Model {
     orders: Vec<Timestamp>,
     removed_records: usize,
     writes: usize,
+    /// How far the leader's clock is ahead of the CA's.
+    skew: Duration,
 }
 
 fn start() -> Timestamp {
@@ -51,8 +53,10 @@ impl Model {
             config: None,
             account: None,
             renewal_check: None,
+            budget: Budget::default(),
         };
-        Self { situation, failure: None, orders: Vec::new(), removed_records: 0, writes: 0 }
+        let (orders, skew) = (Vec::new(), Duration::ZERO);
+        Self { situation, failure: None, orders, removed_records: 0, writes: 0, skew }
     }
 
     fn new(hosts: &[&str]) -> Self {
@@ -93,7 +97,7 @@ impl Model {
         match step {
             Step::Wait(_) => panic!("nothing to do"),
             Step::SelfSign(problem) => {
-                assert!(self.situation.valid_ca_certificate().is_none());
+                assert!(self.situation.ca_certificate().is_none());
                 let new = certificate(self.situation.hosts.clone().unwrap(), now, 365);
                 self.write(Some(Certificate { is_self_signed: true, ..new }), problem);
             }
@@ -112,6 +116,8 @@ impl Model {
                 let record = TxtRecord { zone: "a.".into(), name: "a.".into(), text: "t".into() };
                 order.records.extend(order.dns.is_some().then_some(record));
                 self.orders.push(now);
+                self.situation.budget =
+                    self.situation.budget_with(&order.request).unwrap_or_default();
                 self.situation.record.order = Some(*order);
             }
             Step::Advance => self.finish_order(),
@@ -128,7 +134,7 @@ impl Model {
             return record.fail(failure, config.as_ref().unwrap(), *now);
         }
         let request = record.order.clone().unwrap().request;
-        let new = certificate(request.hosts.clone(), *now, 90);
+        let new = certificate(request.hosts.clone(), *now - self.skew, 90);
         let id = Some(format!("issuer.{}", self.orders.len()));
         let issued = Some(Box::new(Issued { request, at: *now }));
         self.write(Some(Certificate { id, issued, ..new }), None);
@@ -160,6 +166,12 @@ impl Model {
     fn order_times(&self, unit: Duration) -> Vec<u64> {
         let seconds = |at: &Timestamp| at.duration_since(start()).as_secs().unsigned_abs();
         self.orders.iter().map(|at| seconds(at) / unit.as_secs()).collect()
+    }
+
+    /// Sets the leader's clock so many days ahead of the CA's.
+    fn set_clock(&mut self, days: u32) {
+        self.situation.now = self.situation.now - self.skew + DAY * days;
+        self.skew = DAY * days;
     }
 
     fn suggest_renewal(&mut self, from_day: u32, to_day: u32) {
@@ -279,7 +291,7 @@ fn an_outage_or_a_rate_limit_keeps_the_order() {
 }
 
 #[test]
-fn a_certificate_that_is_not_renewed_warns_and_stays_until_it_expires() {
+fn a_certificate_that_is_not_renewed_warns_and_stays() {
     let mut model = Model::new(&[BLOG]);
     model.settle();
     model.failure = Some(Failure::refused("no"));
@@ -289,7 +301,71 @@ fn a_certificate_that_is_not_renewed_warns_and_stays_until_it_expires() {
     model.run(DAY * 15);
     assert_eq!(model.situation.near_expiry(), Some(later(start(), DAY * 90)));
     model.run(DAY);
-    assert!(model.certificate().is_self_signed);
+    assert!(!model.certificate().is_self_signed && model.situation.near_expiry().is_some());
+    assert!(model.problem().unwrap().contains("has expired"));
+}
+
+#[test]
+fn a_clock_that_is_ahead_costs_no_certificate_and_few_orders() {
+    for days in [1, 29, 31, 59, 60, 70, 89, 90, 4000] {
+        let mut model = Model::new(&[BLOG]);
+        model.settle();
+        model.set_clock(days);
+        model.run(DAY * 35);
+        assert!(!model.certificate().is_self_signed);
+        assert!(model.orders.len() <= 5, "{days}: {:?}", model.order_times(HOUR));
+
+        // What that clock has stored delays no renewal.
+        model.set_clock(0);
+        for _ in 0..100 {
+            model.run(DAY);
+            assert_eq!(model.situation.near_expiry(), None, "{days}");
+        }
+    }
+}
+
+#[test]
+fn the_pauses_and_self_signed_certificates_of_a_wrong_clock_end_with_it() {
+    let mut model = Model::new(&[BLOG]);
+    model.failure = Some(Failure::unavailable("the server's certificate has expired"));
+    model.set_clock(4000);
+    model.settle();
+    model.set_clock(0);
+    assert!(matches!(plan(&model.situation), Step::SelfSign(_)));
+    model.failure = None;
+    model.settle();
+    assert!(!model.certificate().is_self_signed);
+}
+
+#[test]
+fn new_hosts_wait_for_their_share_of_orders_and_block_no_renewal() {
+    let site = |namespace: &str| {
+        let mut model = Model::new(&[BLOG]);
+        model.enable(|config| config.order_limit = Some(15));
+        model.situation.record.namespace = namespace.to_owned();
+        model
+    };
+    let mut old = site("big");
+    old.settle();
+    let (mut budget, now) = (Budget::default(), later(start(), DAY * 60));
+    let mut begins_order = |model: &mut Model| {
+        let before = model.orders.len();
+        (model.situation.now, model.situation.budget) = (now, budget.clone());
+        model.settle();
+        budget = model.situation.budget.clone();
+        model.orders.len() > before
+    };
+    let mut many = Vec::from_iter((0..20).map(|_| site("big")));
+    assert_eq!(many.iter_mut().map(&mut begins_order).filter(|has| *has).count(), 5);
+    assert!(begins_order(&mut site("small")) && begins_order(&mut old));
+
+    let last = &mut many[19];
+    assert_eq!(last.problem(), Some(WAITS_FOR_BUDGET));
+    assert_eq!(last.settle(), Some(later(now, HOUR * 3)));
+    last.situation.now = later(now, HOUR * 3);
+    assert!(matches!(plan(&last.situation), Step::Begin(_)));
+    last.settle();
+    assert!(!last.certificate().is_self_signed && last.problem().is_none());
 }
 
 #[test]
@@ -347,7 +423,7 @@ proptest! {
 
     /// The model's own assertions hold throughout, also if things change between two steps.
     #[test]
-    fn any_history_ends_in_a_certificate(events in prop::collection::vec((0..9u8, 0..16u32), 0..30)) {
+    fn any_history_ends_in_a_certificate(events in prop::collection::vec((0..10u8, 0..16u32), 0..30)) {
         let mut model = Model::new(&[BLOG]);
         for (event, number) in events {
             let all = ["*.example.com", BLOG, "nas.local", "www.example.com"];
@@ -361,6 +437,7 @@ proptest! {
                 4 => model.failure = (number > 5).then(|| Failure::unavailable("later")),
                 5 => model.situation.secret = SecretState::Missing,
                 6 => model.situation.now = later(model.situation.now, DAY * 7 * number),
+                8 => model.set_clock(number * number),
                 7 => model.run(HOUR * number),
                 _ => match plan(&model.situation) {
                     Step::Wait(_) => {}
@@ -369,8 +446,9 @@ proptest! {
             }
         }
         (model.situation.hosts, model.failure) = (Some(names(&[BLOG])), None);
+        model.set_clock(0);
         model.enable(|_| {});
-        model.run(HOUR * 7);
+        model.run(DAY * 11);
         let certificate = model.situation.valid_ca_certificate();
         prop_assert!(certificate.is_some_and(|c| c.names.iter().any(|name| name == BLOG)));
         prop_assert!(model.situation.record.is_empty() && model.problem().is_none());

@@ -61,6 +61,9 @@ pub(crate) struct AcmeOptions {
     /// The CA certifies private names, too, such as those in .internal
     #[arg(long)]
     pub private_names: bool,
+    /// How many new orders the CA allows in 3 hours [default: 300 at Let's Encrypt, else any]
+    #[arg(long, value_name = "ORDERS", value_parser = values::number::<u32>)]
+    pub order_limit: Option<u32>,
     /// The primary DNS server, which takes the records of DNS-01 by RFC 2136; for wildcards
     #[arg(long, value_name = "HOST[:PORT]", requires = "dns_key_file")]
     pub dns_server: Option<String>,

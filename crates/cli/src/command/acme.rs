@@ -9,8 +9,8 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use http::Method;
 use jiff::Timestamp;
 use pontoon_acme::{
-    Account, Backoff, Config, DnsConfig, ExternalAccount, LETS_ENCRYPT, LETS_ENCRYPT_TERMS, Record,
-    STATE_KEY, Stored, TsigKey, terms_of_service,
+    Account, Backoff, Budget, Config, DnsConfig, ExternalAccount, LETS_ENCRYPT, LETS_ENCRYPT_TERMS,
+    Record, STATE_KEY, Stored, TsigKey, terms_of_service,
 };
 use pontoon_http::percent::encode;
 use pontoon_model::names::NAMESPACE_SYSTEM;
@@ -55,7 +55,7 @@ async fn enable(
 ) -> anyhow::Result<()> {
     let accepts_terms = options.accept_terms;
     let config = config(options)?;
-    let server = &config.server;
+    let server = config.server.clone();
     if !accepts_terms {
         let terms = match server == LETS_ENCRYPT {
             true => Some(LETS_ENCRYPT_TERMS.to_owned()),
@@ -66,13 +66,13 @@ async fn enable(
         };
         bail!("read the CA's terms at {terms}, and add --accept-terms if you agree to them");
     }
-    let former = read::<Config>(client, Config::NAME).await?;
+    let config = config.replacing(read(client, Config::NAME).await?);
     write(client, Config::NAME, &config).await?;
     let spinner = output::spinner(format!("registering at {server} …"));
     let registration = wait_for_account(client, &config).await;
     drop(spinner);
     if let Err(error) = registration {
-        undo(client, &config, former).await.with_context(|| format!("{error}; undo the change"))?;
+        undo(client, &config).await.with_context(|| format!("{error}; undo the change"))?;
         bail!("{error}; nothing was changed");
     }
     let message =
@@ -103,6 +103,8 @@ fn config(options: AcmeOptions) -> anyhow::Result<Config> {
         profile: options.profile,
         private_names: options.private_names,
         dns,
+        order_limit: options.order_limit,
+        trial: None,
     };
     config.check().map_err(anyhow::Error::msg)?;
     Ok(config)
@@ -121,16 +123,21 @@ fn read_ca_file(path: &Path) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&content).into_owned())
 }
 
+/// Waits until the leader has ended the trial of a configuration.
 async fn wait_for_account(client: &DaemonClient, config: &Config) -> anyhow::Result<()> {
     let deadline = Instant::now() + REGISTRATION_TIMEOUT;
     while Instant::now() < deadline {
         // A read fails while a leader is elected.
-        if let Ok(Some(account)) = read::<Account>(client, &config.account_name()).await {
-            if account.is_registered(config) {
-                return Ok(());
-            }
-            if let Some(failed) = account.failed(config) {
+        if let Ok(stored) = read::<Config>(client, Config::NAME).await
+            && let Ok(account) = read::<Account>(client, &config.account_name()).await
+        {
+            if let Some(failed) = account.as_ref().and_then(|account| account.failed(config)) {
                 bail!("{}", failed.problem);
+            }
+            match stored.filter(|stored| stored.accepted_at == config.accepted_at) {
+                Some(stored) if stored.trial.is_none() => return Ok(()),
+                Some(_) => {}
+                None => bail!("the CA has refused the options, or another command replaced them"),
             }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -138,18 +145,18 @@ async fn wait_for_account(client: &DaemonClient, config: &Config) -> anyhow::Res
     bail!("the leader has not registered the account; all managers must have this version")
 }
 
-/// Goes back to the former configuration, so that a mistake stops no renewals.
-async fn undo(
-    client: &DaemonClient,
-    failed: &Config,
-    former: Option<Config>,
-) -> anyhow::Result<()> {
-    match &former {
-        Some(former) => write(client, Config::NAME, former).await?,
-        None => delete(client, Config::NAME).await?,
+/// Goes back to the former configuration, unless the leader has done that already.
+async fn undo(client: &DaemonClient, failed: &Config) -> anyhow::Result<()> {
+    let mut config = read::<Config>(client, Config::NAME).await?;
+    if config.as_ref().is_some_and(|stored| stored.accepted_at == failed.accepted_at) {
+        config = failed.clone().last_accepted();
+        match &config {
+            Some(former) => write(client, Config::NAME, former).await?,
+            None => delete(client, Config::NAME).await?,
+        }
     }
     let name = failed.account_name();
-    let is_in_use = former.is_some_and(|former| former.server == failed.server);
+    let is_in_use = config.is_some_and(|config| config.server == failed.server);
     if !is_in_use && read::<Account>(client, &name).await?.is_some_and(|a| a.url.is_empty()) {
         delete(client, &name).await?;
     }
@@ -162,6 +169,8 @@ async fn status(client: &DaemonClient) -> anyhow::Result<Value> {
         return Ok(json!({"enabled": false, "orders": []}));
     };
     let account = read::<Account>(client, &config.account_name()).await?.unwrap_or_default();
+    let budget = read::<Budget>(client, &config.budget_name()).await?.unwrap_or_default();
+    let used = budget.used(Timestamp::now());
     let records = list::<Record>(client).await?;
     let orders: Vec<Value> = records.iter().filter_map(|(_, record)| describe(record)).collect();
     let dns = config.dns.as_ref().map(|dns| {
@@ -179,6 +188,7 @@ async fn status(client: &DaemonClient) -> anyhow::Result<Value> {
         "profile": config.profile,
         "privateNames": config.private_names,
         "dns": dns,
+        "budget": config.orders_max().map(|limit| json!({"limit": limit, "used": used})),
         "orders": orders,
     }))
 }
@@ -212,6 +222,8 @@ fn print_status(output: OutputFormat, status: &Value) -> anyhow::Result<()> {
     let dns = &status["dns"];
     let names = if dns["allNames"] == true { "all names" } else { "wildcards" };
     let dns = json!(dns["server"].as_str().map(|server| format!("{server}, for {names}")));
+    let budget = Some(&status["budget"]).filter(|budget| !budget.is_null());
+    let budget = json!(budget.map(|b| format!("{} of {} in 3 hours", b["used"], b["limit"])));
     let fields = [
         ("Server:", &status["server"]),
         ("Terms accepted:", &status["termsAcceptedAt"]),
@@ -222,6 +234,7 @@ fn print_status(output: OutputFormat, status: &Value) -> anyhow::Result<()> {
         ("Profile:", &status["profile"]),
         ("Private names:", &status["privateNames"]),
         ("DNS-01:", &dns),
+        ("Orders:", &budget),
     ];
     let fields = fields.iter().filter(|(_, value)| !value.is_null());
     let lines: Vec<_> = fields.map(|(name, value)| format!("{name:18}{}", text(value))).collect();

@@ -15,8 +15,8 @@ use crate::leader::context::Leader;
 
 /// Takes one step. Returns after which time to take the next one without a change.
 pub(super) async fn reconcile(leader: &Leader) -> Result<Option<Duration>, Status> {
-    let config = Slot::of_system(&leader.view.read(), Config::NAME).state::<Config>();
-    let Some(config) = config else {
+    let mut config_slot = Slot::of_system(&leader.view.read(), Config::NAME);
+    let Some(config) = config_slot.state::<Config>() else {
         return publish_thumbprint(leader, None).await.map(|()| None);
     };
     let mut slot = Slot::of_system(&leader.view.read(), &config.account_name());
@@ -24,10 +24,25 @@ pub(super) async fn reconcile(leader: &Leader) -> Result<Option<Duration>, Statu
         let key = new_account_key().map_err(|failure| Status::internal(failure.message))?;
         return slot.store(leader, &Account { key, ..Account::default() }).await.map(|()| None);
     };
-    if account.is_registered(&config) {
+    // The leader ends the trial, since the command that began it may have been interrupted.
+    let is_registered = account.is_registered(&config);
+    if config.trial.is_some() && (is_registered || account.failed(&config).is_some()) {
+        let kept = match is_registered {
+            true => Some(Config { trial: None, ..config }),
+            false => config.last_accepted(),
+        };
+        match kept {
+            Some(kept) => config_slot.store(leader, &kept).await?,
+            None => config_slot.delete(leader).await?,
+        }
+        return Ok(None);
+    }
+    if is_registered {
         return publish_thumbprint(leader, Some(&account.thumbprint)).await.map(|()| None);
     }
-    let pause = account.failed(&config).map(|failed| failed.until.duration_since(Timestamp::now()));
+    let now = Timestamp::now();
+    let failed = account.failed(&config).filter(|failed| failed.lasts(now));
+    let pause = failed.map(|failed| failed.until.duration_since(now));
     if let Some(pause) = pause.and_then(|pause| Duration::try_from(pause).ok()) {
         return Ok(Some(pause));
     }

@@ -50,6 +50,8 @@ struct Case {
     ingress: Option<ObjectReference>,
     secret: Slot,
     record: Slot,
+    /// `None` if the CA has no limit of orders.
+    budget: Option<Slot>,
 }
 
 impl Certifier {
@@ -98,6 +100,8 @@ impl Certifier {
         let record = Slot::of_system(&cache, &Record::name(key.namespace(), &key.name));
         let config = Slot::of_system(&cache, Config::NAME).state::<Config>();
         let account = config.as_ref().map(|config| Slot::of_system(&cache, &config.account_name()));
+        let limited = config.as_ref().filter(|config| config.orders_max().is_some());
+        let budget = limited.map(|config| Slot::of_system(&cache, &config.budget_name()));
         drop(cache);
         let (hosts, ingress) = wanted.map(|wanted| (wanted.hosts, wanted.ingress)).unzip();
         if hosts.is_none() {
@@ -113,8 +117,9 @@ impl Certifier {
             config,
             account: account.and_then(|account| account.state()),
             renewal_check: self.renewal_checks().get(key).cloned(),
+            budget: budget.as_ref().and_then(Slot::state).unwrap_or_default(),
         };
-        Case { situation, ingress, secret, record }
+        Case { situation, ingress, secret, record, budget }
     }
 
     async fn execute(&self, case: &mut Case, step: Step) -> Result<Option<Duration>, Status> {
@@ -156,17 +161,16 @@ impl Certifier {
         let Situation { hosts, now, .. } = &case.situation;
         let (chain, key) =
             self_signed(hosts.as_deref().unwrap_or_default(), *now).map_err(internal)?;
-        case.secret.store_certificate(&self.leader, (&chain, &key), None, problem).await?;
-        if case.situation.certificate().is_some_and(|former| !former.is_self_signed) {
-            let name = &case.secret.key.name;
-            let message =
-                format!("the certificate {name} has expired; a self-signed one replaces it");
-            self.warn(case, "CertificateExpired", message);
-        }
-        Ok(())
+        case.secret.store_certificate(&self.leader, (&chain, &key), None, problem).await
     }
 
     async fn begin(&self, case: &mut Case, order: Order) -> Result<Option<Duration>, Status> {
+        // Of the orders that begin at the same time one wins this write, and the others plan again.
+        if let Some((slot, budget)) =
+            case.budget.as_mut().zip(case.situation.budget_with(&order.request))
+        {
+            slot.store(&self.leader, &budget).await?;
+        }
         let order = Order { key: new_certificate_key().map_err(internal)?, ..order };
         self.store_order(case, order.clone()).await?;
         let placed = async { connect(case).await?.place(&order, Timestamp::now()).await }.await;
@@ -200,11 +204,11 @@ impl Certifier {
             return Ok(());
         };
         let now = Timestamp::now();
+        // Its times are not checked: the CA's clock is more likely to be right than ours.
         let checked = inspect_chain(chain, &key).and_then(|info| {
             match request.hosts.iter().find(|host| !info.names.contains(host)) {
                 Some(host) => Err(format!("it is not for {host}")),
                 None if info.is_self_signed => Err("it is self-signed".to_owned()),
-                None if info.not_after <= now => Err("it has expired; check the clock".to_owned()),
                 None => Ok(info),
             }
         });
@@ -285,17 +289,23 @@ impl Certifier {
         }
     }
 
-    /// Warns of a certificate that ends soon, and once of a Secret that is in the way.
+    /// Warns of a certificate that ends soon or has ended, and once of a Secret that is in the way.
     fn warn_of_state(&self, case: &Case) {
         let (key, situation) = (&case.secret.key, &case.situation);
         let name = &key.name;
-        if let Some(end) = situation.near_expiry()
-            && self.notices.is_due(key, "CertificateExpiring", WARNING_INTERVAL)
-        {
-            let message = format!(
-                "the certificate {name} ends at {end}; `pontoon ingress ls` says why it is not renewed"
-            );
-            self.warn(case, "CertificateExpiring", message);
+        if let Some(end) = situation.near_expiry() {
+            let (reason, verb) = match situation.now < end {
+                true => ("CertificateExpiring", "ends"),
+                false => ("CertificateExpired", "ended"),
+            };
+            if self.notices.is_due(key, reason, WARNING_INTERVAL) {
+                let advice = "`pontoon ingress ls` says why it is not renewed";
+                self.warn(
+                    case,
+                    reason,
+                    format!("the certificate {name} {verb} at {end}; {advice}"),
+                );
+            }
         }
         if matches!(situation.secret, SecretState::Foreign)
             && situation.hosts.is_some()

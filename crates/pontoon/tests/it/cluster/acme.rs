@@ -25,10 +25,12 @@ scenario!(http: set_up => [
     a_failed_validation_is_shown_and_retried (after sites_are_self_signed_until_the_terms_are_accepted),
     only_secrets_of_pontoon_and_cert_manager_are_written (after sites_are_self_signed_until_the_terms_are_accepted),
     an_order_outlives_a_leader_at_each_step (after sites_are_self_signed_until_the_terms_are_accepted),
+    a_namespace_gets_only_its_share_of_orders (after sites_are_self_signed_until_the_terms_are_accepted),
 ]);
 
 scenario!(dns: set_up_with_knot => [
     a_refused_account_changes_nothing,
+    the_leader_undoes_an_interrupted_enable,
     a_wildcard_is_certified_and_renewed,
 ]);
 
@@ -277,6 +279,31 @@ fn an_order_outlives_a_leader_at_each_step(sites: &Sites) {
     assert_eq!(sites.servers.logged("accounts in memory"), 1);
 }
 
+fn a_namespace_gets_only_its_share_of_orders(sites: &Sites) {
+    let (world, (orders, certificates)) = (&sites.world, sites.counts());
+    let enable = |limit: &str| {
+        sites.enable(&sites.gate.url(), &["--accept-terms", "--order-limit", limit]).expect_ok();
+    };
+    // A namespace has a third for new hosts.
+    enable("15");
+    let hosts = Vec::from_iter((0..7).map(|number| format!("n{number}.example.com")));
+    hosts.iter().for_each(|host| sites.servers.set_address(host, world.address("a")));
+    let rules = Vec::from_iter(hosts.iter().map(|host| format!("--rule={host}/*=web:8080,tls")));
+    let command = ["create", "ingress", "many"].into_iter().chain(rules.iter().map(String::as_str));
+    world.kubectl("a", &Vec::from_iter(command)).expect_ok();
+    wait_until("each host is certified or waits", || {
+        let problems =
+            hosts.iter().filter_map(|host| sites.problem(&format!("pontoon-tls-{host}")));
+        let waiting = problems.filter(|problem| problem.contains("waits for its turn")).count();
+        (sites.servers.logged(ISSUED) + waiting >= certificates + hosts.len()).then_some(())
+    });
+    // Fewer if the leader changes after it has counted an order.
+    assert!((1..=5).contains(&(sites.counts().0 - orders)));
+    assert_eq!(world.json("a", &["acme", "status"])["budget"], json!({"limit": 15, "used": 5}));
+    enable("300");
+    hosts.iter().for_each(|host| sites.wait_for_site(host, &["a"], "root.pem", "web"));
+}
+
 /// `pontoon acme enable` with the external account, directly at pebble.
 fn enable_bound(sites: &Sites, options: &[&str]) -> CommandOutput {
     let url = format!("https://{}:{PEBBLE_PORT}/dir", sites.servers.address);
@@ -311,6 +338,27 @@ fn a_refused_account_changes_nothing(sites: &Sites) {
     wait_until("nodes forget it", || thumbprint().is_none().then_some(()));
 }
 
+fn the_leader_undoes_an_interrupted_enable(sites: &Sites) {
+    let stored = || {
+        let secret =
+            sites.world.api_get("a", "/api/v1/namespaces/kube-system/secrets/pontoon-acme")?;
+        let json = BASE64_STANDARD.decode(secret["data"]["state.json"].as_str()?).unwrap();
+        serde_json::from_slice::<Value>(&json).ok()
+    };
+    enable_bound(sites, &[]).expect_ok();
+    let former = wait_until("the options are read", stored);
+    // What the command leaves if it is killed while it waits for the CA.
+    let mut refused = former.clone();
+    refused["acceptedAt"] = json!("2001-01-01T00:00:00Z");
+    refused["profile"] = json!("shortlived");
+    refused["trial"] = json!({"former": former});
+    let patch = json!({"stringData": {"state.json": refused.to_string()}}).to_string();
+    let command =
+        ["patch", "secret", "pontoon-acme", "-n", "kube-system", "--type=merge", "-p", &patch];
+    sites.world.kubectl("a", &command).expect_ok();
+    wait_until("the former options are back", || stored().filter(|options| *options == former));
+}
+
 fn a_wildcard_is_certified_and_renewed(sites: &Sites) {
     let (servers, host) = (&sites.servers, "x.apps.example.com");
     enable_bound(sites, &[]).expect_ok();
@@ -330,9 +378,10 @@ fn a_wildcard_is_certified_and_renewed(sites: &Sites) {
     sites.wait_for_site(host, &["a"], "root.pem", "web");
     assert_eq!(servers.logged("accounts in memory"), 1);
 
-    // Without its CA, the certificate expires, and leaves nothing behind.
+    // Without its CA, the certificate expires. It stays until its Ingress is deleted.
     sites.world.pontoon("a", &["acme", "disable"]).expect_ok();
     sites.wait_for_event("apps", "CertificateExpired");
+    sites.wait_for_problem("apps", "has expired");
     assert_eq!(servers.dig("_acme-challenge.apps.example.com", "TXT"), "");
     sites.world.kubectl("a", &["delete", "ingress", "apps"]).expect_ok();
     wait_until("the Secrets are deleted", || {
