@@ -44,8 +44,11 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     let (namespace, name) = (change.key.namespace().to_owned(), change.key.name.clone());
     let is_of_proxy = change.key.is(resource::SERVICES)
         && (&*namespace, &*name) == (NAMESPACE_SYSTEM, INGRESS_SERVICE);
-    if changes_classes(change) || changes_nodes(change) || is_of_proxy {
+    if changes_classes(change) || is_of_proxy {
         return cache.entries(resource::INGRESSES, None).map(|(key, _)| key.clone()).collect();
+    }
+    if changes_nodes(change) {
+        return outdated_by_nodes(cache);
     }
     let related =
         |relation| Vec::from_iter(cache.related(&relation).map(|ingress| key_of(ingress)));
@@ -99,6 +102,24 @@ fn changes_nodes(change: &CacheChange) -> bool {
     changes_node_labels(change) || facts(change.old.as_ref()) != facts(change.new.as_ref())
 }
 
+/// The served Ingresses that show other addresses or problems of nodes than they should. The cache
+/// may have later changes of nodes already, so the change itself does not tell. A write that is
+/// under way makes the controller look at its Ingress again.
+fn outdated_by_nodes(cache: &Cache) -> Vec<Key> {
+    let (addresses, of_nodes) = (addresses(cache), problems::of_nodes(cache));
+    let outdated = cache.list::<Ingress>(None).filter(|ingress| {
+        !listed_addresses(ingress).eq(&addresses)
+            || !problems::written_of_nodes(ingress).eq(&of_nodes)
+    });
+    outdated.filter(|ingress| is_served(cache, ingress)).map(|ingress| key_of(ingress)).collect()
+}
+
+fn listed_addresses(ingress: &Ingress) -> impl Iterator<Item = &str> {
+    let listed =
+        ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+    listed.into_iter().flatten().map(|point| point.ip.as_deref().unwrap_or_default())
+}
+
 /// Writes an Ingress's addresses and problems, with an event for each new problem.
 pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let mut plan = Plan::none();
@@ -118,11 +139,8 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         patch["metadata"]["annotations"][ANNOTATION_INGRESS_PROBLEMS] = json!(text);
     }
     let addresses = if is_served { addresses(cache) } else { Vec::new() };
-    let listed =
-        ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
-    let listed = listed.into_iter().flatten().map(|point| point.ip.as_deref().unwrap_or_default());
     // Another controller may serve an Ingress without a class, too. Its status stays.
-    if !listed.eq(&addresses) && !has_foreign_status(entry) {
+    if !listed_addresses(ingress).eq(&addresses) && !has_foreign_status(entry) {
         let points = Vec::from_iter(addresses.iter().map(|address| json!({"ip": address})));
         patch["status"]["loadBalancer"]["ingress"] = json!((!points.is_empty()).then_some(points));
     }

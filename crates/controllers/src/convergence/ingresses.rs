@@ -9,6 +9,8 @@ use serde_json::{Value, json};
 
 use super::SEEDS;
 use super::load_balancers::{cluster, node_key, set};
+use crate::cache::CacheChange;
+use crate::ingress::{keys, wanted_certificate};
 use crate::key::Key;
 use crate::plan::Propagation;
 use crate::simulator::{SimulatedWorld, namespace};
@@ -96,6 +98,43 @@ fn the_status_has_the_nodes_that_serve() {
             ("", "node c: taken")
         );
     }
+}
+
+#[test]
+fn a_node_concerns_ingresses_only_if_they_must_show_something_else() {
+    let mut world = cluster(0);
+    create(&mut world, "default", "site", "/", Value::Null);
+    world.patch(&node_key("a"), json!({"metadata": {"labels": {LABEL_INGRESS: "false"}}}));
+    for (node, expected) in [("a", vec![]), ("b", vec![key("default", "site")])] {
+        world.settle(1);
+        let key = node_key(node);
+        let old = world.cache.entry(&key).cloned();
+        let address = json!({"type": "InternalIP", "address": "192.0.2.9"});
+        world.report(&key, json!({"addresses": [address]}));
+        world.deliver_all();
+        let new = world.cache.entry(&key).cloned();
+        let change = CacheChange { key, old, new, liveness_changed: false };
+        assert_eq!(keys(&change, &world.cache), expected, "{node}");
+    }
+}
+
+#[test]
+fn no_certificate_is_ordered_for_a_host_or_wildcard_of_another_namespace() {
+    let mut world = cluster(0);
+    world.create(resource::NAMESPACES, None, namespace("other"));
+    let mut wanted = |namespace: &str, hosts: &[&str]| {
+        let meta = json!({"name": "site", "annotations": {"kubernetes.io/tls-acme": "true"}});
+        let rules = Vec::from_iter(hosts.iter().map(|host| json!({"host": host})));
+        let spec = json!({"rules": rules, "tls": [{"secretName": "tls"}]});
+        world.create(resource::INGRESSES, Some(namespace), json!({"metadata": meta, "spec": spec}));
+        world.settle(2);
+        let secret = Key::new(resource::SECRETS, Some(namespace), "tls");
+        wanted_certificate(&world.cache, &secret).unwrap().hosts
+    };
+    assert_eq!(wanted("default", &["*.b.test", "x.a.test"]), ["*.b.test", "x.a.test"]);
+    // A wildcard and the names below it have their own owners.
+    let all = ["*.a.test", "*.b.test", "x.a.test", "x.b.test"];
+    assert_eq!(wanted("other", &all), ["*.a.test", "x.b.test"]);
 }
 
 #[test]

@@ -30,6 +30,11 @@ pub(super) fn written(ingress: &Ingress) -> Vec<&str> {
     text.map(|text| text.lines().collect()).unwrap_or_default()
 }
 
+/// Those of them that come from [`of_nodes`].
+pub(super) fn written_of_nodes(ingress: &Ingress) -> impl Iterator<Item = &str> {
+    written(ingress).into_iter().filter(|problem| reason(problem) == "ProxyUnavailable")
+}
+
 /// The reason of a problem's event.
 pub(super) fn reason(problem: &str) -> &'static str {
     [
@@ -89,10 +94,11 @@ pub(super) fn find(
     }
     problems.extend(of_nodes(cache));
     let mut seen = BTreeSet::new();
-    let line = |text: String| {
-        text[..text.floor_char_boundary(PROBLEM_BYTES_MAX)].replace(char::is_control, " ")
-    };
-    problems.into_iter().map(line).filter(|problem| seen.insert(problem.clone())).collect()
+    problems.iter().map(|text| line(text)).filter(|line| seen.insert(line.clone())).collect()
+}
+
+fn line(text: &str) -> String {
+    text[..text.floor_char_boundary(PROBLEM_BYTES_MAX)].replace(char::is_control, " ")
 }
 
 fn ingress_names_secret(ingress: &Ingress, name: &str) -> bool {
@@ -140,14 +146,15 @@ fn check_certificate(
     (host == ANY_HOST || info.covers(host)).then_some(()).ok_or(format!("is not for {host}"))
 }
 
-fn of_nodes(cache: &Cache) -> Vec<String> {
+/// The problems that all served Ingresses have.
+pub(super) fn of_nodes(cache: &Cache) -> Vec<String> {
     if expected_nodes(cache).next().is_none() {
         return vec![format!(
             "no node serves Ingresses; see the nodes' versions, and their label {LABEL_INGRESS}"
         )];
     }
     let problems = expected_nodes(cache).filter_map(|node| {
-        Some(format!("node {}: {}", node.metadata.name.as_deref()?, proxy_problem(node)?))
+        Some(line(&format!("node {}: {}", node.metadata.name.as_deref()?, proxy_problem(node)?)))
     });
     problems.take(NODES_MAX).collect()
 }
