@@ -5,6 +5,7 @@ mod label;
 mod objects;
 mod site;
 mod traefik;
+mod unread;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use crate::key::Key;
 use crate::plan::Plan;
 use objects::RouteObjects;
 use site::Sites;
+pub use unread::{TRAEFIK_HINT, with_unread_traefik_labels};
 
 /// The label of a Docker service, and the annotation in which its workload stores it. Nodes have a
 /// label of the same name.

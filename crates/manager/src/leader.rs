@@ -21,6 +21,7 @@ mod reservations;
 mod scheduling;
 mod secrets;
 mod token_keys;
+mod traefik_hints;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -131,6 +132,9 @@ impl Leader {
         let (leader, stop) = (self.clone(), term_end.clone());
         let certify = move || certificates::run(leader.clone(), stop.clone());
         tasks.spawn(restart_on_panic("certificates", term_end.clone(), certify).boxed());
+        let (leader, stop) = (self.clone(), term_end.clone());
+        let hint = move || traefik_hints::run(leader.clone(), stop.clone());
+        tasks.spawn(restart_on_panic("traefik-hints", term_end.clone(), hint).boxed());
         let (leader, stop) = (self.clone(), term_end.clone());
         let schedule = move || scheduling::run(leader.clone(), stop.clone());
         tasks.spawn(restart_on_panic("scheduling", term_end.clone(), schedule).boxed());

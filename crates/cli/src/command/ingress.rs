@@ -1,6 +1,6 @@
 //! `pontoon ingress`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
+use jiff::{SignedDuration, Timestamp};
 use pontoon_proxy::{ACCESS_LOG, ProxyPaths, ROTATED_ACCESS_LOG};
 use rustix::fs::{Mode, OFlags};
 use serde_json::Value;
@@ -23,6 +24,10 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 const NAMES_MAX: usize = 3;
 const UNSERVED: &str =
     "not served: the class is another controller's, or the setting `ingress` is false";
+const UNREAD_LABELS: &str = "Traefik's labels have no effect, since no Traefik of the cluster \
+    serves port 80; `pontoon settings set ingress-traefik-labels=true` makes the nodes serve them";
+/// If a line is so much older than one before it, the clock was set back.
+const DISORDER_MAX: SignedDuration = SignedDuration::from_mins(1);
 
 /// Runs a command.
 ///
@@ -82,8 +87,10 @@ fn problem_lines(listed: &Value) -> Vec<String> {
             problems.entry(text(problem)).or_default().push(text(&host["host"]));
         }
     }
-    for ingress in listed["unserved"].as_array().into_iter().flatten() {
-        problems.entry(UNSERVED.to_owned()).or_default().push(text(ingress));
+    for (field, problem) in [("unserved", UNSERVED), ("unreadTraefikLabels", UNREAD_LABELS)] {
+        for name in listed[field].as_array().into_iter().flatten() {
+            problems.entry(problem.to_owned()).or_default().push(text(name));
+        }
     }
     let line = |(problem, names): (String, Vec<String>)| match names.split_at_checked(NAMES_MAX) {
         Some((first, rest)) if !rest.is_empty() => {
@@ -131,18 +138,17 @@ async fn logs(client: &DaemonClient, global: &Global, options: &IngressLogs) -> 
     let is_wanted = |request: &Value| {
         options.host.as_ref().is_none_or(|host| text(&request["host"]).eq_ignore_ascii_case(host))
     };
-    let (mut last, mut log) = (VecDeque::new(), None);
+    let (mut last, mut log) = (LastRequests::default(), None);
     for name in [ROTATED_ACCESS_LOG, ACCESS_LOG] {
         log = LogFile::open(&directory.join(name))?;
         for request in log.iter_mut().flatten().filter(is_wanted) {
-            last.push_back(request);
-            last.drain(..last.len().saturating_sub(options.tail));
+            last.add(request, options.tail);
         }
     }
-    if last.is_empty() && options.tail > 0 {
+    if last.requests.is_empty() && options.tail > 0 {
         output::note("this node has logged no such request; each node logs those that it serves");
     }
-    last.iter().try_for_each(|request| print_request(global.output, request))?;
+    last.requests.values().try_for_each(|request| print_request(global.output, request))?;
     if !options.follow {
         return Ok(());
     }
@@ -176,6 +182,31 @@ fn print_request(format: OutputFormat, request: &Value) -> anyhow::Result<()> {
         "{time} {client} {status} {method} {host}{path} {bytes}B {milliseconds:.1}ms {endpoint} {error}"
     );
     Ok(output::print_line(line.trim_end())?)
+}
+
+/// The newest requests by time. The file has them in batches, each from one thread of the proxy.
+#[derive(Default)]
+struct LastRequests {
+    /// By how often the clock was set back before, the time, and the number of the line.
+    requests: BTreeMap<(u64, Timestamp, u64), Value>,
+    clock_steps: u64,
+    latest: Timestamp,
+    lines: u64,
+}
+
+impl LastRequests {
+    fn add(&mut self, request: Value, most: usize) {
+        let time = request["time"].as_str().and_then(|time| time.parse().ok());
+        let time = time.unwrap_or(self.latest);
+        if self.latest.duration_since(time) > DISORDER_MAX {
+            (self.clock_steps, self.latest) = (self.clock_steps + 1, time);
+        }
+        (self.latest, self.lines) = (self.latest.max(time), self.lines + 1);
+        self.requests.insert((self.clock_steps, time, self.lines), request);
+        if self.requests.len() > most {
+            self.requests.pop_first();
+        }
+    }
 }
 
 /// The requests in a log file that may grow.
@@ -217,5 +248,34 @@ impl Iterator for LogFile {
             }
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The numbers of the last lines, of which each has one of these times.
+    fn last(seconds: &[i64], most: usize) -> Vec<u64> {
+        let mut last = LastRequests::default();
+        for (line, second) in seconds.iter().enumerate() {
+            let time = Timestamp::from_second(*second).unwrap().to_string();
+            last.add(json!({"time": time, "line": line}), most);
+        }
+        last.requests.values().filter_map(|request| request["line"].as_u64()).collect()
+    }
+
+    #[test]
+    fn the_batches_of_threads_are_merged_by_time() {
+        assert_eq!(last(&[1, 2, 3, 1, 2, 2], 9), [0, 3, 1, 4, 5, 2]);
+        assert_eq!(last(&[1, 2, 3, 1, 2, 2], 2), [5, 2]);
+        assert!(last(&[1], 0).is_empty());
+    }
+
+    #[test]
+    fn the_lines_of_a_clock_that_was_ahead_hide_no_later_ones() {
+        assert_eq!(last(&[9_000, 9_001, 2, 1], 3), [1, 3, 2]);
     }
 }

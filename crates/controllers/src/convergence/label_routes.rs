@@ -6,9 +6,9 @@ use pontoon_model::settings::INGRESS_TRAEFIK_LABELS;
 use pontoon_model::validate::name::dns_label_1035;
 use serde_json::{Value, json};
 
-use super::{SEEDS, count, deploy, deployment, deployment_key};
+use super::{SEEDS, count, deploy, deployment, deployment_key, image_patch};
 use crate::key::Key;
-use crate::label_routes::{LABEL_FROM_LABELS, LABEL_ROUTES};
+use crate::label_routes::{LABEL_FROM_LABELS, LABEL_ROUTES, with_unread_traefik_labels};
 use crate::plan::Propagation;
 use crate::simulator::{SimulatedWorld, namespace};
 
@@ -132,5 +132,45 @@ fn the_setting_turns_traefiks_labels_on_and_closed_routes_come_first() {
         assert_eq!(count(&world, INGRESSES), 2);
         annotate(&mut world, &system, &INGRESS_TRAEFIK_LABELS.annotation(), None);
         assert_eq!((count(&world, INGRESSES), from_labels(&world, SERVICES).len()), (0, 0));
+    }
+}
+
+#[test]
+fn traefiks_labels_get_a_hint_while_nothing_reads_them() {
+    let remedies: [fn(&mut SimulatedWorld); 6] = [
+        |world| {
+            let system = Key::new(resource::NAMESPACES, None, NAMESPACE_SYSTEM);
+            annotate(world, &system, &INGRESS_TRAEFIK_LABELS.annotation(), Some("true"));
+        },
+        |world| annotate(world, &deployment_key("web"), LABEL_ROUTES, Some("a.test:80")),
+        |world| {
+            let labels = Some(r#"{"traefik.enable":"false"}"#);
+            annotate(world, &deployment_key("web"), ANNOTATION_DOCKER_LABELS, labels);
+        },
+        |world| world.patch(&deployment_key("other"), image_patch("r.test:5000/traefik:v3")),
+        |world| {
+            let mut patch = image_patch("proxy");
+            patch["spec"]["template"]["spec"]["containers"][0]["ports"] =
+                json!([{"containerPort": 8000, "hostPort": 80}]);
+            world.patch(&deployment_key("other"), patch);
+        },
+        |world| {
+            let spec = json!({"type": "NodePort", "ports": [{"port": 8000, "nodePort": 80}]});
+            let service = json!({"metadata": {"name": "proxy"}, "spec": spec});
+            world.create(SERVICES, Some("default"), service);
+        },
+    ];
+    for (index, remedy) in remedies.into_iter().enumerate() {
+        let mut world = SimulatedWorld::with_nodes(0, 1);
+        world.create(resource::NAMESPACES, None, namespace(NAMESPACE_SYSTEM));
+        world.create(DEPLOYMENTS, Some("default"), deployment("other", 0, "traefik/whoami"));
+        deploy(&mut world, "web", 0);
+        let labels = Some(r#"{"traefik.enable":"true"}"#);
+        annotate(&mut world, &deployment_key("web"), ANNOTATION_DOCKER_LABELS, labels);
+        let unread = with_unread_traefik_labels(&world.cache);
+        assert_eq!(Vec::from_iter(unread.into_iter().filter_map(|one| one.name)), ["web"]);
+        remedy(&mut world);
+        world.settle(30);
+        assert!(with_unread_traefik_labels(&world.cache).is_empty(), "{index}");
     }
 }

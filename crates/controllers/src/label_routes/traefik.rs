@@ -38,11 +38,16 @@ struct Candidate<'l> {
     may_outrank: bool,
 }
 
-/// The sites for the labels of a service. They need `traefik.enable=true`: whether Traefik exposes
-/// services by default is in its own configuration.
+/// Whether a service has `traefik.enable=true`. Whether Traefik exposes services by default is in
+/// its own configuration.
+pub(super) fn is_enabled(labels: &Labels) -> bool {
+    labels.get("traefik.enable").is_some_and(|value| is_true(value.trim()))
+}
+
+/// The sites for the labels of a service.
 pub(super) fn sites(labels: &Labels) -> Sites {
     let mut all = Sites::default();
-    if !labels.get("traefik.enable").is_some_and(|value| is_true(value.trim())) {
+    if !is_enabled(labels) {
         return all;
     }
     let labels = TraefikLabels::new(labels, &mut all.problems);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::ingress::{self, CertificateSummary};
+use pontoon_controllers::label_routes::with_unread_traefik_labels;
 use serde_json::{Value, json};
 
 use crate::lifecycle::Lifecycle;
@@ -15,7 +16,16 @@ pub(super) async fn list(lifecycle: &Arc<Lifecycle>) -> Result<Value, RpcError> 
     let manager = lifecycle.with_member(async |member| Ok(member.manager()?.clone())).await?;
     let hosts = ingress::hosts(&manager.view.read());
     let unserved = ingress::unserved(&manager.view.read());
-    Ok(json!({ "hosts": hosts, "unserved": unserved, "warning": manager.quorum.problem() }))
+    let unread = with_unread_traefik_labels(&manager.view.read());
+    let unread = Vec::from_iter(unread.into_iter().map(|workload| {
+        format!("{}/{}", workload.namespace.unwrap_or_default(), workload.name.unwrap_or_default())
+    }));
+    Ok(json!({
+        "hosts": hosts,
+        "unserved": unserved,
+        "unreadTraefikLabels": unread,
+        "warning": manager.quorum.problem(),
+    }))
 }
 
 /// Adds the number of certificates to the status, with the one that expires first. Returns a

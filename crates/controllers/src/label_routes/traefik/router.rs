@@ -80,7 +80,7 @@ impl<'l> TraefikLabels<'l> {
         let (all, is_served) = match section {
             "routers" if option.starts_with("observability.") => return false,
             "routers" => (&mut self.routers, !option.starts_with("tls.domains")),
-            "middlewares" => (&mut self.middlewares, true),
+            "middlewares" => (&mut self.middlewares, !is_harmless(&option)),
             "services" => {
                 let is_served = match option.strip_prefix("loadbalancer.").unwrap_or_default() {
                     "server.port" | "server.scheme" | "sticky.cookie" | "sticky.cookie.name" => {
@@ -162,8 +162,8 @@ impl<'l> TraefikLabels<'l> {
         let wrong = |why: &str| format!("the middleware {} {why}", quoted(name));
         let options = self.middlewares.get(local_name(name));
         let options = options.ok_or_else(|| wrong("is not among the labels of this service"))?;
-        let mut effects = 0;
-        for (option, value) in options {
+        let mut effects = usize::from(options.keys().any(|option| is_harmless(option)));
+        for (option, value) in options.iter().filter(|(option, _)| !is_harmless(option)) {
             let values = list(value);
             let are = |is_valid: fn(&str) -> bool| {
                 (1..=LIST_MAX).contains(&values.len()) && values.iter().all(|v| is_valid(v))
@@ -227,6 +227,11 @@ fn check_options(options: &Options<'_>) -> Result<(), String> {
         Some(name) => Err(format!("the option {} is not supported", quoted(name))),
         None => Ok(()),
     }
+}
+
+/// Whether this is an option of a middleware that is not served, and keeps no client out.
+fn is_harmless(option: &str) -> bool {
+    matches!(option.split('.').next(), Some("compress" | "buffering"))
 }
 
 /// A name without the provider that reads labels.

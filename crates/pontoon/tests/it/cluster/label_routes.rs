@@ -180,6 +180,14 @@ fn traefiks_labels_open_and_close_routes(world: &World) {
     fs::write(&file, TRAEFIK_STACK).unwrap();
     pontoon(world, &format!("compose -p old -f {} up", file.display())).expect_ok();
     assert!(hosts(world).is_empty());
+    let hint = "ingress-traefik-labels=true";
+    wait_until("the list of hosts names the setting", || {
+        pontoon(world, "ingress ls").out.contains(hint).then_some(())
+    });
+    wait_until("an event names the setting", || {
+        let events = list(world, "/api/v1/namespaces/default/events");
+        events.iter().any(|event| text(&event["message"]).contains(hint)).then_some(())
+    });
     pontoon(world, "settings set ingress-traefik-labels=true").expect_ok();
     let expected = [
         ("https://old.test/", "200 /"),
