@@ -1,7 +1,7 @@
 //! IP address management: a bitmap of the node's pod range, rebuilt from the running pods after a
 //! restart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
@@ -33,6 +33,9 @@ pub(crate) struct Ipam {
     /// The number of the address at which the next search starts, so that a released address is not
     /// reused immediately.
     next: u32,
+    /// The owners that addresses had before this daemon started, by the addresses' numbers. The
+    /// NetworkPolicies of other nodes may still take an address for its former owner.
+    former: BTreeMap<u32, BTreeSet<String>>,
 }
 
 impl Ipam {
@@ -43,7 +46,8 @@ impl Ipam {
         }
         let size = 1_usize << (32 - range.prefix_len());
         let used = vec![0; size.div_ceil(64)];
-        let mut ipam = Self { range, used, owners: BTreeMap::new(), next: 0 };
+        let (owners, former) = Default::default();
+        let mut ipam = Self { range, used, owners, next: 0, former };
         let (network, bridge, broadcast) = (0, 1, ipam.size() - 1);
         for reserved in [network, bridge, broadcast] {
             ipam.mark_used(reserved);
@@ -75,16 +79,41 @@ impl Ipam {
         if let Some(address) = self.address(owner) {
             return Ok(address);
         }
-        let size = self.size();
-        let free = (0..size).map(|step| (self.next + step) % size).find(|&n| !self.is_used(n));
-        let Some(number) = free else {
+        let Some(number) = self.former_number(owner).or_else(|| self.next_free()) else {
             return Err(IpamError::Exhausted(self.owners.len(), self.range));
         };
-        self.next = (number + 1) % size;
+        self.former.remove(&number);
         self.mark_used(number);
         let address = self.address_at(number);
         self.owners.insert(owner.to_owned(), address);
         Ok(address)
+    }
+
+    /// The free address that `owner` had before, unless another one may have had it, too.
+    fn former_number(&self, owner: &str) -> Option<u32> {
+        let mut own = self.former.iter().filter(|(_, all)| all.len() == 1 && all.contains(owner));
+        own.find(|(number, _)| !self.is_used(**number)).map(|(number, _)| *number)
+    }
+
+    /// Advances the search to a free address. Its first round skips those of former owners.
+    fn next_free(&mut self) -> Option<u32> {
+        let size = self.size();
+        let mut found =
+            (self.next..size).find(|n| !self.is_used(*n) && !self.former.contains_key(n));
+        if found.is_none() {
+            self.former.clear();
+            found = (0..size).find(|n| !self.is_used(*n));
+        }
+        self.next = found? + 1;
+        found
+    }
+
+    /// Notes that `owner` had this address before this daemon started. It gets it again, and others
+    /// only after all other addresses were given out.
+    pub(crate) fn remember(&mut self, owner: &str, address: Ipv4Addr) {
+        if let Some(number) = self.number_of(address) {
+            self.former.entry(number).or_default().insert(owner.to_owned());
+        }
     }
 
     /// Reserves `address` for `owner` after a restart. False if the address is outside the range or
@@ -151,7 +180,6 @@ fn bit_position(number: u32) -> (usize, u64) {
 mod tests {
     use super::*;
     use proptest::prelude::proptest;
-    use std::collections::BTreeSet;
 
     /// The addresses of this range, all free.
     fn range(text: &str) -> Ipam {
@@ -189,6 +217,16 @@ mod tests {
         assert!(!ipam.adopt("b", Ipv4Addr::new(10, 244, 1, 1)), "the bridge's");
         assert!(!ipam.adopt("b", Ipv4Addr::new(10, 244, 2, 2)), "outside");
         assert_eq!(ipam.allocate("b"), Ok(Ipv4Addr::new(10, 244, 1, 3)));
+    }
+
+    #[test]
+    fn after_a_reboot_others_get_the_address_of_a_pod_last() {
+        let mut ipam = range("10.244.1.0/29");
+        for (owner, last) in [("gone", 2), ("back", 3), ("ended", 6), ("later", 6)] {
+            ipam.remember(owner, Ipv4Addr::new(10, 244, 1, last));
+        }
+        let owners = ["new", "later", "back", "fourth", "fifth"];
+        assert_eq!(owners.map(|one| ipam.allocate(one).unwrap().octets()[3]), [4, 5, 3, 2, 6]);
     }
 
     #[test]

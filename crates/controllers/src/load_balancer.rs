@@ -146,7 +146,12 @@ fn describe(service: &Service) -> String {
 /// Writes a decision to the Service's status, with an Event if it is news.
 fn report(plan: &mut Plan, now: Timestamp, cache: &Cache, service: &Service, decision: Decision) {
     let (addresses, status, reason, message) = match &decision {
-        Ok((addresses, grant)) => (&addresses[..], "True", grant.reason(), grant.to_string()),
+        Ok((addresses, grant)) => {
+            let lacks_holder =
+                matches!(&grant.placement, Placement::Pool { holders } if holders.is_empty());
+            let status = if lacks_holder { "False" } else { "True" };
+            (&addresses[..], status, grant.reason(), grant.to_string())
+        }
         Err(refusal) => (&[][..], "False", refusal.reason, refusal.message.clone()),
     };
     let old = load_balancer::condition(service);
@@ -185,7 +190,13 @@ fn holder_event(service: &Service, address: &str, grant: &Grant) -> Option<(Even
     Some(match holder {
         Some(node) => (EventType::Normal, format!("the node {node} holds {address}")),
         None => {
-            let advice = "see the labels and conditions of the nodes";
+            let advice = match is_of_ingress(service) {
+                true => {
+                    "it needs a node whose proxy has the ports 80 and 443: see the nodes' condition \
+                         IngressUnavailable, and move load balancers with these ports to a pool"
+                }
+                false => "see the labels and conditions of the nodes",
+            };
             (EventType::Warning, format!("no node can hold {address}; {advice}"))
         }
     })

@@ -6,7 +6,7 @@ use crate::{
     NetworkError, OverlayPeer, PeerChange, Result, Route, TransportProtocol, Vxlan, listeners,
 };
 use ipnet::Ipv4Net;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -152,6 +152,16 @@ impl Network {
         self.run("list the addresses of load balancers", Links::held_addresses).await
     }
 
+    /// Those of these addresses that a neighbour has, by ARP probes (RFC 5227). It takes 0.3 s for
+    /// each link on which one is free.
+    pub async fn held_elsewhere(
+        &self,
+        addresses: BTreeSet<Ipv4Addr>,
+    ) -> Result<BTreeSet<Ipv4Addr>> {
+        let probe = move |links: &Links| links.held_elsewhere(&addresses);
+        self.run("probe the addresses of load balancers", probe).await
+    }
+
     /// Holds these addresses of the load balancers' pool, and no others, and announces them by ARP.
     /// The kernel removes each after `lifetime`, unless another call renews it. Returns why some
     /// cannot be held, a sentence for each.
@@ -159,7 +169,7 @@ impl Network {
         &self,
         addresses: BTreeSet<Ipv4Addr>,
         lifetime: Duration,
-    ) -> Result<Vec<String>> {
+    ) -> Result<BTreeMap<Ipv4Addr, String>> {
         let hold = move |links: &Links| links.hold_addresses(&addresses, lifetime);
         self.run("hold the addresses of load balancers", hold).await
     }

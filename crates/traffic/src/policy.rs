@@ -20,7 +20,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use k8s_openapi::api::core::v1::Pod;
 
-pub use compile::{PodRules, Surroundings, gateway_set};
+pub use compile::{PodRules, RULES_MAX, Surroundings, gateway_set};
 pub use feed::{PolicyChange, PolicyFeed};
 pub use index::{PodSource, PolicyIndex};
 pub use proxy::ProxyBackends;

@@ -30,6 +30,11 @@ impl Agent {
         let records = PodRecord::read_all(&self.inner.config.data_dir);
         let mut records: HashMap<String, (PodId, PodRecord)> =
             records.into_iter().map(|(id, record)| (id.uid.clone(), (id, record))).collect();
+        for (uid, (_, record)) in &records {
+            if let Some(address) = record.state.ip {
+                self.inner.network.remember(uid, address);
+            }
+        }
         let (mut adopted, mut unknown) = (Vec::new(), Vec::new());
         for sandbox in sandboxes {
             let uid = sandbox.labels().get(LABEL_UID).cloned().unwrap_or_default();

@@ -14,6 +14,7 @@ use super::{Agent, AgentError, CHECK_INTERVAL};
 use crate::config::lease_file;
 use crate::local::{leave_cluster, outlives_cluster};
 use crate::mount_points;
+use crate::node::policies::stored;
 use crate::pod::record::PodRecord;
 use crate::problems::ProblemKind;
 use crate::volume::docker::unmount_unused;
@@ -53,6 +54,8 @@ impl Agent {
             note_failure("the proxy", removed.err().map(|e| e.to_string()));
             let removed = inner.policy_guard.remove().await;
             note_failure("the tables of NetworkPolicies", removed.err().map(|e| e.to_string()));
+            let removed = stored::remove(&stored::path(&inner.config.run_dir));
+            note_failure("the stored NetworkPolicies", removed.err().map(|e| e.to_string()));
             let removed = inner.segments.remove_all().await;
             note_failure("the networks of pods", removed.err().map(|e| e.to_string()));
             if scope == RemovalScope::Everything {

@@ -1,19 +1,23 @@
 //! Enforces NetworkPolicies: before a pod is connected, and whenever the assignments change.
 
+pub(crate) mod stored;
 mod table;
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::Pod;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 use pontoon_model::names::ANNOTATION_ATTACHMENTS;
 use pontoon_network::{NetworkError, PolicyGuard, PolicyTable};
+use pontoon_traffic::policy::RULES_MAX;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tracing::warn;
 
 use super::network::{NodeNetwork, own_range};
 use crate::assignments::Assignments;
@@ -21,7 +25,7 @@ use crate::pod::host_ports::PodPort;
 use crate::pod::spec::is_docker_container;
 use crate::pod_network::{PodNetwork, PodNetworkError};
 use crate::problems::{ProblemKind, Problems};
-use crate::report::ReportQueue;
+use crate::report::{NodeEvent, Report, ReportQueue};
 use table::TableCompiler;
 
 /// Changes within this interval are applied together.
@@ -41,6 +45,10 @@ pub(crate) struct PolicyEnforcer {
     state: Mutex<EnforcerState>,
     /// Notified when a pod has lost its address, or a write has failed.
     outdated: Notify,
+    /// The last table that was written from a manager's assignments, for the next daemon.
+    newest: watch::Sender<Option<Arc<PolicyTable>>>,
+    /// Whether the addresses in the pods' statuses were noted.
+    has_remembered: Once,
 }
 
 #[derive(Default)]
@@ -57,12 +65,34 @@ impl PolicyEnforcer {
         assignments: watch::Receiver<Arc<Assignments>>,
         report_queue: Arc<ReportQueue>,
     ) -> Arc<Self> {
-        let (state, outdated) = Default::default();
-        Arc::new(Self { network, guard, assignments, report_queue, state, outdated })
+        let ((state, outdated, newest), has_remembered) = (Default::default(), Once::new());
+        Arc::new(Self {
+            network,
+            guard,
+            assignments,
+            report_queue,
+            state,
+            outdated,
+            newest,
+            has_remembered,
+        })
     }
 
     /// Follows the assignments. At each resync it restores what another program has removed.
     pub(crate) async fn run(self: Arc<Self>, problems: Arc<Problems>, shutdown: CancellationToken) {
+        let (path, has_ended) = (self.stored_path(), CancellationToken::new());
+        let following = async {
+            self.follow(&problems, &shutdown).await;
+            has_ended.cancel();
+        };
+        tokio::join!(following, stored::write_changes(&path, self.newest.subscribe(), &has_ended));
+    }
+
+    fn stored_path(&self) -> PathBuf {
+        stored::path(&self.network.config().run_dir)
+    }
+
+    async fn follow(&self, problems: &Problems, shutdown: &CancellationToken) {
         let (mut assignments, mut retry) = (self.assignments.clone(), INITIAL_BACKOFF);
         loop {
             assignments.mark_unchanged();
@@ -92,15 +122,49 @@ impl PolicyEnforcer {
         let mut state = self.state.lock().await;
         let assignments = self.assignments.borrow().clone();
         let subnet = own_range(&assignments, &self.network.config().node_name);
-        let Some(subnet) = subnet.filter(|_| assignments.complete) else { return Ok(()) };
+        let Some(subnet) = subnet.filter(|_| assignments.complete) else {
+            return self.restore().await;
+        };
         let addresses =
             if assignments.policies.is_empty() { Vec::new() } else { self.network.addresses() };
         let table = Arc::new(state.compiler.table(&assignments, subnet, addresses));
+        for pod in state.compiler.take_over_limit() {
+            self.report_queue.put(Report::Event(Box::new(over_limit_event(&pod))));
+        }
         if state.written.take().as_ref() != Some(&table) {
             self.guard.set(table.clone()).await?;
+            self.newest.send_if_modified(|old| old.replace(table.clone()).as_ref() != Some(&table));
         }
         state.written = Some(table);
         Ok(())
+    }
+
+    /// Writes the table of the daemon before again, if another program has removed it.
+    async fn restore(&self) -> Result<(), NetworkError> {
+        let path = self.stored_path();
+        if !path.exists() || self.guard.exists().await? {
+            return Ok(());
+        }
+        let Some(mut table) = stored::read(path).await else { return Ok(()) };
+        let running = self.network.addresses();
+        table.pods.retain(|(_, address), _| running.iter().any(|(_, own)| own == address));
+        if !table.pods.is_empty() {
+            self.guard.set(Arc::new(table)).await?;
+            warn!("another program removed the nftables table of the policies; restored it");
+        }
+        Ok(())
+    }
+
+    /// Notes the addresses by which other nodes know this node's pods. A power failure may have
+    /// lost their records.
+    fn remember_addresses(&self, assignments: &Assignments) {
+        let known = |pod: &Pod| {
+            let address = pod.status.as_ref()?.pod_ip.as_ref()?.parse::<Ipv4Addr>().ok()?;
+            Some((pod.metadata.uid.clone()?, address))
+        };
+        for (uid, address) in assignments.pods.values().filter_map(|pod| known(pod)) {
+            self.network.remember(&uid, address);
+        }
     }
 
     /// Puts a pod's rules in force. A failure matters only if it has any.
@@ -141,6 +205,23 @@ impl PolicyEnforcer {
     }
 }
 
+fn over_limit_event(pod: &Pod) -> NodeEvent {
+    let regarding = ObjectReference {
+        api_version: Some("v1".to_owned()),
+        kind: Some("Pod".to_owned()),
+        namespace: pod.metadata.namespace.clone(),
+        name: pod.metadata.name.clone(),
+        uid: pod.metadata.uid.clone(),
+        ..ObjectReference::default()
+    };
+    let message = format!(
+        "The NetworkPolicies that select the pod have more than {RULES_MAX} pairs of a peer and a \
+         port in one direction, so they allow nothing in it; merge or remove some"
+    );
+    let reason = "TooManyPolicyRules".into();
+    NodeEvent { regarding, warning: true, reason, message, at: Timestamp::now() }
+}
+
 fn pod_with<'a>(assignments: &'a Assignments, uid: &str) -> Option<&'a Pod> {
     let mut pods = assignments.pods.values().map(AsRef::as_ref);
     pods.find(|pod: &&Pod| pod.metadata.uid.as_deref() == Some(uid))
@@ -156,6 +237,10 @@ impl PodNetwork for PolicyEnforcer {
     }
 
     fn allocate(&self, uid: &str) -> Result<Ipv4Addr, PodNetworkError> {
+        let assignments = self.assignments.borrow().clone();
+        if assignments.complete {
+            self.has_remembered.call_once(|| self.remember_addresses(&assignments));
+        }
         self.network.allocate(uid)
     }
 
@@ -190,3 +275,6 @@ impl PodNetwork for PolicyEnforcer {
         })
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,9 +1,11 @@
 //! The task that holds the addresses of the load balancers' pool that this node is chosen for.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use pontoon_model::load_balancer::LABEL_EXCLUDED;
 use pontoon_network::{Network, NetworkError};
 use tokio::sync::watch;
@@ -11,6 +13,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::problems::{ProblemKind, Problems};
+use crate::report::{NodeEvent, Report, ReportQueue};
 
 /// How long the kernel keeps an address without a daemon. It outlasts a restart, and expires on a
 /// node that has been replaced.
@@ -25,9 +28,13 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 const REPORTED_MAX: usize = 3;
 
 /// The addresses that this node is to hold.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct HeldAddresses {
-    pub(super) addresses: BTreeSet<Ipv4Addr>,
+    /// Each with its Service.
+    pub(super) addresses: BTreeMap<Ipv4Addr, ObjectReference>,
+    /// Whether the service table is up to date. If not, the node takes no further address: clients
+    /// would reach the host's programs there.
+    pub(super) is_served: bool,
     /// Whether a manager has said so since the daemon started.
     pub(super) is_confirmed: bool,
 }
@@ -37,22 +44,28 @@ pub(super) struct HeldAddresses {
 pub(super) async fn run(
     network: &Network,
     problems: &Problems,
+    report_queue: &ReportQueue,
     mut wanted: watch::Receiver<Option<HeldAddresses>>,
 ) {
     let started = Instant::now();
-    let mut logged = BTreeSet::new();
+    let (mut logged, mut reported) = (BTreeSet::new(), Vec::new());
     loop {
         let newest = wanted.borrow_and_update().clone();
         let mut is_idle = true;
-        if let Some(HeldAddresses { addresses, is_confirmed }) = newest {
-            let is_certain = is_confirmed || started.elapsed() >= CONFIRMATION_TIMEOUT;
-            if is_certain && addresses != logged {
-                info!(?addresses, "the addresses of load balancers on this node have changed");
-                logged.clone_from(&addresses);
+        if let Some(newest) = newest {
+            let is_certain = newest.is_confirmed || started.elapsed() >= CONFIRMATION_TIMEOUT;
+            if is_certain && !newest.addresses.keys().eq(&logged) {
+                logged = newest.addresses.keys().copied().collect();
+                info!(addresses = ?logged, "the addresses of load balancers on this node have changed");
             }
-            is_idle = is_certain && addresses.is_empty();
-            let failures = hold(network, addresses, is_certain).await;
-            let failures = failures.unwrap_or_else(|error| vec![error.to_string()]);
+            is_idle = is_certain && newest.addresses.is_empty();
+            let failures = match hold(network, &newest, is_certain).await {
+                Ok(failures) => {
+                    report(&newest, &failures, &mut reported, report_queue);
+                    failures.into_values().collect()
+                }
+                Err(error) => vec![error.to_string()],
+            };
             is_idle &= failures.is_empty();
             problems.set(ProblemKind::PoolAddresses, problem(&failures));
         }
@@ -64,22 +77,54 @@ pub(super) async fn run(
 }
 
 /// Holds these addresses if it is certain that the node should, and otherwise those that it has.
-async fn hold(
+/// Without a manager's word it takes none that a neighbour has. Returns why some cannot be held.
+pub(super) async fn hold(
     network: &Network,
-    addresses: BTreeSet<Ipv4Addr>,
+    wanted: &HeldAddresses,
     is_certain: bool,
-) -> Result<Vec<String>, NetworkError> {
-    let addresses = if is_certain { addresses } else { network.held_addresses().await? };
+) -> Result<BTreeMap<Ipv4Addr, String>, NetworkError> {
+    let mut addresses: BTreeSet<_> = wanted.addresses.keys().copied().collect();
+    if !is_certain {
+        addresses = network.held_addresses().await?;
+    } else if !wanted.is_served {
+        addresses = &addresses & &network.held_addresses().await?;
+    } else if !wanted.is_confirmed {
+        let new = &addresses - &network.held_addresses().await?;
+        addresses = &addresses - &network.held_elsewhere(new).await?;
+    }
     network.hold_addresses(addresses, LIFETIME).await
+}
+
+/// Tells Services why the node cannot hold their addresses, unless that is in `reported`.
+fn report(
+    wanted: &HeldAddresses,
+    failures: &BTreeMap<Ipv4Addr, String>,
+    reported: &mut Vec<(ObjectReference, String)>,
+    report_queue: &ReportQueue,
+) {
+    let known = std::mem::take(reported);
+    for (address, why) in failures {
+        let Some(service) = wanted.addresses.get(address) else { continue };
+        let failure = (service.clone(), with_advice("clients do not reach the address", why));
+        if !known.contains(&failure) {
+            let ((regarding, message), at) = (failure.clone(), Timestamp::now());
+            let reason = "AddressNotHeld".into();
+            let event = NodeEvent { regarding, warning: true, reason, message, at };
+            report_queue.put(Report::Event(Box::new(event)));
+        }
+        reported.push(failure);
+    }
 }
 
 fn problem(failures: &[String]) -> Option<String> {
     let first = &failures[..failures.len().min(REPORTED_MAX)];
-    (!failures.is_empty()).then(|| {
-        format!(
-            "clients do not reach some load balancers: {}; correct the setting load-balancer-pool, \
-             or give this node the label {LABEL_EXCLUDED}",
-            first.join("; ")
-        )
-    })
+    let what = "clients do not reach some load balancers";
+    (!failures.is_empty()).then(|| with_advice(what, &first.join("; ")))
+}
+
+fn with_advice(what: &str, why: &str) -> String {
+    format!(
+        "{what}: {why}; correct the setting load-balancer-pool, or give this node the label \
+         {LABEL_EXCLUDED}"
+    )
 }

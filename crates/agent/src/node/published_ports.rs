@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::Pod;
@@ -15,6 +16,7 @@ use pontoon_model::docker::docker_name;
 use pontoon_model::names::NODE_PORTS;
 use pontoon_network::{ServicePortKey, TransportProtocol, VirtualService};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
+use tokio::time::Instant;
 use tracing::debug;
 
 use super::service_ports::ports_on_node;
@@ -23,6 +25,10 @@ use crate::pod::host_ports::PodPort;
 use crate::pod::spec::is_docker_container;
 use crate::pod_network::{PodNetwork, PodNetworkError};
 use crate::shared::PodPorts;
+
+/// How long a program's port must have been free before a load balancer gets it, so that the
+/// program can restart.
+const RESTART_TIME: Duration = Duration::from_secs(60);
 
 type ServicePortMap = OrdMap<ServicePortKey, Arc<VirtualService>>;
 
@@ -56,6 +62,8 @@ pub(super) struct PublishedPorts {
     outranked: BTreeMap<(TransportProtocol, u16), TakenPort>,
     /// The Services with TCP ports outside of the usual range.
     owners: PortOwners,
+    /// Since when the ports of programs that load balancers wait for are free.
+    free_since: ByPort<Instant>,
 }
 
 impl PublishedPorts {
@@ -76,10 +84,25 @@ impl PublishedPorts {
         self.owners = unusual.map(|((_, number), key)| (*number, describe_service(key))).collect();
         self.claims.retain(|port, _| published.contains_key(port));
         let mut taken = BTreeMap::new();
+        let free_since = std::mem::take(&mut self.free_since);
         for (port, service) in published {
             let (protocol, number) = port;
             let pod = pods.get(&port).map(|pod| format!("{number}/{protocol} is in use by {pod}"));
             let by_program = pod.is_none();
+            let known =
+                self.taken.get(&port).filter(|old| old.by_program && old.service == *service);
+            let is_balancer =
+                services.get(service).is_some_and(|one| one.external.on_node && one.port == number);
+            if let Some(known) = known.filter(|_| by_program && is_balancer)
+                && program_at(network, protocol, number).await.is_none()
+            {
+                let since = free_since.get(&port).copied().unwrap_or_else(Instant::now);
+                if since.elapsed() < RESTART_TIME {
+                    self.free_since.insert(port, since);
+                    taken.insert(port, known.clone());
+                    continue;
+                }
+            }
             let holder = if by_program { self.claim(network, port).await } else { pod };
             if let Some(holder) = holder {
                 taken.insert(port, TakenPort::new(service, &holder, by_program));
@@ -263,6 +286,7 @@ mod tests {
     use crate::node::network::NodeNetwork;
     use crate::node::networks::tests::FakeNetwork;
     use crate::node::service_ports::ServicePorts;
+    use crate::node::services::tests::{can_run, in_namespace};
 
     /// The ports of a Service with these node ports.
     fn service_ports(node_ports: &[u16]) -> ServicePortMap {
@@ -323,6 +347,38 @@ mod tests {
             runtime.enable_all().build().unwrap().block_on(check());
         };
         Netns::create().unwrap().run(in_namespace).unwrap();
+    }
+
+    #[test]
+    fn a_program_that_restarts_keeps_its_port_from_a_load_balancer() {
+        if !can_run() {
+            return;
+        }
+        in_namespace(async || {
+            let config = AgentConfig::new("n1", [192, 0, 2, 1].into(), "/nowhere", "/nowhere");
+            let network = NodeNetwork::new(Network::new("test").unwrap(), config).unwrap();
+            let (key, published) = service_ports(&[2222]).get_min().cloned().unwrap();
+            let mut balancer = VirtualService { node_port: None, ..(*published).clone() };
+            balancer.external.on_node = true;
+            let services = ServicePortMap::unit(key.clone(), Arc::new(balancer));
+            let mut ports = PublishedPorts::default();
+            let mut is_served_after = async |time| {
+                tokio::time::advance(time).await;
+                ports.update(&network, &services, &PortHolders::new()).await;
+                ports.served(&services)[&key].external.on_node
+            };
+            tokio::time::pause();
+            for _ in 0..2 {
+                let ssh = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 2222)).unwrap();
+                assert!(!is_served_after(RESTART_TIME).await);
+                // A child process of another test may have a copy of the socket for a moment.
+                rustix::net::shutdown(&ssh, rustix::net::Shutdown::Both).unwrap();
+                drop(ssh);
+                assert!(!is_served_after(RESTART_TIME).await, "it is found free");
+                assert!(!is_served_after(RESTART_TIME / 2).await);
+            }
+            assert!(is_served_after(RESTART_TIME).await);
+        });
     }
 
     #[tokio::test]

@@ -48,9 +48,9 @@ impl ServicePorts {
         is_new
     }
 
-    /// The addresses of the pool that this node holds.
-    pub(super) fn held_addresses(&self) -> BTreeSet<Ipv4Addr> {
-        self.held.values().copied().collect()
+    /// The addresses of the pool that this node holds, by their Services.
+    pub(super) fn held_addresses(&self) -> &BTreeMap<ObjectKey, Ipv4Addr> {
+        &self.held
     }
 
     /// Replaces the ports of the Services in `changed`, which [`ServiceIndex::update`] has

@@ -4,7 +4,7 @@
 
 pub(super) mod dns;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ use super::networks::NodeNetworks;
 use super::pool_holder::{self, HeldAddresses};
 use super::published_ports::{PortOwners, PublishedPorts, port_holders};
 use super::service_ports::ServicePorts;
-use crate::assignments::{Assignments, same_objects};
+use crate::assignments::{Assignments, ObjectKey, same_objects};
 use crate::config::AgentConfig;
 use crate::pod::host_ports::PodPort;
 use crate::pod_network::{PodNetwork, PodNetworkError};
@@ -113,7 +113,8 @@ impl ServiceUpdater {
     pub(crate) async fn run(self, shutdown: CancellationToken) {
         let (held, wanted) = watch::channel(None);
         let (network, problems) = (self.network.clone(), self.problems.clone());
-        let holder = pool_holder::run(network.kernel(), &problems, wanted);
+        let report_queue = self.report_queue.clone();
+        let holder = pool_holder::run(network.kernel(), &problems, &report_queue, wanted);
         tokio::join!(self.follow(held, shutdown), holder);
     }
 
@@ -137,9 +138,7 @@ impl ServiceUpdater {
                 applied.applied_from = None;
                 let outcome =
                     self.reconcile(&assignments, &pod_ports, &mut applied, resync, &shutdown).await;
-                // After the table, which keeps clients from the host's programs at these addresses.
-                let addresses = applied.service_ports.held_addresses();
-                let new = Some(HeldAddresses { addresses, is_confirmed: assignments.complete });
+                let new = Some(self.held_addresses(&applied, &assignments, outcome.is_ok()).await);
                 held.send_if_modified(|old| std::mem::replace(old, new.clone()) != new);
                 applied.applied_from = outcome.is_ok().then_some((assignments, pod_ports));
                 outcome
@@ -174,6 +173,23 @@ impl ServiceUpdater {
                 tokio::time::sleep(BATCH_DELAY).await;
             }
         }
+    }
+
+    /// The addresses of the pool after an update. Only the service table keeps clients from the
+    /// host's programs at these addresses, so the node has none without it.
+    async fn held_addresses(
+        &self,
+        applied: &AppliedState,
+        assignments: &Assignments,
+        has_succeeded: bool,
+    ) -> HeldAddresses {
+        let is_served = has_succeeded && self.network.gateway().is_some();
+        let mut addresses = BTreeMap::new();
+        if is_served || self.service_rules.exists().await.unwrap_or(false) {
+            let held = applied.service_ports.held_addresses().iter();
+            addresses.extend(held.map(|(key, address)| (*address, applied.reference(key))));
+        }
+        HeldAddresses { addresses, is_served, is_confirmed: assignments.complete }
     }
 
     /// Reports why the node cannot connect pods, or that it can. `error` is the result of the last
@@ -355,16 +371,7 @@ impl ServiceUpdater {
         let owners = applied.published_ports.owners();
         self.published.send_if_modified(|old| std::mem::replace(old, owners.clone()) != *owners);
         for port in new {
-            let key = (port.service.namespace.clone(), port.service.name.clone());
-            let service = applied.services.get(&key);
-            let regarding = ObjectReference {
-                api_version: Some("v1".to_owned()),
-                kind: Some("Service".to_owned()),
-                namespace: Some(port.service.namespace),
-                name: Some(port.service.name),
-                uid: service.and_then(|found| found.service.metadata.uid.clone()),
-                ..ObjectReference::default()
-            };
+            let regarding = applied.reference(&(port.service.namespace, port.service.name));
             let (message, at) = (port.message, Timestamp::now());
             let event =
                 NodeEvent { regarding, warning: true, reason: "PortInUse".into(), message, at };
@@ -391,6 +398,18 @@ impl AppliedState {
             zone,
             dns: None,
             dns_failed: false,
+        }
+    }
+
+    /// A Service as the subject of an event.
+    fn reference(&self, key: &ObjectKey) -> ObjectReference {
+        ObjectReference {
+            api_version: Some("v1".to_owned()),
+            kind: Some("Service".to_owned()),
+            namespace: Some(key.0.clone()),
+            name: Some(key.1.clone()),
+            uid: self.services.get(key).and_then(|found| found.service.metadata.uid.clone()),
+            ..ObjectReference::default()
         }
     }
 
@@ -494,4 +513,4 @@ pub(super) fn host_port(port: &PodPort) -> HostPortForward {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

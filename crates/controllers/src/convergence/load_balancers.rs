@@ -128,6 +128,7 @@ fn the_older_service_has_a_port_of_the_nodes() {
         assert_pending(&world, "x", "80/TCP of the nodes is in use by the Service default/y");
         for (port, expected) in [
             (json!({"port": 80, "protocol": "UDP"}), "192.0.2.1"),
+            (json!({"port": 22}), "22/TCP of the nodes is kept for their SSH servers"),
             (json!({"port": 6443}), "used by the cluster itself, for the API"),
             (json!({"port": 30080, "nodePort": 30081}), "in the range of node ports"),
             (json!({"port": 30080, "nodePort": 30080}), "192.0.2.1"),
@@ -136,6 +137,10 @@ fn the_older_service_has_a_port_of_the_nodes() {
             assert!(state(&world, "w").contains(expected), "{}", state(&world, "w"));
             delete(&mut world, "w");
         }
+        let ssh = json!({"metadata": {"annotations": {ANNOTATION_ANY_PORT: "true"}},
+            "spec": {"ports": [{"port": 22}]}});
+        create(&mut world, "git", ssh);
+        assert!(state(&world, "git").starts_with("192.0.2.1"));
     }
 }
 
@@ -247,6 +252,14 @@ fn the_address_of_ingresses_has_a_service_whose_holder_runs_a_proxy() {
         let states = [INGRESS_SERVICE, "web"].map(|name| state(&world, name));
         assert_eq!(states, ["192.0.2.9", "192.0.2.10"]);
         assert_eq!(holders(&world, INGRESS_SERVICE), "c");
+        let status = |world: &SimulatedWorld| {
+            condition(&read(world, INGRESS_SERVICE)).unwrap().status.clone()
+        };
+        assert_eq!(status(&world), "True");
+        world.report(&node_key("c"), json!({ "conditions": conditions }));
+        world.settle(1);
+        assert_eq!([status(&world), state(&world, INGRESS_SERVICE)], ["False", "192.0.2.9"]);
+        assert!(world.api.events.iter().any(|(_, text)| text.contains("the ports 80 and 443")));
         set(&mut world, "ingress-address", "192.0.2.50");
         assert_eq!(state(&world, INGRESS_SERVICE), "192.0.2.50");
         set(&mut world, "ingress-address", "");

@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use pontoon_model::load_balancer::port_name;
-use pontoon_model::names::NODE_PORTS;
+use pontoon_model::names::{ANNOTATION_ANY_PORT, NODE_PORTS};
 
 use super::{Refusal, age, describe};
 use crate::cache::Cache;
+
+/// A node cannot tell a free port from that of an SSH server that has yet to start.
+const SSH_PORT: &str = "22/TCP";
 
 /// The ports of the nodes, such as `80/TCP`.
 pub(super) struct NodePorts<'c> {
@@ -58,6 +61,14 @@ impl<'c> NodePorts<'c> {
         let name = port_name(port);
         if let Some(purpose) = self.cache.settings.own_ports.get(&name) {
             return Some(format!("is used by the cluster itself, for {purpose}"));
+        }
+        let annotations = service.metadata.annotations.as_ref();
+        let any_port = annotations.and_then(|all| all.get(ANNOTATION_ANY_PORT));
+        if name == SSH_PORT && any_port.is_none_or(|value| value != "true") {
+            return Some(format!(
+                "is kept for their SSH servers, unless the Service has the annotation \
+                 {ANNOTATION_ANY_PORT}=true"
+            ));
         }
         let (first, last) = NODE_PORTS;
         // Any Service may be allocated such a port later.

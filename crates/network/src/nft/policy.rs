@@ -13,27 +13,28 @@ use crate::Result;
 use imbl::{OrdMap, OrdSet};
 use ipnet::Ipv4Net;
 use program::PolicyProgram;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 /// The connections to a pod, or those from it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PolicyDirection {
     Ingress,
     Egress,
 }
 
 /// Allows connections with some peers to some ports of the server.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PolicyRule {
     pub peers: PolicyPeers,
     pub ports: PolicyPorts,
 }
 
 /// The clients of an ingress rule, or the servers of an egress rule.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PolicyPeers {
     Any,
     /// One of [`PolicyTable::sets`], whose ports are 0.
@@ -43,7 +44,7 @@ pub enum PolicyPeers {
 }
 
 /// Ports of a connection's server, with the number of their IP protocol.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PolicyPorts {
     /// Also protocols without ports.
     Any,

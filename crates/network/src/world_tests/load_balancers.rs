@@ -28,7 +28,7 @@ async fn a_held_address_expires_and_is_not_the_hosts_own() {
         format!("{} is an address of this host itself", node.underlay),
         format!("no network interface of this host is in a subnet with {elsewhere}"),
     ];
-    assert_eq!(problems, expected);
+    assert_eq!(Vec::from_iter(problems.into_values()), expected);
     assert_eq!(node.network.held_addresses().await.unwrap(), [ADDRESS].into());
     assert_eq!(node.network.addresses().await.unwrap(), own);
     let listed = shell(&node.netns, &format!("ip -o address show to {ADDRESS}"));

@@ -35,6 +35,48 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// to probe the nodes and to update the endpoints; without it, services would route to dead nodes
 /// again.
 const HANDOVER: Duration = Duration::from_secs(5);
+/// How long a holder's daemon may be down before its addresses move. That is longer than a leader
+/// waits, and shorter than the holder's kernel keeps them.
+const HOLDER_GRACE: Duration = Duration::from_secs(20);
+
+/// What a node has found out about the others.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Findings {
+    dead: NodeNames,
+    /// The nodes whose daemons have been down for [`HOLDER_GRACE`]. Their pods still run.
+    abandoned: NodeNames,
+}
+
+/// Since when the daemon of each node is down.
+#[derive(Default)]
+struct DownTimes(BTreeMap<String, Instant>);
+
+impl DownTimes {
+    /// Judges a round of probes. `known_dead` are the dead nodes of the last one. If the machine of
+    /// such a node answers again, but its daemon does not, the machine has rebooted and its
+    /// containers do not run. So the node still counts as dead.
+    fn judge(
+        &mut self,
+        probed: Vec<(String, Liveness)>,
+        known_dead: &NodeNames,
+        now: Instant,
+    ) -> Findings {
+        let (before, mut findings) = (std::mem::take(&mut self.0), Findings::default());
+        for (name, liveness) in probed {
+            let is_down = liveness == Liveness::DaemonDown;
+            if liveness == Liveness::Lost || (is_down && known_dead.contains(&name)) {
+                findings.dead.insert(name);
+            } else if is_down {
+                let since = before.get(&name).copied().unwrap_or(now);
+                if now.duration_since(since) >= HOLDER_GRACE {
+                    findings.abandoned.insert(name.clone());
+                }
+                self.0.insert(name, since);
+            }
+        }
+        findings
+    }
+}
 
 /// The inputs of a node's own failure detection.
 pub(crate) struct FailureDetector {
@@ -53,21 +95,21 @@ impl FailureDetector {
     /// Forwards the assignments without the endpoints that this node found dead. Returns when the
     /// sender of the assignments is dropped.
     pub(crate) async fn run(self, out: watch::Sender<Arc<Assignments>>) {
-        let (dead_sender, dead) = watch::channel(NodeNames::new());
+        let (findings_sender, findings) = watch::channel(Findings::default());
         let (rebooted_sender, rebooted) = watch::channel(NodeNames::new());
         let (assignments, gossip_members) = (self.assignments.clone(), self.gossip_members.clone());
         let fetch_boot_id = reboots::boot_id_fetcher(&self.tls);
         tokio::select! {
-            () = forward_assignments(assignments.clone(), dead, rebooted, out) => {}
+            () = forward_assignments(assignments.clone(), findings, rebooted, out) => {}
             () = reboots::detect(assignments, gossip_members, rebooted_sender, fetch_boot_id) => {}
-            () = self.probe_suspects(dead_sender) => {}
+            () = self.probe_suspects(findings_sender) => {}
         }
     }
 
     /// Publishes the nodes that this node finds dead; none once a leader has taken over.
-    async fn probe_suspects(mut self, dead: watch::Sender<NodeNames>) {
+    async fn probe_suspects(mut self, findings: watch::Sender<Findings>) {
         let began = Instant::now();
-        let mut leader_since = None;
+        let (mut leader_since, mut down_times) = (None, DownTimes::default());
         loop {
             let gossip_members = self.gossip_members.borrow_and_update().clone();
             let nodes = self.assignments.borrow().nodes.clone();
@@ -85,20 +127,21 @@ impl FailureDetector {
             };
             // Nothing needs to be probed again until gossip or the contact with the leader changes.
             let is_idle = has_settled_leader || (has_leader && suspects.is_empty());
-            let known_dead = dead.borrow().clone();
-            let dead_now = self.dead_among(suspects, &known_dead).await;
-            dead.send_if_modified(|dead| {
-                if *dead == dead_now {
-                    return false;
-                }
-                if dead_now.is_empty() {
+            let known = findings.borrow().clone();
+            let new = down_times.judge(self.probe_all(suspects).await, &known.dead, Instant::now());
+            if new != known {
+                if new == Findings::default() {
                     tracing::info!("services route to all nodes again");
                 } else {
-                    tracing::warn!(dead = ?dead_now, "no leader: services skip nodes that do not answer");
+                    let Findings { dead, abandoned } = &new;
+                    tracing::warn!(
+                        ?dead,
+                        ?abandoned,
+                        "no leader: services skip nodes that do not answer"
+                    );
                 }
-                *dead = dead_now;
-                true
-            });
+                findings.send_replace(new);
+            }
             tokio::select! {
                 changed = self.gossip_members.changed() => if changed.is_err() { return },
                 changed = self.leader_contact.changed() => if changed.is_err() { return },
@@ -107,47 +150,41 @@ impl FailureDetector {
         }
     }
 
-    /// Probes the suspects and returns the dead ones. `known_dead` are the dead nodes of the last
-    /// probe. If the machine of such a node answers again, but its daemon does not, the machine has
-    /// rebooted and its containers do not run. So the node still counts as dead.
-    async fn dead_among(
-        &self,
-        suspects: Vec<(String, SocketAddr)>,
-        known_dead: &NodeNames,
-    ) -> NodeNames {
+    async fn probe_all(&self, suspects: Vec<(String, SocketAddr)>) -> Vec<(String, Liveness)> {
         let mut probes = JoinSet::new();
         for (name, address) in suspects {
-            let (tls, was_dead) = (self.tls.clone(), known_dead.contains(&name));
+            let tls = self.tls.clone();
             probes.spawn(async move {
                 let liveness = probe(&tls, address, &name, LONG_PROBE_TIMEOUT).await;
-                let has_rebooted = was_dead && liveness == Liveness::DaemonDown;
-                (has_rebooted || liveness == Liveness::Lost).then_some(name)
+                (name, liveness)
             });
         }
-        probes.join_all().await.into_iter().flatten().collect()
+        probes.join_all().await
     }
 }
 
 /// Forwards the assignments without the endpoints on dead and rebooted nodes, after each change.
 async fn forward_assignments(
     mut assignments: watch::Receiver<Arc<Assignments>>,
-    mut dead: watch::Receiver<NodeNames>,
+    mut findings: watch::Receiver<Findings>,
     mut rebooted: watch::Receiver<NodeNames>,
     out: watch::Sender<Arc<Assignments>>,
 ) {
     loop {
         let all = assignments.borrow_and_update().clone();
-        let (dead_nodes, rebooted_nodes) =
-            (dead.borrow_and_update().clone(), rebooted.borrow_and_update().clone());
-        let is_unfiltered = dead_nodes.is_empty() && rebooted_nodes.is_empty();
+        let Findings { dead, abandoned } = findings.borrow_and_update().clone();
+        let rebooted_nodes = rebooted.borrow_and_update().clone();
+        let is_unfiltered = dead.is_empty() && abandoned.is_empty() && rebooted_nodes.is_empty();
         out.send_replace(if is_unfiltered {
             all
         } else {
-            Arc::new(without_dead_endpoints(&all, &dead_nodes, &rebooted_nodes))
+            let mut filtered = without_dead_endpoints(&all, &dead, &rebooted_nodes);
+            remove_holders(&mut filtered, &abandoned);
+            Arc::new(filtered)
         });
         tokio::select! {
             changed = assignments.changed() => if changed.is_err() { return },
-            changed = dead.changed() => if changed.is_err() { return },
+            changed = findings.changed() => if changed.is_err() { return },
             changed = rebooted.changed() => if changed.is_err() { return },
         }
     }
@@ -206,12 +243,7 @@ fn without_dead_endpoints(
     // The service ports that still have an endpoint.
     let served: BTreeSet<ServicePortId> = serving_slices.flat_map(|slice| ports(slice)).collect();
     let mut filtered = all.clone();
-    // All nodes choose the same successor of a dead holder: the next in the Service's list.
-    for (key, service) in all.services.iter().filter(|_| !dead.is_empty()) {
-        if let Some(service) = without_holders(service, |node| dead.contains(node)) {
-            filtered.services.insert(key.clone(), Arc::new(service));
-        }
-    }
+    remove_holders(&mut filtered, dead);
     // The members of networks stay: the slices of Services say which of them respond.
     let of_services = all.slices.iter().filter(|(_, slice)| !has_label(slice, LABEL_NETWORK));
     for (key, slice) in of_services {
@@ -223,6 +255,16 @@ fn without_dead_endpoints(
         }
     }
     filtered
+}
+
+/// Moves the addresses of load balancers from these nodes. All nodes choose the same successor: the
+/// next in the Service's list.
+fn remove_holders(all: &mut Assignments, nodes: &NodeNames) {
+    for (key, service) in all.services.clone().iter().take_while(|_| !nodes.is_empty()) {
+        if let Some(service) = without_holders(service, |node| nodes.contains(node)) {
+            all.services.insert(key.clone(), Arc::new(service));
+        }
+    }
 }
 
 fn has_label(slice: &EndpointSlice, label: &str) -> bool {
@@ -395,5 +437,22 @@ mod tests {
             GossipStatus::Failed,
             GossipStatus::Failed
         ]));
+    }
+
+    #[test]
+    fn a_holder_loses_its_addresses_if_its_daemon_stays_down() {
+        let (mut times, start) = (DownTimes::default(), Instant::now());
+        let mut judge = |liveness, periods: u32, known_dead: &[&str]| {
+            let probed = vec![("b".to_owned(), liveness)];
+            let found = times.judge(probed, &names(known_dead), start + HOLDER_GRACE / 2 * periods);
+            (found.dead.len(), found.abandoned.len())
+        };
+        assert_eq!(judge(Liveness::DaemonDown, 0, &[]), (0, 0));
+        assert_eq!(judge(Liveness::DaemonDown, 1, &[]), (0, 0));
+        assert_eq!(judge(Liveness::DaemonDown, 2, &[]), (0, 1));
+        assert_eq!(judge(Liveness::Alive, 3, &[]), (0, 0));
+        assert_eq!(judge(Liveness::DaemonDown, 4, &[]), (0, 0), "it has been back");
+        assert_eq!(judge(Liveness::Lost, 5, &[]), (1, 0));
+        assert_eq!(judge(Liveness::DaemonDown, 6, &["b"]), (1, 0), "it has rebooted");
     }
 }

@@ -11,6 +11,9 @@ use super::pods::{self, DNS_POD, DNS_PORT};
 use super::{Labels, Peers, Policies, Ports, Rule, SetName};
 use crate::services::PortProtocol;
 
+/// The most rules of a pod for one direction, from all policies that select it.
+pub const RULES_MAX: usize = 20_000;
+
 /// What a pod's rules depend on, besides the pod and the policies.
 #[derive(Clone, Copy, Debug)]
 pub struct Surroundings<'a> {
@@ -29,6 +32,8 @@ pub struct Surroundings<'a> {
 pub struct PodRules {
     pub ingress: Option<BTreeSet<Rule>>,
     pub egress: Option<BTreeSet<Rule>>,
+    /// Whether a direction has no rules because it would have more than [`RULES_MAX`].
+    pub is_over_limit: bool,
 }
 
 /// The name of the set of all nodes' gateways, from which proxies connect. Each node fills it.
@@ -41,14 +46,15 @@ impl Policies {
     pub fn compile(&self, pod: &Pod, around: &Surroundings<'_>) -> PodRules {
         let mut compiled = PodRules::default();
         for policy in self.in_namespace(pods::namespace(pod)).filter(|one| one.selects(pod)) {
-            if let Some(rules) = &policy.ingress {
+            if let Some(rules) = policy.ingress.as_ref().filter(|_| fits(compiled.ingress.as_ref()))
+            {
                 let flat = compiled.ingress.get_or_insert_default();
                 for (peer, port) in rules.iter().flat_map(PolicyRule::pairs) {
                     let ports = ports_of(pod, port).into_iter();
                     flat.extend(ports.map(|ports| Rule { peers: peer.flat(), ports }));
                 }
             }
-            if let Some(rules) = &policy.egress {
+            if let Some(rules) = policy.egress.as_ref().filter(|_| fits(compiled.egress.as_ref())) {
                 let flat = compiled.egress.get_or_insert_default();
                 for (peer, port) in rules.iter().flat_map(PolicyRule::pairs) {
                     flat.insert(egress_rule(peer, port).0);
@@ -62,8 +68,17 @@ impl Policies {
                 ports: Ports::Range(PortProtocol::Tcp, *port, *port),
             }));
         }
+        for flat in [&mut compiled.ingress, &mut compiled.egress] {
+            if !fits(flat.as_ref()) {
+                (*flat, compiled.is_over_limit) = (Some(BTreeSet::new()), true);
+            }
+        }
         compiled
     }
+}
+
+fn fits(rules: Option<&BTreeSet<Rule>>) -> bool {
+    rules.is_none_or(|all| all.len() <= RULES_MAX)
 }
 
 /// What a port of a rule means for this server.

@@ -8,7 +8,7 @@ use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_network::{PolicyDirection, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable};
 use pontoon_traffic::policy::{
-    Labels, Members, Peers, Ports, ProxyBackends, Rule, Surroundings, gateway_set,
+    Labels, Members, Peers, PodRules, Ports, ProxyBackends, Rule, Surroundings, gateway_set,
 };
 use pontoon_traffic::services::PortProtocol;
 
@@ -25,14 +25,20 @@ pub(super) struct TableCompiler {
     /// By the pod's uid.
     pods: BTreeMap<String, CompiledPod>,
     gateways: Members,
+    /// The pods that have exceeded the limit of rules, until they are reported.
+    over_limit: Vec<Arc<Pod>>,
 }
+
+/// A pod's rules for each direction in which it is filtered.
+type DirectedRules = Vec<(PolicyDirection, Arc<[PolicyRule]>)>;
 
 struct CompiledPod {
     /// `None` if the pod was no longer assigned when this daemon started.
     pod: Option<Arc<Pod>>,
     address: Ipv4Addr,
     proxy_ports: BTreeSet<u16>,
-    rules: Vec<(PolicyDirection, Arc<[PolicyRule]>)>,
+    rules: DirectedRules,
+    is_over_limit: bool,
 }
 
 impl TableCompiler {
@@ -64,6 +70,11 @@ impl TableCompiler {
         table
     }
 
+    /// The pods that have exceeded the limit of rules since the last call.
+    pub(super) fn take_over_limit(&mut self) -> Vec<Arc<Pod>> {
+        std::mem::take(&mut self.over_limit)
+    }
+
     /// Whether the last table has rules for this address.
     pub(super) fn filters(&self, address: Ipv4Addr) -> bool {
         self.pods.values().any(|pod| pod.address == address && !pod.rules.is_empty())
@@ -92,6 +103,7 @@ impl TableCompiler {
                 self.pods.insert(uid, CompiledPod::closed(address));
                 continue;
             };
+            let was_over_limit = old.as_ref().is_some_and(|old| old.is_over_limit);
             let labels = &pod.metadata.labels;
             let old = old.filter(|old| old.pod.iter().any(|old| old.metadata.labels == *labels));
             let proxy_ports = match &old {
@@ -103,11 +115,17 @@ impl TableCompiler {
                     })
                     .ports(&pod),
             };
-            let rules = match old {
-                Some(old) if has_same_policies && old.proxy_ports == proxy_ports => old.rules,
+            let (is_over_limit, rules) = match old {
+                Some(old) if has_same_policies && old.proxy_ports == proxy_ports => {
+                    (was_over_limit, old.rules)
+                }
                 _ => rules_of(all, &pod, dns, &proxy_ports),
             };
-            self.pods.insert(uid, CompiledPod { pod: Some(pod), address, proxy_ports, rules });
+            if is_over_limit && !was_over_limit {
+                self.over_limit.push(pod.clone());
+            }
+            let pod = Some(pod);
+            self.pods.insert(uid, CompiledPod { pod, address, proxy_ports, rules, is_over_limit });
         }
     }
 }
@@ -117,7 +135,7 @@ impl CompiledPod {
     fn closed(address: Ipv4Addr) -> Self {
         let directions = [PolicyDirection::Ingress, PolicyDirection::Egress];
         let rules = directions.map(|direction| (direction, Arc::default())).into();
-        Self { pod: None, address, proxy_ports: BTreeSet::new(), rules }
+        Self { pod: None, address, proxy_ports: BTreeSet::new(), rules, is_over_limit: false }
     }
 }
 
@@ -125,19 +143,20 @@ fn system_labels(all: &Assignments) -> Option<&Labels> {
     all.system.as_ref()?.metadata.labels.as_ref()
 }
 
+/// Whether the pod exceeds the limit of rules, and those that it gets.
 fn rules_of(
     all: &Assignments,
     pod: &Pod,
     dns: Ipv4Addr,
     proxy_ports: &BTreeSet<u16>,
-) -> Vec<(PolicyDirection, Arc<[PolicyRule]>)> {
+) -> (bool, DirectedRules) {
     let dns_ports = &[DNS_PORT, SPARE_DNS_PORT];
     let around = Surroundings { dns, dns_ports, system_labels: system_labels(all), proxy_ports };
-    let compiled = all.policies.compile(pod, &around);
-    [(PolicyDirection::Ingress, compiled.ingress), (PolicyDirection::Egress, compiled.egress)]
+    let PodRules { ingress, egress, is_over_limit } = all.policies.compile(pod, &around);
+    let rules = [(PolicyDirection::Ingress, ingress), (PolicyDirection::Egress, egress)]
         .into_iter()
-        .filter_map(|(direction, rules)| Some((direction, rules?.into_iter().map(rule).collect())))
-        .collect()
+        .filter_map(|(direction, rules)| Some((direction, rules?.into_iter().map(rule).collect())));
+    (is_over_limit, rules.collect())
 }
 
 /// A rule as the table has it.
@@ -163,6 +182,7 @@ fn rule(Rule { peers, ports }: Rule) -> PolicyRule {
 #[cfg(test)]
 mod tests {
     use pontoon_network::PolicyDirection::{Egress, Ingress};
+    use pontoon_traffic::policy::RULES_MAX;
     use serde::de::DeserializeOwned;
     use serde_json::{Value, json};
 
@@ -219,5 +239,25 @@ mod tests {
         let (peers, ports) = (PolicyPeers::Set(gateway_set()), PolicyPorts::Range(6, 8080, 8080));
         assert_eq!(*table.pods[&(Ingress, ADDRESS)], [PolicyRule { peers, ports }]);
         assert_eq!(table.sets[&gateway_set()], Members::unit("10.244.2.1:0".parse().unwrap()));
+    }
+
+    #[test]
+    fn a_pod_with_too_many_rules_gets_none_and_is_reported_once() {
+        let (mut compiler, mut all) = (TableCompiler::default(), assignments());
+        let mut add = |number: usize, peers: usize, ports: usize| {
+            let peer = |n| json!({"ipBlock": {"cidr": format!("10.{number}.{n}.0/24")}});
+            let from: Vec<_> = (0..peers).map(peer).collect();
+            let ports: Vec<_> = (1..=ports).map(|port| json!({ "port": port })).collect();
+            let spec =
+                json!({"policyTypes": ["Ingress"], "ingress": [{"from": from, "ports": ports}]});
+            let key = ("n", number.to_string());
+            all.policies.apply(parsed(json!({"policy": {"key": key, "spec": spec}})));
+            let rules = table(&mut compiler, &all).pods[&(Ingress, ADDRESS)].len();
+            (rules, compiler.take_over_limit().len())
+        };
+        assert_eq!(add(1, 100, RULES_MAX / 100), (RULES_MAX, 0));
+        assert_eq!(add(2, 1, 1), (0, 1));
+        assert_eq!(add(3, 1, 1), (0, 0));
+        assert_eq!(add(1, 1, 1), (3, 0));
     }
 }

@@ -6,7 +6,9 @@ use crate::node::networks::tests::FakeKernel;
 use pontoon_network::{Netns, Network};
 use pontoon_testing::{find_program, is_root};
 use serde_json::json;
-use std::process::Command;
+use std::io::Write;
+use std::net::Ipv4Addr;
+use std::process::{Command, Stdio};
 
 #[test]
 fn only_changed_addresses_of_pods_and_nodes_update_their_names() {
@@ -61,70 +63,92 @@ fn connections_are_reset_to_other_nodes_that_are_lost() {
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Whether the test runs as root and has its programs. If not, it is reported as skipped.
-fn can_run() -> bool {
+pub(crate) fn can_run() -> bool {
     is_root() && ["ip", "nft"].iter().all(|program| find_program(program).is_some())
 }
 
 /// Runs a shell command and returns its output.
-fn run(line: &str) -> String {
+pub(crate) fn run(line: &str) -> String {
     let script = format!("PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin\n{line}");
     let output = Command::new("sh").args(["-c", &script]).output().unwrap();
     assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Runs `test` beside the network tasks of the node `n1`, in a network namespace whose device
-/// `eth0` has the node's address. The cluster has two nodes.
-fn with_node(test: impl AsyncFnOnce(HostFixture) + Send) {
-    let netns = Netns::create().unwrap();
-    let in_namespace = || {
+/// Polls a condition.
+pub(crate) async fn wait_until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !holds().await {
+        assert!(Instant::now() < deadline, "timed out until {what}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Runs `test` in a network namespace whose device `eth0` has the address of the node `n1`.
+pub(crate) fn in_namespace(test: impl AsyncFnOnce() + Send) {
+    let inside = || {
+        run(
+            "ip link set lo up && ip link add eth0 type veth peer name far && ip link set far up && ip link set eth0 up && \
+             ip address add 192.0.2.1/24 dev eth0 && ip route add default via 192.0.2.254",
+        );
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        runtime.enable_all().build().unwrap().block_on(async {
-            run("ip link set lo up && ip link add eth0 type veth peer name far && ip link set far up && ip link set eth0 up && \
-                 ip address add 192.0.2.1/24 dev eth0 && ip route add default via 192.0.2.254");
-            let config = AgentConfig::new("n1", [192, 0, 2, 1].into(), "/nowhere", "/nowhere");
-            let network = Network::new("test").unwrap();
-            let node_network = Arc::new(NodeNetwork::new(network.clone(), config.clone()).unwrap());
-            let (_assignments_sender, assignments) = watch::channel(Arc::new(two_nodes()));
-            let (_ports_sender, pod_ports) = watch::channel(PodPorts::new());
-            let problems = Arc::new(Problems::default());
-            let service_rules = ServiceRules::new(&config.table).unwrap();
-            let kernel = Arc::new(FakeKernel::default());
-            let networks = NodeNetworks::new(config.clone(), kernel, assignments.clone());
-            let services = ServiceUpdater {
-                zone: empty_zone(&config),
-                config,
-                network: node_network.clone(),
-                networks: Arc::new(networks),
-                service_rules: service_rules.clone(),
-                assignments: assignments.clone(),
-                pod_ports,
-                published: watch::Sender::default(),
-                problems: problems.clone(),
-                report_queue: Arc::default(),
-            };
-            let firewall = FirewallKeeper {
-                network: node_network.clone(),
-                assignments,
-                problems: problems.clone(),
-            };
-            let shutdown = CancellationToken::new();
-            let services = tokio::spawn(services.run(shutdown.clone()));
-            let firewall = tokio::spawn(firewall.run(shutdown.clone()));
-            let host = HostFixture { network, node: node_network.clone(), service_rules, problems };
-            node_network.up().wait_for(|up| *up).await.unwrap();
-            test(host).await;
-            shutdown.cancel();
-            services.await.unwrap();
-            firewall.await.unwrap();
-            node_network.remove().await.unwrap();
-        });
+        runtime.enable_all().build().unwrap().block_on(test());
     };
-    netns.run(in_namespace).unwrap();
+    Netns::create().unwrap().run(inside).unwrap();
+}
+
+/// Runs `test` there, beside the network tasks of the node. The cluster has two nodes.
+fn with_node(test: impl AsyncFnOnce(HostFixture) + Send) {
+    in_namespace(async move || {
+        let config = AgentConfig::new("n1", [192, 0, 2, 1].into(), "/nowhere", "/nowhere");
+        let network = Network::new("test").unwrap();
+        let node_network = Arc::new(NodeNetwork::new(network.clone(), config.clone()).unwrap());
+        let (sender, assignments) = watch::channel(Arc::new(two_nodes()));
+        let (_ports_sender, pod_ports) = watch::channel(PodPorts::new());
+        let (problems, report_queue) =
+            (Arc::new(Problems::default()), Arc::<ReportQueue>::default());
+        let service_rules = ServiceRules::new(&config.table).unwrap();
+        let kernel = Arc::new(FakeKernel::default());
+        let networks = NodeNetworks::new(config.clone(), kernel, assignments.clone());
+        let services = ServiceUpdater {
+            zone: empty_zone(&config),
+            config,
+            network: node_network.clone(),
+            networks: Arc::new(networks),
+            service_rules: service_rules.clone(),
+            assignments: assignments.clone(),
+            pod_ports,
+            published: watch::Sender::default(),
+            problems: problems.clone(),
+            report_queue: report_queue.clone(),
+        };
+        let firewall = FirewallKeeper {
+            network: node_network.clone(),
+            assignments,
+            problems: problems.clone(),
+        };
+        let shutdown = CancellationToken::new();
+        let services = tokio::spawn(services.run(shutdown.clone()));
+        let firewall = tokio::spawn(firewall.run(shutdown.clone()));
+        let host = HostFixture {
+            network,
+            node: node_network.clone(),
+            service_rules,
+            problems,
+            assignments: sender.clone(),
+            report_queue,
+        };
+        node_network.up().wait_for(|up| *up).await.unwrap();
+        test(host).await;
+        shutdown.cancel();
+        services.await.unwrap();
+        firewall.await.unwrap();
+        node_network.remove().await.unwrap();
+    });
 }
 
 /// The nodes `n1` and `n2` with their pod ranges and addresses.
-fn two_nodes() -> Assignments {
+pub(crate) fn two_nodes() -> Assignments {
     let mut assignments = Assignments { complete: true, ..Assignments::default() };
     for number in [1, 2] {
         let node = json!({"metadata": {}, "spec": {"podCIDR": format!("10.244.{number}.0/24")},
@@ -141,6 +165,8 @@ struct HostFixture {
     node: Arc<NodeNetwork>,
     service_rules: ServiceRules,
     problems: Arc<Problems>,
+    assignments: watch::Sender<Arc<Assignments>>,
+    report_queue: Arc<ReportQueue>,
 }
 
 /// The node's state in the kernel.
@@ -155,6 +181,30 @@ struct KernelState {
 }
 
 impl HostFixture {
+    /// Makes the node the holder of these addresses. Each is also the name of its Service.
+    fn grant(&self, addresses: &[Ipv4Addr]) {
+        let mut all = two_nodes();
+        let pool = json!({"settings.pontoon.io/load-balancer-pool": "192.0.2.128/26,198.51.100.9"});
+        all.system = serde_json::from_value(json!({"metadata": {"annotations": pool}})).unwrap();
+        let condition = json!({"type": pontoon_model::load_balancer::CONDITION, "status": "True",
+            "reason": "PoolAddress", "message": "held by n1",
+            "lastTransitionTime": "2026-11-23T10:00:00Z"});
+        for address in addresses {
+            let ip = Ipv4Addr::new(10, 96, 0, address.octets()[3]);
+            let service = json!({"metadata": {},
+                "spec": {"type": "LoadBalancer", "clusterIP": ip, "ports": [{"port": 80}]},
+                "status": {"conditions": [condition], "loadBalancer": {"ingress": [{"ip": address}]}}});
+            let key = ("d".to_owned(), address.to_string());
+            all.services.insert(key, serde_json::from_value(service).unwrap());
+        }
+        self.assignments.send_replace(Arc::new(all));
+    }
+
+    async fn wait_until_held(&self, addresses: &[Ipv4Addr]) {
+        let is_held = async || self.network.held_addresses().await.unwrap().iter().eq(addresses);
+        wait_until(&format!("the node holds {addresses:?}"), is_held).await;
+    }
+
     async fn kernel_state(&self) -> KernelState {
         let has_service_table = self.service_rules.exists().await.unwrap();
         let links = self.network.links().await.unwrap();
@@ -270,5 +320,74 @@ fn a_firewall_that_drops_pods_packets_is_a_problem_until_it_is_opened() {
         run(command);
         let solved = problems.wait_for(|all| !all.contains_key(&ProblemKind::Firewall));
         tokio::time::timeout(TIMEOUT, solved).await.unwrap().unwrap();
+    });
+}
+
+const POOL: [Ipv4Addr; 2] = [Ipv4Addr::new(192, 0, 2, 130), Ipv4Addr::new(192, 0, 2, 131)];
+
+#[test]
+fn an_address_of_the_pool_is_not_held_without_its_table() {
+    if !can_run() {
+        return;
+    }
+    with_node(async |host| {
+        host.grant(&POOL[..1]);
+        host.wait_until_held(&POOL[..1]).await;
+        // Nobody else can write a table with an owner, which ends with its process.
+        let mut nft = Command::new(find_program("nft").unwrap());
+        let mut owner = nft.arg("-i").stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+        let line = b"delete table ip pontoon; add table ip pontoon { flags owner; }\n";
+        owner.stdin.as_mut().unwrap().write_all(line).unwrap();
+        wait_until("it has an owner", async || {
+            run("nft list ruleset").contains("table ip pontoon { # progname nft")
+        })
+        .await;
+        host.grant(&POOL);
+        host.wait_until_held(&[]).await;
+        owner.kill().unwrap();
+        owner.wait().unwrap();
+        host.wait_until_held(&POOL).await;
+    });
+}
+
+#[test]
+fn a_service_is_warned_of_an_address_in_another_subnet() {
+    if !can_run() {
+        return;
+    }
+    with_node(async |host| {
+        let mut reports = host.report_queue.subscribe();
+        host.grant(&[POOL[0], Ipv4Addr::new(198, 51, 100, 9)]);
+        let report = tokio::time::timeout(TIMEOUT, reports.recv()).await.unwrap().unwrap();
+        let Report::Event(event) = report else { panic!("{report:?}") };
+        assert!(event.warning && event.reason == "AddressNotHeld", "{event:?}");
+        assert_eq!(event.regarding.name.as_deref(), Some("198.51.100.9"));
+        assert!(event.message.contains("is in a subnet with 198.51.100.9"), "{event:?}");
+    });
+}
+
+#[test]
+fn a_stored_address_is_taken_only_if_no_neighbour_has_it() {
+    if !can_run() {
+        return;
+    }
+    in_namespace(async || {
+        let neighbour = Netns::create().unwrap();
+        let run_there = |line: &str| neighbour.run(|| run(line)).unwrap();
+        run(&format!("ip link set far netns {}", neighbour.path_for_others().display()));
+        run_there(&format!("ip link set far up && ip address add {}/24 dev far", POOL[0]));
+        let states = || [run("ip link show eth0"), run_there("ip link show far")];
+        wait_until("the link is up", async || states().iter().all(|s| s.contains("state UP")))
+            .await;
+        let network = Network::new("test").unwrap();
+        let held_after = async |is_served, is_confirmed| {
+            let addresses = POOL.map(|address| (address, ObjectReference::default())).into();
+            let wanted = HeldAddresses { addresses, is_served, is_confirmed };
+            assert!(pool_holder::hold(&network, &wanted, true).await.unwrap().is_empty());
+            Vec::from_iter(network.held_addresses().await.unwrap())
+        };
+        assert_eq!(held_after(true, false).await, [POOL[1]]);
+        assert_eq!(held_after(false, true).await, [POOL[1]], "the table is outdated");
+        assert_eq!(held_after(true, true).await, POOL, "a manager has said so");
     });
 }
