@@ -382,7 +382,10 @@ fn a_wildcard_is_certified_and_renewed(sites: &Sites) {
     sites.world.pontoon("a", &["acme", "disable"]).expect_ok();
     sites.wait_for_event("apps", "CertificateExpired");
     sites.wait_for_problem("apps", "has expired");
-    assert_eq!(servers.dig("_acme-challenge.apps.example.com", "TXT"), "");
+    // The event may be that of an earlier certificate, whose renewal was late.
+    wait_until("the records of the last order are removed", || {
+        servers.dig("_acme-challenge.apps.example.com", "TXT").is_empty().then_some(())
+    });
     sites.world.kubectl("a", &["delete", "ingress", "apps"]).expect_ok();
     wait_until("the Secrets are deleted", || {
         let all = sites.world.api_get("a", "/api/v1/secrets")?;
