@@ -123,13 +123,7 @@ impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let served = self.served.borrow();
         let key = |host: &Host| served.keys.get(host.certificate.as_ref()?).cloned();
-        let of_name = |name: &str| {
-            // A wildcard's certificate is not for the names of other tenants.
-            let tenant = served.table.hosts.get(name).map(|host| &host.tenant);
-            let has_key =
-                |host: &Host| key(host).is_some() && tenant.is_none_or(|own| *own == host.tenant);
-            key(served.table.host(name, has_key)?)
-        };
+        let of_name = |name: &str| key(served.table.host(name, |host| key(host).is_some())?);
         let named = hello.server_name().and_then(|name| of_name(name.trim_end_matches('.')));
         named.or_else(|| of_name(ANY_HOST)).or_else(|| Some(self.default.clone()))
     }

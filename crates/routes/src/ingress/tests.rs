@@ -157,6 +157,16 @@ fn a_host_belongs_to_the_namespace_of_its_oldest_ingress() {
 }
 
 #[test]
+fn a_wildcard_does_not_serve_the_host_of_another_namespace() {
+    let wildcard = ingress("b/1", &["*.test Prefix / wild"], &[]);
+    for (source, expected) in [("b/2", "wild"), ("c/2", "none")] {
+        let mut only_tls = ingress(source, &["other Prefix / other"], &[]);
+        only_tls["spec"]["tls"] = json!([{"hosts": ["a.test"], "secretName": "key"}]);
+        check(&table(&[wildcard.clone(), only_tls]), &[("a.test/", expected), ("b.test/", "wild")]);
+    }
+}
+
+#[test]
 fn the_default_backend_comes_last() {
     let mut with_default = ingress("n/1", &["a Prefix /x x"], &[]);
     with_default["spec"]["defaultBackend"] =

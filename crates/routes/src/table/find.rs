@@ -130,10 +130,14 @@ pub enum Found<'t> {
 }
 
 impl RouteTable {
-    /// The first of a name's hosts that has what is asked for: its own, then its wildcard.
+    /// The first of a name's hosts that has what is asked for: its own, then its wildcard, unless
+    /// that is of another tenant.
     pub fn host(&self, name: &str, has: impl Fn(&Host) -> bool) -> Option<&Arc<Host>> {
-        let get = |name: &str| self.hosts.get(name).filter(|host| has(host));
-        get(name).or_else(|| get(&wildcard_of(name)?))
+        let own = self.hosts.get(name);
+        own.filter(|host| has(host)).or_else(|| {
+            let wildcard = self.hosts.get(&wildcard_of(name)?).filter(|host| has(host));
+            wildcard.filter(|wildcard| own.is_none_or(|own| own.tenant == wildcard.tenant))
+        })
     }
 
     /// The route of a request. `name` is in lower case, without a port.
