@@ -138,7 +138,7 @@ fn clients_use_the_options_of_the_daemon(OneNode { world, .. }: &OneNode) {
 /// If an object does not exist, the error recommends the command that lists the existing ones.
 fn missing_objects_are_reported_with_advice(OneNode { world, .. }: &OneNode) {
     for (command, kind, list_command) in [
-        ("logs nobody", "pod", "ps -A"),
+        ("logs nobody", "pod or application", "ps -A"),
         ("exec nobody -- true", "pod", "ps -A"),
         ("service rm nobody", "service", "service ls"),
         ("volume backup nobody", "claim", "volume ls -A"),
