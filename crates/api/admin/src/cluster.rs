@@ -163,9 +163,7 @@ pub(crate) async fn kubeconfig(
     let mut member = daemon.member().await?;
     // Renew the certificate if it was revoked. That needs a quorum.
     if member.manager()?.with_quorum().is_ok() {
-        daemon.refresh_kubeconfig().await;
-        // The node may have learned of a new CA meanwhile.
-        member = daemon.member().await?;
+        member.membership = member.running.refresh_kubeconfig().await;
     }
     let membership = &member.membership;
     let path = daemon.config().kubeconfig();

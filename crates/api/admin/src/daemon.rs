@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use futures::future::BoxFuture;
 use pontoon_cluster::membership::Membership;
-use pontoon_cluster::readiness::NodeReadiness;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{ClusterRanges, DaemonConfig};
 use pontoon_distribution::changes::ImageNode;
@@ -46,12 +45,6 @@ pub trait Daemon: Send + Sync {
     /// Stops this node's pods because the machine shuts down. Returns how many there were.
     fn stop_pods(&self) -> BoxFuture<'_, Result<usize, RpcError>>;
 
-    /// On a manager, rewrites the administrator's kubeconfig if it no longer works.
-    fn refresh_kubeconfig(&self) -> BoxFuture<'_, ()>;
-
-    /// On a manager, the warnings about nodes that are outside of the cluster by accident.
-    fn outsider_warnings(&self) -> BoxFuture<'_, Vec<String>>;
-
     /// Waits until the managers enforce all that was written so far. Returns a warning about those
     /// that did not confirm it.
     fn wait_until_access_is_enforced(&self) -> BoxFuture<'_, Option<String>>;
@@ -63,7 +56,7 @@ pub struct NodeStatus {
     /// Its membership, whether or not the member runs.
     pub membership: Option<Membership>,
     /// `None` unless the member runs.
-    pub readiness: Option<NodeReadiness>,
+    pub member: Option<Member>,
     pub problems: Vec<String>,
     pub warnings: Vec<String>,
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use pontoon_api_kube::KubeApi;
@@ -9,6 +10,7 @@ use pontoon_apiserver::Objects;
 use pontoon_backup::schedule::SnapshotSchedule;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::quorum::Quorum;
+use pontoon_cluster::readiness::NodeReadiness;
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::rpc::{Body, RpcError};
 use pontoon_dialect::{DialectContext, Dialects, ExtendedCommand, Requester};
@@ -28,6 +30,20 @@ pub struct Member {
     pub dialects: Dialects,
     /// On a worker, the error that names the managers.
     pub manager: Result<Manager, RpcError>,
+    pub running: Box<dyn RunningMember>,
+}
+
+/// What a request asks of its member later on. Asking the daemon again could give it another
+/// member, or make it wait until the node has left.
+pub trait RunningMember: Send + Sync {
+    fn readiness(&self) -> NodeReadiness;
+
+    /// On a manager, rewrites the administrator's kubeconfig if it no longer works. Returns the
+    /// newest membership, since the node may have learned of a new CA meanwhile.
+    fn refresh_kubeconfig(&self) -> BoxFuture<'_, Membership>;
+
+    /// On a manager, the warnings about nodes that are outside of the cluster by accident.
+    fn outsider_warnings(&self) -> BoxFuture<'_, Vec<String>>;
 }
 
 /// The parts that only a manager has.

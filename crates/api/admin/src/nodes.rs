@@ -46,7 +46,7 @@ pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     let warning = match quorum_problem {
         Some(problem) => Some(format!("this list may be outdated: {problem}")),
         None => {
-            let warnings = daemon.outsider_warnings().await;
+            let warnings = member.running.outsider_warnings().await;
             (!warnings.is_empty()).then(|| warnings.join("; "))
         }
     };
@@ -182,8 +182,7 @@ pub(crate) async fn readiness_of(
 ) -> Result<NodeReadiness, RpcError> {
     let member = daemon.member().await?;
     if member.membership.node == name {
-        let stopped = || RpcError::unavailable("this node's member has just stopped");
-        return daemon.status().await.readiness.ok_or_else(stopped);
+        return Ok(member.running.readiness());
     }
     let node = member.manager()?.records.node(name, Read::Local).await?;
     readiness::request(&member.context.tls, &node.ok_or_else(|| no_such_node(name))?).await

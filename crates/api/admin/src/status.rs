@@ -27,17 +27,18 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
         "shutdownGracePeriodSeconds": config.shutdown_grace_period.as_secs(),
         "auditLog": config.audit.path,
     });
-    let NodeStatus { membership, readiness, mut problems, mut warnings } = daemon.status().await;
+    let NodeStatus { membership, member, mut problems, mut warnings } = daemon.status().await;
     if let Some(membership) = &membership {
         add_membership(&mut status, membership, config);
     }
-    let (Some(readiness), Ok(member)) = (readiness, daemon.member().await) else {
+    let Some(member) = member else {
         status["problem"] = one_line(&problems);
         if membership.is_none() {
             status["warning"] = one_line(&warnings);
         }
         return Ok(status);
     };
+    let readiness = member.running.readiness();
     status["ready"] = json!(readiness.ready);
     status["waitsFor"] = json!(readiness.waits_for);
     if let Ok(manager) = member.manager() {
@@ -68,7 +69,7 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
         warnings.extend(manager.quorum.warning());
         warnings.extend(nodes::pressure_warning(&member, &config.node_name));
         warnings.extend(rotation_warning(&member.membership));
-        warnings.extend(daemon.outsider_warnings().await);
+        warnings.extend(member.running.outsider_warnings().await);
         warnings.extend(ingress::add_certificates(manager, &mut status));
     }
     warnings.extend(member.extend_output(ExtendedCommand::Status, &mut status).await);

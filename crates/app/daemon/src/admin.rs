@@ -94,21 +94,6 @@ impl Daemon for AdminBackend {
         Box::pin(self.0.stop_pods())
     }
 
-    fn refresh_kubeconfig(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let Some(member) = self.0.member().await else { return };
-            let Ok(manager) = member.manager() else { return };
-            manager.refresh_kubeconfig(&member).await;
-        })
-    }
-
-    fn outsider_warnings(&self) -> BoxFuture<'_, Vec<String>> {
-        Box::pin(async move {
-            let Some(member) = self.0.member().await else { return Vec::new() };
-            member.outsider_warnings().await
-        })
-    }
-
     fn wait_until_access_is_enforced(&self) -> BoxFuture<'_, Option<String>> {
         Box::pin(async move { self.0.member().await?.wait_until_access_is_enforced().await })
     }
@@ -120,7 +105,7 @@ async fn status(lifecycle: &Lifecycle) -> NodeStatus {
         problems.extend(member.problem());
         return NodeStatus {
             membership: Some(member.membership()),
-            readiness: Some(member.readiness()),
+            member: Some(member.for_admin()),
             problems,
             warnings: member.agent().warnings(),
         };

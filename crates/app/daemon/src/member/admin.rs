@@ -1,6 +1,9 @@
 //! The parts of a member that the admin API uses.
 
-use pontoon_admin::{Manager, Member};
+use futures::future::BoxFuture;
+use pontoon_admin::{Manager, Member, RunningMember};
+use pontoon_cluster::membership::Membership;
+use pontoon_cluster::readiness::NodeReadiness;
 
 use super::ClusterMember;
 
@@ -25,6 +28,26 @@ impl ClusterMember {
             context: self.inner.context.clone(),
             dialects: self.inner.dialects.clone(),
             manager,
+            running: Box::new(self.clone()),
         }
+    }
+}
+
+impl RunningMember for ClusterMember {
+    fn readiness(&self) -> NodeReadiness {
+        ClusterMember::readiness(self)
+    }
+
+    fn refresh_kubeconfig(&self) -> BoxFuture<'_, Membership> {
+        Box::pin(async move {
+            if let Ok(manager) = self.manager() {
+                manager.refresh_kubeconfig(self).await;
+            }
+            self.membership()
+        })
+    }
+
+    fn outsider_warnings(&self) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(ClusterMember::outsider_warnings(self))
     }
 }
