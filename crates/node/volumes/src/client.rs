@@ -106,7 +106,7 @@ impl VolumeCoordinator {
                     ));
                 }
                 TransferReport::Progress { written, missing: None } => {
-                    report(format!("copied {} MiB", written >> 20));
+                    report(format!("copied {} MiB so far", written >> 20));
                 }
                 TransferReport::Done(totals) => return Ok(totals),
                 TransferReport::Failed(error) => return Err(error),

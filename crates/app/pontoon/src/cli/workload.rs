@@ -69,7 +69,7 @@ pub(crate) enum ServiceCommand {
     /// List the services
     #[command(visible_alias = "list", after_help = "Examples:\n  pontoon service ls")]
     Ls(NamespaceOptions),
-    /// Remove applications: the Deployment, Service and Ingress of each name
+    /// Remove applications: the Deployment and Service of each name, and the Ingress of `run --host`
     #[command(after_help = "Examples:\n  pontoon service rm hello web")]
     Rm {
         /// Names of the applications

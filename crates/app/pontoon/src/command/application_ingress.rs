@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::cli::RunOptions;
 use crate::client::{DaemonClient, already_exists, is_not_found};
+use crate::output::note;
 
 fn collection(namespace: &str) -> String {
     format!("/apis/networking.k8s.io/v1/namespaces/{}/ingresses", encode(namespace))
@@ -44,6 +45,11 @@ pub(super) async fn remove(
         let is_own = owner["kind"] == "Deployment" && owner["name"] == name;
         if is_own {
             client.call(Method::DELETE, &path, None).await?;
+        } else {
+            note(&format!(
+                "the Ingress {name} stays, since `pontoon run` did not create it; \
+                 `kubectl delete ingress {name} --namespace {namespace}` removes it"
+            ));
         }
         anyhow::Ok(is_own)
     };

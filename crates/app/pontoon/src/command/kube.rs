@@ -50,6 +50,14 @@ pub(super) async fn print_list(
     request.headers_mut().insert(header::ACCEPT, header::HeaderValue::from_static(AS_TABLE));
     let response = error_for_status(client.send(request).await?).await?;
     let table: Value = serde_json::from_slice(&response.into_body().collect().await?.to_bytes())?;
+    if table["rows"].as_array().is_none_or(Vec::is_empty) {
+        let namespace = format!("/api/v1/namespaces/{}", encode(&scope.namespace));
+        let is_missing = !scope.all_namespaces
+            && client.get(&namespace).await.is_err_and(|error| is_not_found(&error));
+        let cause = is_missing.then(|| format!(": there is no namespace {:?}", scope.namespace));
+        writeln!(std::io::stderr().lock(), "none found{}", cause.unwrap_or_default())?;
+        return Ok(());
+    }
     print_table(&table, output, scope.all_namespaces)?;
     if resource == "pods" {
         pod_problem::print_reasons(client, &table).await;
@@ -82,10 +90,6 @@ fn print_table(table: &Value, output: OutputFormat, with_namespace: bool) -> any
     }
     if with_namespace {
         headings.insert(0, "NAMESPACE".to_owned());
-    }
-    if rows.is_empty() {
-        writeln!(std::io::stderr().lock(), "none found")?;
-        return Ok(());
     }
     output::print_columns(&headings, rows.iter().map(Vec::as_slice), &mut Stdout)?;
     Ok(())

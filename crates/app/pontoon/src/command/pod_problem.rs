@@ -17,18 +17,30 @@ const HEALTHY: [&str; 6] =
     ["Running", "Completed", "Succeeded", "Terminating", "ContainerCreating", "PodInitializing"];
 /// The reasons of the events that report why a pod has no sandbox.
 const SANDBOX_FAILURES: [&str; 2] = ["FailedCreatePodSandBox", "FailedMount"];
+/// The reason of the event that reports a failed probe.
+const PROBE_FAILURE: &str = "Unhealthy";
 
-/// Why a pod does not run, if its status or its events show a problem. As with kubelet, a failure
-/// to set up the sandbox is only an event, while the status stays `ContainerCreating`.
+/// Why a pod does not run or is not ready, if its status or its events show a problem. As with
+/// kubelet, a failure to set up the sandbox and a failed probe are only events.
 pub(super) async fn look_up_reason(client: &DaemonClient, pod: &Value) -> Option<String> {
-    let in_status = reason(pod);
-    if in_status.is_some() || !waits_for_sandbox(pod) {
-        return in_status;
+    if let Some(in_status) = reason(pod) {
+        return Some(in_status);
     }
+    let reasons: &[&str] = match (waits_for_sandbox(pod), has_unready_container(pod)) {
+        (true, _) => &SANDBOX_FAILURES,
+        (false, true) => &[PROBE_FAILURE],
+        (false, false) => return None,
+    };
     let namespace = encode(&text(&pod["metadata"]["namespace"]));
     let selector = encode(&format!("involvedObject.uid={}", text(&pod["metadata"]["uid"])));
     let path = format!("/api/v1/namespaces/{namespace}/events?fieldSelector={selector}");
-    last_sandbox_failure(&client.get(&path).await.ok()?)
+    last_event(&client.get(&path).await.ok()?, reasons)
+}
+
+/// Whether a container runs, but is not ready.
+fn has_unready_container(pod: &Value) -> bool {
+    let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
+    containers.any(|c| c["state"]["running"].is_object() && c["ready"] == false)
 }
 
 /// Whether the pod's node has not reported that its volumes and network are set up. An event can
@@ -39,10 +51,10 @@ fn waits_for_sandbox(pod: &Value) -> bool {
         && !conditions.any(|c| c["type"] == "PodReadyToStartContainers" && c["status"] == "True")
 }
 
-/// The newest failure to set up the sandbox in a list of events.
-fn last_sandbox_failure(events: &Value) -> Option<String> {
+/// The newest event in a list that has one of these reasons.
+fn last_event(events: &Value, reasons: &[&str]) -> Option<String> {
     let events = events["items"].as_array()?.iter();
-    let failures = events.filter(|event| SANDBOX_FAILURES.iter().any(|r| event["reason"] == *r));
+    let failures = events.filter(|event| reasons.iter().any(|r| event["reason"] == *r));
     let last = failures.max_by_key(|event| event["lastTimestamp"].as_str())?;
     Some(format!("{}: {}", text(&last["reason"]), text(&last["message"])))
 }
@@ -93,17 +105,22 @@ pub(super) fn has_image_error(pod: &Value) -> bool {
 /// server's, as for `kubectl get pods`.
 pub(super) async fn print_reasons(client: &DaemonClient, table: &Value) {
     let columns = table["columnDefinitions"].as_array().into_iter().flatten();
-    let Some(status_column) =
-        columns.enumerate().find(|(_, c)| c["name"] == "Status").map(|(index, _)| index)
-    else {
+    let column = |name: &str| columns.clone().position(|column| column["name"] == name);
+    let (Some(status_column), Some(ready_column)) = (column("Status"), column("Ready")) else {
         return;
     };
     let rows = table["rows"].as_array().into_iter().flatten();
     let status = |row: &Value| text(&row["cells"][status_column]);
+    let is_unready = |row: &Value| {
+        let cell = text(&row["cells"][ready_column]);
+        cell.split_once('/').is_some_and(|(ready, all)| ready != all)
+    };
     let unhealthy = rows.clone().filter(|row| !HEALTHY.contains(&status(row).as_str()));
     // These come last, because most of them are about to start.
-    let creating = rows.filter(|row| status(row) == "ContainerCreating");
-    let suspects: Vec<&Value> = unhealthy.chain(creating).take(PODS_MAX).collect();
+    let starting = rows.filter(|row| {
+        status(row) == "ContainerCreating" || (status(row) == "Running" && is_unready(row))
+    });
+    let suspects: Vec<&Value> = unhealthy.chain(starting).take(PODS_MAX).collect();
     let mut reasons: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for row in suspects {
         let meta = &row["object"]["metadata"];
@@ -181,7 +198,8 @@ mod tests {
         };
         let items =
             [event("FailedMount", 2), event("FailedCreatePodSandBox", 1), event("Scheduled", 3)];
-        assert_eq!(last_sandbox_failure(&json!({ "items": items })).unwrap(), "FailedMount: why");
-        assert_eq!(last_sandbox_failure(&json!({ "items": [event("Scheduled", 3)] })), None);
+        let last = |items: &[Value]| last_event(&json!({ "items": items }), &SANDBOX_FAILURES);
+        assert_eq!(last(&items).unwrap(), "FailedMount: why");
+        assert_eq!(last(&[event("Scheduled", 3)]), None);
     }
 }

@@ -22,6 +22,7 @@ scenario!(one_node: set_up => [
     completion_has_the_commands,
     clients_use_the_options_of_the_daemon,
     missing_objects_are_reported_with_advice,
+    ps_names_a_failing_probe_and_a_missing_namespace,
     exec_has_the_exit_codes_of_a_shell,
     closed_pipes_are_no_error,
     kubeconfig_prints_and_saves_credentials,
@@ -153,6 +154,21 @@ fn missing_objects_are_reported_with_advice(OneNode { world, .. }: &OneNode) {
     let add_user = ["user", "add", "eve", "--role", "view", "--namespace", "nowhere"];
     let user_error = world.pontoon("a", &add_user).expect_error();
     assert!(user_error.contains("`kubectl create namespace nowhere`"), "{user_error}");
+}
+
+fn ps_names_a_failing_probe_and_a_missing_namespace(OneNode { world, .. }: &OneNode) {
+    world.pontoon("a", &["run", "deaf", "--port", "81"]).expect_ok();
+    wait_until("ps names the probe", || {
+        let reasons = world.pontoon("a", &["ps"]).expect_ok().err;
+        reasons.contains("Unhealthy: Readiness probe failed").then_some(())
+    });
+    world.pontoon("a", &["service", "rm", "deaf"]).expect_ok();
+    wait_until("its pod is gone", || {
+        (!world.pontoon("a", &["ps"]).expect_ok().out.contains("deaf")).then_some(())
+    });
+    let in_namespace = |name| world.pontoon("a", &["ps", "-n", name]).expect_ok().err;
+    assert_eq!(in_namespace("defualt"), "none found: there is no namespace \"defualt\"\n");
+    assert_eq!(in_namespace("kube-public"), "none found\n");
 }
 
 /// `pontoon kubeconfig` prints the administrator's credentials, with the manager itself or another
