@@ -47,6 +47,8 @@ export async function open(page, [, path, selector, key]) {
 /** @param {Page} page */
 export async function axeFindsNothing(page) {
   await shop();
+  // The pictures would show the load of the cluster's start.
+  if (SCREENSHOTS) await page.waitForTimeout(25_000);
   for (const view of VIEWS) {
     await open(page, view);
     for (const colorScheme of /** @type {const} */ (['dark', 'light'])) {
