@@ -11,7 +11,14 @@ OTHERS_MAX = 15
 # Several measurements in one row: `1 · 16 · 64`.
 SERIES = re.compile(r"[^\s;]+(?: · [^\s;]+)+")
 # What Pontoon is compared with to show a cost, and which is no competitor.
-BASELINES = ("a bare VXLAN", "no policies", "without Service", "by a quorum")
+BASELINES = (
+    "a bare VXLAN",
+    "no policies",
+    "without Service",
+    "by a quorum",
+    "by an administrator",
+    "with them",
+)
 # The chart's axis is logarithmic.
 TICKS = (0.25, 0.5, 1, 2, 4, 8, 16, 32, 64, 128)
 WIDTH, LEFT, RIGHT, TOP, LINE = 860, 250, 20, 44, 26
