@@ -40,21 +40,20 @@ struct ConsulProcess {
     _dir: TempDir,
 }
 
-/// A loopback port that is free for UDP and TCP.
-fn free_port() -> u16 {
-    loop {
-        let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let port = udp.local_addr().unwrap().port();
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            return port;
-        }
-    }
+/// Loopback ports that are free for UDP and TCP. They lie below the ephemeral ports, which the
+/// sockets of other tests could take before Consul binds them.
+fn free_ports() -> [u16; 5] {
+    let mut free = (20_000_u16..30_000).filter(|port| {
+        let address = (Ipv4Addr::LOCALHOST, *port);
+        UdpSocket::bind(address).is_ok() && TcpListener::bind(address).is_ok()
+    });
+    [(); 5].map(|()| free.next().unwrap())
 }
 
 impl ConsulProcess {
     async fn start(binary: &Path) -> ConsulProcess {
         let dir = tempfile::tempdir().unwrap();
-        let [dns, http, lan, wan, server] = [(); 5].map(|()| free_port());
+        let [dns, http, lan, wan, server] = free_ports();
         let config = json!({
             "datacenter": "dc1", "node_name": "one", "bind_addr": CONSUL_ADDRESS,
             "server": true, "bootstrap_expect": 1, "data_dir": dir.path().join("data"),
