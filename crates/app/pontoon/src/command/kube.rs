@@ -54,7 +54,7 @@ pub(super) async fn print_list(
         let namespace = format!("/api/v1/namespaces/{}", encode(&scope.namespace));
         let is_missing = !scope.all_namespaces
             && client.get(&namespace).await.is_err_and(|error| is_not_found(&error));
-        let cause = is_missing.then(|| format!(": there is no namespace {:?}", scope.namespace));
+        let cause = is_missing.then(|| format!(": namespace {:?} does not exist", scope.namespace));
         writeln!(std::io::stderr().lock(), "none found{}", cause.unwrap_or_default())?;
         return Ok(());
     }

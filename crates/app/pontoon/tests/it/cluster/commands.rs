@@ -167,7 +167,7 @@ fn ps_names_a_failing_probe_and_a_missing_namespace(OneNode { world, .. }: &OneN
         (!world.pontoon("a", &["ps"]).expect_ok().out.contains("deaf")).then_some(())
     });
     let in_namespace = |name| world.pontoon("a", &["ps", "-n", name]).expect_ok().err;
-    assert_eq!(in_namespace("defualt"), "none found: there is no namespace \"defualt\"\n");
+    assert_eq!(in_namespace("defualt"), "none found: namespace \"defualt\" does not exist\n");
     assert_eq!(in_namespace("kube-public"), "none found\n");
 }
 
