@@ -153,7 +153,7 @@ mod tests {
         };
         let gossip = Gossip::start(config, stop.clone()).await.unwrap();
         // A free port, of which the members have to know.
-        let port = UdpSocket::bind(loopback).await.unwrap().local_addr().unwrap();
+        let port = pontoon_test_support::free_address();
         let members: Vec<_> = (0..40).map(|n| (format!("n{n}"), port)).collect();
         let simulated = SimulatedMembers::new(&members, &meta, &key);
         let answering = tokio::spawn(Arc::clone(&simulated).run(port, gossip.local_addr()));

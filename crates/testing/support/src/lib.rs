@@ -1,9 +1,11 @@
 //! Test support: requirements of tests, such as root or a program; a user namespace to run a test
-//! in; a fake gRPC server and a fake filesystem. If a requirement is missing, the test is skipped
-//! with a message; in CI it fails, so that CI never passes without having run every test.
+//! in; free ports; a fake gRPC server and a fake filesystem. If a requirement is missing, the test
+//! is skipped with a message; in CI it fails, so that CI never passes without having run every
+//! test.
 
 #[cfg(feature = "grpc-health")]
 mod grpc_health;
+mod ports;
 mod silent_disk;
 
 use std::cell::Cell;
@@ -14,6 +16,7 @@ use std::process::Command;
 
 #[cfg(feature = "grpc-health")]
 pub use grpc_health::serve_grpc_health;
+pub use ports::free_address;
 pub use silent_disk::SilentDisk;
 
 thread_local! {

@@ -11,12 +11,12 @@ mod sorted;
 mod streams;
 
 use std::fmt::Debug;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pontoon_test_support::find_program;
+use pontoon_test_support::{find_program, free_address};
 use prost::Message;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
@@ -41,7 +41,6 @@ struct EtcdProcess {
 
 /// Starts etcd; `None` if it is not installed.
 async fn start_etcd() -> Option<EtcdProcess> {
-    let free_address = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let (address, peer) = (free_address(), free_address());
     let dir = tempfile::tempdir().unwrap();
     let child = Command::new(find_program("etcd")?)

@@ -113,7 +113,7 @@ impl<R: Respond> DnsServer<R> {
 
 /// Binds UDP and TCP on one address. With port 0 both get the port of the UDP socket; if that is in
 /// use for TCP, another one is tried.
-async fn bind_both(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> {
+pub(super) async fn bind_both(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> {
     let mut attempts = if address.port() == 0 { BIND_ATTEMPTS } else { 1 };
     loop {
         let socket = UdpSocket::bind(address).await?;

@@ -326,7 +326,7 @@ async fn a_name_without_a_registry_is_pulled_from_the_default_registry() {
         "the same image under its other name"
     );
     // The connection is refused: reported at once, with a hint.
-    let closed = free_port().await;
+    let closed = pontoon_test_support::free_address();
     let store = ImageStore::open_for(
         fixture.temp.path().join("third"),
         closed.to_string().parse().unwrap(),
@@ -421,11 +421,6 @@ async fn a_token_is_requested_with_the_credentials() {
     pull(keychain_with(&host, IDENTITY_TOKEN, "secret")).await.unwrap();
 }
 
-/// The address of an unused port.
-async fn free_port() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap()
-}
-
 /// Debian's docker-registry, as a child process.
 struct DockerRegistry {
     child: Child,
@@ -455,7 +450,7 @@ impl DockerRegistry {
     /// Starts it with these lines below `http:` at the end of its configuration.
     async fn start_with(dir: &Path, extra: &str) -> Option<Self> {
         let binary = pontoon_test_support::find_program("docker-registry")?;
-        let address = free_port().await;
+        let address = pontoon_test_support::free_address();
         let root = dir.join("registry");
         let config = format!(
             "version: 0.1\nlog:\n  level: error\nstorage:\n  filesystem:\n    rootdirectory: {}\nhttp:\n  addr: {address}\n{extra}",

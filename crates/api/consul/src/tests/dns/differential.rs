@@ -2,12 +2,13 @@
 //! which have the same registrations. Skipped without both binaries.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use futures::{StreamExt, future, stream};
+use pontoon_test_support::free_address;
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -40,20 +41,10 @@ struct ConsulProcess {
     _dir: TempDir,
 }
 
-/// Loopback ports that are free for UDP and TCP. They lie below the ephemeral ports, which the
-/// sockets of other tests could take before Consul binds them.
-fn free_ports() -> [u16; 5] {
-    let mut free = (20_000_u16..30_000).filter(|port| {
-        let address = (Ipv4Addr::LOCALHOST, *port);
-        UdpSocket::bind(address).is_ok() && TcpListener::bind(address).is_ok()
-    });
-    [(); 5].map(|()| free.next().unwrap())
-}
-
 impl ConsulProcess {
     async fn start(binary: &Path) -> ConsulProcess {
         let dir = tempfile::tempdir().unwrap();
-        let [dns, http, lan, wan, server] = free_ports();
+        let [dns, http, lan, wan, server] = [(); 5].map(|()| free_address().port());
         let config = json!({
             "datacenter": "dc1", "node_name": "one", "bind_addr": CONSUL_ADDRESS,
             "server": true, "bootstrap_expect": 1, "data_dir": dir.path().join("data"),

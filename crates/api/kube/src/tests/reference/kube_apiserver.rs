@@ -1,7 +1,7 @@
 //! A real kube-apiserver on loopback, with its etcd.
 
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use pontoon_dial::tls::Trust;
-use pontoon_test_support::find_program;
+use pontoon_test_support::{find_program, free_address};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
@@ -54,8 +54,7 @@ impl KubeApiserver {
         fs::write(dir.path().join("key.pem"), identity.signing_key.serialize_pem()).unwrap();
         fs::write(dir.path().join("cert.pem"), identity.cert.pem()).unwrap();
         fs::write(dir.path().join("tokens.csv"), "token,admin,1,system:masters\n").unwrap();
-        let listeners = [(); 3].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
-        let [client, peer, port] = listeners.map(|free| free.local_addr().unwrap().port());
+        let [client, peer, port] = [(); 3].map(|()| free_address().port());
         let store = format!("http://127.0.0.1:{client}");
         let of_etcd = format!(
             "--data-dir=etcd --listen-client-urls={store} --advertise-client-urls={store} \

@@ -9,10 +9,11 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use proptest::prelude::{any, proptest};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::{TcpStream, UdpSocket};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::dns::server::bind_both;
 use crate::dns::zone::tests::zone as zone_of;
 use crate::dns::{DnsClient, DnsServer};
 use crate::networks::{JoinedNetworks, NetworkIndex};
@@ -126,9 +127,8 @@ async fn name_server(udp_form: ReplyForm) -> SocketAddr {
 }
 
 async fn name_server_with(address_record: A, udp_form: ReplyForm) -> SocketAddr {
-    let udp = UdpSocket::bind(loopback()).await.unwrap();
+    let (udp, tcp) = bind_both(loopback()).await.unwrap();
     let address = udp.local_addr().unwrap();
-    let tcp = TcpListener::bind(address).await.unwrap();
     let reply = move |packet: &[u8], form: ReplyForm| {
         let mut reply = Message::from_vec(packet).unwrap().into_response();
         reply.metadata.truncation = form == ReplyForm::Truncated;
