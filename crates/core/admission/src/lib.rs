@@ -1,0 +1,1 @@
+//! The rules of admission webhooks and policies.
