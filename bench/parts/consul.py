@@ -4,6 +4,7 @@ The servers of both sides run in the same network: one network namespace per nod
 Pontoon uses TLS, Consul does not. Both acknowledge a write when it is on the disks of two servers.
 """
 
+import functools
 import json
 import resource
 import shutil
@@ -11,7 +12,7 @@ import subprocess
 import time
 
 from cluster import Cluster
-from etcd import FIELD, Nodes
+from etcd import FIELD, Nodes, describe_rates, measure_in_turn, side_by_side
 from load import CpuOfOthers
 from memory import memory_mb
 from table import joined, summary
@@ -35,17 +36,13 @@ class Servers(Nodes):
         command = [self.options.bin / "examples/consul_load", *args]
         return subprocess.Popen([str(arg) for arg in command], stdout=subprocess.PIPE, text=True, **options)
 
-    def measure(self, op, group):
-        """The cell of a load with each number of clients."""
-
-        def run(count):
-            with self.start_client(op, ",".join(self.endpoints), count, self.options.seconds, KEYS, BYTES) as client:
-                output = client.stdout.read()
-            if client.returncode:
-                raise RuntimeError(f"{self.name}: the client failed in the load {op}")
-            return output
-
-        return self.measure_load(op, CLIENTS, group, run)
+    def run_load(self, op, count):
+        """The output of `count` clients."""
+        with self.start_client(op, ",".join(self.endpoints), count, self.options.seconds, KEYS, BYTES) as client:
+            output = client.stdout.read()
+        if client.returncode:
+            raise RuntimeError(f"{self.name}: the client failed in the load {op}")
+        return output
 
     def wait(self, name):
         """Waits until a server accepts writes."""
@@ -123,45 +120,38 @@ class Consul(Servers):
         return self.processes[name].pid  # nsenter has executed consul in its own process.
 
 
-def measure_blocking_queries(options, servers, others):
-    """Blocking queries of one key, distributed over the servers. Returns the cells of the time from a write to the last
-    response, and of the memory that the queries add to all servers."""
+def answer_blocking_queries(servers):
+    """Blocking queries of one key, distributed over the servers. Returns the time from a write to the last response, and the
+    memory that the queries add to all servers."""
     total_memory = lambda: sum(memory_mb(servers.pid(name))[0] for name in servers.cluster.names)
     memory_before = total_memory()
-    times, added_memory = [], []
-    for _ in range(options.repeats):
-        with servers.start_client("parked", ",".join(servers.endpoints), BLOCKING_QUERIES, TIMEOUT, stdin=subprocess.PIPE) as client:
-            if client.stdout.readline().strip() != "ready":
-                raise RuntimeError(f"{servers.name}: {BLOCKING_QUERIES} queries could not be sent")
-            time.sleep(3)  # The last queries have not arrived yet.
-            added_memory.append(total_memory() - memory_before)
-            fields = dict(FIELD.findall(client.communicate("\n")[0]))
-        if fields.get("errs") != "0":
-            raise RuntimeError(f"{servers.name}: blocking queries failed: {fields}")
-        times.append(float(fields["all_us"]) / 1e3)
-    return summary(times, "ms", others), (added_memory[0], f"{added_memory[0]:.0f} MB", others)
-
-
-def measure_side(options, servers, group):
-    """All cells of Pontoon or Consul."""
-    cells = {}
-    with servers:
-        for op in OPS:
-            cells[op] = servers.measure(op, group)
-        with CpuOfOthers(group) as others:
-            cells["time"], cells["memory"] = measure_blocking_queries(options, servers, others)
-    return cells
+    with servers.start_client("parked", ",".join(servers.endpoints), BLOCKING_QUERIES, TIMEOUT, stdin=subprocess.PIPE) as client:
+        if client.stdout.readline().strip() != "ready":
+            raise RuntimeError(f"{servers.name}: {BLOCKING_QUERIES} queries could not be sent")
+        time.sleep(3)  # The last queries have not arrived yet.
+        added_memory = total_memory() - memory_before
+        fields = dict(FIELD.findall(client.communicate("\n")[0]))
+    if fields.get("errs") != "0":
+        raise RuntimeError(f"{servers.name}: blocking queries failed: {fields}")
+    return float(fields["all_us"]) / 1e3, added_memory
 
 
 def measure(options, rows, group):
     # Each blocking query has an open file in the client and in the server.
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
-    ours = measure_side(options, Pontoon(options, SERVERS), group)
     program = options.peers.consul()
-    theirs = measure_side(options, Consul(options, SERVERS, program), group) if program else {}
-    for op, name in OPS.items():
-        rows.add(f"{name}, {SERVERS} servers; {joined(CLIENTS)} clients", ours[op], "Consul", theirs.get(op), True)
+    kinds = [Pontoon, functools.partial(Consul, program=program)] if program else [Pontoon]
+    with side_by_side(options, kinds, SERVERS) as sides:
+        for op, name in OPS.items():
+            loads = [(servers, functools.partial(servers.run_load, op)) for servers in sides]
+            ours, *theirs = measure_in_turn(op, CLIENTS, group, loads, describe_rates)
+            rows.add(f"{name}, {SERVERS} servers; {joined(CLIENTS)} clients", ours, "Consul", *theirs, more_is_better=True)
+        with CpuOfOthers(group) as others:
+            rounds = [[answer_blocking_queries(servers) for servers in sides] for _ in range(options.repeats)]
+    times = [summary([took for took, _ in of_side], "ms", others) for of_side in zip(*rounds)]
+    # Later rounds reuse the memory of the first.
+    memory = [(added, f"{added:.0f} MB", others) for _, added in rounds[0]]
     queries = f"{BLOCKING_QUERIES:,} blocking queries of one key, {SERVERS} servers"
-    rows.add(f"{queries}: put → all answered", ours["time"], "Consul", theirs.get("time"))
-    rows.add(f"{queries}: added memory", ours["memory"], "Consul", theirs.get("memory"))
+    rows.add(f"{queries}: put → all answered", times[0], "Consul", *times[1:])
+    rows.add(f"{queries}: added memory", memory[0], "Consul", *memory[1:])

@@ -5,13 +5,18 @@ plaintext only on loopback, so the nodes of both sides forward their port to loo
 does not.
 """
 
+import contextlib
+import copy
+import functools
 import json
 import os
+import pathlib
 import re
 import shutil
 import signal
 import statistics
 import subprocess
+import tempfile
 import time
 
 from cluster import Cluster
@@ -44,8 +49,9 @@ def describe_latency(results, others):
 
 
 def measure_in_turn(op, clients, group, sides, describe):
-    """`Nodes.measure_load` for each of `sides`, which are pairs of nodes and their client. They take turns, so that a change of the
-    machine's speed affects all of them."""
+    """Runs a load repeatedly with each number of clients, and returns for each of `sides` the cell that `describe` makes of the medians.
+    A side is a pair of nodes and their client; `client(count)` returns the output of `count` clients. The sides take turns, so that a
+    change of the machine's speed affects all of them."""
     results = [[] for _ in sides]
     with CpuOfOthers(group) as others:
         for count in clients:
@@ -60,6 +66,18 @@ def measure_in_turn(op, clients, group, sides, describe):
                 text = " ".join(f"{name}={format_number(value)}" for name, value in of_side[-1].items())
                 print(f"   {nodes.name}, {nodes.count}: {op} {text}", flush=True)
     return [describe(of_side, others) for of_side in results]
+
+
+@contextlib.contextmanager
+def side_by_side(options, kinds, count):
+    """Runs a cluster of `count` nodes for each of `kinds` at the same time, each in its own directory."""
+    with contextlib.ExitStack() as stack:
+        sides = []
+        for kind in kinds:
+            own = copy.copy(options)
+            own.scratch = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.scratch)))
+            sides.append(stack.enter_context(kind(own, count)))
+        yield sides
 
 
 class Nodes:
@@ -105,11 +123,6 @@ class Nodes:
         cpu = self.cpu_seconds() - cpu_before
         fields = {name: float(value) for name, value in FIELD.findall(line) if name != "op"}
         return {**fields, "cpu_us": cpu / max(fields["ops"], 1) * 1e6}
-
-    def measure_load(self, op, clients, group, client, describe=describe_rates):
-        """Runs a load repeatedly with each number of clients, and returns the cell that `describe` makes of the medians.
-        `client(count)` returns the output of `count` clients."""
-        return measure_in_turn(op, clients, group, [(self, client)], describe)[0]
 
     def wait(self, name):
         """Waits until a server responds to a linearizable read."""
@@ -235,9 +248,10 @@ class Clients:
         args = [op, ",".join(nodes.endpoints), clients, min(clients, CONNECTIONS), seconds, *args]
         return subprocess.run([program, *map(str, args)], capture_output=True, text=True, check=True).stdout
 
-    def measure(self, op, nodes, clients, group, *args, **options):
-        """The cell of a load with each number of clients."""
-        return nodes.measure_load(op, clients, group, lambda count: self.run(op, nodes, count, *args), **options)
+    def measure(self, op, sides, clients, group, *args, describe=describe_rates):
+        """For each of `sides`, the cell of a load with each number of clients."""
+        run = lambda nodes, count: self.run(op, nodes, count, *args)
+        return measure_in_turn(op, clients, group, [(nodes, functools.partial(run, nodes)) for nodes in sides], describe)
 
 
 def measure_leader_failures(options, nodes, others):
@@ -262,38 +276,42 @@ def measure_leader_failures(options, nodes, others):
     return summary(gaps, "ms", others, worst=True)
 
 
-def measure_many_keys(options, generators, nodes, others):
-    """With `options.keys` keys: the cells of the memory, and of the time until a killed server responds again."""
-    name = nodes.cluster.names[0]
-    empty, _ = memory_mb(nodes.pid(name))
-    generators.run("lin", nodes, 32, options.keys, BYTES, seconds=0.1)
-    time.sleep(10)  # Let background work, such as snapshots, begin.
-    rss, _ = memory_mb(nodes.pid(name))
-    times = []
+def measure_many_keys(options, generators, sides, others):
+    """With `options.keys` keys, for each of `sides`: the cells of the memory, and of the time until a killed server responds again."""
+    memory, times = [], [[] for _ in sides]
+    for nodes in sides:
+        pid = nodes.pid(nodes.cluster.names[0])
+        empty, _ = memory_mb(pid)
+        generators.run("lin", nodes, 32, options.keys, BYTES, seconds=0.1)
+        time.sleep(10)  # Let background work, such as snapshots, begin.
+        rss, _ = memory_mb(pid)
+        memory.append((rss, f"{rss:.0f} MB (empty {empty:.0f})", others))
     for _ in range(options.repeats):
-        nodes.kill(name)
-        began = time.monotonic()
-        nodes.restart(name)
-        nodes.wait(name)
-        times.append((time.monotonic() - began) * 1e3)
-    return (rss, f"{rss:.0f} MB (empty {empty:.0f})", others), summary(times, "ms", others)
+        for nodes, of_side in zip(sides, times):
+            name = nodes.cluster.names[0]
+            nodes.kill(name)
+            began = time.monotonic()
+            nodes.restart(name)
+            nodes.wait(name)
+            of_side.append((time.monotonic() - began) * 1e3)
+    return memory, [summary(of_side, "ms", others) for of_side in times]
 
 
-def measure_side(kind, options, generators, group):
-    """All cells of Pontoon or etcd."""
+def measure_sides(kinds, options, generators, group):
+    """For each row, the cells of all `kinds`."""
     cells = {}
     for count in (1, 3):
-        with kind(options, count) as nodes:
+        with side_by_side(options, kinds, count) as sides:
             for op in OPS:
-                cells[op, count] = generators.measure(op, nodes, CLIENTS, group, KEYS, BYTES)
-            cells["lease", count] = generators.measure("lease", nodes, [LEASES], group)
-            watch = generators.measure("watch", nodes, [WATCHERS], group, EVENTS_PER_SECOND, describe=describe_latency)
+                cells[op, count] = generators.measure(op, sides, CLIENTS, group, KEYS, BYTES)
+            cells["lease", count] = generators.measure("lease", sides, [LEASES], group)
+            watch = generators.measure("watch", sides, [WATCHERS], group, EVENTS_PER_SECOND, describe=describe_latency)
             cells["watch", count] = watch
             if count == 3:
                 with CpuOfOthers(group) as others:
-                    cells["gap"] = measure_leader_failures(options, nodes, others)
-    with kind(options, 1) as nodes, CpuOfOthers(group) as others:
-        cells["memory"], cells["restart"] = measure_many_keys(options, generators, nodes, others)
+                    cells["gap"] = [measure_leader_failures(options, nodes, others) for nodes in sides]
+    with side_by_side(options, kinds, 1) as sides, CpuOfOthers(group) as others:
+        cells["memory"], cells["restart"] = measure_many_keys(options, generators, sides, others)
     return cells
 
 
@@ -302,16 +320,15 @@ def measure(options, rows, group):
         print("   skipped: protoc, which builds the client, is not installed (Debian's package protobuf-compiler)")
         return
     generators = Clients(options)
-    ours = measure_side(Pontoon, options, generators, group)
-    with LeaseReads(options, 3) as nodes:
-        lease_reads = generators.measure("lin", nodes, CLIENTS, group, KEYS, BYTES)
     has_peer = options.peers.enabled and shutil.which("etcd") and shutil.which("etcdctl")
     if options.peers.enabled and not has_peer:
         print("   peer etcd: skipped; install the Debian packages etcd-server and etcd-client")
-    theirs = measure_side(Etcd, options, generators, group) if has_peer else {}
+    cells = measure_sides([Pontoon, Etcd] if has_peer else [Pontoon], options, generators, group)
+    with side_by_side(options, [LeaseReads, Pontoon], 3) as sides:
+        by_lease, by_quorum = generators.measure("lin", sides, CLIENTS, group, KEYS, BYTES)
 
     def add(what, key, more_is_better=False):
-        rows.add(what, ours[key], "etcd", theirs.get(key), more_is_better)
+        rows.add(what, cells[key][0], "etcd", *cells[key][1:], more_is_better=more_is_better)
 
     clients = f"{joined(CLIENTS)} clients"
     for count, nodes in ((1, "1 node"), (3, "3 nodes")):
@@ -319,7 +336,7 @@ def measure(options, rows, group):
             add(f"{name}, {nodes}; {clients}", (op, count), more_is_better=True)
         add(f"lease keepalives, {nodes}; {LEASES} clients", ("lease", count), more_is_better=True)
         add(f"put → {WATCHERS:,} watchers, {nodes}: p99", ("watch", count))
-    rows.add(f"linearizable reads by the leader's lease, 3 nodes; {clients}", lease_reads, "by a quorum", ours["lin", 3], True)
+    rows.add(f"linearizable reads by the leader's lease, 3 nodes; {clients}", by_lease, "by a quorum", by_quorum, True)
     add("leader killed → next put acknowledged, 3 nodes", "gap")
     add(f"{options.keys:,} keys of {BYTES} B: RSS", "memory")
     add(f"{options.keys:,} keys, SIGKILL → a read is answered", "restart")
