@@ -125,7 +125,7 @@ async fn errors_say_why_nothing_was_pushed() {
     // The directory of the store lives as long as the fixture.
     let Some(fixture) = fixture() else { return };
     let store = &fixture.store;
-    let address = super::free_port().await;
+    let address = pontoon_test_support::free_address();
     let absent = store.push(&app(address), &plain(address), Progress::none()).await.unwrap_err();
     assert!(matches!(absent, ImageError::NotFound(_)), "{absent}");
     let archive = Sample::small("x").docker_archive(&app(address).to_string());

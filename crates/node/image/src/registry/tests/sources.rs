@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use super::{DockerRegistry, app, fixture, free_port};
+use super::{DockerRegistry, app, fixture};
 use crate::progress::Progress;
 use crate::registry::RegistryConfig;
 use crate::samples::{Sample, not_mounted};
@@ -22,7 +22,7 @@ async fn mirrors_are_asked_in_order_and_then_the_registry() {
     let empty = DockerRegistry::start(directories[1].path(), None).await.unwrap();
     let proxy = format!("proxy:\n  remoteurl: http://{}\n", registry.address);
     let cache = DockerRegistry::start_with(directories[2].path(), &proxy).await.unwrap();
-    let (closed, gone) = (free_port().await, free_port().await);
+    let (closed, gone) = (pontoon_test_support::free_address(), free_port().await);
     let pull = async |origin: SocketAddr, mirrors: &[SocketAddr]| {
         let (reference, config) = (app(origin), mirrored(origin, mirrors));
         let image = fixture.store.pull(&reference, &config, Progress::none()).await?;
