@@ -1,5 +1,5 @@
 //! JSON patch (RFC 6902) with limits: a few `copy` operations, each of which doubles the object,
-//! could fill the memory.
+//! could fill the memory, and values that are put into each other could overflow the stack.
 
 use json_patch::PatchOperation;
 use serde::Deserialize;
@@ -8,8 +8,10 @@ use serde_json::Value;
 use super::PatchError;
 
 const MAX_OPERATIONS: usize = 10_000;
-/// The limit on the JSON that all `copy` operations of a patch copy.
+/// The limit on the JSON that all operations of a patch copy, or move to a deeper place.
 const MAX_COPIED_BYTES: usize = 3 << 20;
+/// How deep an operation may nest objects and lists: as deep as the body of a request.
+const MAX_DEPTH: usize = 100;
 
 /// Applies a JSON patch. An error leaves the object unchanged.
 pub(super) fn apply(object: &mut Value, patch: &Value) -> Result<(), PatchError> {
@@ -33,22 +35,50 @@ pub(super) fn apply(object: &mut Value, patch: &Value) -> Result<(), PatchError>
             Some(standard) => PatchOperation::deserialize(&standard).map_err(syntax_error)?,
             None => operation,
         };
-        if let PatchOperation::Copy(copy) = &operation {
-            copied_bytes += patched.pointer(copy.from.as_str()).map_or(0, encoded_length);
-            if copied_bytes > MAX_COPIED_BYTES {
-                return Err(PatchError::TooLarge {
-                    what: "the number of bytes that a JSON patch copies",
-                    limit: MAX_COPIED_BYTES,
-                    found: copied_bytes,
-                });
-            }
-        }
+        check_limits(&operation, &patched, &mut copied_bytes)?;
         // "Unsafe" is that a failure leaves its argument half changed; this is a copy.
         json_patch::patch_unsafe(&mut patched, std::slice::from_ref(&operation))
             .map_err(|e| PatchError::Apply(format!("{operation}: {}", e.kind)))?;
     }
     *object = patched;
     Ok(())
+}
+
+fn check_limits(
+    operation: &PatchOperation,
+    object: &Value,
+    copied_bytes: &mut usize,
+) -> Result<(), PatchError> {
+    let mut copied =
+        |from: &str| object.pointer(from).inspect(|value| *copied_bytes += encoded_length(value));
+    let placed = match operation {
+        PatchOperation::Add(add) => Some(&add.value),
+        PatchOperation::Replace(replace) => Some(&replace.value),
+        PatchOperation::Copy(copy) => copied(copy.from.as_str()),
+        PatchOperation::Move(moved) if moved.path.count() > moved.from.count() => {
+            copied(moved.from.as_str())
+        }
+        _ => None,
+    };
+    if *copied_bytes > MAX_COPIED_BYTES {
+        let what = "the number of bytes that a JSON patch copies";
+        return Err(PatchError::TooLarge { what, limit: MAX_COPIED_BYTES, found: *copied_bytes });
+    }
+    let found = placed.map_or(0, |value| operation.path().count() + depth(value));
+    if found > MAX_DEPTH {
+        let what = "the depth to which a JSON patch nests values";
+        return Err(PatchError::TooLarge { what, limit: MAX_DEPTH, found });
+    }
+    Ok(())
+}
+
+/// The number of objects and lists that are nested in a value.
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
 }
 
 /// Whether the operation tests that a member is null, and its object lacks it. As in Kubernetes,

@@ -75,6 +75,22 @@ fn the_size_of_copies_is_limited() {
 }
 
 #[test]
+fn the_depth_of_a_patched_object_is_limited() {
+    // Each round puts `a` into a new object.
+    let round = [
+        json!({"op": "add", "path": "/b", "value": {}}),
+        json!({"op": "move", "from": "/a", "path": "/b/a"}),
+        json!({"op": "move", "from": "/b", "path": "/a"}),
+    ];
+    let nest = |rounds: usize| {
+        let patch: Value = round.iter().cycle().take(3 * rounds).cloned().collect();
+        super::json(&mut json!({"a": 1}), &patch)
+    };
+    assert_eq!(nest(99), Ok(()));
+    assert!(matches!(nest(100), Err(super::PatchError::TooLarge { found: 101, .. })));
+}
+
+#[test]
 fn the_work_of_a_merge_is_proportional_to_the_length_of_a_list() {
     let short_lists: u64 = (0..60).map(|_| ticks_to_merge(500)).sum();
     let long_list = ticks_to_merge(30_000);
