@@ -1,6 +1,10 @@
 //! `metadata.managedFields`: which client has set which fields of an object. Every write keeps them
 //! up to date, and server-side apply merges by them. Fields are compared, merged and encoded as by
 //! Kubernetes, whose clients read the result.
+//!
+//! The entries of a custom resource keep the version in which they were written. Their paths are
+//! compared as they are, without converting the object, so a field that has another name in another
+//! version counts as another field.
 
 mod apply;
 mod changes;
@@ -14,6 +18,8 @@ mod update;
 
 pub use apply::{AppliedObject, ApplyError, LiveObject, apply};
 pub use entry::{SentManagedFields, differ_only_in_times};
+pub use merge::merge_configuration;
+pub use schema::{MergeRules, MergeSchema};
 pub use update::{FieldManager, after_create, after_update};
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 
 use value::text;
 
-pub(crate) use age::{since, span};
+pub use age::since;
+pub(crate) use age::span;
 
 /// A column of the table.
 #[derive(Clone, Copy, Debug)]

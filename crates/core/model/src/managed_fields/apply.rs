@@ -9,9 +9,8 @@ use super::field_set::FieldSet;
 use super::last_applied;
 use super::merge::{merge, without};
 use super::path;
-use super::schema::Schema;
-use super::update::{FieldManager, can_set, created_fields, without_unowned};
-use crate::resource::Resource;
+use super::schema::{MergeRules, Schema};
+use super::update::{FieldManager, can_set, created_fields, drop_other_versions, without_unowned};
 use crate::status::StatusCause;
 
 /// The owner of all fields that were set when nobody kept `managedFields`.
@@ -57,30 +56,30 @@ struct ManagerConflict {
 ///
 /// # Errors
 /// When the configuration is malformed, or conflicts with others and `force` is false.
-pub fn apply(
-    resource: &Resource,
+pub fn apply<'r>(
+    rules: impl Into<MergeRules<'r>>,
     writer: FieldManager<'_>,
     live: LiveObject<'_>,
     configuration: &Value,
     force: bool,
 ) -> Result<AppliedObject, ApplyError> {
-    let schema = Schema::of_objects(resource);
+    let rules = rules.into();
+    let schema = rules.schema();
     schema.check_lists(configuration, &mut Vec::new()).map_err(ApplyError::Malformed)?;
-    let api_version = resource.api_version();
     let mut entries = live.managed_fields.and_then(entry::parse).unwrap_or_default();
-    entries.retain(|entry| entry.api_version == api_version);
+    drop_other_versions(rules, &mut entries);
     if entries.is_empty() {
-        entries = unmanaged_entries(resource, writer, live.object);
+        entries = unmanaged_entries(rules, writer, live.object);
     }
     let applied = fields_of(schema, configuration);
     let live = live.object;
-    let application = Application { resource, schema, writer, live, configuration, applied };
+    let application = Application { rules, schema, writer, live, configuration, applied };
     let mut object = application.merge(&entries);
     let changes = application.changes(&object);
     let mut conflicts = application.conflicts(&entries, &changes.set);
     if !force && !conflicts.is_empty() && last_applied::is_synchronized(writer.manager) {
         // What client-side apply has set belongs to the same configuration.
-        let own = last_applied::fields(resource, live);
+        let own = last_applied::fields(rules, live);
         conflicts.iter_mut().for_each(|conflict| {
             conflict.fields.remove(&own);
         });
@@ -99,20 +98,25 @@ pub fn apply(
 /// The owners of an object that nobody has applied to: one of the object itself, and for a write to
 /// the status one of that.
 fn unmanaged_entries<'a>(
-    resource: &Resource,
+    rules: MergeRules<'_>,
     writer: FieldManager<'a>,
     live: &Value,
 ) -> Vec<ManagerEntry<'a>> {
     let entry = |subresource: &'a str, fields: FieldSet| {
         let (manager, operation) = (BEFORE_FIRST_APPLY, ManagerOperation::Update);
-        let entry =
-            ManagerEntry::new(manager, operation, resource.api_version(), subresource, fields);
+        let entry = ManagerEntry::new(
+            manager,
+            operation,
+            rules.resource.api_version(),
+            subresource,
+            fields,
+        );
         entry.with_time(Some(writer.now.to_owned()))
     };
-    let fields = created_fields(resource, live, |field| can_set(resource, "", field));
+    let fields = created_fields(rules, live, |field| can_set(rules, "", field));
     let mut entries = vec![entry("", fields)];
     if writer.subresource == "status" {
-        let fields = created_fields(resource, live, |field| field == "status");
+        let fields = created_fields(rules, live, |field| field == "status");
         entries.push(entry("status", fields));
     }
     entries
@@ -120,8 +124,8 @@ fn unmanaged_entries<'a>(
 
 /// A configuration, what it is applied to, and by whom.
 struct Application<'a> {
-    resource: &'a Resource,
-    schema: Schema,
+    rules: MergeRules<'a>,
+    schema: Schema<'a>,
     writer: FieldManager<'a>,
     live: &'a Value,
     configuration: &'a Value,
@@ -135,7 +139,7 @@ impl<'a> Application<'a> {
     }
 
     fn can_set(&self, field: &str) -> bool {
-        can_set(self.resource, self.writer.subresource, field)
+        can_set(self.rules, self.writer.subresource, field)
     }
 
     /// The live object with the configuration, and without the fields that the applier has given
@@ -189,7 +193,7 @@ impl<'a> Application<'a> {
         let mut fields = self.applied.clone();
         fields.retain(|field| self.can_set(field));
         let FieldManager { manager, subresource, now } = self.writer;
-        let (version, fields) = (self.resource.api_version(), without_unowned(fields));
+        let (version, fields) = (self.rules.resource.api_version(), without_unowned(fields));
         let own = ManagerEntry::new(manager, ManagerOperation::Apply, version, subresource, fields);
         // An apply that changes nothing leaves the time of the last one that did.
         let time = last_time.filter(|_| changes.is_empty()).unwrap_or_else(|| now.to_owned());
@@ -200,7 +204,7 @@ impl<'a> Application<'a> {
 
 /// Removes the fields in `last` with everything below them from an object, unless they are `owned`,
 /// or contain such a field. A list item only stays if it is `owned` itself.
-fn prune(schema: Schema, merged: &Value, last: FieldSet, owned: FieldSet) -> Value {
+fn prune(schema: Schema<'_>, merged: &Value, last: FieldSet, owned: FieldSet) -> Value {
     let (last, owned) = (last.with_parents(), owned.with_parents());
     let fields = |value: &Value| fields_of(schema, value).with_parents();
     let all = fields(merged);

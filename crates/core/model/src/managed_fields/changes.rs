@@ -9,20 +9,20 @@ use super::path;
 use super::schema::{Schema, ValueParts};
 
 /// The fields below a value.
-pub(super) fn fields_of(schema: Schema, value: &Value) -> FieldSet {
+pub(super) fn fields_of(schema: Schema<'_>, value: &Value) -> FieldSet {
     let (_, below) = owned(schema, value);
     below
 }
 
 /// Whether a value has anything that can be owned: not if there are only lists without items.
-pub(super) fn can_be_owned(schema: Schema, value: &Value) -> bool {
+pub(super) fn can_be_owned(schema: Schema<'_>, value: &Value) -> bool {
     let (is_member, below) = owned(schema, value);
     is_member || !below.is_empty()
 }
 
 /// What belongs to the owner of a field with this value: whether the field itself, and the fields
 /// below it.
-fn owned(schema: Schema, value: &Value) -> (bool, FieldSet) {
+fn owned(schema: Schema<'_>, value: &Value) -> (bool, FieldSet) {
     let mut below = FieldSet::default();
     let is_member = match schema.parts(Some(value)) {
         ValueParts::Whole => true,
@@ -31,7 +31,7 @@ fn owned(schema: Schema, value: &Value) -> (bool, FieldSet) {
         ValueParts::Fields(map) => {
             for (name, value) in map {
                 let (is_member, fields) = owned(schema.field(name), value);
-                below.insert(path::field(name), is_member, fields);
+                below.insert(path::field(name), is_member || schema.is_entry(name), fields);
             }
             false
         }
@@ -64,7 +64,7 @@ struct ValueChanges {
 impl FieldChanges {
     /// The changes between two objects in the top-level fields for which `counts` is true.
     pub(super) fn between(
-        schema: Schema,
+        schema: Schema<'_>,
         old: &Value,
         new: &Value,
         counts: impl Fn(&str) -> bool,
@@ -98,7 +98,7 @@ impl FieldChanges {
 
     fn compare_fields(
         &mut self,
-        schema: Schema,
+        schema: Schema<'_>,
         old: &Map<String, Value>,
         new: &Map<String, Value>,
     ) {
@@ -114,7 +114,7 @@ impl FieldChanges {
 
     fn compare_items(
         &mut self,
-        schema: Schema,
+        schema: Schema<'_>,
         old: Vec<(String, &Value)>,
         new: Vec<(String, &Value)>,
     ) {
@@ -134,7 +134,7 @@ impl FieldChanges {
 
 /// Compares the items that have the same keys in two versions of a list. Usually these are one in
 /// each; several have one owner.
-fn compare_item(schema: Schema, old: &[&Value], new: &[&Value]) -> ValueChanges {
+fn compare_item(schema: Schema<'_>, old: &[&Value], new: &[&Value]) -> ValueChanges {
     if old.len() <= 1 && new.len() <= 1 {
         return compare(schema, old.first().copied(), new.first().copied());
     }
@@ -152,7 +152,7 @@ fn compare_item(schema: Schema, old: &[&Value], new: &[&Value]) -> ValueChanges 
 }
 
 /// Compares two versions of a value, of which at least one exists.
-fn compare(schema: Schema, old: Option<&Value>, new: Option<&Value>) -> ValueChanges {
+fn compare(schema: Schema<'_>, old: Option<&Value>, new: Option<&Value>) -> ValueChanges {
     let mut changes = ValueChanges {
         is_set: old.is_none(),
         is_removed: new.is_none(),

@@ -5,10 +5,9 @@ use serde_json::{Value, json};
 
 use super::changes::{FieldChanges, fields_of};
 use super::field_set::FieldSet;
-use super::schema::Schema;
+use super::schema::MergeRules;
 use crate::names::ANNOTATION_LAST_APPLIED;
 use crate::quantity;
-use crate::resource::Resource;
 
 /// Kubernetes' limit on the annotations of an object.
 const MAX_ANNOTATIONS_BYTES: usize = 256 << 10;
@@ -25,14 +24,14 @@ fn annotation(object: &Value) -> Option<&str> {
 }
 
 /// The fields of the annotation whose values are still those of the object.
-pub(super) fn fields(resource: &Resource, object: &Value) -> FieldSet {
+pub(super) fn fields(rules: MergeRules<'_>, object: &Value) -> FieldSet {
+    let (resource, schema) = (rules.resource, rules.schema());
     let configuration = annotation(object).and_then(|text| serde_json::from_str(text).ok());
     let Some(mut configuration): Option<Value> = configuration else { return FieldSet::default() };
     if configuration["apiVersion"] != json!(resource.api_version()) {
         return FieldSet::default();
     }
     quantity::canonicalize(resource, &mut configuration, Some(object));
-    let schema = Schema::of_objects(resource);
     let changes = FieldChanges::between(schema, &configuration, object, |_| true);
     fields_of(schema, &configuration).without(&changes.set).without(&changes.removed)
 }

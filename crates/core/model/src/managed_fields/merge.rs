@@ -7,13 +7,53 @@ use serde_json::{Map, Value};
 use super::changes::can_be_owned;
 use super::field_set::FieldSet;
 use super::path;
-use super::schema::{Schema, ValueParts};
+use super::schema::{MergeRules, Schema, ValueParts};
 
 /// A list item with its path element.
 type Item<'v> = (String, &'v Value);
 
+/// Merges a configuration into an object as an apply does, but without owners, for a mutating
+/// admission policy.
+///
+/// # Errors
+/// When the configuration is malformed, or has an atomic list or map: that would replace values
+/// which its author does not know.
+pub fn merge_configuration<'r>(
+    rules: impl Into<MergeRules<'r>>,
+    live: &Value,
+    configuration: &Value,
+) -> Result<Value, String> {
+    let schema = rules.into().schema();
+    schema.check_lists(configuration, &mut Vec::new())?;
+    let mut atomic = Vec::new();
+    find_atomic(schema, configuration, "", &mut atomic);
+    if !atomic.is_empty() {
+        let paths = atomic.join(", ");
+        return Err(format!("may not mutate atomic arrays, maps or structs: {paths}"));
+    }
+    Ok(merge(schema, live, configuration))
+}
+
+/// Collects the paths of the atomic lists and maps in the value at `at`.
+fn find_atomic(schema: Schema<'_>, value: &Value, at: &str, paths: &mut Vec<String>) {
+    match schema.parts(Some(value)) {
+        ValueParts::Whole if value.is_array() || value.is_object() => paths.push(at.to_owned()),
+        ValueParts::Whole | ValueParts::Empty => {}
+        ValueParts::Fields(map) => {
+            for (name, value) in map {
+                find_atomic(schema.field(name), value, &format!("{at}.{name}"), paths);
+            }
+        }
+        ValueParts::Items(items) => {
+            for (index, (_, value)) in items.into_iter().enumerate() {
+                find_atomic(schema.item(), value, &format!("{at}[{index}]"), paths);
+            }
+        }
+    }
+}
+
 /// The live value with the applied one merged into it.
-pub(super) fn merge(schema: Schema, live: &Value, applied: &Value) -> Value {
+pub(super) fn merge(schema: Schema<'_>, live: &Value, applied: &Value) -> Value {
     match (schema.parts(Some(live)), schema.parts(Some(applied))) {
         (ValueParts::Fields(live), ValueParts::Fields(applied)) => {
             merge_fields(schema, live, applied)
@@ -27,20 +67,25 @@ pub(super) fn merge(schema: Schema, live: &Value, applied: &Value) -> Value {
     }
 }
 
-fn merge_fields(schema: Schema, live: &Map<String, Value>, applied: &Map<String, Value>) -> Value {
+fn merge_fields(
+    schema: Schema<'_>,
+    live: &Map<String, Value>,
+    applied: &Map<String, Value>,
+) -> Value {
     let mut merged = Map::new();
     for (name, old) in live {
         let new = match applied.get(name) {
             Some(value) => merge(schema.field(name), old, value),
             None => old.clone(),
         };
-        if !new.is_null() || old.is_null() {
+        if !new.is_null() || old.is_null() || schema.keeps_empty_fields() {
             merged.insert(name.clone(), new);
         }
     }
     for (name, value) in applied.iter().filter(|(name, _)| !live.contains_key(*name)) {
         // An empty list that was removed because nobody owned it must not come back.
-        if !value.is_null() && can_be_owned(schema.field(name), value) {
+        let has_owners = || !value.is_null() && can_be_owned(schema.field(name), value);
+        if schema.keeps_empty_fields() || has_owners() {
             merged.insert(name.clone(), value.clone());
         }
     }
@@ -49,7 +94,7 @@ fn merge_fields(schema: Schema, live: &Map<String, Value>, applied: &Map<String,
 
 /// Merges two lists. The applied items get the order in which they were applied; the others stay
 /// between the same neighbours as far as possible.
-fn merge_items(schema: Schema, live: &[Item<'_>], applied: &[Item<'_>]) -> Value {
+fn merge_items(schema: Schema<'_>, live: &[Item<'_>], applied: &[Item<'_>]) -> Value {
     let is_applied: BTreeSet<&str> = applied.iter().map(|(element, _)| element.as_str()).collect();
     // `None` for items with the same keys, which cannot be merged.
     let mut live_items: BTreeMap<&str, Option<&Value>> = BTreeMap::new();
@@ -86,9 +131,9 @@ fn merge_items(schema: Schema, live: &[Item<'_>], applied: &[Item<'_>]) -> Value
 }
 
 /// The value without these fields and everything below them.
-pub(super) fn without(schema: Schema, value: &Value, fields: &FieldSet) -> Value {
+pub(super) fn without(schema: Schema<'_>, value: &Value, fields: &FieldSet) -> Value {
     // `None` if the part itself is removed.
-    let remaining = |element: &str, schema: Schema, part: &Value| match fields.get(element) {
+    let remaining = |element: &str, schema: Schema<'_>, part: &Value| match fields.get(element) {
         Some((true, _)) => None,
         Some((false, below)) => Some(without(schema, part, below)),
         None => Some(part.clone()),

@@ -23,29 +23,38 @@ pub(super) fn is_field(element: &str) -> bool {
 /// The path element of a list item, or why it has none.
 pub(super) fn item(list_type: ListType<'_>, item: &Value) -> Result<String, String> {
     match list_type {
-        ListType::Map(keys) if item.is_object() => {
-            let default = |key: &str| {
-                let default = KEY_DEFAULTS.iter().find(|(name, _)| *name == key);
-                default.map(|(_, value)| Value::from(*value))
-            };
-            let mut values = Map::new();
-            for key in keys {
-                let given = item.get(*key).filter(|value| !value.is_null()).cloned();
-                if let Some(value) = given.or_else(|| default(key)) {
-                    values.insert((*key).to_owned(), value);
-                }
-            }
-            if values.is_empty() {
-                return Err(format!("an item has none of the list's keys: {}", keys.join(", ")));
-            }
-            Ok(format!("k:{}", Value::Object(values)))
-        }
+        ListType::Map(keys) => keyed_item(keys, item, |key| {
+            let default = KEY_DEFAULTS.iter().find(|(name, _)| *name == key);
+            default.map(|(_, value)| Value::from(*value))
+        }),
         ListType::Set if item.is_string() || item.is_number() || item.is_boolean() => {
             Ok(format!("v:{item}"))
         }
-        ListType::Map(_) => Err(format!("{item} must be an object")),
         ListType::Set | ListType::Atomic => Err(format!("{item} must be a string or a number")),
     }
+}
+
+/// The path element of an item that these keys identify. `default` gives those that it omits.
+pub(super) fn keyed_item<K: AsRef<str>>(
+    keys: &[K],
+    item: &Value,
+    default: impl Fn(&str) -> Option<Value>,
+) -> Result<String, String> {
+    if !item.is_object() {
+        return Err(format!("{item} must be an object"));
+    }
+    let mut values = Map::new();
+    for key in keys.iter().map(K::as_ref) {
+        let given = item.get(key).filter(|value| !value.is_null()).cloned();
+        if let Some(value) = given.or_else(|| default(key)) {
+            values.insert(key.to_owned(), value);
+        }
+    }
+    if values.is_empty() {
+        let keys: Vec<&str> = keys.iter().map(K::as_ref).collect();
+        return Err(format!("an item has none of the list's keys: {}", keys.join(", ")));
+    }
+    Ok(format!("k:{}", Value::Object(values)))
 }
 
 /// The usual encoding of a path element; `None` if its type is unknown.

@@ -139,6 +139,17 @@ fn check(case: &ApplyCase) {
 }
 
 #[test]
+fn a_configuration_without_owners_replaces_nothing_atomic() {
+    let pod = |containers: Value| json!({"spec": {"containers": containers}});
+    let live = pod(json!([{"name": "a", "args": ["x"]}]));
+    let merged = merge_configuration(PODS, &live, &pod(json!([{"name": "b"}])));
+    assert_eq!(merged, Ok(pod(json!([{"name": "a", "args": ["x"]}, {"name": "b"}]))));
+    let refused = merge_configuration(PODS, &live, &pod(json!([{"name": "a", "args": ["y"]}])));
+    let why = "may not mutate atomic arrays, maps or structs: .spec.containers[0].args";
+    assert_eq!(refused, Err(why.to_owned()));
+}
+
+#[test]
 fn cases() {
     let cases: Vec<ApplyCase> =
         serde_saphyr::from_str(include_str!("../../testdata/apply.yaml")).unwrap();

@@ -7,8 +7,7 @@ use serde_json::{Value, json};
 use super::changes::FieldChanges;
 use super::entry::{self, ManagerEntry, ManagerOperation};
 use super::field_set::FieldSet;
-use super::schema::Schema;
-use crate::resource::Resource;
+use super::schema::MergeRules;
 
 /// The most entries for updates. Above it the oldest ones are merged.
 const MAX_UPDATERS: usize = 10;
@@ -56,11 +55,19 @@ pub struct FieldManager<'w> {
 
 /// Whether a write to the object or a subresource can set a top-level field. All others are
 /// ignored, as they are not written.
-pub(super) fn can_set(resource: &Resource, subresource: &str, field: &str) -> bool {
+pub(super) fn can_set(rules: MergeRules<'_>, subresource: &str, field: &str) -> bool {
     match subresource {
-        "" => field != "status" || !resource.has_status(),
-        "status" => matches!(field, "status" | "metadata"),
+        "" => field != "status" || !rules.resource.has_status(),
+        "status" => field == "status" || (field == "metadata" && !rules.is_custom()),
         _ => field == "spec",
+    }
+}
+
+/// Built-in objects are converted with their entries, so that those of other versions mean nothing.
+pub(super) fn drop_other_versions(rules: MergeRules<'_>, entries: &mut Vec<ManagerEntry<'_>>) {
+    if !rules.is_custom() {
+        let api_version = rules.resource.api_version();
+        entries.retain(|entry| entry.api_version == api_version);
     }
 }
 
@@ -72,62 +79,64 @@ pub(super) fn without_unowned(fields: FieldSet) -> FieldSet {
 /// The fields that belong to the creator of an object, of the top-level ones for which `counts` is
 /// true.
 pub(super) fn created_fields(
-    resource: &Resource,
+    rules: MergeRules<'_>,
     object: &Value,
     counts: impl Fn(&str) -> bool,
 ) -> FieldSet {
-    let schema = Schema::of_objects(resource);
-    without_unowned(FieldChanges::between(schema, &EMPTY_OBJECT, object, counts).set)
+    let empty = if rules.is_custom() { &Value::Null } else { &*EMPTY_OBJECT };
+    without_unowned(FieldChanges::between(rules.schema(), empty, object, counts).set)
 }
 
 /// The `managedFields` of a new object, as JSON; `None` if it has no fields that can be owned.
 /// `sent` are those that the client has given to it.
 #[must_use]
-pub fn after_create(
-    resource: &Resource,
+pub fn after_create<'r>(
+    rules: impl Into<MergeRules<'r>>,
     writer: FieldManager<'_>,
     sent: Option<&str>,
     object: &Value,
 ) -> Option<String> {
+    let rules = rules.into();
     let entries = sent.and_then(entry::parse).unwrap_or_default();
-    let set = created_fields(resource, object, |field| can_set(resource, "", field));
+    let set = created_fields(rules, object, |field| can_set(rules, "", field));
     let changes = FieldChanges { set, removed: FieldSet::default() };
-    entry::encode(change_owner(resource, writer, entries, changes))
+    entry::encode(change_owner(rules, writer, entries, changes))
 }
 
 /// The `managedFields` after an update, as JSON. `managed_fields` are those before it. `old` and
 /// `new` are the object without them.
 #[must_use]
-pub fn after_update(
-    resource: &Resource,
+pub fn after_update<'r>(
+    rules: impl Into<MergeRules<'r>>,
     writer: FieldManager<'_>,
     managed_fields: &str,
     old: &Value,
     new: &Value,
 ) -> Option<String> {
-    let counts = |field: &str| can_set(resource, writer.subresource, field);
-    let mut changes = FieldChanges::between(Schema::of_objects(resource), old, new, counts);
+    let rules = rules.into();
+    let counts = |field: &str| can_set(rules, writer.subresource, field);
+    let mut changes = FieldChanges::between(rules.schema(), old, new, counts);
     changes.set = without_unowned(changes.set);
     changes.removed = without_unowned(changes.removed);
     if changes.is_empty() {
         return Some(managed_fields.to_owned());
     }
-    entry::encode(change_owner(resource, writer, entry::parse(managed_fields)?, changes))
+    entry::encode(change_owner(rules, writer, entry::parse(managed_fields)?, changes))
 }
 
 /// Gives the changed fields to the writer, and takes them from all others.
 fn change_owner<'e>(
-    resource: &Resource,
+    rules: MergeRules<'_>,
     writer: FieldManager<'e>,
     mut entries: Vec<ManagerEntry<'e>>,
     changes: FieldChanges,
 ) -> Vec<ManagerEntry<'e>> {
     let FieldChanges { set, removed } = changes;
-    let api_version = resource.api_version();
-    // Objects are converted with their entries, so that those of other versions mean nothing.
-    entries.retain(|entry| entry.api_version == api_version);
+    let api_version = rules.resource.api_version();
+    drop_other_versions(rules, &mut entries);
     let is_own = |entry: &ManagerEntry<'_>| {
         entry.is_of(writer.manager, ManagerOperation::Update, writer.subresource)
+            && entry.api_version == api_version
     };
     for entry in &mut entries {
         entry.remove(&removed);

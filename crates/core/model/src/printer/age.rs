@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use super::value::UNKNOWN;
 
 /// The time since a timestamp in RFC 3339.
-pub(crate) fn since(timestamp: &str, now: Timestamp) -> String {
+pub fn since(timestamp: &str, now: Timestamp) -> String {
     match timestamp.parse::<Timestamp>() {
         Ok(then) => span(now.as_second() - then.as_second()),
         Err(_) => UNKNOWN.to_owned(),
