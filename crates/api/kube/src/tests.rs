@@ -22,7 +22,6 @@ mod pod_security;
 mod protocol;
 mod proxy;
 mod reference;
-mod registry;
 mod released_kinds;
 mod reviews;
 mod roles;

@@ -1,5 +1,5 @@
 //! API objects. An [`Object`] is the JSON as it is stored, with decoded metadata. Clients get the
-//! same JSON, unknown fields included. It has no `null`.
+//! same JSON, unknown fields included. Only custom objects have `null`, and not in their metadata.
 
 mod edit;
 mod encoding;
@@ -62,11 +62,14 @@ struct Json {
     fields: OnceLock<Box<fields::SelectableFields>>,
     /// `None` if `stored` is malformed.
     layout: OnceLock<Option<Box<JsonLayout>>>,
+    /// See [`Object::outdated`].
+    is_outdated: bool,
 }
 
 impl Json {
     fn new(stored: Bytes) -> Self {
-        Self { stored, served: OnceLock::new(), fields: OnceLock::new(), layout: OnceLock::new() }
+        let (served, fields, layout) = (OnceLock::new(), OnceLock::new(), OnceLock::new());
+        Self { stored, served, fields, layout, is_outdated: false }
     }
 }
 
@@ -77,7 +80,7 @@ impl Object {
         stored: Bytes,
         revision: u64,
     ) -> Result<Self, BadObject> {
-        if !stored.starts_with(resource.head.as_bytes()) {
+        if !encoding::has_head(resource, &stored) {
             // Stored as another resource, or written by another program, such as an etcd client:
             // normalize it.
             let mut value: Value = serde_json::from_slice(&stored)
@@ -87,7 +90,7 @@ impl Object {
             }
             return Self::from_value(resource, value, revision);
         }
-        if scan::has_null(&stored) {
+        if encoding::has_stray_null(resource, &stored) {
             // An earlier version has written it.
             let value = serde_json::from_slice(&stored)
                 .map_err(|e| BadObject::new(resource, &stored, e))?;
@@ -102,7 +105,7 @@ impl Object {
     /// [`Object::from_stored`] with the metadata of this version, which was decoded before. `None`
     /// for JSON that has to be normalized.
     pub fn with_meta(resource: &'static Resource, stored: Bytes, meta: Arc<Meta>) -> Option<Self> {
-        let is_normal = stored.starts_with(resource.head.as_bytes()) && !meta.is_stored_with_nulls;
+        let is_normal = encoding::has_head(resource, &stored) && !meta.is_stored_with_nulls;
         is_normal.then(|| Self { resource, meta, json: Arc::new(Json::new(stored)) })
     }
 
@@ -126,7 +129,7 @@ impl Object {
             return Err(BadObject::new(resource, &[], "it is not a JSON object"));
         }
         let mut stored = encoding::encode(resource, value, managed_fields);
-        if scan::has_null(&stored) {
+        if encoding::has_stray_null(resource, &stored) {
             let mut value = value.clone();
             remove_nulls(resource, &mut value);
             stored = encoding::encode(resource, &value, managed_fields);
@@ -161,6 +164,19 @@ impl Object {
         self
     }
 
+    /// The same object, of which the store has an older form: in a version that is no longer the
+    /// storage version, or without newer defaults. It equals no object that is about to be written,
+    /// so that even an update without changes stores it anew. That is how clients migrate objects.
+    #[must_use]
+    pub fn outdated(self) -> Self {
+        Self { json: Arc::new(Json { is_outdated: true, ..Json::new(self.stored()) }), ..self }
+    }
+
+    /// The `apiVersion`, which is that of the resource unless that is unversioned.
+    pub fn api_version(&self) -> &str {
+        str::from_utf8(encoding::api_version(&self.json.stored)).unwrap_or_default()
+    }
+
     /// The stored JSON.
     pub fn stored(&self) -> Bytes {
         self.json.stored.clone()
@@ -186,6 +202,13 @@ impl Object {
         self.json.served.get_or_init(served).clone()
     }
 
+    /// The `metadata` of [`Object::json`], without decoding it.
+    pub fn metadata_json(&self) -> Bytes {
+        let json = self.json();
+        let start = encoding::head_len(self.resource, &json) - 1;
+        json.slice(start..scan::end_of_value(&json, start).unwrap_or(json.len()))
+    }
+
     /// Appends [`Object::json`] to the JSON of a list.
     pub fn put_json(&self, list: &mut Vec<u8>) {
         let revision = self.meta.resource_version;
@@ -207,12 +230,13 @@ impl Object {
     /// Appends [`Object::json_without_managed_fields`].
     pub fn put_json_without_managed_fields(&self, out: &mut Vec<u8>) {
         let stored = &self.json.stored;
+        let (head, tail) = stored.split_at(encoding::head_len(self.resource, stored));
         let rest = match self.managed_fields_range() {
             Some(range) => encoding::after_managed_fields(stored, &range),
-            None => &stored[self.resource.head.len()..],
+            None => tail,
         };
-        out.reserve(self.resource.head.len() + encoding::REVISION_MAX + rest.len());
-        encoding::put_after_head(out, self.resource, self.meta.resource_version, rest);
+        out.reserve(head.len() + encoding::REVISION_MAX + rest.len());
+        encoding::put_after_head(out, head, self.meta.resource_version, rest);
     }
 
     /// Where the parts of the stored JSON are. `None` if it is malformed.
@@ -289,10 +313,10 @@ impl Object {
             }
             _ => {
                 let stored = &self.json.stored;
-                let read = || Box::new(fields::SelectableFields::read(stored));
-                let built_in_field = self.json.fields.get_or_init(read).get(path);
-                // Fields of custom resources are decoded whenever they are needed.
-                built_in_field.unwrap_or_else(|| Cow::Owned(fields::scalar_at(stored, path)))
+                let read = || Box::new(fields::SelectableFields::read(self.resource, stored));
+                let selectable = self.json.fields.get_or_init(read).get(path);
+                // Other fields are decoded whenever they are needed.
+                selectable.unwrap_or_else(|| Cow::Owned(fields::scalar_at(stored, path)))
             }
         }
     }
@@ -309,7 +333,8 @@ impl Object {
 
 /// Decodes only the metadata of stored JSON, which begins at the last byte of the resource's head.
 fn decode_meta(resource: &Resource, stored: &[u8]) -> Result<Meta, BadObject> {
-    Meta::read(&stored[resource.head.len() - 1..]).map_err(|e| BadObject::new(resource, stored, e))
+    let metadata = &stored[encoding::head_len(resource, stored) - 1..];
+    Meta::read(metadata).map_err(|e| BadObject::new(resource, stored, e))
 }
 
 /// Equal objects have the same JSON and revision.
@@ -317,6 +342,7 @@ impl PartialEq for Object {
     fn eq(&self, other: &Self) -> bool {
         self.resource == other.resource
             && self.meta.resource_version == other.meta.resource_version
+            && self.json.is_outdated == other.json.is_outdated
             && self.json.stored == other.json.stored
     }
 }
@@ -351,7 +377,7 @@ pub fn time(at: jiff::Timestamp) -> Time {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::PODS;
+    use crate::resource::{CustomKind, CustomNames, CustomResources, PODS};
     use k8s_openapi::api::core::v1::Pod;
     use serde_json::json;
 
@@ -445,6 +471,45 @@ mod tests {
         assert!(Object::with_meta(PODS, stored, Arc::clone(&object.meta)).is_none());
         let rewritten = Object::from_stored(PODS, object.stored(), 0).unwrap();
         assert!(Object::with_meta(PODS, object.stored(), rewritten.meta).is_some());
+    }
+
+    fn widgets() -> CustomKind {
+        let mut names = CustomNames::new("example.com", "Widget", "widgets", &["v1"]);
+        names.versions[0].selectable_fields = vec!["spec.type".into(), "status.replicas".into()];
+        CustomResources::default().intern(&names).unwrap()
+    }
+
+    #[test]
+    fn custom_objects_keep_nulls_and_numbers() {
+        let spec = json!({"a": null, "b": [null], "n": i64::MIN + 1, "x": 0.1 + 0.2, "type": 3});
+        let value = json!({"metadata": {"name": "a", "labels": {"b": null}}, "spec": spec});
+        let written = Object::from_value(widgets().served[0], value, 1).unwrap();
+        let read = Object::from_stored(written.resource, written.stored(), 1).unwrap();
+        assert_eq!(read.value().unwrap()["spec"], spec);
+        assert_eq!(read.meta.labels["b"], "");
+        assert_eq!([read.field("spec.type"), read.field("status.replicas")], ["3", ""]);
+        assert_ne!(read.clone().outdated(), read);
+    }
+
+    #[test]
+    fn objects_of_an_unversioned_resource_keep_their_version() {
+        let value = json!({
+            "apiVersion": "example.com/v1alpha1", "kind": "Widget", "spec": {"a": null},
+            "metadata": {"name": "a", "resourceVersion": "3", "managedFields": [{"manager": "m"}]},
+        });
+        let foreign = Bytes::from(serde_json::to_vec_pretty(&value).unwrap());
+        let object = Object::from_stored(widgets().stored, foreign, 3).unwrap();
+        assert_eq!(Object::from_stored(object.resource, object.stored(), 3).unwrap(), object);
+        assert_eq!(object.api_version(), "example.com/v1alpha1");
+        let parse = |json: Bytes| serde_json::from_slice::<Value>(&json).unwrap();
+        assert_eq!(parse(object.json()), value);
+        assert_eq!(parse(object.metadata_json()), value["metadata"]);
+        let (rest, _) = object.value_and_managed_fields().unwrap();
+        assert_eq!(parse(object.json_without_managed_fields()), rest);
+        assert_eq!(object.edit().unwrap().finish(), object);
+        for text in [r#"{"apiVersion":""#, r#"{"apiVersion":"a\"#, r#"{"apiVersion":"a","kind""#] {
+            assert!(Object::from_stored(object.resource, Bytes::from(text), 1).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! [`Resource`] describes a kind of the API in one value, from which routing, discovery, storage,
-//! validation and tables follow. The built-in kinds are in `kinds`, one per file; others, such as
-//! custom resources, are added to the [`ResourceRegistry`] at run time.
+//! validation and tables follow. The built-in kinds are in `kinds`, one per file. Those of
+//! CustomResourceDefinitions are made at run time, by [`CustomResources`].
 
+mod custom;
 mod defaults;
 mod registry;
 mod role_access;
@@ -26,9 +27,9 @@ use crate::unsupported::{IgnoredField, UnsupportedField};
 use crate::validate::ErrorList;
 
 pub use crate::kinds::*;
-pub use defaults::ResourceNames;
+pub use custom::{CustomKind, CustomNames, CustomResources, CustomVersion, UnservedKind};
 pub(crate) use defaults::resource;
-pub use registry::{AlreadyRegistered, ResourceRegistry};
+pub use registry::{ResourceRegistry, compare_versions};
 pub use role_access::RoleAccess;
 pub use storage_version::StorageVersion;
 pub(crate) use strategy::typed;
@@ -74,8 +75,8 @@ pub enum Admission {
 /// objects. There is one `&'static` value of each; resources are equal if group, version and
 /// plural are.
 ///
-/// [`Resource::new`] sets every field but the names to a default, so that a kind states only what
-/// differs.
+/// The macro `resource!` sets every field but the names to a default, so that a kind states only
+/// what differs.
 pub struct Resource {
     /// Empty for the core group.
     pub group: &'static str,
@@ -89,10 +90,17 @@ pub struct Resource {
     pub verbs: &'static [&'static str],
     pub subresources: &'static [Subresource],
     /// The beginning of the stored JSON, up to and including the brace that opens metadata:
-    /// `{"apiVersion":"v1","kind":"Pod","metadata":{`.
+    /// `{"apiVersion":"v1","kind":"Pod","metadata":{`. That of an unversioned resource has an empty
+    /// `apiVersion`, since each object has its own.
     pub head: &'static str,
     /// The resource as which the objects are stored, if that is another one.
     pub storage_version: Option<StorageVersion>,
+    /// Whether a CustomResourceDefinition defines it. That has its schema, columns and merge rules.
+    pub is_custom: bool,
+    /// For a version of a custom kind, the kind's [unversioned](Resource::is_unversioned) resource.
+    pub stored_as: Option<&'static Resource>,
+    /// The kind of a list, if a definition names it.
+    pub custom_list_kind: Option<&'static str>,
     /// Whether objects have a `metadata.generation`.
     pub has_generation: bool,
     /// The parts of an object whose changes the generation counts, as JSON pointers.
@@ -160,7 +168,15 @@ impl Resource {
 
     /// The kind of a list: `PodList`.
     pub fn list_kind(&self) -> String {
-        format!("{}List", self.kind)
+        self.custom_list_kind.map_or_else(|| format!("{}List", self.kind), str::to_owned)
+    }
+
+    /// Whether this is a custom kind without a version: its objects are as they are stored, each in
+    /// the version in which it was written. It serves those who need only metadata, such as the
+    /// garbage collector, and who must go on while a conversion webhook is down. Clients never get
+    /// it.
+    pub fn is_unversioned(&self) -> bool {
+        self.is_custom && self.stored_as.is_none()
     }
 
     /// `pods` or `deployments.apps`, as in Kubernetes' messages.

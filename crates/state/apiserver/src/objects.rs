@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use pontoon_model::object::Object;
-use pontoon_model::resource::{AlreadyRegistered, Resource, ResourceRegistry, Typed};
+use pontoon_model::resource::{Resource, ResourceRegistry, Typed};
 use pontoon_model::status::Status;
 use pontoon_store::Store;
 use serde_json::Value;
@@ -143,30 +143,6 @@ impl Objects {
     /// The served resources, and their changes.
     pub fn watch_registry(&self) -> watch::Receiver<ResourceRegistry> {
         self.inner.registry.subscribe()
-    }
-
-    /// Starts to serve another resource on this manager.
-    ///
-    /// # Errors
-    /// When a resource of the same group has its plural name or its kind.
-    pub fn register(&self, resource: &'static Resource) -> Result<(), AlreadyRegistered> {
-        let mut result = Ok(());
-        self.inner.registry.send_if_modified(|registry| match registry.with(resource) {
-            Ok(extended) => {
-                *registry = extended;
-                true
-            }
-            Err(error) => {
-                result = Err(error);
-                false
-            }
-        });
-        result
-    }
-
-    /// Stops serving a registered resource. Its objects stay in the store.
-    pub fn unregister(&self, resource: &Resource) {
-        self.inner.registry.send_modify(|registry| *registry = registry.without(resource));
     }
 
     /// The keys with which this manager encrypts and decrypts Secrets.

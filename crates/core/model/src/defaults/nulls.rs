@@ -30,8 +30,15 @@ const LISTS_OF_STRINGS: &str = "accessModes add apiGroups args bindMountOptions 
     resourceNames scopes searches succeeded targetWWNs topologyKeys values verbs \
     volumeLifecycleModes volumesInUse wwids";
 
-/// Leaves no `null` in an object, and gives required fields their zero values.
+/// Leaves no `null` in an object, and gives required fields their zero values. Of a custom object
+/// it changes only the metadata: its schema decides on the rest.
 pub fn remove_nulls(resource: &Resource, object: &mut Value) {
+    if resource.is_custom {
+        if let Some(metadata) = object.get_mut("metadata") {
+            NullReplacer { resource, keeps_fields: false }.fields(metadata, "metadata", 1);
+        }
+        return;
+    }
     NullReplacer { resource, keeps_fields: false }.fields(object, "", 0);
     set_required_fields(resource, object);
 }

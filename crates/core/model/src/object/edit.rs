@@ -94,7 +94,7 @@ impl ObjectEdit<'_> {
         if self.leading_managed_fields.is_some() {
             return self.leading_managed_fields.clone();
         }
-        let metadata = self.object.resource.head.len() - 1;
+        let metadata = encoding::head_len(self.object.resource, &self.head) - 1;
         match position(&self.head[metadata..], encoding::MANAGED_FIELDS)? {
             MemberPosition::Value(value) => Some(metadata + value.start..metadata + value.end),
             MemberPosition::Gap { .. } => None,

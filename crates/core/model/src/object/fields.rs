@@ -5,10 +5,15 @@ use std::borrow::Cow;
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The selectable fields of the built-in kinds.
+use crate::resource::Resource;
+
+/// The selectable fields of an object.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct SelectableFields {
+    /// Those of a custom object by their paths. The others are for the built-in kinds.
+    #[serde(skip)]
+    custom: Option<Vec<(&'static str, String)>>,
     spec: Option<SpecFields>,
     status: Option<StatusFields>,
     involved_object: Option<InvolvedObject>,
@@ -64,7 +69,13 @@ struct SourceFields {
 
 impl SelectableFields {
     /// Decodes them. If one has the wrong type, all count as unset.
-    pub(super) fn read(stored: &[u8]) -> Self {
+    pub(super) fn read(resource: &Resource, stored: &[u8]) -> Self {
+        if resource.is_custom {
+            let object: Value = serde_json::from_slice(stored).unwrap_or_default();
+            let fields =
+                resource.selectable_fields.iter().map(|&path| (path, scalar(&object, path)));
+            return Self { custom: Some(fields.collect()), ..Self::default() };
+        }
         let mut fields: Self = serde_json::from_slice(stored).unwrap_or_default();
         // `get` needs them to tell an unset field from one that no built-in kind has.
         fields.spec.get_or_insert_default();
@@ -73,8 +84,11 @@ impl SelectableFields {
         fields
     }
 
-    /// The value of a field, empty if unset; `None` if no built-in kind has it.
+    /// The value of a field, empty if unset; `None` if it was not decoded.
     pub(super) fn get(&self, path: &str) -> Option<Cow<'_, str>> {
+        if let Some(custom) = &self.custom {
+            return custom.iter().find(|(own, _)| *own == path).map(|(_, value)| value.into());
+        }
         let (field, subfield) = path.split_once('.').unwrap_or((path, ""));
         let text = match field {
             "spec" => return self.spec.as_ref()?.get(subfield),
@@ -145,8 +159,11 @@ impl InvolvedObject {
 
 /// The value of any field as text; empty if it is unset or not a scalar.
 pub(super) fn scalar_at(stored: &[u8], path: &str) -> String {
-    let object: Value = serde_json::from_slice(stored).unwrap_or_default();
-    match path.split('.').try_fold(&object, |value, field| value.get(field)) {
+    scalar(&serde_json::from_slice(stored).unwrap_or_default(), path)
+}
+
+fn scalar(object: &Value, path: &str) -> String {
+    match path.split('.').try_fold(object, |value, field| value.get(field)) {
         Some(Value::String(text)) => text.clone(),
         Some(value @ (Value::Bool(_) | Value::Number(_))) => value.to_string(),
         _ => String::new(),

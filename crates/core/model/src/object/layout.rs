@@ -24,7 +24,7 @@ impl JsonLayout {
         let managed_fields = encoding::managed_fields(resource, text);
         let metadata_end = match &managed_fields {
             Some(first) => scan_members(text, first.end, drop)?,
-            None => end_of_value(text, resource.head.len() - 1)?,
+            None => end_of_value(text, encoding::head_len(resource, text) - 1)?,
         };
         let mut members = Vec::with_capacity(2);
         scan_members(text, metadata_end, |member| members.push(member))?;

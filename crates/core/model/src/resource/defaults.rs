@@ -1,4 +1,4 @@
-//! The default fields of a [`Resource`], and the construction of resources at run time.
+//! The default fields of a [`Resource`].
 
 use super::{Resource, RoleAccess, Untyped};
 use crate::patch;
@@ -38,16 +38,6 @@ macro_rules! resource {
 }
 pub(crate) use resource;
 
-/// The names of a resource that is made at run time.
-#[derive(Clone, Copy, Debug)]
-pub struct ResourceNames<'n> {
-    pub group: &'n str,
-    pub version: &'n str,
-    pub kind: &'n str,
-    pub singular: &'n str,
-    pub plural: &'n str,
-}
-
 impl Resource {
     /// A namespaced resource without names or behaviour of its own.
     pub(crate) const DEFAULTS: Self = Self {
@@ -63,6 +53,9 @@ impl Resource {
         subresources: &[],
         head: "",
         storage_version: None,
+        is_custom: false,
+        stored_as: None,
+        custom_list_kind: None,
         has_generation: false,
         counted_changes: &["/spec"],
         ranked_by_age: false,
@@ -89,45 +82,4 @@ impl Resource {
         validate_name: dns_subdomain,
         strategy: &Untyped,
     };
-
-    /// A resource with these names and the defaults, to be changed and added to a
-    /// [`super::ResourceRegistry`]. Its names are never freed: make one for each version of a
-    /// definition, not for each request.
-    #[must_use]
-    pub fn new(names: &ResourceNames<'_>) -> Self {
-        let leak = |name: &str| -> &'static str { name.to_owned().leak() };
-        let mut resource = Self {
-            group: leak(names.group),
-            version: leak(names.version),
-            kind: leak(names.kind),
-            singular: leak(names.singular),
-            plural: leak(names.plural),
-            ..Self::DEFAULTS
-        };
-        let (api_version, kind) = (resource.api_version(), resource.kind);
-        let head = format!(r#"{{"apiVersion":"{api_version}","kind":"{kind}","metadata":{{"#);
-        resource.head = head.leak();
-        resource
-    }
-
-    /// The resource as a registry holds it: for as long as the process runs.
-    #[must_use]
-    pub fn leak(self) -> &'static Self {
-        Box::leak(Box::new(self))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::resource::ResourceRegistry;
-
-    #[test]
-    fn resources_made_at_run_time_equal_the_built_in_ones() {
-        for built_in in ResourceRegistry::default().iter() {
-            let Resource { group, version, kind, singular, plural, .. } = *built_in;
-            let added = Resource::new(&ResourceNames { group, version, kind, singular, plural });
-            assert_eq!(added.head, built_in.head);
-        }
-    }
 }

@@ -138,14 +138,9 @@ mod tests {
     #[test]
     fn kinds_without_a_type_have_unknown_fields_only_in_the_metadata() {
         let object = json!({"metadata": {"name": "x", "nmae": "y"}, "spec": {"any": "thing"}});
-        let names = resource::ResourceNames {
-            group: "example.com",
-            version: "v1",
-            kind: "Widget",
-            singular: "widget",
-            plural: "widgets",
-        };
-        let unknown = unknown_fields(resource::Resource::new(&names).leak(), &object).unwrap();
+        let names = resource::CustomNames::new("example.com", "Widget", "widgets", &["v1"]);
+        let widgets = resource::CustomResources::default().intern(&names).unwrap().served[0];
+        let unknown = unknown_fields(widgets, &object).unwrap();
         assert_eq!(unknown, ["metadata.nmae"]);
     }
 }

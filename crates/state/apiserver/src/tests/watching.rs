@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use pontoon_model::resource::{CONFIG_MAPS, EVENTS, PODS, Resource, ResourceNames, SERVICES};
+use pontoon_model::resource::{CONFIG_MAPS, EVENTS, PODS, Resource, SERVICES};
 use pontoon_model::selector::{FieldSelector, ParsedLabelSelector};
 use pontoon_store::{Put, Txn};
 use serde_json::{Value, json};
@@ -267,41 +267,6 @@ async fn an_informer_skips_a_damaged_object() {
     let Some(InformerUpdate::Change(change)) = informer.next().await else { panic!("a change") };
     assert_eq!(change.name, "a");
     assert!(matches!(informer.next().await, Some(InformerUpdate::Synced)));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_informer_watches_resources_while_they_are_registered() {
-    let fixture = fixture().await;
-    let stop = CancellationToken::new();
-    let mut informer = Informer::start(&fixture, &stop);
-    while !matches!(informer.next().await.expect("updates"), InformerUpdate::Synced) {}
-    // A custom resource.
-    let names = ResourceNames {
-        group: "example.com",
-        version: "v1",
-        kind: "Widget",
-        singular: "widget",
-        plural: "widgets",
-    };
-    let widgets = Resource::new(&names).leak();
-    fixture.register(widgets).unwrap();
-    fixture.make(widgets, json!({"metadata": {"name": "w"}})).await.unwrap();
-    for exists in [true, false] {
-        let Some(InformerUpdate::Registry(registry)) = informer.next().await else {
-            panic!("a registry")
-        };
-        assert_eq!(registry.find("example.com", "widgets").is_some(), exists);
-        let Some(InformerUpdate::Change(change)) = informer.next().await else {
-            panic!("a change")
-        };
-        assert_eq!((change.resource, change.name.as_str()), (widgets, "w"));
-        assert_eq!(change.object.is_some(), exists);
-        if exists {
-            // The informer then reports the registry without it, and its object as deleted.
-            fixture.unregister(widgets);
-        }
-    }
-    stop.cancel();
 }
 
 /// Lists at various times are kept up to date by watches. In the end all must equal the last list.
