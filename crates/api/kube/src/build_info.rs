@@ -20,7 +20,7 @@ impl BuildInfo {
         BuildInfo { version: version.into(), commit: String::new(), date: String::new() }
     }
 
-    /// The version in Kubernetes' form: `v1.34.0+pontoon-0.1.0`.
+    /// The version in Kubernetes' form: `v1.36.0+pontoon-0.1.0`.
     pub(crate) fn git_version(&self) -> String {
         kubernetes_version(&self.version)
     }

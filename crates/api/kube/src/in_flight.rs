@@ -1,5 +1,5 @@
-//! Limits the requests that each client has in flight. A request over the limit is not queued, but
-//! rejected with 429.
+//! Limits the requests that each client has in flight, also those to which flow control gives no
+//! seat or no longer does: exempt, slow and long-running ones. A request over the limit gets 429.
 //!
 //! A client is a user at an address. All administrators are the same user, and one of their scripts
 //! must not lock out the others.

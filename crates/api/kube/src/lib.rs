@@ -16,6 +16,7 @@ mod content;
 mod dialect;
 mod discovery;
 mod escalation;
+mod flow_control;
 mod impersonation;
 mod in_flight;
 mod issuer;

@@ -4,6 +4,7 @@ mod questions;
 
 use std::error::Error;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -32,6 +33,7 @@ use crate::build_info::BuildInfo;
 use crate::call::{self, ResourceCall};
 use crate::content::{self, RequestBody};
 use crate::discovery;
+use crate::flow_control::FlowControl;
 use crate::in_flight::{ClientLimits, RequestClass, RequestsInFlight};
 use crate::metrics_group::MetricsTarget;
 use crate::monitoring::{self, RequestKind};
@@ -62,6 +64,7 @@ pub(crate) struct ServerContext {
     pub tokens: TokenVerifier,
     pub usage: OnceLock<Arc<dyn UsageSource>>,
     build: BuildInfo,
+    flow_control: Arc<FlowControl>,
     in_flight: Arc<RequestsInFlight>,
     openapi: OpenApi,
 }
@@ -89,6 +92,7 @@ impl ApiServer {
     ) -> ApiServer {
         let openapi = OpenApi::new(&build.git_version());
         let in_flight = RequestsInFlight::new(limits);
+        let flow_control = FlowControl::start(&objects, &shutdown);
         let roles = Roles::start(&objects, &shutdown);
         let (tokens, usage) = (TokenVerifier::default(), OnceLock::new());
         let shared = ServerContext {
@@ -99,6 +103,7 @@ impl ApiServer {
             tokens,
             usage,
             build,
+            flow_control,
             in_flight,
             openapi,
         };
@@ -195,7 +200,9 @@ impl ApiServer {
         mut request: Request<RequestBody>,
     ) -> Result<Response<Body>, Status> {
         if let Some(ApiRoute::Liveness) = route {
-            return Ok(respond::text(StatusCode::OK, "ok"));
+            // Clients learn from these headers that the server has flow control.
+            let flow = self.shared.flow_control.classify(&identity, None, &request);
+            return Ok(flow.name_in(respond::text(StatusCode::OK, "ok")));
         }
         if let Some(ApiRoute::Readiness) = route {
             return Ok(self.readiness().await);
@@ -219,6 +226,19 @@ impl ApiServer {
                 false => denied,
             })?;
         }
+        let flow = self.shared.flow_control.classify(&identity, route.as_ref(), &request);
+        let handler = pin!(self.answer(identity, registry, route, request));
+        Ok(self.shared.flow_control.serve(&flow, handler).await)
+    }
+
+    /// Calls the handler of a request that has its seat.
+    async fn answer(
+        &self,
+        identity: Identity,
+        registry: &ResourceRegistry,
+        route: Option<ApiRoute>,
+        request: Request<RequestBody>,
+    ) -> Result<Response<Body>, Status> {
         let route = match route {
             // The query belongs to the pod.
             Some(ApiRoute::Objects(target)) if target.is_proxied() => {

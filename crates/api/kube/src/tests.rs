@@ -6,6 +6,7 @@ mod content;
 mod escalation;
 mod fake_node;
 mod fake_pod;
+mod flow_control;
 mod impersonation;
 mod kubectl;
 mod kubectl_apply;

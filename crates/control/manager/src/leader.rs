@@ -11,6 +11,7 @@ mod certificates;
 mod context;
 mod controllers;
 mod enqueue;
+mod flow_schemas;
 mod gossip_keys;
 mod leases;
 pub mod liveness;
@@ -30,14 +31,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use pontoon_apiserver::{Objects, VOLUMES_PROTOCOL};
+use pontoon_apiserver::{Objects, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL, WriteOptions, WrittenPart};
 use pontoon_backoff::Schedule;
 use pontoon_model::names::{
-    ANNOTATIONS_DEFAULT_CLASS, INGRESS_CLASS, INGRESS_CONTROLLER, PROVISIONER_LOCAL,
-    STORAGE_CLASS_LOCAL,
+    ANNOTATIONS_DEFAULT_CLASS, INGRESS_CLASS, INGRESS_CONTROLLER, MANAGER_API_SERVER,
+    PROVISIONER_LOCAL, SERVICE_CIDR_NAME, STORAGE_CLASS_LOCAL,
 };
 use pontoon_model::priority::SYSTEM_CLASSES;
-use pontoon_model::resource::{INGRESS_CLASSES, PRIORITY_CLASSES, STORAGE_CLASSES};
+use pontoon_model::resource::{INGRESS_CLASSES, PRIORITY_CLASSES, SERVICE_CIDRS, STORAGE_CLASSES};
 use pontoon_model::status::Status;
 use pontoon_store::Leadership;
 use serde_json::{Value, json};
@@ -54,7 +55,7 @@ const CATCH_UP_BACKOFF: Schedule = Schedule::new(Duration::from_millis(50), Dura
 /// First and longest backoff between attempts to create the default objects.
 const BOOTSTRAP_BACKOFF: Schedule =
     Schedule::new(Duration::from_millis(100), Duration::from_secs(5));
-/// How often the protocol version is checked until it has volumes.
+/// How often the protocol version is checked until it has all default objects.
 const PROTOCOL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// First and longest backoff before a task that panicked is restarted.
@@ -135,6 +136,9 @@ impl Leader {
         let certify = move || certificates::run(leader.clone(), stop.clone());
         tasks.spawn(restart_on_panic("certificates", term_end.clone(), certify).boxed());
         let (leader, stop) = (self.clone(), term_end.clone());
+        let keep_flows = move || flow_schemas::run(leader.clone(), stop.clone());
+        tasks.spawn(restart_on_panic("flow-schemas", term_end.clone(), keep_flows).boxed());
+        let (leader, stop) = (self.clone(), term_end.clone());
         let hint = move || traefik_hints::run(leader.clone(), stop.clone());
         tasks.spawn(restart_on_panic("traefik-hints", term_end.clone(), hint).boxed());
         let (leader, stop) = (self.clone(), term_end.clone());
@@ -192,8 +196,8 @@ async fn restart_on_panic<F: Future<Output = ()>>(
     }
 }
 
-/// Creates the default namespaces, priority classes, roles, bindings, IngressClass and
-/// StorageClass, and adds what existing roles lack.
+/// Creates the default namespaces, priority classes, roles, bindings, IngressClass, StorageClass
+/// and ServiceCIDR, and adds what existing roles lack.
 ///
 /// # Errors
 /// When the store cannot be read or written.
@@ -205,15 +209,30 @@ pub async fn create_default_objects(objects: &Objects) -> Result<(), Status> {
     let class =
         json!({"metadata": {"name": INGRESS_CLASS}, "spec": {"controller": INGRESS_CONTROLLER}});
     objects.ensure(&[(INGRESS_CLASSES, class)], |_, _| None).await?;
-    if serves_volumes(objects) {
+    if objects.store().protocol() >= VOLUMES_PROTOCOL {
         // What users have changed in the class stays.
         objects.ensure(&[(STORAGE_CLASSES, default_class())], |_, _| None).await?;
+    }
+    if objects.store().protocol() >= TRAFFIC_PROTOCOL {
+        ensure_service_cidr(objects).await?;
     }
     Ok(())
 }
 
-fn serves_volumes(objects: &Objects) -> bool {
-    objects.store().protocol() >= VOLUMES_PROTOCOL
+/// Shows the range of Services as a ServiceCIDR that is ready.
+async fn ensure_service_cidr(objects: &Objects) -> Result<(), Status> {
+    let spec = json!({"cidrs": [objects.config().service_cidr.to_string()]});
+    let mut range = json!({"metadata": {"name": SERVICE_CIDR_NAME}, "spec": spec});
+    objects.ensure(&[(SERVICE_CIDRS, range.clone())], |_, _| None).await?;
+    let stored = objects.get(SERVICE_CIDRS, None, SERVICE_CIDR_NAME).await?;
+    // With the same time, a second write changes nothing.
+    let since = stored.meta.creation_timestamp.unwrap_or_default().to_string();
+    range["status"] = json!({"conditions": [{
+        "type": "Ready", "status": "True", "lastTransitionTime": since,
+        "reason": "", "message": "Kubernetes default Service CIDR is ready",
+    }]});
+    let (part, options) = (WrittenPart::Status, WriteOptions::by(MANAGER_API_SERVER));
+    objects.update(SERVICE_CIDRS, None, SERVICE_CIDR_NAME, range, part, &options).await.map(drop)
 }
 
 /// The StorageClass whose volumes are directories on the nodes.
@@ -229,16 +248,19 @@ fn default_class() -> Value {
     })
 }
 
-/// Creates the default objects, and again once the protocol version has volumes.
+/// Creates the default objects, and again whenever the protocol version rises, until it has them
+/// all.
 async fn bootstrap(objects: Objects, term_end: CancellationToken) {
     let create = async {
-        let served_volumes = serves_volumes(&objects);
-        retry_default_objects(&objects).await;
-        if !served_volumes {
-            while !serves_volumes(&objects) {
+        loop {
+            let protocol = objects.store().protocol();
+            retry_default_objects(&objects).await;
+            if protocol >= TRAFFIC_PROTOCOL {
+                return;
+            }
+            while objects.store().protocol() == protocol {
                 tokio::time::sleep(PROTOCOL_INTERVAL).await;
             }
-            retry_default_objects(&objects).await;
         }
     };
     // A write may wait long for a leader; the end of the term must not wait for the write.
@@ -274,6 +296,21 @@ mod tests {
         for _ in 0..64 {
             assert!(!wait_for_election(&mut leadership, &stop).await);
         }
+    }
+
+    #[tokio::test]
+    async fn the_range_of_services_is_shown_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = pontoon_store::StoreConfig::new(dir.path(), 1);
+        let objects = Objects::new(pontoon_cluster::testing::store(config).await);
+        let ensure = async || {
+            ensure_service_cidr(&objects).await.unwrap();
+            objects.get(SERVICE_CIDRS, None, SERVICE_CIDR_NAME).await.unwrap().value().unwrap()
+        };
+        let range = ensure().await;
+        assert_eq!(range["spec"]["cidrs"], json!([pontoon_model::names::SERVICE_CIDR]));
+        assert_eq!(range["status"]["conditions"][0]["status"], "True");
+        assert_eq!(ensure().await, range);
     }
 
     #[tokio::test(start_paused = true)]

@@ -2,6 +2,7 @@
 //! type, which validation reports afterwards. The defaults of a kind are in its file in `kinds`;
 //! the modules here have those that several kinds share.
 
+pub(crate) mod devices;
 pub(crate) mod host_ports;
 mod nulls;
 pub(crate) mod pod_spec;
@@ -36,6 +37,13 @@ pub(crate) fn set_default(map: &mut JsonObject, key: &str, value: Value) {
 pub(crate) fn set_default_text(map: &mut JsonObject, key: &str, text: &str) {
     if map.get(key).is_none_or(|value| value.is_null() || value.as_str() == Some("")) {
         map.insert(key.to_owned(), text.into());
+    }
+}
+
+/// The same for a member in which 0 means unset.
+pub(crate) fn set_default_number(map: &mut JsonObject, key: &str, number: i64) {
+    if map.get(key).is_none_or(|value| value.is_null() || *value == 0) {
+        map.insert(key.to_owned(), number.into());
     }
 }
 

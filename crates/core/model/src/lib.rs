@@ -3,12 +3,14 @@
 
 pub mod account_token;
 pub mod autoscale_label;
+pub mod certificate_request;
 pub mod completion_indexes;
 pub mod cron_schedule;
 pub mod defaults;
 pub mod disruption;
 pub mod docker;
 mod ephemeral;
+pub mod flow_control;
 pub mod ingress_label;
 mod kinds;
 pub mod limit_range;
@@ -28,6 +30,7 @@ pub mod priority;
 pub mod quantity;
 pub mod quota;
 pub mod resource;
+pub mod runtime_class;
 pub mod selector;
 pub mod settings;
 pub mod signal;

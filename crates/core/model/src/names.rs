@@ -138,6 +138,11 @@ pub const SECRET_TYPE_DOCKERCFG: &str = "kubernetes.io/dockercfg";
 pub const ANNOTATION_ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 pub const ANNOTATION_ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
+/// On a pod, by the server: the handler of its RuntimeClass.
+pub const ANNOTATION_RUNTIME_HANDLER: &str = "pontoon.io/runtime-handler";
+/// The ServiceCIDR that shows the cluster's range of Services.
+pub const SERVICE_CIDR_NAME: &str = "kubernetes";
+
 /// The provisioner of volumes that are directories on a node's disk.
 pub const PROVISIONER_LOCAL: &str = "pontoon.io/local";
 /// The provisioner of classes whose volumes are created by hand.

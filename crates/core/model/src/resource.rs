@@ -57,7 +57,7 @@ pub enum Admission {
     TimeZone,
     /// The Ingress gets the default IngressClass.
     IngressClass,
-    /// The pod's RuntimeClass must exist.
+    /// The pod's RuntimeClass must exist, and gives it its handler, overhead and nodes.
     RuntimeClass,
     /// The pod gets the priority of its class.
     Priority,
@@ -69,6 +69,8 @@ pub enum Admission {
     Networks,
     /// No two nodes can have the same `spec.podCIDR`.
     PodRange,
+    /// The request gets its creator, and its status changes only by its rules.
+    CertificateRequest,
 }
 
 /// A resource: a kind with its names, and everything that the API server has to know about its

@@ -56,10 +56,8 @@ pub(crate) const fn warn(
 
 /// Fields of pod specifications that are rejected. To support a field, remove its line.
 pub const FIELDS: &[UnsupportedField] = &[
-    reject(&["runtimeClassName"], When::Set),
     reject(&["resourceClaims"], When::Set),
     reject(&["resources"], When::Set),
-    reject(&["overhead"], When::Set),
     reject(&["schedulingGates"], When::Set),
     reject(&["schedulingGroup"], When::Set),
     reject(&["evictionResponders"], When::Set),
@@ -132,7 +130,6 @@ pub const FIELDS: &[UnsupportedField] = &[
     reject(&["volumes", "*", "azureFile"], When::Set),
     reject(&["volumes", "*", "cephfs"], When::Set),
     reject(&["volumes", "*", "cinder"], When::Set),
-    reject(&["volumes", "*", "csi"], When::Set),
     reject(&["volumes", "*", "ephemeral", "volumeClaimTemplate", "spec", "dataSource"], When::Set),
     reject(
         &["volumes", "*", "ephemeral", "volumeClaimTemplate", "spec", "dataSourceRef"],
@@ -163,6 +160,8 @@ pub const FIELDS: &[UnsupportedField] = &[
 ];
 
 const NO_APP_ARMOR: &str = "the profile is applied only on nodes with AppArmor";
+pub(crate) const NO_CSI: &str =
+    "this cluster runs no CSI drivers, so pods with this volume cannot start";
 const NO_SELINUX: &str = "this cluster gives containers no SELinux label";
 
 /// Fields of pod specifications that are accepted with a warning.
@@ -176,6 +175,7 @@ pub const WARNINGS: &[IgnoredField] = &[
     warn(&["securityContext", "seLinuxOptions"], When::Set, NO_SELINUX),
     warn(&["securityContext", "seLinuxChangePolicy"], When::Set, NO_SELINUX),
     warn(&["containers", "*", "securityContext", "seLinuxOptions"], When::Set, NO_SELINUX),
+    warn(&["volumes", "*", "csi"], When::Set, NO_CSI),
 ];
 
 /// Adds an error for each field with an unsupported value.

@@ -7,6 +7,8 @@ mod container;
 mod create_only;
 pub(crate) mod data;
 mod decode;
+pub(crate) mod definition_shape;
+pub(crate) mod devices;
 mod docker;
 mod ephemeral;
 mod error_list;
@@ -21,7 +23,8 @@ pub(crate) mod probe;
 pub(crate) mod rbac;
 mod resize;
 mod resources;
-mod scheduling;
+pub(crate) mod scheduling;
+mod shape;
 mod type_error;
 mod unknown_fields;
 mod volume;
@@ -44,6 +47,7 @@ pub use pod_spec::MAX_GRACE_SECONDS;
 pub(crate) use resources::{check_container_amounts, check_quantity};
 pub(crate) use unknown_fields::unknown_members;
 pub use volume::token_lifetime_fault;
+pub use workload::check_label_selector as label_selector;
 
 pub(crate) const ADDRESS_RULE: &str =
     "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
@@ -57,6 +61,8 @@ pub enum FieldErrorType {
     Duplicate,
     Forbidden,
     TooLong,
+    TooMany,
+    TypeInvalid,
     NotFound,
 }
 
@@ -70,6 +76,8 @@ impl FieldErrorType {
             Self::Duplicate => "FieldValueDuplicate",
             Self::Forbidden => "FieldValueForbidden",
             Self::TooLong => "FieldValueTooLong",
+            Self::TooMany => "FieldValueTooMany",
+            Self::TypeInvalid => "FieldValueTypeInvalid",
             Self::NotFound => "FieldValueNotFound",
         }
     }

@@ -5,7 +5,57 @@
 #   atomic: the map, or each item of the list, has one set of owners
 #   of: the type of the value, or of the list's items, which has such fields
 # Other fields are omitted, and so is what is below atomic lists. Omitted are also the volume
-# sources that this cluster rejects, and `inlineVolumeSpec` of VolumeAttachments, which cannot change.
+# sources that nodes cannot mount, and `inlineVolumeSpec` of VolumeAttachments, which cannot change.
+admissionregistration.v1.MutatingAdmissionPolicy:
+  metadata: {of: meta.v1.ObjectMeta}
+  spec: {of: admissionregistration.v1.MutatingAdmissionPolicySpec}
+admissionregistration.v1.MutatingAdmissionPolicyBinding:
+  metadata: {of: meta.v1.ObjectMeta}
+  spec: {of: admissionregistration.v1.MutatingAdmissionPolicyBindingSpec}
+admissionregistration.v1.MutatingAdmissionPolicyBindingSpec:
+  matchResources: {atomic: true}
+  paramRef: {atomic: true}
+admissionregistration.v1.MutatingAdmissionPolicySpec:
+  matchConditions: {keys: [name]}
+  matchConstraints: {atomic: true}
+  paramKind: {atomic: true}
+admissionregistration.v1.MutatingWebhook:
+  matchConditions: {keys: [name]}
+  namespaceSelector: {atomic: true}
+  objectSelector: {atomic: true}
+admissionregistration.v1.MutatingWebhookConfiguration:
+  metadata: {of: meta.v1.ObjectMeta}
+  webhooks: {keys: [name], of: admissionregistration.v1.MutatingWebhook}
+admissionregistration.v1.ValidatingAdmissionPolicy:
+  metadata: {of: meta.v1.ObjectMeta}
+  spec: {of: admissionregistration.v1.ValidatingAdmissionPolicySpec}
+  status: {of: admissionregistration.v1.ValidatingAdmissionPolicyStatus}
+admissionregistration.v1.ValidatingAdmissionPolicyBinding:
+  metadata: {of: meta.v1.ObjectMeta}
+  spec: {of: admissionregistration.v1.ValidatingAdmissionPolicyBindingSpec}
+admissionregistration.v1.ValidatingAdmissionPolicyBindingSpec:
+  matchResources: {atomic: true}
+  paramRef: {atomic: true}
+  validationActions: {set: true}
+admissionregistration.v1.ValidatingAdmissionPolicySpec:
+  matchConditions: {keys: [name]}
+  matchConstraints: {atomic: true}
+  paramKind: {atomic: true}
+  variables: {keys: [name], atomic: true}
+admissionregistration.v1.ValidatingAdmissionPolicyStatus:
+  conditions: {keys: [type]}
+admissionregistration.v1.ValidatingWebhook:
+  matchConditions: {keys: [name]}
+  namespaceSelector: {atomic: true}
+  objectSelector: {atomic: true}
+admissionregistration.v1.ValidatingWebhookConfiguration:
+  metadata: {of: meta.v1.ObjectMeta}
+  webhooks: {keys: [name], of: admissionregistration.v1.ValidatingWebhook}
+apiextensions.v1.CustomResourceDefinition:
+  metadata: {of: meta.v1.ObjectMeta}
+  status: {of: apiextensions.v1.CustomResourceDefinitionStatus}
+apiextensions.v1.CustomResourceDefinitionStatus:
+  conditions: {keys: [type]}
 apps.v1.ControllerRevision:
   data: {atomic: true}
   metadata: {of: meta.v1.ObjectMeta}
@@ -75,6 +125,11 @@ batch.v1.JobTemplateSpec:
 batch.v1.UncountedTerminatedPods:
   failed: {set: true}
   succeeded: {set: true}
+certificates.v1.CertificateSigningRequest:
+  metadata: {of: meta.v1.ObjectMeta}
+  status: {of: certificates.v1.CertificateSigningRequestStatus}
+certificates.v1.CertificateSigningRequestStatus:
+  conditions: {keys: [type]}
 coordination.v1.Lease:
   metadata: {of: meta.v1.ObjectMeta}
 core.v1.Affinity:
@@ -215,9 +270,21 @@ events.v1.Event:
   metadata: {of: meta.v1.ObjectMeta}
   regarding: {atomic: true}
   related: {atomic: true}
+flowcontrol.v1.FlowSchema:
+  metadata: {of: meta.v1.ObjectMeta}
+  status: {of: flowcontrol.v1.FlowSchemaStatus}
+flowcontrol.v1.FlowSchemaStatus:
+  conditions: {keys: [type]}
+flowcontrol.v1.PriorityLevelConfiguration:
+  metadata: {of: meta.v1.ObjectMeta}
+  status: {of: flowcontrol.v1.PriorityLevelConfigurationStatus}
+flowcontrol.v1.PriorityLevelConfigurationStatus:
+  conditions: {keys: [type]}
 meta.v1.ObjectMeta:
   finalizers: {set: true}
   ownerReferences: {keys: [uid], atomic: true}
+networking.v1.IPAddress:
+  metadata: {of: meta.v1.ObjectMeta}
 networking.v1.Ingress:
   metadata: {of: meta.v1.ObjectMeta}
   spec: {of: networking.v1.IngressSpec}
@@ -235,6 +302,11 @@ networking.v1.NetworkPolicy:
   spec: {of: networking.v1.NetworkPolicySpec}
 networking.v1.NetworkPolicySpec:
   podSelector: {atomic: true}
+networking.v1.ServiceCIDR:
+  metadata: {of: meta.v1.ObjectMeta}
+  status: {of: networking.v1.ServiceCIDRStatus}
+networking.v1.ServiceCIDRStatus:
+  conditions: {keys: [type]}
 node.v1.RuntimeClass:
   metadata: {of: meta.v1.ObjectMeta}
   scheduling: {of: node.v1.Scheduling}
@@ -258,6 +330,30 @@ rbac.v1.Role:
 rbac.v1.RoleBinding:
   metadata: {of: meta.v1.ObjectMeta}
   roleRef: {atomic: true}
+resource.v1.AllocatedDeviceStatus:
+  conditions: {keys: [type]}
+  data: {atomic: true}
+resource.v1.AllocationResult:
+  nodeSelector: {atomic: true}
+resource.v1.DeviceClass:
+  metadata: {of: meta.v1.ObjectMeta}
+resource.v1.ResourceClaim:
+  metadata: {of: meta.v1.ObjectMeta}
+  status: {of: resource.v1.ResourceClaimStatus}
+resource.v1.ResourceClaimStatus:
+  allocation: {of: resource.v1.AllocationResult}
+  devices: {keys: [device, driver, pool, shareID], of: resource.v1.AllocatedDeviceStatus}
+  reservedFor: {keys: [uid]}
+resource.v1.ResourceClaimTemplate:
+  metadata: {of: meta.v1.ObjectMeta}
+  spec: {of: resource.v1.ResourceClaimTemplateSpec}
+resource.v1.ResourceClaimTemplateSpec:
+  metadata: {of: meta.v1.ObjectMeta}
+resource.v1.ResourceSlice:
+  metadata: {of: meta.v1.ObjectMeta}
+  spec: {of: resource.v1.ResourceSliceSpec}
+resource.v1.ResourceSliceSpec:
+  nodeSelector: {atomic: true}
 scheduling.v1.PriorityClass:
   metadata: {of: meta.v1.ObjectMeta}
 storage.v1.CSIDriver:

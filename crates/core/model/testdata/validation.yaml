@@ -57,7 +57,7 @@
 - {name: kernel parameters that cannot be, kind: Pod, with: {spec: {securityContext: {sysctls: [{name: "foo-", value: x}, {name: "bar..", value: "1"}, {name: a.b, value: "1"}, {name: a.b, value: "1"}]}}}, faults: ["spec.securityContext.sysctls[0].name: Invalid value: \"foo-\": must have at most 253", "spec.securityContext.sysctls[1].name: Invalid value: \"bar..\": must have at most 253", "spec.securityContext.sysctls[3].name: Duplicate value: \"a.b\""]}
 - {name: owners of files, kind: Pod, with: {spec: {volumes: [{name: v, secret: {secretName: s, defaultUser: 5, items: [{key: k, path: p, user: 6}]}}]}}, faults: ["spec.volumes[0].secret.defaultUser: Forbidden", "spec.volumes[0].secret.items[0].user: Forbidden"]}
 - {name: what no node does for a service, kind: Service, with: {spec: {ipFamilyPolicy: RequireDualStack, ports: [{port: 1, protocol: SCTP}]}}, faults: ["spec.ipFamilyPolicy: Forbidden: this cluster does not support the value \"RequireDualStack\" yet", "spec.ports[0].protocol: Forbidden: this cluster does not support the value \"SCTP\" yet"]}
-- {name: what a node cannot do yet, kind: Pod, with: {spec: {hostUsers: false, runtimeClassName: x, volumes: [{name: v, iscsi: {iqn: i, lun: 0, targetPortal: t}}]}}, faults: ["spec.runtimeClassName: Forbidden: this cluster does not support the field yet", "spec.hostUsers: Forbidden: this cluster does not support the value false yet", "spec.volumes[0].iscsi: Forbidden: this cluster does not support the field yet"]}
+- {name: what a node cannot do yet, kind: Pod, with: {spec: {hostUsers: false, hostnameOverride: x, volumes: [{name: v, iscsi: {iqn: i, lun: 0, targetPortal: t}}]}}, faults: ["spec.hostUsers: Forbidden: this cluster does not support the value false yet", "spec.hostnameOverride: Forbidden: this cluster does not support the field yet", "spec.volumes[0].iscsi: Forbidden: this cluster does not support the field yet"]}
 - {name: what a node cannot do yet in a template, kind: Deployment, with: {spec: {template: {spec: {schedulingGates: [{name: x}]}}}}, faults: ["spec.template.spec.schedulingGates: Forbidden: this cluster"]}
 - {name: what is not asked of the node is fine, kind: Pod, with: {spec: {hostIPC: false, ephemeralContainers: [], os: {name: linux}, hostUsers: true}}}
 
@@ -95,7 +95,7 @@
 - {name: a controller without labels, kind: ReplicationController, with: {spec: {template: {metadata: null}}}, faults: ["spec.selector: Required value"]}
 - {name: a controller may select others, kind: ReplicationController, then: {spec: {selector: {a: c}, template: {metadata: {labels: {a: c}}}}}}
 - {name: a template of pods that end, kind: PodTemplate, with: {template: {spec: {restartPolicy: Never, activeDeadlineSeconds: 5}}}}
-- {name: a template changes, kind: PodTemplate, then: {template: {spec: {containers: [], runtimeClassName: x}}}, faults: ["template.spec.containers: Required value", "template.spec.runtimeClassName: Forbidden: this cluster does not support the field yet"]}
+- {name: a template changes, kind: PodTemplate, then: {template: {spec: {containers: [], hostnameOverride: x}}}, faults: ["template.spec.containers: Required value", "template.spec.hostnameOverride: Forbidden: this cluster does not support the field yet"]}
 
 - {name: no ports, kind: Service, with: {spec: {ports: []}}, faults: ["spec.ports: Required value"]}
 - {name: headless needs no ports, kind: Service, with: {spec: {ports: [], clusterIP: None}}}
@@ -227,3 +227,22 @@
 - {name: a policy that allows nothing, kind: HorizontalPodAutoscaler, with: {spec: {behavior: {scaleUp: {tolerance: "-1", policies: [{type: Pods, value: 0, periodSeconds: 1801}]}}}}, faults: ["spec.behavior.scaleUp.tolerance: Invalid", "spec.behavior.scaleUp.policies[0].value: Invalid", "spec.behavior.scaleUp.policies[0].periodSeconds: Invalid"]}
 - {name: a label for autoscaling without a maximum, kind: Deployment, with: {metadata: {annotations: {pontoon.io/autoscale: cpu=70%}}}, faults: ["metadata.annotations[pontoon.io/autoscale]: Invalid value: \"cpu=70%\": max is missing"]}
 - {name: a DaemonSet has no replicas to scale, kind: DaemonSet, with: {metadata: {annotations: {pontoon.io/autoscale: "max=2,cpu=70%"}}}, faults: ["metadata.annotations[pontoon.io/autoscale]: Forbidden"]}
+- {name: a runtime class and a CSI volume, kind: Pod, with: {spec: {runtimeClassName: x, overhead: {cpu: 1m}, volumes: [{name: v, csi: {driver: Disk.example.com}}]}}}
+- {name: wrong ones, kind: Pod, with: {spec: {runtimeClassName: X, overhead: {cpu: "-1"}, volumes: [{name: v, csi: {}}]}}, faults: ["spec.volumes[0].csi.driver: Required value", "spec.overhead[cpu]: Invalid", "spec.runtimeClassName: Invalid"]}
+- {name: what a RuntimeClass gives pods, kind: RuntimeClass, with: {overhead: {podFixed: {cpu: "-1"}}, scheduling: {nodeSelector: {a: "?"}, tolerations: [{key: a, operator: Is}]}}, faults: ["overhead.podFixed[cpu]: Invalid", "scheduling.nodeSelector: Invalid", "scheduling.tolerations[0].operator: Unsupported"]}
+- {name: a second range, kind: ServiceCIDR, with: {metadata: {name: more}}, faults: ["metadata.name: Forbidden: this cluster does not support a ServiceCIDR other than"]}
+- {name: a second family, kind: ServiceCIDR, then: {spec: {cidrs: [10.96.0.0/16, "fd00::/108"]}}, faults: ["spec.cidrs: Invalid value"]}
+- {name: an address in another notation, kind: IPAddress, with: {metadata: {name: "fe80:0::1"}}, faults: ["metadata.name: Invalid value: \"fe80:0::1\": must be in canonical form"]}
+- {name: another parent, kind: IPAddress, then: {spec: {parentRef: {name: t}}}, faults: ["spec.parentRef: Invalid"]}
+- {name: an empty group is none, kind: IPAddress, then: {spec: {parentRef: {group: ""}}}}
+- {name: a wrong request, kind: CertificateSigningRequest, with: {spec: {usages: [all, any, any], signerName: a/b, expirationSeconds: 5}}, faults: ["spec.usages[0]: Unsupported", "spec.usages[2]: Duplicate", "spec.signerName: Invalid", "spec.expirationSeconds: Invalid"]}
+- {name: a selector without CEL, kind: DeviceClass, with: {spec: {selectors: [{}]}}, faults: ["spec.selectors[0].cel: Required"]}
+- {name: wrong requests for devices, kind: ResourceClaim, with: {spec: {devices: {requests: [{name: a}, {name: a, exactly: {allocationMode: All, count: 2}}]}}}, faults: ["spec.devices.requests[0]: Required", "spec.devices.requests[1].name: Duplicate", "spec.devices.requests[1].exactly.deviceClassName: Required", "spec.devices.requests[1].exactly.count: Invalid"]}
+- {name: another request, kind: ResourceClaim, then: {spec: {devices: {requests: [{name: a, exactly: {deviceClassName: c}}]}}}, faults: ["spec: Invalid"]}
+- {name: a slice on one node and on all, kind: ResourceSlice, then: {spec: {nodeName: a}}, faults: ["spec: Invalid", "spec.nodeName: Invalid"]}
+- {name: a wrong schema, kind: FlowSchema, with: {spec: {matchingPrecedence: 1, rules: [{subjects: [{kind: User, group: {name: g}}], nonResourceRules: [{verbs: ["*", get], nonResourceURLs: ["/a*"]}]}]}}, faults: ["spec.matchingPrecedence: Invalid", "spec.rules[0].subjects[0].group: Forbidden", "spec.rules[0].subjects[0].user: Required", "spec.rules[0].nonResourceRules[0].verbs: Invalid", "spec.rules[0].nonResourceRules[0].nonResourceURLs[0]: Invalid"]}
+- {name: a mandatory schema, kind: FlowSchema, with: {metadata: {name: catch-all}}, faults: ["spec: Invalid"]}
+- {name: a mandatory level, kind: PriorityLevelConfiguration, with: {metadata: {name: catch-all}}, faults: ["spec: Invalid"]}
+- {name: another exempt level, kind: PriorityLevelConfiguration, with: {spec: {type: Exempt, limited: null}}, faults: ["spec.type: Invalid"]}
+- {name: a large hand, kind: PriorityLevelConfiguration, with: {spec: {limited: {lendablePercent: 101, limitResponse: {type: Queue, queuing: {handSize: 11}}}}}, faults: ["spec.limited.lendablePercent: Invalid", "spec.limited.limitResponse.queuing.handSize: Invalid"]}
+- {name: a volume of a CSI driver, kind: PersistentVolume, with: {spec: {hostPath: null, mountOptions: [ro], csi: {driver: example.com}}}, faults: ["spec.csi.volumeHandle: Required value"]}

@@ -14,9 +14,10 @@ use pontoon_cluster::records::{CaBundle, NodeRecord, manager_addresses};
 use pontoon_controllers::volumes::{is_claim_used_on, is_needed_on, volumes_on};
 use pontoon_discovery::dns::LatestDnsRecords;
 use pontoon_manager::view::{Lagged, NodeChanges, View};
-use pontoon_model::names::{ANNOTATION_ATTACHMENTS, NAMESPACE_SYSTEM};
+use pontoon_model::names::{ANNOTATION_ATTACHMENTS, ANNOTATION_RUNTIME_HANDLER, NAMESPACE_SYSTEM};
 use pontoon_model::pod_references::{self, PodReference};
 use pontoon_model::resource::{self, Resource};
+use pontoon_model::runtime_class::HANDLERS;
 use pontoon_model::volumes::volume_name;
 use pontoon_store::PROTOCOL;
 use tokio::sync::{mpsc, watch};
@@ -482,6 +483,16 @@ impl NodeWatch {
                 node = self.node,
                 pod = meta.name,
                 "a pod waits, because its node's version cannot connect it to its networks"
+            );
+            return Ok(());
+        }
+        let handler = || meta.annotations.get(ANNOTATION_RUNTIME_HANDLER).map(String::as_str);
+        let needs_sandbox = || handler().is_some_and(|handler| !HANDLERS.contains(&handler));
+        if kind == AssignedKind::Pod && !self.serves.traffic && needs_sandbox() {
+            tracing::warn!(
+                node = self.node,
+                pod = meta.name,
+                "a pod waits, because its node's version would ignore its RuntimeClass"
             );
             return Ok(());
         }

@@ -11,12 +11,14 @@ use hyper::body::Incoming;
 use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
 use tokio_util::sync::CancellationToken;
 
+use crate::gossip_keys::{GossipKey, GossipKeys};
 use crate::identity::NodeRole;
 use crate::identity::ca::{CertificateAuthority, Subject};
 use crate::identity::certificate::{CertificateRequest, NodeCredentials};
+use crate::identity::token::JoinToken;
 use crate::listen;
-use crate::ports::Ports;
-use crate::records::NodeRecord;
+use crate::ports::{ClusterPorts, Ports};
+use crate::records::{ClusterRecord, NodeRecord, TokenTimes};
 use crate::rpc::Body;
 use crate::tls::{ALPN_H2, Tls};
 
@@ -92,5 +94,21 @@ pub fn credentials(
         certificate_pem: signer.sign(&request.request_pem, &subject).expect("test setup"),
         key_pem: request.key_pem,
         ca_pem: trusted.certificate_pem.clone(),
+    }
+}
+
+/// A cluster's record with a new CA.
+pub fn cluster_record() -> ClusterRecord {
+    ClusterRecord {
+        id: "c".to_owned(),
+        ca: CertificateAuthority::create("c").expect("a key can be created"),
+        former_ca: None,
+        worker_token: JoinToken::new(b"", [1; 16]),
+        manager_token: JoinToken::new(b"", [2; 16]),
+        token_times: TokenTimes::default(),
+        gossip_keys: GossipKeys::new(GossipKey::random()),
+        cluster_cidr: "10.244.0.0/16".parse().expect("a range"),
+        service_cidr: "10.96.0.0/16".parse().expect("a range"),
+        ports: ClusterPorts::default(),
     }
 }

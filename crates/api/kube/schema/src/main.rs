@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use std::{fs, io};
 
 use k8s_openapi::api::{
-    apps::v1 as apps, authentication::v1 as authn, authorization::v1 as authz,
-    autoscaling::v1 as autoscaling, autoscaling::v2 as autoscaling_v2, batch::v1 as batch,
-    coordination::v1 as coordination, core::v1 as core, discovery::v1 as discovery,
-    events::v1 as events, networking::v1 as networking, node::v1 as node, policy::v1 as policy,
-    rbac::v1 as rbac, scheduling::v1 as scheduling, storage::v1 as storage,
+    admissionregistration::v1 as admission, apps::v1 as apps, authentication::v1 as authn,
+    authorization::v1 as authz, autoscaling::v1 as autoscaling, autoscaling::v2 as autoscaling_v2,
+    batch::v1 as batch, certificates::v1 as certificates, coordination::v1 as coordination,
+    core::v1 as core, discovery::v1 as discovery, events::v1 as events,
+    flowcontrol::v1 as flowcontrol, networking::v1 as networking, node::v1 as node,
+    policy::v1 as policy, rbac::v1 as rbac, resource::v1 as resource, scheduling::v1 as scheduling,
+    storage::v1 as storage,
 };
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1 as extensions;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::Value;
@@ -30,18 +33,27 @@ fn main() -> io::Result<()> {
         core::PersistentVolume, core::PersistentVolumeClaim,
         core::PodTemplate, core::ReplicationController,
         core::LimitRange, core::ResourceQuota,
+        admission::MutatingAdmissionPolicy, admission::MutatingAdmissionPolicyBinding,
+        admission::ValidatingAdmissionPolicy, admission::ValidatingAdmissionPolicyBinding,
+        admission::MutatingWebhookConfiguration, admission::ValidatingWebhookConfiguration,
+        extensions::CustomResourceDefinition,
         apps::Deployment, apps::ReplicaSet,
         apps::DaemonSet, apps::ControllerRevision,
         apps::StatefulSet,
         autoscaling::HorizontalPodAutoscaler, autoscaling_v2::HorizontalPodAutoscaler,
         batch::Job, batch::CronJob,
+        certificates::CertificateSigningRequest,
         coordination::Lease,
         discovery::EndpointSlice,
         events::Event,
+        flowcontrol::FlowSchema, flowcontrol::PriorityLevelConfiguration,
+        networking::IPAddress, networking::ServiceCIDR,
         networking::Ingress, networking::IngressClass, networking::NetworkPolicy,
         node::RuntimeClass,
         rbac::Role, rbac::ClusterRole,
         rbac::RoleBinding, rbac::ClusterRoleBinding,
+        resource::DeviceClass, resource::ResourceSlice,
+        resource::ResourceClaim, resource::ResourceClaimTemplate,
         storage::StorageClass, storage::VolumeAttachment,
         storage::CSIDriver, storage::CSINode,
         storage::CSIStorageCapacity, storage::VolumeAttributesClass,

@@ -16,7 +16,7 @@ async fn discovery_and_versions() {
     let Some(kubectl) = ClusterKubectl::start().await else { return };
     // An older kubectl warns of the distance.
     let version = kubectl.run(&["version"], "").await.stdout;
-    assert!(version.contains("Server Version: v1.34.0+pontoon-0.1.0"), "{version}");
+    assert!(version.contains("Server Version: v1.36.0+pontoon-0.1.0"), "{version}");
     let resources = kubectl.ok("api-resources").await;
     for expected in ["deployments deploy apps/v1 true Deployment", "nodes no v1 false Node"] {
         let expected: Vec<&str> = expected.split(' ').collect();

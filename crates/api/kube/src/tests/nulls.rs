@@ -37,7 +37,13 @@ fn check(schemas: &Schemas, schema: &Value, value: &Value, path: &str) {
     match value {
         Value::Object(members) if schema["additionalProperties"].is_object() => {
             let is_amounts = path.ends_with(".limits") || path.ends_with(".requests");
-            assert!(is_amounts || members.get("key").is_some_and(Value::is_string), "{path}");
+            let entry_type = &resolve(schemas, &schema["additionalProperties"])["type"];
+            let has_type = |entry: &Value| match entry {
+                Value::Array(_) => entry_type == "array",
+                Value::Object(_) => entry_type == "object",
+                _ => entry.is_string() && entry_type == "string",
+            };
+            assert!(is_amounts || members.get("key").is_some_and(has_type), "{path}");
         }
         Value::Object(members) => {
             assert_eq!(schema["type"], "object", "{path}");
@@ -51,14 +57,17 @@ fn check(schemas: &Schemas, schema: &Value, value: &Value, path: &str) {
         }
         Value::String(_) => assert_eq!(schema["type"], "string", "{path}"),
         Value::Number(_) => assert_eq!(schema["type"], "integer", "{path}"),
-        Value::Null | Value::Bool(_) => panic!("{path} is {value}"),
+        Value::Bool(_) => assert_eq!(schema["type"], "boolean", "{path}"),
+        Value::Null => panic!("{path} is null"),
     }
 }
 
 #[test]
 fn null_becomes_the_zero_value_of_its_type_in_every_kind() {
     let schemas: Schemas = serde_json::from_str(SCHEMAS).unwrap();
-    for resource in resource::ALL.iter().filter(|resource| resource.group != "pontoon.io") {
+    // The schema of a definition has no end.
+    let others = ["pontoon.io", resource::CUSTOM_RESOURCE_DEFINITIONS.group];
+    for resource in resource::ALL.iter().filter(|resource| !others.contains(&resource.group)) {
         let Resource { group, version, kind, .. } = **resource;
         let schema = &schemas[&schema_name(group, version, kind)];
         let mut object = full_of_nulls(&schemas, schema);

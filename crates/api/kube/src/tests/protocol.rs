@@ -236,7 +236,7 @@ async fn invalid_options_of_logs_are_rejected() {
 async fn documents_refuse_an_invalid_timeout_and_have_no_empty_parameters() {
     let cluster = TestCluster::start().await;
     assert_eq!(cluster.get("/version?timeout=foo").await.error_code(), 400);
-    assert_eq!(cluster.get("/version?timeout=5s").await.json()["minor"], "34");
+    assert_eq!(cluster.get("/version?timeout=5s").await.json()["minor"], "36");
     for group in ["authentication.k8s.io", "authorization.k8s.io"] {
         let document = cluster.get(&format!("/openapi/v3/apis/{group}/v1")).await.text();
         assert!(document.contains("operationId") && !document.contains(r#""parameters":[]"#));

@@ -19,7 +19,7 @@ use case::Case;
 use kube_apiserver::KubeApiserver;
 use servers::Servers;
 
-const CASES: [&str; 3] = ["kinds", "nulls", "pod-security"];
+const CASES: [&str; 4] = ["kinds", "nulls", "pod-security", "stored-kinds"];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -38,3 +38,6 @@
 - why: It is the client's mistake.
   docs: a malformed patch
   lines: [".code: 500, here 400"]
+- why: The cluster has one range of Services.
+  docs: A ServiceCIDR other than `kubernetes`
+  lines: [ServiceCIDR/more]

@@ -9,9 +9,11 @@ use serde_json::{Value, json};
 
 use super::{JsonObject, each_of, set_default, with};
 use crate::resource::{
-    CONTROLLER_REVISIONS, EVENTS_V1, POD_DISRUPTION_BUDGETS, REPLICATION_CONTROLLERS, Resource,
-    SERVICES,
+    CONTROLLER_REVISIONS, CUSTOM_RESOURCE_DEFINITIONS, EVENTS_V1, POD_DISRUPTION_BUDGETS,
+    REPLICATION_CONTROLLERS, RESOURCE_CLAIMS, Resource, SERVICE_CIDRS, SERVICES,
+    VALIDATING_ADMISSION_POLICIES,
 };
+use crate::validate::definition_shape::DEFINITION;
 
 /// Go's unset time, which its clients read as such.
 const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
@@ -28,30 +30,27 @@ const LISTS_OF_STRINGS: &str = "accessModes add apiGroups args bindMountOptions 
     hosts ipFamilies loadBalancerSourceRanges matchLabelKeys mismatchLabelKeys monitors \
     mountOptions names nameservers namespaces nonResourceURLs podCIDRs policyTypes portals \
     resourceNames scopes searches succeeded targetWWNs topologyKeys values verbs \
-    volumeLifecycleModes volumesInUse wwids";
+    volumeLifecycleModes volumesInUse wwids admissionReviewVersions apiVersions bindingConditions \
+    bindingFailureConditions cidrs compatibilityGroups groups ips operations skipNodeOperations \
+    strings usages validationActions versions";
 
-/// Leaves no `null` in an object, and gives required fields their zero values. Of a custom object
-/// it changes only the metadata: its schema decides on the rest.
+/// Leaves `null` only in fields that take any JSON, and gives required fields their zero values.
 pub fn remove_nulls(resource: &Resource, object: &mut Value) {
-    if resource.is_custom {
-        if let Some(metadata) = object.get_mut("metadata") {
-            NullReplacer { resource, keeps_fields: false }.fields(metadata, "metadata", 1);
-        }
-        return;
-    }
-    NullReplacer { resource, keeps_fields: false }.fields(object, "", 0);
+    NullReplacer { resource, keeps_fields: false }.object(object);
     set_required_fields(resource, object);
 }
 
 /// Replaces `null` in maps and lists only. In the configuration of a server-side apply, a field
 /// that is `null` removes the object's.
 pub fn replace_null_entries(resource: &Resource, configuration: &mut Value) {
-    NullReplacer { resource, keeps_fields: true }.fields(configuration, "", 0);
+    NullReplacer { resource, keeps_fields: true }.object(configuration);
 }
 
 /// Sets what clients may leave out, but readers of the schemas, such as nodes, insist on.
 fn set_required_fields(resource: &Resource, object: &mut Value) {
-    if resource == SERVICES || resource == POD_DISRUPTION_BUDGETS {
+    let with_conditions =
+        [SERVICES, POD_DISRUPTION_BUDGETS, SERVICE_CIDRS, VALIDATING_ADMISSION_POLICIES];
+    if with_conditions.contains(&resource) {
         with(object.get_mut("status"), |status| {
             each_of(status, "conditions", |condition| {
                 set_default(condition, "lastTransitionTime", json!(ZERO_TIME));
@@ -75,6 +74,19 @@ struct NullReplacer<'r> {
 }
 
 impl NullReplacer<'_> {
+    /// Visits a whole object. Of a custom one only the metadata: its schema decides on the rest.
+    fn object(self, object: &mut Value) {
+        if self.resource == CUSTOM_RESOURCE_DEFINITIONS {
+            // The names of its properties are the user's, and say nothing about their types.
+            DEFINITION.replace_nulls(object, self.keeps_fields);
+        } else if !self.resource.is_custom {
+            return self.fields(object, "", 0);
+        }
+        if let Some(metadata) = object.get_mut("metadata") {
+            self.fields(metadata, "metadata", 1);
+        }
+    }
+
     /// Visits the fields of the value of the field `parent`, which is `depth` fields below the
     /// object.
     fn fields(self, value: &mut Value, parent: &str, depth: usize) {
@@ -84,6 +96,8 @@ impl NullReplacer<'_> {
         }
         for (name, value) in fields {
             let is_any_json = (name == "data" && self.resource == CONTROLLER_REVISIONS)
+                || (name == "parameters" && parent == "opaque")
+                || (name == "data" && parent == "devices")
                 || (name == "managedFields" && parent == "metadata");
             match value {
                 _ if is_any_json => {}
@@ -125,23 +139,42 @@ impl NullReplacer<'_> {
         depth: usize,
     ) -> bool {
         let has_plain_selector = [SERVICES, REPLICATION_CONTROLLERS].contains(&self.resource);
+        let is_of_devices = self.resource.group == RESOURCE_CLAIMS.group && parent != "metadata";
         let zero = match (parent, name) {
             // Kubernetes stores the amount 0, and then refuses each request as above that limit.
             (_, "limits" | "requests") => {
                 entries.retain(|_, amount| !amount.is_null());
                 return true;
             }
+            ("devices", "attributes" | "capacity" | "nodeAllocatableResources")
+            | (_, "counters")
+                if is_of_devices =>
+            {
+                for entry in entries.values_mut() {
+                    if entry.is_null() {
+                        *entry = json!({});
+                    }
+                    self.fields(entry, name, depth + 2);
+                }
+                return true;
+            }
+            ("results", "consumedCapacity") => json!("0"),
+            _ if is_of_devices => return false,
+            ("spec", "extra") => json!([]),
             ("drivers", "allocatable") | ("", "overhead") => return false,
-            ("", "parameters") => "",
-            ("spec", "selector") if depth == 1 && has_plain_selector => "",
-            (_, "disruptedPods") => ZERO_TIME,
+            ("", "parameters") => json!(""),
+            ("spec", "selector") if depth == 1 && has_plain_selector => json!(""),
+            (_, "disruptedPods") => json!(ZERO_TIME),
             // Most objects have no `null`, and the search for a name takes longer than this.
             _ if !entries.values().any(Value::is_null) => return false,
-            _ if has_word(MAPS_OF_STRINGS, name) => "",
-            _ if has_word(MAPS_OF_QUANTITIES, name) => "0",
+            _ if has_word(MAPS_OF_STRINGS, name) => json!(""),
+            _ if has_word(MAPS_OF_QUANTITIES, name) => json!("0"),
             _ => return false,
         };
-        entries.values_mut().filter(|value| value.is_null()).for_each(|value| *value = json!(zero));
+        entries
+            .values_mut()
+            .filter(|value| value.is_null())
+            .for_each(|value| *value = zero.clone());
         true
     }
 }
@@ -149,9 +182,12 @@ impl NullReplacer<'_> {
 /// The zero value of the items of a list.
 fn zero_item(parent: &str, list: &str) -> Value {
     match (parent, list) {
-        (_, "supplementalGroups") | ("exitCodes" | "onExitCodes", "values") => json!(0),
+        ("attributes", "bools") => json!(false),
+        ("requestPolicy", "validValues") => json!("0"),
+        (_, "ints" | "supplementalGroups") | ("exitCodes" | "onExitCodes", "values") => json!(0),
         ("endpoints", "addresses")
-        | ("rules", "resources")
+        | ("rules" | "resourceRules" | "excludeResourceRules", "resources")
+        | ("config" | "constraints", "requests")
         | ("nodeAllocatableResourceClaimStatuses", "containers") => json!(""),
         _ if has_word(LISTS_OF_STRINGS, list) => json!(""),
         _ => json!({}),

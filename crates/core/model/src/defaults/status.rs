@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{each_of, set_default, text, with};
 use crate::resource::{
     AUTOSCALERS, AUTOSCALERS_V1, DAEMON_SETS, NODES, POD_DISRUPTION_BUDGETS, REPLICA_SETS,
-    REPLICATION_CONTROLLERS, Resource, SERVICES, STATEFUL_SETS,
+    REPLICATION_CONTROLLERS, RESOURCE_CLAIMS, Resource, SERVICES, STATEFUL_SETS,
 };
 
 /// The numbers that Kubernetes writes even if they are 0, and on which clients therefore insist.
@@ -39,6 +39,9 @@ pub fn set_status_defaults(resource: &Resource, object: &mut Value) {
         if let Some(capacity) = status.get("capacity").filter(|_| resource == NODES).cloned() {
             set_default(status, "allocatable", capacity);
         }
+        with(status.get_mut("allocation").filter(|_| resource == RESOURCE_CLAIMS), |allocation| {
+            set_default(allocation, "devices", json!({}));
+        });
         with(status.get_mut("loadBalancer").filter(|_| is_load_balancer), |balancer| {
             each_of(balancer, "ingress", |point| {
                 if !text(point, "ip").is_empty() {

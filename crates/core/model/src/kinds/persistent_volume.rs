@@ -9,7 +9,7 @@ use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{list, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, name, string, wide};
 use crate::resource::{Admission, Resource, Typed, resource, status, typed};
-use crate::unsupported::{UnsupportedField, When, reject};
+use crate::unsupported::{NO_CSI, UnsupportedField, When, reject, warn};
 use crate::validate::persistent_volume;
 use crate::validate::{ErrorList, SPEC};
 
@@ -45,6 +45,7 @@ static RESOURCE: Resource = Resource {
     },
     quantities: &[&["spec", "capacity", "*"]],
     unsupported_fields: UNSUPPORTED,
+    ignored_fields: &[warn(&["csi"], When::Set, NO_CSI)],
     admission: &[Admission::Volumes],
     printer: PRINTER,
     strategy: typed::<PersistentVolume>(),
@@ -62,7 +63,6 @@ const UNSUPPORTED: &[UnsupportedField] = &[
     reject(&["azureFile"], When::Set),
     reject(&["cephfs"], When::Set),
     reject(&["cinder"], When::Set),
-    reject(&["csi"], When::Set),
     reject(&["fc"], When::Set),
     reject(&["flexVolume"], When::Set),
     reject(&["flocker"], When::Set),

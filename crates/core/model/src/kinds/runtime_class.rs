@@ -1,4 +1,4 @@
-//! RuntimeClasses. Nodes have one runtime, so that this cluster stores them only.
+//! RuntimeClasses. What pods get from them is in [`crate::runtime_class`].
 
 use k8s_openapi::api::node::v1::RuntimeClass;
 
@@ -7,7 +7,8 @@ use crate::printer::value::text;
 use crate::printer::{AGE, NAME, Printer, age, name, string};
 use crate::resource::{Resource, Typed, resource, typed};
 use crate::validate::name::dns_label;
-use crate::validate::{ErrorList, FieldPath};
+use crate::validate::scheduling::check_toleration;
+use crate::validate::{ErrorList, FieldPath, check_container_amounts, meta};
 
 /// The resource `runtimeclasses`.
 pub const RUNTIME_CLASSES: &Resource = &RESOURCE;
@@ -40,6 +41,20 @@ impl Typed for RuntimeClass {
 
     fn validate(&self, errors: &mut ErrorList) {
         errors.all_invalid(&FieldPath::root("handler"), &self.handler, dns_label(&self.handler));
+        if let Some(amounts) = self.overhead.as_ref().and_then(|own| own.pod_fixed.as_ref()) {
+            check_container_amounts(&FieldPath::root("overhead.podFixed"), amounts, errors);
+        }
+        let Some(scheduling) = &self.scheduling else { return };
+        if let Some(labels) = &scheduling.node_selector {
+            meta::check_labels(&FieldPath::root("scheduling.nodeSelector"), labels, errors);
+        }
+        for (i, toleration) in scheduling.tolerations.iter().flatten().enumerate() {
+            check_toleration(
+                &FieldPath::root("scheduling.tolerations").index(i),
+                toleration,
+                errors,
+            );
+        }
     }
 
     fn validate_update(&self, old: &Self, errors: &mut ErrorList) {

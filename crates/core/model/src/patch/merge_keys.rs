@@ -99,6 +99,11 @@ impl MergeField {
         Self { is_applied_set: true, ..Self::new(name, MergeStrategy::Plain) }
     }
 
+    /// A list of objects that server-side apply merges by these keys, and patches replace.
+    pub const fn applied_by(name: &'static str, keys: &'static [&'static str]) -> Self {
+        Self { map_keys: keys, ..Self::new(name, MergeStrategy::Plain) }
+    }
+
     /// A map for which clients send `$retainKeys`.
     pub const fn retained(name: &'static str) -> Self {
         Self { retain_keys: true, ..Self::new(name, MergeStrategy::Plain) }

@@ -29,6 +29,11 @@ impl ErrorList {
         self.list.into_iter().map(StatusCause::from).collect()
     }
 
+    /// The errors.
+    pub fn into_errors(self) -> Vec<FieldError> {
+        self.list
+    }
+
     /// Removes the errors of this field and of those in it.
     pub(crate) fn remove(&mut self, at: &FieldPath<'_>) {
         let field = at.to_string();
@@ -60,6 +65,14 @@ impl ErrorList {
         }
     }
 
+    /// Adds an error if the name is empty, and one for each reason that `rule` has against it.
+    pub fn required_name(&mut self, at: &FieldPath<'_>, name: &str, rule: fn(&str) -> Vec<String>) {
+        match name {
+            "" => self.required(at, ""),
+            _ => self.all_invalid(at, name, rule(name)),
+        }
+    }
+
     pub fn not_supported(&mut self, at: &FieldPath<'_>, value: &str, supported: &[&str]) {
         let supported: Vec<String> = supported.iter().map(|s| format!("{s:?}")).collect();
         let supported = supported.join(", ");
@@ -86,6 +99,11 @@ impl ErrorList {
     pub fn too_long(&mut self, at: &FieldPath<'_>, limit: usize) {
         let detail = format!("Too long: may not be more than {limit} bytes");
         self.add(at, FieldErrorType::TooLong, detail);
+    }
+
+    pub fn too_many(&mut self, at: &FieldPath<'_>, count: usize, limit: usize) {
+        let detail = format!("Too many: {count}: must have at most {limit} items");
+        self.add(at, FieldErrorType::TooMany, detail);
     }
 
     /// Adds an error if the value is negative.

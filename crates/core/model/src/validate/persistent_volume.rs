@@ -62,6 +62,14 @@ fn check_source(at: &FieldPath<'_>, spec: &PersistentVolumeSpec, errors: &mut Er
     if let Some(nfs) = &spec.nfs {
         check_nfs(&at.child("nfs"), nfs, errors);
     }
+    if let Some(csi) = &spec.csi {
+        errors.required_name(
+            &at.child("csi.driver"),
+            &csi.driver.to_lowercase(),
+            name::dns_subdomain,
+        );
+        errors.required_name(&at.child("csi.volumeHandle"), &csi.volume_handle, |_| Vec::new());
+    }
     if let Some(local) = &spec.local {
         let at_path = at.child("local");
         let at_path = at_path.child("path");
@@ -75,7 +83,7 @@ fn check_source(at: &FieldPath<'_>, spec: &PersistentVolumeSpec, errors: &mut Er
         }
     }
     let has_options = spec.mount_options.as_ref().is_some_and(|options| !options.is_empty());
-    if has_options && spec.nfs.is_none() {
+    if has_options && spec.nfs.is_none() && spec.csi.is_none() {
         let why = "may not specify mount options for this volume type";
         errors.forbidden(&at.child("mountOptions"), why);
     }

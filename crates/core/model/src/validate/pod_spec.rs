@@ -8,7 +8,7 @@ use super::container::ContainerValidator;
 use super::error_list::ErrorList;
 use super::name;
 use super::path::FieldPath;
-use super::{ADDRESS_RULE, scheduling, volume};
+use super::{ADDRESS_RULE, check_container_amounts, scheduling, volume};
 
 const RESTART_POLICIES: &[&str] = &["Always", "OnFailure", "Never"];
 const DNS_POLICIES: &[&str] = &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"];
@@ -39,6 +39,9 @@ pub(crate) fn check(at: &FieldPath<'_>, spec: &PodSpec, errors: &mut ErrorList) 
         let why = "must be between 1 and 2147483647, inclusive";
         errors.invalid(&at.child("activeDeadlineSeconds"), seconds, why);
     }
+    if let Some(overhead) = &spec.overhead {
+        check_container_amounts(&at.child("overhead"), overhead, errors);
+    }
     check_names(at, spec, errors);
     check_dns_config(at, spec, errors);
     check_security_context(at, spec, errors);
@@ -52,6 +55,9 @@ fn check_names(at: &FieldPath<'_>, spec: &PodSpec, errors: &mut ErrorList) {
     }
     if let Some(node) = spec.node_name.as_deref().filter(|n| !n.is_empty()) {
         errors.all_invalid(&at.child("nodeName"), node, name::dns_subdomain(node));
+    }
+    if let Some(class) = spec.runtime_class_name.as_deref().filter(|c| !c.is_empty()) {
+        errors.all_invalid(&at.child("runtimeClassName"), class, name::dns_subdomain(class));
     }
     for (field, value) in [("hostname", &spec.hostname), ("subdomain", &spec.subdomain)] {
         if let Some(value) = value.as_deref().filter(|v| !v.is_empty()) {

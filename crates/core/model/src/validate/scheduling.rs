@@ -51,7 +51,11 @@ pub(super) fn check(at: &FieldPath<'_>, spec: &PodSpec, errors: &mut ErrorList) 
     }
 }
 
-fn check_toleration(at: &FieldPath<'_>, toleration: &Toleration, errors: &mut ErrorList) {
+pub(crate) fn check_toleration(
+    at: &FieldPath<'_>,
+    toleration: &Toleration,
+    errors: &mut ErrorList,
+) {
     let key = toleration.key.as_deref().unwrap_or_default();
     let operator = toleration.operator.as_deref().filter(|o| !o.is_empty()).unwrap_or("Equal");
     let value = toleration.value.as_deref().unwrap_or_default();

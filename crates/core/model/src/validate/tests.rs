@@ -60,8 +60,28 @@ fn valid_storage(kind: &str) -> Value {
         "CSINode" => json!({"spec": {"drivers": []}}),
         "CSIStorageCapacity" => json!({"storageClassName": "c"}),
         "VolumeAttributesClass" => json!({"driverName": "d", "parameters": {"a": "b"}}),
-        _ => json!({}),
+        _ => valid_other(kind),
     }
+}
+
+/// The fields that objects of the remaining kinds must have.
+fn valid_other(kind: &str) -> Value {
+    let spec = match kind {
+        "CertificateSigningRequest" => {
+            json!({"request": "AA==", "signerName": "example.com/a", "usages": ["client auth"]})
+        }
+        "FlowSchema" => json!({"priorityLevelConfiguration": {"name": "l"}}),
+        "PriorityLevelConfiguration" => {
+            json!({"type": "Limited", "limited": {"limitResponse": {"type": "Reject"}}})
+        }
+        "IPAddress" => json!({"parentRef": {"resource": "services", "name": "s"}}),
+        "ServiceCIDR" => json!({"cidrs": ["10.96.0.0/16"]}),
+        "ResourceSlice" => {
+            json!({"driver": "d", "allNodes": true, "pool": {"name": "p", "resourceSliceCount": 1}})
+        }
+        _ => return json!({}),
+    };
+    json!({"spec": spec})
 }
 
 /// A valid object of each kind.
@@ -103,7 +123,12 @@ fn valid_object(kind: &str) -> Value {
         _ => valid_storage(kind),
     };
     let resource = ALL.iter().find(|r| r.kind == kind).expect("a known kind");
-    object["metadata"] = json!({"name": "x"});
+    let name = match kind {
+        "IPAddress" => "192.0.2.1",
+        "ServiceCIDR" => "kubernetes",
+        _ => "x",
+    };
+    object["metadata"] = json!({"name": name});
     if resource.namespaced {
         object["metadata"]["namespace"] = json!("n");
     }

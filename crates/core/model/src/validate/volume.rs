@@ -99,6 +99,10 @@ fn check_volume(at: &FieldPath<'_>, volume: &Volume, errors: &mut ErrorList) {
     if volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.claim_name.is_empty()) {
         errors.required(&at.child("persistentVolumeClaim").child("claimName"), "");
     }
+    if let Some(csi) = &volume.csi {
+        let driver = csi.driver.to_lowercase();
+        errors.required_name(&at.child("csi").child("driver"), &driver, name::dns_subdomain);
+    }
     if let Some(ephemeral) = &volume.ephemeral {
         check_ephemeral(&at.child("ephemeral"), ephemeral, errors);
     }

@@ -79,11 +79,8 @@ pub(crate) fn check_template_metadata(
     }
 }
 
-pub(crate) fn check_label_selector(
-    at: &FieldPath<'_>,
-    selector: &LabelSelector,
-    errors: &mut ErrorList,
-) {
+/// Checks the keys, operators and values of a label selector.
+pub fn check_label_selector(at: &FieldPath<'_>, selector: &LabelSelector, errors: &mut ErrorList) {
     if let Some(labels) = &selector.match_labels {
         meta::check_labels(&at.child("matchLabels"), labels, errors);
     }

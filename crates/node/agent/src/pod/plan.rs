@@ -3,6 +3,8 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod};
+use pontoon_model::names::ANNOTATION_RUNTIME_HANDLER;
+use pontoon_model::runtime_class::HANDLERS;
 
 use super::restart::RestartPolicy;
 use super::spec::{
@@ -79,6 +81,12 @@ pub(crate) fn plan(now: Timestamp, pod: &Pod, state: &PodState) -> PodPlan {
         plan.act(PodAction::Fail { reason: "SysctlForbidden", message });
         return plan;
     }
+    if state.sandbox != SandboxState::Ready
+        && let Some(message) = missing_runtime(pod)
+    {
+        plan.act(PodAction::Fail { reason: "RuntimeHandlerUnknown", message });
+        return plan;
+    }
     match state.sandbox {
         SandboxState::Absent => plan.act(PodAction::PrepareSandbox),
         SandboxState::Failed { retry_at } if retry_at <= now => plan.act(PodAction::PrepareSandbox),
@@ -86,6 +94,21 @@ pub(crate) fn plan(now: Timestamp, pod: &Pod, state: &PodState) -> PodPlan {
         SandboxState::Ready => sync_containers(now, pod, state, &mut plan),
     }
     plan
+}
+
+/// Why this node cannot run the pod as its RuntimeClass asks. A pod that is meant for a sandbox,
+/// such as gVisor, must not run as an ordinary container.
+fn missing_runtime(pod: &Pod) -> Option<String> {
+    let class = spec(pod).runtime_class_name.as_deref().filter(|class| !class.is_empty())?;
+    let annotations = pod.metadata.annotations.as_ref();
+    let handler = annotations.and_then(|all| all.get(ANNOTATION_RUNTIME_HANDLER));
+    let handler = handler.map_or("", String::as_str);
+    (!HANDLERS.contains(&handler)).then(|| {
+        let known = HANDLERS.join(", ");
+        format!(
+            "the RuntimeClass {class:?} needs the handler {handler:?}, but nodes have only {known}"
+        )
+    })
 }
 
 /// Whether the pod is in a terminal phase: it failed, or no container will be restarted.

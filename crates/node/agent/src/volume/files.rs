@@ -73,6 +73,9 @@ pub(crate) fn volume_files(
     if volume.projected.is_some() {
         return projected(context, tokens, volume);
     }
+    if volume.csi.is_some() {
+        return Err(ConfigError::Unsupported("a volume of a CSI driver"));
+    }
     Err(ConfigError::Unsupported("this kind of volume"))
 }
 

@@ -97,7 +97,10 @@ fn claimed_volume(
         let source = HostPathVolumeSource { path: source.path.clone(), type_: kind };
         (host_path::ensure(name, &source)?, Medium::Claimed)
     } else {
-        let reason = "its persistentvolume has no supported source".to_owned();
+        let reason = match spec.and_then(|spec| spec.csi.as_ref()) {
+            Some(csi) => format!("it needs the CSI driver {}, and Pontoon runs none", csi.driver),
+            None => "its persistentvolume has no supported source".to_owned(),
+        };
         return Err(VolumeError::Claim { volume: name.to_owned(), reason });
     };
     let link = dirs.run_volume(name);

@@ -195,7 +195,7 @@ async fn pods_get_the_priority_of_their_class() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pod_cannot_have_a_runtime_class() {
+async fn the_runtime_class_of_a_pod_must_exist() {
     let fixture = fixture().await;
     let mut body = pod("a");
     body["spec"]["runtimeClassName"] = json!("sandboxed");
@@ -203,7 +203,7 @@ async fn a_pod_cannot_have_a_runtime_class() {
     assert_refused(fixture.make(PODS, body.clone()).await, 403, why);
     let class = json!({"metadata": {"name": "sandboxed"}, "handler": "gvisor"});
     fixture.make(RUNTIME_CLASSES, class).await.unwrap();
-    assert_refused(fixture.make(PODS, body).await, 422, "spec.runtimeClassName");
+    fixture.make(PODS, body).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,10 +2,11 @@
 //! takes only the public key, never names or extensions.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SanType,
+    Issuer, KeyPair, KeyUsagePurpose, SanType, SerialNumber,
 };
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +20,8 @@ pub(crate) const NODE_CERTIFICATE_DAYS: i64 = 90;
 pub(crate) const EXPIRED_RENEWAL_DAYS: i64 = 30;
 /// Validity of a user's certificate, such as an administrator's.
 pub(crate) const ADMIN_CERTIFICATE_DAYS: i64 = 365;
+/// How long before its signing a certificate that a user has requested is valid, as in Kubernetes.
+const BACKDATING_SECONDS: i64 = 5 * 60;
 /// The OID of the subject's attribute that holds the node's id in hexadecimal: serialNumber of
 /// X.520. It has nothing to do with the serial number of the certificate.
 const NODE_ID_ATTRIBUTE: &[u64] = &[2, 5, 4, 5];
@@ -56,6 +59,15 @@ pub enum Subject<'a> {
     Admin,
     /// Another user of the Kubernetes API.
     User { name: &'a str, group: Option<&'a str> },
+}
+
+/// A certificate that a user has requested.
+pub struct UserCertificate {
+    pub pem: String,
+    /// In hexadecimal.
+    pub serial: String,
+    /// In seconds since the epoch.
+    pub expires: i64,
 }
 
 /// Why the CA could not be created or could not sign.
@@ -127,6 +139,37 @@ impl CertificateAuthority {
         };
         let params = subject_params(subject, self.server_name.as_deref()).map_err(sign_error)?;
         Ok(params.signed_by(&key, &issuer).map_err(sign_error)?.pem())
+    }
+
+    /// [`CertificateAuthority::sign`] for a user who has chosen the key, and perhaps a shorter
+    /// validity in seconds.
+    ///
+    /// # Errors
+    /// When the request is malformed, or this CA cannot be read.
+    pub fn sign_for_user(
+        &self,
+        request_pem: &str,
+        name: &str,
+        group: Option<&str>,
+        seconds: Option<i64>,
+    ) -> Result<UserCertificate, CaError> {
+        let key = requested_key(request_pem).map_err(CaError::Request)?;
+        let sign_error = |source| CaError::Sign(format!("user {name}"), source);
+        let subject = Subject::User { name, group };
+        let mut params = subject_params(&subject, None).map_err(sign_error)?;
+        let now = jiff::Timestamp::now().as_second();
+        let expires = now + seconds.unwrap_or(i64::MAX).min(ADMIN_CERTIFICATE_DAYS * 24 * 3600);
+        let epoch = rcgen::date_time_ymd(1970, 1, 1);
+        params.not_before = epoch + Duration::from_secs((now - BACKDATING_SECONDS).unsigned_abs());
+        params.not_after = epoch + Duration::from_secs(expires.unsigned_abs());
+        // By default it follows from the key: a new certificate would bring a revoked one back.
+        // This first byte needs no padding in DER.
+        let mut serial: [u8; 20] = rand::random();
+        serial[0] = (serial[0] & 0x3f) | 0x40;
+        params.serial_number = Some(SerialNumber::from_slice(&serial));
+        let pem = params.signed_by(&key, &self.issuer()?).map_err(sign_error)?.pem();
+        let serial = serial.iter().map(|byte| format!("{byte:02x}")).collect();
+        Ok(UserCertificate { pem, serial, expires })
     }
 }
 

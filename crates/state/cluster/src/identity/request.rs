@@ -6,6 +6,7 @@ use rustls::pki_types::pem::PemObject;
 use x509_parser::error::X509Error;
 use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
 use x509_parser::prelude::{FromDer, X509CertificationRequest};
+use x509_parser::x509::AttributeTypeAndValue;
 
 /// Why a certificate request was refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,6 +24,34 @@ pub enum RequestError {
 pub(crate) fn requested_key(pem: &str) -> Result<SubjectPublicKeyInfo, RequestError> {
     let der = CertificateSigningRequestDer::from_pem_slice(pem.as_bytes());
     key_in(&der.map_err(|_| RequestError::Malformed)?)
+}
+
+/// The user that a certificate request names.
+#[derive(Debug, PartialEq, Eq)]
+pub struct RequestedUser {
+    /// The common name; empty if there is none.
+    pub name: String,
+    /// The organizations.
+    pub groups: Vec<String>,
+}
+
+/// The user that a certificate request (PEM) names. Nothing vouches for it.
+///
+/// # Errors
+/// When the request is malformed, or has a wrong signature. One of an unknown algorithm passes:
+/// other signers may know it.
+pub fn requested_user(pem: &[u8]) -> Result<RequestedUser, RequestError> {
+    let der = CertificateSigningRequestDer::from_pem_slice(pem);
+    let der = der.map_err(|_| RequestError::Malformed)?;
+    let (_, request) =
+        X509CertificationRequest::from_der(&der).map_err(|_| RequestError::Malformed)?;
+    if matches!(key_in(&der), Err(RequestError::Signature)) {
+        return Err(RequestError::Signature);
+    }
+    let subject = &request.certification_request_info.subject;
+    let text = |attribute: &AttributeTypeAndValue<'_>| attribute.as_str().ok().map(str::to_owned);
+    let name = subject.iter_common_name().find_map(text).unwrap_or_default();
+    Ok(RequestedUser { name, groups: subject.iter_organization().filter_map(text).collect() })
 }
 
 fn key_in(der: &[u8]) -> Result<SubjectPublicKeyInfo, RequestError> {

@@ -107,27 +107,13 @@ impl ClusterRecords {
 pub(super) mod tests {
     use super::super::TokenTimes;
     use super::*;
-    use crate::gossip_keys::{GossipKey, GossipKeys};
-    use crate::identity::ca::CertificateAuthority;
-    use crate::ports::ClusterPorts;
 
     const NOW: i64 = 1_800_000_000;
     const HOUR: i64 = 3600;
 
     /// A cluster's record with a new CA.
     pub(in crate::records) fn cluster(token_times: TokenTimes) -> ClusterRecord {
-        ClusterRecord {
-            id: "c".to_owned(),
-            ca: CertificateAuthority::create("c").unwrap(),
-            former_ca: None,
-            worker_token: JoinToken::new(b"", [1; 16]),
-            manager_token: JoinToken::new(b"", [2; 16]),
-            token_times,
-            gossip_keys: GossipKeys::new(GossipKey::random()),
-            cluster_cidr: "10.244.0.0/16".parse().unwrap(),
-            service_cidr: "10.96.0.0/16".parse().unwrap(),
-            ports: ClusterPorts::default(),
-        }
+        ClusterRecord { token_times, ..crate::testing::cluster_record() }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::defaults::qos_class;
 use crate::kinds::persistent_volume_claim::is_storage;
-use crate::pod_resources::{Amounts, RequestsOrLimits, of_pod};
+use crate::pod_resources::{self, Amounts, RequestsOrLimits, of_pod};
 use crate::quota::{ObjectUsage, QuotaAmounts};
 use crate::resource::Typed;
 use crate::validate::read;
@@ -33,14 +33,21 @@ fn add(pod: &Value, usage: &mut ObjectUsage) {
 }
 
 fn add_containers(pod: &PodSpec, amounts: &mut Amounts) {
-    for (name, amount) in of_pod(pod, RequestsOrLimits::Requests) {
+    let mut overhead = pod_resources::amounts(pod.overhead.as_ref());
+    let mut requests = of_pod(pod, RequestsOrLimits::Requests);
+    pod_resources::add(&mut requests, &overhead);
+    // The overhead does not limit what has no limit.
+    let mut limits = of_pod(pod, RequestsOrLimits::Limits);
+    overhead.retain(|name, _| limits.contains_key(name));
+    pod_resources::add(&mut limits, &overhead);
+    for (name, amount) in requests {
         // Extended resources, such as `example.com/gpu`, have only the longer name.
         if !name.contains('/') {
             amounts.insert(name.clone(), amount);
         }
         amounts.insert(format!("requests.{name}"), amount);
     }
-    for (name, amount) in of_pod(pod, RequestsOrLimits::Limits) {
+    for (name, amount) in limits {
         if COMPUTE.contains(&name.as_str()) {
             amounts.insert(format!("limits.{name}"), amount);
         }

@@ -254,3 +254,17 @@ fn a_pod_with_a_sysctl_of_the_host_fails() {
         None,
     );
 }
+
+#[test]
+fn a_pod_with_a_runtime_class_starts_only_with_a_known_handler() {
+    for (handler, starts) in [(Some("runc"), true), (Some("gvisor"), false), (None, false)] {
+        let mut pod = pod(json!({"runtimeClassName": "c", "containers": [{"name": "a"}]}));
+        let annotation = |name: &str| [(ANNOTATION_RUNTIME_HANDLER.to_owned(), name.to_owned())];
+        pod.metadata.annotations = handler.map(|name| annotation(name).into());
+        match plan(at(0), &pod, &PodState::default()).actions.as_slice() {
+            [PodAction::PrepareSandbox] if starts => {}
+            [PodAction::Fail { reason: "RuntimeHandlerUnknown", .. }] if !starts => {}
+            actions => panic!("{handler:?}: {actions:?}"),
+        }
+    }
+}
