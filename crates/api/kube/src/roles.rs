@@ -101,7 +101,7 @@ async fn follow(
 ) {
     while let Some(update) = informer.next().await {
         match update {
-            InformerUpdate::Registry(_) => {}
+            InformerUpdate::Registry(_) | InformerUpdate::Listed(_) => {}
             InformerUpdate::Change(change) => {
                 apply(&index, &change);
                 let ObjectChange { resource, namespace, name, object, .. } = change;

@@ -18,6 +18,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::objects::Objects;
 use crate::options::{ListOptions, WatchOptions};
 use crate::watch::{CHANGES_PER_RECEIVE, WatchEvent};
+use crate::watch_cache::WatchCache;
 
 /// A change of an object.
 #[derive(Clone, Debug)]
@@ -34,9 +35,12 @@ pub struct ObjectChange {
 /// An item of an informer's stream.
 #[derive(Clone, Debug)]
 pub enum InformerUpdate {
-    /// The served resources. It is sent before their changes.
+    /// The served resources. It is sent before their changes. The objects of a custom kind that it
+    /// no longer has are not reported as deleted: the receiver forgets them.
     Registry(ResourceRegistry),
     Change(ObjectChange),
+    /// All objects of this unversioned resource were reported.
+    Listed(&'static Resource),
     /// Sent once, when all resources were listed: the receiver has the complete state.
     Synced,
 }
@@ -45,7 +49,7 @@ pub enum InformerUpdate {
 const QUEUE_LENGTH: usize = 1024;
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(50), Duration::from_secs(5));
 
-/// Watches all served resources except events in all namespaces, also those that are registered
+/// Watches all served resources except events in all namespaces, also those that are defined
 /// later. If a watch misses changes, the informer lists the objects again and reports the
 /// differences, deletions included. Intermediate states may be skipped.
 #[derive(Debug)]
@@ -62,21 +66,8 @@ impl Informer {
     pub fn start(objects: &Objects, shutdown: &CancellationToken) -> Self {
         let (sender, updates) = mpsc::channel(QUEUE_LENGTH);
         let stop = shutdown.child_token();
-        let mut registry = objects.watch_registry();
-        let served = registry.borrow_and_update().clone();
-        // The channel is empty, so this cannot fail.
-        sender.try_send(InformerUpdate::Registry(served.clone())).ok();
-        let mut reflectors = Reflectors::new(objects, sender, stop.clone());
-        reflectors.start_all(&served.cached().collect::<Vec<_>>());
-        let updating = stop.clone().run_until_cancelled_owned(async move {
-            while registry.changed().await.is_ok() {
-                let served = registry.borrow_and_update().clone();
-                if reflectors.update(served).await.is_err() {
-                    return;
-                }
-            }
-        });
-        tokio::spawn(updating.boxed());
+        let reflectors = Reflectors::new(objects, sender, stop.clone());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(reflectors.follow_registry()).boxed());
         Self { updates, received: Vec::new(), _stop: stop.drop_guard() }
     }
 
@@ -125,6 +116,28 @@ impl Reflectors {
         Self { objects: objects.clone(), updates, stop, running: Vec::new() }
     }
 
+    /// Runs the reflectors of the served resources until the informer is dropped.
+    async fn follow_registry(mut self) -> Result<(), ReceiverDropped> {
+        let mut backoff = BACKOFF.start();
+        while self.objects.loaded_registry().await.is_err() {
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+        let mut registry = self.objects.watch_registry();
+        let served = registry.borrow_and_update().clone();
+        self.send_registry(&served).await?;
+        self.start_all(&served.cached().collect::<Vec<_>>());
+        while registry.changed().await.is_ok() {
+            let served = registry.borrow_and_update().clone();
+            self.update(served).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_registry(&self, registry: &ResourceRegistry) -> Result<(), ReceiverDropped> {
+        let update = InformerUpdate::Registry(registry.clone());
+        self.updates.send(update).await.map_err(|_| ReceiverDropped)
+    }
+
     /// Starts the first reflectors. [`InformerUpdate::Synced`] follows once all have listed their
     /// resource.
     fn start_all(&mut self, resources: &[&'static Resource]) {
@@ -146,20 +159,17 @@ impl Reflectors {
 
     /// Stops the reflectors of removed resources, and then starts those of new ones.
     async fn update(&mut self, registry: ResourceRegistry) -> Result<(), ReceiverDropped> {
-        self.updates
-            .send(InformerUpdate::Registry(registry.clone()))
-            .await
-            .map_err(|_| ReceiverDropped)?;
         let is_served =
-            |old: &RunningReflector| registry.cached().any(|r| std::ptr::eq(r, old.resource));
+            |old: &RunningReflector| !old.resource.is_custom || registry.has_custom(old.resource);
         let (remaining, removed): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.running).into_iter().partition(is_served);
         self.running = remaining;
         for old in removed {
             old.removed.cancel();
-            // Its last updates must come before those of a resource that replaces it.
+            // Its last updates must come before the registry that lacks it.
             old.task.await.ok();
         }
+        self.send_registry(&registry).await?;
         for resource in registry.cached() {
             if self.running.iter().all(|running| running.resource != resource) {
                 // `InformerUpdate::Synced` waits only for the resources that were served at the
@@ -190,28 +200,20 @@ struct Reflector {
 }
 
 impl Reflector {
-    /// Reports changes until the resource is removed, and then reports all its objects as deleted.
-    /// The removal can cancel any `await`, so `known` must match the reports at each of them.
+    /// Reports changes until the resource is removed.
     async fn run(mut self, removed: CancellationToken) {
-        if removed.run_until_cancelled(self.list_and_watch()).await.is_some() {
-            return;
-        }
-        // The informer may have been dropped.
-        self.report_all_deleted().await.ok();
-    }
-
-    async fn report_all_deleted(&mut self) -> Result<(), ReceiverDropped> {
-        for (name, revision) in std::mem::take(&mut self.known) {
-            self.report(name, None, revision).await?;
-        }
-        self.mark_listed().await
+        removed.run_until_cancelled(self.list_and_watch()).await;
+        // Nobody must wait for its list any longer. The informer may have been dropped.
+        self.mark_listed().await.ok();
     }
 
     /// Lists and watches until the informer is dropped.
     async fn list_and_watch(&mut self) {
         let mut backoff = BACKOFF.start();
+        // Start the cache before the list, so that it has all later changes.
+        let cache = self.objects.cache(self.resource);
         loop {
-            let listed = match self.list().await {
+            let listed = match self.list(&cache).await {
                 Ok(listed) => listed,
                 Err(ReceiverDropped) => return,
             };
@@ -232,15 +234,16 @@ impl Reflector {
 
     /// Lists the objects and reports the differences to what is known. Returns the revision of the
     /// list, or why the store could not be read.
-    async fn list(&mut self) -> Result<Result<u64, Status>, ReceiverDropped> {
-        // Start the cache before the list, so that it has all later changes.
-        let cache = self.objects.cache(self.resource);
+    async fn list(&mut self, cache: &WatchCache) -> Result<Result<u64, Status>, ReceiverDropped> {
         let list = self.objects.list_intact(self.resource, None, &ListOptions::default()).await;
         let (list, damaged) = match list {
             Ok(listed) => listed,
             Err(status) => return Ok(Err(status)),
         };
-        cache.note_list(list.revision, &list.items);
+        // A conversion may have changed the metadata.
+        if self.resource.stored_as.is_none() {
+            cache.note_list(list.revision, &list.items);
+        }
         let mut deleted: HashSet<ObjectName> = self.known.keys().cloned().collect();
         for object in list.items {
             let name = name_of(&object);
@@ -261,6 +264,10 @@ impl Reflector {
         }
         for name in deleted {
             self.report(name, None, list.revision).await?;
+        }
+        if self.resource.is_unversioned() {
+            let listed = InformerUpdate::Listed(self.resource);
+            self.updates.send(listed).await.map_err(|_| ReceiverDropped)?;
         }
         self.mark_listed().await?;
         Ok(Ok(list.revision))
@@ -334,42 +341,4 @@ impl Reflector {
 
 fn name_of(object: &Object) -> ObjectName {
     (object.meta.namespace.clone(), object.meta.name.clone())
-}
-
-#[cfg(test)]
-mod tests {
-    use pontoon_model::resource::CONFIG_MAPS;
-
-    use super::*;
-    use crate::tests::fixture;
-
-    /// The reflector knows four objects that no longer exist, so it reports their deletion after
-    /// the first list. The resource is removed after the first of these reports.
-    #[tokio::test(flavor = "multi_thread")]
-    async fn all_objects_of_a_removed_resource_are_reported_as_deleted() {
-        let fixture = fixture().await;
-        // With one place in the queue, the reflector has to wait between two reports.
-        let (sender, mut updates) = mpsc::channel(1);
-        let names: HashSet<String> = ["a", "b", "c", "d"].map(str::to_owned).into();
-        let revision = 1;
-        let known = names.iter().map(|name| ((Some("default".to_owned()), name.clone()), revision));
-        let reflector = Reflector {
-            objects: fixture.clone(),
-            resource: CONFIG_MAPS,
-            updates: sender,
-            known: known.collect(),
-            unlisted_count: None,
-        };
-        let removed = CancellationToken::new();
-        let task = tokio::spawn(reflector.run(removed.clone()));
-        let mut deleted = HashSet::new();
-        while let Some(update) = updates.recv().await {
-            removed.cancel();
-            let InformerUpdate::Change(change) = update else { continue };
-            assert!(change.object.is_none(), "{} does not exist", change.name);
-            assert!(deleted.insert(change.name), "each deletion is reported once");
-        }
-        assert_eq!(deleted, names);
-        task.await.unwrap();
-    }
 }

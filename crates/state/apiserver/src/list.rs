@@ -89,10 +89,10 @@ impl Objects {
                     return Err(Status::too_large_resource_version(requested, list.revision));
                 }
             }
-            let decode = self.decoder(resource);
-            for (i, kv) in page.kvs.iter().enumerate() {
+            let objects = self.decode_all(resource, &page.kvs).await?;
+            for (i, (kv, object)) in page.kvs.iter().zip(objects).enumerate() {
                 pages.after = Some(kv.key.clone());
-                let object = match decode(kv) {
+                let object = match object {
                     Ok(object) => object,
                     // The key of a Secret was removed after this revision.
                     Err(status) if status.code == 503 && is_past => return Err(expired(options)),
@@ -116,6 +116,19 @@ impl Objects {
                 return Ok((list, damaged));
             }
         }
+    }
+
+    /// The stored resources that have objects in a namespace. It takes one linearizable read,
+    /// however many kinds there are.
+    pub async fn resources_in(&self, namespace: &str) -> Result<Vec<&'static Resource>, Status> {
+        let registry = self.newest_registry().await?;
+        let mut found: Vec<&'static Resource> = Vec::new();
+        for resource in Vec::from_iter(registry.stored().filter(|resource| resource.namespaced)) {
+            let all = Range { count_only: true, ..Range::prefix(resource.prefix(Some(namespace))) };
+            let all = self.store().range(all, Read::Local).await.map_err(|e| read_error(&e))?;
+            found.extend((all.count > 0).then_some(resource));
+        }
+        Ok(found)
     }
 
     async fn page(

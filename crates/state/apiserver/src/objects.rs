@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use pontoon_model::object::Object;
-use pontoon_model::resource::{Resource, ResourceRegistry, Typed};
+use pontoon_model::resource::{Resource, Typed};
 use pontoon_model::status::Status;
 use pontoon_store::Store;
 use serde_json::Value;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::conversion::Converter;
+use crate::definitions::Definitions;
 use crate::encryption::SecretsKeyring;
 use crate::event_lease::EventLease;
 use crate::options::{ListOptions, WriteOptions, WrittenPart};
@@ -61,7 +64,9 @@ pub struct Objects {
 struct ObjectsInner {
     store: Store,
     config: ServiceRanges,
-    registry: watch::Sender<ResourceRegistry>,
+    converter: Converter,
+    /// Stops the task that follows the definitions.
+    _stop: DropGuard,
     event_lease: EventLease,
     secrets_keyring: SecretsKeyring,
     quota_locks: QuotaLocks,
@@ -76,13 +81,16 @@ impl Objects {
         Self::with_config(store, ServiceRanges::default())
     }
 
-    /// Access to the objects in this store.
+    /// Access to the objects in this store. Requires a tokio runtime.
     pub fn with_config(store: Store, config: ServiceRanges) -> Self {
+        let (definitions, stop) = (Definitions::new(store.clone()), CancellationToken::new());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&definitions).follow()));
         Self {
             inner: Arc::new(ObjectsInner {
                 store,
                 config,
-                registry: watch::Sender::new(ResourceRegistry::default()),
+                converter: Converter { definitions, webhooks: Arc::default() },
+                _stop: stop.drop_guard(),
                 event_lease: EventLease::default(),
                 secrets_keyring: SecretsKeyring::default(),
                 quota_locks: QuotaLocks::default(),
@@ -135,14 +143,8 @@ impl Objects {
         &self.inner.config
     }
 
-    /// The served resources.
-    pub fn registry(&self) -> ResourceRegistry {
-        self.inner.registry.borrow().clone()
-    }
-
-    /// The served resources, and their changes.
-    pub fn watch_registry(&self) -> watch::Receiver<ResourceRegistry> {
-        self.inner.registry.subscribe()
+    pub(crate) fn converter(&self) -> &Converter {
+        &self.inner.converter
     }
 
     /// The keys with which this manager encrypts and decrypts Secrets.

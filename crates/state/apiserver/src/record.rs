@@ -1,14 +1,16 @@
 //! Converts objects to values in the store and back, and reads them. The values of Secrets are
-//! encrypted.
+//! encrypted, and custom objects are stored in the storage version of their definition.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use pontoon_model::object::{Meta, Object};
 use pontoon_model::resource::{Resource, SECRETS};
 use pontoon_model::status::Status;
 use pontoon_store::{Compare, CompareOp, KeyValue, Operand, Range, Read, prefix_end};
 
+use crate::definitions::StoredDefinition;
 use crate::encryption::{EncryptionError, SecretsKeyring};
 use crate::error::{object_error, read_error};
 use crate::objects::Objects;
@@ -68,19 +70,44 @@ pub(crate) fn encryption_error(kv: &KeyValue, error: &EncryptionError) -> Status
 
 /// Rejects an object that is too large.
 pub(crate) fn check_size(object: Object) -> Result<Object, Status> {
-    let bytes = object.stored().len();
+    check_length(object.stored().len()).map(|()| object)
+}
+
+fn check_length(bytes: usize) -> Result<(), Status> {
     if bytes > MAX_BYTES {
         let message =
             format!("Request entity too large: limit is {MAX_BYTES}, the object has {bytes} bytes");
         return Err(Status::too_large(message));
     }
-    Ok(object)
+    Ok(())
 }
+
+/// Refuses a new custom object if its definition is gone, or is being deleted.
+pub(crate) fn check_creation(
+    resource: &Resource,
+    name: &str,
+    definition: &StoredDefinition,
+) -> Result<(), Status> {
+    if definition.kind.is_none() {
+        return Err(Status::no_such_path());
+    }
+    if definition.is_terminating {
+        let why = "create not allowed while custom resource definition is terminating";
+        return Err(Status::forbidden(resource, name, why));
+    }
+    Ok(())
+}
+
+/// The objects in some values of the store, or why they are damaged.
+type Decoded<'d> = Box<dyn Iterator<Item = Result<Object, Status>> + Send + 'd>;
 
 impl Objects {
     /// Encodes an object for the store. A Secret is encrypted with the current key, on condition
     /// that no other manager has changed the key meanwhile.
     pub(crate) async fn encode(&self, object: &Object) -> Result<StoredValue, Status> {
+        if object.resource.is_custom {
+            return Box::pin(self.encode_custom(object)).await;
+        }
         let plain = object.in_storage_version().map_err(|e| object_error(&e))?.stored();
         if object.resource != SECRETS {
             return Ok(StoredValue { value: plain, condition: None });
@@ -99,7 +126,21 @@ impl Objects {
         Ok(StoredValue { value, condition })
     }
 
-    /// Decodes a stored object.
+    /// Converts a custom object to the storage version, on condition that its definition stays the
+    /// same. That may call a webhook.
+    async fn encode_custom(&self, object: &Object) -> Result<StoredValue, Status> {
+        let resource = object.resource;
+        let definition = self.converter().definitions.current(resource).await?;
+        if object.meta.resource_version == 0 {
+            check_creation(resource, &object.meta.name, &definition)?;
+        }
+        let kind = definition.kind.as_ref().ok_or_else(Status::no_such_path)?;
+        let value = self.converter().store(kind, object).await?;
+        check_length(value.len())?;
+        Ok(StoredValue { value, condition: Some(definition.unchanged(resource)) })
+    }
+
+    /// Decodes a stored object. A custom one is not converted: its resource is the unversioned one.
     pub(crate) fn decode(
         &self,
         resource: &'static Resource,
@@ -109,15 +150,40 @@ impl Objects {
     }
 
     /// [`Objects::decode`] for many objects of a resource.
-    pub(crate) fn decoder(
-        &self,
-        resource: &'static Resource,
-    ) -> impl Fn(&KeyValue) -> Result<Object, Status> {
+    fn decoder(&self, resource: &'static Resource) -> impl Fn(&KeyValue) -> Result<Object, Status> {
+        let resource = resource.stored_as.unwrap_or(resource);
         let cache = self.started_cache(resource);
         move |kv| {
             let known = cache.as_ref().and_then(|cache| cache.meta(kv));
             decode(resource, self.secrets_keyring(), known, kv)
         }
+    }
+
+    /// Decodes stored objects for clients of a resource. Custom ones are converted together.
+    pub(crate) async fn decode_all<'a>(
+        &'a self,
+        resource: &'static Resource,
+        stored: &'a [Arc<KeyValue>],
+    ) -> Result<Decoded<'a>, Status> {
+        let decode = self.decoder(resource);
+        let objects: Decoded<'a> = Box::new(stored.iter().map(move |kv| decode(kv)));
+        if resource.stored_as.is_none() {
+            return Ok(objects);
+        }
+        let served = self.serve(resource, objects.collect::<Result<_, _>>()?).await?;
+        Ok(Box::new(served.into_iter().map(Ok)))
+    }
+
+    /// Converts stored custom objects. Boxed, so that the futures of other reads stay small.
+    fn serve(
+        &self,
+        resource: &'static Resource,
+        stored: Vec<Object>,
+    ) -> BoxFuture<'_, Result<Vec<Object>, Status>> {
+        Box::pin(async move {
+            let kind = self.converter().kind(resource).await?;
+            self.converter().serve(&kind, resource, stored).await
+        })
     }
 
     /// Reads a key.
@@ -141,9 +207,7 @@ impl Objects {
         let prefix = resource.prefix(namespace);
         let response = self.store().range(Range::prefix(prefix.clone()), read).await;
         let response = response.map_err(|e| read_error(&e))?;
-        let decode = self.decoder(resource);
-        let objects = response.kvs.iter().map(|kv| decode(kv));
-        let objects = objects.collect::<Result<_, _>>()?;
+        let objects = self.decode_all(resource, &response.kvs).await?.collect::<Result<_, _>>()?;
         let end = Some(prefix_end(prefix.as_bytes()));
         let next_revision = Operand::Mod(response.revision.saturating_add(1));
         let unchanged = Compare { end, ..Compare::new(prefix, CompareOp::Less, next_revision) };
@@ -164,6 +228,12 @@ impl Objects {
             return Err(Status::not_found(resource, name));
         }
         let kv = self.key_value(resource.key(namespace, name), read).await?;
-        self.decode(resource, &*kv.ok_or_else(|| Status::not_found(resource, name))?)
+        let object =
+            self.decode(resource, &*kv.ok_or_else(|| Status::not_found(resource, name))?)?;
+        if resource.stored_as.is_none() {
+            return Ok(object);
+        }
+        let served = self.serve(resource, vec![object]).await?.pop();
+        served.ok_or_else(|| Status::not_found(resource, name))
     }
 }

@@ -1,5 +1,5 @@
 //! Watches objects: events come from the shared watch cache, and for older revisions from the
-//! history of the store.
+//! history of the store. A watch of a custom kind ends when its definition serves something else.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,12 +10,15 @@ use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 use pontoon_store::{EventBatch, Store, StoreWatch, WatchError, WatchRequest};
 use tokio::time::{Instant, Interval, interval_at, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 use crate::error::selector_error;
 use crate::list::matches_selectors;
 use crate::objects::Objects;
 use crate::options::{ListOptions, VersionMatch, WatchOptions};
-use crate::watch_cache::{CacheEvent, CacheEvents, CacheSubscription, WatchCache};
+use crate::watch_cache::{
+    CacheEvent, CacheEvents, CacheSubscription, Converting, WatchCache, WatchedVersion,
+};
 
 /// An event, relative to the watch's selectors: an object that begins to match is Added, one that
 /// no longer matches is Deleted.
@@ -30,6 +33,9 @@ pub enum WatchEvent {
 }
 
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a watch goes on after its definition has changed. After a deletion of the definition,
+/// the client cannot resume, and must have heard of the last objects' deletion.
+const REPLACED_GRACE: Duration = Duration::from_secs(1);
 /// How many queued changes are taken at once. Tokio lets a task receive 128 times in a turn: one by
 /// one, a reader on a busy manager would fall behind the many tasks that write.
 pub(crate) const CHANGES_PER_RECEIVE: usize = 16;
@@ -41,6 +47,12 @@ pub struct ObjectWatch {
     cache: Arc<WatchCache>,
     filter: WatchFilter,
     source: EventSource,
+    /// `None` unless the resource is a version of a custom kind.
+    version: Option<WatchedVersion>,
+    /// Is cancelled when that version's definition changes; `None` once that was noticed.
+    replaced: Option<CancellationToken>,
+    /// Received changes that are not yet in that version.
+    converting: VecDeque<Converting<CacheEvent>>,
     /// Events to return next.
     queued: VecDeque<WatchEvent>,
     /// The source has delivered everything up to this revision.
@@ -92,6 +104,7 @@ impl Objects {
         if let Some(fields) = &options.fields {
             fields.check(resource).map_err(|e| selector_error(&e))?;
         }
+        let version = self.watched_version(resource).await?;
         // The cache is started before the list, so that it has all later changes.
         let cache = self.cache(resource);
         let filter = WatchFilter::new(resource, namespace, &options);
@@ -124,6 +137,9 @@ impl Objects {
             cache,
             filter,
             source,
+            replaced: version.as_ref().map(|version| version.kind.replaced.clone()),
+            version,
+            converting: VecDeque::new(),
             queued,
             received,
             sent: received,
@@ -132,6 +148,17 @@ impl Objects {
             bookmarks,
             ended: false,
         })
+    }
+
+    async fn watched_version(
+        &self,
+        resource: &'static Resource,
+    ) -> Result<Option<WatchedVersion>, Status> {
+        if resource.stored_as.is_none() {
+            return Ok(None);
+        }
+        let kind = self.converter().kind(resource).await?;
+        Ok(Some(WatchedVersion { converter: self.converter().clone(), kind, resource }))
     }
 }
 
@@ -159,12 +186,14 @@ impl WatchFilter {
         }
     }
 
-    /// The event for a change; `None` if the object was selected neither before nor after it.
-    fn event(&self, event: &CacheEvent) -> Option<WatchEvent> {
+    fn is_in_namespace(&self, event: &CacheEvent) -> bool {
         let is_in_namespace = |object: &Object| object.meta.namespace == self.namespace;
-        if self.namespace.is_some() && !event.newest_state().is_some_and(is_in_namespace) {
-            return None;
-        }
+        self.namespace.is_none() || event.newest_state().is_some_and(is_in_namespace)
+    }
+
+    /// The event for a change in the namespace; `None` if the object was selected neither before
+    /// nor after it.
+    fn event(&self, event: &CacheEvent) -> Option<WatchEvent> {
         let is_selected = |state: &Option<Object>| {
             state.as_ref().is_some_and(|object| matches_selectors(object, &self.selectors))
         };
@@ -254,21 +283,50 @@ impl ObjectWatch {
             if self.ended {
                 return None;
             }
-            tokio::select! {
-                biased;
-                () = wait_until(self.deadline) => {
-                    self.ended = true;
-                    self.queue_bookmark();
-                }
-                () = tick(&mut self.bookmarks) => self.queue_bookmark(),
-                item = self.source.next() => {
-                    if let Err(status) = self.receive(item) {
-                        self.ended = true;
-                        return Some(Err(status));
-                    }
-                }
+            let advanced = if self.converting.is_empty() {
+                self.advance().await
+            } else {
+                self.convert().await
+            };
+            if let Err(status) = advanced {
+                self.ended = true;
+                return Some(Err(status));
             }
         }
+    }
+
+    /// Waits for changes, or for the time of a bookmark or of the end.
+    async fn advance(&mut self) -> Result<(), Status> {
+        tokio::select! {
+            biased;
+            () = wait_until(self.deadline) => {
+                self.ended = true;
+                self.queue_bookmark();
+            }
+            () = cancelled(self.replaced.as_ref()) => {
+                let end = Instant::now() + REPLACED_GRACE;
+                self.deadline = Some(self.deadline.map_or(end, |deadline| deadline.min(end)));
+                self.replaced = None;
+            }
+            () = tick(&mut self.bookmarks) => self.queue_bookmark(),
+            item = self.source.next() => self.receive(item)?,
+        }
+        Ok(())
+    }
+
+    /// Waits for the next conversion. No bookmark may overtake it.
+    async fn convert(&mut self) -> Result<(), Status> {
+        let Some(first) = self.converting.front_mut() else { return Ok(()) };
+        tokio::select! {
+            biased;
+            converted = first => {
+                self.converting.pop_front();
+                let converted = converted?;
+                self.queue_event(&converted);
+            }
+            () = wait_until(self.deadline) => self.ended = true,
+        }
+        Ok(())
     }
 
     fn receive(&mut self, item: SourceItem) -> Result<(), Status> {
@@ -323,10 +381,19 @@ impl ObjectWatch {
             return;
         }
         self.received = revision;
-        let events = events.iter().filter_map(|event| self.filter.event(event));
-        self.queued.extend(events);
-        if !self.queued.is_empty() {
-            self.sent = revision;
+        for event in events.iter() {
+            match &self.version {
+                _ if !self.filter.is_in_namespace(event) => {}
+                Some(version) => self.converting.push_back(event.in_version(version)),
+                None => self.queue_event(event),
+            }
+        }
+    }
+
+    fn queue_event(&mut self, event: &CacheEvent) {
+        if let Some(selected) = self.filter.event(event) {
+            self.queued.push_back(selected);
+            self.sent = event.revision;
         }
     }
 
@@ -347,6 +414,14 @@ impl ObjectWatch {
 async fn wait_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Waits for the cancellation; forever without a token.
+async fn cancelled(token: Option<&CancellationToken>) {
+    match token {
+        Some(token) => token.cancelled().await,
         None => std::future::pending().await,
     }
 }

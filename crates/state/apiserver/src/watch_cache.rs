@@ -1,9 +1,10 @@
 //! The watch cache: one watch of the store for each resource, whose events are decoded once and
 //! shared by all watchers. Watchers that select one value of the resource's watch index, as nodes
 //! do with their pods, are woken only for matching objects. Reads of the store share the decoded
-//! metadata.
+//! metadata. All versions of a custom kind share the cache of its unversioned resource.
 
 mod event;
+mod served;
 mod state;
 
 use std::collections::HashMap;
@@ -22,6 +23,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::encryption::{SecretsKeyring, key_id_of};
 
 pub(crate) use event::{CacheEvent, CacheEvents};
+pub(crate) use served::{Converting, WatchedVersion};
 use state::WatchCacheState;
 
 /// The interval at which the revision of an idle resource advances, for the bookmarks that watchers
@@ -31,7 +33,10 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 /// The caches by resource, created on demand.
 #[derive(Default)]
 pub(crate) struct WatchCaches {
-    caches: Mutex<HashMap<&'static Resource, Arc<WatchCache>>>,
+    caches: Mutex<HashMap<&'static Resource, Weak<WatchCache>>>,
+    /// Keeps those of the built-in resources. That of a custom kind lasts only while it is watched,
+    /// as it is by the manager's view until its definition is deleted.
+    built_in: Mutex<Vec<Arc<WatchCache>>>,
 }
 
 impl WatchCaches {
@@ -42,24 +47,32 @@ impl WatchCaches {
         store: &Store,
         keyring: &SecretsKeyring,
     ) -> Arc<WatchCache> {
+        let resource = resource.stored_as.unwrap_or(resource);
         let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
-        // A resource that was removed and registered again may decode objects differently: it needs
-        // another cache.
-        if let Some(cache) =
-            caches.get(resource).filter(|cache| std::ptr::eq(cache.resource, resource))
-        {
-            return Arc::clone(cache);
+        if let Some(cache) = started(&caches, resource) {
+            return cache;
         }
         let cache = WatchCache::start(resource, store, keyring.clone());
-        caches.insert(resource, Arc::clone(&cache));
+        caches.retain(|_, cache| cache.strong_count() > 0);
+        caches.insert(resource, Arc::downgrade(&cache));
+        if !resource.is_custom {
+            self.built_in.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&cache));
+        }
         cache
     }
 
     /// The cache of a resource, if it was started.
     pub(crate) fn find(&self, resource: &'static Resource) -> Option<Arc<WatchCache>> {
-        let caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
-        caches.get(resource).cloned()
+        started(&self.caches.lock().unwrap_or_else(PoisonError::into_inner), resource)
     }
+}
+
+fn started(
+    caches: &HashMap<&'static Resource, Weak<WatchCache>>,
+    resource: &'static Resource,
+) -> Option<Arc<WatchCache>> {
+    // A definition may have been created again, with another kind or scope.
+    caches.get(resource)?.upgrade().filter(|cache| std::ptr::eq(cache.resource, resource))
 }
 
 /// The recent changes of a resource, and its watchers.

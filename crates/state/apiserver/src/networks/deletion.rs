@@ -141,7 +141,7 @@ impl Objects {
         owner: &OwnerReference,
         namespace: &str,
     ) -> Result<ControllerLookup, Status> {
-        let Some(resource) = self.registry().of_kind(&owner.api_version, &owner.kind) else {
+        let Some(resource) = self.registry().stored_of_kind(&owner.api_version, &owner.kind) else {
             return Ok(ControllerLookup::Unknown);
         };
         let found = self.find(resource, namespace, &owner.name).await?;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use pontoon_model::resource::{CONFIG_MAPS, EVENTS, PODS, Resource, SERVICES};
+use pontoon_model::resource::{CONFIG_MAPS, EVENTS, PODS, SERVICES};
 use pontoon_model::selector::{FieldSelector, ParsedLabelSelector};
 use pontoon_store::{Put, Txn};
 use serde_json::{Value, json};
@@ -232,7 +232,7 @@ async fn an_informer_reports_all_objects_and_then_the_changes() {
     let mut names = BTreeSet::new();
     loop {
         match informer.next().await.expect("updates") {
-            InformerUpdate::Registry(_) => {}
+            InformerUpdate::Registry(_) | InformerUpdate::Listed(_) => {}
             InformerUpdate::Synced => break,
             InformerUpdate::Change(change) => {
                 names.insert(change.name);

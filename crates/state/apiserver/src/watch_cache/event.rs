@@ -9,13 +9,13 @@ use pontoon_store::{EventBatch, EventKind, KeyEvent, KeyValue};
 use serde_json::json;
 
 use super::WatchCache;
+use super::served::{Conversions, Converting, WatchedVersion};
 use crate::record;
 
 /// The changes of one revision.
 pub(crate) type CacheEvents = Arc<[Arc<CacheEvent>]>;
 
 /// An object before and after a write.
-#[derive(Debug)]
 pub(crate) struct CacheEvent {
     /// The object's key in the store.
     pub(super) key: Bytes,
@@ -28,6 +28,7 @@ pub(crate) struct CacheEvent {
     pub(crate) created: bool,
     /// The result of [`CacheEvent::last_state`], built on first use.
     last_state: OnceLock<Object>,
+    conversions: Conversions<CacheEvent>,
 }
 
 impl CacheEvent {
@@ -46,8 +47,32 @@ impl CacheEvent {
                 (Some(old.or_else(|| named_by_key(cache.resource, &event.kv))?), None)
             }
         };
-        let created = event.is_create();
-        Some(Self { key, revision, old, new, created, last_state: OnceLock::new() })
+        Some(Self::new(key, revision, old, new, event.is_create()))
+    }
+
+    fn new(
+        key: Bytes,
+        revision: u64,
+        old: Option<Object>,
+        new: Option<Object>,
+        created: bool,
+    ) -> Self {
+        let (last_state, conversions) = (OnceLock::new(), Conversions::default());
+        Self { key, revision, old, new, created, last_state, conversions }
+    }
+
+    /// This change of a custom object in one version.
+    pub(crate) fn in_version(&self, version: &WatchedVersion) -> Converting<Self> {
+        self.conversions.get(version, || {
+            let (key, revision, created) = (self.key.clone(), self.revision, self.created);
+            let stored = self.old.iter().chain(&self.new).cloned().collect();
+            let (version, is_deleted) = (version.clone(), self.new.is_none());
+            Box::pin(async move {
+                let mut states = version.serve(stored).await?;
+                let new = if is_deleted { None } else { states.pop() };
+                Ok(Arc::new(Self::new(key, revision, states.pop(), new, created)))
+            })
+        })
     }
 
     /// The last state of a deleted object, or of one that is no longer selected, at this revision.
@@ -76,7 +101,9 @@ impl CacheEvent {
         const METADATA: usize = 2048;
         // The stored JSON is shared with the store, but the copy with a resourceVersion for clients
         // is as large.
-        self.new.as_ref().map_or(0, |o| o.stored().len()) + METADATA
+        // A custom object may also have converted copies of both states.
+        let copies = |object: &Object| if object.resource.is_custom { 3 } else { 1 };
+        self.new.as_ref().map_or(0, |o| copies(o) * o.stored().len()) + METADATA
     }
 }
 
