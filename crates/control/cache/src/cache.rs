@@ -1,5 +1,6 @@
 //! The cache that reconcilers read: all objects, with indexes, and the liveness of the nodes.
 
+mod custom;
 mod indexes;
 
 use std::collections::btree_map::Entry;
@@ -108,7 +109,9 @@ pub struct Cache {
     delivered: BTreeMap<&'static Resource, u64>,
     /// The revisions of the lists in [`Cache::replace`]. Informers may still deliver older changes.
     listed: BTreeMap<&'static Resource, u64>,
-    /// The resources that the cluster serves.
+    /// The custom kinds whose informers have not delivered all objects yet.
+    unlisted: BTreeSet<&'static Resource>,
+    /// The resources that the cluster serves, see [`Cache::set_registry`].
     pub registry: ResourceRegistry,
     /// The cluster's settings.
     pub settings: ClusterSettings,
@@ -380,6 +383,10 @@ impl Cache {
 
     /// Applies the state of an object, unless the cache has it already, or a later one.
     pub fn insert(&mut self, key: Key, entry: CachedObject) -> Option<CacheChange> {
+        // The response to a write may be in a served version, or of a kind that is gone.
+        if key.resource.is_custom && !self.registry.has_custom(key.resource) {
+            return None;
+        }
         let new = Arc::new(entry);
         let revision = new.meta().resource_version;
         let old = match self.entries.entry(key.resource).or_default().entry(key.clone()) {

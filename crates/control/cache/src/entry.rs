@@ -17,8 +17,9 @@ use k8s_openapi::api::networking::v1::{Ingress, IngressClass, NetworkPolicy};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::ClusterRole;
 use k8s_openapi::api::storage::v1::StorageClass;
+use pontoon_crd::Definition;
 use pontoon_model::object::{BadObject, Meta, Object};
-use pontoon_model::resource::Typed;
+use pontoon_model::resource::{CUSTOM_RESOURCE_DEFINITIONS, Typed};
 use pontoon_model::task_record::TaskRecord;
 use serde_json::value::RawValue;
 
@@ -65,6 +66,15 @@ impl CachedObject {
         K::pick(self)
     }
 
+    /// The names, versions and conditions of a CustomResourceDefinition. Its schemas are not
+    /// decoded.
+    pub fn definition(&self) -> Option<&Arc<Definition>> {
+        match &self.decoded {
+            Decoded::Definition(definition) => Some(definition),
+            _ => None,
+        }
+    }
+
     /// The JSON that all nodes receive of this object, encoded on first use. `None` if it cannot be
     /// encoded. All callers must encode it in the same way.
     pub fn shared_json(
@@ -93,6 +103,14 @@ fn decode<K: Typed>(key: &Key, object: &Object) -> Result<Arc<K>, InvalidObject>
     object.typed().map(Arc::new).map_err(invalid_object)
 }
 
+fn decode_definition(key: &Key, object: &Object) -> Result<Arc<Definition>, InvalidObject> {
+    let json = object.stored();
+    Definition::parse(&json).map(Arc::new).map_err(|error| {
+        let (kind, bytes, reason) = (key.resource.kind, json.len(), error.to_string());
+        InvalidObject { key: key.clone(), source: BadObject { kind, bytes, reason } }
+    })
+}
+
 /// A kind that is decoded in the cache.
 pub trait Cached: Typed + Sized {
     /// The decoded value, if the entry is of this kind.
@@ -106,6 +124,7 @@ macro_rules! cached {
         #[derive(Clone, Debug)]
         enum Decoded {
             $($kind(Arc<$kind>),)*
+            Definition(Arc<Definition>),
             /// An object of another kind, of which reconcilers only read the metadata.
             MetadataOnly,
         }
@@ -115,6 +134,9 @@ macro_rules! cached {
                 $(if key.is($kind::RESOURCE) {
                     return Ok(Self::$kind(decode(key, object)?));
                 })*
+                if key.is(CUSTOM_RESOURCE_DEFINITIONS) {
+                    return Ok(Self::Definition(decode_definition(key, object)?));
+                }
                 Ok(Self::MetadataOnly)
             }
         }

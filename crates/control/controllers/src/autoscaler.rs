@@ -18,10 +18,9 @@ use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, MetricStatus};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_cache::{Cache, Key, pod_state};
-use serde_json::json;
 
 use crate::edit;
-use crate::plan::{EventType, PatchedPart, Plan, PlanAction};
+use crate::plan::{EventType, Plan, PlanAction};
 use behavior::Behavior;
 pub use behavior::ScalingHistory;
 use metric::Measurement;
@@ -188,9 +187,7 @@ impl Decision {
         };
         let Some((to, reason)) = wanted.filter(|(to, _)| *to != current) else { return };
         self.draft.status.desired_replicas = to;
-        let version = target.entry.meta().resource_version.to_string();
-        let patch = json!({"metadata": {"resourceVersion": version}, "spec": {"replicas": to}});
-        let patch = PlanAction::Patch { key: target.key.clone(), sub: PatchedPart::Whole, patch };
+        let patch = target.resize(to);
         self.rescale = Some(Rescale { patch, from: current, to, reason });
     }
 

@@ -7,6 +7,7 @@ mod api_service;
 mod cluster_role_aggregation;
 mod config_use;
 mod cron_job;
+mod definitions;
 mod endpoints;
 mod eviction;
 mod garbage;

@@ -2,6 +2,7 @@
 //! deletion and orphaning.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
@@ -11,6 +12,9 @@ use pontoon_model::resource::ResourceRegistry;
 
 use crate::edit;
 use crate::plan::{Absent, Plan, PlanAction, Propagation};
+
+/// How often an owner checks whether all kinds that may have its dependents are listed.
+const UNLISTED_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The changed object, the owners that may wait for its deletion, and, if it was deleted, its
 /// dependents.
@@ -71,7 +75,7 @@ enum OwnerState {
 }
 
 fn owner_state(owner: &OwnerReference, cache: &Cache) -> OwnerState {
-    if cache.registry.of_kind(&owner.api_version, &owner.kind).is_none() {
+    if cache.registry.stored_of_kind(&owner.api_version, &owner.kind).is_none() {
         return OwnerState::Existing;
     }
     match cache.by_uid(&owner.uid) {
@@ -128,7 +132,7 @@ fn owner_is_absent(
     dependent: &Key,
     owner: &OwnerReference,
 ) -> Option<Absent> {
-    let resource = registry.of_kind(&owner.api_version, &owner.kind)?;
+    let resource = registry.stored_of_kind(&owner.api_version, &owner.kind)?;
     let namespace = dependent.namespace.as_deref().filter(|_| resource.namespaced);
     Some(Absent { key: Key::new(resource, namespace, &owner.name), uid: Some(owner.uid.clone()) })
 }
@@ -142,7 +146,7 @@ fn orphan_dependents(key: &Key, entry: &CachedObject, cache: &Cache, plan: &mut 
         plan.push(edit::replace_owners(dependent_entry, dependent, &owners));
     }
     if plan.is_empty() {
-        plan.push(edit::remove_finalizer(entry, key, names::FINALIZER_ORPHAN));
+        release(key, entry, names::FINALIZER_ORPHAN, cache, plan);
     }
 }
 
@@ -162,7 +166,17 @@ fn delete_dependents(key: &Key, entry: &CachedObject, cache: &Cache, plan: &mut 
         }
     }
     if !is_blocked {
-        plan.push(edit::remove_finalizer(entry, key, names::FINALIZER_FOREGROUND));
+        release(key, entry, names::FINALIZER_FOREGROUND, cache, plan);
+    }
+}
+
+/// Removes the finalizer of an owner, unless the cache may lack some of its dependents. Those would
+/// be collected afterwards, even if they were to be orphaned.
+fn release(key: &Key, entry: &CachedObject, finalizer: &str, cache: &Cache, plan: &mut Plan) {
+    if cache.has_unlisted_kinds() {
+        plan.requeue_in(UNLISTED_INTERVAL);
+    } else {
+        plan.push(edit::remove_finalizer(entry, key, finalizer));
     }
 }
 

@@ -14,6 +14,8 @@ mod cluster_role_aggregation;
 mod constraint_enforcer;
 mod cron_job;
 mod daemon_set;
+mod definition_cleanup;
+mod definition_names;
 mod deployment;
 mod disruption;
 mod edit;
@@ -261,6 +263,18 @@ pub const ALL: &[Controller] = &[
         watches: &[],
         keys: garbage::keys,
         reconcile: garbage::reconcile,
+    },
+    Controller {
+        name: "crd-naming-controller",
+        watches: &[resource::CUSTOM_RESOURCE_DEFINITIONS],
+        keys: definition_names::keys,
+        reconcile: definition_names::reconcile,
+    },
+    Controller {
+        name: "crd-finalizer",
+        watches: &[],
+        keys: definition_cleanup::keys,
+        reconcile: definition_cleanup::reconcile,
     },
     Controller {
         name: "node-lifecycle-controller",

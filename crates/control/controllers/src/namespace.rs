@@ -68,9 +68,7 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     }
     // The cache may be stale, so the last deletion lists the objects in the store. If it finds any,
     // the plan ends there, and the namespace keeps its finalizer until the next one.
-    for resource in namespaced_resources(cache) {
-        plan.push(PlanAction::DeleteAll { resource, namespace: key.name.clone() });
-    }
+    plan.push(PlanAction::DeleteAll { namespace: key.name.clone() });
     let other_finalizers: Vec<_> =
         finalizers.into_iter().flatten().filter(|f| *f != names::FINALIZER_KUBERNETES).collect();
     let patch = json!({"spec": {"finalizers": other_finalizers}});

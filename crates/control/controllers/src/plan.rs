@@ -112,13 +112,16 @@ pub enum PlanAction {
     /// Checks in the store that an object has not changed since this resourceVersion. If it has
     /// changed, the plan ends, and the reconciler runs again.
     CheckUnchanged { key: Key, resource_version: u64 },
-    /// Loads the rules of a time zone into [`pontoon_cache::Cache::time_zones`]. This changes no object, so
-    /// the plan requests another reconciliation.
+    /// Loads the rules of a time zone into [`pontoon_cache::Cache::time_zones`]. This changes no
+    /// object, so the plan requests another reconciliation.
     LoadTimeZone { name: String },
-    /// Deletes all objects of a resource in a namespace, also those that the cache has not seen. If
+    /// Deletes all objects in a namespace, also those that the cache has not seen. If
     /// there are any, the plan ends and the reconciler runs again. Events do not count: the cache
     /// never has them.
-    DeleteAll { resource: &'static Resource, namespace: String },
+    DeleteAll { namespace: String },
+    /// Checks in the store that a custom kind has no objects, or is not served. If it has some, the
+    /// plan ends, and the reconciler runs again.
+    CheckNoObjects { group: String, plural: String },
     /// Emits an Event. Equal Events are aggregated.
     Event {
         regarding: Box<ObjectReference>,

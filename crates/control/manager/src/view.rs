@@ -12,7 +12,8 @@ use pontoon_cache::{Cache, CacheChange, CachedObject, ClusterSettings, InvalidOb
 use pontoon_discovery::policy::Policies;
 use pontoon_model::names::SECRET_TYPE_TOKEN;
 use pontoon_model::object::Object;
-use pontoon_model::resource::{self, Resource};
+use pontoon_model::resource::{self, Resource, ResourceRegistry};
+use pontoon_model::status::Status;
 use tokio::sync::{broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -95,9 +96,20 @@ impl View {
     /// leader must know everything that the former one has written before it plans anything.
     /// Returns false if some could not be listed; then call it again.
     pub async fn catch_up(&self, objects: &Objects) -> bool {
+        if let Err(status) = self.note_custom_kinds(objects).await {
+            tracing::warn!(
+                error = status.message,
+                "cannot read the custom kinds as the new leader; retrying"
+            );
+            return false;
+        }
         let unlisted = self.unlisted.borrow().clone();
         let mut options = ListOptions::default();
         for resource in unlisted {
+            // An informer that lists later would never report the deletions in between.
+            if !self.read().is_listed(resource) {
+                continue;
+            }
             match objects.list_intact(resource, None, &options).await {
                 Ok((mut list, damaged)) => {
                     // This read was linearizable. The next ones need no other manager.
@@ -116,6 +128,20 @@ impl View {
             }
         }
         self.unlisted.borrow().is_empty()
+    }
+
+    /// Adds the custom kinds that the former leader has established to the unlisted resources, and
+    /// removes those that are gone.
+    async fn note_custom_kinds(&self, objects: &Objects) -> Result<(), Status> {
+        let registry = objects.newest_registry().await?;
+        self.unlisted.send_modify(|unlisted| {
+            unlisted.retain(|resource| !resource.is_custom || registry.has_custom(resource));
+            // No definition is established in this term before they are listed.
+            if unlisted.contains(resource::CUSTOM_RESOURCE_DEFINITIONS) {
+                unlisted.extend(registry.cached().filter(|resource| resource.is_custom));
+            }
+        });
+        Ok(())
     }
 
     /// Waits until the leader has listed these resources; an empty list means all.
@@ -188,12 +214,20 @@ impl View {
         let mut informer = Informer::start(&objects, &stop);
         while let Some(update) = informer.next().await {
             match update {
-                InformerUpdate::Registry(registry) => self.write().registry = registry,
+                InformerUpdate::Registry(registry) => self.set_registry(registry),
+                InformerUpdate::Listed(resource) => self.write().mark_listed(resource),
                 InformerUpdate::Change(change) => self.apply(change),
                 InformerUpdate::Synced => {
                     self.synced.send_replace(true);
                 }
             }
+        }
+    }
+
+    fn set_registry(&self, registry: ResourceRegistry) {
+        let mut cache = self.write();
+        for removed in cache.set_registry(registry) {
+            self.publish(Some(removed), &cache);
         }
     }
 

@@ -6,12 +6,47 @@ use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CachedObject, Key, pod_state};
-use pontoon_model::resource::{DEPLOYMENTS, REPLICA_SETS, SCALE};
+use pontoon_crd::ScalePaths;
+use pontoon_model::resource::{DEPLOYMENTS, PODS, REPLICA_SETS, Resource, SCALE};
+use pontoon_model::selector::ParsedLabelSelector;
+use serde_json::json;
+
+use crate::plan::{PatchedPart, PlanAction};
 
 pub(super) struct ScaleTarget<'c> {
     pub key: Key,
     pub entry: &'c CachedObject,
     pub replicas: i32,
+    custom: Option<CustomScale<'c>>,
+}
+
+/// The scale of a custom object, in the version in which it is stored.
+struct CustomScale<'c> {
+    resource: &'static Resource,
+    paths: &'c ScalePaths,
+    selector: ParsedLabelSelector,
+}
+
+impl<'c> CustomScale<'c> {
+    /// Returns it with the number of replicas.
+    fn read(entry: &CachedObject, cache: &'c Cache) -> Result<(Self, i32), String> {
+        let (object, version) = (&entry.object, entry.object.api_version());
+        let served = cache.registry.of_kind(version, object.resource.kind).and_then(|resource| {
+            let (_, definition) = cache.definition_of(resource)?;
+            Some((resource, definition.version(resource.version)?.scale.as_ref()?))
+        });
+        let (resource, paths) = served.ok_or_else(|| {
+            format!("it is stored as {version}, which is not served with a scale")
+        })?;
+        let scale = paths.read(&object.value().map_err(|e| e.to_string())?)?;
+        if scale.selector.is_empty() {
+            return Err("its scale has no selector; see labelSelectorPath in its definition".into());
+        }
+        let selector = ParsedLabelSelector::parse(&scale.selector).map_err(|e| e.to_string())?;
+        let replicas = scale.replicas.and_then(|replicas| i32::try_from(replicas).ok());
+        let replicas = replicas.ok_or_else(|| format!("it has no {}", paths.spec_replicas))?;
+        Ok((Self { resource, paths, selector }, replicas))
+    }
 }
 
 /// The key of an autoscaler's target, or why no object can be that.
@@ -28,6 +63,7 @@ fn target_key(autoscaler: &HorizontalPodAutoscaler, cache: &Cache) -> Result<Key
             reference.kind
         )
     })?;
+    let resource = resource.stored_as.unwrap_or(resource);
     Ok(Key::new(resource, autoscaler.metadata.namespace.as_deref(), &reference.name))
 }
 
@@ -42,12 +78,38 @@ impl<'c> ScaleTarget<'c> {
         if let Some(owner) = entry.meta().controller().filter(|of| of.kind == DEPLOYMENTS.kind) {
             return Err(format!("the Deployment {} sets it; make that the target", owner.name));
         }
+        if key.resource.is_custom {
+            let (scale, replicas) = CustomScale::read(entry, cache)?;
+            return Ok(Self { key, entry, replicas, custom: Some(scale) });
+        }
         let replicas = entry.object.field("spec.replicas").parse().unwrap_or(0);
-        Ok(Self { key, entry, replicas })
+        Ok(Self { key, entry, replicas, custom: None })
+    }
+
+    /// The patch that sets the number of replicas.
+    pub(super) fn resize(&self, replicas: i32) -> PlanAction {
+        let version = self.entry.meta().resource_version.to_string();
+        let (mut key, mut patch) =
+            (self.key.clone(), json!({"metadata": {"resourceVersion": version}}));
+        match &self.custom {
+            None => patch["spec"] = json!({"replicas": replicas}),
+            Some(scale) => {
+                key.resource = scale.resource;
+                // It fails only if the patch has something else on that path.
+                scale.paths.set_replicas(&mut patch, replicas.into()).ok();
+            }
+        }
+        PlanAction::Patch { key, sub: PatchedPart::Whole, patch }
     }
 
     /// The pods that count as replicas.
     pub(super) fn pods(&self, cache: &'c Cache) -> Vec<&'c Arc<Pod>> {
+        if let Some(scale) = &self.custom {
+            let all = cache.entries(PODS, self.key.namespace.as_deref()).map(|(_, pod)| pod);
+            let selected = all.filter(|pod| scale.selector.matches(&pod.meta().labels));
+            let pods = selected.filter_map(|pod| pod.get::<Pod>());
+            return pods.filter(|pod| pod_state::is_active(pod)).collect();
+        }
         let uid = self.entry.meta().uid.as_str();
         let sets = cache
             .dependents(uid)

@@ -2,9 +2,12 @@
 
 use pontoon_model::object::Object;
 use pontoon_model::patch;
-use pontoon_model::resource::{AUTOSCALERS, DEPLOYMENTS, PODS, REPLICA_SETS, Resource};
+use pontoon_model::resource::{
+    AUTOSCALERS, CUSTOM_RESOURCE_DEFINITIONS, CustomNames, CustomResources, DEPLOYMENTS, PODS,
+    REPLICA_SETS, Resource, ResourceRegistry,
+};
 use proptest::prelude::*;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::*;
 
@@ -409,4 +412,34 @@ proptest! {
         prop_assert!(size == 1 || load / size >= 45 || load / (size - 1) >= 50);
         prop_assert_eq!(fixture.round(), 0);
     }
+}
+
+#[test]
+fn a_custom_object_is_scaled_by_the_paths_of_its_definition() {
+    let target = json!({"apiVersion": "example.com/v1", "kind": "Widget", "name": "web"});
+    let mut fixture = Fixture::new(2, json!({"scaleTargetRef": target}));
+    let mut names = CustomNames::new("example.com", "Widget", "widgets", &["v1"]);
+    names.versions[0].has_scale = true;
+    let widgets = CustomResources::default().intern(&names).unwrap();
+    fixture.cache.set_registry(ResourceRegistry::with_custom([&widgets]));
+    let scale = json!({
+        "specReplicasPath": ".spec.size", "statusReplicasPath": ".status.size",
+        "labelSelectorPath": ".status.pods",
+    });
+    let (name, resource) = ("widgets.example.com", CUSTOM_RESOURCE_DEFINITIONS);
+    let definition = json!({"metadata": {"name": name}, "spec": {
+        "group": "example.com", "scope": "Namespaced", "names": {"plural": "widgets", "kind": "Widget"},
+        "versions": [{"name": "v1", "served": true, "storage": true, "subresources": {"scale": scale}}],
+    }});
+    let definition = Object::from_value(resource, definition, 1).unwrap();
+    fixture.cache.apply(resource, None, name, Some(definition)).unwrap();
+    let widget =
+        json!({"apiVersion": "example.com/v1", "spec": {"size": 2}, "status": {"pods": "!other"}});
+    fixture.write(widgets.stored, "web", &widget);
+    fixture.set_pods("100 100 0");
+    fixture.write(PODS, "pod-2", &json!({"metadata": {"labels": {"other": "app"}}}));
+    let Fixture { now, cache, samples, history, .. } = &mut fixture;
+    let decision = decide(*now, &key(), cache, samples, history).unwrap();
+    let Some(PlanAction::Patch { key, patch, .. }) = decision.rescale() else { panic!("no patch") };
+    assert_eq!((key.resource, &patch["spec"]), (widgets.served[0], &json!({"size": 4})));
 }

@@ -90,16 +90,16 @@ impl SimulatedApi {
             }
             // The simulated manager loads time zones itself.
             PlanAction::CheckAbsent(_)
+            | PlanAction::CheckNoObjects { .. }
             | PlanAction::CheckUnchanged { .. }
             | PlanAction::LoadTimeZone { .. } => Ok(Vec::new()),
             PlanAction::Evict { key, uid, grace_seconds, reason, .. } => {
                 Ok(self.evict(now, key, uid, *grace_seconds, reason))
             }
             PlanAction::CountQuota { key } => self.count_quota(now, key),
-            PlanAction::DeleteAll { resource, namespace } => {
+            PlanAction::DeleteAll { namespace } => {
                 let all = self.objects.keys();
-                let is_in_namespace =
-                    |k: &&Key| k.is(resource) && k.namespace.as_ref() == Some(namespace);
+                let is_in_namespace = |k: &&Key| k.namespace.as_ref() == Some(namespace);
                 let keys: Vec<Key> = all.filter(is_in_namespace).cloned().collect();
                 let mut changes = Vec::new();
                 for key in keys {

@@ -7,7 +7,7 @@ use pontoon_apiserver::{
 };
 use pontoon_cache::{Key, TimeZoneRules};
 use pontoon_controllers::{Absent, ObjectPatch, PatchedPart};
-use pontoon_model::resource::{NAMESPACES, Resource};
+use pontoon_model::resource::NAMESPACES;
 use pontoon_model::status::Status;
 
 use super::context::Leader;
@@ -41,22 +41,38 @@ fn object_ref(key: &Key) -> ObjectRef<'_> {
     ObjectRef { resource: key.resource, namespace: key.namespace.as_deref(), name: &key.name }
 }
 
-/// Deletes all objects of a resource in a namespace that is being deleted.
-pub(super) async fn delete_all(
-    leader: &Leader,
-    resource: &'static Resource,
-    namespace: &str,
-) -> Result<(), Status> {
+/// Deletes all objects in a namespace that is being deleted.
+pub(super) async fn delete_all(leader: &Leader, namespace: &str) -> Result<(), Status> {
     let all = ListOptions::default();
     let propagation = Some(Propagation::Background);
     let options = DeleteOptions { propagation, ..DeleteOptions::default() };
-    let found = leader.objects.delete_collection(resource, Some(namespace), &all, &options).await?;
-    // The watch cache has no events.
-    if found.items.is_empty() || resource.expires {
-        return Ok(());
+    for resource in leader.objects.resources_in(namespace).await? {
+        let found =
+            leader.objects.delete_collection(resource, Some(namespace), &all, &options).await?;
+        // The watch cache has no events.
+        if !found.items.is_empty() && !resource.expires {
+            let reason = "it still had objects that were missing in this manager's watch cache";
+            return Err(Status::conflict(NAMESPACES, namespace, reason));
+        }
     }
-    let reason = "it still had objects that were missing in this manager's watch cache";
-    Err(Status::conflict(NAMESPACES, namespace, reason))
+    Ok(())
+}
+
+/// Fails if a custom kind has objects.
+pub(super) async fn check_no_objects(
+    leader: &Leader,
+    group: &str,
+    plural: &str,
+) -> Result<(), Status> {
+    let Some(resource) = leader.objects.newest_registry().await?.custom(group, plural) else {
+        return Ok(());
+    };
+    let one = ListOptions { limit: 1, ..ListOptions::default() };
+    let (list, _damaged) = leader.objects.list_intact(resource, None, &one).await?;
+    let why = "it exists, but was missing in this manager's watch cache";
+    list.items
+        .first()
+        .map_or(Ok(()), |found| Err(Status::conflict(resource, &found.meta.name, why)))
 }
 
 /// Force-deletes a pod, unless its node has changed since this resourceVersion.

@@ -295,8 +295,9 @@ async fn execute_action(
                 result => result?,
             }
         }
-        PlanAction::DeleteAll { resource, namespace } => {
-            actions::delete_all(leader, resource, namespace).await?;
+        PlanAction::DeleteAll { namespace } => actions::delete_all(leader, namespace).await?,
+        PlanAction::CheckNoObjects { group, plural } => {
+            actions::check_no_objects(leader, group, plural).await?;
         }
         PlanAction::Event { .. } => return Ok(ActionOutcome::IsEvent),
     }
