@@ -1,10 +1,9 @@
 //! A stored CustomResourceDefinition, as far as serving it needs.
 
-use std::cmp::{Ordering, Reverse};
-
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use pontoon_model::resource::compare_versions;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -213,21 +212,4 @@ impl ConversionWebhook {
             review_versions: Vec::deserialize(versions).unwrap_or_default(),
         })
     }
-}
-
-/// The order of versions in discovery, the preferred one first: stable, beta and alpha, each by
-/// falling numbers, and then all other names by the alphabet.
-pub fn compare_versions(a: &str, b: &str) -> Ordering {
-    Reverse(rank(a)).cmp(&Reverse(rank(b))).then_with(|| a.cmp(b))
-}
-
-/// The maturity and the numbers of a name like `v2beta1`.
-fn rank(name: &str) -> Option<(u8, u64, u64)> {
-    let rest = name.strip_prefix('v')?;
-    let (maturity, (major, minor)) = match (rest.split_once("alpha"), rest.split_once("beta")) {
-        (Some(numbers), _) => (0, numbers),
-        (_, Some(numbers)) => (1, numbers),
-        _ => (2, (rest, "0")),
-    };
-    Some((maturity, major.parse().ok()?, minor.parse().ok()?))
 }

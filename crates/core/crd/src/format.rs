@@ -3,11 +3,12 @@
 use std::net::Ipv6Addr;
 
 use pontoon_cel::format::{is_byte, is_date, is_date_time, is_duration, is_uri, is_uuid};
+use pontoon_model::validate::name;
 
 type Check = fn(&str) -> bool;
 
 /// The formats by their names without dashes.
-const FORMATS: [(&str, Check); 24] = [
+const FORMATS: [(&str, Check); 26] = [
     ("bsonobjectid", |text| text.len() == 24 && is_hex(text)),
     ("byte", is_byte),
     ("cidr", is_cidr),
@@ -23,6 +24,8 @@ const FORMATS: [(&str, Check); 24] = [
     ("isbn", |text| is_isbn_10(text) || is_isbn_13(text)),
     ("isbn10", is_isbn_10),
     ("isbn13", is_isbn_13),
+    ("k8slongname", |text| name::dns_subdomain(text).is_empty()),
+    ("k8sshortname", |text| name::dns_label(text).is_empty()),
     ("mac", is_mac),
     ("password", |_| true),
     ("rgbcolor", is_rgb_color),

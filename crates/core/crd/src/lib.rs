@@ -26,7 +26,6 @@ mod version;
 pub use causes::Findings;
 pub use definition::{
     BadDefinition, CLEANUP_FINALIZER, ConversionWebhook, Definition, Names, WebhookService,
-    compare_versions,
 };
 pub use metadata::BadMetadata;
 pub use naming::next_status;

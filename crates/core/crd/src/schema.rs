@@ -199,10 +199,9 @@ pub(crate) struct LazyPattern {
 }
 
 impl LazyPattern {
-    /// An invalid pattern, which no stored CRD has, matches nothing.
-    pub(crate) fn is_match(&self, text: &str) -> bool {
-        let compiled = self.compiled.get_or_init(|| Pattern::new(&self.text).ok());
-        compiled.as_ref().is_some_and(|pattern| pattern.is_match(text))
+    /// `None` for an invalid pattern, which no stored CRD has.
+    pub(crate) fn compiled(&self) -> Option<&Pattern> {
+        self.compiled.get_or_init(|| Pattern::new(&self.text).ok()).as_ref()
     }
 }
 

@@ -9,8 +9,8 @@ use pontoon_model::patch;
 use serde_json::{Value, json};
 
 use crate::{
-    CLEANUP_FINALIZER, Definition, ScalePaths, ScaleValues, next_status, prepare_for_create,
-    prepare_for_delete, set_defaults, validate, validate_status,
+    CLEANUP_FINALIZER, Definition, OpenApi, ScalePaths, ScaleValues, next_status,
+    prepare_for_create, prepare_for_delete, set_defaults, validate, validate_status,
 };
 
 const NOW: &str = "2026-12-21T10:00:00Z";
@@ -198,4 +198,64 @@ fn validation_stops_at_its_cost() {
     assert_eq!(plain.storage_version().validate_within(&object(1100), None, false, 1000), None);
     let wrong = json!({"spec": vec!["a"; 500]});
     assert_eq!(plain.storage_version().validate(&wrong, None).causes.len(), 100);
+}
+
+#[test]
+fn patterns_have_limits() {
+    let string = |index: usize| json!({"type": "string", "pattern": format!("{index}.{{1000}}")});
+    let definition = valid(&json!({"spec": string(0)}));
+    let check = |length: usize| {
+        let object = json!({"spec": "0".repeat(length)});
+        definition.storage_version().validate_within(&object, None, false, 1000)
+    };
+    assert_eq!(check(1).unwrap().causes.len(), 1);
+    assert_eq!(check(1001), None);
+
+    let large = |index: usize| {
+        let pattern = format!("{index}({}){{1000}}", "a".repeat(100));
+        (index.to_string(), json!({"type": "string", "pattern": pattern}))
+    };
+    let spec = json!({"type": "object", "properties": (0..30).map(large).collect::<Value>()});
+    let causes = validate(&new_crd(&json!({"spec": spec})), None).causes;
+    assert!(matches!(&causes[..], [only] if only.message.contains("states")), "{causes:?}");
+}
+
+#[test]
+fn the_deepest_schema_fits_the_stack() {
+    let leaf = json!({"type": "integer", "default": 0, "x-kubernetes-validations": [{"rule": "self > -1"}]});
+    let schema = (0..90).fold(leaf, |items, _| json!({"type": "array", "items": items}));
+    let definition = valid(&json!({"spec": schema}));
+    let version = definition.storage_version();
+    let nested = |leaf: Value| json!({"spec": (0..90).fold(leaf, |item, _| json!([item]))});
+    let mut old = nested(Value::Null);
+    assert!(version.prepare_stored(&mut old));
+    assert_eq!(version.validate(&nested(json!(-1)), Some(&old)).causes.len(), 1);
+    assert!(version.openapi(OpenApi::V3).is_object());
+}
+
+/// kube-apiserver checks these only after 1.34.
+#[test]
+fn the_formats_of_names_are_checked() {
+    let is_valid = |format: &str, name: &str| {
+        let definition = valid(&json!({"spec": {"type": "string", "format": format}}));
+        definition.storage_version().validate(&json!({"spec": name}), None).causes.is_empty()
+    };
+    assert!(is_valid("k8s-short-name", "a-b") && !is_valid("k8s-short-name", "a.b"));
+    assert!(is_valid("k8s-long-name", "a.b") && !is_valid("k8s-long-name", "a..b"));
+}
+
+#[test]
+fn the_example_of_the_guide_works() {
+    let guide = include_str!("../../../../docs/guides/custom-resources.md");
+    let mut examples = guide
+        .split("```yaml\n")
+        .skip(1)
+        .map(|rest| serde_saphyr::from_str::<Value>(rest.split_once("```").unwrap().0).unwrap());
+    let (crd, mut object) = (examples.next().unwrap(), examples.next().unwrap());
+    let definition = valid(&json!({"crd": crd}));
+    let version = definition.storage_version();
+    assert_eq!(version.prune(&mut object), Ok(Vec::new()));
+    version.set_defaults(&mut object);
+    assert_eq!(version.validate(&object, None).causes, []);
+    assert_eq!(version.cells(&object, Timestamp::UNIX_EPOCH), [json!("shop"), json!(7)]);
 }

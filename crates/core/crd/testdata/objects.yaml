@@ -67,7 +67,7 @@
         typed:
           - {apiVersion: v1, kind: A, metadata: {name: a/b, namespace: A, generation: -1}}
           - {apiVersion: v1, kind: A, metadata: {labels: {"a b": "c d"}, annotations: {"/a": b}, finalizers: ["a b"]}}
-          - {apiVersion: v1, kind: A, metadata: {ownerReferences: [{apiVersion: v1, kind: A}]}}
+          - {apiVersion: v1, kind: A, metadata: {ownerReferences: [{apiVersion: v1, kind: A}, {name: a, uid: "1"}]}}
     - create: {metadata: {finalizers: [plain, example.org, example.org/good, orphan]}}
     - update: {metadata: {finalizers: [plain, second]}}
 
@@ -190,8 +190,6 @@
       mac: {type: array, items: {type: string, format: mac}}
       email: {type: array, items: {type: string, format: email}}
       uri: {type: array, items: {type: string, format: uri}}
-      short: {type: array, items: {type: string, format: k8s-short-name}}
-      long: {type: array, items: {type: string, format: k8s-long-name}}
   steps:
     - create:
         spec:
@@ -204,8 +202,6 @@
         spec:
           email: [a@b, a.b+c@example.org, "Ann <a@b.org>", a, "@b", a@, a b@c, a..b@c, '"a b"@c', a@b@c, a@b (Ann)]
           uri: ["https://a/b?c", /path, "a:b", relative, "", "http://a b/"]
-          short: [a-b, a.b, A, -a]
-          long: [a.b-c, a..b, a_b]
 
 - name: formats of times and codes
   spec:

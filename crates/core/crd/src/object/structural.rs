@@ -15,6 +15,9 @@ use crate::schema::{
     PRESERVE_UNKNOWN, STRUCTURE, VALIDATIONS,
 };
 
+/// How large the different patterns of a schema may be together. A state takes about 40 bytes.
+const MAX_PATTERN_STATES: usize = 2_000_000;
+
 /// The keywords that a schema in a junctor must not have, with the word for their absence.
 const NOT_IN_JUNCTORS: [(&str, &str); 12] = [
     ("type", "empty"),
@@ -69,6 +72,7 @@ struct Checker<'j> {
     causes: Causes,
     /// The errors of the patterns so far. Large schemas repeat a few of them hundreds of times.
     patterns: HashMap<&'j str, Option<String>>,
+    pattern_states: usize,
 }
 
 impl<'j> Checker<'j> {
@@ -172,10 +176,25 @@ impl<'j> Checker<'j> {
 
     fn pattern(&mut self, schema: &'j Value, at: &FieldPath<'_>) {
         let Some(pattern) = schema["pattern"].as_str() else { return };
-        let compile = || Pattern::new(pattern).err().map(|error| error.to_string());
+        if self.pattern_states > MAX_PATTERN_STATES {
+            return;
+        }
+        let compile = || match Pattern::new(pattern) {
+            Ok(compiled) => {
+                self.pattern_states += compiled.states();
+                None
+            }
+            Err(error) => Some(error.to_string()),
+        };
         if let Some(error) = self.patterns.entry(pattern).or_insert_with(compile) {
             let why = format!("must be a valid regular expression, but isn't: {error}");
             self.causes.invalid(at.child("pattern"), pattern, &why);
+        }
+        if self.pattern_states > MAX_PATTERN_STATES {
+            let why = format!(
+                "the schema's patterns have more than {MAX_PATTERN_STATES} states; replace large counted repetitions by maxLength"
+            );
+            self.causes.forbidden(at.child("pattern"), &why);
         }
     }
 

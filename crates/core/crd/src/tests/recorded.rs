@@ -1,6 +1,6 @@
-//! Replays the cases in `testdata`, and compares with what kube-apiserver 1.34.3 has answered. After
-//! a change of the cases, `testdata/record.py` asks it again. An ellipsis in an answer stands for
-//! text that is not compared.
+//! Replays the cases in `testdata`, and compares with what kube-apiserver 1.34.3 has answered.
+//! After a change of the cases, `tests/record.py` asks it again. An ellipsis in an answer stands
+//! for text that is not compared.
 //!
 //! A case creates a CRD (see [`crd`]), and then takes its `steps`:
 //!

@@ -8,7 +8,11 @@ use serde_json::{Map, Value};
 use super::numbers;
 use super::pairs::{OldItems, is_unchanged};
 use crate::causes::{Causes, Shown, go_json};
-use crate::schema::{Constraints, Counts, Kind, Schema};
+use crate::schema::{Constraints, Counts, Kind, LazyPattern, Schema};
+
+/// How many bytes of a string, and how many states of a pattern for one byte, count as a step.
+const BYTES_PER_STEP: usize = 16;
+const STATES_PER_STEP: usize = 256;
 
 /// The errors of a value, without those in parts that are as in `old`. `prefix` is its path. This
 /// fails after `cost` steps, each for a value and a schema: junctors multiply them.
@@ -147,13 +151,15 @@ impl Checker<'_> {
             }
         }
         let Value::String(text) = value else { return };
-        self.spend(text.len() / 16);
+        self.spend(text.len() / BYTES_PER_STEP);
         let length = text.chars().count();
         if let Some(max) = constraints.length.exceeded(length) {
             self.causes.too_long(self.field(at), max);
         } else if let Some(min) = constraints.length.missed(length) {
             self.invalid(at, value, &format!("should be at least {min} chars long"));
-        } else if let Some(pattern) = constraints.pattern.as_ref().filter(|p| !p.is_match(text)) {
+        } else if let Some(pattern) =
+            constraints.pattern.as_ref().filter(|p| !self.is_match(p, text))
+        {
             self.invalid(at, value, &format!("should match '{}'", pattern.text));
         }
         if let Some(format) = &constraints.format {
@@ -162,6 +168,14 @@ impl Checker<'_> {
                 self.wrong_type(at, &format.name, text);
             }
         }
+    }
+
+    /// Pays first: at worst, each state of the pattern is tried for each byte.
+    fn is_match(&mut self, pattern: &LazyPattern, text: &str) -> bool {
+        pattern.compiled().is_some_and(|pattern| {
+            self.spend(text.len().saturating_mul(pattern.states()) / STATES_PER_STEP);
+            self.steps_left > 0 && pattern.is_match(text)
+        })
     }
 
     fn count(&mut self, counts: Counts, count: usize, of: &str, at: &FieldPath<'_>) {

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Sends the cases to kube-apiserver, and writes its answers to answers.json.
+"""Sends the cases in testdata to kube-apiserver, and writes its answers to answers.json there.
 
 Needs kube-apiserver, etcd and openssl in PATH, and PyYAML. It starts both servers on loopback, so
 run it in a network namespace of its own. `src/tests/recorded.rs` describes the cases.
@@ -21,7 +21,9 @@ from typing import Any
 
 import yaml
 
-HERE = Path(__file__).parent
+Json = Any
+
+TESTDATA = Path(__file__).parent.parent / "testdata"
 TOKEN = secrets.token_hex()
 TLS = ssl.create_default_context()
 DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
@@ -33,7 +35,7 @@ GO_DETAILS = [
 ]
 
 
-def call(method: str, path: str, body: Any = None, **headers: str) -> tuple[int, Any, list[str]]:
+def call(method: str, path: str, body: Json = None, **headers: str) -> tuple[int, Json, list[str]]:
     """Returns the code, the body and the warnings of the response."""
     kind = "application/apply-patch+yaml" if method == "PATCH" else "application/json"
     request = urllib.request.Request(
@@ -50,7 +52,7 @@ def call(method: str, path: str, body: Any = None, **headers: str) -> tuple[int,
     return response.status, json.load(response), warnings
 
 
-def wait_for(probe: Callable[[], Any]) -> Any:
+def wait_for(probe: Callable[[], Json]) -> Json:
     """Returns the first result that is true."""
     for _ in range(600):
         try:
@@ -62,7 +64,7 @@ def wait_for(probe: Callable[[], Any]) -> Any:
     raise TimeoutError
 
 
-def merge(base: Any, patch: Any) -> Any:
+def merge(base: Json, patch: Json) -> Json:
     """A merge patch."""
     if not isinstance(patch, dict):
         return patch
@@ -71,7 +73,7 @@ def merge(base: Any, patch: Any) -> Any:
     return {key: value for key, value in merged.items() if value is not None}
 
 
-def definition(group: str, parts: dict[str, Any]) -> Any:
+def definition(group: str, parts: dict[str, Json]) -> Json:
     """The CRD of a case or step."""
     schema = parts.get("schema", {"type": "object"})
     if "spec" in parts:
@@ -89,7 +91,7 @@ def definition(group: str, parts: dict[str, Any]) -> Any:
     return merge({**head, "metadata": {"name": name}}, crd)
 
 
-def answer(code: int, body: Any, warnings: list[str]) -> dict[str, Any]:
+def answer(code: int, body: Json, warnings: list[str]) -> dict[str, Json]:
     """What all answers have."""
 
     def plain(text: str) -> str:
@@ -97,7 +99,7 @@ def answer(code: int, body: Any, warnings: list[str]) -> dict[str, Any]:
             text = re.sub(pattern, replacement, text, flags=re.S)
         return text
 
-    result: dict[str, Any] = {"warnings": sorted(warnings)} if warnings else {}
+    result: dict[str, Json] = {"warnings": sorted(warnings)} if warnings else {}
     if code == 422:
         causes = body["details"]["causes"]
         lines = (f"{c['reason']} {c['field']}: {plain(c['message'])}" for c in causes)
@@ -112,17 +114,17 @@ def answer(code: int, body: Any, warnings: list[str]) -> dict[str, Any]:
 class Case:
     """The state of one case on the server."""
 
-    def __init__(self, index: int, case: dict[str, Any]) -> None:
+    def __init__(self, index: int, case: dict[str, Json]) -> None:
         self.case, self.group, self.objects = case, f"case{index}.example.com", 0
 
-    def run(self) -> Any:
+    def run(self) -> Json:
         """The answers to the definition and the steps."""
         answers = [self.define("POST", self.case)]
         answers += [self.step(step) for step in self.case.get("steps", [])]
         text = json.dumps(answers).replace(self.group, "example.com")
         return json.loads(text)
 
-    def define(self, method: str, parts: dict[str, Any]) -> Any:
+    def define(self, method: str, parts: dict[str, Json]) -> Json:
         """Creates or replaces a CRD."""
         crd = definition(self.group, parts)
         path = f"{DEFINITIONS}/{crd['metadata']['name']}"
@@ -142,7 +144,7 @@ class Case:
                 result |= {"spec": stored["spec"], "status": stored["status"]}
         return result
 
-    def step(self, step: dict[str, Any]) -> Any:
+    def step(self, step: dict[str, Json]) -> Json:
         """Sends the request of a step."""
         version = step.get("version", "v1")
         collection = f"/apis/{self.group}/{version}/widgets"
@@ -176,7 +178,7 @@ class Case:
             response = call("PATCH", path + force, {**head, **step["apply"], "metadata": metadata})
         return self.written(*response)
 
-    def written(self, code: int, body: Any, warnings: list[str]) -> Any:
+    def written(self, code: int, body: Json, warnings: list[str]) -> Json:
         """The answer with an object."""
         result = answer(code, body, warnings)
         if code < 400:
@@ -192,10 +194,10 @@ class Case:
             }
         return result
 
-    def openapi(self, version: str) -> Any:
+    def openapi(self, version: str) -> Json:
         """The published schemas, without Kubernetes' descriptions."""
 
-        def plain(value: Any) -> Any:
+        def plain(value: Json) -> Json:
             if isinstance(value, dict):
                 kind = "x-kubernetes-group-version-kind"
                 return {k: plain(v) for k, v in value.items() if k != kind}
@@ -238,7 +240,7 @@ def start(directory: Path) -> list[subprocess.Popen[bytes]]:
 
 def main() -> None:
     """Writes one line for each answer."""
-    files = sorted(HERE.glob("*.yaml"))
+    files = sorted(TESTDATA.glob("*.yaml"))
     cases = [case for file in files for case in yaml.safe_load(file.read_text())]
     with tempfile.TemporaryDirectory() as directory:
         servers = start(Path(directory))
@@ -254,7 +256,7 @@ def main() -> None:
     for case, own in zip(cases, answers, strict=True):
         lines = (json.dumps(one, ensure_ascii=False, sort_keys=True) for one in own)
         blocks.append(json.dumps(case["name"]) + ": [\n  " + ",\n  ".join(lines) + "\n]")
-    (HERE / "answers.json").write_text("{\n" + ",\n".join(blocks) + "\n}\n")
+    (TESTDATA / "answers.json").write_text("{\n" + ",\n".join(blocks) + "\n}\n")
 
 
 if __name__ == "__main__":
