@@ -22,7 +22,8 @@ async fn mirrors_are_asked_in_order_and_then_the_registry() {
     let empty = DockerRegistry::start(directories[1].path(), None).await.unwrap();
     let proxy = format!("proxy:\n  remoteurl: http://{}\n", registry.address);
     let cache = DockerRegistry::start_with(directories[2].path(), &proxy).await.unwrap();
-    let (closed, gone) = (pontoon_test_support::free_address(), free_port().await);
+    let (closed, gone) =
+        (pontoon_test_support::free_address(), pontoon_test_support::free_address());
     let pull = async |origin: SocketAddr, mirrors: &[SocketAddr]| {
         let (reference, config) = (app(origin), mirrored(origin, mirrors));
         let image = fixture.store.pull(&reference, &config, Progress::none()).await?;
