@@ -196,8 +196,8 @@ impl<'t> Parser<'t> {
         let at = self.at();
         let (symbol, name) = if self.sees("!") { ("!", "!_") } else { ("-", "-_") };
         // Two signs cancel out.
-        let mut is_odd = false;
-        while !self.sees_negative_number() && self.eat(symbol) {
+        let (mut is_odd, is_literal) = (false, self.sees_negative_number());
+        while !is_literal && self.eat(symbol) {
             is_odd = !is_odd;
         }
         let mut operand = self.primary()?;

@@ -12,7 +12,8 @@ use crate::error::excerpt;
 
 /// The highest count of a repetition, and of the product of nested ones, as in Go.
 const MAX_COUNT: usize = 1_000;
-const MAX_GROUP_DEPTH: usize = 60;
+/// In a debug build, `regex` needs over 20 kB of stack for each level.
+const MAX_GROUP_DEPTH: usize = 20;
 /// The most states of one pattern, as [`Size`] estimates them.
 const MAX_STATES: usize = 500_000;
 /// The most memory of one pattern.
@@ -20,6 +21,9 @@ const MAX_BYTES: usize = 32 << 20;
 /// The states that read any character in UTF-8, and those for a class such as `\pL`.
 const ANY_STATES: usize = 10;
 const PROPERTY_STATES: usize = 400;
+/// To ignore case, `regex` visits each character of a class. So many take as long as a state.
+const FOLDED_PER_STATE: usize = 128;
+const ALL_CHARACTERS: usize = 0x11_0000;
 /// A class without characters.
 const NOTHING: &str = "[a&&b]";
 const POSIX_CLASSES: &str =
@@ -59,7 +63,7 @@ impl Pattern {
         &self.source
     }
 
-    /// An estimate of its size. A state takes some 40 bytes.
+    /// An estimate of its size, and of the time to compile it. A state takes some 40 bytes.
     pub fn states(&self) -> usize {
         self.size.states
     }
@@ -115,6 +119,10 @@ pub(crate) struct Translation<'p> {
     last: Option<Size>,
     /// The pattern from the operator on, if `last` is a repetition itself.
     repeated: Option<&'p str>,
+    /// Whether the flag `i` has occurred.
+    ignores_case: bool,
+    /// The time that its classes take to build, in states. Repetitions don't multiply it.
+    class_work: usize,
 }
 
 impl<'p> Translation<'p> {
@@ -127,6 +135,8 @@ impl<'p> Translation<'p> {
             outer: Vec::new(),
             last: None,
             repeated: None,
+            ignores_case: false,
+            class_work: 0,
         };
         while !translation.rest.is_empty() {
             translation.advance()?;
@@ -135,6 +145,7 @@ impl<'p> Translation<'p> {
         if !translation.outer.is_empty() {
             return refuse("missing closing )", source);
         }
+        translation.size.add(Size { states: translation.class_work, ..Size::default() });
         if translation.size.states > MAX_STATES {
             return refuse("expression too large", source);
         }
@@ -179,6 +190,11 @@ impl<'p> Translation<'p> {
         self.settle();
         self.output.push_str(text);
         self.last = Some(Size::atom(states));
+    }
+
+    /// Notes so many characters of a class, whose other cases `regex` may have to find.
+    fn fold(&mut self, characters: usize) {
+        self.class_work += if self.ignores_case { characters / FOLDED_PER_STATE } else { 0 };
     }
 
     fn literal(&mut self, code: u32) {
@@ -253,6 +269,7 @@ impl<'p> Translation<'p> {
         if !matches!(self.next(), Some(':' | ')')) || flags.ends_with('-') || off.contains('-') {
             return refuse("invalid or unsupported Perl syntax", self.since(start));
         }
+        self.ignores_case |= on.contains('i');
         let on = "imsU".chars().filter(|flag| on.contains(*flag) && !off.contains(*flag));
         let minus = (!off.is_empty()).then_some('-');
         Ok(on.chain(minus).chain("imsU".chars().filter(|flag| off.contains(*flag))).collect())
@@ -345,6 +362,7 @@ impl<'p> Translation<'p> {
                 if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphabetic() || b == b'_') {
                     return refuse("invalid character class range", self.since(start));
                 }
+                self.fold(ALL_CHARACTERS);
                 (format!(r"\p{{{name}}}"), PROPERTY_STATES)
             }
         };
@@ -391,8 +409,13 @@ impl<'p> Translation<'p> {
         let mut class = String::from(if is_negated { "[^" } else { "[" });
         let mut states = if is_negated { ANY_STATES } else { 1 };
         // The first item may be a `]`.
-        loop {
+        for earlier_items in 0_usize.. {
             let (item, item_states) = self.class_item(start)?;
+            // Each item is sorted in among the earlier ones.
+            self.class_work += earlier_items / 64;
+            if item.starts_with("[^") || item.starts_with("[:^") {
+                self.fold(ALL_CHARACTERS);
+            }
             class.push_str(&item);
             states += item_states;
             if self.eat("]") {
@@ -427,6 +450,7 @@ impl<'p> Translation<'p> {
         if high < low {
             return refuse("invalid character class range", self.since(start));
         }
+        self.fold((high - low) as usize);
         Ok((range(low, high), if high < 0x80 { 1 } else { ANY_STATES }))
     }
 

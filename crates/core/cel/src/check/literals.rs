@@ -8,6 +8,9 @@ use crate::parser::{Expr, Kind};
 use crate::types::{JSON_PATCH, PATCH_OBJECT, Type};
 use crate::value::{List, Map, Outcome, Repeats, Value};
 
+/// The most bytes in the name of a literal such as `Object.spec{}`.
+const MAX_MESSAGE_NAME: usize = 1_024;
+
 pub(super) fn constant(value: &Value<'static>) -> Typed {
     let found = match value {
         Value::Null => Type::Null,
@@ -83,7 +86,7 @@ impl Checker<'_> {
     pub(super) fn message(&mut self, expr: &Expr) -> Checked {
         let name = expr.children[0].dotted_name().unwrap_or_default();
         let is_known = name == JSON_PATCH || name.split('.').next() == Some(PATCH_OBJECT);
-        if !is_known || !self.declarations.has_mutations {
+        if !is_known || name.len() > MAX_MESSAGE_NAME || !self.declarations.has_mutations {
             return undeclared(expr.at, &name);
         }
         let mut entries = Vec::new();

@@ -94,7 +94,7 @@ impl<'a> Evaluation<'a, '_> {
 fn keys<'a>(range: &Value<'a>, meter: &Meter) -> Result<Vec<Value<'a>>, Error> {
     match range {
         Value::List(_) => Ok(Vec::new()),
-        Value::Map(map) => meter.step(2 * map.len()).map(|()| map.keys()),
+        Value::Map(map) => meter.allocate_items(map.len()).map(|()| map.keys()),
         _ => no_overload(),
     }
 }

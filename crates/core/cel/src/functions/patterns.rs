@@ -13,7 +13,7 @@ const STEPS_PER_STATE: usize = 16;
 const FIND_ALL: &str = "string string > list(string); string string int > list(string)";
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    global("matches", "string string > bool", search_cost, matches),
+    global("matches", "string string > bool", cost::one, matches),
     method("matches", "string string > bool", search_cost, matches),
     method("find", "string string > string", search_cost, |it, meter| {
         search(it, meter, |pattern, whole| {

@@ -157,7 +157,7 @@ fn double(number: f64, verb: char, precision: usize) -> String {
         let (minus, power) = power.strip_prefix('-').map_or(("", power), |it| ("\u{207b}", it));
         let raise = |digit: u8| "⁰¹²³⁴⁵⁶⁷⁸⁹".chars().nth(usize::from(digit - b'0'));
         let power: String = format!("{power:0>2}").bytes().filter_map(raise).collect();
-        return format!("{digits}\u{202f}\u{d7}\u{202f}10{minus}{power}");
+        return format!("{digits}\u{d7}10{minus}{power}");
     }
     let mut digits = format!("{:.precision$}", number.abs());
     let mut end = digits.find('.').unwrap_or(digits.len());

@@ -72,9 +72,7 @@ fn steps_end_what_costs_little() {
         "self.text.matches('a{1,1000}b')".into(),
         "self.text.findAll('.*b|a')".into(),
         "self.list.all(x, self.list.all(y, self.text.size() > 0))".into(),
-        "''.matches(self.text.substring(0, 5).replace('a', '.{1000}') + '\\\\pL{1000}'.trim() + \
-         self.text)"
-            .into(),
+        "self.list.all(x, !''.matches(self.text.substring(0, 2).replace('a', '.{1000}')))".into(),
         "lists.range(9223372036854775807)".into(),
     ];
     for text in expressions {
@@ -115,9 +113,19 @@ fn the_deepest_expressions_fit_the_stack() {
             let error = run(&nest(4_000), &deep, &Type::Dyn).unwrap_err();
             assert!(error.contains("recursion limit exceeded"), "{before}{after}");
         }
-        let groups = |n| Pattern::new(&format!("{}a{}", "(b|c".repeat(n), ")*".repeat(n)));
-        assert!(groups(60).unwrap().is_match("cca"));
-        assert!(groups(61).unwrap_err().to_string().contains("nests too deeply"));
+    });
+}
+
+#[test]
+fn the_deepest_pattern_fits_the_stack_of_the_deepest_expression() {
+    on_a_small_stack(|| {
+        let groups = |n| format!("{}a{}", "(b|c".repeat(n), ")*".repeat(n));
+        assert!(Pattern::new(&groups(21)).unwrap_err().to_string().contains("nests too deeply"));
+        for pattern in ["self".to_owned(), format!("'{}'", groups(20))] {
+            let (before, after) = ("[1].all(x, ".repeat(MAX_DEPTH - 2), ")".repeat(MAX_DEPTH - 2));
+            let text = format!("{before}'cca'.matches({pattern}){after}");
+            assert_eq!(result(&text, &groups(20).into()), Ok(true.into()));
+        }
     });
 }
 

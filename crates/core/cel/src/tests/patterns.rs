@@ -59,3 +59,17 @@ fn invalid_patterns_have_gos_messages() {
         assert_eq!(error, format!("error parsing regexp: {message}"));
     }
 }
+
+#[test]
+fn patterns_that_are_slow_to_compile_are_refused() {
+    let is_too_large = |source: String| match Pattern::new(&source) {
+        Ok(_) => false,
+        Err(error) => error.to_string().contains("too large"),
+    };
+    for wide in [r"[a\D]", r"[\x00-\x{10FFFF}]", r"[a[:^digit:]]", r"\p{Any}"] {
+        assert!(!is_too_large(wide.repeat(100)), "{wide}");
+        assert!(is_too_large(format!("(?i){}", wide.repeat(100))), "{wide}");
+    }
+    assert!(!is_too_large(r"(?i)[a\D]{1,1000}".to_owned()));
+    assert!(is_too_large(format!("[{}]", "a".repeat(10_000))));
+}
