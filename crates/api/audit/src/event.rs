@@ -64,7 +64,7 @@ pub(super) struct AuditEvent<'a> {
     pub request_received_timestamp: String,
     pub stage_timestamp: String,
     /// The last field, and never empty: the writer appends to it.
-    pub annotations: BTreeMap<&'static str, Cow<'a, str>>,
+    pub annotations: BTreeMap<&'a str, Cow<'a, str>>,
 }
 
 /// When an event was written.

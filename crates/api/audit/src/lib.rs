@@ -181,7 +181,7 @@ impl AuditedClient {
         AuditedUser { username: &self.user, uid: "", groups: &self.groups, extra: None }
     }
 
-    fn annotations(&self) -> BTreeMap<&'static str, Cow<'_, str>> {
+    fn annotations(&self) -> BTreeMap<&str, Cow<'_, str>> {
         let serial = self.certificate.as_deref().map(|serial| (event::CERTIFICATE, serial.into()));
         [(ANNOTATION_AUDIT_API, self.api.into())].into_iter().chain(serial).collect()
     }

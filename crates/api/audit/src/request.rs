@@ -174,7 +174,8 @@ impl AuditedRequest {
         let (user, impersonated_user) = self.audited_users();
         log.write(self.client.api, user.username, || {
             let mut annotations = self.client.annotations();
-            annotations.extend(self.notes.audit.iter().map(|(key, text)| (*key, text.into())));
+            annotations
+                .extend(self.notes.audit.iter().map(|(key, text)| (key.as_str(), text.into())));
             let body = self.body.as_ref().map(SharedCopy::take).unwrap_or_default();
             if body.is_too_large {
                 annotations.insert(event::TRUNCATED, "true".into());

@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements, Toleration};
 use pontoon_apiserver::{DeleteOptions, Patch, WriteOptions, WrittenPart};
 use pontoon_cluster::rpc::{Body, RpcError, RpcReason, json, read_json};
-use pontoon_dialect::{Dialect, DialectContext, Requester, no_such_request};
+use pontoon_dialect::{Dialect, DialectContext, ManagerContext, Requester, no_such_request};
 use pontoon_docker_swarm::{ClusterAccess, limit_availability};
 use pontoon_docker_types::error::{DockerError, ErrorReason};
 use pontoon_model::names::{LABEL_DOCKER_CONTAINER, NAMESPACE_DEFAULT};
@@ -83,9 +83,8 @@ pub struct DockerDialect {
 impl Dialect for DockerDialect {
     fn run(self: Arc<Self>, context: &DialectContext) {
         if let Some(manager) = &context.manager {
-            let view = manager.view.clone();
             // Fails if it was set before, which does not happen: a member runs its dialects once.
-            drop(self.access.set(ClusterAccess { objects: manager.objects.clone(), view }));
+            drop(self.access.set(access_of_nodes(manager)));
         }
     }
 
@@ -116,6 +115,12 @@ impl Dialect for DockerDialect {
             }
         })
     }
+}
+
+/// The access for what nodes report of their own containers and networks. These exist whatever a
+/// webhook would say.
+fn access_of_nodes(manager: &ManagerContext) -> ClusterAccess {
+    ClusterAccess { objects: manager.objects.without_plugins(), view: manager.view.clone() }
 }
 
 /// Carries out a request of a node. Returns the pod, if it still exists.
@@ -259,11 +264,7 @@ pub async fn request(
     request: OwnPodRequest,
 ) -> Result<Option<Pod>, RpcError> {
     match &context.manager {
-        Some(manager) => {
-            let view = manager.view.clone();
-            let access = ClusterAccess { objects: manager.objects.clone(), view };
-            handle(&access, &context.membership.node, request).await
-        }
+        Some(manager) => handle(&access_of_nodes(manager), &context.membership.node, request).await,
         None => context.client.call(Method::POST, PODS_PATH, &request).await,
     }
 }

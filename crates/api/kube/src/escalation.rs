@@ -5,9 +5,8 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use pontoon_apiserver::{Objects, WriteCheck};
-use pontoon_model::object::Object;
-use pontoon_model::resource::{CLUSTER_ROLES, ROLES};
+use pontoon_apiserver::{AdmissionPlugin, AdmissionRequest, Objects, Operation};
+use pontoon_model::resource::{CLUSTER_ROLES, ROLES, Resource};
 use pontoon_model::status::Status;
 use pontoon_rbac::{Identity, PolicyRule, all_permissions, missing_permissions, rules_of};
 use serde_json::Value;
@@ -40,22 +39,26 @@ pub(crate) fn guarded_objects(
     }
     let (identity, target) = (identity.clone(), target.clone());
     let guard = EscalationGuard { shared: Arc::clone(shared), identity, target };
-    shared.objects.with_write_check(Arc::new(guard))
+    shared.objects.with_plugin(Arc::new(guard))
 }
 
-impl WriteCheck for EscalationGuard {
-    fn check<'a>(
+impl AdmissionPlugin for EscalationGuard {
+    fn intercepts(&self, _: &Resource, _: &str, operation: Operation) -> bool {
+        matches!(operation, Operation::Create | Operation::Update)
+    }
+
+    fn validate<'a>(
         &'a self,
-        old: Option<&'a Object>,
-        new: &'a Value,
+        request: &'a AdmissionRequest<'a>,
+        new: Option<&'a Value>,
     ) -> BoxFuture<'a, Result<(), Status>> {
         Box::pin(async move {
-            let old = old.map(Object::value).transpose().map_err(internal)?;
-            if old.as_ref().is_some_and(|old| gives_the_same(old, new)) {
+            let Some(new) = new else { return Ok(()) };
+            if request.old.is_some_and(|old| gives_the_same(old, new)) {
                 return Ok(());
             }
             if [ROLES, CLUSTER_ROLES].contains(&self.target.resource) {
-                self.check_role(old.as_ref(), new).await
+                self.check_role(request.old, new).await
             } else {
                 self.check_binding(new).await
             }

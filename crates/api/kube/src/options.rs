@@ -180,7 +180,7 @@ pub(crate) fn write(kind: GroupKind, query: &KubeQuery) -> Result<WriteOptions, 
     }
     let field_manager = field_manager.map(str::to_owned);
     let dry_run = dry_run(kind, query.values("dryRun"))?;
-    Ok(WriteOptions { dry_run, field_manager, field_validation })
+    Ok(WriteOptions { dry_run, field_manager, field_validation, ..WriteOptions::default() })
 }
 
 /// The manager of a client without the option `fieldManager`: the name of its program in the header

@@ -452,10 +452,12 @@ impl ApiServer {
         let cancellation = cancellation
             .map_or_else(|| self.shared.shutdown.clone(), |cancellation| cancellation.0);
         let mut objects = escalation::guarded_objects(&self.shared, &identity, &target);
-        let is_write = matches!(verb, "create" | "update" | "patch") && !is_proxied;
-        let write = is_write.then(Arc::<ClientRequest>::default);
+        // Connections to pods, Services and nodes pass admission, too.
+        let is_read = matches!(verb, "get" | "list" | "watch");
+        let is_admitted = !is_read || is_proxied || call::connects_to_pod(&target);
+        let write = is_admitted.then(Arc::<ClientRequest>::default);
         if let Some(write) = &write {
-            objects = objects.for_client(Arc::clone(write));
+            objects = objects.as_user(Arc::new(identity.clone())).for_client(Arc::clone(write));
         }
         let call = ResourceCall {
             shared: self.shared.clone(),

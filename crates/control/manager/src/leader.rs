@@ -13,6 +13,8 @@ mod controllers;
 mod enqueue;
 mod flow_schemas;
 mod gossip_keys;
+#[cfg(test)]
+mod hanging_webhook;
 mod leases;
 pub mod liveness;
 mod metrics;
@@ -197,11 +199,12 @@ async fn restart_on_panic<F: Future<Output = ()>>(
 }
 
 /// Creates the default namespaces, priority classes, roles, bindings, IngressClass, StorageClass
-/// and ServiceCIDR, and adds what existing roles lack.
+/// and ServiceCIDR, and adds what existing roles lack. No webhook is asked: it may need them.
 ///
 /// # Errors
 /// When the store cannot be read or written.
 pub async fn create_default_objects(objects: &Objects) -> Result<(), Status> {
+    let objects = &objects.without_plugins();
     objects.bootstrap().await?;
     let classes = SYSTEM_CLASSES.iter().map(|class| (PRIORITY_CLASSES, class.object()));
     objects.ensure(&classes.collect::<Vec<_>>(), |_, _| None).await?;

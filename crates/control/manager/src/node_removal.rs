@@ -22,7 +22,8 @@ pub struct NodeRemoval {
 impl NodeRemoval {
     /// `dialect_keys` are deleted together with a node's record.
     pub fn new(objects: Objects, dialect_keys: DialectKeys) -> Self {
-        Self { objects, dialect_keys }
+        // A webhook must not keep a node in the cluster.
+        Self { objects: objects.without_plugins(), dialect_keys }
     }
 
     /// Removes a node by name, but not `this_node`, and a live one only with `force`. Returns a

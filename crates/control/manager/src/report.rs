@@ -118,7 +118,8 @@ pub struct ReportHandler {
 }
 
 impl ReportHandler {
-    /// A handler with unused rate limits.
+    /// A handler with unused rate limits. Reports pass no webhook: one whose pod has died would keep
+    /// the cluster from learning that.
     #[must_use]
     pub fn new(
         objects: Objects,
@@ -126,6 +127,7 @@ impl ReportHandler {
         recorder: Arc<Recorder>,
         annotations: &'static [OwnAnnotation],
     ) -> Self {
+        let objects = objects.without_plugins();
         Self { objects, view, recorder, annotations, event_quota: Arc::default() }
     }
 

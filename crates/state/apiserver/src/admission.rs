@@ -1,5 +1,5 @@
-//! Admission that depends on other objects: defaults and limits from the LimitRanges of the
-//! namespace, and what pods and Ingresses get from their classes.
+//! The steps of admission that read LimitRanges and classes: defaults and limits of a namespace,
+//! and what pods and Ingresses get from their classes.
 
 use std::sync::Arc;
 
@@ -9,93 +9,51 @@ use pontoon_model::names::{ANNOTATION_DEFAULT_INGRESS_CLASS, ANNOTATION_INGRESS_
 use pontoon_model::object::{Object, newest_marked};
 use pontoon_model::priority::{PodPriority, SystemClass};
 use pontoon_model::resource::{
-    Admission, INGRESS_CLASSES, LIMIT_RANGES, PODS, PRIORITY_CLASSES, RUNTIME_CLASSES, Resource,
-    Typed,
+    INGRESS_CLASSES, LIMIT_RANGES, PODS, PRIORITY_CLASSES, RUNTIME_CLASSES, Resource, Typed,
 };
+use pontoon_model::runtime_class;
 use pontoon_model::status::Status;
 use pontoon_store::{KeyValue, Range, Read};
 use serde_json::Value;
 
 use crate::error::{object_error, read_error};
-use crate::networks;
 use crate::objects::Objects;
-use crate::options::WrittenPart;
 
 /// The first protocol version in which managers and nodes serve Ingresses, load balancers and
 /// NetworkPolicies.
 pub const TRAFFIC_PROTOCOL: u32 = 7;
 
 impl Objects {
-    /// Sets defaults of a new object, and rejects it if it conflicts with other objects.
-    pub(crate) async fn admit_new(
+    /// Gives a new object the defaults of its namespace's LimitRanges.
+    pub(crate) async fn set_default_limits(
         &self,
-        resource: &'static Resource,
-        name: &str,
+        resource: &Resource,
         object: &mut Value,
     ) -> Result<(), Status> {
-        if networks::is_of_docker(object) {
-            self.check_docker_protocol(resource, name, "Docker's services and containers")?;
-        }
-        if resource.admits(Admission::ServiceAccount) {
-            self.admit_account(name, object).await?;
-        }
-        self.check_volumes_protocol(resource, name, object)?;
-        if resource.admits(Admission::TrafficProtocol) && self.store().protocol() < TRAFFIC_PROTOCOL
-        {
-            let why = "this kind is served once all managers have run a version that supports it \
-                       for an hour";
-            return Err(Status::forbidden(resource, name, why));
-        }
-        if resource.admits(Admission::StorageClass) {
-            self.set_default_class(object).await?;
-        }
-        if resource.admits(Admission::IngressClass) {
-            self.set_ingress_class(object).await?;
-        }
-        if resource.admits(Admission::RuntimeClass) {
-            self.check_runtime_class(name, object).await?;
-        }
-        if resource.admits(Admission::Priority) {
-            let class = object["spec"]["priorityClassName"].as_str();
-            let priority = self.priority(name, class.unwrap_or_default()).await?;
-            priority.apply(object).map_err(|why| Status::forbidden(resource, name, &why))?;
-        }
-        if resource.admits(Admission::DefaultPriorityClass) {
-            self.check_default_class(name, object).await?;
-        }
-        if let Some(limit_ranger) = resource.limit_ranger {
+        if let Some(ranger) = resource.limit_ranger {
             let ranges = self.limit_ranges(object).await?;
-            (limit_ranger.set_defaults)(&ranges, object);
-            limit_ranger
-                .check(&ranges, object)
-                .map_err(|why| Status::forbidden(resource, name, &why))?;
+            (ranger.set_defaults)(&ranges, object);
         }
         Ok(())
     }
 
-    /// Rejects an update that conflicts with other objects.
-    pub(crate) async fn admit_update(
+    /// Rejects an object that is outside its namespace's LimitRanges.
+    pub(crate) async fn check_limits(
         &self,
-        resource: &'static Resource,
-        sub: WrittenPart,
+        resource: &Resource,
         name: &str,
-        old: &Value,
         object: &Value,
     ) -> Result<(), Status> {
-        if resource.admits(Admission::DefaultPriorityClass) {
-            self.check_default_class(name, object).await?;
-        }
-        if resource.admits(Admission::StorageClass) && sub == WrittenPart::None {
-            self.admit_expansion(resource, name, old, object).await?;
-        }
-        let limit_ranger = resource.limit_ranger;
-        if let Some(limit_ranger) = limit_ranger.filter(|ranger| ranger.changed_by == sub.name()) {
-            let ranges = self.limit_ranges(object).await?;
-            limit_ranger
-                .check(&ranges, object)
-                .map_err(|why| Status::forbidden(resource, name, &why))?;
-        }
-        Ok(())
+        let Some(ranger) = resource.limit_ranger else { return Ok(()) };
+        let ranges = self.limit_ranges(object).await?;
+        ranger.check(&ranges, object).map_err(|why| Status::forbidden(resource, name, &why))
+    }
+
+    /// Gives a new pod the priority of its class.
+    pub(crate) async fn set_priority(&self, name: &str, pod: &mut Value) -> Result<(), Status> {
+        let class = pod["spec"]["priorityClassName"].as_str();
+        let priority = self.priority(name, class.unwrap_or_default()).await?;
+        priority.apply(pod).map_err(|why| Status::forbidden(PODS, name, &why))
     }
 
     /// The limit ranges of an object's namespace.
@@ -135,21 +93,33 @@ impl Objects {
         }
     }
 
-    /// Rejects a pod whose RuntimeClass does not exist. Validation rejects all others.
-    async fn check_runtime_class(&self, name: &str, pod: &Value) -> Result<(), Status> {
-        let class = pod["spec"]["runtimeClassName"].as_str();
-        let Some(class) = class.filter(|class| !class.is_empty()) else { return Ok(()) };
-        match self.load_class(RUNTIME_CLASSES, class).await {
-            Err(status) if status.is_not_found() => {
-                let why = format!("pod rejected: RuntimeClass \"{class}\" not found");
-                Err(Status::forbidden(PODS, name, &why))
-            }
-            found => found.map(drop),
+    /// Gives a new pod the overhead, the node selector and the tolerations of its RuntimeClass.
+    pub(crate) async fn apply_runtime_class(
+        &self,
+        name: &str,
+        pod: &mut Value,
+    ) -> Result<(), Status> {
+        let forbidden = |why: String| Status::forbidden(PODS, name, &why);
+        let class = pod["spec"]["runtimeClassName"].as_str().unwrap_or_default();
+        if class.is_empty() {
+            return runtime_class::apply(None, pod).map_err(forbidden);
         }
+        let class = match self.load_class(RUNTIME_CLASSES, class).await {
+            Err(status) if status.is_not_found() => {
+                return Err(forbidden(format!("pod rejected: RuntimeClass \"{class}\" not found")));
+            }
+            found => found?.value().map_err(|e| object_error(&e))?,
+        };
+        if self.store().protocol() < TRAFFIC_PROTOCOL {
+            let why = "pods with a RuntimeClass are served once all managers have run a version \
+                       that supports them for an hour";
+            return Err(forbidden(why.to_owned()));
+        }
+        runtime_class::apply(Some(&class), pod).map_err(forbidden)
     }
 
     /// Gives an Ingress without a class the default one, if there is one.
-    async fn set_ingress_class(&self, ingress: &mut Value) -> Result<(), Status> {
+    pub(crate) async fn set_ingress_class(&self, ingress: &mut Value) -> Result<(), Status> {
         let annotations = &ingress["metadata"]["annotations"];
         if !annotations[ANNOTATION_INGRESS_CLASS].is_null()
             || !ingress["spec"]["ingressClassName"].is_null()
@@ -167,7 +137,11 @@ impl Objects {
     }
 
     /// Rejects a second default class.
-    async fn check_default_class(&self, name: &str, class: &Value) -> Result<(), Status> {
+    pub(crate) async fn check_default_class(
+        &self,
+        name: &str,
+        class: &Value,
+    ) -> Result<(), Status> {
         if class["globalDefault"] != true {
             return Ok(());
         }

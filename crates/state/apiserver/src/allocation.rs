@@ -143,6 +143,14 @@ impl AllocationChanges {
     }
 }
 
+/// Whether [`Objects::allocate`] has anything to do for a new object.
+pub(crate) fn may_allocate(resource: &Resource, object: &Value) -> bool {
+    let always = [Admission::ServiceAllocation, Admission::PodRange, Admission::NetworkAllocation];
+    always.into_iter().any(|admission| resource.admits(admission))
+        || (resource.admits(Admission::Networks)
+            && !object["metadata"]["annotations"][names::ANNOTATION_NETWORKS].is_null())
+}
+
 impl Objects {
     /// Allocates what a new or updated object lacks, and returns the changes to write. Most kinds
     /// have no allocations. `old` is the stored object that `new` replaces, if any; `read` says how

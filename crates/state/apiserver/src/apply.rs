@@ -1,20 +1,24 @@
 //! Server-side apply.
 
-use pontoon_model::managed_fields::{LiveObject, apply};
+use pontoon_admission::Operation;
+use pontoon_model::managed_fields::{AppliedObject, LiveObject, apply};
 use pontoon_model::object::Object;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
-use pontoon_model::{defaults, quantity};
 use serde_json::{Value, json};
 
-use crate::change::NewVersion;
+use crate::body::check_kind;
+use crate::chain::Chain;
+use crate::change::ObjectRef;
 use crate::clock;
-use crate::create::{check_kind, name_missing};
+use crate::create::name_missing;
 use crate::error::apply_error;
+use crate::kind::Kind;
 use crate::objects::Objects;
 use crate::options::{Configuration, WriteOptions, WrittenPart};
 use crate::ownership::{Ownership, StoredVersion, writer};
-use crate::scale::check_scale;
+use crate::scale::{check_scale, scale_of};
+use crate::update::NewVersion;
 
 impl Objects {
     /// Creates the object of a configuration that was applied to a free name.
@@ -27,45 +31,55 @@ impl Objects {
         configuration: &Configuration,
         options: &WriteOptions,
     ) -> Result<Object, Status> {
+        let target = ObjectRef { resource, namespace, name };
+        let chain = self.chain(target, Operation::Create, WrittenPart::None, options)?;
         let no_object = json!({});
-        let mut body = check_configuration(resource, &configuration.value, &no_object)?;
+        let mut body = check_configuration(&*chain.kind, &configuration.value, &no_object)?;
         name_missing(resource, name, &mut body)?;
-        let now = clock::now();
-        let writer = writer(options.manager(), WrittenPart::None, &now);
         let live = LiveObject { object: &no_object, managed_fields: None };
-        let applied = apply(resource, writer, live, &body, configuration.force)
-            .map_err(|e| apply_error(resource, e))?;
+        let applied = apply_to(&chain, live, &body, configuration.force)?;
         let ownership = Ownership::Determined(applied.managed_fields);
-        self.create_owned(resource, namespace, applied.object, options, ownership).await
+        Box::pin(self.create_owned(&chain, namespace, applied.object, ownership)).await
     }
 }
 
-/// The object after the apply.
+/// The object, or its Scale, after the apply.
 pub(crate) fn applied_version(
-    resource: &'static Resource,
+    chain: &Chain<'_>,
     old: StoredVersion,
     configuration: &Configuration,
-    sub: WrittenPart,
-    options: &WriteOptions,
-) -> Result<NewVersion, Status> {
-    let body = match sub {
-        WrittenPart::Scale => of_scale(&configuration.value)?,
-        _ => check_configuration(resource, &configuration.value, &old.value)?,
+) -> Result<NewVersion<'static>, Status> {
+    let kind = &*chain.kind;
+    let body = match chain.sub {
+        WrittenPart::Scale => of_scale(kind, &configuration.value)?,
+        _ => check_configuration(kind, &configuration.value, &old.value)?,
     };
-    let now = clock::now();
-    let writer = writer(options.manager(), sub, &now);
     let live = LiveObject { object: &old.value, managed_fields: old.managed_fields.as_deref() };
-    let mut applied = apply(resource, writer, live, &body, configuration.force)
-        .map_err(|e| apply_error(resource, e))?;
-    defaults::remove_nulls(resource, &mut applied.object);
-    let ownership = Ownership::Determined(applied.managed_fields);
-    Ok(NewVersion { old, value: applied.object, sub, ownership })
+    let AppliedObject { object: mut value, managed_fields } =
+        apply_to(chain, live, &body, configuration.force)?;
+    if chain.sub == WrittenPart::Scale {
+        value = scale_of(kind, &value)?;
+    } else {
+        chain.decode(&mut value, Some(&old.value))?;
+    }
+    Ok(NewVersion { old, value, ownership: Ownership::Determined(managed_fields) })
 }
 
-/// Checks that the configuration fits the resource, and writes its quantities as in the live
-/// object.
+fn apply_to(
+    chain: &Chain<'_>,
+    live: LiveObject<'_>,
+    configuration: &Value,
+    force: bool,
+) -> Result<AppliedObject, Status> {
+    let now = clock::now();
+    let writer = writer(chain.options.manager(), chain.sub, &now);
+    apply(chain.kind.merge_rules(), writer, live, configuration, force)
+        .map_err(|e| apply_error(chain.resource(), e))
+}
+
+/// Checks that the configuration fits the kind, and gives it the notation of the live object.
 fn check_configuration(
-    resource: &'static Resource,
+    kind: &dyn Kind,
     configuration: &Value,
     live: &Value,
 ) -> Result<Value, Status> {
@@ -74,20 +88,20 @@ fn check_configuration(
         return Err(Status::bad_request(format!("{field} must be set in an apply patch")));
     }
     let mut configuration = configuration.clone();
-    check_kind(resource, &mut configuration)?;
+    check_kind(kind.resource(), &mut configuration)?;
     if !configuration["metadata"]["managedFields"].is_null() {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
-    quantity::canonicalize(resource, &mut configuration, Some(live));
+    kind.check_applied(&mut configuration, live)?;
     Ok(configuration)
 }
 
 /// Converts the applied configuration of a Scale to that of the object that it scales.
-fn of_scale(scale: &Value) -> Result<Value, Status> {
+fn of_scale(kind: &dyn Kind, scale: &Value) -> Result<Value, Status> {
     check_scale(scale)?;
-    let spec = match &scale["spec"]["replicas"] {
-        Value::Null => json!({}),
-        replicas => json!({"replicas": replicas}),
-    };
-    Ok(json!({"metadata": scale["metadata"], "spec": spec}))
+    let mut configuration = json!({"metadata": scale["metadata"], "spec": {}});
+    if let Some(replicas) = scale["spec"]["replicas"].as_i64() {
+        kind.set_replicas(&mut configuration, replicas)?;
+    }
+    Ok(configuration)
 }

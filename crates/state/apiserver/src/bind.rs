@@ -1,18 +1,23 @@
 //! Binds pods to nodes.
 
+use pontoon_admission::Operation;
 use pontoon_model::names::ANNOTATION_CONTAINER;
 use pontoon_model::object::Object;
 use pontoon_model::resource::PODS;
 use pontoon_model::status::Status;
 use pontoon_model::validate;
+use pontoon_store::Read;
 use serde_json::{Value, json};
 
-use crate::change::{ObjectRef, ObjectWrite, WriteDecision};
+use crate::change::{FirstVersion, ObjectRef, ObjectWrite, at_once};
 use crate::clock;
 use crate::error::{object_error, reject_invalid, type_error};
 use crate::networks;
 use crate::objects::Objects;
 use crate::status::only_status;
+
+/// The subresource of a pod.
+const BINDING: &str = "binding";
 
 /// The binding of a pod to a node.
 #[derive(Clone, Copy, Debug)]
@@ -41,8 +46,8 @@ impl Objects {
     /// [`Objects::bind`] for the pod with the UID of this cached version, which saves reading it.
     pub async fn bind_cached(&self, pod: &Object, node: &str) -> Result<Object, Status> {
         let binding = PodBinding { node, uid: Some(&pod.meta.uid), metadata: &Value::Null };
-        let decide = |current: &Object| bound_pod(current, &binding).map(WriteDecision::Write);
-        self.change_cached(pod, Box::new(decide)).await
+        let (first, dry_run) = (FirstVersion::Cached(pod.clone()), false);
+        self.bind_from(first, ObjectRef::of(pod), binding, dry_run).await
     }
 
     /// Carries out a binding, or only checks whether it is possible.
@@ -53,17 +58,46 @@ impl Objects {
         binding: &PodBinding<'_>,
         dry_run: bool,
     ) -> Result<Object, Status> {
+        let target = ObjectRef { resource: PODS, namespace: Some(namespace), name: pod };
+        self.bind_from(FirstVersion::Read(Read::Local), target, *binding, dry_run).await
+    }
+
+    async fn bind_from(
+        &self,
+        first: FirstVersion,
+        target: ObjectRef<'_>,
+        binding: PodBinding<'_>,
+        dry_run: bool,
+    ) -> Result<Object, Status> {
+        let admitted;
+        let binding = if self.intercepts(PODS, BINDING, Operation::Create) {
+            let object = binding.to_value();
+            admitted =
+                self.admit_subresource(target, BINDING, Operation::Create, object, dry_run).await?;
+            let node = admitted["target"]["name"].as_str().unwrap_or_default();
+            PodBinding { node, uid: binding.uid, metadata: &admitted["metadata"] }
+        } else {
+            binding
+        };
         if binding.node.is_empty() {
             return Err(Status::bad_request("target.name: Required value"));
         }
         // Pod Security would not see it.
         if !binding.metadata["annotations"][ANNOTATION_CONTAINER].is_null() {
             let why = format!("a binding cannot set the annotation {ANNOTATION_CONTAINER}");
-            return Err(Status::forbidden(PODS, pod, &why));
+            return Err(Status::forbidden(PODS, target.name, &why));
         }
-        let target = ObjectRef { resource: PODS, namespace: Some(namespace), name: pod };
-        let decide = |current: &Object| bound_pod(current, binding).map(WriteDecision::Write);
-        self.change(target, dry_run, Box::new(decide)).await
+        let decide = at_once(move |current| bound_pod(current, &binding));
+        self.change(target, first, dry_run, decide).await
+    }
+}
+
+impl PodBinding<'_> {
+    /// The binding as plugins see it.
+    fn to_value(self) -> Value {
+        let mut metadata = self.metadata.as_object().cloned().unwrap_or_default();
+        metadata.extend(self.uid.map(|uid| ("uid".to_owned(), json!(uid))));
+        json!({"metadata": metadata, "target": {"kind": "Node", "name": self.node}})
     }
 }
 

@@ -15,9 +15,7 @@ use crate::allocation::{Allocation, AllocationChanges, lookups, taken};
 use crate::error::object_error;
 use crate::networks;
 use crate::objects::Objects;
-use crate::options::WrittenPart;
-use crate::ownership::{Ownership, StoredVersion};
-use crate::record::check_size;
+use crate::record::{StoredValue, check_size};
 use crate::service;
 
 /// Attempts before a conflict is returned.
@@ -94,22 +92,24 @@ impl PreparedWrite<'_> {
     }
 }
 
-/// What a request does with the current object.
-pub(crate) enum WriteDecision {
-    Write(ObjectWrite),
-    Version(NewVersion),
-}
+/// The write that a request makes of the current object, after admission.
+pub(crate) type Decision<'d> = BoxFuture<'d, Result<ObjectWrite, Status>>;
 
 /// Chooses the write for the current object, perhaps several times.
-pub(crate) type Decide<'d> = Box<dyn FnMut(&Object) -> Result<WriteDecision, Status> + Send + 'd>;
+pub(crate) type Decide<'d> = Box<dyn FnMut(Object) -> Decision<'d> + Send + 'd>;
 
-/// A new version of an object or of a part of it. It still has to be merged, defaulted and
-/// validated.
-pub(crate) struct NewVersion {
-    pub(crate) old: StoredVersion,
-    pub(crate) value: Value,
-    pub(crate) sub: WrittenPart,
-    pub(crate) ownership: Ownership,
+/// A [`Decide`] that waits for nothing.
+pub(crate) fn at_once<'d>(
+    mut decide: impl FnMut(&Object) -> Result<ObjectWrite, Status> + Send + 'd,
+) -> Decide<'d> {
+    Box::new(move |current| Box::pin(std::future::ready(decide(&current))))
+}
+
+/// The version of an object with which a change begins.
+pub(crate) enum FirstVersion {
+    Read(Read),
+    /// It may be stale, as a local read.
+    Cached(Object),
 }
 
 /// The result of a conditional write.
@@ -123,36 +123,20 @@ pub(crate) enum WriteOutcome {
 
 impl Objects {
     /// Reads the object, lets `decide` choose the write, and commits it if the object is still
-    /// unchanged, else starts again. The first read is local and may be stale, so errors, and
-    /// writes that change nothing, are only returned after a linearizable read.
+    /// unchanged, else starts again. The first version may be stale, so errors, and writes that
+    /// change nothing, are only returned after a linearizable read.
     pub(crate) fn change<'a>(
         &'a self,
         target: ObjectRef<'a>,
-        dry_run: bool,
-        decide: Decide<'a>,
-    ) -> BoxFuture<'a, Result<Object, Status>> {
-        self.change_from(None, target, dry_run, decide)
-    }
-
-    /// [`Objects::change`] with a cached version of the object instead of the first read.
-    pub(crate) fn change_cached<'a>(
-        &'a self,
-        cached: &'a Object,
-        decide: Decide<'a>,
-    ) -> BoxFuture<'a, Result<Object, Status>> {
-        let dry_run = false;
-        self.change_from(Some(cached.clone()), ObjectRef::of(cached), dry_run, decide)
-    }
-
-    fn change_from<'a>(
-        &'a self,
-        mut cached: Option<Object>,
-        target: ObjectRef<'a>,
+        first: FirstVersion,
         dry_run: bool,
         mut decide: Decide<'a>,
     ) -> BoxFuture<'a, Result<Object, Status>> {
         Box::pin(async move {
-            let mut read = Read::Local;
+            let (mut cached, mut read) = match first {
+                FirstVersion::Read(read) => (None, read),
+                FirstVersion::Cached(cached) => (Some(cached), Read::Local),
+            };
             // The result of the first read, if the write does not change that.
             let mut unchanged = None;
             for _ in 0..ATTEMPTS {
@@ -163,13 +147,8 @@ impl Objects {
                 if unchanged.is_some() && unchanged.take().as_ref() == current.as_ref().ok() {
                     return current;
                 }
-                let decided = match current.and_then(|current| Ok((decide(&current)?, current))) {
-                    Ok((WriteDecision::Write(write), current)) => Ok((current, write)),
-                    // Boxed, because it is many times as large as the rest of this future.
-                    Ok((WriteDecision::Version(new), current)) => {
-                        let write = Box::pin(self.next_version(&current, new)).await;
-                        write.map(|write| (current, write))
-                    }
+                let decided = match current {
+                    Ok(current) => decide(current.clone()).await.map(|write| (current, write)),
                     Err(status) => Err(status),
                 };
                 let last_read = std::mem::replace(&mut read, Read::Linearizable);
@@ -237,29 +216,22 @@ impl Objects {
         match write {
             ObjectWrite::Unchanged => Ok(PreparedWrite::new(current.clone(), None)),
             ObjectWrite::Put(value, managed_fields, allocations) => {
-                let quotas = self.charge(target, Some(current), Some(&value), read).await?;
                 let (resource, managed_fields) = (current.resource, managed_fields.as_deref());
                 let object =
                     Object::with_managed_fields(resource, &value, managed_fields, revision);
-                let object = check_size(object.map_err(|e| object_error(&e))?)?;
-                if object == *current {
-                    return Ok(PreparedWrite::new(object, None));
-                }
-                let condition = Compare::unchanged(current.key(), revision);
-                let mut txn = self.put(&object, condition).await?;
+                let (object, txn) =
+                    self.put(current, object.map_err(|e| object_error(&e))?).await?;
+                let Some(mut txn) = txn else { return Ok(PreparedWrite::new(object, None)) };
+                // After `put`, which may call a webhook: the quotas take a lock.
+                let quotas = self.charge(target, Some(current), Some(&value), read).await?;
                 txn.compare.extend(allocations.compares());
                 txn.success.extend(allocations.writes(&current.key()));
                 let new_allocations = allocations.added;
                 Ok(PreparedWrite { object, txn: Some(txn), quotas, new_allocations })
             }
             ObjectWrite::Replace(object) => {
-                let object = check_size(object)?;
-                if object == *current {
-                    return Ok(PreparedWrite::new(object, None));
-                }
-                let condition = Compare::unchanged(current.key(), revision);
-                let txn = self.put(&object, condition).await?;
-                Ok(PreparedWrite::new(object, Some(txn)))
+                let (object, txn) = self.put(current, object).await?;
+                Ok(PreparedWrite::new(object, txn))
             }
             ObjectWrite::Delete => self.prepare_removal(current, current.clone(), read).await,
             ObjectWrite::DeleteFinalized(last) => {
@@ -290,14 +262,40 @@ impl Objects {
         Ok(PreparedWrite { quotas, ..PreparedWrite::new(last, Some(txn)) })
     }
 
-    /// The transaction that writes an object under this condition. The key keeps its lease: a
-    /// change of an event does not delay when it expires.
-    async fn put(&self, object: &Object, unchanged: Compare) -> Result<Txn, Status> {
-        let stored = self.encode(object).await?;
+    /// The object after it has replaced `current`, and the transaction for that, unless nothing
+    /// changes. The key keeps its lease: a change of an event does not delay when it expires.
+    async fn put(&self, current: &Object, object: Object) -> Result<(Object, Option<Txn>), Status> {
+        let object = check_size(object)?;
+        if object == *current {
+            return Ok((object, None));
+        }
+        let (object, stored) = self.encode_written(object).await?;
+        if object == *current {
+            return Ok((object, None));
+        }
+        let unchanged = Compare::unchanged(current.key(), current.meta.resource_version);
         let put = Put { ignore_lease: true, ..Put::new(object.key(), stored.value) };
         let mut txn = Txn::new().when(unchanged).then(put);
         txn.compare.extend(stored.condition);
-        Ok(txn)
+        Ok((object, Some(txn)))
+    }
+
+    /// Encodes an object for the store, and returns it as a read will. That differs for a custom
+    /// object whose storage version lacks some of its fields, or has other defaults.
+    pub(crate) async fn encode_written(
+        &self,
+        object: Object,
+    ) -> Result<(Object, StoredValue), Status> {
+        let (stored, resource) = (self.encode(&object).await?, object.resource);
+        let Some(unversioned) = resource.stored_as.filter(|_| stored.value != object.stored())
+        else {
+            return Ok((object, stored));
+        };
+        let revision = object.meta.resource_version;
+        let converted = Object::from_stored(unversioned, stored.value.clone(), revision);
+        let mut served =
+            self.serve(resource, vec![converted.map_err(|e| object_error(&e))?]).await?;
+        Ok((served.pop().unwrap_or(object), stored))
     }
 
     /// Commits the transaction. If it fails, the same round trip tells whether one of the new

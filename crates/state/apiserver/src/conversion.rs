@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use crate::definitions::{DefinedKind, Definitions};
 use crate::error::object_error;
+use crate::held::may_hold;
 
 pub use webhook::ConversionWebhooks;
 
@@ -135,7 +136,9 @@ impl Converter {
         if let Some(config) = &definition.conversion {
             let converted = match self.webhooks.get() {
                 Some(webhooks) => {
-                    webhook::convert(webhooks.as_ref(), config, resource, &to, &mut values).await
+                    let call =
+                        webhook::convert(webhooks.as_ref(), config, resource, &to, &mut values);
+                    may_hold(call).await
                 }
                 None => Err("this server calls no webhooks".to_owned()),
             };

@@ -48,7 +48,6 @@ impl Objects {
     }
 
     /// Refuses a new object if the definition of its kind is gone, or is being deleted.
-    #[expect(dead_code, reason = "creations are checked when they are encoded")]
     pub(crate) async fn check_definition(
         &self,
         resource: &Resource,

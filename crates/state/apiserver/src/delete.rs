@@ -3,17 +3,19 @@
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use jiff::SignedDuration;
+use pontoon_admission::Operation;
 use pontoon_model::names::{FINALIZER_FOREGROUND, FINALIZER_ORPHAN};
 use pontoon_model::object::Object;
-use pontoon_model::resource::{Admission, Resource};
+use pontoon_model::resource::{Admission, CUSTOM_RESOURCE_DEFINITIONS, Resource};
 use pontoon_model::status::Status;
 use pontoon_store::{Compare, Read};
 use serde_json::{Value, json};
 
 use crate::allocation::AllocationChanges;
-use crate::change::{ObjectRef, ObjectWrite, TxnAdditions, WriteDecision, WriteOutcome};
+use crate::change::{Decision, FirstVersion, ObjectRef, ObjectWrite, TxnAdditions, WriteOutcome};
 use crate::clock;
 use crate::error::object_error;
+use crate::interception::as_requested;
 use crate::list::List;
 use crate::merge::increment_generation;
 use crate::objects::Objects;
@@ -36,15 +38,31 @@ impl Objects {
             let why = format!("this {} may not be deleted", resource.singular);
             return Err(Status::forbidden(resource, name, &why));
         }
-        if resource.admits(Admission::NetworkAllocation) {
-            return self.delete_network(namespace, name, options).await;
-        }
         let target = ObjectRef { resource, namespace, name };
-        let decision = |current: &Object| deletion(current, options).map(WriteDecision::Write);
-        self.change(target, options.dry_run, Box::new(decision)).await
+        let target = self.in_intercepted_version(target, Operation::Delete).await?;
+        let plugins = self.intercept_deletion(target, options);
+        let (plugins, is_network) =
+            (plugins.as_ref(), resource.admits(Admission::NetworkAllocation));
+        let decide = move |current: Object| -> Decision<'_> {
+            Box::pin(async move {
+                let finalizer = match is_network {
+                    true => Box::pin(self.finalizer_of_network(&current)).await?,
+                    false => None,
+                };
+                let write = deletion_with(&current, options, finalizer)?;
+                if let Some(plugins) = plugins {
+                    Box::pin(plugins.admit_deletion(&current)).await?;
+                }
+                Ok(write)
+            })
+        };
+        let read = if is_network || plugins.is_some() { Read::Linearizable } else { Read::Local };
+        let first = FirstVersion::Read(read);
+        as_requested(resource, self.change(target, first, options.dry_run, Box::new(decide)).await?)
     }
 
-    /// Deletes an object if another one still has this resourceVersion, in one transaction.
+    /// Deletes an object if another one still has this resourceVersion, in one transaction. This is
+    /// how the pods of a fenced node are removed, so no plugin is asked.
     ///
     /// # Errors
     /// 409 if one of them has changed meanwhile.
@@ -71,7 +89,7 @@ impl Objects {
         })
     }
 
-    /// Deletes the selected objects and returns them.
+    /// Deletes the selected objects and returns them. Plugins are asked about each.
     pub async fn delete_collection(
         &self,
         resource: &'static Resource,
@@ -102,7 +120,7 @@ pub(crate) fn deletion(current: &Object, options: &DeleteOptions) -> Result<Obje
 }
 
 /// [`deletion`] of an object that gets this finalizer, if it does not have it yet.
-pub(crate) fn deletion_with(
+fn deletion_with(
     current: &Object,
     options: &DeleteOptions,
     finalizer: Option<&str>,
@@ -117,6 +135,10 @@ pub(crate) fn deletion_with(
         list.push(finalizer);
         let list = json!(list);
         value["metadata"]["finalizers"] = list;
+    }
+    if current.resource == CUSTOM_RESOURCE_DEFINITIONS && !current.meta.is_terminating() {
+        // Its objects are deleted first.
+        pontoon_crd::prepare_for_delete(&mut value, &clock::now());
     }
     if current.resource.has_finalize() {
         return Ok(terminate(current, value, managed_fields));
@@ -217,7 +239,10 @@ fn set_deletion_timestamp(current: &Object, value: &mut Value, grace_seconds: i6
         value["metadata"]["deletionTimestamp"] = json!(pontoon_model::object::timestamp(deadline));
     } else {
         value["metadata"]["deletionTimestamp"] = json!(clock::in_seconds(grace_seconds));
-        if value["metadata"]["generation"].is_i64() {
+        // A new generation of a definition would end the watches that are to see its objects go.
+        if value["metadata"]["generation"].is_i64()
+            && current.resource != CUSTOM_RESOURCE_DEFINITIONS
+        {
             increment_generation(value);
         }
     }

@@ -50,6 +50,11 @@ pub(crate) fn type_error(error: &WrongType) -> Status {
     Status::bad_request(error.to_string())
 }
 
+/// The error for an object that a plugin has spoilt. It is not the client's fault.
+pub(crate) fn mutation_error(why: &Status) -> Status {
+    Status::internal(format!("after mutating admission: {}", why.message))
+}
+
 pub(crate) fn selector_error(error: &BadSelector) -> Status {
     Status::bad_request(error.to_string())
 }

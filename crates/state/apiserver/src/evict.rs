@@ -5,6 +5,7 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use pontoon_admission::Operation;
 use pontoon_model::disruption::{self, DISRUPTION_TARGET};
 use pontoon_model::object::Object;
 use pontoon_model::resource::{POD_DISRUPTION_BUDGETS, PODS};
@@ -13,10 +14,11 @@ use pontoon_store::Read;
 use serde_json::json;
 
 use crate::bind::set_condition;
-use crate::change::{ObjectWrite, TxnAdditions, WriteOutcome};
+use crate::change::{ObjectRef, ObjectWrite, TxnAdditions, WriteOutcome};
 use crate::clock;
 use crate::delete::deletion;
 use crate::error::object_error;
+use crate::interception::Interception;
 use crate::objects::Objects;
 use crate::options::EvictOptions;
 
@@ -25,6 +27,7 @@ const ATTEMPTS: usize = 32;
 
 impl Objects {
     /// Deletes a pod if its PodDisruptionBudget allows that. Returns its new or last state.
+    /// To plugins, an eviction that overrides the budget is a deletion, as in Kubernetes.
     ///
     /// # Errors
     /// 429 when the budget does not allow the eviction now, or other writes are always faster.
@@ -35,12 +38,20 @@ impl Objects {
         options: &'a EvictOptions,
     ) -> BoxFuture<'a, Result<Object, Status>> {
         Box::pin(async move {
+            let target = ObjectRef { resource: PODS, namespace: Some(namespace), name };
+            let (options, plugins) = match options.overrides_budget {
+                true => (options.clone(), self.intercept_deletion(target, &options.delete)),
+                false => (self.admit_eviction(target, options.clone()).await?, None),
+            };
+            let attempt = |read| self.try_evict(target, &options, plugins.as_ref(), read);
             // This member's copy of the store may be stale.
-            if let Ok(Some(evicted)) = self.try_evict(namespace, name, options, Read::Local).await {
+            if plugins.is_none()
+                && let Ok(Some(evicted)) = attempt(Read::Local).await
+            {
                 return Ok(evicted);
             }
             for _ in 1..ATTEMPTS {
-                let evicted = self.try_evict(namespace, name, options, Read::Linearizable).await?;
+                let evicted = attempt(Read::Linearizable).await?;
                 if let Some(evicted) = evicted {
                     return Ok(evicted);
                 }
@@ -51,14 +62,31 @@ impl Objects {
         })
     }
 
+    /// Passes the Eviction to the plugins, which may change its options.
+    async fn admit_eviction(
+        &self,
+        pod: ObjectRef<'_>,
+        mut options: EvictOptions,
+    ) -> Result<EvictOptions, Status> {
+        let (subresource, operation) = ("eviction", Operation::Create);
+        if self.intercepts(PODS, subresource, operation) {
+            let eviction = json!({"deleteOptions": options.delete.to_value()});
+            let dry_run = options.delete.dry_run;
+            let eviction = self.admit_subresource(pod, subresource, operation, eviction, dry_run);
+            options.delete.take_mutation(&eviction.await?["deleteOptions"]);
+        }
+        Ok(options)
+    }
+
     /// One attempt. Returns `None` if the pod or a budget was changed meanwhile.
     async fn try_evict(
         &self,
-        namespace: &str,
-        name: &str,
+        pod: ObjectRef<'_>,
         options: &EvictOptions,
+        plugins: Option<&Interception<'_>>,
         read: Read,
     ) -> Result<Option<Object>, Status> {
+        let (namespace, name) = (pod.namespace.unwrap_or_default(), pod.name);
         let current = self.load(PODS, Some(namespace), name, read).await?;
         let write = match deletion(&current, &options.delete)? {
             // A pod that has ended was not disrupted: its Job would ignore the failure.
@@ -77,6 +105,9 @@ impl Objects {
             }
             write => write,
         };
+        if let Some(plugins) = plugins {
+            plugins.admit_deletion(&current).await?;
+        }
         let additions = self.take_disruption(&current, namespace, options, read).await?;
         let dry_run = options.delete.dry_run;
         match self.write(&current, write, additions, read, dry_run).await? {

@@ -1,11 +1,11 @@
 //! Merges a new version of an object with the stored one: each subresource changes only its part.
 
 use pontoon_model::object::Object;
-use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 use serde_json::{Map, Value, json};
 
-use crate::create::{metadata_mut, text};
+use crate::body::{check_namespace, meta_text, metadata_mut, object_mut};
+use crate::kind::Kind;
 use crate::options::WrittenPart;
 
 /// Metadata that clients cannot change.
@@ -18,15 +18,21 @@ const SYSTEM_METADATA: &[&str] = &[
     "deletionGracePeriodSeconds",
     "generation",
     "generateName",
+    "resourceVersion",
 ];
 
 /// The version to write: `old` with the part of `new` that a write to this subresource changes.
-pub(crate) fn merge(resource: &Resource, sub: WrittenPart, mut new: Value, old: &Value) -> Value {
-    match sub {
+pub(crate) fn merge(
+    kind: &dyn Kind,
+    sub: WrittenPart,
+    mut new: Value,
+    old: &Value,
+) -> Result<Value, Status> {
+    let resource = kind.resource();
+    Ok(match sub {
         WrittenPart::None => {
             let old_meta = old["metadata"].as_object();
             let meta = metadata_mut(&mut new);
-            meta.remove("managedFields");
             for field in SYSTEM_METADATA {
                 copy(meta, old_meta, field);
             }
@@ -36,25 +42,19 @@ pub(crate) fn merge(resource: &Resource, sub: WrittenPart, mut new: Value, old: 
             new
         }
         WrittenPart::Status => {
-            let mut merged = old.clone();
-            copy(object_mut(&mut merged), new.as_object(), "status");
+            let mut merged = with_member_of(&mut new, "status", old);
             resource.strategy.prepare_for_status_update(&mut merged, old);
             merged
         }
-        WrittenPart::StatusAndMetadata => {
-            let mut merged = old.clone();
-            copy(object_mut(&mut merged), new.as_object(), "status");
+        WrittenPart::StatusAndMetadata | WrittenPart::Approval => {
+            let mut merged = with_member_of(&mut new, "status", old);
             let new_meta = new.get("metadata").and_then(Value::as_object);
             for field in resource.status_metadata {
                 copy(metadata_mut(&mut merged), new_meta, field);
             }
             merged
         }
-        WrittenPart::Finalize => {
-            let mut merged = old.clone();
-            copy(object_mut(&mut merged), new.as_object(), "spec");
-            merged
-        }
+        WrittenPart::Finalize => with_member_of(&mut new, "spec", old),
         WrittenPart::EphemeralContainers => {
             let mut merged = old.clone();
             let new_spec = new.get("spec").and_then(Value::as_object);
@@ -72,13 +72,17 @@ pub(crate) fn merge(resource: &Resource, sub: WrittenPart, mut new: Value, old: 
         }
         WrittenPart::Scale => {
             let mut merged = old.clone();
-            merged["spec"]["replicas"] = new["spec"]["replicas"].clone();
-            if merged["spec"]["replicas"].is_null() {
-                merged["spec"]["replicas"] = json!(0);
-            }
+            kind.set_replicas(&mut merged, new["spec"]["replicas"].as_i64().unwrap_or(0))?;
             merged
         }
-    }
+    })
+}
+
+/// A copy of `old` with this member, which is moved out of `new`.
+fn with_member_of(new: &mut Value, field: &str, old: &Value) -> Value {
+    let others = old.as_object().into_iter().flatten().filter(|(name, _)| *name != field);
+    let others = others.map(|(name, value)| (name.clone(), value.clone()));
+    Value::Object(others.chain(object_mut(new).remove_entry(field)).collect())
 }
 
 /// The old containers with their new resources. Other containers than the old ones are returned as
@@ -98,17 +102,6 @@ fn resized(new: &Value, old: &Value) -> Value {
     Value::Array(merged)
 }
 
-/// Increments the generation if a part of the object changed that it counts. An empty map is the
-/// same as none.
-pub(crate) fn update_generation(resource: &Resource, new: &mut Value, old: &Value) {
-    let is_set = |value: &&Value| !value.is_null() && **value != json!({});
-    let is_changed =
-        |pointer: &&str| new.pointer(pointer).filter(is_set) != old.pointer(pointer).filter(is_set);
-    if resource.has_generation && resource.counted_changes.iter().any(is_changed) {
-        increment_generation(new);
-    }
-}
-
 /// Increments the generation.
 pub(crate) fn increment_generation(value: &mut Value) {
     let generation = value["metadata"]["generation"].as_i64().unwrap_or(0);
@@ -116,7 +109,7 @@ pub(crate) fn increment_generation(value: &mut Value) {
 }
 
 /// Copies a member; removes it if `from` does not have it.
-fn copy(to: &mut Map<String, Value>, from: Option<&Map<String, Value>>, field: &str) {
+pub(crate) fn copy(to: &mut Map<String, Value>, from: Option<&Map<String, Value>>, field: &str) {
     match from.and_then(|f| f.get(field)) {
         Some(value) => {
             to.insert(field.to_owned(), value.clone());
@@ -127,31 +120,18 @@ fn copy(to: &mut Map<String, Value>, from: Option<&Map<String, Value>>, field: &
     }
 }
 
-fn object_mut(value: &mut Value) -> &mut Map<String, Value> {
-    if !value.is_object() {
-        *value = json!({});
-    }
-    value.as_object_mut().expect("it was set to an object above")
-}
-
 /// Checks that name, namespace, uid and resourceVersion of an update are those of the current
 /// object, or absent.
-pub(crate) fn check_identity(new: &mut Value, current: &Object) -> Result<(), Status> {
+pub(crate) fn check_identity(new: &Value, current: &Object) -> Result<(), Status> {
     let (resource, name) = (current.resource, current.meta.name.as_str());
-    let meta = metadata_mut(new);
-    let given = text(meta, "name");
+    let given = meta_text(new, "name");
     if !given.is_empty() && given != name {
         let message =
             format!("the name of the object ({given}) does not match the name on the URL ({name})");
         return Err(Status::bad_request(message));
     }
-    let given = text(meta, "namespace");
-    if !given.is_empty() && Some(given) != current.meta.namespace.as_deref() {
-        let message =
-            "the namespace of the provided object does not match the namespace sent on the request";
-        return Err(Status::bad_request(message));
-    }
-    let given = text(meta, "uid");
+    check_namespace(new, current.meta.namespace.as_deref())?;
+    let given = meta_text(new, "uid");
     if !given.is_empty() && given != current.meta.uid {
         let why = format!(
             "Precondition failed: UID in precondition: {given}, UID in object meta: {}",
@@ -159,7 +139,7 @@ pub(crate) fn check_identity(new: &mut Value, current: &Object) -> Result<(), St
         );
         return Err(Status::conflict(resource, name, &why));
     }
-    match text(meta, "resourceVersion") {
+    match meta_text(new, "resourceVersion") {
         "" | "0" => Ok(()),
         version => match version.parse::<u64>() {
             Ok(version) if version == current.meta.resource_version => Ok(()),

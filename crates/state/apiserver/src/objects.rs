@@ -1,25 +1,30 @@
 //! [`Objects`], through which API servers, controllers and nodes access the API objects.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use ipnet::Ipv4Net;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{Resource, Typed};
 use pontoon_model::status::Status;
+use pontoon_rbac::{Identity, MASTERS};
 use pontoon_store::Store;
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::client::ClientRequest;
 use crate::conversion::Converter;
 use crate::definitions::Definitions;
 use crate::encryption::SecretsKeyring;
 use crate::event_lease::EventLease;
 use crate::options::{ListOptions, WriteOptions, WrittenPart};
-use crate::pod_security::ClientRequest;
+use crate::plugin::AdmissionPlugin;
 use crate::quota_locks::QuotaLocks;
 use crate::watch_cache::{WatchCache, WatchCaches};
-use crate::write_check::WriteCheck;
+
+/// Who writes, unless [`Objects::as_user`] names somebody else.
+static API_SERVER: LazyLock<Identity> =
+    LazyLock::new(|| Identity::new("system:apiserver", [MASTERS.to_owned()]));
 
 /// The ranges of addresses and node ports. All managers of a cluster must have the same.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +61,9 @@ impl ServiceRanges {
 #[derive(Clone)]
 pub struct Objects {
     inner: Arc<ObjectsInner>,
-    write_check: Option<Arc<dyn WriteCheck>>,
+    /// In the order in which they are called.
+    plugins: Arc<[Arc<dyn AdmissionPlugin>]>,
+    user: Option<Arc<Identity>>,
     client: Option<Arc<ClientRequest>>,
     has_pod_security: bool,
 }
@@ -97,16 +104,30 @@ impl Objects {
                 network_lock: Mutex::default(),
                 caches: WatchCaches::default(),
             }),
-            write_check: None,
+            plugins: Arc::default(),
+            user: None,
             client: None,
             has_pod_security: true,
         }
     }
 
-    /// The same objects, but creates, updates and patches must also pass this check.
+    /// The same objects, but writes also pass this plugin, before those that were added earlier.
     #[must_use]
-    pub fn with_write_check(&self, check: Arc<dyn WriteCheck>) -> Self {
-        Self { write_check: Some(check), ..self.clone() }
+    pub fn with_plugin(&self, plugin: Arc<dyn AdmissionPlugin>) -> Self {
+        let plugins = [plugin].into_iter().chain(self.plugins.iter().cloned()).collect();
+        Self { plugins, ..self.clone() }
+    }
+
+    /// The same objects, for the writes that no webhook or policy may hold up or change.
+    #[must_use]
+    pub fn without_plugins(&self) -> Self {
+        Self { plugins: Arc::default(), ..self.clone() }
+    }
+
+    /// The same objects, but admission sees this user.
+    #[must_use]
+    pub fn as_user(&self, user: Arc<Identity>) -> Self {
+        Self { user: Some(user), ..self.clone() }
     }
 
     /// The same objects for the writes of a client, whose request gets the notes of admission.
@@ -129,8 +150,12 @@ impl Objects {
         self.has_pod_security
     }
 
-    pub(crate) fn write_check(&self) -> Option<&dyn WriteCheck> {
-        self.write_check.as_deref()
+    pub(crate) fn plugins(&self) -> impl Iterator<Item = &dyn AdmissionPlugin> {
+        self.plugins.iter().map(|plugin| -> &dyn AdmissionPlugin { plugin.as_ref() })
+    }
+
+    pub(crate) fn user(&self) -> &Identity {
+        self.user.as_deref().unwrap_or(&API_SERVER)
     }
 
     /// The store.

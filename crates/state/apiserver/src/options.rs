@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use pontoon_admission::Operation;
 use pontoon_model::selector::{FieldSelector, ParsedLabelSelector};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// `resourceVersionMatch` of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,8 +33,8 @@ pub struct ListOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FieldValidation {
     Ignore,
-    /// The write succeeds, and the API server returns warnings, which it gets from
-    /// `pontoon_model::validate::unknown_fields`.
+    /// The write succeeds. The client's request gets warnings about a custom object; for others,
+    /// the API server gets them from `pontoon_model::validate::unknown_fields`.
     #[default]
     Warn,
     /// The write is rejected.
@@ -49,6 +50,9 @@ pub struct WriteOptions {
     /// the many that only the cluster itself writes, they would cost more than they are worth.
     pub field_manager: Option<String>,
     pub field_validation: FieldValidation,
+    /// What field validation has found in the request's text, such as duplicate fields. They are
+    /// reported together with the unknown fields.
+    pub decoding_errors: Vec<String>,
 }
 
 impl WriteOptions {
@@ -61,6 +65,27 @@ impl WriteOptions {
     pub(crate) fn manager(&self) -> &str {
         self.field_manager.as_deref().unwrap_or("unknown")
     }
+
+    /// The options as plugins see them.
+    pub(crate) fn to_value(&self, operation: Operation) -> Value {
+        let kind = if operation == Operation::Create { "CreateOptions" } else { "UpdateOptions" };
+        let mut options = options_of_kind(kind, self.dry_run);
+        if let Some(manager) = &self.field_manager {
+            options["fieldManager"] = json!(manager);
+        }
+        if self.field_validation == FieldValidation::Strict {
+            options["fieldValidation"] = json!("Strict");
+        }
+        options
+    }
+}
+
+fn options_of_kind(kind: &str, dry_run: bool) -> Value {
+    let mut options = json!({"apiVersion": "meta.k8s.io/v1", "kind": kind});
+    if dry_run {
+        options["dryRun"] = json!(["All"]);
+    }
+    options
 }
 
 /// The part of an object that a write changes: the object itself or a subresource.
@@ -75,7 +100,9 @@ pub enum WrittenPart {
     /// The status and the metadata that Kubernetes lets clients change with it, such as labels,
     /// annotations and finalizers: a client's write to `/status`. The metadata is validated, too.
     StatusAndMetadata,
-    /// `spec.replicas`, as an autoscaling/v1 Scale.
+    /// The conditions that approve or deny a CertificateSigningRequest.
+    Approval,
+    /// The replicas, as an autoscaling/v1 Scale.
     Scale,
     /// A namespace's `spec.finalizers`. The namespace is removed once they are empty.
     Finalize,
@@ -95,7 +122,21 @@ impl WrittenPart {
             Self::Finalize => "finalize",
             Self::EphemeralContainers => "ephemeralcontainers",
             Self::Resize => "resize",
+            Self::Approval => "approval",
         }
+    }
+
+    pub(crate) fn is_status(self) -> bool {
+        matches!(self, Self::Status | Self::StatusAndMetadata)
+    }
+
+    pub(crate) fn changes_annotations(self) -> bool {
+        matches!(self, Self::None | Self::StatusAndMetadata | Self::Approval)
+    }
+
+    /// `Finalize` does not: it changes only the finalizers in `spec`, which an update cannot.
+    pub(crate) fn changes_desired_state(self) -> bool {
+        matches!(self, Self::None | Self::Scale | Self::EphemeralContainers | Self::Resize)
     }
 }
 
@@ -132,6 +173,16 @@ pub enum Propagation {
     Orphan,
 }
 
+impl Propagation {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Background => "Background",
+            Self::Foreground => "Foreground",
+            Self::Orphan => "Orphan",
+        }
+    }
+}
+
 /// Options of a delete.
 #[derive(Clone, Debug, Default)]
 pub struct DeleteOptions {
@@ -145,6 +196,38 @@ pub struct DeleteOptions {
     /// orphans dependents by default.
     pub propagation: Option<Propagation>,
     pub dry_run: bool,
+}
+
+impl DeleteOptions {
+    /// The options as plugins see them.
+    pub(crate) fn to_value(&self) -> Value {
+        let mut options = options_of_kind("DeleteOptions", self.dry_run);
+        if let Some(seconds) = self.grace_seconds {
+            options["gracePeriodSeconds"] = json!(seconds);
+        }
+        if let Some(uid) = &self.uid {
+            options["preconditions"]["uid"] = json!(uid);
+        }
+        if let Some(version) = self.resource_version {
+            options["preconditions"]["resourceVersion"] = json!(version.to_string());
+        }
+        if let Some(policy) = self.propagation {
+            options["propagationPolicy"] = json!(policy.name());
+        }
+        options
+    }
+
+    /// Takes what plugins have made of [`DeleteOptions::to_value`]. A dry run stays one, and the
+    /// preconditions are those of the client.
+    pub(crate) fn take_mutation(&mut self, options: &Value) {
+        // As in Kubernetes, a negative period is 1 s.
+        let seconds = options["gracePeriodSeconds"].as_i64();
+        self.grace_seconds = seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
+        self.dry_run |= options["dryRun"].as_array().is_some_and(|modes| !modes.is_empty());
+        let policies = [Propagation::Background, Propagation::Foreground, Propagation::Orphan];
+        self.propagation =
+            policies.into_iter().find(|one| options["propagationPolicy"] == one.name());
+    }
 }
 
 /// Options of an eviction.

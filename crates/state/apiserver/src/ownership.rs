@@ -1,21 +1,24 @@
 //! Keeps `managedFields` up to date: who owns which fields of an object.
 
+use std::borrow::Cow;
+
 use pontoon_model::managed_fields::{
-    FieldManager, SentManagedFields, after_create, after_update, differ_only_in_times,
+    FieldManager, MergeRules, SentManagedFields, after_create, after_update, differ_only_in_times,
 };
 use pontoon_model::object::Object;
-use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 use serde_json::Value;
 
 use crate::clock;
 use crate::error::object_error;
+use crate::kind::Kind;
 use crate::options::{WriteOptions, WrittenPart};
 
 /// Where the `managedFields` of a written object come from.
-pub(crate) enum Ownership {
-    /// This manager owns the fields that the write sets or changes.
-    ChangedBy(String),
+pub(crate) enum Ownership<'o> {
+    /// This manager owns the fields that the write sets or changes. `sent` are the `managedFields`
+    /// in an update.
+    ChangedBy { manager: &'o str, sent: Option<Cow<'o, Value>> },
     /// The `managedFields` are these, as JSON; `None` if the object has none.
     Determined(Option<String>),
 }
@@ -34,61 +37,80 @@ impl StoredVersion {
             current.value_and_managed_fields().map_err(|e| object_error(&e))?;
         Ok(Self { value, managed_fields })
     }
+
+    /// The `managedFields` to store with `new`. A write that changes nothing, perhaps because a
+    /// plugin undoes what the client asks for, does not renew their times either.
+    pub(crate) fn keep_times(&self, owners: Option<String>, new: &Value) -> Option<String> {
+        match (&self.managed_fields, owners) {
+            (Some(before), Some(after))
+                if *before != after
+                    && self.value == *new
+                    && differ_only_in_times(before, &after) =>
+            {
+                Some(before.clone())
+            }
+            (_, after) => after,
+        }
+    }
 }
 
-impl Ownership {
+impl<'o> Ownership<'o> {
     /// The ownership of a new object.
-    pub(crate) fn of_new(options: &WriteOptions) -> Self {
+    pub(crate) fn of_new(options: &'o WriteOptions) -> Self {
         match &options.field_manager {
-            Some(manager) => Self::ChangedBy(manager.clone()),
+            Some(manager) => Self::ChangedBy { manager, sent: None },
             None => Self::Determined(None),
         }
     }
 
+    /// The ownership of an update with these `managedFields`.
+    pub(crate) fn changed_by(options: &'o WriteOptions, sent: Option<Cow<'o, Value>>) -> Self {
+        Self::ChangedBy { manager: options.manager(), sent }
+    }
+
     /// The `managedFields` that say who has written the fields of an update, as far as is known
     /// before it.
-    pub(crate) fn owners<'o>(&'o self, stored: &'o StoredVersion) -> Option<&'o str> {
+    pub(crate) fn owners<'s>(&'s self, stored: &'s StoredVersion) -> Option<&'s str> {
         match self {
-            Self::ChangedBy(_) => stored.managed_fields.as_deref(),
+            Self::ChangedBy { .. } => stored.managed_fields.as_deref(),
             Self::Determined(managed_fields) => managed_fields.as_deref(),
         }
     }
 
     /// The `managedFields` of a new object. `sent` are those in the request.
     pub(crate) fn after_create(
-        &self,
-        resource: &Resource,
+        self,
+        rules: MergeRules<'_>,
         sent: &SentManagedFields,
         object: &Value,
     ) -> Option<String> {
         match self {
-            Self::ChangedBy(manager) => {
+            Self::ChangedBy { manager, .. } => {
                 let sent = match sent {
                     SentManagedFields::Replace(sent) => Some(sent.as_str()),
                     SentManagedFields::Keep | SentManagedFields::Reset => None,
                 };
                 let now = clock::now();
-                after_create(resource, writer(manager, WrittenPart::None, &now), sent, object)
+                after_create(rules, writer(manager, WrittenPart::None, &now), sent, object)
             }
-            Self::Determined(managed_fields) => managed_fields.clone(),
+            Self::Determined(managed_fields) => managed_fields,
         }
     }
 
-    /// The `managedFields` after a write to this part of an object. `sent` are those in the
-    /// request, and `new` is the version to be stored, without any.
+    /// The `managedFields` after a write to this part of an object. `new` is the next version,
+    /// without any.
     pub(crate) fn after_change(
-        self,
-        resource: &Resource,
+        &self,
+        kind: &dyn Kind,
         sub: WrittenPart,
         stored: &StoredVersion,
-        sent: Option<&Value>,
         new: &Value,
     ) -> Option<String> {
         let (old, before) = (&stored.value, stored.managed_fields.as_deref());
         match self {
-            Self::ChangedBy(manager) => {
+            Self::ChangedBy { manager, sent } => {
                 // They can only be changed together with the object itself.
-                let sent = sent.filter(|_| sub == WrittenPart::None);
+                let sent = sent.as_deref().filter(|_| sub == WrittenPart::None);
                 let sent = SentManagedFields::read(sent, before);
                 let before = match &sent {
                     SentManagedFields::Keep => before,
@@ -96,17 +118,9 @@ impl Ownership {
                     SentManagedFields::Replace(sent) => Some(sent.as_str()),
                 }?;
                 let now = clock::now();
-                after_update(resource, writer(&manager, sub, &now), before, old, new)
+                after_update(kind.merge_rules(), writer(manager, sub, &now), before, old, new)
             }
-            // A repeated apply can differ from the first one in fields that clients cannot change.
-            Self::Determined(after) => match (before, after) {
-                (Some(before), Some(after))
-                    if old == new && differ_only_in_times(before, &after) =>
-                {
-                    Some(before.to_owned())
-                }
-                (_, after) => after,
-            },
+            Self::Determined(after) => after.clone(),
         }
     }
 }

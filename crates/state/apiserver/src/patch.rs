@@ -1,18 +1,24 @@
 //! Patches objects.
 
+use std::borrow::Cow;
+
+use pontoon_admission::Operation;
 use pontoon_model::object::Object;
+use pontoon_model::patch;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
-use pontoon_model::{defaults, patch, quantity};
 
 use crate::apply::applied_version;
-use crate::change::{NewVersion, ObjectRef, WriteDecision};
-use crate::create::{check_kind, check_unknown_fields};
+use crate::body::{check_depth, metadata_mut};
+use crate::chain::Chain;
+use crate::change::{Decision, FirstVersion, ObjectRef};
 use crate::error::{object_error, patch_error};
+use crate::interception::as_requested;
 use crate::objects::Objects;
 use crate::options::{Patch, WriteOptions, WrittenPart};
 use crate::ownership::{Ownership, StoredVersion};
-use crate::scale::{check_scalable, check_scale, scale_of};
+use crate::scale::{check_scale, scale_of};
+use crate::update::{NewVersion, check_subresource};
 
 impl Objects {
     /// Patches an object, its status or its scale, or applies a configuration to it. Retries after
@@ -30,51 +36,67 @@ impl Objects {
         sub: WrittenPart,
         options: &WriteOptions,
     ) -> Result<Object, Status> {
-        if sub == WrittenPart::Scale {
-            check_scalable(resource)?;
+        if sub == WrittenPart::Scale || resource.is_custom {
+            check_subresource(resource, sub)?;
         }
         let target = ObjectRef { resource, namespace, name };
-        let decide = |current: &Object| {
-            patched_version(current, patch, sub, options).map(WriteDecision::Version)
+        let target = self.in_intercepted_version(target, Operation::Update).await?;
+        let chain = &self.chain(target, Operation::Update, sub, options)?;
+        chain.kind.check_patch(patch)?;
+        let decide = move |current: Object| -> Decision<'_> {
+            Box::pin(async move {
+                let new = patched_version(chain, &current, patch)?;
+                self.next_version(chain, &current, new).await
+            })
         };
-        self.change(target, options.dry_run, Box::new(decide)).await
+        let first = FirstVersion::Read(chain.first_read());
+        as_requested(resource, self.change(target, first, options.dry_run, Box::new(decide)).await?)
     }
 }
 
 /// The object, or its Scale, after the patch.
-pub(crate) fn patched_version(
+pub(crate) fn patched_version<'c>(
+    chain: &Chain<'c>,
     current: &Object,
     patch: &Patch,
-    sub: WrittenPart,
-    options: &WriteOptions,
-) -> Result<NewVersion, Status> {
+) -> Result<NewVersion<'c>, Status> {
     let old = StoredVersion::decode(current)?;
-    let mut value = match sub {
-        WrittenPart::Scale => scale_of(current)?,
+    let is_scale = chain.sub == WrittenPart::Scale;
+    let mut value = match patch {
+        Patch::Apply(configuration) => return applied_version(chain, old, configuration),
+        _ if is_scale => scale_of(&*chain.kind, &old.value)?,
         _ if changes_managed_fields(patch) => current.value().map_err(|e| object_error(&e))?,
         _ => old.value.clone(),
     };
+    let lacked_replicas = is_scale && value["spec"]["replicas"].is_null();
     let applied = match patch {
         Patch::Json(operations) => patch::json(&mut value, operations),
-        Patch::Merge(patch) => patch::merge(&mut value, patch),
         // A Scale has no lists, so a merge patch does the same.
-        Patch::Strategic(patch) if sub == WrittenPart::Scale => patch::merge(&mut value, patch),
-        Patch::Strategic(patch) => patch::strategic(current.resource, &mut value, patch),
-        Patch::Apply(configuration) => {
-            return applied_version(current.resource, old, configuration, sub, options);
+        Patch::Strategic(patch) if !is_scale => {
+            patch::strategic(current.resource, &mut value, patch)
         }
+        Patch::Merge(patch) | Patch::Strategic(patch) => patch::merge(&mut value, patch),
+        Patch::Apply(_) => Ok(()),
     };
     applied.map_err(|e| patch_error(&e))?;
-    if sub == WrittenPart::Scale {
+    if matches!(patch, Patch::Json(_)) {
+        check_depth(&value)?;
+    }
+    if is_scale {
         check_scale(&value)?;
     } else {
-        check_kind(current.resource, &mut value)?;
-        defaults::remove_nulls(current.resource, &mut value);
-        quantity::canonicalize(current.resource, &mut value, None);
-        check_unknown_fields(current.resource, &value, Some(&old.value), options)?;
+        chain.decode(&mut value, Some(&old.value))?;
     }
-    let ownership = Ownership::ChangedBy(options.manager().to_owned());
-    Ok(NewVersion { old, value, sub, ownership })
+    if lacked_replicas && value["spec"]["replicas"].is_null() {
+        return Err(Status::bad_request("the spec replicas field cannot be empty"));
+    }
+    let sent = metadata_mut(&mut value).remove("managedFields");
+    let ownership = match current.resource.is_unversioned() {
+        // Their entries belong to versions.
+        true => Ownership::Determined(old.managed_fields.clone()),
+        false => Ownership::changed_by(chain.options, sent.map(Cow::Owned)),
+    };
+    Ok(NewVersion { old, value, ownership })
 }
 
 /// Whether a patch reads or writes `managedFields`, as `kubectl` does to move from client-side to

@@ -2,7 +2,6 @@
 //! clients are warned of templates whose pods would not.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use pontoon_model::names::LABEL_DOCKER_CONTAINER;
 use pontoon_model::object::Object;
@@ -21,38 +20,9 @@ use crate::options::{ListOptions, WrittenPart};
 /// How many pods are checked when a namespace gets a stricter level.
 const CHECKED_PODS_MAX: u64 = 3000;
 
-/// What admission has to say about a write besides its result.
-#[derive(Clone, Debug, Default)]
-pub struct AdmissionNotes {
-    /// For the client.
-    pub warnings: Vec<String>,
-    /// The annotations of the request's event in the audit log.
-    pub audit: BTreeMap<&'static str, String>,
-}
-
-/// The request of a client, as opposed to a write of the cluster itself.
-#[derive(Debug, Default)]
-pub struct ClientRequest {
-    refuses_templates: bool,
-    notes: Mutex<AdmissionNotes>,
-}
-
-impl ClientRequest {
-    /// A request in which a new template is refused if its pods would be: for clients that never
-    /// learn why a controller creates no pods.
-    #[must_use]
-    pub fn refusing_templates() -> Self {
-        Self { refuses_templates: true, ..Self::default() }
-    }
-
-    /// The notes about the last attempt to write a pod, workload or namespace.
-    pub fn notes(&self) -> AdmissionNotes {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    fn set_notes(&self, notes: AdmissionNotes) {
-        *self.notes.lock().unwrap_or_else(PoisonError::into_inner) = notes;
-    }
+/// Whether Pod Security looks at the objects of a resource.
+pub(crate) fn applies_to(resource: &Resource) -> bool {
+    resource.pod_spec.is_some() || resource == NAMESPACES
 }
 
 impl Objects {
@@ -143,10 +113,10 @@ impl Objects {
             let audited = policy.audit.violated_by(&pod).map(would_violate);
             let audited = audited.map(|text| (AUDIT_VIOLATIONS, text));
             let warning = policy.warn.violated_by(&pod).filter(|_| refusal.is_none());
-            client.set_notes(AdmissionNotes {
-                warnings: warning.map(would_violate).into_iter().collect(),
-                audit: enforced.into_iter().chain(audited).collect(),
-            });
+            warning.map(would_violate).into_iter().for_each(|warning| client.warn(warning));
+            for (key, text) in enforced.into_iter().chain(audited) {
+                client.annotate(key.to_owned(), text);
+            }
         }
         refusal.map_or(Ok(()), |violations| {
             Err(Status::forbidden(resource, name_of(object), &format!("violates {violations}")))
@@ -167,7 +137,7 @@ impl Objects {
             let what = format!("only checked against the first {CHECKED_PODS_MAX} existing pods");
             warnings.insert(0, format!("new PodSecurity enforce level {what}"));
         }
-        client.set_notes(AdmissionNotes { warnings, ..AdmissionNotes::default() });
+        warnings.into_iter().for_each(|warning| client.warn(warning));
         Ok(())
     }
 }

@@ -175,7 +175,7 @@ impl Objects {
     }
 
     /// Converts stored custom objects. Boxed, so that the futures of other reads stay small.
-    fn serve(
+    pub(crate) fn serve(
         &self,
         resource: &'static Resource,
         stored: Vec<Object>,

@@ -8,24 +8,21 @@ use pontoon_model::{quantity, validate};
 use serde_json::Value;
 
 use crate::clock;
-use crate::create::metadata_mut;
 use crate::error::{object_error, type_error};
 use crate::merge::check_identity;
 use crate::options::{WriteOptions, WrittenPart};
 use crate::ownership::writer;
 
-/// The object with the status in `body`; see [`replace_status`].
+/// The object with the status in `body`, which has no `managedFields`; see [`replace_status`].
 pub(crate) fn with_status(
     current: &Object,
     body: &Value,
     options: &WriteOptions,
 ) -> Result<Option<Object>, Status> {
-    let mut body = body.clone();
-    check_identity(&mut body, current)?;
-    metadata_mut(&mut body).remove("managedFields");
-    validate::types(current.resource, &body).map_err(|e| type_error(&e))?;
-    match body.get_mut("status").map(Value::take) {
-        Some(status @ Value::Object(_)) => replace_status(current, status, options),
+    check_identity(body, current)?;
+    validate::types(current.resource, body).map_err(|e| type_error(&e))?;
+    match &body["status"] {
+        status @ Value::Object(_) => replace_status(current, status.clone(), options),
         _ => Ok(None),
     }
 }
@@ -75,10 +72,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::change::{NewVersion, ObjectWrite};
+    use crate::Operation;
+    use crate::change::{ObjectRef, ObjectWrite};
     use crate::objects::Objects;
     use crate::ownership::{Ownership, StoredVersion};
     use crate::tests::fixture;
+    use crate::update::NewVersion;
 
     /// Writes a status with and without decoding the object, and checks that the results are the
     /// same.
@@ -86,9 +85,10 @@ mod tests {
         let (body, options) = (json!({ "status": status }), WriteOptions::by("node"));
         let edited = with_status(current, &body, &options).unwrap().unwrap();
         let old = StoredVersion::decode(current).unwrap();
-        let ownership = Ownership::ChangedBy("node".to_owned());
-        let new = NewVersion { old, value: body, sub: WrittenPart::Status, ownership };
-        let write = objects.next_version(current, new).await.unwrap();
+        let new = NewVersion { old, value: body, ownership: Ownership::changed_by(&options, None) };
+        let (target, sub) = (ObjectRef::of(current), WrittenPart::Status);
+        let chain = objects.chain(target, Operation::Update, sub, &options).unwrap();
+        let write = objects.next_version(&chain, current, new).await.unwrap();
         let ObjectWrite::Put(value, managed_fields, _) = write else { panic!("it is not deleted") };
         let (edited_value, edited_fields) = edited.value_and_managed_fields().unwrap();
         assert_eq!(edited_value, value);

@@ -1,10 +1,14 @@
 //! Tests on a real store with one member.
 
+mod admitting;
 mod applying;
 mod cached;
-mod checking;
+mod custom_patches;
+mod custom_writes;
+mod defaults;
 mod deleting;
 mod events;
+mod hook;
 mod jobs;
 mod listing;
 mod networks;

@@ -1,6 +1,7 @@
 //! Patches several objects in one transaction.
 
 use futures::future::BoxFuture;
+use pontoon_admission::Operation;
 use pontoon_model::object::Object;
 use pontoon_model::quota::changes_with_updates;
 use pontoon_model::status::Status;
@@ -22,11 +23,16 @@ impl Objects {
         options: &'a WriteOptions,
     ) -> BoxFuture<'a, Result<Vec<Object>, Status>> {
         Box::pin(async move {
-            // The first read is local and may be stale.
-            match self.try_patch_together(patches, options, Read::Local).await {
-                Ok(patched) => Ok(patched),
-                Err(_) => self.try_patch_together(patches, options, Read::Linearizable).await,
+            let is_intercepted = patches.iter().any(|(target, sub, _)| {
+                self.intercepts(target.resource, sub.name(), Operation::Update)
+            });
+            // A local read may be stale, and plugins are not asked about such a version.
+            if !is_intercepted
+                && let Ok(patched) = self.try_patch_together(patches, options, Read::Local).await
+            {
+                return Ok(patched);
             }
+            self.try_patch_together(patches, options, Read::Linearizable).await
         })
     }
 
@@ -40,14 +46,19 @@ impl Objects {
             // The second would wait forever until the first is written.
             return Err(Status::internal("quotas can count only one of several patched objects"));
         }
+        // All pass admission before the first takes the quotas' lock.
+        let mut writes = Vec::with_capacity(patches.len());
+        for (target, sub, patch) in patches {
+            let chain = self.chain(*target, Operation::Update, *sub, options)?;
+            let current = self.load(target.resource, target.namespace, target.name, read).await?;
+            let new = patched_version(&chain, &current, &Patch::Merge(patch.clone()))?;
+            let write = self.next_version(&chain, &current, new).await?;
+            writes.push((current, write));
+        }
         let mut txn = Txn::new();
         let mut quotas = Vec::new();
         let mut patched = Vec::with_capacity(patches.len());
-        for (target, sub, patch) in patches {
-            let current = self.load(target.resource, target.namespace, target.name, read).await?;
-            let patch = Patch::Merge(patch.clone());
-            let new = patched_version(&current, &patch, *sub, options)?;
-            let write = self.next_version(&current, new).await?;
+        for (current, write) in writes {
             let prepared = self.prepare_write(&current, write, read).await?;
             let is_changed = prepared.txn.is_some();
             if let Some(part) = prepared.txn {

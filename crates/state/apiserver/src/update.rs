@@ -1,27 +1,35 @@
 //! Updates objects.
 
+use std::borrow::Cow;
+
 use k8s_openapi::api::core::v1::PodStatus;
+use pontoon_admission::Operation;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{Admission, Resource};
 use pontoon_model::status::Status;
-use pontoon_model::{defaults, quantity, validate};
-use pontoon_store::{FIRST_PROTOCOL, Read};
+use pontoon_store::Read;
 use serde_json::{Value, json};
 
-use crate::added_hosts;
 use crate::allocation::AllocationChanges;
-use crate::change::{NewVersion, ObjectRef, ObjectWrite, WriteDecision};
-use crate::create::{check_kind, check_unknown_fields, metadata_mut};
-use crate::error::{reject_invalid, type_error};
-use crate::merge::{check_identity, merge, update_generation};
-use crate::networks;
+use crate::body::{meta_text, metadata_mut};
+use crate::chain::Chain;
+use crate::change::{Decision, FirstVersion, ObjectRef, ObjectWrite};
+use crate::error::invalid_value;
+use crate::merge::{check_identity, increment_generation};
 use crate::objects::Objects;
 use crate::options::{WriteOptions, WrittenPart};
 use crate::ownership::{Ownership, StoredVersion};
-use crate::scale::{check_scalable, check_scale};
-use crate::service;
+use crate::scale::check_scale;
 use crate::status::{replace_status, with_status};
-use crate::time_zone;
+use crate::{added_hosts, networks};
+
+/// A new version of an object, or its new Scale. It is decoded, but has yet to pass the chain.
+pub(crate) struct NewVersion<'n> {
+    pub(crate) old: StoredVersion,
+    /// Without `managedFields`.
+    pub(crate) value: Value,
+    pub(crate) ownership: Ownership<'n>,
+}
 
 impl Objects {
     /// Replaces an object, its status or its scale. Fails with Conflict if the body has an outdated
@@ -40,25 +48,32 @@ impl Objects {
         options: &WriteOptions,
     ) -> Result<Object, Status> {
         check_subresource(resource, sub)?;
+        let target = ObjectRef { resource, namespace, name };
+        let chain = &self.chain(target, Operation::Update, sub, options)?;
         if sub == WrittenPart::Scale {
             check_scale(&body)?;
         } else {
-            check_kind(resource, &mut body)?;
-            defaults::remove_nulls(resource, &mut body);
-            quantity::canonicalize(resource, &mut body, None);
-            check_unknown_fields(resource, &body, None, options)?;
+            chain.decode(&mut body, None)?;
         }
-        let target = ObjectRef { resource, namespace, name };
-        let is_status = sub == WrittenPart::Status && self.write_check().is_none();
-        let decide = |current: &Object| -> Result<WriteDecision, Status> {
-            if is_status && let Some(updated) = with_status(current, &body, options)? {
-                return Ok(WriteDecision::Write(ObjectWrite::Replace(updated)));
-            }
-            let old = StoredVersion::decode(current)?;
-            let ownership = Ownership::ChangedBy(options.manager().to_owned());
-            Ok(WriteDecision::Version(NewVersion { old, value: body.clone(), sub, ownership }))
+        // They are as large as the rest, which each attempt copies.
+        let sent = metadata_mut(&mut body).remove("managedFields");
+        let (body, sent) = (&body, sent.as_ref());
+        let decide = move |current: Object| -> Decision<'_> {
+            Box::pin(async move {
+                check_resource_version(chain, name, body)?;
+                if is_plain_status(chain)
+                    && let Some(updated) = with_status(&current, body, options)?
+                {
+                    return Ok(ObjectWrite::Replace(updated));
+                }
+                let old = StoredVersion::decode(&current)?;
+                let ownership = Ownership::changed_by(options, sent.map(Cow::Borrowed));
+                let new = NewVersion { old, value: body.clone(), ownership };
+                self.next_version(chain, &current, new).await
+            })
         };
-        self.change(target, options.dry_run, Box::new(decide)).await
+        let first = FirstVersion::Read(chain.first_read());
+        self.change(target, first, options.dry_run, Box::new(decide)).await
     }
 
     /// [`Objects::update`] of the status of the pod with the UID of this cached version, which
@@ -69,132 +84,104 @@ impl Objects {
         status: &PodStatus,
         options: &WriteOptions,
     ) -> Result<Object, Status> {
-        let decide = |current: &Object| -> Result<WriteDecision, Status> {
-            if current.meta.uid == pod.meta.uid
-                && self.write_check().is_none()
-                && let Some(updated) = replace_status(current, json!(status), options)?
-            {
-                return Ok(WriteDecision::Write(ObjectWrite::Replace(updated)));
-            }
-            let meta = &pod.meta;
-            let value = json!({
-                "metadata": {"namespace": meta.namespace, "name": meta.name, "uid": meta.uid},
-                "apiVersion": "v1", "kind": "Pod", "status": status,
-            });
-            let (old, sub) = (StoredVersion::decode(current)?, WrittenPart::Status);
-            let ownership = Ownership::ChangedBy(options.manager().to_owned());
-            Ok(WriteDecision::Version(NewVersion { old, value, sub, ownership }))
+        let target = ObjectRef::of(pod);
+        let chain = &self.chain(target, Operation::Update, WrittenPart::Status, options)?;
+        let decide = move |current: Object| -> Decision<'_> {
+            Box::pin(async move {
+                if current.meta.uid == pod.meta.uid
+                    && is_plain_status(chain)
+                    && let Some(updated) = replace_status(&current, json!(status), options)?
+                {
+                    return Ok(ObjectWrite::Replace(updated));
+                }
+                let meta = &pod.meta;
+                let value = json!({
+                    "metadata": {"namespace": meta.namespace, "name": meta.name, "uid": meta.uid},
+                    "apiVersion": "v1", "kind": "Pod", "status": status,
+                });
+                let old = StoredVersion::decode(&current)?;
+                let new =
+                    NewVersion { old, value, ownership: Ownership::changed_by(options, None) };
+                // Boxed, because it is many times as large as the rest of this future.
+                Box::pin(self.next_version(chain, &current, new)).await
+            })
         };
-        self.change_cached(pod, Box::new(decide)).await
+        let first = FirstVersion::Cached(pod.clone());
+        self.change(target, first, options.dry_run, Box::new(decide)).await
     }
 
-    /// Sets the defaults that all managers agree on.
-    pub(crate) fn set_defaults(&self, resource: &Resource, object: &mut Value) {
-        resource.strategy.set_defaults(object);
-        if self.store().protocol() == FIRST_PROTOCOL {
-            defaults::set_template_requests(resource, object);
-        }
-    }
-
-    /// Sets the defaults of an update, and what clients need not send. `owners` are the
-    /// `managedFields` as JSON.
-    fn prepare_desired_state(
-        &self,
-        resource: &Resource,
-        new: &mut Value,
-        old: &Value,
-        owners: Option<&str>,
-    ) {
-        self.set_defaults(resource, new);
-        defaults::remove_default_host_ports(resource, new, old, owners);
-        resource.strategy.prepare_for_update(new, old);
-        if resource.admits(Admission::ServiceAllocation) {
-            service::keep_allocations(new, old);
-        }
-    }
-
-    /// Merges, defaults and validates a new version. The result replaces the object, or deletes it
-    /// if it is terminating and has no finalizers left.
+    /// Passes a new version through the chain. The result replaces the object, or deletes it if it
+    /// is terminating and has no finalizers left.
     pub(crate) async fn next_version(
         &self,
+        chain: &Chain<'_>,
         current: &Object,
-        new: NewVersion,
+        new: NewVersion<'_>,
     ) -> Result<ObjectWrite, Status> {
-        let resource = current.resource;
-        let NewVersion { old: stored, value: mut new, sub, ownership } = new;
-        let old = &stored.value;
-        check_identity(&mut new, current)?;
-        let sent_managed_fields = metadata_mut(&mut new).remove("managedFields");
-        if sub == WrittenPart::Status {
-            // The rest of the object stays, and need not be decoded.
-            validate::types(resource, &new).map_err(|e| type_error(&e))?;
+        let (resource, kind, sub) = (current.resource, &*chain.kind, chain.sub);
+        let NewVersion { old: stored, value: new, ownership } = new;
+        let (old, known_owners) = (&stored.value, ownership.owners(&stored));
+        check_identity(&new, current)?;
+        let mut merged = kind.merge(sub, new, old, known_owners)?;
+        // Nobody owns what plugins add.
+        let owners = ownership.after_change(kind, sub, &stored, &merged);
+        if chain.is_intercepted() {
+            let mutated = Box::pin(chain.mutate_update(merged, old)).await?;
+            check_identity(&mutated, current)?;
+            merged = kind.merge(sub, mutated, old, known_owners)?;
         }
-        let mut merged = merge(resource, sub, new, old);
-        let changes_annotations = matches!(sub, WrittenPart::None | WrittenPart::StatusAndMetadata);
-        let can_join_networks = changes_annotations && resource.admits(Admission::Networks);
-        if can_join_networks {
-            networks::keep_attachments(&mut merged, old);
+        if kind.is_new_generation(sub, &merged, old) {
+            increment_generation(&mut merged);
         }
-        // `Finalize` changes only the finalizers in `spec`, which `prepare_for_update` would
-        // restore.
-        let changes_desired_state = matches!(
-            sub,
-            WrittenPart::None
-                | WrittenPart::Scale
-                | WrittenPart::EphemeralContainers
-                | WrittenPart::Resize
-        );
-        if changes_desired_state {
-            self.prepare_desired_state(resource, &mut merged, old, ownership.owners(&stored));
-        } else if sub == WrittenPart::StatusAndMetadata {
-            defaults::set_status_defaults(resource, &mut merged);
-        }
-        quantity::canonicalize(resource, &mut merged, Some(old));
-        if changes_desired_state {
-            update_generation(resource, &mut merged, old);
-        }
-        let name = current.meta.name.as_str();
-        let errors = match sub {
-            WrittenPart::Status => Ok(Vec::new()),
-            WrittenPart::StatusAndMetadata => validate::metadata(resource, &merged, old),
-            WrittenPart::EphemeralContainers => validate::ephemeral_containers(&merged, old),
-            WrittenPart::Resize => validate::resize(&merged, old),
-            _ => validate::update(resource, &merged, old),
-        };
-        reject_invalid(resource, name, errors.map_err(|e| type_error(&e))?)?;
-        self.admit_update(resource, sub, name, old, &merged).await?;
-        self.admit_update_by_level(resource, sub, &merged, old).await?;
+        chain.validate(&mut merged, Some(old)).await?;
+        chain.check(&merged, Some(old), None).await?;
         if is_finalized(resource, current, &merged) {
+            chain.approve(&merged, Some(old)).await?;
             return Ok(ObjectWrite::DeleteFinalized(merged));
         }
-        time_zone::admit(resource, name, &merged, Some(old)).await?;
-        let sent = sent_managed_fields.as_ref();
-        let managed_fields = ownership.after_change(resource, sub, &stored, sent, &merged);
-        if changes_annotations && resource.admits(Admission::IngressClass) {
+        let owners = stored.keep_times(owners, &merged);
+        if sub.changes_annotations() && resource.admits(Admission::IngressClass) {
             added_hosts::record(&mut merged, old, &jiff::Timestamp::now().to_string());
         }
-        let read = Read::Linearizable;
+        let (name, read) = (current.meta.name.as_str(), Read::Linearizable);
+        let is_in_networks = resource.admits(Admission::Networks);
         let allocations = if sub == WrittenPart::None {
             self.allocate(resource, name, &mut merged, Some(old), read).await?
-        } else if can_join_networks {
+        } else if is_in_networks && sub.changes_annotations() {
             self.join_networks(resource, name, &mut merged, Some(old), read).await?
-        } else if sub == WrittenPart::Status && resource.admits(Admission::Networks) {
+        } else if is_in_networks && sub == WrittenPart::Status {
             networks::leave_ended(resource, &mut merged)
         } else {
             AllocationChanges::default()
         };
-        self.check_write(Some(current), &merged).await?;
-        Ok(ObjectWrite::Put(merged, managed_fields, allocations))
+        chain.approve(&merged, Some(old)).await?;
+        Ok(ObjectWrite::Put(merged, owners, allocations))
     }
 }
 
+/// Whether the write replaces a status that neither the kind nor a plugin looks at.
+fn is_plain_status(chain: &Chain<'_>) -> bool {
+    chain.sub == WrittenPart::Status && chain.kind.has_plain_status() && !chain.is_intercepted()
+}
+
 /// 404 unless the resource has the subresource.
-fn check_subresource(resource: &'static Resource, sub: WrittenPart) -> Result<(), Status> {
-    match sub {
-        WrittenPart::None => Ok(()),
-        WrittenPart::Scale => check_scalable(resource),
-        _ => resource.subresource(sub.name()).map(drop).ok_or_else(Status::no_such_path),
+pub(crate) fn check_subresource(resource: &Resource, sub: WrittenPart) -> Result<(), Status> {
+    if sub == WrittenPart::None || resource.subresource(sub.name()).is_some() {
+        return Ok(());
     }
+    Err(Status::no_such_path())
+}
+
+/// 422 for an update without a resourceVersion, if the kind needs one.
+fn check_resource_version(chain: &Chain<'_>, name: &str, body: &Value) -> Result<(), Status> {
+    let is_needed = chain.kind.needs_resource_version() && chain.sub != WrittenPart::Scale;
+    if !is_needed || !matches!(meta_text(body, "resourceVersion"), "" | "0") {
+        return Ok(());
+    }
+    let cause = invalid_value("metadata.resourceVersion", "0", "must be specified for an update");
+    // Kubernetes names the resource here, not the kind.
+    let Resource { group, plural, .. } = chain.resource();
+    Err(Status::invalid_kind(group, plural, name, vec![cause.into()]))
 }
 
 /// Whether the object can be removed: it is terminating, its new version has no finalizers left,

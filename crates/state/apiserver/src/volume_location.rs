@@ -8,12 +8,14 @@ use pontoon_store::Read;
 use serde_json::Value;
 
 use crate::allocation::AllocationChanges;
-use crate::change::{ATTEMPTS, ObjectRef, ObjectWrite, TxnAdditions, WriteDecision, WriteOutcome};
+use crate::change::{
+    ATTEMPTS, FirstVersion, ObjectRef, ObjectWrite, TxnAdditions, WriteOutcome, at_once,
+};
 use crate::error::object_error;
 use crate::objects::Objects;
 
 impl Objects {
-    /// Changes a PersistentVolume without the validation of updates. `change` gets the newest
+    /// Changes a PersistentVolume without validation and admission. `change` gets the newest
     /// version, perhaps several times, and can refuse to change it.
     pub async fn relocate_volume(
         &self,
@@ -26,10 +28,9 @@ impl Objects {
             let (mut value, managed_fields) =
                 current.value_and_managed_fields().map_err(|e| object_error(&e))?;
             change(&mut value)?;
-            let write = ObjectWrite::Put(value, managed_fields, AllocationChanges::default());
-            Ok(WriteDecision::Write(write))
+            Ok(ObjectWrite::Put(value, managed_fields, AllocationChanges::default()))
         };
-        self.change(target, dry_run, Box::new(decide)).await
+        self.change(target, FirstVersion::Read(Read::Local), dry_run, at_once(decide)).await
     }
 
     /// Changes several PersistentVolumes in the same way, all or none. `change` also gets the index

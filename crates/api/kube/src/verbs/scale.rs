@@ -1,7 +1,7 @@
 //! The `scale` subresource.
 
 use http::{Response, StatusCode};
-use pontoon_apiserver::{WrittenPart, scale_of};
+use pontoon_apiserver::WrittenPart;
 use pontoon_model::object::Object;
 use pontoon_model::status::Status;
 use serde_json::Value;
@@ -31,7 +31,7 @@ pub(super) async fn update(mut call: ResourceCall) -> Result<Response<Body>, Sta
         .objects()
         .update(target.resource, namespace, name, scale, WrittenPart::Scale, &options)
         .await?;
-    scale_response(&scaled, format)
+    scale_response(&call, &scaled, format)
 }
 
 pub(super) async fn patch(mut call: ResourceCall) -> Result<Response<Body>, Status> {
@@ -45,12 +45,16 @@ pub(super) async fn patch(mut call: ResourceCall) -> Result<Response<Body>, Stat
         .objects()
         .patch(target.resource, namespace, name, &patch, WrittenPart::Scale, &options)
         .await?;
-    scale_response(&scaled, format)
+    scale_response(&call, &scaled, format)
 }
 
 /// The Scale of the object that a write has returned, which a dry run has not stored.
-fn scale_response(scaled: &Object, format: ResponseFormat) -> Result<Response<Body>, Status> {
-    respond::value(StatusCode::OK, &scale_of(scaled)?, format)
+fn scale_response(
+    call: &ResourceCall,
+    scaled: &Object,
+    format: ResponseFormat,
+) -> Result<Response<Body>, Status> {
+    respond::value(StatusCode::OK, &call.objects().scale_of(scaled)?, format)
 }
 
 fn check_is_scale(body: &Value, name: &str) -> Result<(), Status> {

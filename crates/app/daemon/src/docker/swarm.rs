@@ -15,6 +15,7 @@ use pontoon_docker_swarm::{
 use pontoon_docker_types::error::{DockerError, HostFuture};
 use pontoon_join::host;
 use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
+use pontoon_rbac::{Identity, MASTERS};
 
 use super::error::docker_error;
 use super::host::DockerNode;
@@ -35,7 +36,8 @@ impl SwarmHost for DockerNode {
             let synced = manager.view.wait_until_synced();
             tokio::time::timeout(SYNC_TIMEOUT, synced).await.map_err(|_| refusal())?;
             let view = manager.view.clone();
-            Ok(ClusterAccess { objects: manager.objects.clone(), view })
+            let user = Identity::new("pontoon:docker", [MASTERS.to_owned()]);
+            Ok(ClusterAccess { objects: manager.objects.as_user(user.into()), view })
         })
     }
 

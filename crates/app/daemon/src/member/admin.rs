@@ -4,16 +4,18 @@ use futures::future::BoxFuture;
 use pontoon_admin::{Manager, Member, RunningMember};
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::readiness::NodeReadiness;
+use pontoon_rbac::{Identity, MASTERS};
 
 use super::ClusterMember;
 
 impl ClusterMember {
     pub(crate) fn for_admin(&self) -> Member {
         let manager = self.manager().and_then(|manager| {
+            let user = Identity::new("pontoon:admin", [MASTERS.to_owned()]);
             Ok(Manager {
                 store: manager.store.clone(),
                 records: manager.records.clone(),
-                objects: manager.objects.clone(),
+                objects: manager.objects.as_user(user.into()),
                 view: manager.view.clone(),
                 quorum: manager.quorum.clone(),
                 kube: manager.kube.clone(),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
+use pontoon_apiserver::unless_held;
 use pontoon_backoff::{Backoff, Schedule};
 use pontoon_cache::Key;
 use pontoon_controllers::Plan;
@@ -19,7 +20,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::context::Leader;
-use super::controllers::execute;
+use super::controllers::{as_controller, execute};
 
 /// How often the cache is checked for autoscalers that are new, changed or due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,6 +40,7 @@ struct Tracked {
 
 /// Runs until `stop` is cancelled.
 pub(super) async fn run(leader: Leader, stop: CancellationToken) {
+    let leader = as_controller(leader, "horizontal-pod-autoscaler");
     let keep = async {
         // Any workload can be a target.
         leader.view.wait_until_listed(&[]).await;
@@ -92,9 +94,18 @@ async fn run_due(leader: &Leader, all: &mut BTreeMap<Key, Tracked>, common: &mut
     }
     let mut rounds = Vec::new();
     for (key, tracked) in due {
-        rounds.push(run_one(leader, key, tracked, &samples));
+        let mut round = Box::pin(run_one(leader, key, tracked, &samples));
+        rounds.push(async move { unless_held(&mut round).await.ok_or(round) });
     }
-    let pauses: Vec<_> = futures::stream::iter(rounds).buffer_unordered(WORKERS).collect().await;
+    // Those that a webhook holds up wait together, after all others.
+    let (mut pauses, mut held) = (Vec::new(), Vec::new());
+    for round in futures::stream::iter(rounds).buffer_unordered(WORKERS).collect::<Vec<_>>().await {
+        match round {
+            Ok(pause) => pauses.push(pause),
+            Err(round) => held.push(round),
+        }
+    }
+    pauses.extend(futures::future::join_all(held).await);
     let ended = Instant::now();
     if *common <= now {
         *common = ended + autoscaler::INTERVAL;

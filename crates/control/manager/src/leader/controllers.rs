@@ -1,12 +1,13 @@
 //! The controller runtime. Each controller has a task with a work queue: it reconciles a key
 //! against the watch cache, and executes the resulting plan. Failed keys are retried with backoff.
 
+mod users;
+mod workers;
+
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use jiff::Timestamp;
 use pontoon_apiserver::{DeleteOptions, EvictOptions, Patch, WriteOptions};
 use pontoon_cache::Key;
@@ -27,9 +28,9 @@ use super::metrics;
 use super::queue::ReconcileQueue;
 use super::token_keys;
 use crate::events::EventDetails;
+pub(super) use users::as_controller;
+use workers::{Progress, Workers};
 
-/// Keys that one controller reconciles concurrently.
-const WORKERS: usize = 16;
 /// How often the keys that wait for a worker are counted.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -62,6 +63,7 @@ impl Runner {
     /// controller starts once all resources that it watches are listed, and then it requests a
     /// `resync`.
     pub(super) async fn run(&self, leader: Leader, resync: &Notify, stop: CancellationToken) {
+        let leader = as_controller(leader, self.controller.name);
         let reconcile = async {
             leader.view.wait_until_listed(self.controller.watches).await;
             resync.notify_one();
@@ -76,30 +78,37 @@ impl Runner {
 
     async fn reconcile_keys(&self, leader: &Leader) {
         let mut queue = ReconcileQueue::default();
-        let mut work = FuturesUnordered::new();
+        let mut workers = Workers::new();
         let (depth, mut count_at) = (&metrics::queue(self.controller.name).depth, Instant::now());
         loop {
             let now = Instant::now();
-            for key in queue.get(WORKERS - work.len(), now) {
-                work.push(reconcile(leader, self.controller, key));
+            for key in queue.get(workers.free(), now) {
+                workers.start(key.clone(), Box::pin(reconcile(leader, self.controller, key)));
             }
-            if work.len() < WORKERS {
+            if workers.free() > 0 {
                 depth.set(0);
             } else if count_at <= now {
                 depth.set(queue.count_due(now));
                 count_at = now + COUNT_INTERVAL;
             }
             // While all workers are busy, a due key has to wait for one of them, not for a time.
-            let next_due = queue.next_due().filter(|_| work.len() < WORKERS);
+            let next_due = queue.next_due().filter(|_| workers.free() > 0);
             tokio::select! {
                 () = self.inbox_filled.notified() => {
                     let now = Instant::now();
                     self.take_inbox().into_iter().for_each(|key| queue.add(key, now));
                 }
-                Some((key, planning, outcome)) = work.next(), if !work.is_empty() => {
-                    queue.slow_down(&key, planning);
-                    self.finish(&mut queue, key, outcome);
-                }
+                progress = workers.next() => match progress {
+                    Progress::Ended(key, (planning, outcome)) => {
+                        queue.slow_down(&key, planning);
+                        self.finish(&mut queue, key, outcome);
+                    }
+                    Progress::Held => {}
+                    Progress::Dropped(key) => {
+                        let why = Status::timeout("too many writes wait for webhooks");
+                        self.finish(&mut queue, key, Err(why));
+                    }
+                },
                 () = sleep_until(next_due) => {}
             }
         }
@@ -148,7 +157,7 @@ async fn reconcile(
     leader: &Leader,
     controller: &'static Controller,
     key: Key,
-) -> (Key, Duration, Result<Option<Duration>, Status>) {
+) -> (Key, (Duration, Result<Option<Duration>, Status>)) {
     let taken = Instant::now();
     let (planned, planning) = {
         let cache = leader.view.read();
@@ -165,7 +174,7 @@ async fn reconcile(
     let queue = metrics::queue(controller.name);
     queue.work.observe(taken.elapsed());
     queue.retries.add(outcome.is_err().into());
-    (key, planning, outcome)
+    (key, (planning, outcome))
 }
 
 /// Executes a plan, batch by batch, up to the first batch with a failure. Events in a plan follow

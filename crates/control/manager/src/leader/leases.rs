@@ -96,7 +96,7 @@ fn renewal(cache: &Cache, node: &Node, now: Timestamp) -> Option<Renewal> {
 /// Writes a Lease. A failed write is retried in the next round.
 async fn write(leader: &Leader, renewal: Renewal) {
     let Renewal { node, is_new, body } = renewal;
-    let (objects, options) = (&leader.objects, WriteOptions::default());
+    let (objects, options) = (leader.objects.without_plugins(), WriteOptions::default());
     let (leases, namespace) = (resource::LEASES, Some(NAMESPACE_NODE_LEASE));
     let written: Result<_, Status> = if is_new {
         objects.create(leases, namespace, body, &options).await

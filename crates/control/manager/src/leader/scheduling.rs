@@ -7,6 +7,7 @@ mod bindings;
 mod changes;
 mod events;
 mod evictions;
+mod held;
 mod round;
 #[cfg(test)]
 mod tests;
@@ -16,10 +17,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 use pontoon_backoff::Backoff;
 use pontoon_cache::{CacheChange, CachedObject};
 use pontoon_model::resource;
+use pontoon_rbac::Identity;
 use pontoon_scheduler::ClusterSnapshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -28,6 +31,7 @@ use super::context::Leader;
 use super::metrics;
 use changes::{NEEDED, UnreadChanges};
 use evictions::{REBALANCE_BACKOFF, REBALANCE_INTERVAL};
+use held::{HeldWrites, PodKey};
 use waiting::{is_finished, is_pending};
 
 /// After this number of pods the scheduler lets the other tasks of its thread run, among them the
@@ -35,9 +39,6 @@ use waiting::{is_finished, is_pending};
 const PODS_PER_TURN: usize = if cfg!(test) { 4 } else { 2048 };
 /// Delay before unschedulable pods are retried after a change of the cluster.
 const RETRY_AFTER_CHANGE: Duration = Duration::from_millis(100);
-
-/// The namespace and name of a pod.
-type PodKey = (String, String);
 
 /// Schedules pods until `stop` is cancelled.
 pub(super) async fn run(leader: Leader, stop: CancellationToken) {
@@ -56,7 +57,8 @@ pub(super) async fn run(leader: Leader, stop: CancellationToken) {
 }
 
 struct Scheduling {
-    leader: Leader,
+    leader: Arc<Leader>,
+    held: HeldWrites,
     /// The scheduler's view of nodes and pods.
     snapshot: ClusterSnapshot,
     /// Pods for the next round.
@@ -89,8 +91,10 @@ struct UnschedulablePod {
 
 impl Scheduling {
     fn new(leader: Leader) -> Self {
+        let objects = leader.objects.as_user(Arc::new(Identity::new("system:kube-scheduler", [])));
         Self {
-            leader,
+            leader: Arc::new(Leader { objects, ..leader }),
+            held: HeldWrites::default(),
             snapshot: ClusterSnapshot::new(),
             pending: BTreeMap::new(),
             unschedulable: BTreeMap::new(),
@@ -111,6 +115,9 @@ impl Scheduling {
             changes.collect_during(self.apply_changes(all)).await;
             while let Some(unread) = changes.take() {
                 changes.collect_during(self.apply_changes(unread)).await;
+                while let Some(pod) = self.held.failure().now_or_never() {
+                    self.take_back(pod);
+                }
                 metrics::ACTIVE_PODS.set(self.pending.len());
                 metrics::UNSCHEDULABLE_PODS.set(self.unschedulable.len());
                 if !self.pending.is_empty() || self.is_retry_due() {
@@ -126,6 +133,7 @@ impl Scheduling {
                     () = tokio::time::sleep_until(self.rebalance_at) => {
                         changes.collect_during(self.rebalance()).await;
                     }
+                    pod = self.held.failure() => self.take_back(pod),
                     () = changes.wait() => {}
                     () = sleep_until(self.retry_at) => {}
                 }

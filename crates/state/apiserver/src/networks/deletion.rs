@@ -2,7 +2,6 @@
 //! are being deleted: then the network is removed after the last of them. So the objects of an
 //! application can be deleted in any order.
 
-use futures::future::BoxFuture;
 use pontoon_model::names::{ANNOTATION_NETWORKS, FINALIZER_NETWORK, FINALIZER_ORPHAN};
 use pontoon_model::networks::parse_requests;
 use pontoon_model::object::{Object, OwnerReference};
@@ -12,14 +11,9 @@ use pontoon_store::{Compare, CompareOp, Operand, Range, Read, prefix_end};
 
 use super::refused;
 use crate::allocation::members_prefix;
-use crate::change::{TxnAdditions, WriteOutcome};
-use crate::delete::deletion_with;
 use crate::error::{object_error, read_error};
 use crate::objects::Objects;
-use crate::options::DeleteOptions;
 
-/// Attempts before a conflict is returned.
-const ATTEMPTS: usize = 32;
 /// The longest chain of owners of a pod, such as a Job and its CronJob.
 const OWNERS_MAX: usize = 4;
 /// How many members the error names.
@@ -52,29 +46,12 @@ pub(crate) fn describe(key: &str) -> String {
 }
 
 impl Objects {
-    /// Deletes a network without members, or with members that are all being deleted.
-    pub(crate) fn delete_network<'a>(
-        &'a self,
-        namespace: Option<&'a str>,
-        name: &'a str,
-        options: &'a DeleteOptions,
-    ) -> BoxFuture<'a, Result<Object, Status>> {
-        Box::pin(async move {
-            let read = Read::Linearizable;
-            for _ in 0..ATTEMPTS {
-                let current = self.load(NETWORKS, namespace, name, read).await?;
-                let has_members = self.check_unused(&current).await?;
-                let finalizer = has_members.then_some(FINALIZER_NETWORK);
-                let write = deletion_with(&current, options, finalizer)?;
-                let additions = TxnAdditions::default();
-                match self.write(&current, write, additions, read, options.dry_run).await? {
-                    WriteOutcome::Done(deleted) => return Ok(deleted),
-                    // The network was changed, or has got a member.
-                    WriteOutcome::Conflict | WriteOutcome::Allocated(..) => {}
-                }
-            }
-            Err(Status::stale(NETWORKS, name))
-        })
+    /// The finalizer that a deleted network needs: it stays while its members are being deleted.
+    pub(crate) async fn finalizer_of_network(
+        &self,
+        network: &Object,
+    ) -> Result<Option<&'static str>, Status> {
+        Ok(self.check_unused(network).await?.then_some(FINALIZER_NETWORK))
     }
 
     /// Rejects the deletion of a network that is in use. Returns whether it still has members.

@@ -21,8 +21,8 @@ use uuid::Uuid;
 
 use super::{FIELD, refused};
 use crate::allocation::{Allocation, AllocationChanges, members_prefix};
+use crate::body::metadata_mut;
 use crate::clock;
-use crate::create::metadata_mut;
 use crate::error::{invalid_value, object_error};
 use crate::objects::Objects;
 

@@ -6,10 +6,10 @@ use pontoon_model::resource::{
 use serde_json::{Value, json};
 
 use super::{assert_refused, deployment, fixture, pod};
+use crate::ObjectRef;
 use crate::options::{
     DeleteOptions, EvictOptions, ListOptions, Patch, Propagation, WriteOptions, WrittenPart,
 };
-use crate::{ObjectRef, scale_of};
 
 fn grace(seconds: i64) -> DeleteOptions {
     DeleteOptions { grace_seconds: Some(seconds), ..DeleteOptions::default() }
@@ -110,7 +110,7 @@ async fn a_replication_controller_leaves_its_pods_by_default() {
     let mut controller = deployment("r");
     controller["spec"]["selector"] = json!({"a": "b"});
     let created = fixture.make(REPLICATION_CONTROLLERS, controller).await.unwrap();
-    assert_eq!(scale_of(&created).unwrap()["status"]["selector"], "a=b");
+    assert_eq!(fixture.scale_of(&created).unwrap()["status"]["selector"], "a=b");
     // The second request keeps the policy of the first.
     for _ in 0..2 {
         let default = DeleteOptions::default();

@@ -8,8 +8,8 @@ use pontoon_model::resource::{
 use serde_json::{Value, json};
 
 use super::{assert_refused, deployment, fixture, pod};
+use crate::PodBinding;
 use crate::options::{FieldValidation, Patch, WriteOptions, WrittenPart};
-use crate::{PodBinding, scale_of};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_created_object_gets_defaults_and_metadata() {
@@ -299,7 +299,7 @@ async fn a_deployment_is_scaled_by_its_scale_subresource() {
     assert_eq!(scale["status"]["selector"], "a=b");
     scale["spec"]["replicas"] = json!(4);
     let scaled = fixture.put(DEPLOYMENTS, "d", scale.clone(), WrittenPart::Scale).await.unwrap();
-    assert_eq!(scale_of(&scaled).unwrap()["spec"]["replicas"], 4);
+    assert_eq!(fixture.scale_of(&scaled).unwrap()["spec"]["replicas"], 4);
     assert_eq!(scaled.meta.generation, 2);
     assert_refused(
         fixture.put(DEPLOYMENTS, "d", scale, WrittenPart::Scale).await,

@@ -7,11 +7,13 @@ use futures::future::{FutureExt, join_all};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::Key;
 use pontoon_controllers::EventType;
+use pontoon_model::object::Object;
 use pontoon_model::resource::PODS;
 use pontoon_scheduler::ClusterSnapshot;
 use tokio::task::JoinSet;
 
 use super::events::{reference, scheduler_event};
+use super::held::{HeldWrites, PodKey};
 use crate::leader::context::Leader;
 use crate::leader::metrics;
 
@@ -31,7 +33,8 @@ pub(super) struct PlannedBinding {
 /// Binds the pods that were placed in this snapshot. Returns those that have to be scheduled again.
 /// Dropping the future aborts the tasks.
 pub(super) async fn bind_all(
-    leader: &Leader,
+    leader: &Arc<Leader>,
+    held: &HeldWrites,
     snapshot: &ClusterSnapshot,
     mut bindings: Vec<PlannedBinding>,
 ) -> Vec<Arc<Pod>> {
@@ -43,9 +46,9 @@ pub(super) async fn bind_all(
         while tasks.len() < TASKS_MAX && bindings.len() > 0 {
             let chunk: Vec<PlannedBinding> = bindings.by_ref().take(BINDINGS_PER_TASK).collect();
             let chunk = for_unchanged_nodes(leader, snapshot, chunk, &mut not_bound);
-            let leader = leader.clone();
+            let (leader, held) = (Arc::clone(leader), held.clone());
             let writes = async move {
-                join_all(chunk.into_iter().map(|binding| bind(&leader, binding))).await
+                join_all(chunk.into_iter().map(|binding| bind(&leader, &held, binding))).await
             };
             tasks.spawn(writes.boxed());
         }
@@ -76,13 +79,26 @@ fn for_unchanged_nodes(
     bindings
 }
 
-/// Binds a pod, and records an event. Returns the pod if it has to be scheduled again.
-async fn bind(leader: &Leader, binding: PlannedBinding) -> Result<(), Arc<Pod>> {
-    let PlannedBinding { namespace, name, uid, node } = binding;
-    let cached = leader.view.read().entry(&Key::new(PODS, Some(&namespace), &name)).cloned();
+/// Binds a pod. Returns the pod if it has to be scheduled again.
+async fn bind(
+    leader: &Arc<Leader>,
+    held: &HeldWrites,
+    binding: PlannedBinding,
+) -> Result<(), Arc<Pod>> {
+    let key = Key::new(PODS, Some(&binding.namespace), &binding.name);
+    let cached = leader.view.read().entry(&key).cloned();
     // It may have been deleted during the round.
-    let Some(cached) = cached.filter(|cached| cached.meta().uid == uid) else { return Ok(()) };
-    match leader.objects.bind_cached(&cached.object, &node).await {
+    let Some(cached) = cached.filter(|one| one.meta().uid == binding.uid) else { return Ok(()) };
+    if held.run(write(Arc::clone(leader), cached.object.clone(), binding).boxed()).await {
+        return Ok(());
+    }
+    cached.get().cloned().map_or(Ok(()), Err)
+}
+
+/// Writes a binding, and records an event.
+async fn write(leader: Arc<Leader>, pod: Object, binding: PlannedBinding) -> Result<(), PodKey> {
+    let PlannedBinding { namespace, name, uid, node } = binding;
+    match leader.objects.bind_cached(&pod, &node).await {
         Ok(bound) => {
             leader.view.apply_written(bound);
             metrics::SCHEDULED.increment();
@@ -95,7 +111,7 @@ async fn bind(leader: &Leader, binding: PlannedBinding) -> Result<(), Arc<Pod>> 
         Err(status) if status.is_not_found() || status.is_conflict() => Ok(()),
         Err(status) => {
             tracing::warn!(pod = name, node, error = status.message, "cannot bind a pod");
-            cached.get().cloned().map_or(Ok(()), Err)
+            Err((namespace, name))
         }
     }
 }

@@ -8,13 +8,12 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use pontoon_apiserver::{DeleteOptions, EvictOptions, Patch, WriteOptions, WrittenPart};
+use pontoon_apiserver::{DeleteOptions, EvictOptions, Patch, WrittenPart};
 use pontoon_backoff::Schedule;
+use pontoon_cache::Key;
 use pontoon_controllers::EventType;
 use pontoon_controllers::rebalancing::{movable_pods, will_be_replaced};
-use pontoon_model::names::MANAGER_SCHEDULER;
 use pontoon_model::resource;
-use pontoon_model::status::Status;
 use pontoon_scheduler::{Move, Preemption, Victim, preempt, rebalance};
 use serde_json::json;
 use tokio::time::Instant;
@@ -83,12 +82,12 @@ impl Scheduling {
                 overrides_budget: true,
             };
             let message = format!("Preempted by pod {preemptor} on node {node}");
-            self.evict(victim, &options, "Preempted", message).await
+            self.evict(victim, options, "Preempted", message).await
         });
         let outcomes = join_all(evictions).await;
         self.nominate(pod, Some(node)).await;
-        let is_kept = |(victim, outcome): (Victim, Result<(), Status>)| {
-            outcome.is_err().then_some((victim.namespace, victim.name))
+        let is_kept = |(victim, is_evicted): (Victim, bool)| {
+            (!is_evicted).then_some((victim.namespace, victim.name))
         };
         victims.into_iter().zip(outcomes).filter_map(is_kept).collect()
     }
@@ -109,46 +108,36 @@ impl Scheduling {
         let name = name.unwrap_or_default();
         let status = json!({"nominatedNodeName": node});
         let patch = Patch::Merge(json!({"metadata": {"uid": pod.metadata.uid}, "status": status}));
-        let options = WriteOptions::by(MANAGER_SCHEDULER);
-        let objects = &self.leader.objects;
-        let patched = objects
-            .patch(resource::PODS, namespace, name, &patch, WrittenPart::Status, &options)
-            .await;
-        match patched {
-            Ok(object) => self.leader.view.apply_written(object),
-            Err(status) => {
-                tracing::debug!(pod = name, error = status.message, "cannot nominate a node")
-            }
-        }
+        self.patch(Key::new(resource::PODS, namespace, name), patch, WrittenPart::Status).await;
     }
 
-    /// Evicts a pod, and records an event.
+    /// Evicts a pod, and records an event. Returns false if the pod stays.
     async fn evict(
         &self,
         pod: &Victim,
-        options: &EvictOptions,
+        options: EvictOptions,
         reason: &'static str,
         message: String,
-    ) -> Result<(), Status> {
-        let Victim { namespace, name, uid } = pod;
-        match self.leader.objects.evict(namespace, name, options).await {
-            Ok(object) => self.leader.view.apply_written(object),
-            // It is gone, or another pod has its name.
-            Err(status) if status.is_not_found() || status.is_conflict() => return Ok(()),
-            Err(status) => {
-                tracing::debug!(
-                    namespace,
-                    pod = name,
-                    error = status.message,
-                    "cannot evict a pod"
-                );
-                return Err(status);
+    ) -> bool {
+        let (namespace, name, uid) = (pod.namespace.clone(), pod.name.clone(), pod.uid.clone());
+        let leader = Arc::clone(&self.leader);
+        let write = async move {
+            let evicted = leader.objects.evict(&namespace, &name, &options).await;
+            match evicted {
+                Ok(object) => leader.view.apply_written(object),
+                // It is gone, or another pod has its name.
+                Err(status) if status.is_not_found() || status.is_conflict() => return Ok(()),
+                Err(status) => {
+                    let error = status.message;
+                    tracing::debug!(namespace, pod = name, error, "cannot evict a pod");
+                    return Err((namespace, name));
+                }
             }
-        }
-        let reference = reference(namespace.clone(), name.clone(), uid.clone());
-        let event = scheduler_event(EventType::Normal, reason, message);
-        self.leader.recorder.record(reference, event);
-        Ok(())
+            let event = scheduler_event(EventType::Normal, reason, message);
+            leader.recorder.record(reference(namespace, name, uid), event);
+            Ok(())
+        };
+        self.held.run(Box::pin(write)).await
     }
 
     /// A node has changed, so rebalance the pods soon.
@@ -191,7 +180,7 @@ impl Scheduling {
                 overrides_budget: false,
             };
             let pod = Victim { namespace, name, uid };
-            self.evict(&pod, &options, "Rebalanced", message).await.is_ok()
+            self.evict(&pod, options, "Rebalanced", message).await
         });
         join_all(evictions).await.contains(&true)
     }

@@ -8,6 +8,7 @@ use futures::StreamExt;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
+use pontoon_cache::Key;
 use pontoon_controllers::placement::avoid_failing_nodes;
 use pontoon_controllers::volumes::{self, ClaimsOfPod};
 use pontoon_controllers::{EventType, PlanAction};
@@ -19,7 +20,7 @@ use tokio::time::Instant;
 
 use super::bindings::{PlannedBinding, bind_all};
 use super::events::{reference, scheduler_event};
-use super::waiting::{depends_on_pods, unschedulable_condition};
+use super::waiting::{depends_on_pods, is_pending, unschedulable_condition};
 use super::{PODS_PER_TURN, PodKey, Scheduling, UnschedulablePod, catch_panic, yield_before};
 use crate::leader::metrics;
 
@@ -65,7 +66,7 @@ impl Scheduling {
         let writes: Vec<_> = updates.iter().map(|(pod, update)| self.update(pod, update)).collect();
         let writes = futures::stream::iter(writes).buffered(WRITES_MAX).collect::<Vec<_>>();
         let (not_bound, reasons) =
-            tokio::join!(bind_all(&self.leader, &self.snapshot, bindings), writes);
+            tokio::join!(bind_all(&self.leader, &self.held, &self.snapshot, bindings), writes);
         for ((pod, update), reason) in updates.into_iter().zip(reasons) {
             self.park(key_of(&pod), &pod, reason);
             if matches!(update, PendingUpdate::Unschedulable(_)) {
@@ -93,6 +94,41 @@ impl Scheduling {
             };
             self.retry_within(delay);
         }
+    }
+
+    /// Corrects the snapshot after a binding or an eviction has failed that a webhook had held up.
+    pub(super) fn take_back(&mut self, key: PodKey) {
+        let pod = self.leader.view.read().get::<Pod>(Some(&key.0), &key.1).cloned();
+        match pod {
+            Some(pod) if is_pending(&pod) => {
+                self.snapshot.remove_pod(&key.0, &key.1);
+                self.park(key, &pod, None);
+                self.retry_within(RETRY_AFTER_FAILED_WRITE);
+            }
+            Some(pod) => self.snapshot.upsert_pod(&pod),
+            None => {}
+        }
+    }
+
+    /// Patches an object. If that fails, a later round does it again.
+    pub(super) async fn patch(&self, key: Key, patch: Patch, sub: WrittenPart) {
+        let leader = Arc::clone(&self.leader);
+        let write = async move {
+            let (namespace, options) =
+                (key.namespace.as_deref(), WriteOptions::by(MANAGER_SCHEDULER));
+            match leader
+                .objects
+                .patch(key.resource, namespace, &key.name, &patch, sub, &options)
+                .await
+            {
+                Ok(patched) => leader.view.apply_written(patched),
+                Err(status) => {
+                    tracing::debug!(%key, error = status.message, "the scheduler cannot patch");
+                }
+            }
+            Ok(())
+        };
+        self.held.run(Box::pin(write)).await;
     }
 
     /// Chooses the nodes of pods that are sorted by priority. `None` if the scheduler panics.
@@ -228,25 +264,9 @@ impl Scheduling {
     /// Tells the persistent volume controller where the volumes of a pod's claims are needed. If a
     /// write fails, the pod is scheduled again later.
     async fn select_node(&self, actions: &[PlanAction]) {
-        let options = WriteOptions::by(MANAGER_SCHEDULER);
         for action in actions {
             let PlanAction::Patch { key, patch, .. } = action else { continue };
-            let (namespace, patch) = (key.namespace.as_deref(), Patch::Merge(patch.clone()));
-            let patched = self
-                .leader
-                .objects
-                .patch(key.resource, namespace, &key.name, &patch, WrittenPart::None, &options)
-                .await;
-            match patched {
-                Ok(claim) => self.leader.view.apply_written(claim),
-                Err(status) => {
-                    tracing::debug!(
-                        claim = key.name,
-                        error = status.message,
-                        "cannot select a node"
-                    );
-                }
-            }
+            self.patch(key.clone(), Patch::Merge(patch.clone()), WrittenPart::None).await;
         }
     }
 
@@ -263,19 +283,8 @@ impl Scheduling {
             "metadata": { "uid": uid },
             "status": { "phase": "Pending", "conditions": [condition] },
         }));
-        let options = WriteOptions::by(MANAGER_SCHEDULER);
-        let patched = self
-            .leader
-            .objects
-            .patch(resource::PODS, Some(&namespace), &name, &patch, WrittenPart::Status, &options)
+        self.patch(Key::new(resource::PODS, Some(&namespace), &name), patch, WrittenPart::Status)
             .await;
-        if let Err(status) = patched {
-            tracing::debug!(
-                pod = name,
-                error = status.message,
-                "cannot update the status of an unschedulable pod"
-            );
-        }
         let event = scheduler_event(EventType::Warning, "FailedScheduling", reason.to_owned());
         self.leader.recorder.record(reference(namespace, name, uid), event);
     }

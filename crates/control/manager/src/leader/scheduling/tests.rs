@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use super::waiting::unschedulable_condition;
 use super::*;
 use crate::events::Recorder;
+use crate::leader::hanging_webhook::HangingWebhook;
 use crate::view::View;
 
 /// A scheduler whose view gets only what the test adds, and the scheduler's own writes.
@@ -77,7 +78,7 @@ impl SchedulingFixture {
 
     /// Creates the pods `p0` and so on, the last one with this priority.
     async fn add_pods(&self, count: usize, priority: i32) {
-        let Leader { objects, view, .. } = &self.scheduling.leader;
+        let Leader { objects, view, .. } = &*self.scheduling.leader;
         let options = WriteOptions::default();
         let class = json!({"metadata": {"name": "last"}, "value": priority});
         objects.create(resource::PRIORITY_CLASSES, None, class, &options).await.unwrap();
@@ -137,6 +138,27 @@ async fn a_node_that_is_cordoned_during_a_round_gets_no_pods() {
     fixture.scheduling.retry_at = fixture.scheduling.retry_at.map(|_| Instant::now());
     fixture.scheduling.schedule_round().await;
     assert_eq!(fixture.outcomes().await, "bbbb");
+}
+
+#[tokio::test]
+async fn a_binding_that_a_webhook_holds_up_keeps_its_place_and_delays_no_other() {
+    let mut fixture = SchedulingFixture::new().await;
+    fixture.set_node("a", 2, json!({}), 1);
+    fixture.add_pods(3, 0).await;
+    let (plain, webhook) =
+        (Arc::clone(&fixture.scheduling.leader), Arc::new(HangingWebhook::for_names("p0")));
+    let objects = plain.objects.with_plugin(webhook.clone());
+    fixture.scheduling.leader = Arc::new(Leader { objects, ..Leader::clone(&plain) });
+    fixture.scheduling.rebuild();
+    fixture.scheduling.schedule_round().await;
+    assert_eq!(fixture.outcomes().await, "-a!");
+    webhook.end();
+    let failed = fixture.scheduling.held.failure().await;
+    fixture.scheduling.take_back(failed);
+    fixture.scheduling.leader = plain;
+    fixture.scheduling.retry_at = Some(Instant::now());
+    fixture.scheduling.schedule_round().await;
+    assert_eq!(fixture.outcomes().await, "aa!");
 }
 
 #[tokio::test]

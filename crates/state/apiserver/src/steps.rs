@@ -1,0 +1,171 @@
+//! The built-in steps of the admission chain, in their order. A kind asks for a step by an
+//! [`Admission`]; Kubernetes calls them admission controllers.
+
+use futures::future::BoxFuture;
+use pontoon_model::certificate_request::{self, Requester};
+use pontoon_model::object::Object;
+use pontoon_model::resource::{Admission, Resource};
+use pontoon_model::status::Status;
+use serde_json::Value;
+
+use crate::admission::TRAFFIC_PROTOCOL;
+use crate::error::reject_invalid;
+use crate::objects::Objects;
+use crate::options::WrittenPart;
+use crate::{clock, networks, time_zone};
+
+/// The write that a step is about.
+pub(crate) struct Subject<'s> {
+    pub(crate) objects: &'s Objects,
+    pub(crate) resource: &'static Resource,
+    pub(crate) sub: WrittenPart,
+    /// The object's name, or its `generateName` while it has none.
+    pub(crate) name: &'s str,
+    /// `None` for a new object.
+    pub(crate) old: Option<&'s Value>,
+    /// The namespace of a new object, for the checks. The write depends on this version.
+    pub(crate) namespace: Option<&'s Object>,
+}
+
+type Outcome<'o> = BoxFuture<'o, Result<(), Status>>;
+type Mutate = for<'a> fn(&'a Subject<'a>, &'a mut Value) -> Outcome<'a>;
+type Check = for<'a> fn(&'a Subject<'a>, &'a Value) -> Outcome<'a>;
+
+/// A step, and the writes that it is for.
+struct Step<Run> {
+    applies: fn(&Subject<'_>) -> bool,
+    run: Run,
+}
+
+/// What a new object gets from other objects. It runs again if a plugin has changed the object, so
+/// running a step twice must be the same as running it once.
+const MUTATIONS: &[Step<Mutate>] = &[
+    Step {
+        applies: |write| write.resource.admits(Admission::ServiceAccount),
+        run: |write, pod| Box::pin(write.objects.admit_account(write.name, pod)),
+    },
+    Step {
+        applies: |write| write.resource.admits(Admission::StorageClass),
+        run: |write, claim| Box::pin(write.objects.set_default_class(claim)),
+    },
+    Step {
+        applies: |write| write.resource.admits(Admission::IngressClass),
+        run: |write, ingress| Box::pin(write.objects.set_ingress_class(ingress)),
+    },
+    Step {
+        applies: |write| write.resource.admits(Admission::RuntimeClass),
+        run: |write, pod| Box::pin(write.objects.apply_runtime_class(write.name, pod)),
+    },
+    Step {
+        applies: |write| write.resource.admits(Admission::Priority),
+        run: |write, pod| Box::pin(write.objects.set_priority(write.name, pod)),
+    },
+    Step {
+        applies: |write| write.resource.limit_ranger.is_some(),
+        run: |write, object| Box::pin(write.objects.set_default_limits(write.resource, object)),
+    },
+];
+
+/// What a valid object must fulfil because of other objects, or of this machine.
+const CHECKS: &[Step<Check>] = &[
+    Step {
+        applies: |write| write.resource.admits(Admission::DefaultPriorityClass),
+        run: |write, class| Box::pin(write.objects.check_default_class(write.name, class)),
+    },
+    Step {
+        applies: |write| {
+            write.resource.admits(Admission::StorageClass) && write.sub == WrittenPart::None
+        },
+        run: |write, claim| {
+            let old = write.old.unwrap_or(claim);
+            Box::pin(write.objects.admit_expansion(write.resource, write.name, old, claim))
+        },
+    },
+    Step {
+        applies: |write| {
+            let ranger = write.resource.limit_ranger;
+            ranger.is_some_and(|one| write.old.is_none() || one.changed_by == write.sub.name())
+        },
+        run: |write, object| {
+            Box::pin(write.objects.check_limits(write.resource, write.name, object))
+        },
+    },
+    Step {
+        applies: |write| write.resource.admits(Admission::TimeZone),
+        run: |write, new| Box::pin(time_zone::admit(write.resource, write.name, new, write.old)),
+    },
+    Step {
+        applies: |write| crate::pod_security::applies_to(write.resource),
+        run: |write, new| Box::pin(check_pod_security(write, new)),
+    },
+];
+
+/// Mutates a new object, unless some managers could not handle it.
+pub(crate) async fn mutate(write: &Subject<'_>, object: &mut Value) -> Result<(), Status> {
+    check_protocol(write, object)?;
+    for step in MUTATIONS {
+        if (step.applies)(write) {
+            (step.run)(write, object).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Sets what only the server can, after all mutation.
+pub(crate) fn complete(write: &Subject<'_>, object: &mut Value) -> Result<(), Status> {
+    let resource = write.resource;
+    if write.old.is_none() && resource.admits(Admission::Networks) {
+        networks::strip_attachments(object);
+    }
+    if !resource.admits(Admission::CertificateRequest) {
+        return Ok(());
+    }
+    let is_approval = write.sub == WrittenPart::Approval;
+    match write.old {
+        None => {
+            let user = write.objects.user();
+            let (name, uid, groups, extra) = (&user.user, &user.uid, &user.groups, &user.extra);
+            certificate_request::set_requester(object, Requester { name, uid, groups, extra });
+            Ok(())
+        }
+        Some(old) if is_approval || write.sub.is_status() => {
+            let errors =
+                certificate_request::update_status(object, old, is_approval, &clock::now());
+            reject_invalid(resource, write.name, errors)
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+/// Checks a valid object.
+pub(crate) async fn check(write: &Subject<'_>, object: &Value) -> Result<(), Status> {
+    for step in CHECKS {
+        if (step.applies)(write) {
+            (step.run)(write, object).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a new object that managers of an earlier protocol version could not handle.
+fn check_protocol(write: &Subject<'_>, object: &Value) -> Result<(), Status> {
+    let Subject { objects, resource, name, .. } = *write;
+    if networks::is_of_docker(object) {
+        objects.check_docker_protocol(resource, name, "Docker's services and containers")?;
+    }
+    objects.check_volumes_protocol(resource, name, object)?;
+    if resource.admits(Admission::TrafficProtocol) && objects.store().protocol() < TRAFFIC_PROTOCOL
+    {
+        let why = "this kind is served once all managers have run a version that supports it for \
+                   an hour";
+        return Err(Status::forbidden(resource, name, why));
+    }
+    Ok(())
+}
+
+async fn check_pod_security(write: &Subject<'_>, new: &Value) -> Result<(), Status> {
+    match write.old {
+        None => write.objects.admit_new_by_level(write.resource, new, write.namespace),
+        Some(old) => write.objects.admit_update_by_level(write.resource, write.sub, new, old).await,
+    }
+}
