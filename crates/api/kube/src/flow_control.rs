@@ -93,7 +93,7 @@ impl FlowControl {
                     None => stored.remove(change.resource == FLOW_SCHEMAS, &change.name),
                 },
                 InformerUpdate::Synced => is_synced = true,
-                InformerUpdate::Registry(_) => {}
+                InformerUpdate::Registry(_) | InformerUpdate::Listed(_) => {}
             }
             if is_synced {
                 self.configure(&stored);

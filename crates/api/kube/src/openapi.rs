@@ -59,7 +59,7 @@ impl OpenApi {
         let mut hasher = DefaultHasher::new();
         [SCHEMAS, definitions::OWN_SCHEMAS].hash(&mut hasher);
         self.version.hash(&mut hasher);
-        for resource in registry.added() {
+        for resource in registry.iter().filter(|resource| resource.is_custom) {
             resource.head.hash(&mut hasher);
         }
         format!("{:016X}", hasher.finish())
