@@ -10,6 +10,8 @@ mod autoscalers;
 mod certificates;
 mod context;
 mod controllers;
+#[cfg(test)]
+mod definition_tests;
 mod enqueue;
 mod flow_schemas;
 mod gossip_keys;
@@ -25,6 +27,8 @@ mod queue;
 mod reservations;
 mod scheduling;
 mod secrets;
+#[cfg(test)]
+mod testing;
 mod token_keys;
 mod traefik_hints;
 

@@ -291,9 +291,11 @@ fn is_token(change: &CacheChange) -> bool {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use pontoon_apiserver::WriteOptions;
     use pontoon_cluster::testing;
     use pontoon_model::resource::{CONFIG_MAPS, PODS, SECRETS};
     use pontoon_store::StoreConfig;
+    use serde_json::json;
 
     use super::*;
 
@@ -309,6 +311,36 @@ mod tests {
         let namespace = Key::new(resource::NAMESPACES, None, "default");
         assert!(view.read().entry(&namespace).is_some());
         assert!(changes.try_recv().is_ok(), "subscribers are told");
+    }
+
+    #[tokio::test]
+    async fn a_new_leader_waits_for_a_kind_that_its_view_does_not_know_yet() {
+        let dir = tempfile::tempdir().unwrap();
+        let objects = Objects::new(testing::store(StoreConfig::new(dir.path(), 1)).await);
+        let view = View::new(ClusterSettings::default());
+        view.begin_term(1, &objects);
+        let (name, options) = ("widgets.example.com", WriteOptions::default());
+        let schema = json!({"openAPIV3Schema": {"type": "object"}});
+        let spec = json!({
+            "group": "example.com", "scope": "Cluster",
+            "names": {"plural": "widgets", "kind": "Widget"},
+            "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
+        });
+        let definition = json!({"metadata": {"name": name}, "spec": spec});
+        let definitions = resource::CUSTOM_RESOURCE_DEFINITIONS;
+        objects.create(definitions, None, definition, &options).await.unwrap();
+        objects.establish(name).await.unwrap();
+        let widgets = objects.registry().find("example.com", "widgets").unwrap();
+        let widget = json!({"metadata": {"name": "w"}});
+        let widget = objects.create(widgets, None, widget, &options).await.unwrap();
+        assert!(!view.catch_up(&objects).await);
+        assert!(view.wait_until_listed(&[]).now_or_never().is_none());
+        let stop = CancellationToken::new();
+        tokio::spawn(Arc::clone(&view).run(objects.clone(), stop.clone()));
+        view.wait_until_synced().await;
+        assert!(view.catch_up(&objects).await);
+        assert!(view.read().by_uid(&widget.meta.uid).is_some());
+        stop.cancel();
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@ mod cached;
 mod custom_patches;
 mod custom_writes;
 mod defaults;
+mod defining;
 mod deleting;
 mod events;
 mod hook;

@@ -1,25 +1,13 @@
 //! Tests of scheduling rounds on a real store, with limits of four pods.
 
-use futures::future::BoxFuture;
-use pontoon_apiserver::{Objects, WriteOptions};
-use pontoon_cache::ClusterSettings;
-use pontoon_cluster::identity::NodeRole;
-use pontoon_cluster::identity::ca::CertificateAuthority;
-use pontoon_cluster::records::ClusterRecords;
-use pontoon_cluster::testing;
-use pontoon_cluster::tls::Tls;
-use pontoon_metrics::usage;
+use pontoon_apiserver::WriteOptions;
 use pontoon_model::object::Object;
-use pontoon_store::StoreConfig;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::sync::watch;
 
 use super::waiting::unschedulable_condition;
 use super::*;
-use crate::events::Recorder;
 use crate::leader::hanging_webhook::HangingWebhook;
-use crate::view::View;
 
 /// A scheduler whose view gets only what the test adds, and the scheduler's own writes.
 struct SchedulingFixture {
@@ -27,42 +15,9 @@ struct SchedulingFixture {
     _dir: TempDir,
 }
 
-struct NoSamples;
-
-impl usage::UsageSource for NoSamples {
-    fn nodes(&self) -> BoxFuture<'_, BTreeMap<String, usage::Usage>> {
-        Box::pin(std::future::pending())
-    }
-
-    fn pods(&self, _: Vec<String>) -> BoxFuture<'_, Vec<usage::PodUsage>> {
-        Box::pin(std::future::pending())
-    }
-
-    fn history(&self, _: usage::Subject) -> BoxFuture<'_, Result<usage::History, String>> {
-        Box::pin(std::future::pending())
-    }
-}
-
 impl SchedulingFixture {
     async fn new() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let store = testing::store(StoreConfig::new(dir.path(), 1)).await;
-        let objects = Objects::new(store.clone());
-        objects.bootstrap().await.unwrap();
-        let ca = CertificateAuthority::create("c").unwrap();
-        let leader = Leader {
-            slowdown: 1,
-            cluster: "c".to_owned(),
-            view: View::new(ClusterSettings::default()),
-            recorder: Arc::new(Recorder::new(objects.clone())),
-            usage: Arc::new(NoSamples),
-            objects,
-            gossip_members: watch::channel(Arc::default()).1,
-            tls: Tls::new(testing::credentials(&ca, &ca, NodeRole::Manager)).unwrap(),
-            records: ClusterRecords::new(store),
-            gossip_keys: watch::channel(None).1,
-            token_keys: watch::channel(None).1,
-        };
+        let (leader, dir) = crate::leader::testing::leader().await;
         Self { scheduling: Scheduling::new(leader), _dir: dir }
     }
 
