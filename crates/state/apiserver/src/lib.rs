@@ -6,6 +6,7 @@ mod added_hosts;
 mod admission;
 mod allocation;
 mod apply;
+mod backends;
 mod bind;
 mod body;
 mod bootstrap;
@@ -58,6 +59,7 @@ mod watch_cache;
 
 pub use account::TOKENS_PROTOCOL;
 pub use admission::TRAFFIC_PROTOCOL;
+pub use backends::{AddressCheck, ServiceBackends, pod_address};
 pub use bind::PodBinding;
 pub use body::strict_decoding_error;
 pub use change::ObjectRef;
