@@ -99,11 +99,13 @@ impl Manager {
         if let Some(bootstrap) = bootstrap {
             bootstrap_store(&records, &objects, membership, &bootstrap).await?;
         }
+        let (records_sender, node_records) = watch::channel(Arc::new(Vec::<NodeRecord>::new()));
+        let proxy = || node_proxy(context, &node_records);
+        let objects = pontoon_webhooks::start(&objects, Arc::new(proxy()), stop);
         let view = View::new(settings(config, membership, dialects));
         let recorder = Arc::new(Recorder::new(objects.clone()));
         let reports =
             ReportHandler::new(objects.clone(), view.clone(), recorder.clone(), ANNOTATIONS);
-        let (records_sender, node_records) = watch::channel(Arc::new(Vec::<NodeRecord>::new()));
         let (contact_sender, leader_contact) = watch::channel(false);
         let (keys_sender, gossip_keys) = watch::channel(None);
         let (ca_bundle_sender, ca_bundle) = watch::channel(None);
@@ -120,9 +122,7 @@ impl Manager {
             shared: Arc::default(),
         };
         let usage = ClusterUsage::new(&membership.node, tls, &view, &node_records);
-        let (cluster_cidr, members) = (membership.cluster_cidr, gossip.members());
-        let proxy = NodeApiProxy { tls: tls.clone(), node_records, members, cluster_cidr };
-        let kube = KubeApi::new(objects.clone(), proxy, token_keys.clone(), &quorum, stop);
+        let kube = KubeApi::new(objects.clone(), proxy(), token_keys.clone(), &quorum, stop);
         let access = Access::new(&records, &kube, &token_keys, context);
         let senders = RecordSenders {
             node_records: records_sender,
@@ -286,6 +286,19 @@ fn objects(store: &Store, membership: &Membership, dialects: &Dialects) -> Objec
         ..pontoon_apiserver::ServiceRanges::default()
     };
     Objects::with_config(store.clone(), config)
+}
+
+/// The way to nodes, and to the pods behind proxies and webhooks.
+fn node_proxy(
+    context: &DialectContext,
+    node_records: &watch::Receiver<Arc<Vec<NodeRecord>>>,
+) -> NodeApiProxy {
+    NodeApiProxy {
+        tls: context.tls.clone(),
+        node_records: node_records.clone(),
+        members: context.gossip.members(),
+        cluster_cidr: context.membership.cluster_cidr,
+    }
 }
 
 /// The controllers' settings.
