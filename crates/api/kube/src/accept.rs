@@ -1,7 +1,7 @@
 //! Content negotiation: the response formats that a client's `Accept` header asks for.
 
 use http::HeaderMap;
-use http::header::ACCEPT;
+use http::header::{ACCEPT, ACCEPT_ENCODING};
 use pontoon_model::status::Status;
 
 /// The formats of a response.
@@ -56,7 +56,19 @@ pub(crate) fn document_format(headers: &HeaderMap) -> Result<ResponseFormat, Sta
 /// Whether the client asks for OpenAPI v2 as protobuf, as Go clients do.
 pub(crate) fn wants_openapi_protobuf(headers: &HeaderMap) -> bool {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
-    accept.starts_with("application/com.github.proto-openapi.spec.v2@v1.0+protobuf")
+    let rest = accept.strip_prefix("application/com.github.proto-openapi.spec.v2");
+    let version = rest.and_then(|rest| rest.strip_prefix(['@', '.']));
+    version.is_some_and(|version| version.starts_with("v1.0+protobuf"))
+}
+
+/// Whether the client accepts responses that are compressed with gzip.
+pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let lists = headers.get_all(ACCEPT_ENCODING).iter().filter_map(|list| list.to_str().ok());
+    lists.flat_map(|list| list.split(',')).take(MAX_RANGES).any(|entry| {
+        let (name, parameter) = entry.split_once(';').unwrap_or((entry, ""));
+        let quality = parameter.trim().strip_prefix("q=").and_then(thousandths);
+        name.trim().eq_ignore_ascii_case("gzip") && quality != Some(0)
+    })
 }
 
 fn not_acceptable() -> Status {
@@ -152,6 +164,15 @@ mod tests {
         assert_eq!(format_for(metadata), Some(ResponseFormat::Partial("v1beta1")));
         assert_eq!(format_for("application/json;as=Nonsense;g=x;v=v1"), None);
         assert_eq!(format_for("application/json;stream=watch"), Some(ResponseFormat::Json));
+    }
+
+    #[test]
+    fn gzip_must_be_asked_for() {
+        let accepts = |list: &str| {
+            accepts_gzip(&HeaderMap::from_iter([(ACCEPT_ENCODING, list.parse().unwrap())]))
+        };
+        assert!(["gzip", "br, GZIP", "deflate;q=1, gzip; q=0.5"].into_iter().all(accepts));
+        assert!(!["", "identity", "gzip;q=0", "notgzip"].into_iter().any(accepts));
     }
 
     #[test]

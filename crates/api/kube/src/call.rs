@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use http::{HeaderMap, Method, Uri};
 use hyper::upgrade::OnUpgrade;
-use pontoon_apiserver::Objects;
+use pontoon_apiserver::{ObjectRef, Objects, Operation};
 use pontoon_model::defaults;
 use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
@@ -63,10 +63,18 @@ impl ResourceCall {
         Attributes { name, field_selector, ..attributes }
     }
 
-    /// The 403 if authorization denies the request.
-    pub(crate) fn denial(&self, reason: &str) -> Status {
-        let resource = Some(self.target.resource);
-        authorize::denial(&self.identity, &self.attributes(), resource, reason)
+    /// Admits a request for a subresource that writes no object, and returns `object` as admission
+    /// has changed it.
+    pub(crate) async fn admit(
+        &self,
+        operation: Operation,
+        object: Value,
+        dry_run: bool,
+    ) -> Result<Value, Status> {
+        let (target, subresource) = (&self.target, self.target.subresource());
+        let (resource, namespace, name) = (target.resource, target.namespace(), target.name());
+        let parent = ObjectRef { resource, namespace, name };
+        self.objects.admit_subresource(parent, subresource, operation, object, dry_run).await
     }
 
     /// Takes the body, without reading it.
@@ -77,6 +85,9 @@ impl ResourceCall {
     /// Takes the body and decodes it.
     pub(crate) async fn decode_body(&mut self) -> Result<DecodedBody, Status> {
         let format = content::body_format(&self.headers)?;
+        if self.target.resource.is_custom && self.target.subresource() != "scale" {
+            content::check_is_text(format)?;
+        }
         let bytes = content::read(self.take_body()).await?;
         let mut decoded = content::decode(format, &bytes)?;
         defaults::remove_nulls(self.target.resource, &mut decoded.value);
@@ -97,6 +108,11 @@ impl ResourceCall {
 /// Whether the subresource connects the client with a pod's containers or ports.
 pub(crate) fn connects_to_pod(target: &RequestInfo) -> bool {
     matches!(target.subresource(), "attach" | "exec" | "portforward")
+}
+
+/// Whether admission knows the request as CONNECT, whatever its method.
+pub(crate) fn is_connect(target: &RequestInfo) -> bool {
+    connects_to_pod(target) || target.subresource() == "proxy"
 }
 
 /// Long-running requests have their own limit, and no deadline.

@@ -10,10 +10,12 @@ use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
+use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 use pontoon_model::text;
 use serde::de::DeserializeSeed;
 use serde_json::Value;
+use serde_saphyr::DuplicateKeyPolicy::{self, LastWins};
 use strict::CheckedValue;
 
 pub(crate) type RequestBody = UnsyncBoxBody<Bytes, std::io::Error>;
@@ -24,6 +26,12 @@ pub(crate) const MAX_BODY: usize = 3 * 1024 * 1024;
 const MAX_DEPTH: usize = 100;
 /// The maximum number of YAML nodes. In practice 3 MB of JSON have fewer.
 const MAX_NODES: usize = 300_000;
+
+pub(crate) const JSON_PATCH: &str = "application/json-patch+json";
+const MERGE_PATCH: &str = "application/merge-patch+json";
+pub(crate) const STRATEGIC_PATCH: &str = "application/strategic-merge-patch+json";
+/// The content type of a server-side apply.
+pub(crate) const APPLY: &str = "application/apply-patch+yaml";
 
 /// The encodings of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +71,25 @@ impl DecodedBody {
         errors.extend(unreported);
         errors
     }
+
+    /// Fails at the first duplicate field, with the words of Kubernetes' strict server-side apply.
+    pub(crate) fn check_keys_as_yaml(&self) -> Result<(), Status> {
+        if !self.has_duplicates {
+            return Ok(());
+        }
+        let options = yaml_options(DuplicateKeyPolicy::Error);
+        let decoded = serde_saphyr::from_slice_with_options::<CheckedValue>(&self.text, options);
+        match decoded.as_ref().map_err(serde_saphyr::Error::without_snippet) {
+            Err(serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location }) => {
+                Err(Status::bad_request(format!(
+                    "error strict decoding YAML: error converting YAML to JSON: yaml: unmarshal errors:\n  line {}: key {key:?} already set in map",
+                    location.line()
+                )))
+            }
+            // `strict_errors` has it.
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Reads the whole body; 413 when it is too large.
@@ -92,6 +119,39 @@ pub(crate) fn body_format(headers: &HeaderMap) -> Result<BodyFormat, Status> {
             "the body of the request was in an unknown format ({other}) - accepted media types include: application/json, application/yaml, application/vnd.kubernetes.protobuf"
         ))),
     }
+}
+
+/// 415 for protobuf, in which custom resources have no messages.
+pub(crate) fn check_is_text(format: BodyFormat) -> Result<(), Status> {
+    match format {
+        BodyFormat::Json | BodyFormat::Yaml => Ok(()),
+        BodyFormat::Protobuf => Err(Status::unsupported_media_type(
+            "the body of the request was in an unknown format (application/vnd.kubernetes.protobuf) - accepted media types include: application/json, application/yaml",
+        )),
+    }
+}
+
+/// The content types of a resource's patches. Custom ones have no strategies for a strategic merge.
+pub(crate) fn patch_types(resource: &Resource) -> &'static [&'static str] {
+    match resource.is_custom {
+        true => &[JSON_PATCH, MERGE_PATCH, APPLY],
+        false => &[JSON_PATCH, MERGE_PATCH, STRATEGIC_PATCH, APPLY],
+    }
+}
+
+/// 415 unless the media type is one of the [`patch_types`].
+pub(crate) fn check_patch_type(resource: &Resource, media_type: &str) -> Result<(), Status> {
+    let message = match media_type {
+        _ if patch_types(resource).contains(&media_type) => return Ok(()),
+        "application/apply-patch+cbor" => {
+            format!("{media_type} is not supported by this version of Pontoon: send {APPLY}")
+        }
+        _ => format!(
+            "the body of the request was in an unknown format ({media_type}) - accepted media types include: {}",
+            patch_types(resource).join(", ")
+        ),
+    };
+    Err(Status::unsupported_media_type(message))
 }
 
 /// Decodes a body; 400 when it is malformed, nested too deep, or expands too far by aliases.
@@ -124,7 +184,7 @@ fn from_yaml(bytes: &[u8]) -> Result<CheckedValue, Status> {
     };
     let text = std::str::from_utf8(bytes).map_err(|error| malformed(error.to_string()))?;
     let documents: Vec<CheckedValue> =
-        serde_saphyr::from_multiple_with_options(text, yaml_options())
+        serde_saphyr::from_multiple_with_options(text, yaml_options(LastWins))
             .map_err(|error| malformed(error.to_string()))?;
     let [mut only] = <[CheckedValue; 1]>::try_from(documents)
         .map_err(|many| malformed(format!("it has {} documents, not one", many.len())))?;
@@ -134,7 +194,12 @@ fn from_yaml(bytes: &[u8]) -> Result<CheckedValue, Status> {
             words::WordsSeed(&mut only.value).deserialize(yaml)
         };
         // This only fails at an empty second document, after all words are restored.
-        serde_saphyr::with_deserializer_from_str_with_options(text, yaml_options(), restore).ok();
+        serde_saphyr::with_deserializer_from_str_with_options(
+            text,
+            yaml_options(LastWins),
+            restore,
+        )
+        .ok();
     }
     Ok(only)
 }
@@ -142,13 +207,12 @@ fn from_yaml(bytes: &[u8]) -> Result<CheckedValue, Status> {
 fn strict_errors_in_yaml(bytes: &[u8], unknown: &[String]) -> Option<Vec<String>> {
     let text = std::str::from_utf8(bytes).ok()?;
     let read = |yaml: serde_saphyr::Deserializer<'_, '_>| strict::strict_errors_in(yaml, unknown);
-    serde_saphyr::with_deserializer_from_str_with_options(text, yaml_options(), read).ok()
+    serde_saphyr::with_deserializer_from_str_with_options(text, yaml_options(LastWins), read).ok()
 }
 
-fn yaml_options() -> serde_saphyr::Options {
+fn yaml_options(duplicate_keys: DuplicateKeyPolicy) -> serde_saphyr::Options {
     serde_saphyr::options! {
-        // The last one wins; the others are reported.
-        duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
+        duplicate_keys: duplicate_keys,
         // YAML 1.2: `y` and `no` are strings.
         strict_booleans: true,
         budget: serde_saphyr::budget! {

@@ -1,7 +1,9 @@
 //! The discovery documents, from which clients learn the served resources: a list for each group
 //! version, and aggregated discovery.
 
-use pontoon_model::resource::{Resource, ResourceRegistry};
+use std::collections::BTreeSet;
+
+use pontoon_model::resource::{Resource, ResourceRegistry, compare_versions};
 use serde_json::{Map, Value, json};
 
 use crate::metrics_group as metrics;
@@ -43,7 +45,7 @@ fn group(registry: &ResourceRegistry, name: &str) -> Value {
 
 /// `/api/v1` or `/apis/<group>/<version>`: the resources and subresources.
 pub(crate) fn resources(registry: &ResourceRegistry, group: &str, version: &str) -> Value {
-    let entries = resources_in(registry, group, version).flat_map(|resource| {
+    let entries = registry.in_version(group, version).flat_map(|resource| {
         let subresources = resource.subresources.iter().map(move |subresource| {
             let mut entry = json!({
                 "name": format!("{}/{}", resource.plural, subresource.name),
@@ -69,12 +71,15 @@ pub(crate) fn resources(registry: &ResourceRegistry, group: &str, version: &str)
             "verbs": ["create"],
         })
     });
-    let metrics = (group == metrics::GROUP).then(metrics::resources).into_iter().flatten();
+    let resources: Vec<Value> = match group {
+        metrics::GROUP => metrics::resources().into(),
+        _ => entries.chain(reviews).collect(),
+    };
     json!({
         "kind": "APIResourceList",
         "apiVersion": "v1",
         "groupVersion": group_version(group, version),
-        "resources": entries.chain(reviews).chain(metrics).collect::<Vec<Value>>(),
+        "resources": resources,
     })
 }
 
@@ -129,7 +134,8 @@ fn aggregated_group(registry: &ResourceRegistry, name: &str) -> Value {
     let versions: Vec<Value> = versions_of(registry, name)
         .into_iter()
         .map(|version| {
-            let resources: Vec<Value> = resources_in(registry, name, version)
+            let resources: Vec<Value> = registry
+                .in_version(name, version)
                 .map(aggregated_resource)
                 .chain(reviews_in(name, version).map(aggregated_review))
                 .collect();
@@ -184,39 +190,24 @@ fn scope(namespaced: bool) -> &'static str {
     if namespaced { "Namespaced" } else { "Cluster" }
 }
 
-/// All groups, the core group (empty) first.
+/// All groups but that of metrics, the core group (empty) first. Clients take the first group that
+/// has a resource's name, so the built-in ones come before those of custom resources.
 pub(crate) fn group_names(registry: &ResourceRegistry) -> Vec<&'static str> {
-    let mut names: Vec<&'static str> = registry
-        .iter()
-        .map(|resource| resource.group)
-        .chain(review_kinds::ALL.iter().map(|review| review.group))
-        .collect();
-    names.sort_unstable();
-    names.dedup();
-    names
+    let of_resources = registry.iter().map(|resource| (resource.is_custom, resource.group));
+    let of_reviews = review_kinds::ALL.iter().map(|review| (false, review.group));
+    let ordered: BTreeSet<(bool, &'static str)> = of_resources.chain(of_reviews).collect();
+    let mut seen = BTreeSet::from([metrics::GROUP]);
+    ordered.into_iter().map(|(_, name)| name).filter(|name| seen.insert(name)).collect()
 }
 
 /// The versions of a group, the preferred one first.
 pub(crate) fn versions_of(registry: &ResourceRegistry, group: &str) -> Vec<&'static str> {
-    let mut versions: Vec<&'static str> = registry
-        .iter()
-        .filter(|resource| resource.group == group)
-        .map(|resource| resource.version)
-        .chain(review_kinds::ALL.iter().filter(|review| review.group == group).map(|r| r.version))
-        .collect();
-    // `v2`, `v1`, `v1beta1`.
-    versions.sort_unstable_by_key(|version| (version.len(), std::cmp::Reverse(*version)));
+    let of_reviews = review_kinds::ALL.iter().filter(|review| review.group == group);
+    let mut versions: Vec<&'static str> = of_reviews.map(|review| review.version).collect();
+    versions.extend(registry.versions(group));
+    versions.sort_unstable_by(|one, other| compare_versions(one, other));
     versions.dedup();
     versions
-}
-
-/// The resources of a group version.
-pub(crate) fn resources_in(
-    registry: &ResourceRegistry,
-    group: &str,
-    version: &str,
-) -> impl Iterator<Item = &'static Resource> {
-    registry.iter().filter(move |r| r.group == group && r.version == version)
 }
 
 /// The reviews of a group version.
@@ -225,6 +216,6 @@ pub(crate) fn reviews_in(group: &str, version: &str) -> impl Iterator<Item = &'s
 }
 
 /// `v1` or `apps/v1`.
-pub(crate) fn group_version(group: &str, version: &str) -> String {
+fn group_version(group: &str, version: &str) -> String {
     if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") }
 }

@@ -1,14 +1,18 @@
 //! Authorization of nodes by object, as Kubernetes' node authorizer: a node may read the pods that
 //! are bound to it, and the objects that these refer to. It may create a Lease with its own name.
 
-use pontoon_apiserver::{ListOptions, Objects};
-use pontoon_model::resource::PODS;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use pontoon_apiserver::{AdmissionPlugin, AdmissionRequest, ListOptions, Objects, Operation};
+use pontoon_model::resource::{LEASES, PODS, Resource};
 use pontoon_model::selector::FieldSelector;
 use pontoon_model::status::Status;
+use pontoon_rbac::Identity;
 use serde_json::Value;
 
 use crate::authorize::{AccessDecision, Attributes};
-use crate::call::ResourceCall;
+use crate::path::RequestInfo;
 
 /// Allows access to a pod of the node, and to what such a pod refers to.
 pub(crate) async fn decide(
@@ -36,16 +40,39 @@ pub(crate) async fn decide(
     Ok(AccessDecision::Denied(reason))
 }
 
-/// Checks that a Lease which a node creates has the node's name.
-pub(crate) fn check_created_name(call: &ResourceCall, body: &Value) -> Result<(), Status> {
-    let Some(node) = call.identity.node_name() else { return Ok(()) };
-    let is_lease = call.target.resource.plural == "leases";
-    let name = body["metadata"]["name"].as_str().unwrap_or_default();
-    if call.identity.is_master() || !is_lease || name == node {
-        return Ok(());
+/// The objects for a request, with a step of admission if a node writes a Lease.
+pub(crate) fn restricted(objects: Objects, identity: &Identity, target: &RequestInfo) -> Objects {
+    let is_node = identity.node_name().is_some() && !identity.is_master();
+    if is_node && target.resource == LEASES {
+        objects.with_plugin(Arc::new(OwnLease))
+    } else {
+        objects
     }
-    let reason = format!("node \"{node}\" can only write its own status and Lease");
-    Err(call.denial(&reason))
+}
+
+/// Checks that a Lease which a node creates has the node's name. Authorization cannot: the name is
+/// in the body.
+struct OwnLease;
+
+impl AdmissionPlugin for OwnLease {
+    fn intercepts(&self, _: &Resource, _: &str, operation: Operation) -> bool {
+        operation == Operation::Create
+    }
+
+    fn validate<'a>(
+        &'a self,
+        request: &'a AdmissionRequest<'a>,
+        _: Option<&'a Value>,
+    ) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(async move {
+            let node = request.user.node_name().unwrap_or_default();
+            if request.name == node {
+                return Ok(());
+            }
+            let why = format!("node \"{node}\" can only write its own status and Lease");
+            Err(Status::forbidden(LEASES, request.name, &why))
+        })
+    }
 }
 
 /// Whether a pod on the node refers to the object.

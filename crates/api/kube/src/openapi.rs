@@ -1,149 +1,159 @@
 //! OpenAPI schemas for `kubectl apply`, `explain` and other tools: v3 for each group version, and
-//! v2 for all. They are built from `definitions.json` and `own_kinds.json` on first use.
+//! v2 for all. A document is built when it is first asked for, and kept compressed until its kinds
+//! change.
 
 mod definitions;
+mod gnostic;
+mod group_version;
 mod paths;
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use pontoon_model::resource::ResourceRegistry;
+use flate2::Compression;
+use pontoon_crd::OpenApi as Dialect;
 use pontoon_model::status::Status;
+use serde::Serializer;
 use serde_json::{Map, Value, json};
+use tokio::sync::Mutex;
 
-use crate::discovery;
-use crate::respond;
+use crate::{gzip, respond};
 use definitions::Definitions;
 pub(crate) use definitions::{SCHEMAS, meta_schema_name, schema_name};
+pub(crate) use group_version::GroupVersion;
 
-/// The encoded documents that were requested so far.
+/// Higher levels take twice as long, and save a few percent.
+const LEVEL: Compression = Compression::new(3);
+
+/// The documents that were requested so far.
 pub(crate) struct OpenApi {
     version: String,
-    cache: Mutex<CachedDocuments>,
+    /// Each has its own lock, so that `kubectl` does not wait while v2 is built.
+    v2: Cache,
+    v3: Cache,
 }
 
-/// Documents by their group version.
-#[derive(Default)]
-struct CachedDocuments {
-    /// The registry that they describe.
-    registry: ResourceRegistry,
-    documents: BTreeMap<String, Bytes>,
+/// Compressed documents by their name, each with the hash of its kinds.
+type Cache = Arc<Mutex<HashMap<String, (String, Bytes)>>>;
+
+/// The encodings of version 2.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    Json,
+    Protobuf,
 }
 
 impl OpenApi {
     /// The version is part of the documents and of their URLs.
     pub(crate) fn new(version: &str) -> OpenApi {
-        OpenApi { version: version.to_owned(), cache: Mutex::default() }
+        OpenApi { version: version.to_owned(), v2: Cache::default(), v3: Cache::default() }
     }
 
-    /// `/openapi/v3`: the index.
-    pub(crate) fn index(&self, registry: &ResourceRegistry) -> Value {
-        let (mut paths, hash) = (Map::new(), self.hash(registry));
-        for group in discovery::group_names(registry) {
-            for version in discovery::versions_of(registry, group) {
-                let path = match group {
-                    "" => format!("api/{version}"),
-                    group => format!("apis/{group}/{version}"),
-                };
-                let url = format!("/openapi/v3/{path}?hash={hash}");
-                paths.insert(path, json!({"serverRelativeURL": url}));
-            }
+    /// `/openapi/v3`: the index. Forgets the documents that it no longer has.
+    pub(crate) fn index(&self, all: &[GroupVersion]) -> Value {
+        let entry = |one: &GroupVersion| {
+            let (path, hash) = (one.path(), self.hash(std::slice::from_ref(one)));
+            let url = format!("/openapi/v3/{path}?hash={hash}");
+            (path, json!({"serverRelativeURL": url}))
+        };
+        let paths: Map<String, Value> = all.iter().map(entry).collect();
+        if let Ok(mut documents) = self.v3.try_lock() {
+            documents.retain(|path, _| paths.contains_key(path));
         }
         json!({"paths": paths})
     }
 
-    /// A hash of everything from which the documents are built.
-    pub(crate) fn hash(&self, registry: &ResourceRegistry) -> String {
-        let mut hasher = DefaultHasher::new();
-        [SCHEMAS, definitions::OWN_SCHEMAS].hash(&mut hasher);
-        self.version.hash(&mut hasher);
-        for resource in registry.iter().filter(|resource| resource.is_custom) {
-            resource.head.hash(&mut hasher);
-        }
-        format!("{:016X}", hasher.finish())
+    /// A hash of everything from which the document of these group versions is built. It is the
+    /// same on all managers.
+    pub(crate) fn hash(&self, group_versions: &[GroupVersion]) -> String {
+        static BUILT_IN: LazyLock<u64> =
+            LazyLock::new(|| hash_of([SCHEMAS, definitions::OWN_SCHEMAS]));
+        format!("{:016X}", hash_of((*BUILT_IN, &self.version, group_versions)))
     }
 
-    /// `/openapi/v3/api/v1` and its like.
-    pub(crate) fn v3(
+    /// `/openapi/v3/api/v1` and its like, compressed.
+    pub(crate) async fn v3(&self, kinds: GroupVersion) -> Result<Bytes, Status> {
+        let (hash, info) = (self.hash(std::slice::from_ref(&kinds)), self.info());
+        cached(&self.v3, kinds.path(), hash, move || v3(&info, &kinds)).await
+    }
+
+    /// `/openapi/v2`, compressed.
+    pub(crate) async fn v2(
         &self,
-        registry: &ResourceRegistry,
-        group: &str,
-        version: &str,
+        all: Vec<GroupVersion>,
+        encoding: Encoding,
     ) -> Result<Bytes, Status> {
-        self.cached(registry, discovery::group_version(group, version), || {
-            let definitions = Definitions::load(registry, "#/components/schemas/")?;
-            let schemas = definitions.of_group_version(registry, group, version);
-            Ok(json!({
-                "openapi": "3.0.0",
-                "info": self.info(),
-                "paths": paths::v3(registry, group, version),
-                "components": {"schemas": schemas},
-            }))
-        })
-    }
-
-    /// `/openapi/v2`.
-    pub(crate) fn v2(&self, registry: &ResourceRegistry) -> Result<Bytes, Status> {
-        // No group version has this name.
-        self.cached(registry, "v2/all".to_owned(), || {
-            let definitions = Definitions::load(registry, "#/definitions/")?;
-            Ok(json!({
-                "swagger": "2.0",
-                "info": self.info(),
-                "paths": paths::v2(registry),
-                "definitions": definitions.all(),
-            }))
-        })
-    }
-
-    /// `/openapi/v2` as protobuf, to which `kubectl` falls back for kinds that v3 does not have.
-    /// The document is empty, because v3 has all kinds.
-    pub(crate) fn v2_protobuf(&self) -> Vec<u8> {
-        let title = protobuf_field(1, b"Kubernetes");
-        let version = protobuf_field(2, self.version.as_bytes());
-        let swagger = protobuf_field(1, b"2.0");
-        let info = protobuf_field(2, &[title, version].concat());
-        [swagger, info].concat()
+        let (hash, info) = (self.hash(&all), self.info());
+        let build = move || v2(&info, &all, encoding);
+        cached(&self.v2, format!("{encoding:?}"), hash, build).await
     }
 
     fn info(&self) -> Value {
         json!({"title": "Kubernetes", "version": self.version})
     }
-
-    /// A document from the cache, or else built and cached.
-    fn cached(
-        &self,
-        registry: &ResourceRegistry,
-        key: String,
-        build: impl FnOnce() -> Result<Value, Status>,
-    ) -> Result<Bytes, Status> {
-        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if !cache.registry.ptr_eq(registry) {
-            *cache = CachedDocuments { registry: registry.clone(), documents: BTreeMap::new() };
-        }
-        if let Some(bytes) = cache.documents.get(&key) {
-            return Ok(bytes.clone());
-        }
-        let bytes = Bytes::from(respond::to_json(&build()?)?);
-        cache.documents.insert(key, bytes.clone());
-        Ok(bytes)
-    }
 }
 
-/// A length-delimited protobuf field.
-fn protobuf_field(number: u8, content: &[u8]) -> Vec<u8> {
-    const LENGTH_DELIMITED: u8 = 2;
-    let mut field = vec![number << 3 | LENGTH_DELIMITED];
-    let mut length = content.len();
-    while length >= 0x80 {
-        field.push((length & 0x7f) as u8 | 0x80);
-        length >>= 7;
+pub(crate) fn hash_of(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// A document from the cache, or else built and cached, even if its client gives up meanwhile.
+async fn cached(
+    cache: &Cache,
+    name: String,
+    hash: String,
+    build: impl FnOnce() -> Result<Vec<u8>, Status> + Send + 'static,
+) -> Result<Bytes, Status> {
+    let mut documents = Arc::clone(cache).lock_owned().await;
+    if let Some((_, document)) = documents.get(&name).filter(|(cached, _)| *cached == hash) {
+        return Ok(document.clone());
     }
-    field.push(length as u8);
-    field.extend_from_slice(content);
-    field
+    gzip::off_runtime(move || {
+        let document = gzip::compress(&build()?, LEVEL)?;
+        documents.insert(name, (hash, document.clone()));
+        Ok(document)
+    })
+    .await
+}
+
+fn v3(info: &Value, kinds: &GroupVersion) -> Result<Vec<u8>, Status> {
+    let definitions = Definitions::load(Dialect::V3)?;
+    let custom = kinds.custom.iter().flat_map(|kind| definitions.of_custom(kind));
+    let mut schemas: Map<String, Value> = custom.collect();
+    schemas.extend(definitions.used_by(kinds));
+    let mut document = json!({"openapi": "3.0.0", "info": info});
+    document["paths"] = Value::Object(paths::v3(kinds));
+    document["components"]["schemas"] = Value::Object(schemas);
+    respond::to_json(&document)
+}
+
+/// Custom schemas are decoded one at a time: hundreds would take gigabytes.
+fn v2(info: &Value, all: &[GroupVersion], encoding: Encoding) -> Result<Vec<u8>, Status> {
+    let definitions = Definitions::load(Dialect::V2)?;
+    let custom = all.iter().flat_map(|kinds| &kinds.custom);
+    let schemas = definitions.all().chain(custom.flat_map(|kind| definitions.of_custom(kind)));
+    let paths = all.iter().flat_map(paths::v2);
+    if encoding == Encoding::Protobuf {
+        return Ok(gnostic::document(info, paths, schemas));
+    }
+    let mut json = format!(r#"{{"swagger":"2.0","info":{info},"paths":"#).into_bytes();
+    put_object(&mut json, paths)?;
+    json.extend_from_slice(br#","definitions":"#);
+    put_object(&mut json, schemas)?;
+    json.push(b'}');
+    Ok(json)
+}
+
+fn put_object(
+    json: &mut Vec<u8>,
+    members: impl Iterator<Item = (String, Value)>,
+) -> Result<(), Status> {
+    let written = serde_json::Serializer::new(json).collect_map(members);
+    written.map_err(|error| Status::internal(format!("write JSON: {error}")))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use pontoon_http::percent;
 use pontoon_metrics::registry::Endpoint;
 use pontoon_model::resource::{NAMESPACES, NODES, PODS, Resource, ResourceRegistry};
 
+use crate::discovery;
 use crate::metrics_group::{self, GROUP as METRICS, MetricsTarget};
 use crate::review_kinds::{self, Review};
 
@@ -167,86 +168,46 @@ fn route_in_group(
     version: &str,
     rest: &[&str],
 ) -> Option<ApiRoute> {
-    if !is_group_version(registry, group, version) {
-        return None;
+    let (namespace, plural, rest) = match rest {
+        [] => {
+            let route = ApiRoute::GroupVersion { group: group.into(), version: version.into() };
+            return is_group_version(registry, group, version).then_some(route);
+        }
+        // Unless it is a namespace's subresource, the third segment is a resource in the namespace.
+        ["namespaces", namespace, plural, rest @ ..]
+            if !is_subresource_of_namespace(group, plural) =>
+        {
+            (Some(*namespace), *plural, rest)
+        }
+        [plural, rest @ ..] => (None, *plural, rest),
+    };
+    if let Some(review) = review_kinds::find(group, plural) {
+        let is_match = review.version == version
+            && rest.is_empty()
+            && review.namespaced == namespace.is_some();
+        let namespace = namespace.map(str::to_owned);
+        return is_match.then_some(ApiRoute::Review { review: *review, namespace });
     }
-    let mut route = match rest {
-        [] => Some(ApiRoute::GroupVersion { group: group.to_owned(), version: version.to_owned() }),
-        // A namespace or its subresource; any other third segment is a resource in the namespace.
-        ["namespaces", name] => {
-            let path = ObjectPath { plural: "namespaces", name: Some(name), ..Default::default() };
-            object_route(registry, group, path)
-        }
-        ["namespaces", name, subresource] if is_subresource_of_namespace(group, subresource) => {
-            let (name, subresource) = (Some(*name), Some(*subresource));
-            object_route(
-                registry,
-                group,
-                ObjectPath { namespace: None, plural: "namespaces", name, subresource },
-            )
-        }
-        ["namespaces", namespace, plural, rest @ ..] => {
-            resource_route(registry, group, Some(namespace), plural, rest)
-        }
-        [plural, rest @ ..] => resource_route(registry, group, None, plural, rest),
-    }?;
-    if let ApiRoute::Objects(RequestInfo { resource, .. }) = &mut route
-        && resource.version != version
-    {
-        *resource = registry.of_kind(&format!("{group}/{version}"), resource.kind)?;
-    }
-    Some(route)
+    object_route(registry.find_version(group, version, plural)?, namespace, rest)
 }
 
 fn is_subresource_of_namespace(group: &str, subresource: &str) -> bool {
     group.is_empty() && NAMESPACES.subresource(subresource).is_some()
 }
 
-/// The route of a resource or review, in a namespace or not. `rest` has the segments after its
-/// plural name: an object's name and a subresource.
-fn resource_route(
-    registry: &ResourceRegistry,
-    group: &str,
+/// The route of a resource, object or subresource. `rest` has the segments after the plural name.
+/// Cluster-scoped objects under a namespace, and the reverse, are rejected: authorization would use
+/// the wrong scope.
+fn object_route(
+    resource: &'static Resource,
     namespace: Option<&str>,
-    plural: &str,
     rest: &[&str],
 ) -> Option<ApiRoute> {
-    if let Some(review) = review_kinds::find(group, plural) {
-        let is_match = rest.is_empty() && review.namespaced == namespace.is_some();
-        return is_match.then(|| ApiRoute::Review {
-            review: *review,
-            namespace: namespace.map(str::to_owned),
-        });
-    }
-    if rest.len() > 2 {
-        return None;
-    }
     let (name, subresource) = (rest.first().copied(), rest.get(1).copied());
-    object_route(registry, group, ObjectPath { namespace, plural, name, subresource })
-}
-
-/// The parts of a path after its group version.
-#[derive(Clone, Copy, Default)]
-struct ObjectPath<'p> {
-    namespace: Option<&'p str>,
-    plural: &'p str,
-    name: Option<&'p str>,
-    subresource: Option<&'p str>,
-}
-
-/// The route of a resource, object or subresource. Cluster-scoped objects under a namespace, and
-/// the reverse, are rejected: authorization would use the wrong scope.
-fn object_route(
-    registry: &ResourceRegistry,
-    group: &str,
-    path: ObjectPath<'_>,
-) -> Option<ApiRoute> {
-    let ObjectPath { namespace, plural, name, subresource } = path;
-    let resource = registry.find(group, plural)?;
     let is_in_all_namespaces = namespace.is_none() && name.is_none();
     let has_right_scope = namespace.is_some() == resource.namespaced || is_in_all_namespaces;
     let has_empty_part = [namespace, name, subresource].into_iter().flatten().any(str::is_empty);
-    if !has_right_scope || has_empty_part {
+    if !has_right_scope || has_empty_part || rest.len() > 2 {
         return None;
     }
     Some(ApiRoute::Objects(RequestInfo {
@@ -259,14 +220,11 @@ fn object_route(
 }
 
 fn is_group(registry: &ResourceRegistry, group: &str) -> bool {
-    !group.is_empty()
-        && (registry.iter().any(|r| r.group == group)
-            || review_kinds::ALL.iter().any(|r| r.group == group))
+    !group.is_empty() && !discovery::versions_of(registry, group).is_empty()
 }
 
 fn is_group_version(registry: &ResourceRegistry, group: &str, version: &str) -> bool {
-    registry.iter().any(|r| r.group == group && r.version == version)
-        || review_kinds::ALL.iter().any(|r| r.group == group && r.version == version)
+    discovery::versions_of(registry, group).contains(&version)
 }
 
 /// Decodes a segment; `None` if it is malformed or unsafe.

@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use http::header::{
-    ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, WARNING,
-    X_CONTENT_TYPE_OPTIONS,
+    ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WARNING, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{Response, StatusCode};
 use http_body::Body as _;
@@ -101,17 +100,15 @@ pub(crate) fn with_allow(mut response: Response<Body>, methods: &str) -> Respons
 pub(crate) fn immutable(mut response: Response<Body>) -> Response<Body> {
     let forever = HeaderValue::from_static("public, max-age=31536000, immutable");
     response.headers_mut().insert(CACHE_CONTROL, forever);
-    response.headers_mut().insert(
-        HeaderName::from_static("vary"),
-        HeaderValue::from_static("Accept, Accept-Encoding"),
-    );
     response
 }
 
-/// Adds `Warning` headers.
+/// Adds `Warning` headers. Clients and webhooks choose their texts, so these are limited.
 pub(crate) fn with_warnings(mut response: Response<Body>, warnings: &[String]) -> Response<Body> {
     const MAX_WARNINGS: usize = 16;
+    const MAX_BYTES: usize = 4096;
     for warning in warnings.iter().take(MAX_WARNINGS) {
+        let warning = &warning[..warning.floor_char_boundary(MAX_BYTES)];
         let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
         if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
             response.headers_mut().append(WARNING, value);

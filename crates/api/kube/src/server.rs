@@ -1,6 +1,8 @@
 //! [`ApiServer`]: routes, authorizes and handles authenticated requests.
 
+mod documents;
 mod questions;
+mod routing;
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -10,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::header::{ALLOW, HOST};
+use http::header::ALLOW;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::upgrade::OnUpgrade;
@@ -25,14 +27,14 @@ use pontoon_rbac::Identity;
 use pontoon_tokens::{PodToken, PodTokenRequest};
 use tokio_util::sync::CancellationToken;
 
-use crate::accept::{self, ResponseFormat};
+use crate::accept;
 use crate::authenticate::{self, TokenIssuer, TokenVerifier};
 use crate::authorize::{self, AccessDecision, Attributes};
 use crate::body::Body;
 use crate::build_info::BuildInfo;
 use crate::call::{self, ResourceCall};
 use crate::content::{self, RequestBody};
-use crate::discovery;
+use crate::custom_version::CustomVersion;
 use crate::flow_control::FlowControl;
 use crate::in_flight::{ClientLimits, RequestClass, RequestsInFlight};
 use crate::metrics_group::MetricsTarget;
@@ -44,7 +46,8 @@ use crate::resource_metrics;
 use crate::respond;
 use crate::review_kinds::Review;
 use crate::roles::Roles;
-use crate::{escalation, impersonation, issuer, token_request, unsupported, verbs};
+use crate::{escalation, gzip, impersonation, node_restriction, token_request, unsupported, verbs};
+use routing::Routed;
 
 /// Requests other than long-running ones get 504 after this time.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -174,10 +177,10 @@ impl ApiServer {
         request: Request<RequestBody>,
     ) -> BoxFuture<'static, Response<Body>> {
         Box::pin(async move {
-            let (began, registry) = (Instant::now(), self.shared.objects.registry());
-            let route = path::parse(&registry, request.uri().path());
-            let kind = RequestKind::of(route.as_ref(), &request);
-            let response = self.dispatch(identity, &registry, route, request).await;
+            let began = Instant::now();
+            let routed = Routed::by(self.shared.objects.registry(), request.uri().path());
+            let kind = RequestKind::of(routed.route.as_ref(), &request);
+            let response = self.dispatch(identity, routed, request).await;
             let response = response.unwrap_or_else(|status| respond::status(&status));
             kind.count(response.status(), began.elapsed());
             response
@@ -195,39 +198,40 @@ impl ApiServer {
     async fn dispatch(
         &self,
         identity: Identity,
-        registry: &ResourceRegistry,
-        route: Option<ApiRoute>,
+        routed: Routed,
         mut request: Request<RequestBody>,
     ) -> Result<Response<Body>, Status> {
-        if let Some(ApiRoute::Liveness) = route {
+        if let Some(ApiRoute::Liveness) = routed.route {
             // Clients learn from these headers that the server has flow control.
             let flow = self.shared.flow_control.classify(&identity, None, &request);
             return Ok(flow.name_in(respond::text(StatusCode::OK, "ok")));
         }
-        if let Some(ApiRoute::Readiness) = route {
+        if let Some(ApiRoute::Readiness) = routed.route {
             return Ok(self.readiness().await);
         }
         unsupported::check_headers(request.headers())?;
         let identity = authenticate::with_token(&self.shared, identity, request.headers()).await?;
         authenticate::remove_token(request.headers_mut());
-        let is_document = route.as_ref().is_some_and(ApiRoute::is_document);
-        if identity.is_anonymous() && !is_document {
+        let is_document =
+            |routed: &Routed| routed.route.as_ref().is_some_and(ApiRoute::is_document);
+        if identity.is_anonymous() && !is_document(&routed) {
             return Err(Status::unauthorized());
         }
+        let routed = routed.settle(&self.shared.objects, request.uri().path()).await?;
         if !identity.is_master() {
             self.shared.roles.wait_until_synced().await?;
         }
         let is_anonymous = identity.is_anonymous();
         let identity = self.effective_identity(identity, &mut request).await?;
-        if is_document {
+        if is_document(&routed) {
             let authorized = self.authorize_path(&identity, request.uri().path()).await;
             authorized.map_err(|denied| match is_anonymous {
                 true => Status::unauthorized(),
                 false => denied,
             })?;
         }
-        let flow = self.shared.flow_control.classify(&identity, route.as_ref(), &request);
-        let handler = pin!(self.answer(identity, registry, route, request));
+        let flow = self.shared.flow_control.classify(&identity, routed.route.as_ref(), &request);
+        let handler = pin!(self.answer(identity, routed, request));
         Ok(self.shared.flow_control.serve(&flow, handler).await)
     }
 
@@ -235,11 +239,10 @@ impl ApiServer {
     async fn answer(
         &self,
         identity: Identity,
-        registry: &ResourceRegistry,
-        route: Option<ApiRoute>,
+        routed: Routed,
         request: Request<RequestBody>,
     ) -> Result<Response<Body>, Status> {
-        let route = match route {
+        let route = match routed.route {
             // The query belongs to the pod.
             Some(ApiRoute::Objects(target)) if target.is_proxied() => {
                 return self.objects(identity, target, KubeQuery::default(), request).await;
@@ -249,7 +252,8 @@ impl ApiServer {
         };
         let query = KubeQuery::parse(request.uri().query().unwrap_or_default())?;
         unsupported::check_parameters(&query)?;
-        let pretty = query.flag("pretty");
+        let (pretty, accepts_gzip) =
+            (query.flag("pretty"), accept::accepts_gzip(request.headers()));
         let response = match route {
             ApiRoute::Objects(target) => self.objects(identity, target, query, request).await,
             ApiRoute::Review { review, namespace } => {
@@ -263,12 +267,11 @@ impl ApiServer {
             {
                 return Ok(monitoring::scrape(endpoint).await);
             }
-            route => self.document(registry, &route, &query, &request),
+            route => self.document(&routed.registry, &route, &query, request).await,
         };
-        if !pretty {
-            return response;
-        }
-        Ok(respond::pretty(response.unwrap_or_else(|status| respond::status(&status))).await)
+        let response = response.unwrap_or_else(|status| respond::status(&status));
+        let response = if pretty { respond::pretty(response).await } else { response };
+        if accepts_gzip { gzip::if_large(response).await } else { Ok(response) }
     }
 
     /// The user whose permissions count: the impersonated one, or else the authenticated one.
@@ -309,55 +312,21 @@ impl ApiServer {
     }
 
     /// Non-resource paths: version, discovery and schemas. `dispatch` has authorized the request.
-    fn document(
+    async fn document(
         &self,
         registry: &ResourceRegistry,
         route: &ApiRoute,
         query: &KubeQuery,
-        request: &Request<RequestBody>,
+        request: Request<RequestBody>,
     ) -> Result<Response<Body>, Status> {
         match *request.method() {
             Method::GET | Method::HEAD => {}
             Method::OPTIONS => return Ok(options_response("GET, HEAD, OPTIONS")),
             _ => return Err(method_not_allowed(request.method())),
         }
-        // No document takes long, but an invalid `timeout` is refused as everywhere.
-        query.deadline(DEADLINE)?;
-        let openapi = &self.shared.openapi;
-        let value = match route {
-            ApiRoute::Version => self.shared.build.to_json(),
-            ApiRoute::CoreVersions | ApiRoute::Groups => {
-                return discovery_response(registry, route, request);
-            }
-            ApiRoute::Group(group) => discovery::group_document(registry, group),
-            ApiRoute::GroupVersion { group, version } => {
-                discovery::resources(registry, group, version)
-            }
-            ApiRoute::OpenApiIndex => openapi.index(registry),
-            ApiRoute::OpenApiDocument { group, version } => {
-                let is_current_hash =
-                    query.get("hash").is_some_and(|hash| hash == openapi.hash(registry));
-                let document = openapi_response(openapi.v3(registry, group, version)?, request)?;
-                return Ok(if is_current_hash { respond::immutable(document) } else { document });
-            }
-            ApiRoute::OpenApiV2 if accept::wants_openapi_protobuf(request.headers()) => {
-                let body = crate::body::full(openapi.v2_protobuf());
-                return Ok(respond::with_type(StatusCode::OK, respond::OPENAPI_PROTOBUF, body));
-            }
-            ApiRoute::OpenApiV2 => return openapi_response(openapi.v2(registry)?, request),
-            ApiRoute::Issuer => return issuer::configuration(),
-            ApiRoute::TokenKeys => return issuer::key_set(&self.shared),
-            // `dispatch` has handled these.
-            ApiRoute::Liveness
-            | ApiRoute::Readiness
-            | ApiRoute::Scrape(_)
-            | ApiRoute::Objects(_)
-            | ApiRoute::ResourceMetrics(_)
-            | ApiRoute::Review { .. } => {
-                return Err(Status::no_such_path());
-            }
-        };
-        respond::value(StatusCode::OK, &value, accept::document_format(request.headers())?)
+        let headers = request.into_parts().0.headers;
+        let serving = documents::serve(&self.shared, registry, route, query, &headers);
+        with_deadline(query.deadline(DEADLINE)?, serving).await
     }
 
     /// Requests for what nodes and pods use.
@@ -451,10 +420,11 @@ impl ApiServer {
         let cancellation = parts.extensions.remove::<ConnectionCancellation>();
         let cancellation = cancellation
             .map_or_else(|| self.shared.shutdown.clone(), |cancellation| cancellation.0);
-        let mut objects = escalation::guarded_objects(&self.shared, &identity, &target);
+        let objects = escalation::guarded_objects(&self.shared, &identity, &target);
+        let mut objects = node_restriction::restricted(objects, &identity, &target);
         // Connections to pods, Services and nodes pass admission, too.
         let is_read = matches!(verb, "get" | "list" | "watch");
-        let is_admitted = !is_read || is_proxied || call::connects_to_pod(&target);
+        let is_admitted = !is_read || call::is_connect(&target);
         let write = is_admitted.then(Arc::<ClientRequest>::default);
         if let Some(write) = &write {
             objects = objects.as_user(Arc::new(identity.clone())).for_client(Arc::clone(write));
@@ -511,7 +481,10 @@ async fn serve(call: ResourceCall) -> Result<Response<Body>, Status> {
             return Err(authorize::denial(identity, &attributes, resource, reason));
         }
     }
-    verbs::serve(call).await
+    let custom = CustomVersion::of(call.objects(), call.target.resource);
+    let warning = custom.and_then(|kind| kind.deprecation_warning());
+    let response = verbs::serve(call).await.unwrap_or_else(|status| respond::status(&status));
+    Ok(respond::with_warnings(response, warning.as_slice()))
 }
 
 /// The client's address, which requests over the daemon's socket do not have.
@@ -531,56 +504,6 @@ async fn with_deadline<T>(
             deadline.as_secs_f32()
         ))),
     }
-}
-
-/// `/api` or `/apis`, in the first format of the client's that is supported.
-fn discovery_response(
-    registry: &ResourceRegistry,
-    route: &ApiRoute,
-    request: &Request<RequestBody>,
-) -> Result<Response<Body>, Status> {
-    let is_core = *route == ApiRoute::CoreVersions;
-    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    let formats = accept::accepted_formats(request.headers())?;
-    for format in formats {
-        match format {
-            ResponseFormat::Discovery(version) => {
-                let document = if is_core {
-                    discovery::aggregated_core(registry, version)
-                } else {
-                    discovery::aggregated_groups(registry, version)
-                };
-                let bytes = respond::to_json(&document)?;
-                let content_type = format!(
-                    "application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList"
-                );
-                let content_type = content_type.parse().unwrap_or(respond::JSON);
-                let body = crate::body::full(bytes);
-                return Ok(respond::with_type(StatusCode::OK, content_type, body));
-            }
-            ResponseFormat::Json | ResponseFormat::Yaml => {
-                let document = if is_core {
-                    discovery::core_versions(host.unwrap_or_default())
-                } else {
-                    discovery::groups(registry)
-                };
-                return respond::value(StatusCode::OK, &document, format);
-            }
-            ResponseFormat::Table(_) | ResponseFormat::Partial(_) => {}
-        }
-    }
-    Err(Status::not_acceptable("only application/json and application/yaml are supported here"))
-}
-
-fn openapi_response(
-    document: Bytes,
-    request: &Request<RequestBody>,
-) -> Result<Response<Body>, Status> {
-    let formats = accept::accepted_formats(request.headers())?;
-    if !formats.contains(&ResponseFormat::Json) {
-        return Err(Status::not_acceptable("only application/json is supported here"));
-    }
-    Ok(respond::json_bytes(StatusCode::OK, document))
 }
 
 fn options_response(methods: &str) -> Response<Body> {

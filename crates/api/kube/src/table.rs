@@ -1,10 +1,13 @@
 //! Kubernetes' `Table`, the response format of `kubectl get`.
 
+use bytes::Bytes;
 use jiff::Timestamp;
 use pontoon_model::object::Object;
 use pontoon_model::printer::Printer;
 use pontoon_model::resource::Resource;
 use serde_json::{Map, Value, json};
+
+use crate::custom_version::CustomVersion;
 
 /// How much of its object a row includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,9 +30,10 @@ impl IncludeObject {
 }
 
 /// Renders the objects of one resource as tables.
-#[derive(Clone, Copy)]
 pub(crate) struct TablePrinter {
     printer: &'static Printer,
+    /// Its columns replace those of the printer.
+    custom: Option<CustomVersion>,
     /// The version of `meta.k8s.io` in which the client wants the table.
     version: &'static str,
     include: IncludeObject,
@@ -38,16 +42,20 @@ pub(crate) struct TablePrinter {
 impl TablePrinter {
     pub(crate) fn new(
         resource: &'static Resource,
+        custom: Option<CustomVersion>,
         version: &'static str,
         include: IncludeObject,
     ) -> TablePrinter {
-        TablePrinter { printer: &resource.printer, version, include }
+        TablePrinter { printer: &resource.printer, custom, version, include }
     }
 
     /// A table of these objects with the list's metadata. Ages are relative to `now`.
     pub(crate) fn table(&self, objects: &[Object], meta: Value, now: Timestamp) -> Value {
         let mut table = self.table_without_columns(objects, meta, now);
-        table["columnDefinitions"] = self.printer.definitions();
+        table["columnDefinitions"] = match &self.custom {
+            Some(kind) => kind.version().column_definitions(),
+            None => self.printer.definitions(),
+        };
         table
     }
 
@@ -77,8 +85,12 @@ impl TablePrinter {
             }
         };
         let value = value.unwrap_or_else(|_| json!({"metadata": {"name": object.meta.name}}));
+        let cells = match &self.custom {
+            Some(kind) => kind.version().cells(&value, now),
+            None => (self.printer.cells)(&value, now),
+        };
         let mut row = Map::new();
-        row.insert("cells".to_owned(), Value::Array((self.printer.cells)(&value, now)));
+        row.insert("cells".to_owned(), Value::Array(cells));
         if let Some(conditions) = (self.printer.row_conditions)(&value) {
             row.insert("conditions".to_owned(), conditions);
         }
@@ -103,6 +115,16 @@ pub(crate) fn partial(mut object: Value, version: &str) -> Value {
         "apiVersion": format!("meta.k8s.io/{version}"),
         "metadata": meta,
     })
+}
+
+/// The parts of the JSON of an object's [`partial`]. The object is not decoded, and all its watchers
+/// share the metadata.
+pub(crate) fn partial_json(object: &Object, version: &str) -> [Bytes; 3] {
+    let head = match version {
+        "v1" => r#"{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":"#,
+        _ => r#"{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1beta1","metadata":"#,
+    };
+    [Bytes::from_static(head.as_bytes()), object.metadata_json(), Bytes::from_static(b"}")]
 }
 
 #[cfg(test)]

@@ -1,8 +1,11 @@
 //! Tests of the API as its clients use it: with raw requests, and with the installed `kubectl`.
 
+mod admission;
 mod apply;
 mod cluster;
 mod content;
+mod custom;
+mod documents;
 mod escalation;
 mod fake_node;
 mod fake_pod;
@@ -11,6 +14,7 @@ mod impersonation;
 mod kubectl;
 mod kubectl_apply;
 mod kubectl_changes;
+mod kubectl_custom;
 mod kubectl_nodes;
 mod kubectl_policy;
 mod kubectl_reads;

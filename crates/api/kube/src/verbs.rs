@@ -1,5 +1,6 @@
 //! The request handlers, one for each verb and subresource.
 
+mod connect;
 mod container;
 mod log;
 mod node_client;
@@ -35,6 +36,7 @@ pub(crate) async fn serve(call: ResourceCall) -> Result<Response<Body>, Status> 
 
 /// Calls the handler of the verb and subresource.
 async fn route(call: ResourceCall) -> Result<Response<Body>, Status> {
+    connect::admit(&call).await?;
     match (call.target.subresource.as_deref(), call.verb) {
         (None | Some("status" | "ephemeralcontainers" | "resize"), "get") => read::get(call).await,
         (None, "list") => read::list(call).await,

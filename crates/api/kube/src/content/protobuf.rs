@@ -3,6 +3,7 @@
 //! too.
 
 mod messages;
+mod unset;
 mod wire;
 
 use base64::Engine;
@@ -11,53 +12,12 @@ use jiff::Timestamp;
 use pontoon_model::status::Status;
 use serde_json::{Map, Value};
 
-use super::MAX_DEPTH;
-use messages::{MessageField, MessageSchemas, ProtobufType};
+use super::{MAX_DEPTH, strict};
+use messages::{MessageField, MessageSchemas, NamedField, ProtobufType, SCHEMA};
 use wire::{WireError, WireFields, WireValue};
 
 /// The prefix of every protobuf body.
 const MAGIC: &[u8] = b"k8s\0";
-
-/// Booleans for which false differs from unset. For all others Go sends false if they are unset.
-const MEANINGFUL_WHEN_FALSE: &[&str] = &[
-    "allocateLoadBalancerNodePorts",
-    "allowPrivilegeEscalation",
-    "attachRequired",
-    "automountServiceAccountToken",
-    "blockOwnerDeletion",
-    "controller",
-    "enableServiceLinks",
-    "hostProcess",
-    "hostUsers",
-    "immutable",
-    "optional",
-    "orphanDependents",
-    "privileged",
-    "readOnlyRootFilesystem",
-    "ready",
-    "runAsNonRoot",
-    "serving",
-    "setHostnameAsFQDN",
-    "shareProcessNamespace",
-    "started",
-    "terminating",
-];
-
-/// Numbers for which 0 means unset. Go always sends them.
-const UNSET_WHEN_ZERO: &[&str] = &[
-    "count",
-    "failureThreshold",
-    "generation",
-    "healthCheckNodePort",
-    "hostPort",
-    "initialDelaySeconds",
-    "minReadySeconds",
-    "nodePort",
-    "observedGeneration",
-    "periodSeconds",
-    "successThreshold",
-    "timeoutSeconds",
-];
 
 /// Decodes the object in a body; 400 when it is malformed, 415 for an unknown kind.
 pub(super) fn decode(bytes: &[u8]) -> Result<Value, Status> {
@@ -151,9 +111,9 @@ impl MessageDecoder {
         for field in WireFields::new(bytes) {
             let (number, wire_value) = field?;
             match fields.get(&number) {
-                Some(MessageField::Field(name, field_type)) => self
-                    .add_field(object, name, field_type, wire_value, depth)
-                    .map_err(|error| error.at_path(name))?,
+                Some(MessageField::Field(field)) => self
+                    .add_field(object, field, wire_value, depth)
+                    .map_err(|error| error.at_path(field.name))?,
                 Some(MessageField::Embedded(inner)) => {
                     self.add_fields(object, inner, wire_value.bytes()?, depth + 1)?;
                 }
@@ -167,12 +127,12 @@ impl MessageDecoder {
     fn add_field(
         &self,
         object: &mut Map<String, Value>,
-        name: &str,
-        field_type: &ProtobufType,
+        field: &NamedField,
         wire_value: WireValue<'_>,
         depth: usize,
     ) -> Result<(), WireError> {
-        match field_type {
+        let name = field.name;
+        match &field.field_type {
             ProtobufType::List(item_type) => {
                 let list = object.entry(name).or_insert_with(|| Value::Array(Vec::new()));
                 if let Value::Array(items) = list {
@@ -190,7 +150,7 @@ impl MessageDecoder {
             }
             field_type => {
                 let value = self.value(field_type, wire_value, depth)?;
-                if !is_unset(name, &value) {
+                if !unset::is_unset(field, &value) {
                     object.insert(name.to_owned(), value);
                 }
             }
@@ -248,34 +208,67 @@ impl MessageDecoder {
             // Negative numbers are sign-extended to 64 bits.
             ProtobufType::Integer => wire_value.varint()?.cast_signed().into(),
             ProtobufType::Flag => (wire_value.varint()? != 0).into(),
-            ProtobufType::Number => f64::from_bits(wire_value.fixed()?).into(),
+            ProtobufType::Number => double(f64::from_bits(wire_value.fixed()?)),
             ProtobufType::Quantity => quantity(wire_value.bytes()?)?,
             ProtobufType::IntOrString => int_or_string(wire_value.bytes()?)?,
             ProtobufType::Time => time(wire_value.bytes()?, "%Y-%m-%dT%H:%M:%SZ")?,
             ProtobufType::MicroTime => time(wire_value.bytes()?, "%Y-%m-%dT%H:%M:%S.%6fZ")?,
-            ProtobufType::Json => json(wire_value.bytes()?)?,
-            ProtobufType::Message(name) => {
-                let fields = self.messages.by_name(name).ok_or(WireError::UnknownMessage)?;
-                Value::Object(self.message(fields, wire_value.bytes()?, depth + 1)?)
-            }
+            ProtobufType::Json => json(wire_value.bytes()?, depth + 1)?,
+            ProtobufType::SchemaOrFlag
+            | ProtobufType::SchemaOrSchemas
+            | ProtobufType::SchemaOrNames => self.schema_or(field_type, wire_value, depth)?,
+            ProtobufType::Empty => wire_value.bytes().map(|_| Value::Object(Map::new()))?,
+            ProtobufType::Message(name) => self.named_message(name, wire_value, depth)?,
             ProtobufType::List(_) | ProtobufType::Map(_) => return Err(WireError::WrongType),
         })
     }
+
+    fn named_message(
+        &self,
+        name: &str,
+        wire_value: WireValue<'_>,
+        depth: usize,
+    ) -> Result<Value, WireError> {
+        let fields = self.messages.by_name(name).ok_or(WireError::UnknownMessage)?;
+        Ok(Value::Object(self.message(fields, wire_value.bytes()?, depth + 1)?))
+    }
+
+    /// A schema of a CustomResourceDefinition, or what can stand in its place. The message has a
+    /// field for each of the two.
+    fn schema_or(
+        &self,
+        field_type: &ProtobufType,
+        wire_value: WireValue<'_>,
+        depth: usize,
+    ) -> Result<Value, WireError> {
+        let (mut one, mut items) = (Value::Null, Vec::new());
+        for field in WireFields::new(wire_value.bytes()?) {
+            match (field_type, field?) {
+                (ProtobufType::SchemaOrFlag, (1, flag)) if one.is_null() => {
+                    one = (flag.varint()? != 0).into();
+                }
+                (ProtobufType::SchemaOrFlag, (2, schema))
+                | (ProtobufType::SchemaOrSchemas | ProtobufType::SchemaOrNames, (1, schema)) => {
+                    one = self.named_message(SCHEMA, schema, depth)?;
+                }
+                (ProtobufType::SchemaOrSchemas, (2, schema)) => {
+                    items.push(self.named_message(SCHEMA, schema, depth + 1)?);
+                }
+                (ProtobufType::SchemaOrNames, (2, name)) => {
+                    items.push(wire::text(name.bytes()?)?.into());
+                }
+                _ => {}
+            }
+        }
+        Ok(if items.is_empty() { one } else { Value::Array(items) })
+    }
 }
 
-/// Whether Go sends this value for an unset field. `divisor` is a quantity, `targetPort` a number
-/// or a name. A claim with an empty `storageClassName` wants no class, instead of the default one.
-fn is_unset(name: &str, value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::String(text) if text.is_empty() => name != "storageClassName",
-        Value::String(text) => name == "divisor" && text == "0",
-        Value::Bool(false) => !MEANINGFUL_WHEN_FALSE.contains(&name),
-        Value::Number(number) if number.as_i64() == Some(0) => {
-            name == "targetPort" || UNSET_WHEN_ZERO.contains(&name)
-        }
-        _ => false,
-    }
+/// A double as Go writes it in JSON: a whole one has no fraction.
+fn double(number: f64) -> Value {
+    const LARGEST_EXACT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+    let is_whole = number.fract() == 0.0 && number.abs() <= LARGEST_EXACT;
+    if is_whole { (number as i64).into() } else { number.into() }
 }
 
 /// The text of a `Quantity` (1).
@@ -319,11 +312,12 @@ fn time(bytes: &[u8], format: &str) -> Result<Value, WireError> {
     Ok(at.strftime(format).to_string().into())
 }
 
-/// The JSON in the field `raw` (1).
-fn json(bytes: &[u8]) -> Result<Value, WireError> {
+/// The JSON in the field `raw` (1), for a place at this depth. Without bytes it is null.
+fn json(bytes: &[u8], depth: usize) -> Result<Value, WireError> {
     for field in WireFields::new(bytes) {
-        if let (1, part) = field? {
-            return serde_json::from_slice(part.bytes()?).map_err(|_| WireError::WrongType);
+        if let (1, WireValue::Bytes(raw @ [_, ..])) = field? {
+            let invalid = |error: serde_json::Error| WireError::NotJson(error.to_string());
+            return strict::json_at_depth(raw, depth).map_err(invalid);
         }
     }
     Ok(Value::Null)

@@ -39,6 +39,16 @@ pub(super) fn from_json(bytes: &[u8]) -> Result<CheckedValue, Status> {
     })
 }
 
+/// Decodes JSON that will be at this depth of another value.
+pub(super) fn json_at_depth(bytes: &[u8], depth: usize) -> serde_json::Result<Value> {
+    let mut checks = FieldChecks::default();
+    let mut seed = ValueSeed::new(&mut checks);
+    seed.path.depth = depth;
+    let mut json = serde_json::Deserializer::from_slice(bytes);
+    let value = seed.deserialize(&mut json)?;
+    json.end().map(|()| value)
+}
+
 /// The errors of strict validation in the order of the text, which was decoded before. `unknown`
 /// has the paths of its unknown fields. `None` if it cannot be decoded.
 pub(super) fn strict_errors_in_json(bytes: &[u8], unknown: &[String]) -> Option<Vec<String>> {

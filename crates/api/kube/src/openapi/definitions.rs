@@ -1,13 +1,16 @@
 //! The schemas of an OpenAPI document: those of `k8s-openapi` and of the cluster's own kinds, to
-//! which Kubernetes' extensions are added.
+//! which Kubernetes' extensions are added, and those of custom kinds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pontoon_crd::OpenApi as Dialect;
 use pontoon_model::patch::{Atomic, ListType, MergeField, MergeStrategy, MergeType};
-use pontoon_model::resource::{Resource, ResourceRegistry};
+use pontoon_model::resource::{self, Resource};
 use pontoon_model::status::Status;
 use serde_json::{Map, Value, json};
 
+use super::group_version::GroupVersion;
+use crate::custom_version::CustomVersion;
 use crate::discovery;
 use crate::review_kinds;
 
@@ -19,6 +22,11 @@ pub(super) const OWN_SCHEMAS: &str = include_str!("own_kinds.json");
 /// The prefix of references in `definitions.json`.
 const SOURCE_PREFIX: &str = "#/definitions/";
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
+const EXTENSIONS_GROUP: &str = "apiextensions.k8s.io";
+const EXTENSIONS_PACKAGE: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions";
+/// The types of that package that are not objects in JSON.
+const UNIONS: [&str; 4] =
+    ["JSON", "JSONSchemaPropsOrArray", "JSONSchemaPropsOrBool", "JSONSchemaPropsOrStringArray"];
 const LIST_TYPE: &str = "x-kubernetes-list-type";
 const MAP_TYPE: &str = "x-kubernetes-map-type";
 
@@ -29,60 +37,68 @@ pub(super) fn built_in_schemas() -> serde_json::Result<BTreeMap<String, Value>> 
     Ok(schemas)
 }
 
-/// All schemas by name, with references in the document's form.
+/// The built-in schemas by name, in the form of one version of OpenAPI.
 pub(super) struct Definitions {
     schemas: BTreeMap<String, Value>,
+    dialect: Dialect,
+    /// Where the document has its schemas.
     prefix: &'static str,
 }
 
 impl Definitions {
-    /// `prefix` is where the document has its schemas: `#/components/schemas/` or `#/definitions/`.
-    pub(super) fn load(
-        registry: &ResourceRegistry,
-        prefix: &'static str,
-    ) -> Result<Definitions, Status> {
+    pub(super) fn load(dialect: Dialect) -> Result<Definitions, Status> {
+        let prefix = match dialect {
+            Dialect::V2 => SOURCE_PREFIX,
+            Dialect::V3 => "#/components/schemas/",
+        };
         let schemas = built_in_schemas()
             .map_err(|error| Status::internal(format!("reading the built-in schemas: {error}")))?;
-        let mut definitions = Definitions { schemas, prefix };
+        let mut definitions = Definitions { schemas, dialect, prefix };
+        for resource in resource::ALL {
+            let name = schema_name_of(resource, &resource.list_kind());
+            definitions.schemas.insert(name, list_schema(resource, prefix));
+        }
         for schema in definitions.schemas.values_mut() {
             rewrite_references(schema, prefix);
         }
-        definitions.add_untyped(registry);
-        definitions.add_merge_strategies(registry);
+        for resource in resource::ALL {
+            definitions.add_merge_type(resource, resource.merge);
+        }
         definitions.add_atomic_lists();
         definitions.add_int_or_string();
-        definitions.add_lists(registry);
-        definitions.add_kinds(registry);
+        definitions.remove_types_of_unions();
+        definitions.add_kinds();
         Ok(definitions)
     }
 
-    pub(super) fn all(self) -> BTreeMap<String, Value> {
-        self.schemas
+    pub(super) fn all(&self) -> impl Iterator<Item = (String, Value)> {
+        self.schemas.iter().map(|(name, schema)| (name.clone(), schema.clone()))
     }
 
-    /// Whether the document has version 2, which has its schemas where `definitions.json` has them.
-    fn is_version_2(&self) -> bool {
-        self.prefix == SOURCE_PREFIX
+    /// The schemas of a custom kind and of its list, unless built-in ones have their names.
+    pub(super) fn of_custom(&self, kind: &CustomVersion) -> Vec<(String, Value)> {
+        let resource = kind.resource;
+        let mut list = list_schema(resource, self.prefix);
+        rewrite_references(&mut list, self.prefix);
+        let own = (resource.kind.to_owned(), kind.version().openapi(self.dialect));
+        let named = [own, (resource.list_kind(), list)].map(|(kind, mut schema)| {
+            mark_kind(&mut schema, resource.group, resource.version, &kind);
+            (schema_name_of(resource, &kind), schema)
+        });
+        named.into_iter().filter(|(name, _)| !self.schemas.contains_key(name)).collect()
     }
 
-    /// The schemas of a group version's kinds, with all that they refer to.
-    pub(super) fn of_group_version(
-        mut self,
-        registry: &ResourceRegistry,
-        group: &str,
-        version: &str,
-    ) -> BTreeMap<String, Value> {
-        let mut pending =
-            BTreeSet::from([meta_schema_name("Status"), meta_schema_name("DeleteOptions")]);
-        for resource in discovery::resources_in(registry, group, version) {
-            pending.insert(schema_name(resource.group, resource.version, resource.kind));
-            pending.insert(schema_name(resource.group, resource.version, &resource.list_kind()));
-            let subresources = resource.subresources.iter();
-            pending.extend(subresources.map(|subresource| {
-                schema_name(subresource.group, subresource.version, subresource.kind)
-            }));
+    /// The built-in schemas of a group version's kinds, with all that they refer to.
+    pub(super) fn used_by(mut self, kinds: &GroupVersion) -> BTreeMap<String, Value> {
+        let always = ["DeleteOptions", "ListMeta", "ObjectMeta", "Status"];
+        let mut pending = BTreeSet::from(always.map(meta_schema_name));
+        for resource in kinds.resources() {
+            pending.insert(schema_name_of(resource, resource.kind));
+            pending.insert(schema_name_of(resource, &resource.list_kind()));
+            let subresources = resource.subresources.iter().filter(|one| one.name != "status");
+            pending.extend(subresources.map(|one| schema_name(one.group, one.version, one.kind)));
         }
-        let reviews = discovery::reviews_in(group, version);
+        let reviews = discovery::reviews_in(&kinds.group, &kinds.version);
         pending.extend(reviews.map(|r| schema_name(r.group, r.version, r.kind)));
         let mut schemas = BTreeMap::new();
         while let Some(name) = pending.pop_first() {
@@ -93,24 +109,8 @@ impl Definitions {
         schemas
     }
 
-    /// Adds schemas for kinds without a built-in one: their objects have metadata and any other
-    /// fields.
-    fn add_untyped(&mut self, registry: &ResourceRegistry) {
-        for resource in registry.iter() {
-            let name = schema_name(resource.group, resource.version, resource.kind);
-            let prefix = self.prefix;
-            self.schemas.entry(name).or_insert_with(|| untyped_schema(resource, prefix));
-        }
-    }
-
     /// Adds how fields are merged: `x-kubernetes-patch-strategy` and `x-kubernetes-patch-merge-key`
     /// for strategic merge patches, `x-kubernetes-list-type` and its like for server-side apply.
-    fn add_merge_strategies(&mut self, registry: &ResourceRegistry) {
-        for resource in registry.iter() {
-            self.add_merge_type(resource, resource.merge);
-        }
-    }
-
     fn add_merge_type(&mut self, resource: &Resource, merge_type: &MergeType) {
         // The type is in the group of the kind, in the core group, or part of the metadata.
         let names = [
@@ -149,7 +149,7 @@ impl Definitions {
 
     /// Describes `IntOrString` as each version of OpenAPI can.
     fn add_int_or_string(&mut self) {
-        let is_version_2 = self.is_version_2();
+        let is_version_2 = self.prefix == SOURCE_PREFIX;
         let name = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
         let Some(Value::Object(schema)) = self.schemas.get_mut(name) else { return };
         schema.remove("x-kubernetes-int-or-string");
@@ -161,19 +161,21 @@ impl Definitions {
         }
     }
 
-    /// Adds the schemas of lists, such as `PodList`.
-    fn add_lists(&mut self, registry: &ResourceRegistry) {
-        for resource in registry.iter() {
-            let name = schema_name(resource.group, resource.version, &resource.list_kind());
-            let schema = list_schema(resource, self.prefix);
-            self.schemas.insert(name, schema);
+    /// Frees the values in CustomResourceDefinitions that can have several types: clients that
+    /// validate would refuse all but objects.
+    fn remove_types_of_unions(&mut self) {
+        for kind in UNIONS {
+            let name = schema_name(EXTENSIONS_GROUP, "v1", kind);
+            if let Some(Value::Object(schema)) = self.schemas.get_mut(&name) {
+                schema.retain(|keyword, _| keyword == "description");
+            }
         }
     }
 
     /// Adds `x-kubernetes-group-version-kind` to the schemas of kinds.
-    fn add_kinds(&mut self, registry: &ResourceRegistry) {
-        for resource in registry.iter() {
-            let Resource { group, version, kind, .. } = *resource;
+    fn add_kinds(&mut self) {
+        for resource in resource::ALL {
+            let Resource { group, version, kind, .. } = **resource;
             self.add_kind(group, version, kind);
             self.add_kind(group, version, &resource.list_kind());
             for subresource in resource.subresources {
@@ -186,12 +188,15 @@ impl Definitions {
     }
 
     fn add_kind(&mut self, group: &str, version: &str, kind: &str) {
-        let name = schema_name(group, version, kind);
-        if let Some(schema) = self.schemas.get_mut(&name) {
-            schema["x-kubernetes-group-version-kind"] =
-                json!([{"group": group, "version": version, "kind": kind}]);
+        if let Some(schema) = self.schemas.get_mut(&schema_name(group, version, kind)) {
+            mark_kind(schema, group, version, kind);
         }
     }
+}
+
+fn mark_kind(schema: &mut Value, group: &str, version: &str, kind: &str) {
+    schema["x-kubernetes-group-version-kind"] =
+        json!([{"group": group, "version": version, "kind": kind}]);
 }
 
 fn add_merge_strategy(properties: &mut Value, field: &MergeField) {
@@ -247,25 +252,9 @@ fn add_apply_type(
     };
 }
 
-fn untyped_schema(resource: &Resource, prefix: &str) -> Value {
-    json!({
-        "description": format!("{} is a kind that was added to this cluster.", resource.kind),
-        "type": "object",
-        "properties": {
-            "apiVersion": {"type": "string", "description": "Version of the schema of this object."},
-            "kind": {"type": "string", "description": "Kind of this object."},
-            "metadata": {
-                "allOf": [{"$ref": format!("{prefix}{}", meta_schema_name("ObjectMeta"))}],
-                "description": "Standard object metadata.",
-            },
-        },
-        "x-kubernetes-preserve-unknown-fields": true,
-    })
-}
-
 fn list_schema(resource: &Resource, prefix: &str) -> Value {
     let reference = |name: String| format!("{prefix}{name}");
-    let item = reference(schema_name(resource.group, resource.version, resource.kind));
+    let item = reference(schema_name_of(resource, resource.kind));
     json!({
         "description": format!("{} is a list of {} objects.", resource.list_kind(), resource.kind),
         "type": "object",
@@ -286,15 +275,29 @@ fn list_schema(resource: &Resource, prefix: &str) -> Value {
     })
 }
 
-/// `io.k8s.api.apps.v1.Deployment`; `com.example.v1.Widget` for a kind of `example.com`.
+/// The name of a built-in kind's schema, such as `io.k8s.api.apps.v1.Deployment`.
 pub(crate) fn schema_name(group: &str, version: &str, kind: &str) -> String {
     let is_kubernetes_group = !group.contains('.') || group.ends_with(".k8s.io");
-    let group = match group.split('.').next() {
+    let package = match group.split('.').next() {
         None | Some("") => "io.k8s.api.core".to_owned(),
+        _ if group == EXTENSIONS_GROUP => EXTENSIONS_PACKAGE.to_owned(),
         Some(first) if is_kubernetes_group => format!("io.k8s.api.{first}"),
-        Some(_) => group.rsplit('.').collect::<Vec<_>>().join("."),
+        Some(_) => reversed(group),
     };
-    format!("{group}.{version}.{kind}")
+    format!("{package}.{version}.{kind}")
+}
+
+/// The name of the schema of a resource's kind or list kind. That of a custom one is like
+/// `com.example.v1.Widget`, even in a group below `k8s.io`.
+pub(super) fn schema_name_of(resource: &Resource, kind: &str) -> String {
+    match resource.is_custom {
+        true => format!("{}.{}.{kind}", reversed(resource.group), resource.version),
+        false => schema_name(resource.group, resource.version, kind),
+    }
+}
+
+fn reversed(domain: &str) -> String {
+    domain.rsplit('.').collect::<Vec<_>>().join(".")
 }
 
 /// `io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta`.

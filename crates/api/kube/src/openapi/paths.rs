@@ -1,53 +1,40 @@
 //! The paths of an OpenAPI document: the operations on each kind.
 
-use pontoon_model::resource::{Resource, ResourceRegistry};
+use pontoon_model::resource::Resource;
 use serde_json::{Map, Value, json};
 
-use super::definitions::{meta_schema_name, schema_name};
-use crate::discovery;
+use super::definitions::{meta_schema_name, schema_name, schema_name_of};
+use super::group_version::GroupVersion;
 use crate::review_kinds::Review;
-
-/// The content types of patches.
-const PATCHES: &[&str] = &[
-    "application/json-patch+json",
-    "application/merge-patch+json",
-    "application/strategic-merge-patch+json",
-    "application/apply-patch+yaml",
-];
+use crate::{content, discovery};
 
 /// The paths of one group version.
-pub(super) fn v3(registry: &ResourceRegistry, group: &str, version: &str) -> Value {
-    let mut paths = Map::new();
-    for resource in discovery::resources_in(registry, group, version) {
-        add_resource(&mut paths, resource);
+pub(super) fn v3(kinds: &GroupVersion) -> Map<String, Value> {
+    let (mut paths, root) = (Map::new(), format!("/{}", kinds.path()));
+    for resource in kinds.resources() {
+        add_resource(&mut paths, &root, resource);
     }
-    for review in discovery::reviews_in(group, version) {
+    for review in discovery::reviews_in(&kinds.group, &kinds.version) {
         let namespaced = if review.namespaced { "/namespaces/{namespace}" } else { "" };
-        let path = format!("{}{namespaced}/{}", root(group, version), review.plural);
+        let path = format!("{root}{namespaced}/{}", review.plural);
         paths.insert(path, json!({"post": review_operation(review)}));
     }
-    Value::Object(paths)
+    paths
 }
 
-/// All paths without bodies: clients of version 2 only look up the kind of a path.
-pub(super) fn v2(registry: &ResourceRegistry) -> Value {
-    let mut paths = Map::new();
-    for group in discovery::group_names(registry) {
-        for version in discovery::versions_of(registry, group) {
-            let Value::Object(paths_of_version) = v3(registry, group, version) else { continue };
-            paths.extend(
-                paths_of_version.into_iter().map(|(path, item)| (path, without_bodies(item))),
-            );
-        }
-    }
-    Value::Object(paths)
+/// The same without bodies: clients of version 2 only look up the kind and the parameters.
+pub(super) fn v2(kinds: &GroupVersion) -> impl Iterator<Item = (String, Value)> {
+    v3(kinds).into_iter().map(|(path, item)| (path, without_bodies(item)))
 }
 
 /// A path item of version 2: no request bodies, and inline types of parameters.
 fn without_bodies(mut item: Value) -> Value {
     for operation in item.as_object_mut().into_iter().flat_map(|map| map.values_mut()) {
         let Some(operation) = operation.as_object_mut() else { continue };
-        operation.remove("requestBody");
+        let body = operation.remove("requestBody").unwrap_or_default();
+        if let Some(content) = body["content"].as_object() {
+            operation.insert("consumes".to_owned(), content.keys().cloned().collect());
+        }
         operation.insert("responses".to_owned(), json!({"200": {"description": "OK"}}));
         let parameters = operation.get_mut("parameters").and_then(Value::as_array_mut);
         for parameter in parameters.into_iter().flatten() {
@@ -62,12 +49,7 @@ fn without_bodies(mut item: Value) -> Value {
     item
 }
 
-fn root(group: &str, version: &str) -> String {
-    if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") }
-}
-
-fn add_resource(paths: &mut Map<String, Value>, resource: &Resource) {
-    let root = root(resource.group, resource.version);
+fn add_resource(paths: &mut Map<String, Value>, root: &str, resource: &Resource) {
     let namespaced = if resource.namespaced { "/namespaces/{namespace}" } else { "" };
     let collection = format!("{root}{namespaced}/{}", resource.plural);
     let supports = |verb: &str| resource.verbs.contains(&verb);
@@ -87,13 +69,15 @@ fn add_resource(paths: &mut Map<String, Value>, resource: &Resource) {
         }
     }
     paths.insert(format!("{collection}/{{name}}"), Value::Object(operations));
-    if resource.has_status() {
-        let item = json!({
-            "get": operation(resource, "get", "Status"),
-            "put": operation(resource, "update", "Status"),
-            "patch": operation(resource, "patch", "Status"),
-        });
-        paths.insert(format!("{collection}/{{name}}/status"), item);
+    for (name, suffix) in [("status", "Status"), ("scale", "Scale")] {
+        if resource.subresource(name).is_some() {
+            let item = json!({
+                "get": operation(resource, "get", suffix),
+                "put": operation(resource, "update", suffix),
+                "patch": operation(resource, "patch", suffix),
+            });
+            paths.insert(format!("{collection}/{{name}}/{name}"), item);
+        }
     }
     if resource.namespaced && supports("list") {
         let item = json!({"get": operation(resource, "list", "AllNamespaces")});
@@ -101,13 +85,18 @@ fn add_resource(paths: &mut Map<String, Value>, resource: &Resource) {
     }
 }
 
-/// An operation on the object or collection, with an empty `suffix`. The suffix is `Status` for the
-/// subresource, and `AllNamespaces` for a list across them.
+/// An operation on the object or collection, with an empty `suffix`. The suffix is `Status` or
+/// `Scale` for these subresources, and `AllNamespaces` for a list across them.
 fn operation(resource: &Resource, verb: &str, suffix: &str) -> Value {
-    let Resource { group, version, kind, .. } = *resource;
-    let object = schema_name(group, version, kind);
+    let (group, version, kind, object) = match suffix {
+        "Scale" => ("autoscaling", "v1", "Scale", schema_name("autoscaling", "v1", "Scale")),
+        _ => {
+            let Resource { group, version, kind, .. } = *resource;
+            (group, version, kind, schema_name_of(resource, kind))
+        }
+    };
     let response_schema = match verb {
-        "list" => schema_name(group, version, &resource.list_kind()),
+        "list" => schema_name_of(resource, &resource.list_kind()),
         "delete" if resource.returns_deleted => object.clone(),
         "delete" | "deletecollection" => meta_schema_name("Status"),
         _ => object.clone(),
@@ -118,7 +107,7 @@ fn operation(resource: &Resource, verb: &str, suffix: &str) -> Value {
         verb => verb,
     };
     let mut operation = json!({
-        "operationId": format!("{verb}{}{kind}{suffix}", group_word(resource)),
+        "operationId": format!("{verb}{}{}{suffix}", group_word(resource), resource.kind),
         "parameters": parameters(resource, verb, suffix),
         "responses": {"200": {"description": "OK", "content": content(&["application/json"], &response_schema)}},
         "x-kubernetes-action": action,
@@ -126,7 +115,7 @@ fn operation(resource: &Resource, verb: &str, suffix: &str) -> Value {
     });
     let body = match verb {
         "create" | "update" => Some(content(&["application/json", "application/yaml"], &object)),
-        "patch" => Some(content(PATCHES, &object)),
+        "patch" => Some(content(content::patch_types(resource), &object)),
         "delete" | "deletecollection" => {
             Some(content(&["application/json"], &meta_schema_name("DeleteOptions")))
         }
@@ -150,14 +139,15 @@ fn review_operation(review: &Review) -> Value {
     })
 }
 
-/// The group version in an operation id: `AppsV1`, `CoreV1`.
+/// The group version in an operation id: `AppsV1`, `CoreV1`, `ComExampleV1`.
 fn group_word(resource: &Resource) -> String {
-    let group = match resource.group {
-        "" => "core",
-        group => group.split('.').next().unwrap_or(group),
+    let group: Vec<&str> = match resource.group {
+        "" => vec!["core"],
+        group if resource.is_custom => group.rsplit('.').flat_map(|one| one.split('-')).collect(),
+        group => group.split('.').take(1).collect(),
     };
     let mut word = String::new();
-    for part in [group, resource.version] {
+    for part in group.into_iter().chain([resource.version]) {
         let mut letters = part.chars();
         word.extend(letters.next().map(|first| first.to_ascii_uppercase()));
         word.push_str(letters.as_str());

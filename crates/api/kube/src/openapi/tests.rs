@@ -1,16 +1,30 @@
 //! Tests that the documents are complete: every kind has a schema, every reference resolves, and
 //! merge keys are set.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use pontoon_model::patch::MergeType;
 use pontoon_model::resource::{self, Resource};
 
 use super::*;
 
+fn built_in(group: &str, version: &str) -> GroupVersion {
+    let is_of_version = |one: &&Resource| one.group == group && one.version == version;
+    GroupVersion {
+        group: group.to_owned(),
+        version: version.to_owned(),
+        built_in: resource::ALL.iter().copied().filter(is_of_version).collect(),
+        custom: Vec::new(),
+    }
+}
+
+fn all() -> Vec<GroupVersion> {
+    let names: BTreeSet<_> = resource::ALL.iter().map(|one| (one.group, one.version)).collect();
+    names.into_iter().map(|(group, version)| built_in(group, version)).collect()
+}
+
 fn v3(group: &str, version: &str) -> Value {
-    serde_json::from_slice(
-        &OpenApi::new("v1").v3(&ResourceRegistry::default(), group, version).unwrap(),
-    )
-    .unwrap()
+    serde_json::from_slice(&super::v3(&json!({}), &built_in(group, version)).unwrap()).unwrap()
 }
 
 /// Calls `visit` for each member of an object at any depth.
@@ -110,8 +124,8 @@ fn merge_types_have_existing_fields() {
 
 #[test]
 fn schemas_say_how_server_side_apply_merges() {
-    for prefix in ["#/components/schemas/", "#/definitions/"] {
-        let schemas = Definitions::load(&ResourceRegistry::default(), prefix).unwrap().all();
+    for dialect in [Dialect::V2, Dialect::V3] {
+        let schemas: BTreeMap<_, _> = Definitions::load(dialect).unwrap().all().collect();
         let field =
             |kind: &str, field: &str| &schemas[&schema_name("", "v1", kind)]["properties"][field];
         let ports = field("Container", "ports");
@@ -136,9 +150,8 @@ fn schemas_say_how_server_side_apply_merges() {
 
 #[test]
 fn the_references_of_version_2_resolve() {
-    let document: Value =
-        serde_json::from_slice(&OpenApi::new("v1").v2(&ResourceRegistry::default()).unwrap())
-            .unwrap();
+    let document = v2(&json!({}), &all(), Encoding::Json).unwrap();
+    let document: Value = serde_json::from_slice(&document).unwrap();
     check_references(&document);
     let env =
         "/definitions/io.k8s.api.core.v1.Container/properties/env/x-kubernetes-patch-merge-key";
@@ -150,7 +163,7 @@ fn the_references_of_version_2_resolve() {
 
 #[test]
 fn the_index_lists_every_group_version() {
-    let index = OpenApi::new("v1").index(&ResourceRegistry::default());
+    let index = OpenApi::new("v1").index(&all());
     for resource in resource::ALL {
         let path = match resource.group {
             "" => "api/v1".to_owned(),

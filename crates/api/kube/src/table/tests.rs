@@ -14,7 +14,7 @@ fn table(resource: &'static Resource, body: Value) -> Value {
     body["apiVersion"] = resource.api_version().into();
     body["kind"] = resource.kind.into();
     let object = Object::from_value(resource, body, 7).unwrap();
-    let printer = TablePrinter::new(resource, "v1", IncludeObject::Metadata);
+    let printer = TablePrinter::new(resource, None, "v1", IncludeObject::Metadata);
     printer.table(&[object], json!({}), NOW.parse().unwrap())
 }
 

@@ -26,6 +26,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::fake_node::FakeNodes;
 use crate::{ApiServer, Body, BuildInfo, ClientLimits};
 
+pub(super) const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+
 /// A cluster that runs until this is dropped.
 pub(super) struct TestCluster {
     pub(super) objects: Objects,
@@ -79,6 +81,7 @@ impl TestCluster {
         }
         let shutdown = CancellationToken::new();
         let nodes = Arc::new(FakeNodes::default());
+        let objects = pontoon_webhooks::start(&objects, nodes.clone(), &shutdown);
         let server = ApiServer::with_limits(
             objects.clone(),
             nodes.clone(),
@@ -119,6 +122,12 @@ impl TestCluster {
         let response = self.post(path, &body).await;
         assert_eq!(response.code, 201, "{path}: {}", response.text());
         response.json()
+    }
+
+    /// Creates a CustomResourceDefinition, and establishes it as the leader would.
+    pub(super) async fn define(&self, definition: Value) {
+        let created = self.create(DEFINITIONS, definition).await;
+        self.objects.establish(created["metadata"]["name"].as_str().unwrap()).await.unwrap();
     }
 
     /// Binds a pod in the namespace `default` to a node.
@@ -184,6 +193,41 @@ async fn listen(server: ApiServer, shutdown: CancellationToken) -> SocketAddr {
 pub(super) fn json_request(method: Method, path: &str, body: &Value) -> Request<String> {
     let request = Request::builder().method(method).uri(path);
     request.header("content-type", "application/json").body(body.to_string()).unwrap()
+}
+
+pub(super) fn patch_request(path: &str, content_type: &str, body: &Value) -> Request<String> {
+    Request::patch(path).header("content-type", content_type).body(body.to_string()).unwrap()
+}
+
+/// The definition of `widgets` in this group, with the same schema in each version. The first one
+/// stores.
+pub(super) fn widgets(group: &str, versions: &[&str]) -> Value {
+    let (size, replicas) =
+        (json!({"type": "string", "default": "small"}), json!({"type": "integer"}));
+    let schema = json!({"type": "object", "description": "A thing.", "properties": {
+        "spec": {"type": "object", "properties": {"size": size, "replicas": replicas}},
+        "status": {"type": "object", "properties": {"replicas": replicas}},
+    }});
+    let scale =
+        json!({"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"});
+    let version = |name: &&str| {
+        json!({
+            "name": name, "served": true, "storage": *name == versions[0],
+            "schema": {"openAPIV3Schema": schema},
+            "subresources": {"status": {}, "scale": scale},
+            "additionalPrinterColumns": [{"name": "Size", "type": "string", "jsonPath": ".spec.size"}],
+        })
+    };
+    json!({
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": {"name": format!("widgets.{group}")},
+        "spec": {
+            "group": group, "scope": "Namespaced",
+            "names": {"plural": "widgets", "kind": "Widget", "shortNames": ["wd"]},
+            "versions": versions.iter().map(version).collect::<Value>(),
+        },
+    })
 }
 
 /// A pod of one container.

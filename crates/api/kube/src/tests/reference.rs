@@ -1,10 +1,12 @@
 //! Sends the same requests to a real kube-apiserver and to this API, and compares the answers: what
-//! is stored, with its defaults and generation, and what Pod Security says. The objects are in
-//! `testdata/reference`, and so is the list of the differences that are meant.
+//! is stored, with its defaults and generation, what Pod Security says, and everything about custom
+//! resources. The objects are in `testdata/reference`, and so is the list of the differences that
+//! are meant.
 
 mod answer;
 mod case;
 mod kube_apiserver;
+mod scenario;
 mod servers;
 
 use std::collections::BTreeSet;
@@ -17,9 +19,16 @@ use serde::de::DeserializeOwned;
 use super::cluster::TestCluster;
 use case::Case;
 use kube_apiserver::KubeApiserver;
+use scenario::Scenario;
 use servers::Servers;
 
-const CASES: [&str; 4] = ["kinds", "nulls", "pod-security", "stored-kinds"];
+const CASES: [&str; 5] = ["admission", "kinds", "nulls", "pod-security", "stored-kinds"];
+
+/// The kinds without a case: the scenarios compare the first, and the kube-apiserver of the tests
+/// is too old for the others.
+const WITHOUT_CASE: [&str; 3] =
+    ["CustomResourceDefinition", "MutatingAdmissionPolicy", "MutatingAdmissionPolicyBinding"];
+const SCENARIOS: [&str; 2] = ["definitions", "custom-objects"];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -49,6 +58,8 @@ async fn the_api_answers_as_kube_apiserver_does() {
     for (number, case) in cases().iter().enumerate() {
         case.run(&mut servers, number).await;
     }
+    let scenarios: Vec<Scenario> = SCENARIOS.into_iter().flat_map(read).collect();
+    scenario::run(&scenarios, &mut servers).await;
     let found = servers.differences;
     let meant: Vec<String> = differences().into_iter().flat_map(|one| one.lines).collect();
     let unknown = found.iter().filter(|line| !meant.iter().any(|part| line.contains(part)));
@@ -62,7 +73,8 @@ async fn the_api_answers_as_kube_apiserver_does() {
 fn each_kind_of_kubernetes_is_compared() {
     let compared: BTreeSet<_> = cases().iter().map(Case::resource).collect();
     for resource in resource::ALL.iter().filter(|resource| resource.group != "pontoon.io") {
-        assert!(compared.contains(resource), "{resource} has no case");
+        let is_compared = compared.contains(resource) || WITHOUT_CASE.contains(&resource.kind);
+        assert!(is_compared, "{resource} has no case");
     }
 }
 

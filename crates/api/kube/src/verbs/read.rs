@@ -12,8 +12,8 @@ use serde_json::{Map, Value, json};
 use crate::accept::{self, ResponseFormat};
 use crate::body::Body;
 use crate::call::ResourceCall;
+use crate::custom_version::CustomVersion;
 use crate::options;
-use crate::query::KubeQuery;
 use crate::respond;
 use crate::table::{self, IncludeObject, TablePrinter};
 
@@ -27,7 +27,7 @@ pub(super) async fn get(call: ResourceCall) -> Result<Response<Body>, Status> {
     if min_version > current {
         return Err(Status::too_large_resource_version(min_version, current));
     }
-    object_response(StatusCode::OK, &object, format, &call.query)
+    object_response(StatusCode::OK, &object, format, &call)
 }
 
 /// Encodes an object as the client accepts it.
@@ -35,7 +35,7 @@ pub(super) fn object_response(
     code: StatusCode,
     object: &Object,
     format: ResponseFormat,
-    query: &KubeQuery,
+    call: &ResourceCall,
 ) -> Result<Response<Body>, Status> {
     match format {
         ResponseFormat::Json | ResponseFormat::Discovery(_) => {
@@ -43,11 +43,11 @@ pub(super) fn object_response(
         }
         ResponseFormat::Yaml => respond::yaml(code, &value(object)?),
         ResponseFormat::Partial(version) => {
-            respond::value(code, &table::partial(value(object)?, version), ResponseFormat::Json)
+            Ok(respond::json_bytes(code, table::partial_json(object, version).concat()))
         }
         ResponseFormat::Table(version) => {
             let meta = json!({"resourceVersion": object.meta.resource_version.to_string()});
-            let printer = table_printer(object.resource, version, query)?;
+            let printer = table_printer(call, version)?;
             let table = printer.table(std::slice::from_ref(object), meta, Timestamp::now());
             respond::value(code, &table, ResponseFormat::Json)
         }
@@ -59,16 +59,16 @@ pub(super) async fn list(call: ResourceCall) -> Result<Response<Body>, Status> {
     let resource = call.target.resource;
     let options = options::list(resource, &call.query)?;
     let list = call.objects().list(resource, call.target.namespace(), &options).await?;
-    list_response(resource, &list, format, &call.query)
+    list_response(&list, format, &call)
 }
 
 /// Encodes a list as the client accepts it.
 pub(super) fn list_response(
-    resource: &'static Resource,
     list: &List,
     format: ResponseFormat,
-    query: &KubeQuery,
+    call: &ResourceCall,
 ) -> Result<Response<Body>, Status> {
+    let resource = call.target.resource;
     match format {
         ResponseFormat::Json | ResponseFormat::Discovery(_) => {
             Ok(respond::json_bytes(StatusCode::OK, list_json(resource, list)))
@@ -79,19 +79,10 @@ pub(super) fn list_response(
             respond::yaml(StatusCode::OK, &value)
         }
         ResponseFormat::Partial(version) => {
-            let partial = |object: &Object| Ok(table::partial(value(object)?, version));
-            let items: Vec<Value> =
-                list.items.iter().map(partial).collect::<Result<_, Status>>()?;
-            let response = json!({
-                "kind": "PartialObjectMetadataList",
-                "apiVersion": format!("meta.k8s.io/{version}"),
-                "metadata": list_meta(list),
-                "items": items,
-            });
-            respond::value(StatusCode::OK, &response, ResponseFormat::Json)
+            Ok(respond::json_bytes(StatusCode::OK, partial_list_json(list, version)))
         }
         ResponseFormat::Table(version) => {
-            let printer = table_printer(resource, version, query)?;
+            let printer = table_printer(call, version)?;
             let table = printer.table(&list.items, list_meta(list), Timestamp::now());
             respond::value(StatusCode::OK, &table, ResponseFormat::Json)
         }
@@ -100,18 +91,18 @@ pub(super) fn list_response(
 
 /// The table format, with the query's `includeObject`.
 pub(super) fn table_printer(
-    resource: &'static Resource,
+    call: &ResourceCall,
     version: &'static str,
-    query: &KubeQuery,
 ) -> Result<TablePrinter, Status> {
-    let given = query.get("includeObject");
+    let given = call.query.get("includeObject");
     let include = IncludeObject::parse(given).ok_or_else(|| {
         options::invalid_option(("meta.k8s.io", "TableOptions"), "includeObject", |errors, at| {
             let supported = ["Metadata", "None", "Object"];
             errors.not_supported(at, given.unwrap_or_default(), &supported);
         })
     })?;
-    Ok(TablePrinter::new(resource, version, include))
+    let resource = call.target.resource;
+    Ok(TablePrinter::new(resource, CustomVersion::of(call.objects(), resource), version, include))
 }
 
 /// The object as a JSON value.
@@ -133,20 +124,36 @@ fn list_meta(list: &List) -> Value {
 
 /// Builds the JSON of a list from the stored bytes of its objects.
 fn list_json(resource: &Resource, list: &List) -> Bytes {
-    let head = format!(
-        r#"{{"kind":"{}","apiVersion":"{}","metadata":{},"items":["#,
-        resource.list_kind(),
-        resource.api_version(),
-        list_meta(list),
-    );
-    let size = list.items.iter().map(|item| item.max_json_len() + 1).sum::<usize>();
+    let size = list.items.iter().map(|item| item.max_json_len() + 1).sum();
+    join_items(&resource.list_kind(), &resource.api_version(), list, size, Object::put_json)
+}
+
+/// The same with only their metadata.
+fn partial_list_json(list: &List, version: &str) -> Bytes {
+    let put = |item: &Object, text: &mut Vec<u8>| {
+        table::partial_json(item, version).iter().for_each(|part| text.extend_from_slice(part));
+    };
+    join_items("PartialObjectMetadataList", &format!("meta.k8s.io/{version}"), list, 0, put)
+}
+
+/// The JSON of a list whose items `put` appends. Room for `size` bytes of them is reserved.
+fn join_items(
+    kind: &str,
+    api_version: &str,
+    list: &List,
+    size: usize,
+    put: impl Fn(&Object, &mut Vec<u8>),
+) -> Bytes {
+    let meta = list_meta(list);
+    let head =
+        format!(r#"{{"kind":"{kind}","apiVersion":"{api_version}","metadata":{meta},"items":["#);
     let mut text = Vec::with_capacity(head.len() + size + 2);
     text.extend_from_slice(head.as_bytes());
     for (index, item) in list.items.iter().enumerate() {
         if index > 0 {
             text.push(b',');
         }
-        item.put_json(&mut text);
+        put(item, &mut text);
     }
     text.extend_from_slice(b"]}");
     text.into()

@@ -2,6 +2,7 @@
 
 use http::{Response, StatusCode};
 use jiff::Timestamp;
+use pontoon_apiserver::Operation;
 use pontoon_model::object::timestamp;
 use pontoon_model::status::Status;
 use pontoon_model::validate::{self, token_lifetime_fault};
@@ -23,10 +24,13 @@ const DEFAULT_LIFETIME: i64 = 3600;
 
 pub(super) async fn create(mut call: ResourceCall) -> Result<Response<Body>, Status> {
     let format = accept::document_format(&call.headers)?;
-    // Nothing is stored, so a dry run is the same.
-    options::write(options::CREATE_OPTIONS, &call.query)?;
+    // Nothing is stored, so a dry run is the same, except to webhooks.
+    let dry_run = options::write(options::CREATE_OPTIONS, &call.query)?.dry_run;
     let body = call.decode_body().await?.value;
     let (namespace, account) = (call.target.namespace().unwrap_or_default(), call.target.name());
+    check(&body, namespace, account)?;
+    let body = call.admit(Operation::Create, body, dry_run).await?;
+    // A webhook may have changed it.
     check(&body, namespace, account)?;
     let spec = &body["spec"];
     let requested_seconds = spec["expirationSeconds"].as_i64().unwrap_or(DEFAULT_LIFETIME);

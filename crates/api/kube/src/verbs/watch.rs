@@ -28,7 +28,7 @@ pub(super) async fn watch(mut call: ResourceCall) -> Result<Response<Body>, Stat
     let resource = call.target.resource;
     let format = match accept::object_format(&call.headers)? {
         ResponseFormat::Table(version) => {
-            let printer = read::table_printer(resource, version, &call.query)?;
+            let printer = read::table_printer(&call, version)?;
             WatchFormat::Table { printer, needs_columns: true }
         }
         ResponseFormat::Partial(version) => WatchFormat::Partial(version),
@@ -104,32 +104,24 @@ impl ObjectWatchStream {
             WatchEvent::Bookmark(object) => (br#"{"type":"BOOKMARK","object":"#, object),
         };
         self.pending.push_back(Bytes::from_static(head));
-        match self.encode_object(object) {
-            Ok(bytes) => self.pending.push_back(bytes),
-            Err(status) => {
-                self.pending.clear();
-                return self.add_error(&status);
+        match &mut self.format {
+            WatchFormat::Json => self.pending.push_back(object.json()),
+            WatchFormat::Partial(version) => {
+                self.pending.extend(table::partial_json(object, version));
             }
-        }
-        self.pending.push_back(Bytes::from_static(b"}\n"));
-    }
-
-    fn encode_object(&mut self, object: &Object) -> Result<Bytes, Status> {
-        let value = match &mut self.format {
-            WatchFormat::Json => return Ok(object.json()),
-            WatchFormat::Partial(version) => table::partial(read::value(object)?, version),
             WatchFormat::Table { printer, needs_columns } => {
                 let meta = json!({"resourceVersion": object.meta.resource_version.to_string()});
                 // A bookmark has a row, too: its annotation marks the end of the initial events.
                 let objects = std::slice::from_ref(object);
-                if std::mem::take(needs_columns) {
+                let table = if std::mem::take(needs_columns) {
                     printer.table(objects, meta, Timestamp::now())
                 } else {
                     printer.table_without_columns(objects, meta, Timestamp::now())
-                }
+                };
+                self.pending.push_back(table.to_string().into());
             }
-        };
-        Ok(Bytes::from(respond::to_json(&value)?))
+        }
+        self.pending.push_back(Bytes::from_static(b"}\n"));
     }
 
     /// Adds an ERROR event, which ends the watch.

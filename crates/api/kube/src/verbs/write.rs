@@ -16,14 +16,11 @@ use crate::accept;
 use crate::authorize::{self, AccessDecision, Attributes};
 use crate::body::Body;
 use crate::call::ResourceCall;
-use crate::content::{self, BodyFormat, DecodedBody};
-use crate::node_restriction;
+use crate::content::{self, APPLY, BodyFormat, DecodedBody, JSON_PATCH, STRATEGIC_PATCH};
 use crate::options::{self, CREATE_OPTIONS, PATCH_OPTIONS, UPDATE_OPTIONS};
 use crate::path::RequestInfo;
 use crate::respond::{self, with_warnings};
 
-/// The content type of a server-side apply.
-const APPLY: &str = "application/apply-patch+yaml";
 /// The maximum number of operations in a JSON patch.
 const MAX_OPERATIONS: usize = 10_000;
 
@@ -32,13 +29,12 @@ pub(super) async fn create(mut call: ResourceCall) -> Result<Response<Body>, Sta
     let mut options = write_options(&call)?;
     let mut decoded = call.decode_body().await?;
     check_matches_path(&call.target, &decoded.value)?;
-    node_restriction::check_created_name(&call, &decoded.value)?;
     let mut warnings = check_fields(call.target.resource, &mut decoded, &mut options)?;
     let RequestInfo { resource, namespace, .. } = &call.target;
     warnings.extend(unsupported::warnings(resource, &decoded.value));
     let object =
         call.objects().create(resource, namespace.as_deref(), decoded.value, &options).await?;
-    let response = read::object_response(StatusCode::CREATED, &object, format, &call.query)?;
+    let response = read::object_response(StatusCode::CREATED, &object, format, &call)?;
     let mut response = with_warnings(response, &warnings);
     response.extensions_mut().insert(CreatedName(object.meta.name.clone()));
     Ok(response)
@@ -63,7 +59,7 @@ pub(super) async fn update(mut call: ResourceCall) -> Result<Response<Body>, Sta
         let updated = objects.update(resource, namespace, name, decoded.value, sub, &options);
         (StatusCode::OK, updated.await?)
     };
-    Ok(with_warnings(read::object_response(code, &object, format, &call.query)?, &warnings))
+    Ok(with_warnings(read::object_response(code, &object, format, &call)?, &warnings))
 }
 
 /// Replaces an object, or creates it if it does not exist.
@@ -77,7 +73,7 @@ async fn update_or_create(
     let update =
         || objects.update(resource, namespace, name, body.clone(), WrittenPart::None, options);
     let create = || objects.create_updated(resource, namespace, name, body.clone(), options);
-    write_or_create(call, &body, update, create).await
+    write_or_create(call, update, create).await
 }
 
 pub(super) async fn patch(mut call: ResourceCall) -> Result<Response<Body>, Status> {
@@ -105,7 +101,7 @@ pub(super) async fn patch(mut call: ResourceCall) -> Result<Response<Body>, Stat
     {
         warnings.extend(unsupported::warnings(target.resource, &value));
     }
-    Ok(with_warnings(read::object_response(code, &object, format, &call.query)?, &warnings))
+    Ok(with_warnings(read::object_response(code, &object, format, &call)?, &warnings))
 }
 
 /// Applies the configuration of a patch to an object, which is created if it does not exist.
@@ -120,13 +116,12 @@ async fn apply(
     let (resource, namespace, name) = (target.resource, target.namespace(), target.name());
     let apply = || objects.patch(resource, namespace, name, patch, WrittenPart::None, options);
     let create = || objects.create_applied(resource, namespace, name, configuration, options);
-    write_or_create(call, &configuration.value, apply, create).await
+    write_or_create(call, apply, create).await
 }
 
 /// Carries out a write, or creates the object if it does not exist and the client may do that.
 async fn write_or_create<W, C>(
     call: &ResourceCall,
-    body: &Value,
     write: impl Fn() -> W + Send + Sync,
     create: impl Fn() -> C + Send + Sync,
 ) -> Result<(StatusCode, Object), Status>
@@ -139,7 +134,6 @@ where
         result => return result.map(|written| (StatusCode::OK, written)),
     }
     check_may_create(call).await?;
-    node_restriction::check_created_name(call, body)?;
     match create().await {
         // Another client was quicker.
         Err(status) if status.is_already_exists() => {
@@ -169,7 +163,7 @@ pub(super) async fn delete(mut call: ResourceCall) -> Result<Response<Body>, Sta
     let format = accept::object_format(&call.headers)?;
     let object = call.objects().delete(resource, namespace.as_deref(), name, &options).await?;
     if object.meta.is_terminating() || resource.returns_deleted {
-        return read::object_response(StatusCode::OK, &object, format, &call.query);
+        return read::object_response(StatusCode::OK, &object, format, &call);
     }
     Ok(respond::status(&Status::success(resource, name, &object.meta.uid)))
 }
@@ -184,7 +178,7 @@ pub(super) async fn delete_collection(mut call: ResourceCall) -> Result<Response
         .objects()
         .delete_collection(resource, call.target.namespace(), &selection, &options)
         .await?;
-    read::list_response(resource, &list, format, &call.query)
+    read::list_response(&list, format, &call)
 }
 
 /// A patch as the client sent it.
@@ -200,24 +194,15 @@ pub(super) struct SentPatch {
 /// Decodes the patch by its content type; 415 for one that is not supported.
 pub(super) async fn read_patch(call: &mut ResourceCall) -> Result<SentPatch, Status> {
     let media_type = content::media_type(&call.headers);
+    content::check_patch_type(call.target.resource, &media_type)?;
     let into_patch: fn(Value) -> Patch = match media_type.as_str() {
-        "application/json-patch+json" => Patch::Json,
-        "application/merge-patch+json" => Patch::Merge,
-        "application/strategic-merge-patch+json" => Patch::Strategic,
+        JSON_PATCH => Patch::Json,
+        STRATEGIC_PATCH => Patch::Strategic,
         APPLY if call.query.flag("force") => {
             |value| Patch::Apply(Configuration { value, force: true })
         }
         APPLY => |value| Patch::Apply(Configuration { value, force: false }),
-        "application/apply-patch+cbor" => {
-            return Err(Status::unsupported_media_type(format!(
-                "application/apply-patch+cbor is not supported by this version of Pontoon: send {APPLY}"
-            )));
-        }
-        other => {
-            return Err(Status::unsupported_media_type(format!(
-                "the body of the request was in an unknown format ({other}) - accepted media types include: application/json-patch+json, application/merge-patch+json, application/strategic-merge-patch+json, {APPLY}"
-            )));
-        }
+        _ => Patch::Merge,
     };
     let is_apply = media_type == APPLY;
     if is_apply && call.query.get("fieldManager").is_none_or(str::is_empty) {
@@ -236,7 +221,7 @@ pub(super) async fn read_patch(call: &mut ResourceCall) -> Result<SentPatch, Sta
         Err(_) if is_apply => content::decode(BodyFormat::Yaml, &bytes)?,
         decoded => decoded?,
     };
-    if is_apply {
+    if is_apply && !call.target.resource.is_custom {
         pontoon_model::defaults::replace_null_entries(call.target.resource, &mut decoded.value);
     }
     if decoded.value.as_array().is_some_and(|operations| operations.len() > MAX_OPERATIONS) {
@@ -244,7 +229,7 @@ pub(super) async fn read_patch(call: &mut ResourceCall) -> Result<SentPatch, Sta
             "the allowed maximum operations in a JSON patch is {MAX_OPERATIONS}"
         )));
     }
-    let is_partial_object = media_type != "application/json-patch+json";
+    let is_partial_object = media_type != JSON_PATCH;
     Ok(SentPatch { decoded, into_patch, is_partial_object, is_apply })
 }
 
@@ -313,12 +298,16 @@ pub(super) fn check_matches_path(target: &RequestInfo, body: &Value) -> Result<(
 
 /// Field validation of a body: depending on `fieldValidation`, unknown and duplicate fields are
 /// errors, warnings or ignored. Sets the option to `Ignore`, so that `Objects` does not check the
-/// fields again.
+/// fields again. Those of a custom resource it finds itself, while it prunes.
 fn check_fields(
     resource: &'static Resource,
     decoded: &mut DecodedBody,
     options: &mut WriteOptions,
 ) -> Result<Vec<String>, Status> {
+    if resource.is_custom {
+        options.decoding_errors = decoded.strict_errors(&[]);
+        return Ok(Vec::new());
+    }
     let validation = std::mem::replace(&mut options.field_validation, FieldValidation::Ignore);
     if validation == FieldValidation::Ignore {
         return Ok(Vec::new());
@@ -338,6 +327,13 @@ fn check_patch(
     options: &mut WriteOptions,
 ) -> Result<Vec<String>, Status> {
     let validation = options.field_validation;
+    if sent_patch.is_apply && validation == FieldValidation::Strict {
+        sent_patch.decoded.check_keys_as_yaml()?;
+    }
+    if resource.is_custom {
+        options.decoding_errors = sent_patch.decoded.strict_errors(&[]);
+        return Ok(Vec::new());
+    }
     let mut unknown = Vec::new();
     if sent_patch.is_partial_object
         && (validation != FieldValidation::Ignore || sent_patch.is_apply)

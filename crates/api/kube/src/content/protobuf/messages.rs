@@ -11,6 +11,9 @@ use crate::openapi::{SCHEMAS, meta_schema_name, schema_name};
 
 /// A line is a message with its fields: `io.k8s.api.apps.v1.Deployment metadata=1 spec=2 status=3`.
 const NUMBERS: &str = include_str!("../field_numbers.txt");
+/// The message of a schema in a CustomResourceDefinition.
+pub(super) const SCHEMA: &str =
+    "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps";
 
 /// The type of a value.
 #[derive(Debug)]
@@ -27,15 +30,32 @@ pub(super) enum ProtobufType {
     MicroTime,
     /// Bytes that contain JSON.
     Json,
+    /// A [`SCHEMA`] or a boolean.
+    SchemaOrFlag,
+    /// A [`SCHEMA`] or a list of them.
+    SchemaOrSchemas,
+    /// A [`SCHEMA`] or a list of strings.
+    SchemaOrNames,
+    /// A message without fields.
+    Empty,
     Message(String),
     List(Box<ProtobufType>),
     Map(Box<ProtobufType>),
 }
 
+/// A field that JSON has, too.
+#[derive(Debug)]
+pub(super) struct NamedField {
+    /// The last part of its message's name, such as `Probe`.
+    pub(super) message: &'static str,
+    pub(super) name: &'static str,
+    pub(super) field_type: ProtobufType,
+}
+
 /// The field with a number.
 #[derive(Debug)]
 pub(super) enum MessageField {
-    Field(String, ProtobufType),
+    Field(NamedField),
     /// A message whose fields belong to the outer object in JSON, as the source of a volume.
     Embedded(MessageFields),
 }
@@ -60,14 +80,15 @@ impl MessageSchemas {
     fn build() -> Option<MessageSchemas> {
         let schemas: BTreeMap<String, Value> = serde_json::from_str(SCHEMAS).ok()?;
         let lines = NUMBERS.lines().filter(|line| !line.starts_with('#'));
-        let parse_line = |line: &str| {
+        let parse_line = |line: &'static str| {
             let (name, fields) = line.split_once(' ').unwrap_or((line, ""));
             let properties = schemas.get(name).and_then(|schema| schema.get("properties"));
             let mut message = MessageFields::new();
             for (field, number) in fields.split(' ').filter_map(|field| field.split_once('=')) {
                 let field_type =
                     properties.and_then(|properties| field_type(properties.get(field)?))?;
-                add_field(&mut message, field, number, field_type)?;
+                let field = NamedField { message: short_name(name), name: field, field_type };
+                add_field(&mut message, number, field)?;
             }
             Some((name.to_owned(), message))
         };
@@ -90,23 +111,17 @@ impl MessageSchemas {
 }
 
 /// Adds a field with number `4`, or `2/4`: number 4 of the message that is embedded as number 2.
-fn add_field(
-    message: &mut MessageFields,
-    field: &str,
-    number: &str,
-    field_type: ProtobufType,
-) -> Option<()> {
+fn add_field(message: &mut MessageFields, number: &str, field: NamedField) -> Option<()> {
     match number.split_once('/') {
         None => {
-            let message_field = MessageField::Field(field.to_owned(), field_type);
-            message.insert(number.parse().ok()?, message_field);
+            message.insert(number.parse().ok()?, MessageField::Field(field));
         }
         Some((outer, inner)) => {
             let outer_field = message
                 .entry(outer.parse().ok()?)
                 .or_insert_with(|| MessageField::Embedded(MessageFields::new()));
             let MessageField::Embedded(embedded) = outer_field else { return None };
-            add_field(embedded, field, inner, field_type)?;
+            add_field(embedded, inner, field)?;
         }
     }
     Some(())
@@ -137,13 +152,21 @@ fn reference(schema: &Value) -> Option<&str> {
     direct.or_else(wrapped)?.as_str()?.strip_prefix("#/definitions/")
 }
 
+fn short_name(name: &str) -> &str {
+    name.rsplit('.').next().unwrap_or(name)
+}
+
 fn type_of_reference(name: &str) -> ProtobufType {
-    match name.rsplit('.').next().unwrap_or(name) {
+    match short_name(name) {
         "Quantity" => ProtobufType::Quantity,
         "IntOrString" => ProtobufType::IntOrString,
         "Time" => ProtobufType::Time,
         "MicroTime" => ProtobufType::MicroTime,
-        "FieldsV1" | "RawExtension" => ProtobufType::Json,
+        "FieldsV1" | "JSON" | "RawExtension" => ProtobufType::Json,
+        "JSONSchemaPropsOrBool" => ProtobufType::SchemaOrFlag,
+        "JSONSchemaPropsOrArray" => ProtobufType::SchemaOrSchemas,
+        "JSONSchemaPropsOrStringArray" => ProtobufType::SchemaOrNames,
+        "CustomResourceSubresourceStatus" => ProtobufType::Empty,
         _ => ProtobufType::Message(name.to_owned()),
     }
 }

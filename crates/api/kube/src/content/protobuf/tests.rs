@@ -143,6 +143,69 @@ fn times_and_maps_of_lists_are_decoded() {
     );
 }
 
+/// The schema of a definition whose only version has this encoded one.
+fn decode_schema(schema: &[u8]) -> Result<Value, Status> {
+    let version = [bytes(1, "v1"), bytes(4, bytes(1, schema))].concat();
+    let raw = bytes(2, bytes(7, version));
+    let mut decoded = decode(&body("apiextensions.k8s.io/v1", "CustomResourceDefinition", &raw))?;
+    Ok(decoded["spec"]["versions"][0]["schema"]["openAPIV3Schema"].take())
+}
+
+#[test]
+fn the_wrappers_of_schemas_are_decoded() {
+    let double =
+        |field: u64, value: f64| [varint(field << 3 | 1), value.to_le_bytes().to_vec()].concat();
+    let property = |name: &str, schema: &[Vec<u8>]| {
+        bytes(29, [bytes(1, name), bytes(2, schema.concat())].concat())
+    };
+    let (raw, text) = (|json: &str| bytes(1, json), bytes(5, "string"));
+    let schema = [
+        property("list", &[bytes(24, bytes(1, &text)), number(17, 0), number(37, 0)]),
+        property("tuple", &[bytes(24, bytes(2, &text))]),
+        property("map", &[bytes(30, [number(1, 1), bytes(2, &text)].concat())]),
+        property("closed", &[bytes(30, number(1, 0)), number(38, 0)]),
+        property("ratio", &[double(9, 2.5), double(11, 0.0), bytes(8, raw("0"))]),
+        property("flag", &[bytes(8, raw("false")), bytes(20, raw("\"\"")), bytes(20, "")]),
+        bytes(32, [bytes(1, "map"), bytes(2, bytes(2, "list"))].concat()),
+    ];
+    let expected = json!({
+        "properties": {
+            "list": {"items": {"type": "string"}, "minItems": 0},
+            "tuple": {"items": [{"type": "string"}]},
+            "map": {"additionalProperties": {"type": "string"}},
+            "closed": {"additionalProperties": false, "x-kubernetes-preserve-unknown-fields": false},
+            "ratio": {"maximum": 2.5, "minimum": 0, "default": 0},
+            "flag": {"default": false, "enum": ["", null]},
+        },
+        "dependencies": {"map": ["list"]},
+    });
+    assert_eq!(decode_schema(&schema.concat()).unwrap(), expected);
+}
+
+#[test]
+fn a_version_keeps_the_values_that_json_always_has() {
+    let column = [bytes(1, "Size"), bytes(3, ""), number(5, 0)].concat();
+    let (served, storage, deprecated) = (number(2, 0), number(3, 0), number(7, 0));
+    let version = [served, storage, deprecated, bytes(5, bytes(1, "")), bytes(6, column)].concat();
+    let raw = bytes(2, bytes(7, version));
+    let decoded = decode(&body("apiextensions.k8s.io/v1", "CustomResourceDefinition", &raw));
+    let expected = json!({"served": false, "storage": false, "subresources": {"status": {}},
+        "additionalPrinterColumns": [{"name": "Size"}]});
+    assert_eq!(decoded.unwrap()["spec"]["versions"][0], expected);
+}
+
+#[test]
+fn schemas_and_their_json_share_one_limit_of_depth() {
+    let nested = |schemas: usize, lists: usize| {
+        let default = bytes(8, bytes(1, "[".repeat(lists) + &"]".repeat(lists)));
+        decode_schema(&(0..schemas).fold(default, |inner, _| bytes(24, bytes(1, inner))))
+    };
+    assert!(nested(60, 1).is_ok() && nested(1, 60).is_ok());
+    for (schemas, lists) in [(60, 60), (500, 1), (1, 500)] {
+        assert!(nested(schemas, lists).unwrap_err().message.contains("nested"));
+    }
+}
+
 #[test]
 fn invalid_messages_are_rejected() {
     let code = |bytes: &[u8]| decode(bytes).unwrap_err().code;
@@ -169,6 +232,7 @@ proptest::proptest! {
     #[test]
     fn arbitrary_bytes_do_not_panic(raw: Vec<u8>) {
         drop(decode(&body("v1", "Pod", &raw)));
+        drop(decode_schema(&raw));
         drop(decode(&[MAGIC.to_vec(), raw].concat()));
     }
 }

@@ -13,6 +13,8 @@ pub(super) enum WireError {
     WrongType,
     #[error("a string is not UTF-8")]
     NotText,
+    #[error("it is not valid JSON: {0}")]
+    NotJson(String),
     #[error("it is nested too deeply")]
     TooDeep,
     #[error("its content is compressed or encoded")]

@@ -15,6 +15,9 @@ const CHOSEN: [&str; 6] = [
     "nodePort",
     "resourceVersion",
 ];
+/// Those that only [`Answer::exact`] meets.
+const MASKED: [&str; 6] =
+    ["continue", "deletionTimestamp", "description", "lastTransitionTime", "time", "uid"];
 const TOKEN_VOLUME: &str = "kube-api-access-";
 
 /// The values of a response by their paths.
@@ -45,6 +48,25 @@ impl Answer {
         Self { code: response.code, values }
     }
 
+    /// All of a response, or the part of it at a JSON pointer: also `managedFields`, `null`, the
+    /// words of errors and all warnings. The events of a watch are a list.
+    pub(super) fn exact(response: &TestResponse, pointer: &str) -> Self {
+        let documents = serde_json::Deserializer::from_slice(&response.bytes).into_iter();
+        let mut body = match documents.collect::<Result<Vec<Value>, _>>() {
+            Ok(mut documents) if documents.len() == 1 => documents.remove(0),
+            Ok(events) => Value::Array(events),
+            // Kubernetes has no Status for an unknown path.
+            Err(_) => Value::Null,
+        };
+        let mut body = body.pointer_mut(pointer).map(Value::take).unwrap_or_default();
+        mask(&mut body);
+        let mut values = BTreeMap::new();
+        flatten(&body, String::new(), &Value::Null, &mut values);
+        let warnings = response.headers.get_all("warning").iter().map(|w| w.to_str().unwrap());
+        values.insert(".warnings".to_owned(), warnings.collect());
+        Self { code: response.code, values }
+    }
+
     /// A line for each difference between this answer of kube-apiserver's and ours.
     pub(super) fn differences(&self, ours: &Self) -> Vec<String> {
         if self.code != ours.code {
@@ -68,6 +90,36 @@ impl Answer {
                 .then(|| format!("{plain}: {}, here {}", show(theirs), show(ours)))
         });
         lines.collect()
+    }
+}
+
+/// Hides what each server chooses, and brings what has no order into one.
+fn mask(value: &mut Value) {
+    if value["kind"] == "CustomResourceDefinition" && value["metadata"].is_object() {
+        // Kubernetes' controllers have their own names.
+        value["metadata"].as_object_mut().unwrap().remove("managedFields");
+    }
+    match value {
+        Value::Object(fields) => {
+            if fields.get("details").is_some_and(|details| details["causes"].is_array()) {
+                // It repeats the causes.
+                fields.remove("message");
+            }
+            for (name, member) in fields {
+                if member.is_string() && MASKED.contains(&name.as_str()) {
+                    *member = json!("chosen");
+                }
+                mask(member);
+                if let ("causes" | "managedFields" | "verbs", Value::Array(items)) =
+                    (&**name, member)
+                {
+                    items.sort_by_key(Value::to_string);
+                }
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(mask),
+        Value::Null => *value = json!("<null>"),
+        _ => {}
     }
 }
 

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::servers::Servers;
-use crate::tests::cluster::json_request;
+use crate::tests::cluster::{json_request, patch_request as patch};
 
 const APPLY: &str = "application/apply-patch+yaml";
 const MERGE: &str = "application/merge-patch+json";
@@ -150,16 +150,12 @@ impl Case {
     }
 }
 
-fn patch(path: &str, content_type: &str, body: &Value) -> Request<String> {
-    Request::patch(path).header("content-type", content_type).body(body.to_string()).unwrap()
-}
-
 fn labels(level: &Level) -> Value {
     let label = |(mode, value)| (format!("pod-security.kubernetes.io/{mode}"), json!(value));
     level.iter().map(label).collect()
 }
 
-fn with_fields(mut object: Value, fields: &Value) -> Value {
+pub(super) fn with_fields(mut object: Value, fields: &Value) -> Value {
     let (Some(_), Some(members)) = (object.as_object(), fields.as_object()) else {
         return fields.clone();
     };

@@ -9,12 +9,12 @@ use super::answer::Answer;
 use super::kube_apiserver::KubeApiserver;
 use crate::tests::cluster::{TestCluster, TestResponse, json_request, pod};
 
-const CACHE_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_PAUSE: Duration = Duration::from_millis(20);
+pub(super) const CACHE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const POLL_PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) struct Servers {
     reference: KubeApiserver,
-    ours: TestCluster,
+    pub(super) ours: TestCluster,
     pub(super) differences: Vec<String>,
 }
 
@@ -36,13 +36,25 @@ impl Servers {
     /// Notes the differences, and returns whether kube-apiserver has carried out the request.
     pub(super) fn compare(&mut self, what: &str, [theirs, ours]: &[TestResponse; 2]) -> bool {
         let lines = Answer::of(theirs).differences(&Answer::of(ours));
-        let reason = |response: &TestResponse| response.json()["message"].to_string();
+        self.note(what, &lines, [theirs, ours]);
+        theirs.code < 300
+    }
+
+    /// Notes these differences between the responses.
+    pub(super) fn note(
+        &mut self,
+        what: &str,
+        lines: &[String],
+        [theirs, ours]: [&TestResponse; 2],
+    ) {
+        let reason = |response: &TestResponse| {
+            serde_json::from_slice::<Value>(&response.bytes).unwrap_or_default()["message"].take()
+        };
         let reasons = match theirs.code == ours.code {
             true => String::new(),
             false => format!(" ({}, here {})", reason(theirs), reason(ours)),
         };
         self.differences.extend(lines.iter().map(|line| format!("{what} {line}{reasons}")));
-        theirs.code < 300
     }
 
     /// Creates a namespace that can have pods: no controller runs.

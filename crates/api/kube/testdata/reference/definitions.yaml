@@ -1,0 +1,28 @@
+# CustomResourceDefinitions, most of them invalid. src/tests/reference/scenario.rs has the format.
+- {name: plain, version: {deprecated: false, additionalPrinterColumns: []}, spec: {preserveUnknownFields: false}}
+- {name: unknown, version: {typo: 1}, schema: {type: object, readOnly: true}}
+- {name: plural, spec: {names: {plural: others}}}
+- {name: names, spec: {names: {kind: "a b", shortNames: [A]}}}
+- {name: same-list, spec: {names: {listKind: Widget}}}
+- {name: scope, spec: {scope: Global}}
+- {name: preserve, spec: {preserveUnknownFields: true}}
+- {name: no-schema, version: {schema: null}}
+- {name: no-type, schema: {properties: {a: {description: b}}}}
+- {name: bad-type, schema: {type: text}}
+- {name: no-items, schema: {type: array}}
+- {name: unique, schema: {type: array, uniqueItems: true, items: {type: string}}}
+- {name: reference, schema: {type: object, $ref: "#/a"}}
+- {name: both, schema: {type: object, properties: {a: {type: string}}, additionalProperties: {type: string}}}
+- {name: junctor, schema: {type: object, anyOf: [{type: object, properties: {a: {minLength: 1}}}]}}
+- {name: default, schema: {type: string, default: 1}}
+- {name: default-unknown, schema: {type: object, default: {a: 1}}}
+- {name: list-type, schema: {type: array, x-kubernetes-list-type: bag, items: {type: string}}}
+- {name: no-keys, schema: {type: array, x-kubernetes-list-type: map, items: {type: object}}}
+- name: optional-key
+  schema: {type: array, x-kubernetes-list-type: map, x-kubernetes-list-map-keys: [a], items: {type: object, properties: {a: {type: string}}}}
+- {name: metadata, version: {schema: {openAPIV3Schema: {properties: {metadata: {type: object, properties: {labels: {type: object}}}}}}}}
+- {name: column, version: {additionalPrinterColumns: [{name: A, type: text, jsonPath: spec}]}}
+- {name: scale, version: {subresources: {scale: {specReplicasPath: .status.a, statusReplicasPath: .spec.a}}}}
+- {name: selectable, version: {selectableFields: [{jsonPath: .spec}, {jsonPath: .spec.none}]}}
+- {name: warning, version: {deprecationWarning: old}}
+- {name: strategy, spec: {conversion: {strategy: Webhook}}}
