@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pontoon_apiserver::{AdmissionPlugin, AdmissionRequest, Objects, Operation};
-use pontoon_model::resource::{CLUSTER_ROLES, ROLES, Resource};
+use pontoon_model::resource::{CERTIFICATE_SIGNING_REQUESTS, CLUSTER_ROLES, ROLES, Resource};
 use pontoon_model::status::Status;
 use pontoon_rbac::{Identity, PolicyRule, all_permissions, missing_permissions, rules_of};
 use serde_json::Value;
@@ -14,6 +14,7 @@ use serde_json::Value;
 use crate::authorize::{self, AccessDecision, Attributes};
 use crate::path::RequestInfo;
 use crate::server::ServerContext;
+use crate::signers::SignerGuard;
 
 /// The most missing permissions that a message names.
 const NAMED_PERMISSIONS_MAX: usize = 50;
@@ -28,12 +29,15 @@ struct EscalationGuard {
     target: RequestInfo,
 }
 
-/// The objects for a request, with a guard if it writes roles or bindings.
+/// The objects for a request, with a guard if it writes roles, bindings or signing requests.
 pub(crate) fn guarded_objects(
     shared: &Arc<ServerContext>,
     identity: &Identity,
     target: &RequestInfo,
 ) -> Objects {
+    if target.resource == CERTIFICATE_SIGNING_REQUESTS {
+        return shared.objects.with_plugin(Arc::new(SignerGuard(Arc::clone(shared))));
+    }
     if identity.is_master() || target.resource.group != ROLES.group {
         return shared.objects.clone();
     }

@@ -38,6 +38,7 @@ mod review;
 mod review_kinds;
 mod roles;
 mod server;
+mod signers;
 mod table;
 mod token_request;
 mod token_review;

@@ -30,5 +30,6 @@ mod reference;
 mod released_kinds;
 mod reviews;
 mod roles;
+mod signers;
 mod tokens;
 mod watches;

@@ -38,12 +38,14 @@ pub(crate) async fn serve(call: ResourceCall) -> Result<Response<Body>, Status> 
 async fn route(call: ResourceCall) -> Result<Response<Body>, Status> {
     connect::admit(&call).await?;
     match (call.target.subresource.as_deref(), call.verb) {
-        (None | Some("status" | "ephemeralcontainers" | "resize"), "get") => read::get(call).await,
+        (None | Some("status" | "approval" | "ephemeralcontainers" | "resize"), "get") => {
+            read::get(call).await
+        }
         (None, "list") => read::list(call).await,
         (None, "watch") => watch::watch(call).await,
         (None, "create") => write::create(call).await,
-        (None | Some("status" | "finalize"), "update") => write::update(call).await,
-        (None | Some("status"), "patch") => write::patch(call).await,
+        (None | Some("status" | "approval" | "finalize"), "update") => write::update(call).await,
+        (None | Some("status" | "approval"), "patch") => write::patch(call).await,
         (None, "delete") => write::delete(call).await,
         (None, "deletecollection") => write::delete_collection(call).await,
         (Some("scale"), "get") => scale::get(call).await,

@@ -27,6 +27,7 @@ mod queue;
 mod reservations;
 mod scheduling;
 mod secrets;
+mod signer;
 #[cfg(test)]
 mod testing;
 mod token_keys;
@@ -144,6 +145,9 @@ impl Leader {
         let (leader, stop) = (self.clone(), term_end.clone());
         let keep_flows = move || flow_schemas::run(leader.clone(), stop.clone());
         tasks.spawn(restart_on_panic("flow-schemas", term_end.clone(), keep_flows).boxed());
+        let (leader, stop) = (self.clone(), term_end.clone());
+        let sign = move || signer::run(leader.clone(), stop.clone());
+        tasks.spawn(restart_on_panic("signer", term_end.clone(), sign).boxed());
         let (leader, stop) = (self.clone(), term_end.clone());
         let hint = move || traefik_hints::run(leader.clone(), stop.clone());
         tasks.spawn(restart_on_panic("traefik-hints", term_end.clone(), hint).boxed());

@@ -41,7 +41,7 @@ fn check(schemas: &Schemas, schema: &Value, value: &Value, path: &str) {
             let has_type = |entry: &Value| match entry {
                 Value::Array(_) => entry_type == "array",
                 Value::Object(_) => entry_type == "object",
-                _ => entry.is_string() && entry_type == "string",
+                _ => entry.is_string() && entry_type != "array" && entry_type != "object",
             };
             assert!(is_amounts || members.get("key").is_some_and(has_type), "{path}");
         }
@@ -55,6 +55,8 @@ fn check(schemas: &Schemas, schema: &Value, value: &Value, path: &str) {
             assert_eq!(items.len(), 2, "{path}");
             items.iter().for_each(|item| check(schemas, &schema["items"], item, path));
         }
+        // Quantities have no type.
+        Value::String(_) if path.ends_with(".validValues") => {}
         Value::String(_) => assert_eq!(schema["type"], "string", "{path}"),
         Value::Number(_) => assert_eq!(schema["type"], "integer", "{path}"),
         Value::Bool(_) => assert_eq!(schema["type"], "boolean", "{path}"),

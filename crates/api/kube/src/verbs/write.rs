@@ -253,6 +253,7 @@ fn sub(call: &ResourceCall) -> WrittenPart {
             WrittenPart::Status
         }
         "status" => WrittenPart::StatusAndMetadata,
+        "approval" => WrittenPart::Approval,
         "finalize" => WrittenPart::Finalize,
         "ephemeralcontainers" => WrittenPart::EphemeralContainers,
         "resize" => WrittenPart::Resize,

@@ -23,7 +23,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Runs until `stop` is cancelled.
 pub(super) async fn run(leader: Leader, stop: CancellationToken) {
-    let objects = &leader.objects;
+    let objects = &leader.objects.without_plugins();
     let mut changes = Informer::of(objects, &[FLOW_SCHEMAS, PRIORITY_LEVEL_CONFIGURATIONS], &stop);
     let keep = async {
         while objects.store().protocol() < TRAFFIC_PROTOCOL {
@@ -84,26 +84,44 @@ fn dangling(level: &str, exists: bool) -> FlowSchemaCondition {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_apiserver::WriteOptions;
-    use pontoon_cluster::testing;
-    use pontoon_store::StoreConfig;
+    use std::time::Instant;
+
+    use pontoon_apiserver::{DeleteOptions, WriteOptions};
     use serde_json::json;
 
+    use super::super::testing;
     use super::*;
 
+    async fn wait_for(objects: &Objects, name: &str, is_dangling: &str) {
+        let deadline = Instant::now() + Duration::from_secs(30);
+        let has_it =
+            |schema: serde_json::Value| schema["status"]["conditions"][0]["status"] == is_dangling;
+        while !objects.get(FLOW_SCHEMAS, None, name).await.is_ok_and(|s| has_it(s.value().unwrap()))
+        {
+            assert!(Instant::now() < deadline, "{name} is not {is_dangling}");
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
     #[tokio::test]
-    async fn schemas_say_whether_their_level_exists() {
-        let dir = tempfile::tempdir().unwrap();
-        let objects = Objects::new(testing::store(StoreConfig::new(dir.path(), 1)).await);
+    async fn default_schemas_come_back_and_all_say_whether_their_level_exists() {
+        let ((leader, _dir), stop) = (testing::leader().await, CancellationToken::new());
+        let objects = &leader.objects.clone();
+        let task = tokio::spawn(run(leader, stop.clone()));
+        wait_for(objects, "probes", "False").await;
         let spec = json!({"priorityLevelConfiguration": {"name": "missing"}});
         let own = json!({"metadata": {"name": "own"}, "spec": spec});
         objects.create(FLOW_SCHEMAS, None, own, &WriteOptions::default()).await.unwrap();
-        reconcile_all(&objects).await.unwrap();
-        for (name, is_dangling) in [("own", "True"), ("global-default", "False")] {
-            let schema = objects.get(FLOW_SCHEMAS, None, name).await.unwrap();
-            assert_eq!(schema.value().unwrap()["status"]["conditions"][0]["status"], is_dangling);
-            reconcile_all(&objects).await.unwrap();
-            assert_eq!(objects.get(FLOW_SCHEMAS, None, name).await.unwrap(), schema);
-        }
+        objects.delete(FLOW_SCHEMAS, None, "probes", &DeleteOptions::default()).await.unwrap();
+        wait_for(objects, "own", "True").await;
+        wait_for(objects, "probes", "False").await;
+        stop.cancel();
+        task.await.unwrap();
+        reconcile_all(objects).await.unwrap();
+        let all =
+            async || objects.list(FLOW_SCHEMAS, None, &ListOptions::default()).await.unwrap().items;
+        let before = all().await;
+        reconcile_all(objects).await.unwrap();
+        assert_eq!(all().await, before);
     }
 }

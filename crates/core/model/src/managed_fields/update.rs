@@ -58,7 +58,7 @@ pub struct FieldManager<'w> {
 pub(super) fn can_set(rules: MergeRules<'_>, subresource: &str, field: &str) -> bool {
     match subresource {
         "" => field != "status" || !rules.resource.has_status(),
-        "status" => field == "status" || (field == "metadata" && !rules.is_custom()),
+        "status" | "approval" => field == "status" || (field == "metadata" && !rules.is_custom()),
         _ => field == "spec",
     }
 }

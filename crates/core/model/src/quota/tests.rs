@@ -32,6 +32,9 @@ fn objects_use_what_quotas_count() {
         uses(PODS, &running),
         ["count/pods=1", "cpu=100m", "limits.memory=1Gi", "pods=1", "requests.cpu=100m"]
     );
+    running["spec"]["overhead"] = json!({"cpu": "10m", "memory": "1Gi"});
+    let all = "count/pods=1 cpu=110m limits.memory=2Gi memory=1Gi pods=1 requests.cpu=110m requests.memory=1Gi";
+    assert_eq!(uses(PODS, &running).join(" "), all);
     running["status"] = json!({"phase": "Succeeded"});
     assert_eq!(uses(PODS, &running), ["count/pods=1"], "it has ended");
     let balancer = json!({"spec": {"type": "LoadBalancer", "ports": [{"port": 1}, {"port": 2}]}});

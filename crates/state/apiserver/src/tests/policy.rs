@@ -195,7 +195,7 @@ async fn pods_get_the_priority_of_their_class() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_runtime_class_of_a_pod_must_exist() {
+async fn a_pod_needs_its_runtime_class_and_gets_its_handler() {
     let fixture = fixture().await;
     let mut body = pod("a");
     body["spec"]["runtimeClassName"] = json!("sandboxed");
@@ -203,7 +203,8 @@ async fn the_runtime_class_of_a_pod_must_exist() {
     assert_refused(fixture.make(PODS, body.clone()).await, 403, why);
     let class = json!({"metadata": {"name": "sandboxed"}, "handler": "gvisor"});
     fixture.make(RUNTIME_CLASSES, class).await.unwrap();
-    fixture.make(PODS, body).await.unwrap();
+    let pod = fixture.make(PODS, body).await.unwrap();
+    assert_eq!(pod.meta.annotations[pontoon_model::names::ANNOTATION_RUNTIME_HANDLER], "gvisor");
 }
 
 #[tokio::test(flavor = "multi_thread")]
