@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pontoon_model::resource::{
     CONFIG_MAPS, DEPLOYMENTS, LIMIT_RANGES, NAMESPACES, NETWORKS, NODES, PODS, RESOURCE_QUOTAS,
-    SERVICE_ACCOUNTS, SERVICES,
+    RUNTIME_CLASSES, SERVICE_ACCOUNTS, SERVICES, VALIDATING_ADMISSION_POLICIES,
 };
 use pontoon_rbac::Identity;
 use serde_json::{Value, json};
@@ -278,4 +278,31 @@ async fn a_writer_learns_that_a_hook_holds_it_up() {
     unless_held(&mut free).await.unwrap().unwrap();
     answer.notify_one();
     held.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_runtime_class_that_a_hook_names_gives_its_overhead() {
+    let fixture = fixture().await;
+    let mut class = json!({"metadata": {"name": "small"}, "handler": "runc"});
+    class["overhead"] = json!({"podFixed": {"cpu": "10m"}});
+    fixture.make(RUNTIME_CLASSES, class).await.unwrap();
+    let hook = Hook::mutating(|pod| pod["spec"]["runtimeClassName"] = json!("small"));
+    let created = hook.on(&fixture).create(PODS, DEFAULT, pod("p"), &WriteOptions::default()).await;
+    assert_eq!(created.unwrap().value().unwrap()["spec"]["overhead"], json!({"cpu": "10m"}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_policy_is_defaulted_and_its_expressions_must_compile() {
+    let fixture = fixture().await;
+    let policy = |expression: &str| {
+        let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]});
+        let spec = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": expression}]});
+        json!({"metadata": {"name": "p"}, "spec": spec})
+    };
+    let policies = VALIDATING_ADMISSION_POLICIES;
+    assert_refused(fixture.make(policies, policy("1 +")).await, 422, "compilation failed");
+    let created = fixture.make(policies, policy("true")).await.unwrap();
+    assert_eq!(created.value().unwrap()["spec"]["failurePolicy"], "Fail");
+    let updated = fixture.put(policies, "p", policy("1 +"), WrittenPart::None).await;
+    assert_refused(updated, 422, "compilation failed");
 }

@@ -276,3 +276,20 @@ async fn the_garbage_collector_needs_no_version_but_hooks_see_one() {
     let versions: Vec<_> = hook.calls().iter().map(|call| call["version"].clone()).collect();
     assert_eq!(versions, ["v1"; 4]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_creation_fails_if_the_definition_is_deleted_just_before_its_transaction() {
+    let (fixture, widgets) = with_widgets().await;
+    let objects = fixture.without_plugins();
+    let hook = Hook::validating(move || {
+        let (objects, options) = (objects.clone(), DeleteOptions::default());
+        async move { objects.delete(CUSTOM_RESOURCE_DEFINITIONS, None, NAME, &options).await.map(drop) }
+    });
+    let (objects, options) = (hook.on(&fixture), WriteOptions::default());
+    assert_refused(
+        objects.create(widgets, DEFAULT, widget(json!({})), &options).await,
+        403,
+        "terminating",
+    );
+    assert!(!fixture.exists(widgets, "w").await);
+}
