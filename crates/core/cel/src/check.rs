@@ -52,7 +52,7 @@ pub(crate) struct Checker<'c> {
     /// The declared variables that occur, up to their first dot.
     pub used: BTreeSet<String>,
     /// The states of all patterns so far.
-    pattern_states: usize,
+    pub pattern_states: usize,
     /// Whether the items of a literal may differ in type, as in the arguments of `format`.
     allows_mixed_items: bool,
 }

@@ -51,6 +51,7 @@ impl Environment {
         let checked = parse(text).and_then(|expr| checker.check(&expr));
         let (root, result_type) = checked.map_err(|fault| CompileError::new(text, fault))?;
         let result_type = result_type.erase(|part| *part == Type::Free);
-        Ok(Program { root, result_type, used: checker.used.into_iter().collect() })
+        let Checker { used, pattern_states, .. } = checker;
+        Ok(Program { root, result_type, used: used.into_iter().collect(), pattern_states })
     }
 }

@@ -29,11 +29,18 @@ pub struct Program {
     pub(crate) root: Node,
     pub(crate) result_type: Type,
     pub(crate) used: Box<[String]>,
+    pub(crate) pattern_states: usize,
 }
 
 impl Program {
     pub fn result_type(&self) -> &Type {
         &self.result_type
+    }
+
+    /// The [states](crate::Pattern::states) of its constant patterns. They can take a million times
+    /// the memory of their text, so an object with many expressions needs a limit on their sum.
+    pub fn pattern_states(&self) -> usize {
+        self.pattern_states
     }
 
     /// Whether a declared variable occurs in it. `a.b` counts as `a`.

@@ -17,8 +17,12 @@ pub const MATCH_CONDITIONS_COST: u64 = 2_500_000;
 
 /// The most steps of one expression.
 const EXPRESSION_STEPS: u64 = 10_000_000;
-/// A budget has the steps of one expression, and this many for each unit of its cost.
+/// A budget has this many steps for each unit of its cost, and a reserve.
 const STEPS_PER_COST: u64 = 3;
+/// The reserve grows with the cost, up to the steps of one expression. A small budget must not take
+/// long: callers try it on threads that have other work.
+const MIN_RESERVE: u64 = 50_000;
+const RESERVE_PER_COST: u64 = 10;
 const BYTES_READ_PER_STEP: usize = 32;
 const BYTES_ALLOCATED_PER_STEP: usize = 4;
 /// The size of a value in a list.
@@ -33,8 +37,19 @@ pub struct Budget {
 
 impl Budget {
     pub fn new(cost: u64) -> Budget {
-        let steps = cost.saturating_mul(STEPS_PER_COST).saturating_add(EXPRESSION_STEPS);
+        let reserve = cost.saturating_mul(RESERVE_PER_COST).clamp(MIN_RESERVE, EXPRESSION_STEPS);
+        let steps = cost.saturating_mul(STEPS_PER_COST).saturating_add(reserve);
         Budget { cost: Cell::new(cost), steps: Cell::new(steps) }
+    }
+
+    /// The limits of a single expression.
+    pub(crate) fn of_expression() -> Budget {
+        Budget { cost: Cell::new(EXPRESSION_COST), steps: Cell::new(EXPRESSION_STEPS) }
+    }
+
+    /// Takes steps for the work around an expression, which has no cost.
+    pub fn step(&self, steps: usize) -> Result<(), Error> {
+        Meter::new(self).step(steps)
     }
 
     /// The cost that is left.
@@ -51,8 +66,7 @@ pub(crate) struct Meter<'b> {
 
 impl<'b> Meter<'b> {
     pub(crate) fn new(shared: &'b Budget) -> Meter<'b> {
-        let own = Budget { cost: Cell::new(EXPRESSION_COST), steps: Cell::new(EXPRESSION_STEPS) };
-        Meter { own, shared }
+        Meter { own: Budget::of_expression(), shared }
     }
 
     pub(crate) fn charge(&self, cost: usize) -> Result<(), Error> {

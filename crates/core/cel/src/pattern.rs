@@ -18,6 +18,8 @@ const MAX_GROUP_DEPTH: usize = 20;
 const MAX_STATES: usize = 500_000;
 /// The most memory of one pattern.
 const MAX_BYTES: usize = 32 << 20;
+/// Even the smallest pattern takes as much memory and time as so many states.
+const BASE_STATES: usize = 64;
 /// The states that read any character in UTF-8, and those for a class such as `\pL`.
 const ANY_STATES: usize = 10;
 const PROPERTY_STATES: usize = 400;
@@ -69,7 +71,7 @@ impl Pattern {
     }
 
     /// The steps of a search in so many bytes. At worst, each byte is tried at each position.
-    pub(crate) fn steps(&self, bytes: usize) -> usize {
+    pub fn steps(&self, bytes: usize) -> usize {
         (bytes + 1).saturating_mul(self.size.positions + 1) / 8
     }
 
@@ -145,7 +147,8 @@ impl<'p> Translation<'p> {
         if !translation.outer.is_empty() {
             return refuse("missing closing )", source);
         }
-        translation.size.add(Size { states: translation.class_work, ..Size::default() });
+        let states = BASE_STATES + translation.class_work;
+        translation.size.add(Size { states, ..Size::default() });
         if translation.size.states > MAX_STATES {
             return refuse("expression too large", source);
         }

@@ -27,7 +27,7 @@ pub(super) fn constant(value: &Value<'static>) -> Typed {
 
 /// Computes a constant. The length of the expression bounds that work.
 pub(super) fn fold(compute: impl FnOnce(&Meter) -> Outcome<'static>) -> Outcome<'static> {
-    compute(&Meter::new(&Budget::new(0)))
+    compute(&Meter::new(&Budget::of_expression()))
 }
 
 fn constant_item(item: &Item) -> Option<Value<'static>> {

@@ -7,8 +7,7 @@ use crate::meter::Meter;
 use crate::pattern::{Pattern, PatternError, Translation};
 use crate::value::{List, Opaque, Outcome, Text, Value};
 
-/// The steps of compiling a pattern that is not constant: at least, and for each state.
-const COMPILE_STEPS: usize = 500;
+/// The steps of compiling a pattern that is not constant, for each byte and each state.
 const STEPS_PER_STATE: usize = 16;
 const FIND_ALL: &str = "string string > list(string); string string int > list(string)";
 
@@ -52,7 +51,7 @@ fn search<'a>(
 
 fn compile(source: &str, meter: &Meter) -> Result<Pattern, Error> {
     let invalid = |error: PatternError| Error::new(error.to_string());
-    meter.step(COMPILE_STEPS + source.len() * STEPS_PER_STATE)?;
+    meter.step(source.len() * STEPS_PER_STATE)?;
     let translation = Translation::of(source).map_err(invalid)?;
     meter.step(translation.states() * STEPS_PER_STATE)?;
     translation.compile().map_err(invalid)

@@ -4,7 +4,7 @@ use serde_json::{Value as Json, json};
 
 use super::{SUBJECT, run};
 use crate::parser::{MAX_DEPTH, MAX_LENGTH};
-use crate::{Bindings, Budget, Environment, Error, Pattern, Type};
+use crate::{Bindings, Budget, EXPRESSION_COST, Environment, Error, Pattern, Type, Value};
 
 /// Half of the stack that the runtime's threads have.
 const STACK_BYTES: usize = 1 << 20;
@@ -79,6 +79,15 @@ fn steps_end_what_costs_little() {
         let outcome = result(&text, &json).map(drop);
         assert!(matches!(outcome, Err(Error::CostLimit | Error::Budget)), "{text}: {outcome:?}");
     }
+}
+
+#[test]
+fn a_small_budget_has_few_steps() {
+    let program = Environment::new().variable("self", Type::Dyn).compile("self + self").unwrap();
+    let json = json!(vec![0; 100_000]);
+    let bindings = Bindings::new().variable("self", Value::json(&json));
+    let evaluate = |cost| program.evaluate(&bindings, &Budget::new(cost)).map(drop);
+    assert_eq!([evaluate(20_000), evaluate(EXPRESSION_COST)], [Err(Error::Budget), Ok(())]);
 }
 
 #[test]

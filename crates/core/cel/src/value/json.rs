@@ -84,7 +84,7 @@ impl<'a> Value<'a> {
 
     /// The value as JSON. A literal such as `Object{}` becomes an object of the fields it sets.
     pub fn to_json(&self) -> Result<Json, Error> {
-        self.write(None, 0, &Meter::new(&Budget::new(0)))
+        self.write(None, 0, &Meter::new(&Budget::of_expression()))
     }
 
     /// An `Object{}` as JSON. Each literal in it must be named after its place: `Object.spec{}`.
@@ -93,7 +93,7 @@ impl<'a> Value<'a> {
             let found = self.type_name();
             return fail(format!("must evaluate to {PATCH_OBJECT}, but got {found}"));
         }
-        self.write(Some(PATCH_OBJECT), 0, &Meter::new(&Budget::new(0)))
+        self.write(Some(PATCH_OBJECT), 0, &Meter::new(&Budget::of_expression()))
     }
 
     /// A list of `JSONPatch{}` as a JSON patch.
@@ -102,7 +102,7 @@ impl<'a> Value<'a> {
             fail(format!("must evaluate to a list of {JSON_PATCH}, but got {}", found.type_name()))
         };
         let Value::List(operations) = self else { return wrong(self) };
-        let budget = Budget::new(0);
+        let budget = Budget::of_expression();
         let meter = Meter::new(&budget);
         for operation in operations.iter(&meter) {
             let operation = operation?;
