@@ -1,7 +1,7 @@
 //! Collects the causes of a 422 in kube-apiserver's words. Unlike `model`'s list of errors, it
 //! prints values as Go does, and has the reasons that only schemas give.
 
-use std::fmt::Display;
+use std::fmt::{self, Display, Write};
 
 use pontoon_go_compat::json::escape_html;
 use pontoon_model::status::StatusCause;
@@ -9,8 +9,10 @@ use serde_json::Value;
 
 /// The most causes, and the most warnings, that are reported for an object.
 pub(crate) const MAX_CAUSES: usize = 100;
-/// The most characters of a value in a message.
-const MAX_VALUE_CHARS: usize = 1024;
+/// The most bytes of a path or value in a cause, and of its whole message. A single key can take
+/// most of an object, and is then in the path of everything else.
+const MAX_VALUE_BYTES: usize = 1024;
+const MAX_MESSAGE_BYTES: usize = 32 << 10;
 
 const REQUIRED: &str = "FieldValueRequired";
 const NOT_SUPPORTED: &str = "FieldValueNotSupported";
@@ -36,6 +38,16 @@ impl Causes {
         self.0.is_empty()
     }
 
+    /// Whether it takes no more causes, so that there is no point in looking for any.
+    pub(crate) fn is_full(&self) -> bool {
+        self.0.len() >= MAX_CAUSES
+    }
+
+    /// The length of all paths and messages.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.iter().map(|cause| cause.field.len() + cause.message.len()).sum()
+    }
+
     pub(crate) fn into_vec(self) -> Vec<StatusCause> {
         self.0
     }
@@ -57,29 +69,29 @@ impl Causes {
         self.0.iter().any(|cause| reasons.contains(&cause.reason.as_str()))
     }
 
-    fn add(&mut self, at: impl Display, reason: &str, summary: impl Display, why: &str) {
-        if self.0.len() >= MAX_CAUSES {
+    fn add(&mut self, at: impl Display, reason: &str, summary: &str, value: impl Shown, why: &str) {
+        if self.is_full() {
             return;
         }
-        let field = Some(at.to_string()).filter(|field| !field.is_empty());
+        let field = Some(shorten(at)).filter(|field| !field.is_empty());
         let colon = if why.is_empty() { "" } else { ": " };
         self.0.push(StatusCause {
             reason: reason.to_owned(),
-            message: format!("{summary}{colon}{why}"),
+            message: cut(format_args!("{summary}{}{colon}{why}", value.show()), MAX_MESSAGE_BYTES),
             field: field.unwrap_or_else(|| "<nil>".to_owned()),
         });
     }
 
     pub(crate) fn required(&mut self, at: impl Display, why: &str) {
-        self.add(at, REQUIRED, "Required value", why);
+        self.add(at, REQUIRED, "Required value", (), why);
     }
 
     pub(crate) fn forbidden(&mut self, at: impl Display, why: &str) {
-        self.add(at, "FieldValueForbidden", "Forbidden", why);
+        self.add(at, "FieldValueForbidden", "Forbidden", (), why);
     }
 
     pub(crate) fn invalid(&mut self, at: impl Display, value: impl Shown, why: &str) {
-        self.add(at, "FieldValueInvalid", format_args!("Invalid value: {}", value.show()), why);
+        self.add(at, "FieldValueInvalid", "Invalid value: ", value, why);
     }
 
     /// Adds an error for each of the reasons.
@@ -97,39 +109,51 @@ impl Causes {
     }
 
     pub(crate) fn wrong_type(&mut self, at: impl Display, value: impl Shown, why: &str) {
-        self.add(at, WRONG_TYPE, format_args!("Invalid value: {}", value.show()), why);
+        self.add(at, WRONG_TYPE, "Invalid value: ", value, why);
     }
 
     pub(crate) fn duplicate(&mut self, at: impl Display, value: impl Shown) {
-        self.add(at, "FieldValueDuplicate", format_args!("Duplicate value: {}", value.show()), "");
+        self.add(at, "FieldValueDuplicate", "Duplicate value: ", value, "");
     }
 
-    pub(crate) fn not_supported<S: AsRef<str>>(
+    pub(crate) fn not_supported(
         &mut self,
         at: impl Display,
         value: impl Shown,
-        supported: &[S],
+        supported: impl IntoIterator<Item: AsRef<str>>,
     ) {
-        let supported: Vec<String> = supported.iter().map(|one| one.as_ref().show()).collect();
-        let why = format!("supported values: {}", supported.join(", "));
-        self.add(at, NOT_SUPPORTED, format_args!("Unsupported value: {}", value.show()), &why);
+        let mut why = String::from("supported values: ");
+        for (index, one) in supported.into_iter().enumerate() {
+            if why.len() > MAX_MESSAGE_BYTES {
+                break;
+            }
+            why.extend([if index == 0 { "" } else { ", " }, &one.as_ref().show()]);
+        }
+        self.add(at, NOT_SUPPORTED, "Unsupported value: ", value, &why);
     }
 
     pub(crate) fn too_long(&mut self, at: impl Display, limit: i64) {
         let unit = if limit == 1 { "byte" } else { "bytes" };
-        self.add(at, TOO_LONG, "Too long", &format!("may not be more than {limit} {unit}"));
+        self.add(at, TOO_LONG, "Too long", (), &format!("may not be more than {limit} {unit}"));
     }
 
     pub(crate) fn too_many(&mut self, at: impl Display, count: usize, limit: i64) {
         let unit = if limit == 1 { "item" } else { "items" };
         let why = format!("must have at most {limit} {unit}");
-        self.add(at, TOO_MANY, format_args!("Too many: {count}"), &why);
+        self.add(at, TOO_MANY, "Too many: ", &Value::from(count), &why);
     }
 }
 
 /// A value that can be part of a message.
 pub(crate) trait Shown {
     fn show(&self) -> String;
+}
+
+/// No value.
+impl Shown for () {
+    fn show(&self) -> String {
+        String::new()
+    }
 }
 
 impl Shown for &str {
@@ -152,7 +176,7 @@ impl Shown for &Value {
         match self {
             Value::String(text) => text.as_str().show(),
             Value::Number(number) if number.is_f64() => number.as_f64().unwrap_or_default().show(),
-            _ => shorten(&go_json(self)),
+            _ => go_json(shorten(self)),
         }
     }
 }
@@ -181,15 +205,35 @@ impl Shown for bool {
     }
 }
 
-/// JSON as Go writes it.
-pub(crate) fn go_json(value: &Value) -> String {
-    String::from_utf8_lossy(&escape_html(value.to_string().into_bytes())).into_owned()
+/// JSON with the escapes that Go adds.
+pub(crate) fn go_json(json: String) -> String {
+    String::from_utf8_lossy(&escape_html(json.into_bytes())).into_owned()
 }
 
-fn shorten(text: &str) -> String {
-    match text.char_indices().nth(MAX_VALUE_CHARS) {
-        None => text.to_owned(),
-        Some((end, _)) => format!("{}...", &text[..end]),
+/// A path or value for a message.
+pub(crate) fn shorten(text: impl Display) -> String {
+    cut(text, MAX_VALUE_BYTES)
+}
+
+/// The first bytes of a text. The rest is not even formatted.
+fn cut(text: impl Display, limit: usize) -> String {
+    let mut output = Limited { text: String::new(), limit };
+    match write!(output, "{text}") {
+        Ok(()) => output.text,
+        Err(fmt::Error) => output.text + "...",
+    }
+}
+
+struct Limited {
+    text: String,
+    limit: usize,
+}
+
+impl Write for Limited {
+    fn write_str(&mut self, part: &str) -> fmt::Result {
+        let end = part.floor_char_boundary(self.limit - self.text.len());
+        self.text.push_str(&part[..end]);
+        if end == part.len() { Ok(()) } else { Err(fmt::Error) }
     }
 }
 

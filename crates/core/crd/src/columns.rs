@@ -71,7 +71,7 @@ impl Column {
         let value = self.path.as_ref()?.first(object)?;
         Some(match (text(&self.definition["type"]), value) {
             ("string", Value::Null) => "<no value>".into(),
-            ("string", Value::Array(_) | Value::Object(_)) => go_json(value).into(),
+            ("string", Value::Array(_) | Value::Object(_)) => go_json(value.to_string()).into(),
             ("string", Value::Number(_) | Value::Bool(_)) => value.show().into(),
             ("string", _) | ("boolean", Value::Bool(_)) | ("number", Value::Number(_)) => {
                 value.clone()

@@ -22,14 +22,14 @@ pub(crate) fn set_defaults(schema: &Schema, value: &mut Value) -> bool {
 }
 
 fn fill(schema: &Schema, value: &mut Value, added_bytes: &mut usize) {
-    if !schema.contains.defaults {
+    if !schema.contains.defaults || *added_bytes >= MAX_ADDED_BYTES {
         return;
     }
     match value {
         Value::Object(members) => {
-            for (name, property) in &schema.properties {
-                if property.default.is_some()
-                    && !members.contains_key(&**name)
+            for (name, property) in schema.defaulted.iter().map(|index| &schema.properties[*index])
+            {
+                if !members.contains_key(&**name)
                     && let Some(default) = default_of(property, added_bytes)
                 {
                     *added_bytes += name.len();

@@ -4,6 +4,7 @@
 mod conversion;
 mod defaults;
 mod keywords;
+mod patterns;
 mod rules;
 mod spec;
 mod structural;

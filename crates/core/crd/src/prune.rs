@@ -3,7 +3,7 @@
 use pontoon_model::validate::FieldPath;
 use serde_json::{Map, Value};
 
-use crate::causes::MAX_CAUSES;
+use crate::causes::{MAX_CAUSES, shorten};
 use crate::metadata::{self, BadMetadata, Verdict};
 use crate::schema::{RESOURCE_FIELDS, Schema};
 
@@ -85,7 +85,7 @@ impl Pruned {
 
     fn drop_unknown(&mut self, at: &FieldPath<'_>) -> bool {
         if self.unknown.len() < MAX_CAUSES {
-            self.unknown.push(at.to_string());
+            self.unknown.push(shorten(at));
         }
         self.has_changed = true;
         false

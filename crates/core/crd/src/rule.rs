@@ -25,7 +25,7 @@ pub(crate) struct Rule {
 pub(crate) struct Programs {
     pub(crate) rule: Program,
     pub(crate) message: Option<Program>,
-    /// Whether this is a rule about a change.
+    /// Whether this is a transition rule.
     pub(crate) reads_old_self: bool,
 }
 
@@ -63,6 +63,10 @@ impl Rule {
 
     pub(crate) fn message_expression(&self) -> &str {
         &self.message_expression
+    }
+
+    pub(crate) fn is_compiled(&self) -> bool {
+        self.compiled.get().is_some()
     }
 
     /// The programs. `own_type` is that of the schema which has the rule.

@@ -121,6 +121,8 @@ pub(crate) struct Schema {
     pub(crate) contains: Contents,
     /// Sorted by name.
     pub(crate) properties: Box<[(Box<str>, Schema)]>,
+    /// The indexes of the properties that have a default.
+    pub(crate) defaulted: Box<[usize]>,
     /// `additionalProperties`.
     pub(crate) values: Option<Box<Schema>>,
     pub(crate) items: Option<Box<Schema>>,
@@ -153,6 +155,7 @@ pub(crate) struct DefaultValue {
 #[derive(Debug)]
 pub(crate) struct Constraints {
     pub(crate) format: Option<Format>,
+    pub(crate) width: Option<Width>,
     pub(crate) pattern: Option<Arc<LazyPattern>>,
     pub(crate) allowed_values: Vec<Value>,
     pub(crate) minimum: Option<Bound>,
@@ -165,6 +168,13 @@ pub(crate) struct Constraints {
     pub(crate) any_of: Vec<Schema>,
     pub(crate) one_of: Vec<Schema>,
     pub(crate) not: Option<Schema>,
+}
+
+/// A format that limits the range of a number.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Width {
+    Int32,
+    Float,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -199,6 +209,10 @@ pub(crate) struct LazyPattern {
 }
 
 impl LazyPattern {
+    pub(crate) fn is_compiled(&self) -> bool {
+        self.compiled.get().is_some()
+    }
+
     /// `None` for an invalid pattern, which no stored CRD has.
     pub(crate) fn compiled(&self) -> Option<&Pattern> {
         self.compiled.get_or_init(|| Pattern::new(&self.text).ok()).as_ref()
@@ -349,6 +363,9 @@ impl<'j> Reader<'j> {
             is_atomic_map: json[MAP_TYPE] == "atomic",
             allows_others: json["additionalProperties"].as_bool(),
             contains: Contents::default(),
+            defaulted: (0..properties.len())
+                .filter(|index| properties[*index].1.default.is_some())
+                .collect(),
             properties,
             values: self.read_optional(&json["additionalProperties"], below).map(Box::new),
             items: self.read_optional(&json["items"], below).map(Box::new),
@@ -376,8 +393,13 @@ impl<'j> Reader<'j> {
 
     fn read_constraints(&mut self, json: &'j Value) -> Option<Box<Constraints>> {
         let format = Format::named(text(&json["format"]));
+        let width = match (Kind::of(json), text(&json["format"])) {
+            (Kind::Integer, "int32") => Some(Width::Int32),
+            (Kind::Number, "float") => Some(Width::Float),
+            _ => None,
+        };
         let constrains = |key: &String| key != "format" && CONSTRAINTS.contains(&key.as_str());
-        if format.is_none() && !json.as_object()?.keys().any(constrains) {
+        if format.is_none() && width.is_none() && !json.as_object()?.keys().any(constrains) {
             return None;
         }
         let counts =
@@ -395,6 +417,7 @@ impl<'j> Reader<'j> {
         });
         Some(Box::new(Constraints {
             format,
+            width,
             pattern,
             allowed_values: list(&json["enum"]).to_vec(),
             minimum: bound("minimum", "exclusiveMinimum"),

@@ -1,5 +1,6 @@
-//! What kube-apiserver's answers cannot show: limits, deletion, and the differences from it.
+//! What kube-apiserver's answers cannot show: deletion, and the differences from it.
 
+mod limits;
 mod properties;
 mod recorded;
 
@@ -9,8 +10,8 @@ use pontoon_model::patch;
 use serde_json::{Value, json};
 
 use crate::{
-    CLEANUP_FINALIZER, Definition, OpenApi, ScalePaths, ScaleValues, next_status,
-    prepare_for_create, prepare_for_delete, set_defaults, validate, validate_status,
+    CLEANUP_FINALIZER, Definition, ScalePaths, ScaleValues, next_status, prepare_for_create,
+    prepare_for_delete, set_defaults, validate, validate_status,
 };
 
 const NOW: &str = "2026-12-21T10:00:00Z";
@@ -157,82 +158,6 @@ fn fields_are_read_for_selectors_scales_and_ages() {
     assert!(paths(".spec.a.size").set_replicas(&mut object, 3).is_err());
 }
 
-#[test]
-fn nested_defaults_cannot_fill_the_memory() {
-    let mut schema = json!({"type": "string", "default": "x".repeat(1000)});
-    for _ in 0..20 {
-        let items = json!({"type": "object", "properties": {"a": schema}});
-        schema = json!({"type": "array", "items": items, "default": [{}, {}, {}, {}]});
-    }
-    let mut object = json!({});
-    valid(&json!({"spec": schema})).storage_version().set_defaults(&mut object);
-    assert!((4 << 20..5 << 20).contains(&object.to_string().len()));
-}
-
-#[test]
-fn a_column_cannot_search_for_ever() {
-    let column = |path: String| json!({"name": "A", "type": "string", "jsonPath": path});
-    let columns = [column(format!(".spec{}.b", "[0,0,0,0]".repeat(30))), column(".[".to_owned())];
-    let definition = valid(&json!({"versions": [{"additionalPrinterColumns": columns}]}));
-    let nested = (0..30).fold(json!({"a": 1}), |inner, _| json!([inner]));
-    let cells = definition.storage_version().cells(&json!({"spec": nested}), Timestamp::UNIX_EPOCH);
-    assert_eq!(cells[1..], [Value::Null, Value::Null]);
-}
-
-#[test]
-fn validation_stops_at_its_cost() {
-    let rules = json!([{"rule": "self.all(a, self.all(b, self.all(c, a + b + c >= 0)))"}]);
-    let list = json!({"type": "array", "items": {"type": "integer"}});
-    let with_rules =
-        valid(&json!({"spec": merged(list.clone(), &json!({"x-kubernetes-validations": rules}))}));
-    let object = |count: usize| json!({"spec": vec![1; count]});
-    let version = with_rules.storage_version();
-    assert_eq!(version.validate_within(&object(2), None, false, 1000).unwrap().causes, []);
-    assert_eq!(version.validate_within(&object(20), None, false, 1000), None);
-    assert_eq!(version.validate(&object(20), None).causes, []);
-    let causes = version.validate(&object(200), None).causes;
-    assert!(causes[0].message.contains("call cost exceeds limit"), "{causes:?}");
-
-    let plain = valid(&json!({"spec": list}));
-    assert!(plain.storage_version().validate_within(&object(900), None, false, 1000).is_some());
-    assert_eq!(plain.storage_version().validate_within(&object(1100), None, false, 1000), None);
-    let wrong = json!({"spec": vec!["a"; 500]});
-    assert_eq!(plain.storage_version().validate(&wrong, None).causes.len(), 100);
-}
-
-#[test]
-fn patterns_have_limits() {
-    let string = |index: usize| json!({"type": "string", "pattern": format!("{index}.{{1000}}")});
-    let definition = valid(&json!({"spec": string(0)}));
-    let check = |length: usize| {
-        let object = json!({"spec": "0".repeat(length)});
-        definition.storage_version().validate_within(&object, None, false, 1000)
-    };
-    assert_eq!(check(1).unwrap().causes.len(), 1);
-    assert_eq!(check(1001), None);
-
-    let large = |index: usize| {
-        let pattern = format!("{index}({}){{1000}}", "a".repeat(100));
-        (index.to_string(), json!({"type": "string", "pattern": pattern}))
-    };
-    let spec = json!({"type": "object", "properties": (0..30).map(large).collect::<Value>()});
-    let causes = validate(&new_crd(&json!({"spec": spec})), None).causes;
-    assert!(matches!(&causes[..], [only] if only.message.contains("states")), "{causes:?}");
-}
-
-#[test]
-fn the_deepest_schema_fits_the_stack() {
-    let leaf = json!({"type": "integer", "default": 0, "x-kubernetes-validations": [{"rule": "self > -1"}]});
-    let schema = (0..90).fold(leaf, |items, _| json!({"type": "array", "items": items}));
-    let definition = valid(&json!({"spec": schema}));
-    let version = definition.storage_version();
-    let nested = |leaf: Value| json!({"spec": (0..90).fold(leaf, |item, _| json!([item]))});
-    let mut old = nested(Value::Null);
-    assert!(version.prepare_stored(&mut old));
-    assert_eq!(version.validate(&nested(json!(-1)), Some(&old)).causes.len(), 1);
-    assert!(version.openapi(OpenApi::V3).is_object());
-}
-
 /// kube-apiserver checks these only after 1.34.
 #[test]
 fn the_formats_of_names_are_checked() {
@@ -242,6 +167,26 @@ fn the_formats_of_names_are_checked() {
     };
     assert!(is_valid("k8s-short-name", "a-b") && !is_valid("k8s-short-name", "a.b"));
     assert!(is_valid("k8s-long-name", "a.b") && !is_valid("k8s-long-name", "a..b"));
+}
+
+/// kube-apiserver checks these only after 1.34.
+#[test]
+fn a_number_must_fit_its_format() {
+    let messages = |kind: &str, format: &str, number: Value| {
+        let definition = valid(&json!({"spec": {"type": kind, "format": format}}));
+        let causes = definition.storage_version().validate(&json!({"spec": number}), None).causes;
+        causes.into_iter().map(|cause| cause.message).collect::<String>()
+    };
+    let refusal =
+        |of: &str| format!("Invalid value: \"\": Checked value must be of type {of} in spec");
+    for (fits, beyond) in [(i32::MAX, 1), (i32::MIN, -1)] {
+        let beyond = json!(i64::from(fits) + beyond);
+        assert_eq!(messages("integer", "int32", fits.into()), "");
+        assert_eq!(messages("number", "int32", beyond.clone()), "");
+        assert_eq!(messages("integer", "int32", beyond), refusal("integer with format int32"));
+    }
+    assert_eq!(messages("number", "float", json!(3e38)), "");
+    assert_eq!(messages("number", "float", json!(4e38)), refusal("number with format float"));
 }
 
 #[test]

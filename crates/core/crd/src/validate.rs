@@ -17,7 +17,7 @@ use pontoon_cel::{Budget, OBJECT_COST};
 use pontoon_model::validate::FieldPath;
 use serde_json::Value;
 
-use crate::causes::{Causes, Findings, line};
+use crate::causes::{Causes, Findings, line, shorten};
 use crate::metadata;
 use crate::scale::ScalePaths;
 use crate::schema::Schema;
@@ -30,13 +30,15 @@ pub(crate) struct Write<'w> {
     pub(crate) old: Option<&'w Value>,
     /// Whether it changes only the status.
     pub(crate) is_status: bool,
+    /// If not, the first use of a pattern or rule exceeds any cost.
+    pub(crate) may_compile: bool,
 }
 
 impl Write<'_> {
     /// `cost` limits the checks of the schema, and again the rules. The error has the findings up
     /// to where it ran out, with a cause that says so.
     pub(crate) fn check(&self, cost: u64) -> Result<Findings, Findings> {
-        let &Self { schema, new, old, .. } = self;
+        let &Self { schema, new, old, may_compile, .. } = self;
         let findings = |causes: Causes, warnings| Findings { causes: causes.into_vec(), warnings };
         let mut causes = self.check_values(cost).map_err(|causes| findings(causes, Vec::new()))?;
         let duplicates = lists::check(schema, new);
@@ -48,9 +50,10 @@ impl Write<'_> {
             causes.invalid(FieldPath::WHOLE, &Value::Null, why);
             return Ok(findings(causes, Vec::new()));
         }
-        let outcome = rules::check(schema, new, old, &FieldPath::WHOLE, &Budget::new(cost));
+        let outcome =
+            rules::check(schema, new, old, &FieldPath::WHOLE, &Budget::new(cost), may_compile);
         causes.append(outcome.errors);
-        let mut warnings: Vec<String> = outcome.forgiven.into_vec().iter().map(line).collect();
+        let mut warnings: Vec<String> = outcome.ratcheted.into_vec().iter().map(line).collect();
         if causes.is_empty() {
             warnings.extend(metadata::finalizer_warnings(new, old));
         }
@@ -59,15 +62,16 @@ impl Write<'_> {
     }
 
     fn check_values(&self, cost: u64) -> Result<Causes, Causes> {
-        let &Self { schema, scale, new, old, is_status } = self;
+        let &Self { schema, scale, new, old, is_status, may_compile } = self;
         let mut causes = match (schema.property("status"), new.get("status")) {
-            _ if !is_status => values::check(schema, new, old, "", cost)?,
+            _ if !is_status => values::check(schema, new, old, "", cost, may_compile)?,
             (Some(schema), Some(status)) => values::check(
                 schema,
                 status,
                 old.and_then(|old| old.get("status")),
                 "status",
                 cost,
+                may_compile,
             )?,
             _ => Causes::default(),
         };
@@ -96,15 +100,15 @@ pub(crate) fn default_value(
     let mut causes = Causes::default();
     embedded_resources(schema, value, at, &mut causes);
     if causes.is_empty() {
-        let checked = values::check(schema, value, None, &at.to_string(), OBJECT_COST);
+        let checked = values::check(schema, value, None, &shorten(at), OBJECT_COST, true);
         causes = checked.unwrap_or_else(identity);
     }
     // It must be valid both if it stays and if it is new.
     for old in [Some(value), None] {
         if causes.is_empty() {
-            let outcome = rules::check(schema, value, old, at, budget);
+            let outcome = rules::check(schema, value, old, at, budget, true);
             causes.append(outcome.errors);
-            causes.append(outcome.forgiven);
+            causes.append(outcome.ratcheted);
         }
     }
     causes

@@ -191,7 +191,8 @@ impl Version {
     }
 
     /// Validates a write to the object or to its status if that costs less than `cost`, in the
-    /// units of CEL. The caller can then move only the expensive ones to another thread.
+    /// units of CEL, and needs no pattern or rule that is not compiled yet. The caller can then
+    /// move only the expensive ones to another thread.
     pub fn validate_within(
         &self,
         new: &Value,
@@ -199,11 +200,19 @@ impl Version {
         is_status: bool,
         cost: u64,
     ) -> Option<Findings> {
-        self.write(new, old, is_status).check(cost.min(OBJECT_COST)).ok()
+        let write = Write { may_compile: false, ..self.write(new, old, is_status) };
+        write.check(cost.min(OBJECT_COST)).ok()
     }
 
     fn write<'w>(&'w self, new: &'w Value, old: Option<&'w Value>, is_status: bool) -> Write<'w> {
-        Write { schema: self.schema(), scale: self.scale.as_ref(), new, old, is_status }
+        Write {
+            schema: self.schema(),
+            scale: self.scale.as_ref(),
+            new,
+            old,
+            is_status,
+            may_compile: true,
+        }
     }
 
     /// The value of a selectable field; empty if the object does not have it.

@@ -112,7 +112,7 @@
     type: object
     properties:
       s: {type: string}
-      i: {type: integer, format: int32}
+      i: {type: integer, format: int64}
       f: {type: number}
       b: {type: boolean}
       a: {type: array, items: {type: integer}}

@@ -29,7 +29,7 @@ pub(super) fn check(conversion: &Value, served: Option<&Value>, causes: &mut Cau
         }
         "None" => {}
         "" => causes.required(STRATEGY, ""),
-        strategy => causes.not_supported(STRATEGY, strategy, &["None", "Webhook"]),
+        strategy => causes.not_supported(STRATEGY, strategy, ["None", "Webhook"]),
     }
     let why = "should not be set when strategy is not set to Webhook";
     if !client.is_null() {

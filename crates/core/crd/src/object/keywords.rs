@@ -124,7 +124,7 @@ impl Faults {
     fn supported(&mut self, schema: &Value, at: &FieldPath<'_>) {
         let types = Kind::NAMED.map(Kind::name);
         if let Some(kind) = schema["type"].as_str().filter(|kind| !types.contains(kind)) {
-            self.causes.not_supported(at.child("type"), kind, &types);
+            self.causes.not_supported(at.child("type"), kind, types);
             if kind == "null" {
                 let why = "type cannot be set to null, use nullable as an alternative";
                 self.causes.forbidden(at.child("type"), why);
@@ -159,7 +159,7 @@ fn check_map_type(schema: &Value, at: &FieldPath<'_>, causes: &mut Causes) {
     let why = format!("must be object if {MAP_TYPE} is specified");
     expect(text(&schema["type"]), "object", &at.child("type"), &why, causes);
     if map_type != "atomic" && map_type != "granular" {
-        causes.not_supported(at.child(MAP_TYPE), map_type, &["atomic", "granular"]);
+        causes.not_supported(at.child(MAP_TYPE), map_type, ["atomic", "granular"]);
     }
 }
 
@@ -187,7 +187,7 @@ fn check_list_type(schema: &Value, at: &FieldPath<'_>, causes: &mut Causes) {
             }
         }
         _ => {
-            return causes.not_supported(at.child(LIST_TYPE), list_type, &["atomic", "set", "map"]);
+            return causes.not_supported(at.child(LIST_TYPE), list_type, ["atomic", "set", "map"]);
         }
     }
     if items["nullable"] == true {

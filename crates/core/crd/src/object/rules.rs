@@ -1,10 +1,11 @@
 //! Checks that the defaults of a structural schema are valid, and that its rules compile.
 
-use pontoon_cel::{Budget, OBJECT_COST};
+use pontoon_cel::{Budget, OBJECT_COST, Program};
 use pontoon_model::validate::FieldPath;
 use serde_json::{Value, json};
 
-use crate::causes::{Causes, aggregate, line};
+use super::patterns::PatternStates;
+use crate::causes::{Causes, aggregate, line, shorten};
 use crate::json::{list, text};
 use crate::metadata;
 use crate::prune::prune;
@@ -32,7 +33,7 @@ fn defaults(
     budget: &Budget,
     causes: &mut Causes,
 ) {
-    if !schema.contains.defaults {
+    if !schema.contains.defaults || causes.is_full() {
         return;
     }
     if let Some(default) = &schema.default {
@@ -109,23 +110,25 @@ pub(super) fn check(
     json: &Value,
     compiles: bool,
     at: &FieldPath<'_>,
+    states: &mut PatternStates,
     causes: &mut Causes,
 ) {
-    Checker { compiles, causes }.schema(root, json, None, at);
+    Checker { compiles, states, causes }.schema(root, json, None, at);
 }
 
 struct Checker<'c> {
     compiles: bool,
+    states: &'c mut PatternStates,
     causes: &'c mut Causes,
 }
 
 impl Checker<'_> {
-    /// `unpaired` is the outermost list around the schema whose items have no old versions.
+    /// `uncorrelatable` is the outermost list around the schema whose items have no old versions.
     fn schema(
         &mut self,
         schema: &Schema,
         json: &Value,
-        unpaired: Option<&FieldPath<'_>>,
+        uncorrelatable: Option<&FieldPath<'_>>,
         at: &FieldPath<'_>,
     ) {
         if !schema.contains.rules {
@@ -139,21 +142,21 @@ impl Checker<'_> {
         }
         if self.compiles && faults.is_empty() {
             for (index, (rule, json)) in rules {
-                self.expressions(schema, rule, json, unpaired, &at_rules.index(index));
+                self.expressions(schema, rule, json, uncorrelatable, &at_rules.index(index));
             }
         }
         self.causes.append(faults);
         for (name, property) in &schema.properties {
             let json = &json["properties"][&**name];
-            self.schema(property, json, unpaired, &at.child("properties").key(name));
+            self.schema(property, json, uncorrelatable, &at.child("properties").key(name));
         }
         if let Some(values) = &schema.values {
             let keyword = "additionalProperties";
-            self.schema(values, &json[keyword], unpaired, &at.child(keyword));
+            self.schema(values, &json[keyword], uncorrelatable, &at.child(keyword));
         }
         if let Some(items) = &schema.items {
-            let unpaired = unpaired.or(schema.map_keys().is_none().then_some(at));
-            self.schema(items, &json["items"], unpaired, &at.child("items"));
+            let uncorrelatable = uncorrelatable.or(schema.map_keys().is_none().then_some(at));
+            self.schema(items, &json["items"], uncorrelatable, &at.child("items"));
         }
     }
 
@@ -162,26 +165,32 @@ impl Checker<'_> {
         schema: &Schema,
         rule: &Rule,
         json: &Value,
-        unpaired: Option<&FieldPath<'_>>,
+        uncorrelatable: Option<&FieldPath<'_>>,
         at: &FieldPath<'_>,
     ) {
+        if self.states.is_exceeded() || self.causes.is_full() {
+            return;
+        }
         let Some(own_type) = &schema.cel_type else {
-            let why = "compilation failed: the schema gives the value no type";
+            let why = "compilation failed: rule declared on schema that does not support validation rules";
             return self.causes.invalid(at.child("rule"), &json["rule"], why);
         };
-        let reads_old_self = match rule.programs(own_type) {
-            Ok(programs) => programs.reads_old_self,
+        let programs = match rule.programs(own_type) {
+            Ok(programs) => programs,
             Err(bad) => {
                 return self.causes.invalid(at.child(bad.field), &json[bad.field], &bad.why);
             }
         };
-        if let (true, Some(list)) = (reads_old_self, unpaired) {
+        let all = [&programs.rule].into_iter().chain(&programs.message);
+        self.states.add(all.map(Program::pattern_states).sum(), at, self.causes);
+        if let (true, Some(list)) = (programs.reads_old_self, uncorrelatable) {
             let why = format!(
-                "oldSelf cannot be used on the uncorrelatable portion of the schema within {list}"
+                "oldSelf cannot be used on the uncorrelatable portion of the schema within {}",
+                shorten(list)
             );
             self.causes.invalid(at.child("rule"), &json["rule"], &why);
         }
-        if let (false, Some(flag)) = (reads_old_self, json.get("optionalOldSelf")) {
+        if let (false, Some(flag)) = (programs.reads_old_self, json.get("optionalOldSelf")) {
             let why = "may not be set if oldSelf is not used in rule";
             self.causes.invalid(at.child("optionalOldSelf"), flag, why);
         }
@@ -207,7 +216,7 @@ fn check_fields(schema: &Schema, rule: &Value, at: &FieldPath<'_>, causes: &mut 
         causes.required(at.child("messageExpression"), why);
     }
     if let Some(reason) = rule["reason"].as_str().filter(|reason| !REASONS.contains(reason)) {
-        causes.not_supported(at.child("reason"), reason, &REASONS);
+        causes.not_supported(at.child("reason"), reason, REASONS);
     }
     let (path, at) = (text(&rule["fieldPath"]), at.child("fieldPath"));
     if is_blank("fieldPath") {

@@ -25,7 +25,7 @@ pub(super) fn check(spec: &Value, old: Option<&Value>, causes: &mut Causes) {
     match text(&spec["scope"]) {
         "" => causes.required(SPEC.child("scope"), ""),
         "Cluster" | "Namespaced" => {}
-        scope => causes.not_supported(SPEC.child("scope"), scope, &["Cluster", "Namespaced"]),
+        scope => causes.not_supported(SPEC.child("scope"), scope, ["Cluster", "Namespaced"]),
     }
     versions::check(&spec["versions"], causes);
     let at = SPEC.child("names");

@@ -7,16 +7,14 @@ use pontoon_cel::Pattern;
 use pontoon_model::validate::FieldPath;
 use serde_json::Value;
 
-use crate::causes::Causes;
+use super::patterns::PatternStates;
+use crate::causes::{Causes, shorten};
 use crate::json::{list, members, text};
 use crate::openapi::is_int_or_string;
 use crate::schema::{
     CONSTRAINTS, EMBEDDED_RESOURCE, INT_OR_STRING, JUNCTORS, LIST_KEYS, LIST_TYPE, MAP_TYPE,
     PRESERVE_UNKNOWN, STRUCTURE, VALIDATIONS,
 };
-
-/// How large the different patterns of a schema may be together. A state takes about 40 bytes.
-const MAX_PATTERN_STATES: usize = 2_000_000;
 
 /// The keywords that a schema in a junctor must not have, with the word for their absence.
 const NOT_IN_JUNCTORS: [(&str, &str); 12] = [
@@ -41,8 +39,8 @@ enum Level {
     Field,
 }
 
-pub(super) fn check(root: &Value, at: &FieldPath<'_>) -> Causes {
-    let mut checker = Checker::default();
+pub(super) fn check(root: &Value, at: &FieldPath<'_>, states: &mut PatternStates) -> Causes {
+    let mut checker = Checker { causes: Causes::default(), patterns: HashMap::new(), states };
     checker.schema(root, Level::Root, at);
     // Like kube-apiserver, this looks only at the junctors of the root.
     each_junctor(root, at, |_, _, nested, nested_at| {
@@ -67,12 +65,11 @@ pub(super) fn each_junctor<'j>(
     }
 }
 
-#[derive(Default)]
 struct Checker<'j> {
     causes: Causes,
     /// The errors of the patterns so far. Large schemas repeat a few of them hundreds of times.
     patterns: HashMap<&'j str, Option<String>>,
-    pattern_states: usize,
+    states: &'j mut PatternStates,
 }
 
 impl<'j> Checker<'j> {
@@ -176,25 +173,20 @@ impl<'j> Checker<'j> {
 
     fn pattern(&mut self, schema: &'j Value, at: &FieldPath<'_>) {
         let Some(pattern) = schema["pattern"].as_str() else { return };
-        if self.pattern_states > MAX_PATTERN_STATES {
+        if self.states.is_exceeded() || self.causes.is_full() {
             return;
         }
+        let at = at.child("pattern");
         let compile = || match Pattern::new(pattern) {
             Ok(compiled) => {
-                self.pattern_states += compiled.states();
+                self.states.add(compiled.states(), &at, &mut self.causes);
                 None
             }
             Err(error) => Some(error.to_string()),
         };
         if let Some(error) = self.patterns.entry(pattern).or_insert_with(compile) {
             let why = format!("must be a valid regular expression, but isn't: {error}");
-            self.causes.invalid(at.child("pattern"), pattern, &why);
-        }
-        if self.pattern_states > MAX_PATTERN_STATES {
-            let why = format!(
-                "the schema's patterns have more than {MAX_PATTERN_STATES} states; replace large counted repetitions by maxLength"
-            );
-            self.causes.forbidden(at.child("pattern"), &why);
+            self.causes.invalid(at, pattern, &why);
         }
     }
 
@@ -254,7 +246,7 @@ fn declared(
     causes: &mut Causes,
 ) {
     if schema.is_null() {
-        return causes.required(at, &format!("because it is defined in {nested_at}"));
+        return causes.required(at, &format!("because it is defined in {}", shorten(nested_at)));
     }
     each_junctor(nested, nested_at, |_, _, nested, nested_at| {
         declared(schema, at, nested, nested_at, causes);

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use pontoon_model::validate::{FieldPath, name};
 use serde_json::Value;
 
+use super::patterns::PatternStates;
 use super::{keywords, rules, structural};
 use crate::causes::{Causes, MAX_CAUSES, Shown};
 use crate::format::Format;
@@ -45,10 +46,18 @@ pub(super) fn check(json: &Value, causes: &mut Causes) {
     if versions.iter().filter(|version| version["storage"] == true).count() != 1 {
         causes.invalid(VERSIONS, &names, "must have exactly one version marked as storage version");
     }
+    let mut states = PatternStates::default();
     for (users, at) in parts(versions, "schema", "validation") {
+        states.versions = users.len();
         let has_status = users.iter().any(|user| user["subresources"]["status"].is_object());
         let at = FieldPath::root(&at);
-        check_schema(schema_of(&users[0]), has_status, &at.child("openAPIV3Schema"), causes);
+        check_schema(
+            schema_of(&users[0]),
+            has_status,
+            &at.child("openAPIV3Schema"),
+            &mut states,
+            causes,
+        );
     }
     for (users, at) in parts(versions, "subresources", "subresources") {
         check_scale(&users[0]["subresources"]["scale"], &at, causes);
@@ -99,9 +108,15 @@ fn check_deprecation(version: &Value, at: &FieldPath<'_>, causes: &mut Causes) {
     }
 }
 
-/// Each stage relies on those before it: defaults need a structural schema, and rules a valid one.
-fn check_schema(json: &Value, has_status: bool, at: &FieldPath<'_>, causes: &mut Causes) {
-    if !json.is_object() {
+/// Each stage relies on those before it: rules need a valid schema, and defaults its rules.
+fn check_schema(
+    json: &Value,
+    has_status: bool,
+    at: &FieldPath<'_>,
+    states: &mut PatternStates,
+    causes: &mut Causes,
+) {
+    if !json.is_object() || states.is_exceeded() || causes.is_full() {
         return;
     }
     keywords::check_root(json, has_status, at, causes);
@@ -113,12 +128,12 @@ fn check_schema(json: &Value, has_status: bool, at: &FieldPath<'_>, causes: &mut
         return causes.append(faults.causes);
     }
     let schema = Schema::of_root(json);
-    let mut found = structural::check(json, at);
-    if found.is_empty() {
+    let mut found = structural::check(json, at, states);
+    let compiles = found.is_empty() && faults.causes.is_empty();
+    rules::check(&schema, json, compiles, at, states, &mut faults.causes);
+    if found.is_empty() && (faults.causes.is_empty() || !schema.contains.rules) {
         found = rules::check_defaults(&schema, at);
     }
-    let compiles = found.is_empty() && faults.causes.is_empty();
-    rules::check(&schema, json, compiles, at, &mut faults.causes);
     causes.append(found);
     causes.append(faults.causes);
 }

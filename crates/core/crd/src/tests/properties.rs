@@ -134,7 +134,7 @@ proptest! {
         schema in any_schema(),
         spec in any_json(NAMES.to_vec()),
     ) {
-        // Errors of embedded resources, and of rules that cannot be evaluated, are never forgiven.
+        // Errors of embedded resources, and of rules that cannot be evaluated, are never ratcheted.
         let schema = schema.to_string().replace("embedded", "x").replace("validations", "x");
         let schema: Value = serde_json::from_str(&schema).unwrap();
         let definition = parse(&new_crd(&json!({"spec": schema})));

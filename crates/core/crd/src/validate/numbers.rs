@@ -5,7 +5,19 @@ use std::cmp::Ordering;
 use serde_json::Number;
 
 use crate::causes::Shown;
-use crate::schema::{Bound, Constraints};
+use crate::schema::{Bound, Constraints, Width};
+
+/// The type and format, if the number does not fit them. A Go client could not decode it.
+pub(super) fn exceeded_format(constraints: &Constraints, number: &Number) -> Option<&'static str> {
+    match constraints.width? {
+        Width::Int32 => {
+            i32::try_from(number.as_i64()?).is_err().then_some("integer with format int32")
+        }
+        Width::Float => {
+            (number.as_f64()? as f32).is_infinite().then_some("number with format float")
+        }
+    }
+}
 
 /// Says for each constraint that the number breaks what it should be.
 pub(super) fn faults(constraints: &Constraints, number: &Number) -> Vec<String> {

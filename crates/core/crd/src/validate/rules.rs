@@ -9,30 +9,34 @@ use serde_json::Value;
 
 use super::field_path;
 use super::pairs::{OldItems, is_unchanged, member};
-use crate::causes::{Causes, Shown};
+use crate::causes::{Causes, Shown, shorten};
 use crate::json::{list, members};
-use crate::rule::{OLD_SELF, Rule, SELF};
+use crate::rule::{OLD_SELF, Programs, Rule, SELF};
 use crate::schema::{Kind, Schema};
 
 /// The longest result of a `messageExpression`.
 const MAX_MESSAGE_BYTES: usize = 5 << 10;
+/// The steps of getting a rule ready for a value, even if it is skipped then.
+const RULE_STEPS: usize = 2;
 
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) errors: Causes,
     /// The rules that fail for values which the update has not changed.
-    pub(super) forgiven: Causes,
+    pub(super) ratcheted: Causes,
     pub(super) is_over_budget: bool,
 }
 
+/// Unless it `may_compile`, a rule that is not compiled yet is over the budget.
 pub(super) fn check(
     schema: &Schema,
     new: &Value,
     old: Option<&Value>,
     at: &FieldPath<'_>,
     budget: &Budget,
+    may_compile: bool,
 ) -> Outcome {
-    let mut evaluator = Evaluator { budget, outcome: Outcome::default() };
+    let mut evaluator = Evaluator { budget, may_compile, outcome: Outcome::default() };
     let is_over_budget = evaluator.value(&Subject::new(schema, new, old, None), at).is_break();
     Outcome { is_over_budget, ..evaluator.outcome }
 }
@@ -73,20 +77,31 @@ impl<'a> Subject<'a> {
     }
 }
 
+/// `self` and `oldSelf`, converted once for all rules of a value.
+struct Operands<'a> {
+    own_type: &'a Type,
+    new: CelValue<'a>,
+    old: Option<CelValue<'a>>,
+}
+
 struct Evaluator<'b> {
     budget: &'b Budget,
+    may_compile: bool,
     outcome: Outcome,
 }
 
 impl Evaluator<'_> {
     fn value(&mut self, subject: &Subject<'_>, at: &FieldPath<'_>) -> ControlFlow<OverBudget> {
         let &Subject { schema, new, old, .. } = subject;
-        if !schema.contains.rules || new.is_null() {
+        if !schema.contains.rules || new.is_null() || self.outcome.errors.is_full() {
             return ControlFlow::Continue(());
         }
-        if let Some(own_type) = &schema.cel_type {
+        if let Some(own_type) = schema.cel_type.as_ref().filter(|_| !schema.rules.is_empty()) {
+            let typed = |json| CelValue::typed(json, own_type);
+            let old = old.filter(|old| !old.is_null()).map(typed);
+            let operands = Operands { own_type, new: typed(new), old };
             for rule in &schema.rules {
-                self.rule(rule, own_type, subject, at)?;
+                self.rule(rule, &operands, subject, at)?;
             }
         }
         for (name, value) in members(new) {
@@ -108,11 +123,15 @@ impl Evaluator<'_> {
     fn rule(
         &mut self,
         rule: &Rule,
-        own_type: &Type,
+        operands: &Operands<'_>,
         subject: &Subject<'_>,
         at: &FieldPath<'_>,
     ) -> ControlFlow<OverBudget> {
-        let programs = match rule.programs(own_type) {
+        if self.budget.step(RULE_STEPS).is_err() || !(self.may_compile || rule.is_compiled()) {
+            self.outcome.errors.invalid(at, subject.type_name(), &Error::Budget.to_string());
+            return ControlFlow::Break(OverBudget);
+        }
+        let programs = match rule.programs(operands.own_type) {
             Ok(programs) => programs,
             Err(bad) => {
                 let why = format!("rule compile error: {}", bad.why);
@@ -120,10 +139,9 @@ impl Evaluator<'_> {
                 return ControlFlow::Continue(());
             }
         };
-        let old = subject.old.filter(|old| !old.is_null());
-        let old = old.map(|old| CelValue::typed(old, own_type));
+        let old = operands.old.clone();
         let old = if rule.has_optional_old_self { Some(CelValue::optional(old)) } else { old };
-        let bindings = Bindings::new().variable(SELF, CelValue::typed(subject.new, own_type));
+        let bindings = Bindings::new().variable(SELF, operands.new.clone());
         let bindings = match old {
             Some(old) => bindings.variable(OLD_SELF, old),
             None if programs.reads_old_self => return ControlFlow::Continue(()),
@@ -140,15 +158,31 @@ impl Evaluator<'_> {
                 };
             }
         }
+        self.failed(rule, programs, &bindings, subject, at)
+    }
+
+    /// Reports a rule that is false.
+    fn failed<'a>(
+        &mut self,
+        rule: &Rule,
+        programs: &'a Programs,
+        bindings: &Bindings<'a>,
+        subject: &Subject<'_>,
+        at: &FieldPath<'_>,
+    ) -> ControlFlow<OverBudget> {
+        // A transition rule is never ratcheted.
+        let is_ratcheted = !programs.reads_old_self && subject.is_unchanged();
+        if is_ratcheted && self.outcome.ratcheted.is_full() {
+            return ControlFlow::Continue(());
+        }
         let at = reported_path(rule, subject.schema, at);
         let message = match programs.message.as_ref() {
-            Some(program) => message(program, &bindings, self.budget, rule),
+            Some(program) => message(program, bindings, self.budget, rule),
             None => Ok(rule.plain_message()),
         };
-        // A rule about a change is never forgiven, nor is one that keeps the others from running.
-        let is_forgiven = message.is_ok() && !programs.reads_old_self && subject.is_unchanged();
-        let Outcome { errors, forgiven, .. } = &mut self.outcome;
-        let causes = if is_forgiven { forgiven } else { errors };
+        // Nor is a rule that keeps the others from running.
+        let Outcome { errors, ratcheted, .. } = &mut self.outcome;
+        let causes = if is_ratcheted && message.is_ok() { ratcheted } else { errors };
         match (message, rule.reason.as_str()) {
             (Err(why), _) => {
                 causes.invalid(at, subject.type_name(), &why);
@@ -180,8 +214,8 @@ fn explain(error: &Error, rule: &Rule) -> String {
 /// The path of the value, followed by the rule's `fieldPath`.
 fn reported_path(rule: &Rule, schema: &Schema, at: &FieldPath<'_>) -> String {
     match field_path::resolve(schema, &rule.field_path, true) {
-        Ok((below, _)) if !below.is_empty() => at.child(&below).to_string(),
-        _ => at.to_string(),
+        Ok((below, _)) if !below.is_empty() => shorten(at.child(&below)),
+        _ => shorten(at),
     }
 }
 

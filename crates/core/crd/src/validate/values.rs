@@ -7,25 +7,28 @@ use serde_json::{Map, Value};
 
 use super::numbers;
 use super::pairs::{OldItems, is_unchanged};
-use crate::causes::{Causes, Shown, go_json};
+use crate::causes::{Causes, Shown, go_json, shorten};
 use crate::schema::{Constraints, Counts, Kind, LazyPattern, Schema};
 
-/// How many bytes of a string, and how many states of a pattern for one byte, count as a step.
+/// How many bytes of a string or of an error, and how many steps of a search, count as a step.
 const BYTES_PER_STEP: usize = 16;
-const STATES_PER_STEP: usize = 256;
+const SEARCH_STEPS_PER_STEP: usize = 4;
 
 /// The errors of a value, without those in parts that are as in `old`. `prefix` is its path. This
-/// fails after `cost` steps, each for a value and a schema: junctors multiply them.
+/// fails after `cost` steps, each for a value and a schema: junctors multiply them. Unless it
+/// `may_compile`, it also fails at a pattern that is not compiled yet.
 pub(super) fn check(
     schema: &Schema,
     new: &Value,
     old: Option<&Value>,
     prefix: &str,
     cost: u64,
+    may_compile: bool,
 ) -> Result<Causes, Causes> {
     let steps_left = usize::try_from(cost).unwrap_or(usize::MAX);
     let run = |old| {
-        let mut checker = Checker { prefix, causes: Causes::default(), matches: 0, steps_left };
+        let mut checker =
+            Checker { prefix, causes: Causes::default(), matches: 0, steps_left, may_compile };
         checker.value(schema, new, old, &FieldPath::WHOLE);
         if checker.steps_left > 0 {
             return Ok(checker.causes);
@@ -50,6 +53,7 @@ struct Checker<'p> {
     /// most are reported. The weights are those with which kube-apiserver chooses.
     matches: usize,
     steps_left: usize,
+    may_compile: bool,
 }
 
 /// The result of one schema of a junctor.
@@ -64,23 +68,24 @@ impl Checker<'_> {
     }
 
     fn field(&self, at: &FieldPath<'_>) -> String {
-        let name = at.to_string();
+        let name = shorten(at);
         let dot = if self.prefix.is_empty() || name.is_empty() { "" } else { "." };
         format!("{}{dot}{name}", self.prefix)
     }
 
     fn invalid(&mut self, at: &FieldPath<'_>, value: impl Shown, fault: &str) {
-        self.causes.invalid(self.field(at), value, &format!("{at} in body {fault}"));
+        self.causes.invalid(self.field(at), value, &format!("{} in body {fault}", shorten(at)));
     }
 
     fn wrong_type(&mut self, at: &FieldPath<'_>, expected: &str, found: &str) {
-        let why = format!("{at} in body must be of type {expected}: {}", found.show());
+        let why = format!("{} in body must be of type {expected}: {}", shorten(at), found.show());
         self.causes.wrong_type(self.field(at), found, &why);
     }
 
     fn value(&mut self, schema: &Schema, new: &Value, old: Option<&Value>, at: &FieldPath<'_>) {
         self.spend(1);
-        if self.steps_left == 0 || old.is_some_and(|old| is_unchanged(schema, new, old)) {
+        let is_done = self.steps_left == 0 || self.causes.is_full();
+        if is_done || old.is_some_and(|old| is_unchanged(schema, new, old)) {
             return;
         }
         let constraints = schema.constraints.as_deref();
@@ -146,6 +151,10 @@ impl Checker<'_> {
 
     fn scalar(&mut self, constraints: &Constraints, value: &Value, at: &FieldPath<'_>) {
         if let Value::Number(number) = value {
+            if let Some(format) = numbers::exceeded_format(constraints, number) {
+                let why = format!("Checked value must be of type {format} in {}", shorten(at));
+                self.causes.invalid(self.prefix, "", &why);
+            }
             for fault in numbers::faults(constraints, number) {
                 self.invalid(at, value, &fault);
             }
@@ -170,10 +179,14 @@ impl Checker<'_> {
         }
     }
 
-    /// Pays first: at worst, each state of the pattern is tried for each byte.
+    /// Pays first, for the worst case.
     fn is_match(&mut self, pattern: &LazyPattern, text: &str) -> bool {
+        if !self.may_compile && !pattern.is_compiled() {
+            self.steps_left = 0;
+            return false;
+        }
         pattern.compiled().is_some_and(|pattern| {
-            self.spend(text.len().saturating_mul(pattern.states()) / STATES_PER_STEP);
+            self.spend(pattern.steps(text.len()) / SEARCH_STEPS_PER_STEP);
             self.steps_left > 0 && pattern.is_match(text)
         })
     }
@@ -195,9 +208,8 @@ impl Checker<'_> {
         if allowed.is_empty() || (!value.is_null() && allowed.iter().any(is_equal)) {
             return;
         }
-        let name = |value: &Value| value.as_str().map_or_else(|| go_json(value), str::to_owned);
-        let names: Vec<String> = allowed.iter().map(name).collect();
-        self.causes.not_supported(self.field(at), value, &names);
+        let name = |value: &Value| value.as_str().map_or_else(|| go_json(shorten(value)), shorten);
+        self.causes.not_supported(self.field(at), value, allowed.iter().map(name));
     }
 
     fn members(
@@ -212,7 +224,7 @@ impl Checker<'_> {
             if let Some(schema) = schema.member(name) {
                 self.value(schema, value, old.and_then(|old| old.get(name)), &at.child(name));
             } else if schema.allows_others == Some(false) {
-                let why = format!("{at}.{name} in body is a forbidden property");
+                let why = format!("{}.{name} in body is a forbidden property", shorten(at));
                 self.causes.invalid(self.field(at), name.as_str(), &why);
             }
         }
@@ -221,10 +233,12 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks a value against a schema of a junctor, in which nothing is forgiven.
+    /// Checks a value against a schema of a junctor, in which nothing is ratcheted.
     fn attempt(&mut self, schema: &Schema, value: &Value, at: &FieldPath<'_>) -> Attempt {
         let (causes, matches) = (mem::take(&mut self.causes), mem::take(&mut self.matches));
         self.value(schema, value, None, at);
+        // These errors may be dropped, so the limit on causes does not bound their work.
+        self.spend(self.causes.bytes() / BYTES_PER_STEP);
         Attempt {
             causes: mem::replace(&mut self.causes, causes),
             matches: mem::replace(&mut self.matches, matches),
@@ -238,11 +252,7 @@ impl Checker<'_> {
 
     fn junctor_failed(&mut self, at: &FieldPath<'_>, fault: &str) {
         let mut causes = Causes::default();
-        causes.invalid(
-            self.prefix,
-            "",
-            &format!("{} must {fault}", at.to_string().as_str().show()),
-        );
+        causes.invalid(self.prefix, "", &format!("{} must {fault}", shorten(at).as_str().show()));
         self.causes.append_new(causes);
     }
 
