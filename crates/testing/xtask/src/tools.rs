@@ -3,6 +3,7 @@
 pub(crate) mod conda;
 mod debian;
 pub(crate) mod npm;
+mod pip;
 mod system;
 
 use std::ffi::OsString;
@@ -22,7 +23,7 @@ const CONDA_PROGRAMS: [(&str, conda::Package); 7] = [
     ("docker", conda::Package { name: "docker-cli", version: "28.3.1" }),
     ("docker-compose", conda::Package { name: "docker-compose", version: "5.5.1" }),
     ("helm", conda::Package { name: "kubernetes-helm", version: "4.2.0" }),
-    // The minor version of Kubernetes that Pontoon serves.
+    // The newest that conda-forge has.
     ("kube-apiserver", conda::Package { name: "kubernetes-server", version: "1.34.3" }),
     ("kubectl", conda::Package { name: "kubernetes-client", version: "1.32.3" }),
     // Debian's cannot discover the targets of Kubernetes, and this one has no promtool.
@@ -69,6 +70,7 @@ pub(crate) fn set_up(workspace: &Workspace, report: &Report) -> Result<Tools> {
         attempt(program, installed.and_then(|dir| link(&dir.join(program), &bin)));
     }
     attempt("Node.js, playwright-core and axe-core", install_browser_driver(workspace, &bin));
+    attempt("kopf", pip::install(workspace).and_then(|dir| link(&dir.join("kopf"), &bin)));
     // A variable that the user has set is kept.
     let variables = VARIABLES.into_iter().filter_map(|(name, path)| {
         let ours = Some(workspace.tools(path)).filter(|path| path.exists());

@@ -36,6 +36,7 @@ mod nemesis;
 mod network_policies;
 mod networks;
 mod no_manager;
+mod operators;
 mod outage;
 mod outside;
 mod page_journeys;

@@ -20,7 +20,7 @@ pub(super) fn create_objects(kubectl: &Kubectl) {
 }
 
 pub(super) fn discovery_lists_the_kinds(kubectl: &Kubectl) {
-    assert_contains(&kubectl.run_with_warnings("version"), "Server Version: v1.34");
+    assert_contains(&kubectl.run_with_warnings("version"), "Server Version: v1.36");
     let resources = kubectl.run("api-resources");
     for kind in [
         "Namespace",

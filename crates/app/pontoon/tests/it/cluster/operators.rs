@@ -1,0 +1,250 @@
+//! An operator that is written with kopf, and admission of what controllers write.
+
+use std::fs;
+use std::net::{IpAddr, TcpListener, UdpSocket};
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::etcd::machines_with_etcd;
+use crate::harness::{require, scenario};
+use crate::terminal::Background;
+use crate::world::{CommandOutput, World, run_with_input, text, wait_until};
+
+const MANAGERS: [&str; 3] = ["a", "b", "c"];
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/operators");
+
+scenario!(operators: set_up => [
+    kopf_works_through_a_change_of_leader_and_a_compaction,
+    dependents_go_with_a_custom_owner,
+    a_policy_applies_to_the_pods_of_controllers,
+    a_webhook_that_hangs_holds_up_no_other_workload,
+]);
+
+/// Three managers that serve Widgets.
+fn set_up() -> Option<World> {
+    let world = machines_with_etcd(&MANAGERS)?;
+    world.form_cluster(&MANAGERS);
+    world.kubectl("a", &["apply", "-f", &format!("{FILES}/widgets.yaml")]).expect_ok();
+    world.kubectl("a", &["wait", "--for=condition=Established", "crd", "--all"]).expect_ok();
+    Some(world)
+}
+
+fn apply(world: &World, at: &str, object: &Value) -> CommandOutput {
+    let command = world.kubectl_command(at, &["apply", "--server-side", "-f", "-"]);
+    run_with_input(command, &object.to_string())
+}
+
+fn widget(name: &str, size: u32) -> Value {
+    json!({
+        "apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": name},
+        "spec": {"size": size},
+    })
+}
+
+fn exists(world: &World, at: &str, object: &str) -> bool {
+    !world.kubectl(at, &["get", "--ignore-not-found", object]).expect_ok().out.is_empty()
+}
+
+/// The address at which the machines reach the test.
+fn own_address(world: &World) -> IpAddr {
+    let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
+    socket.connect((world.address("a"), 6443)).unwrap();
+    socket.local_addr().unwrap().ip()
+}
+
+/// Starts the operator as a client of this manager, and waits until its webhooks are configured.
+fn start_kopf(world: &World, at: &str) -> Background {
+    let (dir, host) = (world.machine_dir(at), own_address(world).to_string());
+    let identity = rcgen::generate_simple_self_signed([host.clone()]).unwrap();
+    fs::write(dir.join("cert.pem"), identity.cert.pem()).unwrap();
+    fs::write(dir.join("key.pem"), identity.signing_key.serialize_pem()).unwrap();
+    let mut kopf = Command::new(require("kopf"));
+    kopf.args(["run", "--standalone", "--all-namespaces", &format!("{FILES}/widgets.py")]);
+    kopf.env("KUBECONFIG", world.data_dir(at).join("admin.kubeconfig"));
+    kopf.env("WEBHOOK_HOST", host).env("PYTHONDONTWRITEBYTECODE", "1").current_dir(dir);
+    let mut kopf = Background::spawn(&mut kopf);
+    for manager in MANAGERS {
+        wait_until("both webhooks are called", || {
+            assert!(kopf.is_running(), "{}", kopf.err.remaining());
+            let create = ["create", "--dry-run=server", "-o", "json", "-f", "-"];
+            let create = world.kubectl_command(manager, &create);
+            let result = run_with_input(create, &widget("probe", 12).to_string());
+            let is_warned = result.err.contains("Warning: that is close to 13");
+            (is_warned && result.out.contains("example.com/creator")).then_some(())
+        });
+    }
+    kopf
+}
+
+fn wait_until_built(world: &World, at: &str, name: &str, size: u32) {
+    wait_until("the operator reports the size", || {
+        (world.kubectl_get(at, &["wd", name])["status"]["size"] == size).then_some(())
+    });
+}
+
+/// Compacts the store up to its newest revision.
+fn compact(world: &World, at: &str) {
+    let dir = world.machine_dir(at).join("etcd-client").display().to_string();
+    let environment = world.json(at, &["etcd-env", "--dir", &dir]);
+    let variables = environment.as_object().unwrap().iter();
+    let variables =
+        Vec::from_iter(variables.map(|(name, value)| format!("{name}={}", text(value))));
+    let list = world.api_get(at, "/api/v1/namespaces").unwrap();
+    let revision = text(&list["metadata"]["resourceVersion"]);
+    let mut command = vec!["env"];
+    command.extend(variables.iter().map(String::as_str));
+    command.extend(["etcdctl", "compact", &revision]);
+    world.run_inside(at, &command).expect_ok();
+}
+
+fn kopf_works_through_a_change_of_leader_and_a_compaction(world: &World) {
+    let leader = |at: &str| text(&world.json(at, &["status"])["leader"]);
+    let former = leader("a");
+    let at = MANAGERS.into_iter().find(|name| *name != former).unwrap();
+    let kopf = start_kopf(world, &former);
+    for name in ["kept", "deleted"] {
+        apply(world, at, &widget(name, 2)).expect_ok();
+        wait_until_built(world, at, name, 2);
+    }
+    let table = world.kubectl(at, &["get", "wd", "kept"]).expect_ok().out;
+    assert_eq!(Vec::from_iter(table.split_whitespace()), ["NAME", "BUILT", "kept", "2"]);
+    let error = apply(world, at, &widget("kept", 13)).expect_error();
+    assert!(error.contains("denied the request: 13 is unlucky"), "{error}");
+    let error = apply(world, at, &widget("kept", 1)).expect_error();
+    assert!(error.contains("a widget cannot shrink"), "{error}");
+
+    // The operator misses these changes, and cannot resume its watch.
+    world.keep_daemon_down(&former);
+    wait_until("another manager leads", || {
+        (![former.as_str(), "none"].contains(&leader(at).as_str())).then_some(())
+    });
+    apply(world, at, &widget("kept", 3)).expect_ok();
+    apply(world, at, &widget("new", 4)).expect_ok();
+    world.kubectl(at, &["delete", "--wait=false", "wd", "deleted"]).expect_ok();
+    assert!(exists(world, at, "wd/deleted"), "its finalizer keeps it");
+    compact(world, at);
+    world.let_daemon_restart(&former);
+    wait_until_built(world, at, "kept", 3);
+    wait_until_built(world, at, "new", 4);
+    assert_eq!(kopf.out.next_line().as_deref(), Some("dismantled deleted"));
+
+    // The operator removes its finalizers while the definition terminates.
+    world.kubectl(at, &["delete", "crd", "widgets.example.com"]).expect_ok();
+    let hooks = "mutatingwebhookconfigurations,validatingwebhookconfigurations";
+    rustix::process::kill_process(
+        rustix::process::Pid::from_child(&kopf.child),
+        rustix::process::Signal::KILL,
+    )
+    .unwrap();
+    kopf.finish();
+    world.kubectl(at, &["delete", hooks, "--all"]).expect_ok();
+    world.wait_for_nodes(at, MANAGERS.len());
+    world.kubectl(at, &["apply", "-f", &format!("{FILES}/widgets.yaml")]).expect_ok();
+    world.kubectl(at, &["wait", "--for=condition=Established", "crd", "--all"]).expect_ok();
+    assert_eq!(world.kubectl_get(at, &["wd"])["items"], json!([]));
+}
+
+fn dependents_go_with_a_custom_owner(world: &World) {
+    apply(world, "b", &widget("owner", 1)).expect_ok();
+    let uid = &world.kubectl_get("c", &["wd", "owner"])["metadata"]["uid"];
+    let owner =
+        json!({"apiVersion": "example.com/v1", "kind": "Widget", "name": "owner", "uid": uid});
+    let metadata = json!({"name": "owned", "ownerReferences": [owner]});
+    apply(world, "c", &json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}))
+        .expect_ok();
+    assert!(exists(world, "a", "configmap/owned"));
+    world.kubectl("a", &["delete", "wd", "owner"]).expect_ok();
+    wait_until("the dependent is deleted", || {
+        (!exists(world, "a", "configmap/owned")).then_some(())
+    });
+}
+
+/// A Deployment whose pods have the label `check` with this value, and stay pending.
+fn deployment(name: &str, check: &str) -> Value {
+    let labels = json!({"app": name, "check": check});
+    let containers = [json!({"name": "main", "image": "box:1"})];
+    let pod = json!({"containers": containers, "nodeSelector": {"none": "such"}});
+    let template = json!({"metadata": {"labels": labels}, "spec": pod});
+    json!({
+        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
+        "spec": {"selector": {"matchLabels": labels}, "template": template},
+    })
+}
+
+fn pod_count(world: &World, check: &str) -> usize {
+    let pods = world.kubectl_get("a", &["pods", "-l", &format!("check={check}")]);
+    pods["items"].as_array().unwrap().len()
+}
+
+fn admission(kind: &str, name: &str, field: &str, content: &Value) -> Value {
+    let version = "admissionregistration.k8s.io/v1";
+    json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, field: content})
+}
+
+fn creation_of_pods() -> Value {
+    json!([{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}])
+}
+
+/// Waits until each manager refuses a pod with this value of the label `check`, for this reason.
+fn wait_for_refusal(world: &World, check: &str, reason: &str) {
+    let labels = format!("--labels=check={check}");
+    for at in MANAGERS {
+        wait_until("the configuration is in force", || {
+            let run = ["run", "probe", "--image=box:1", "--dry-run=server", &labels];
+            world.kubectl(at, &run).err.contains(reason).then_some(())
+        });
+    }
+}
+
+fn a_policy_applies_to_the_pods_of_controllers(world: &World) {
+    let selector = json!({"matchLabels": {"check": "policy"}});
+    let spec = json!({
+        "matchConstraints": {"resourceRules": creation_of_pods(), "objectSelector": selector},
+        "validations": [{
+            "expression": "false", "messageExpression": "'not by ' + request.userInfo.username",
+        }],
+    });
+    apply(world, "a", &admission("ValidatingAdmissionPolicy", "deny", "spec", &spec)).expect_ok();
+    let spec = json!({"policyName": "deny", "validationActions": ["Deny"]});
+    let binding = admission("ValidatingAdmissionPolicyBinding", "deny", "spec", &spec);
+    apply(world, "a", &binding).expect_ok();
+    wait_for_refusal(world, "policy", "not by ");
+    apply(world, "a", &deployment("denied", "policy")).expect_ok();
+    wait_until("an event names the controller", || {
+        let events = world.kubectl("a", &["get", "events"]).expect_ok().out;
+        events
+            .contains("not by system:serviceaccount:kube-system:replicaset-controller")
+            .then_some(())
+    });
+    assert_eq!(pod_count(world, "policy"), 0);
+    world.kubectl("a", &["delete", "validatingadmissionpolicybinding", "deny"]).expect_ok();
+    wait_until("the pod is created", || (pod_count(world, "policy") == 1).then_some(()));
+}
+
+fn a_webhook_that_hangs_holds_up_no_other_workload(world: &World) {
+    let silent = TcpListener::bind((own_address(world), 0)).unwrap();
+    let hook = |name: &str, seconds: u32| {
+        json!({
+            "name": format!("{name}.example.com"), "rules": creation_of_pods(),
+            "objectSelector": {"matchLabels": {"check": name}}, "timeoutSeconds": seconds,
+            "clientConfig": {"url": format!("https://{}/", silent.local_addr().unwrap())},
+            "sideEffects": "None", "admissionReviewVersions": ["v1"],
+        })
+    };
+    let hooks = json!([hook("brief", 1), hook("hanging", 30)]);
+    let configuration = admission("ValidatingWebhookConfiguration", "silent", "webhooks", &hooks);
+    apply(world, "a", &configuration).expect_ok();
+    wait_for_refusal(world, "brief", "failed calling webhook");
+    // More than the controllers have workers.
+    let items = Vec::from_iter((0..20).map(|n| deployment(&format!("held-{n}"), "hanging")));
+    apply(world, "a", &json!({"apiVersion": "v1", "kind": "List", "items": items})).expect_ok();
+    apply(world, "a", &deployment("free", "none")).expect_ok();
+    wait_until("the other workload has its pod", || (pod_count(world, "none") == 1).then_some(()));
+    let events = world.kubectl("a", &["get", "events"]).expect_ok().out;
+    assert!(!events.contains("hanging.example.com"), "it waited for a call to fail: {events}");
+    assert_eq!(pod_count(world, "hanging"), 0);
+    world.kubectl("a", &["delete", "validatingwebhookconfiguration", "silent"]).expect_ok();
+    drop(silent);
+    wait_until("the held pods are created", || (pod_count(world, "hanging") == 20).then_some(()));
+}
