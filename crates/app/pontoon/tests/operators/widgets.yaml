@@ -19,7 +19,6 @@ spec:
           properties:
             spec:
               type: object
-              default: {}
               properties:
                 size: {type: integer, default: 1}
               x-kubernetes-validations:
