@@ -8,6 +8,10 @@ use super::changes::can_be_owned;
 use super::field_set::FieldSet;
 use super::path;
 use super::schema::{MergeRules, Schema, ValueParts};
+use crate::validate::FieldPath;
+
+/// The most paths in an error. Each can be as long as the configuration.
+const MAX_REPORTED_PATHS: usize = 10;
 
 /// A list item with its path element.
 type Item<'v> = (String, &'v Value);
@@ -26,7 +30,7 @@ pub fn merge_configuration<'r>(
     let schema = rules.into().schema();
     schema.check_lists(configuration, &mut Vec::new())?;
     let mut atomic = Vec::new();
-    find_atomic(schema, configuration, "", &mut atomic);
+    find_atomic(schema, configuration, &FieldPath::WHOLE, &mut atomic);
     if !atomic.is_empty() {
         let paths = atomic.join(", ");
         return Err(format!("may not mutate atomic arrays, maps or structs: {paths}"));
@@ -34,19 +38,22 @@ pub fn merge_configuration<'r>(
     Ok(merge(schema, live, configuration))
 }
 
-/// Collects the paths of the atomic lists and maps in the value at `at`.
-fn find_atomic(schema: Schema<'_>, value: &Value, at: &str, paths: &mut Vec<String>) {
+/// Collects the paths of the first atomic lists and maps in the value at `at`.
+fn find_atomic(schema: Schema<'_>, value: &Value, at: &FieldPath<'_>, paths: &mut Vec<String>) {
+    if paths.len() == MAX_REPORTED_PATHS {
+        return;
+    }
     match schema.parts(Some(value)) {
-        ValueParts::Whole if value.is_array() || value.is_object() => paths.push(at.to_owned()),
+        ValueParts::Whole if value.is_array() || value.is_object() => paths.push(format!(".{at}")),
         ValueParts::Whole | ValueParts::Empty => {}
         ValueParts::Fields(map) => {
             for (name, value) in map {
-                find_atomic(schema.field(name), value, &format!("{at}.{name}"), paths);
+                find_atomic(schema.field(name), value, &at.child(name), paths);
             }
         }
         ValueParts::Items(items) => {
             for (index, (_, value)) in items.into_iter().enumerate() {
-                find_atomic(schema.item(), value, &format!("{at}[{index}]"), paths);
+                find_atomic(schema.item(), value, &at.index(index), paths);
             }
         }
     }

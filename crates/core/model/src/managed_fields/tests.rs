@@ -147,6 +147,9 @@ fn a_configuration_without_owners_replaces_nothing_atomic() {
     let refused = merge_configuration(PODS, &live, &pod(json!([{"name": "a", "args": ["y"]}])));
     let why = "may not mutate atomic arrays, maps or structs: .spec.containers[0].args";
     assert_eq!(refused, Err(why.to_owned()));
+    let many = (0..50).map(|index| json!({"name": index.to_string(), "args": ["y"]})).collect();
+    let refused = merge_configuration(PODS, &live, &pod(many)).unwrap_err();
+    assert_eq!(refused.matches(".args").count(), 10);
 }
 
 #[test]
