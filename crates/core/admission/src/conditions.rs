@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::admissionregistration::v1::MatchCondition;
-use pontoon_cel::{MATCH_CONDITIONS_COST, Type};
+use pontoon_cel::{Environment, MATCH_CONDITIONS_COST, Type};
 use pontoon_model::validate::{ErrorList, FieldPath, name};
 
-use crate::expression::{Context, Expression, Failure, Input, Meter, environment};
+use crate::expression::{Compiler, Context, Expression, Failure, Input, Meter};
 
 const MAX_CONDITIONS: usize = 64;
 
@@ -17,19 +17,19 @@ impl MatchConditions {
     pub(crate) fn read(
         at: &FieldPath<'_>,
         given: Option<Vec<MatchCondition>>,
-        has_params: bool,
+        compiler: &Compiler,
         errors: &mut ErrorList,
     ) -> Self {
         let given = given.unwrap_or_default();
         if given.len() > MAX_CONDITIONS {
             errors.too_many(at, given.len(), MAX_CONDITIONS);
         }
-        let environment = environment(has_params).authorizer();
+        let compiler = compiler.with(Environment::authorizer);
         let (mut expressions, mut names) = (Vec::new(), BTreeSet::new());
         for (i, condition) in given.iter().enumerate() {
             let at = at.index(i);
             let text = condition.expression.trim().to_owned();
-            let expression = Expression::compile(&environment, text, &[Type::Bool]);
+            let expression = Expression::compile(&compiler, text, &[Type::Bool]);
             expression.check(&at.child("expression"), "", errors);
             expressions.push(expression);
             let (at, text) = (at.child("name"), &condition.name);

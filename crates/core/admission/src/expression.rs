@@ -1,6 +1,7 @@
 //! The expressions of webhooks and policies: what they see, and what they may cost.
 
 use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 
 use pontoon_cel::{Bindings, Budget, Environment, Error, Program, ResourceAttributes, Type};
@@ -9,6 +10,9 @@ use serde_json::Value;
 
 use crate::authorizer::{RoleAuthorizer, SharedRoles};
 use crate::request::Request;
+
+/// The most states of all regular expressions in one object. Each takes about 40 bytes.
+const MAX_PATTERN_STATES: usize = 4_000_000;
 
 static REQUEST: LazyLock<Type> = LazyLock::new(|| {
     let texts = |names: [&str; 3]| Type::object(names.map(|name| (name, Type::String)));
@@ -68,14 +72,45 @@ impl Meter {
     }
 }
 
-/// The variables that all expressions have, and `params` for a policy with parameters.
-pub(crate) fn environment(has_params: bool) -> Environment {
-    let environment = Environment::new()
-        .variable("object", Type::Dyn)
-        .variable("oldObject", Type::Dyn)
-        .variable("namespaceObject", Type::Dyn)
-        .variable("request", REQUEST.clone());
-    if has_params { environment.variable("params", Type::Dyn) } else { environment }
+/// Compiles the expressions of one object. Clones share its limit on patterns.
+#[derive(Clone)]
+pub(crate) struct Compiler {
+    environment: Environment,
+    pattern_states: Rc<Cell<usize>>,
+}
+
+impl Compiler {
+    /// With the variables that all expressions have, and `params` for a policy with parameters.
+    pub(crate) fn new(has_params: bool) -> Self {
+        let mut environment = Environment::new()
+            .variable("object", Type::Dyn)
+            .variable("oldObject", Type::Dyn)
+            .variable("namespaceObject", Type::Dyn)
+            .variable("request", REQUEST.clone());
+        if has_params {
+            environment = environment.variable("params", Type::Dyn);
+        }
+        Self { environment, pattern_states: Rc::default() }
+    }
+
+    /// The same with further declarations.
+    pub(crate) fn with(&self, declare: impl FnOnce(Environment) -> Environment) -> Self {
+        let Self { environment, pattern_states } = self.clone();
+        Self { environment: declare(environment), pattern_states }
+    }
+
+    fn compile(&self, text: &str) -> Result<Program, String> {
+        let check_states = || match self.pattern_states.get() {
+            ..=MAX_PATTERN_STATES => Ok(()),
+            _ => Err(format!(
+                "the patterns of this object have more than {MAX_PATTERN_STATES} states in all"
+            )),
+        };
+        check_states()?;
+        let program = self.environment.compile(text).map_err(|error| error.to_string())?;
+        self.pattern_states.update(|states| states + program.pattern_states());
+        check_states().map(|()| program)
+    }
 }
 
 /// An expression, compiled if it can be.
@@ -87,8 +122,8 @@ pub(crate) struct Expression {
 
 impl Expression {
     /// Compiles an expression whose result has one of these types; without any, all are right.
-    pub(crate) fn compile(environment: &Environment, text: String, results: &[Type]) -> Self {
-        let compiled = environment.compile(&text);
+    pub(crate) fn compile(compiler: &Compiler, text: String, results: &[Type]) -> Self {
+        let compiled = compiler.compile(&text);
         let program =
             compiled.map_err(|e| format!("compilation failed: {e}")).and_then(|program| {
                 let found = program.result_type();

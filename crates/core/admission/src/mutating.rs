@@ -1,14 +1,14 @@
 //! `MutatingAdmissionPolicy`: expressions that return a JSON patch or an apply configuration.
 
 use k8s_openapi::api::admissionregistration::v1 as api;
-use pontoon_cel::{Environment, OBJECT_COST, Type};
+use pontoon_cel::{OBJECT_COST, Type};
 use pontoon_model::managed_fields::{MergeRules, merge_configuration};
 use pontoon_model::patch::{self, PatchError};
 use pontoon_model::status::Status;
 use pontoon_model::validate::{self, ErrorList, FieldPath};
 use serde_json::Value;
 
-use crate::expression::{Context, Expression, Failure, Input, Meter};
+use crate::expression::{Compiler, Context, Expression, Failure, Input, Meter};
 use crate::patching::{changed, has_same_kind, with_go_members};
 use crate::policy::{self, Actions, Binding, CommonSpec, Policy, SPEC};
 use crate::request::{Attributes, Request};
@@ -52,12 +52,13 @@ pub(crate) fn read(
     };
     let given = spec.mutations.unwrap_or_default();
     let reinvocation = spec.reinvocation_policy.unwrap_or_default();
-    policy::read(name.to_owned(), common, errors, |environment, errors| {
-        let (list, environment) = (SPEC.child("mutations"), environment.authorizer().mutations());
+    policy::read(name.to_owned(), common, errors, |compiler, errors| {
+        let (list, compiler) =
+            (SPEC.child("mutations"), compiler.with(|known| known.authorizer().mutations()));
         if given.is_empty() {
             errors.required(&list, "mutations must contain at least one item");
         }
-        let read_one = |(i, given)| read_mutation(&list.index(i), given, &environment, errors);
+        let read_one = |(i, given)| read_mutation(&list.index(i), given, &compiler, errors);
         let mutations = given.into_iter().enumerate().filter_map(read_one).collect();
         match reinvocation.as_str() {
             "" => errors.required(&SPEC.child("reinvocationPolicy"), ""),
@@ -70,7 +71,7 @@ pub(crate) fn read(
 fn read_mutation(
     at: &FieldPath<'_>,
     given: api::Mutation,
-    environment: &Environment,
+    compiler: &Compiler,
     errors: &mut ErrorList,
 ) -> Option<Mutation> {
     let apply = ("applyConfiguration", given.apply_configuration.map(|one| one.expression));
@@ -89,7 +90,7 @@ fn read_mutation(
         }
     };
     let expression = text.map(|text| {
-        Expression::compile(environment, text.unwrap_or_default().trim().to_owned(), &[result])
+        Expression::compile(compiler, text.unwrap_or_default().trim().to_owned(), &[result])
     });
     let (own, when) = (at.child(field), format!("be specified when patchType is {patch_type}"));
     match &expression {

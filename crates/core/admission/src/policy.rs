@@ -7,7 +7,7 @@ use pontoon_cel::Environment;
 use pontoon_model::validate::{ErrorList, FieldPath, name};
 
 use crate::conditions::MatchConditions;
-use crate::expression::{Expression, environment};
+use crate::expression::{Compiler, Expression};
 use crate::matcher::Matcher;
 use crate::parameters::{ParamKind, ParamQuery};
 use crate::webhook::FAILURE_POLICIES;
@@ -71,23 +71,23 @@ pub(crate) trait Actions {
     fn expressions(&self) -> impl Iterator<Item = &Expression>;
 }
 
-/// Reads a policy. `read_actions` gets an environment with its variables, without `authorizer`.
+/// Reads a policy. `read_actions` gets a compiler with its variables, without `authorizer`.
 pub(crate) fn read<A: Actions>(
     name: String,
     spec: CommonSpec,
     errors: &mut ErrorList,
-    read_actions: impl FnOnce(Environment, &mut ErrorList) -> A,
+    read_actions: impl FnOnce(Compiler, &mut ErrorList) -> A,
 ) -> Policy<A> {
     let failure_policy = spec.failure_policy.as_deref().unwrap_or("Fail");
     errors.one_of(&SPEC.child("failurePolicy"), failure_policy, FAILURE_POLICIES);
     let param_kind =
         spec.param_kind.map(|kind| ParamKind::read(&SPEC.child("paramKind"), kind, errors));
     let matcher = read_constraints(spec.match_constraints, A::IS_MUTATING, errors);
-    let (at, has_params) = (SPEC.child("matchConditions"), param_kind.is_some());
-    let conditions = MatchConditions::read(&at, spec.match_conditions, has_params, errors);
-    let (variables, environment) =
-        read_variables(spec.variables.unwrap_or_default(), environment(has_params), errors);
-    let actions = read_actions(environment, errors);
+    let (at, compiler) = (SPEC.child("matchConditions"), Compiler::new(param_kind.is_some()));
+    let conditions = MatchConditions::read(&at, spec.match_conditions, &compiler, errors);
+    let (variables, compiler) =
+        read_variables(spec.variables.unwrap_or_default(), compiler, errors);
+    let actions = read_actions(compiler, errors);
     let uses = |variable: &str| {
         let expressions = variables.iter().map(|(_, expression)| expression);
         expressions.chain(actions.expressions()).any(|expression| expression.uses(variable))
@@ -128,9 +128,9 @@ fn read_constraints(
 /// Compiles the variables, each of which sees the earlier ones, and declares them.
 fn read_variables(
     given: Vec<api::Variable>,
-    mut environment: Environment,
+    mut compiler: Compiler,
     errors: &mut ErrorList,
-) -> (Vec<(String, Expression)>, Environment) {
+) -> (Vec<(String, Expression)>, Compiler) {
     let list = SPEC.child("variables");
     if given.len() > MAX_VARIABLES {
         errors.too_many(&list, given.len(), MAX_VARIABLES);
@@ -146,12 +146,13 @@ fn read_variables(
         } else if variables.iter().any(|(earlier, _)| *earlier == name) {
             errors.duplicate(&at.child("name"), &name);
         }
-        let expression = Expression::compile(&environment.clone().authorizer(), expression, &[]);
+        let expression =
+            Expression::compile(&compiler.with(Environment::authorizer), expression, &[]);
         expression.check(&at.child("expression"), "expression is not specified", errors);
-        environment = environment.lazy_variable(&name, expression.result_type());
+        compiler = compiler.with(|known| known.lazy_variable(&name, expression.result_type()));
         variables.push((name, expression));
     }
-    (variables, environment)
+    (variables, compiler)
 }
 
 fn is_identifier(text: &str) -> bool {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pontoon_model::resource::{
     DEPLOYMENTS, EVENTS, EVENTS_V1, MUTATING_WEBHOOK_CONFIGURATIONS, NAMESPACES, PODS, Resource,
-    ResourceRegistry,
+    ResourceRegistry, VALIDATING_ADMISSION_POLICIES,
 };
 use pontoon_model::validate::ErrorList;
 use pontoon_rbac::Identity;
@@ -50,6 +50,18 @@ fn defaults_and_errors_are_those_of_kubernetes() {
         assert_eq!(validate(resource, &object, Some(&object)), Ok(Vec::new()));
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+fn the_patterns_of_an_object_are_limited_together() {
+    let errors = |count: usize| {
+        let validations = vec![json!({"expression": r"request.name.matches(r'\pL{100}')"}); count];
+        let constraints = json!({"resourceRules": [rule(&json!({}))]});
+        let policy = json!({"spec": {"matchConstraints": constraints, "validations": validations}});
+        validate(VALIDATING_ADMISSION_POLICIES, &policy, None).unwrap()
+    };
+    assert_eq!(errors(2), []);
+    assert!(errors(10_000)[0].detail.ends_with("states in all"));
 }
 
 fn pointers(value: &Value, at: &str, all: &mut Vec<String>) {

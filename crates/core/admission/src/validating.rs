@@ -8,7 +8,7 @@ use pontoon_model::status::Status;
 use pontoon_model::validate::{ErrorList, FieldPath, name};
 use serde_json::{Value, json};
 
-use crate::expression::{Context, Expression, Failure, Input, Meter, Scope};
+use crate::expression::{Compiler, Context, Expression, Failure, Input, Meter, Scope};
 use crate::policy::{self, Actions, Binding, CommonSpec, Policy, SPEC};
 use crate::request::{Attributes, Notes, annotation_value};
 
@@ -63,16 +63,17 @@ pub(crate) fn read(
     };
     let validations = spec.validations.unwrap_or_default();
     let annotations = spec.audit_annotations.unwrap_or_default();
-    policy::read(name.to_owned(), common, errors, |environment, errors| {
+    policy::read(name.to_owned(), common, errors, |compiler, errors| {
         let list = SPEC.child("validations");
         if validations.is_empty() && annotations.is_empty() {
             let why = "validations or auditAnnotations must contain at least one item";
             errors.required(&list, why);
             errors.required(&SPEC.child("auditAnnotations"), why);
         }
-        let read_one = |(i, given)| read_validation(&list.index(i), given, &environment, errors);
+        let read_one = |(i, given)| read_validation(&list.index(i), given, &compiler, errors);
         let validations = validations.into_iter().enumerate().map(read_one).collect();
-        let annotations = read_annotations(name, &annotations, &environment.authorizer(), errors);
+        let annotations =
+            read_annotations(name, &annotations, &compiler.with(Environment::authorizer), errors);
         Validations { validations, annotations }
     })
 }
@@ -80,17 +81,15 @@ pub(crate) fn read(
 fn read_validation(
     at: &FieldPath<'_>,
     given: api::Validation,
-    environment: &Environment,
+    compiler: &Compiler,
     errors: &mut ErrorList,
 ) -> Validation {
-    let with_authorizer = environment.clone().authorizer();
+    let with_authorizer = compiler.with(Environment::authorizer);
     let expression = Expression::compile(&with_authorizer, given.expression, &[Type::Bool]);
     expression.check(&at.child("expression"), "expression is not specified", errors);
     let message_expression = given.message_expression.filter(|text| !text.is_empty()).map(|text| {
-        let (at, compiled) = (
-            at.child("messageExpression"),
-            Expression::compile(environment, text, &[Type::String]),
-        );
+        let (at, compiled) =
+            (at.child("messageExpression"), Expression::compile(compiler, text, &[Type::String]));
         match compiled.text.trim() {
             "" => errors.invalid(&at, &compiled.text, "must be non-empty if specified"),
             _ => compiled.check(&at, "", errors),
@@ -116,7 +115,7 @@ fn read_validation(
 fn read_annotations(
     policy: &str,
     given: &[api::AuditAnnotation],
-    environment: &Environment,
+    compiler: &Compiler,
     errors: &mut ErrorList,
 ) -> Vec<(String, Expression)> {
     let (list, mut keys) = (SPEC.child("auditAnnotations"), BTreeSet::new());
@@ -130,7 +129,7 @@ fn read_annotations(
         let key = format!("{policy}/{}", annotation.key);
         errors.all_invalid(&at.child("key"), &key, name::qualified_name(&key));
         let text = annotation.value_expression.trim().to_owned();
-        let expression = Expression::compile(environment, text, &[Type::String, Type::Null]);
+        let expression = Expression::compile(compiler, text, &[Type::String, Type::Null]);
         if expression.text.len() > MAX_TEXT_BYTES {
             let why = format!("must not exceed {MAX_TEXT_BYTES} bytes in length");
             errors.required(&at.child("valueExpression"), &why);

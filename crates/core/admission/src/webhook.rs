@@ -9,6 +9,7 @@ use pontoon_model::validate::{ErrorList, FieldPath, name};
 
 use crate::conditions::MatchConditions;
 use crate::endpoint::{self, Endpoint};
+use crate::expression::Compiler;
 use crate::matcher::{MATCH_POLICIES, Matcher, read_rules, selector};
 use crate::review::ReviewVersion;
 
@@ -58,9 +59,11 @@ pub(crate) fn read_all(
     errors: &mut ErrorList,
 ) -> Vec<Arc<Webhook>> {
     let (list, mut names) = (FieldPath::root("webhooks"), BTreeSet::new());
+    let has_params = false;
+    let compiler = Compiler::new(has_params);
     let read_one = |(i, given): (usize, MutatingWebhook)| {
         let at = list.index(i);
-        let webhook = read(&at, configuration, given, errors);
+        let webhook = read(&at, configuration, given, &compiler, errors);
         if !webhook.name.is_empty() && !names.insert(webhook.name.clone()) {
             errors.duplicate(&at.child("name"), &webhook.name);
         }
@@ -73,6 +76,7 @@ fn read(
     at: &FieldPath<'_>,
     configuration: &str,
     given: MutatingWebhook,
+    compiler: &Compiler,
     errors: &mut ErrorList,
 ) -> Webhook {
     check_name(&at.child("name"), &given.name, errors);
@@ -101,9 +105,8 @@ fn read(
     let reinvocation = given.reinvocation_policy.as_deref().unwrap_or("Never");
     errors.one_of(&at.child("reinvocationPolicy"), reinvocation, REINVOCATION_POLICIES);
     endpoint::check(&at.child("clientConfig"), &given.client_config, errors);
-    let has_params = false;
     let conditions = at.child("matchConditions");
-    let conditions = MatchConditions::read(&conditions, given.match_conditions, has_params, errors);
+    let conditions = MatchConditions::read(&conditions, given.match_conditions, compiler, errors);
     let versions = at.child("admissionReviewVersions");
     Webhook {
         configuration: configuration.to_owned(),
