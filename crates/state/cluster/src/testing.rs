@@ -8,6 +8,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
+use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
 use tokio_util::sync::CancellationToken;
 
@@ -107,8 +108,8 @@ pub fn cluster_record() -> ClusterRecord {
         manager_token: JoinToken::new(b"", [2; 16]),
         token_times: TokenTimes::default(),
         gossip_keys: GossipKeys::new(GossipKey::random()),
-        cluster_cidr: "10.244.0.0/16".parse().expect("a range"),
-        service_cidr: "10.96.0.0/16".parse().expect("a range"),
+        cluster_cidr: CLUSTER_CIDR.parse().expect("a range"),
+        service_cidr: SERVICE_CIDR.parse().expect("a range"),
         ports: ClusterPorts::default(),
     }
 }
