@@ -77,8 +77,9 @@ fn start_kopf(world: &World, at: &str) -> Background {
     kopf
 }
 
-fn wait_until_built(world: &World, at: &str, name: &str, size: u32) {
+fn wait_until_built(world: &World, kopf: &mut Background, at: &str, name: &str, size: u32) {
     wait_until("the operator reports the size", || {
+        assert!(kopf.is_running(), "{}", kopf.err.remaining());
         (world.kubectl_get(at, &["wd", name])["status"]["size"] == size).then_some(())
     });
 }
@@ -102,10 +103,10 @@ fn kopf_works_through_a_change_of_leader_and_a_compaction(world: &World) {
     let leader = |at: &str| text(&world.json(at, &["status"])["leader"]);
     let former = leader("a");
     let at = MANAGERS.into_iter().find(|name| *name != former).unwrap();
-    let kopf = start_kopf(world, &former);
+    let mut kopf = start_kopf(world, &former);
     for name in ["kept", "deleted"] {
         apply(world, at, &widget(name, 2)).expect_ok();
-        wait_until_built(world, at, name, 2);
+        wait_until_built(world, &mut kopf, at, name, 2);
     }
     let table = world.kubectl(at, &["get", "wd", "kept"]).expect_ok().out;
     assert_eq!(Vec::from_iter(table.split_whitespace()), ["NAME", "BUILT", "kept", "2"]);
@@ -125,18 +126,14 @@ fn kopf_works_through_a_change_of_leader_and_a_compaction(world: &World) {
     assert!(exists(world, at, "wd/deleted"), "its finalizer keeps it");
     compact(world, at);
     world.let_daemon_restart(&former);
-    wait_until_built(world, at, "kept", 3);
-    wait_until_built(world, at, "new", 4);
+    wait_until_built(world, &mut kopf, at, "kept", 3);
+    wait_until_built(world, &mut kopf, at, "new", 4);
     assert_eq!(kopf.out.next_line().as_deref(), Some("dismantled deleted"));
 
     // The operator removes its finalizers while the definition terminates.
     world.kubectl(at, &["delete", "crd", "widgets.example.com"]).expect_ok();
     let hooks = "mutatingwebhookconfigurations,validatingwebhookconfigurations";
-    rustix::process::kill_process(
-        rustix::process::Pid::from_child(&kopf.child),
-        rustix::process::Signal::KILL,
-    )
-    .unwrap();
+    kopf.child.kill().unwrap();
     kopf.finish();
     world.kubectl(at, &["delete", hooks, "--all"]).expect_ok();
     world.wait_for_nodes(at, MANAGERS.len());
