@@ -112,13 +112,9 @@ async fn a_compacted_revision_is_410() {
     store.compact(store.revision()).await.unwrap();
     let path = format!("{MAPS}?watch=true&resourceVersion=1");
     let response = cluster.get(&format!("{path}&timeoutSeconds=30")).await;
-    if response.code == 200 {
-        let error = response.json();
-        assert_eq!((&error["type"], &error["object"]["code"]), (&json!("ERROR"), &json!(410)));
-    } else {
-        let (code, reason, _) = response.error();
-        assert_eq!((code, reason.as_str()), (410, "Expired"));
-    }
+    assert_eq!(response.code, 200);
+    let event = response.json();
+    assert_eq!((&event["type"], &event["object"]["code"]), (&json!("ERROR"), &json!(410)));
     let exact = cluster.get(&format!("{MAPS}?resourceVersion=1&resourceVersionMatch=Exact")).await;
     assert_eq!(exact.error_code(), 410);
 }

@@ -37,7 +37,14 @@ pub(super) async fn watch(mut call: ResourceCall) -> Result<Response<Body>, Stat
         }
     };
     let options = options::watch(resource, &call.query)?;
-    let watch = call.objects().watch(resource, call.target.namespace(), options).await?;
+    let watch = match call.objects().watch(resource, call.target.namespace(), options).await {
+        // Clients list again after this event. Some, such as kopf, give up on the HTTP status 410.
+        Err(status) if status.is_gone() => {
+            let event = stream::iter([Ok(error_event(&status))]);
+            return Ok(respond::with_type(StatusCode::OK, respond::JSON, body::stream(event)));
+        }
+        watch => watch?,
+    };
     let watch_stream = ObjectWatchStream {
         watch,
         format,
@@ -127,7 +134,10 @@ impl ObjectWatchStream {
     /// Adds an ERROR event, which ends the watch.
     fn add_error(&mut self, status: &Status) {
         self.ended = true;
-        let line = json!({"type": "ERROR", "object": status});
-        self.pending.push_back(Bytes::from(format!("{line}\n")));
+        self.pending.push_back(error_event(status));
     }
+}
+
+fn error_event(status: &Status) -> Bytes {
+    format!("{}\n", json!({"type": "ERROR", "object": status})).into()
 }
