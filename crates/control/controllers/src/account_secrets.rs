@@ -11,7 +11,7 @@ use pontoon_model::names::{
 use pontoon_model::resource;
 use serde_json::json;
 
-use crate::plan::{Absent, PatchedPart, Plan, PlanAction, Propagation};
+use crate::plan::{Absent, PatchedPart, Plan, PlanAction};
 
 /// The changed Secret, or those of the changed service account.
 pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
@@ -53,7 +53,7 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
                 key: key.clone(),
                 uid: entry.meta().uid.clone(),
                 grace_seconds: None,
-                propagation: Propagation::Background,
+                propagation: None,
                 only_if_absent: vec![Absent { key: account_key, uid: Some(uid.clone()) }],
             });
         }

@@ -10,6 +10,7 @@ use pontoon_model::object::timestamp;
 use pontoon_model::resource::CUSTOM_RESOURCE_DEFINITIONS;
 use serde_json::{Value, json};
 
+use crate::definition_cleanup::progress_message;
 use crate::edit;
 use crate::plan::{PatchedPart, Plan, PlanAction};
 
@@ -55,9 +56,13 @@ fn status_patch(
 ) -> Option<PlanAction> {
     let rivals =
         rivals.iter().filter_map(|rival| rival.definition().map(|one| -> &Definition { one }));
-    let new = pontoon_crd::next_status(entry.definition()?, rivals, &timestamp(now))?;
+    let mut new = pontoon_crd::next_status(entry.definition()?, rivals, &timestamp(now))?;
     let old: Option<Value> = entry.object.edit().ok()?.get(&["status"]).ok()?;
-    let status = edit::difference(&old.unwrap_or_default(), &new)?;
+    let mut old = old.unwrap_or_default();
+    if let (Some(kept), Some(message)) = (progress_message(&mut old), progress_message(&mut new)) {
+        message.clone_from(kept);
+    }
+    let status = edit::difference(&old, &new)?;
     let version = entry.meta().resource_version.to_string();
     let patch = json!({"metadata": {"resourceVersion": version}, "status": status});
     Some(PlanAction::Patch { key: Key::of(&entry.object), sub: PatchedPart::Status, patch })

@@ -23,7 +23,8 @@ use crate::replica_set::clamp_to_i32;
 /// How long an evicted pod counts as disrupted before its deletion is seen.
 const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 
-/// The budgets that count the pod, or all of the namespace in which a workload was scaled.
+/// The budgets that count the pod, or all of the namespace in which a workload was scaled. A
+/// definition says where its workloads have their scale, so it concerns all budgets.
 pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     let key = &change.key;
     if key.is(resource::POD_DISRUPTION_BUDGETS) {
@@ -33,8 +34,10 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     let generation =
         |entry: &Option<Arc<CachedObject>>| entry.as_ref().map(|e| e.meta().generation);
     let is_scaled = || {
-        key.resource.subresource(SCALE.name).is_some()
-            && generation(&change.old) != generation(&change.new)
+        generation(&change.old) != generation(&change.new)
+            && (key.resource.subresource(SCALE.name).is_some()
+                || key.is(resource::CUSTOM_RESOURCE_DEFINITIONS)
+                || change.states().any(|state| cache.scale_paths(state).is_some()))
     };
     if !is_pod && !is_scaled() {
         return Vec::new();
@@ -136,14 +139,24 @@ fn expected_by_controllers(pods: &[&Arc<Pod>], cache: &Cache) -> Result<i32, Str
             return Err(format!("found no controllers for pod \"{name}\""));
         };
         if !replicas_by_controller.contains_key(key) {
-            if key.resource.subresource(SCALE.name).is_none() {
-                return Err(format!("{} does not implement the scale subresource", key.resource));
-            }
-            let replicas: i32 = entry.object.field("spec.replicas").parse().unwrap_or(0);
-            replicas_by_controller.insert(key, replicas);
+            replicas_by_controller.insert(key, replicas(key, entry, cache)?);
         }
     }
     Ok(replicas_by_controller.into_values().fold(0, i32::saturating_add))
+}
+
+/// The replicas in the scale of a controller.
+fn replicas(key: &Key, entry: &CachedObject, cache: &Cache) -> Result<i32, String> {
+    if key.resource.subresource(SCALE.name).is_some() {
+        return Ok(entry.object.field("spec.replicas").parse().unwrap_or(0));
+    }
+    let Some((_, paths)) = cache.scale_paths(entry) else {
+        return Err(format!("{} does not implement the scale subresource", key.resource));
+    };
+    let scale = paths.read(&entry.object.value().map_err(|e| e.to_string())?)?;
+    let replicas = scale.replicas.and_then(|replicas| i32::try_from(replicas).ok());
+    replicas
+        .ok_or_else(|| format!("{} {:?} has no {}", key.resource, key.name, paths.spec_replicas))
 }
 
 /// The controller with this uid; for a ReplicaSet of a Deployment, which has others, too, the

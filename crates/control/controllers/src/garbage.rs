@@ -8,17 +8,28 @@ use jiff::Timestamp;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_model::names;
 use pontoon_model::object::OwnerReference;
-use pontoon_model::resource::ResourceRegistry;
+use pontoon_model::resource::{Resource, ResourceRegistry};
 
 use crate::edit;
 use crate::plan::{Absent, Plan, PlanAction, Propagation};
 
-/// How often an owner checks whether all kinds that may have its dependents are listed.
+/// How often an object checks whether the kinds of its owners or dependents are listed.
 const UNLISTED_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The objects that a change concerns. For a definition, these include the dependents that were
+/// left alone while the kind of their owner was unknown.
+pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
+    let mut keys = object_keys(change, cache);
+    let definition = change.new.as_ref().and_then(|new| new.definition());
+    if let Some(kind) = definition.and_then(|d| cache.registry.custom(&d.group, &d.names.plural)) {
+        keys.extend(cache.dependents_of_missing(kind).map(|(key, _)| key.clone()));
+    }
+    keys
+}
 
 /// The changed object, the owners that may wait for its deletion, and, if it was deleted, its
 /// dependents.
-pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
+fn object_keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     // Most changes are of the status alone.
     if let (Some(old), Some(new)) = (&change.old, &change.new)
         && !new.meta().is_terminating()
@@ -67,18 +78,29 @@ fn has_finalizer(entry: &CachedObject, finalizer: &str) -> bool {
 /// The state of an owner.
 #[derive(PartialEq, Eq)]
 enum OwnerState {
-    /// The owner exists, or this cluster does not serve its kind and cannot tell.
+    /// The owner exists, or nobody can tell: this cluster does not serve its kind, or the reference
+    /// lacks its namespace.
     Existing,
+    /// The cache does not have all objects of the owner's kind yet.
+    Unlisted,
     /// The owner is being deleted in the foreground, and waits until its dependents are gone.
     Waiting,
     Deleted,
 }
 
-fn owner_state(owner: &OwnerReference, cache: &Cache) -> OwnerState {
-    if cache.registry.stored_of_kind(&owner.api_version, &owner.kind).is_none() {
+/// Whether an object of one kind can own one of another. A reference has no namespace, so an object
+/// without one cannot name an owner that has one. As in Kubernetes, it is never collected then.
+pub(crate) fn can_own(owner: &Resource, dependent: &Resource) -> bool {
+    dependent.namespaced || !owner.namespaced
+}
+
+fn owner_state(dependent: &CachedObject, owner: &OwnerReference, cache: &Cache) -> OwnerState {
+    let kind = cache.registry.stored_of_kind(&owner.api_version, &owner.kind);
+    let Some(kind) = kind.filter(|kind| can_own(kind, dependent.object.resource)) else {
         return OwnerState::Existing;
-    }
+    };
     match cache.by_uid(&owner.uid) {
+        None if !cache.is_listed(kind) => OwnerState::Unlisted,
         None => OwnerState::Deleted,
         Some((_, entry)) => {
             let is_waiting =
@@ -92,7 +114,11 @@ fn owner_state(owner: &OwnerReference, cache: &Cache) -> OwnerState {
 fn collect_garbage(key: &Key, entry: &CachedObject, cache: &Cache, plan: &mut Plan) {
     let owners = &entry.meta().owner_references;
     let owners_in_state =
-        |state: OwnerState| owners.iter().filter(move |o| owner_state(o, cache) == state);
+        |state: OwnerState| owners.iter().filter(move |o| owner_state(entry, o, cache) == state);
+    if owners_in_state(OwnerState::Unlisted).next().is_some() {
+        plan.requeue_in(UNLISTED_INTERVAL);
+        return;
+    }
     let existing: Vec<OwnerReference> = owners_in_state(OwnerState::Existing).cloned().collect();
     if owners.is_empty() || existing.len() == owners.len() {
         return;
@@ -110,9 +136,12 @@ fn collect_garbage(key: &Key, entry: &CachedObject, cache: &Cache, plan: &mut Pl
     let has_dependents = cache.dependents(&entry.meta().uid).next().is_some();
     // An owner that waits for its dependents also waits for theirs.
     let propagation = if has_waiting_owner && has_dependents {
-        Propagation::Foreground
+        Some(Propagation::Foreground)
     } else {
-        Propagation::Background
+        // The object's own policy holds, but not a default that would leave its dependents behind.
+        let has_policy = has_finalizer(entry, names::FINALIZER_ORPHAN)
+            || has_finalizer(entry, names::FINALIZER_FOREGROUND);
+        (key.resource.orphans_by_default && !has_policy).then_some(Propagation::Background)
     };
     plan.push(PlanAction::Delete {
         key: key.clone(),
@@ -157,7 +186,8 @@ fn delete_dependents(key: &Key, entry: &CachedObject, cache: &Cache, plan: &mut 
     let mut is_blocked = false;
     for (dependent, dependent_entry) in cache.dependents(uid) {
         let owners = &dependent_entry.meta().owner_references;
-        let is_blocking = owners.iter().any(|o| o.uid == *uid && blocks_deletion(o));
+        let is_blocking = can_own(key.resource, dependent.resource)
+            && owners.iter().any(|o| o.uid == *uid && blocks_deletion(o));
         // A dependent that is an owner of this object, too, waits for it. Both would wait forever.
         let is_in_cycle = waiting.contains(dependent_entry.meta().uid.as_str());
         is_blocked |= is_blocking && !is_in_cycle;
@@ -190,7 +220,7 @@ fn waiting_owners<'a>(entry: &'a CachedObject, cache: &'a Cache) -> BTreeSet<&'a
     let mut unvisited = vec![entry];
     while let Some(entry) = unvisited.pop() {
         for owner in entry.meta().owner_references.iter().filter(|o| blocks_deletion(o)) {
-            if owner_state(owner, cache) == OwnerState::Waiting
+            if owner_state(entry, owner, cache) == OwnerState::Waiting
                 && waiting.insert(owner.uid.as_str())
             {
                 unvisited.extend(cache.by_uid(&owner.uid).map(|(_, owner)| owner.as_ref()));

@@ -13,7 +13,7 @@ use pontoon_model::{names, resource};
 use serde_json::json;
 
 use crate::edit;
-use crate::plan::{PatchedPart, Plan, PlanAction};
+use crate::plan::{PatchedPart, Plan, PlanAction, Propagation};
 
 /// The namespace, or the terminating namespace of another object.
 pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
@@ -44,7 +44,9 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         for (object, entry) in cache.entries(resource, Some(&key.name)) {
             content.add(resource, &entry.meta().finalizers);
             if !entry.meta().is_terminating() {
-                plan.push(PlanAction::delete(object.clone(), entry.meta().uid.clone()));
+                // The dependents go, too, whatever the object's finalizers ask for.
+                let (uid, policy) = (entry.meta().uid.clone(), Some(Propagation::Background));
+                plan.push(PlanAction::delete_with(object.clone(), uid, policy));
             }
         }
     }

@@ -8,6 +8,9 @@ use pontoon_cache::Key;
 use pontoon_model::resource::{PODS, Resource};
 use serde_json::Value;
 
+/// The most actions that run concurrently. Each of them may call webhooks.
+const MAX_BATCH: usize = 64;
+
 /// The part of an object that a patch changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PatchedPart {
@@ -84,7 +87,8 @@ pub enum PlanAction {
         uid: String,
         /// `None` is the object's own grace period; `Some(0)` deletes it immediately.
         grace_seconds: Option<i64>,
-        propagation: Propagation,
+        /// A policy replaces the one that the object's finalizers ask for; `None` keeps that.
+        propagation: Option<Propagation>,
         /// Reads these objects from the store first (linearizable), and deletes nothing if any of
         /// them exists. The cache cannot tell, because informers lag independently: it may have
         /// seen the object, but not yet its owner or node.
@@ -132,15 +136,17 @@ pub enum PlanAction {
 }
 
 impl PlanAction {
-    /// Deletes the object with this uid after its own grace period, and its dependents afterwards.
+    /// Deletes the object with this uid after its own grace period, and its dependents afterwards,
+    /// unless its finalizers ask for another policy. A kind that would leave its dependents behind
+    /// by default is always deleted in the background.
     pub(crate) fn delete(key: Key, uid: String) -> Self {
-        Self::Delete {
-            key,
-            uid,
-            grace_seconds: None,
-            propagation: Propagation::Background,
-            only_if_absent: Vec::new(),
-        }
+        let propagation = key.resource.orphans_by_default.then_some(Propagation::Background);
+        Self::delete_with(key, uid, propagation)
+    }
+
+    /// Deletes the object with this uid after its own grace period, with this policy.
+    pub(crate) fn delete_with(key: Key, uid: String, propagation: Option<Propagation>) -> Self {
+        Self::Delete { key, uid, grace_seconds: None, propagation, only_if_absent: Vec::new() }
     }
 
     /// The patch, to be applied together with other patches; `None` for other actions.
@@ -221,15 +227,15 @@ impl Plan {
     /// before it.
     ///
     /// Batches of the same group begin with one action and double in size (slow start), so that a
-    /// creation that must fail is not tried hundreds of times. Any other action is a batch of its
-    /// own.
+    /// creation that must fail is not tried hundreds of times. They stop growing at
+    /// `MAX_BATCH`. Any other action is a batch of its own.
     pub fn batches(&self) -> Vec<Range<usize>> {
         let mut batches = Vec::new();
         let (mut start, mut max_actions, mut last_group) = (0, 1, None);
         while start < self.actions.len() {
             let group = self.group(start);
             let continues = group.is_some() && group == last_group;
-            max_actions = if continues { max_actions * 2 } else { 1 };
+            max_actions = if continues { MAX_BATCH.min(max_actions * 2) } else { 1 };
             let mut end = self.skip_events(start + 1);
             let mut actions = 1;
             while actions < max_actions && end < self.actions.len() && self.group(end) == group {
@@ -315,6 +321,13 @@ mod tests {
     #[test]
     fn batches_of_creations_double_in_size() {
         check_batches((0..8).map(|_| create()).collect(), &[0..1, 1..3, 3..7, 7..8]);
+    }
+
+    #[test]
+    fn batches_stop_growing() {
+        let plan = Plan { actions: vec![create(); 5000], ..Plan::default() };
+        let sizes: Vec<usize> = plan.batches().iter().map(ExactSizeIterator::len).collect();
+        assert_eq!((sizes.iter().max(), sizes.iter().sum()), (Some(&64), 5000));
     }
 
     #[test]

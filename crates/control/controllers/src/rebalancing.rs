@@ -35,11 +35,12 @@ pub fn movable_pods(now: Timestamp, cache: &Cache) -> Option<Vec<Arc<Pod>>> {
 
 /// Whether the controller of a pod would replace it by an equal one, and can spare it meanwhile. If
 /// it cannot create all pods that it wants, for example for lack of quota, it would not replace
-/// this one, either.
+/// this one, either. What an operator would do is not known, so the pods of custom objects stay.
 pub fn will_be_replaced(cache: &Cache, moved: &Move) -> bool {
     let key = Key::new(resource::PODS, Some(&moved.namespace), &moved.name);
     let controller = cache.entry(&key).and_then(|pod| pod.controller());
-    let Some((_, controller)) = controller.and_then(|uid| cache.by_uid(uid)) else {
+    let controller = controller.and_then(|uid| cache.by_uid(uid));
+    let Some((_, controller)) = controller.filter(|(key, _)| !key.resource.is_custom) else {
         return false;
     };
     let wanted = controller.object.field("spec.replicas").parse::<usize>();

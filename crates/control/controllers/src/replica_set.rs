@@ -24,7 +24,7 @@ use crate::claim::{ControllerRefManager, new_orphan};
 use crate::edit;
 use crate::failover;
 use crate::generated_name;
-use crate::plan::{EventType, Plan, PlanAction, Propagation};
+use crate::plan::{EventType, Plan, PlanAction};
 use crate::pod_template;
 use crate::slots;
 
@@ -229,7 +229,7 @@ fn pod_deletion(pod: &Pod, grace_seconds: Option<i64>) -> PlanAction {
         key: Key::new(resource::PODS, meta.namespace.as_deref(), name),
         uid: meta.uid.clone().unwrap_or_default(),
         grace_seconds,
-        propagation: Propagation::Background,
+        propagation: None,
         only_if_absent: Vec::new(),
     }
 }

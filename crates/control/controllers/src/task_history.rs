@@ -81,7 +81,8 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     plan
 }
 
-/// The workload that a pod belongs to: not the ReplicaSet, but its Deployment.
+/// The workload that a pod belongs to: not the ReplicaSet, but its Deployment. A custom object is
+/// none, because its fields may mean anything.
 pub(crate) fn workload_of<'c>(
     pod: &Pod,
     cache: &'c Cache,
@@ -90,10 +91,11 @@ pub(crate) fn workload_of<'c>(
     let controller = owners.find(|owner| owner.controller == Some(true))?;
     let (key, entry) = cache.by_uid(&controller.uid)?;
     let owner = entry.controller().filter(|_| key.is(resource::REPLICA_SETS));
-    match owner {
+    let workload = match owner {
         Some(uid) => cache.by_uid(uid),
         None => Some((key, entry)),
-    }
+    };
+    workload.filter(|(key, _)| !key.resource.is_custom)
 }
 
 fn record_runs(key: &Key, pod: &Pod, cache: &Cache, plan: &mut Plan) {

@@ -215,7 +215,9 @@ impl View {
         while let Some(update) = informer.next().await {
             match update {
                 InformerUpdate::Registry(registry) => self.set_registry(registry),
-                InformerUpdate::Listed(resource) => self.write().mark_listed(resource),
+                InformerUpdate::Listed(resource) => {
+                    self.change(|cache| cache.mark_listed(resource))
+                }
                 InformerUpdate::Change(change) => self.apply(change),
                 InformerUpdate::Synced => {
                     self.synced.send_replace(true);

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use pontoon_crd::Definition;
+use pontoon_crd::{Definition, ScalePaths};
 use pontoon_model::resource::{CUSTOM_RESOURCE_DEFINITIONS, Resource, ResourceRegistry};
 
 use super::{Cache, CacheChange};
@@ -28,9 +28,13 @@ impl Cache {
         changes
     }
 
-    /// Records that the informer has delivered all objects of a custom kind.
-    pub fn mark_listed(&mut self, resource: &'static Resource) {
-        self.unlisted.remove(resource);
+    /// Records that the informer has delivered all objects of a custom kind. If that is new,
+    /// returns a change of its definition: only now can controllers tell which objects are gone.
+    pub fn mark_listed(&mut self, resource: &'static Resource) -> Option<CacheChange> {
+        self.unlisted.take(resource)?;
+        let (key, _) = self.definition_of(resource)?;
+        let entry = self.entry(&key).cloned();
+        Some(CacheChange { key, old: entry.clone(), new: entry, liveness_changed: false })
     }
 
     /// Whether the informer of a resource has delivered its objects, if it is a custom one.
@@ -52,10 +56,30 @@ impl Cache {
         Some((key, definition))
     }
 
-    /// The objects of which the cache lacks an owner, each with that owner's uid.
-    pub fn missing_owners(&self) -> impl Iterator<Item = (&str, &Arc<CachedObject>)> {
+    /// Where a custom object has the fields of its scale, with the served version that says so.
+    /// That is the version in which it is stored, or any if no webhook converts between them.
+    pub fn scale_paths(&self, entry: &CachedObject) -> Option<(&str, &ScalePaths)> {
+        let (_, definition) = self.definition_of(entry.object.resource)?;
+        let (_, stored) = entry.object.api_version().split_once('/')?;
+        let others = definition.versions.iter().filter(|_| definition.conversion.is_none());
+        let mut served = definition.version(stored).into_iter().chain(others).filter(|v| v.served);
+        served.find_map(|version| Some((version.name.as_str(), version.scale.as_ref()?)))
+    }
+
+    /// The objects that name an owner of this kind which the cache lacks.
+    pub fn dependents_of_missing(
+        &self,
+        kind: &'static Resource,
+    ) -> impl Iterator<Item = (&Key, &Arc<CachedObject>)> {
         let missing = self.indexes.dependents.iter().filter(|(uid, _)| self.by_uid(uid).is_none());
-        missing
-            .flat_map(|(uid, dependents)| dependents.values().map(move |one| (uid.as_str(), one)))
+        missing.flat_map(move |(uid, dependents)| {
+            dependents.iter().filter(move |(_, dependent)| {
+                dependent.meta().owner_references.iter().any(|owner| {
+                    owner.uid == *uid
+                        && self.registry.stored_of_kind(&owner.api_version, &owner.kind)
+                            == Some(kind)
+                })
+            })
+        })
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct ScaleTarget<'c> {
     custom: Option<CustomScale<'c>>,
 }
 
-/// The scale of a custom object, in the version in which it is stored.
+/// The scale of a custom object, in a version that reads it as it is stored.
 struct CustomScale<'c> {
     resource: &'static Resource,
     paths: &'c ScalePaths,
@@ -31,9 +31,9 @@ impl<'c> CustomScale<'c> {
     /// Returns it with the number of replicas.
     fn read(entry: &CachedObject, cache: &'c Cache) -> Result<(Self, i32), String> {
         let (object, version) = (&entry.object, entry.object.api_version());
-        let served = cache.registry.of_kind(version, object.resource.kind).and_then(|resource| {
-            let (_, definition) = cache.definition_of(resource)?;
-            Some((resource, definition.version(resource.version)?.scale.as_ref()?))
+        let served = cache.scale_paths(entry).and_then(|(version, paths)| {
+            let (group, plural) = (object.resource.group, object.resource.plural);
+            Some((cache.registry.find_version(group, version, plural)?, paths))
         });
         let (resource, paths) = served.ok_or_else(|| {
             format!("it is stored as {version}, which is not served with a scale")

@@ -66,9 +66,11 @@ impl SimulatedApi {
                 if must_be_kept || !is_same_uid {
                     return Ok(Vec::new());
                 }
+                let default = key.resource.orphans_by_default.then_some(Propagation::Orphan);
+                let propagation = propagation.or(default).unwrap_or(Propagation::Background);
                 Ok(match grace_seconds {
-                    Some(0) => self.delete_at_once(now, key, *propagation),
-                    _ => self.delete(now, key, *propagation),
+                    Some(0) => self.delete_at_once(now, key, propagation),
+                    _ => self.delete(now, key, propagation),
                 })
             }
             PlanAction::DeleteFenced { key, uid, node, node_version } => {

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::{annotation, claim_ref, owner_key, owner_uid};
 use crate::edit;
-use crate::plan::{Absent, EventType, PatchedPart, Plan, PlanAction, Propagation};
+use crate::plan::{Absent, EventType, PatchedPart, Plan, PlanAction};
 
 /// The claim of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,7 +154,7 @@ fn delete(key: &Key, volume: &PersistentVolume, owner: VolumeOwner) -> PlanActio
         key: key.clone(),
         uid: volume.metadata.uid.clone().unwrap_or_default(),
         grace_seconds: None,
-        propagation: Propagation::Background,
+        propagation: None,
         only_if_absent: claim.map(|key| Absent { key, uid }).into_iter().collect(),
     }
 }

@@ -340,7 +340,7 @@ async fn delete(
     key: &Key,
     uid: &str,
     grace_seconds: Option<i64>,
-    propagation: Propagation,
+    propagation: Option<Propagation>,
     only_if_absent: &[Absent],
 ) -> Result<ActionOutcome, Status> {
     for absent in only_if_absent {
@@ -351,7 +351,7 @@ async fn delete(
     let options = DeleteOptions {
         grace_seconds,
         uid: Some(uid.to_owned()),
-        propagation: Some(match propagation {
+        propagation: propagation.map(|policy| match policy {
             Propagation::Background => pontoon_apiserver::Propagation::Background,
             Propagation::Foreground => pontoon_apiserver::Propagation::Foreground,
             Propagation::Orphan => pontoon_apiserver::Propagation::Orphan,

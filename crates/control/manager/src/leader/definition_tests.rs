@@ -117,6 +117,9 @@ async fn custom_objects_are_collected_without_conversion() {
     let dependent = create(objects, CONFIG_MAPS, owned_by("dependent", &orphan)).await;
     let held = json!({"metadata": {"name": "held", "finalizers": ["example.com/f"]}});
     let held = create(objects, widgets, held).await;
+    let keeper = json!({"metadata": {"name": "keeper", "finalizers": ["orphan"]}});
+    let keeper = create(objects, widgets, keeper).await;
+    let kept = create(objects, CONFIG_MAPS, owned_by("kept", &keeper)).await;
     // From now on, each write of a client needs the webhook.
     let spec = json!({"spec": {"versions": versions("v2")}});
     patch(objects, definition.resource, &definition, spec).await;
@@ -131,6 +134,7 @@ async fn custom_objects_are_collected_without_conversion() {
     until("the owner is gone", async || is_gone(&parent).await).await;
     assert!(stored(objects, &orphan).await.unwrap().meta.owner_references.is_empty());
 
+    until("the view has it", async || leader.view.read().by_uid(&kept.meta.uid).is_some()).await;
     delete(objects, &definition, Propagation::Background).await;
     until("the dependent is gone", async || is_gone(&dependent).await).await;
     let is_terminating = async || stored(objects, &held).await.unwrap().meta.is_terminating();
@@ -140,4 +144,5 @@ async fn custom_objects_are_collected_without_conversion() {
         .await;
     until("the definition is gone", async || is_gone(&definition).await).await;
     assert!(objects.newest_registry().await.unwrap().versions("example.com").is_empty());
+    assert!(stored(objects, &kept).await.unwrap().meta.owner_references.is_empty());
 }
