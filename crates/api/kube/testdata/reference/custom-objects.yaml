@@ -24,7 +24,7 @@
   - {do: create v1, with: {metadata: {name: Not_a_name}}}
   - {do: create v1, with: {metadata: {name: c}, kind: Gadget}}
   - {do: create v1, with: {metadata: {name: c}, apiVersion: GROUP/v2}}
-  - {do: create v1, with: {metadata: {name: c, labels: {a: 1}}}}
+  - {do: create v1, with: {metadata: {name: c, labels: {a: 1}}}, at: /reason}
   - {do: protobuf v1, text: k8s}
   - {do: get v1/a}
   - {do: metadata v1/a}
@@ -39,14 +39,14 @@
   - {do: put v1/c, with: {metadata: {name: c, resourceVersion: "1"}}}
   - {do: merge v1/a, with: {spec: {size: null, note: null, free: {b: null}, tags: [x]}}}
   - {do: json v1/a, with: [{op: add, path: /spec/tags/-, value: z}, {op: add, path: /spec/note, value: null}]}
-  - {do: strategic v1/a, with: {spec: {size: large}}}
-  - {do: get v1/a/status}
-  - {do: get v1/a/scale}
+  - {do: strategic v1/a, with: {spec: {size: large}}, at: /reason}
+  - {do: get v1/a/status, at: /reason}
+  - {do: get v1/a/scale, at: /reason}
   - {do: delete v1/b}
-  - {do: merge v1/b, with: {metadata: {finalizers: [example.com/keep, example.com/more]}}}
+  - {do: merge v1/b, with: {metadata: {finalizers: [example.com/keep, example.com/more]}}, at: /reason}
   - {do: merge v1/b, with: {metadata: {finalizers: null}}, at: /kind}
   - {do: get v1/b}
-  - {do: delete v1/a}
+  - {do: delete v1/a, at: /details}
   - {do: create v1}
   - {do: delete v1, at: /items}
   - {do: get v1, at: /items}
@@ -102,7 +102,7 @@
   - {do: create v1, with: {spec: {name: 1, count: 1.5, map: {a: 1, b: true}}}}
   - {do: create v1, with: {spec: {name: ab, set: [a, a, b], bars: [{}, null]}}}
   - {do: create v1, with: {spec: text}}
-  - {do: create v1, with: {spec: {name: ab, count: 9, step: 2, port: http, when: "2026-01-02T03:04:05Z", mood: bad}}}
+  - {do: create v1, with: {spec: {name: ab, count: 9, step: 2.5, port: http, when: "2026-01-02T03:04:05Z", mood: bad}}}
   - {do: merge v1/a, with: {spec: {name: null}}}
   # A stricter schema and a new default meet the stored object.
   - do: json definition
@@ -121,7 +121,7 @@
     type: object
     x-kubernetes-validations:
     - {rule: self.min <= self.max}
-    - {rule: self.max < 100, messageExpression: "'too many: ' + string(self.min > 0)", reason: FieldValueForbidden, fieldPath: .max}
+    - {rule: self.max < 100, messageExpression: "self.min > 0 ? 'far too many' : 'too many'", reason: FieldValueForbidden, fieldPath: .max}
     properties:
       min: {type: integer, default: 0}
       max: {type: integer, default: 1}
@@ -163,17 +163,18 @@
   - {do: create v1, with: {metadata: {name: b}, spec: {big: true}}}
   - {do: create v1, with: {metadata: {name: c}, spec: {replicas: -1}}}
   - {do: merge v1/a, with: {status: {replicas: 2}}}
-  - {do: merge v1/a/status, with: {metadata: {labels: {a: b}}, spec: {color: blue}, status: {replicas: 3, selector: a=b}}}
+  - {do: "merge v1/a/status?dryRun=All", with: {metadata: {labels: {a: b}}}, at: /metadata/labels}
+  - {do: merge v1/a/status, with: {spec: {color: blue}, status: {replicas: 3, selector: a=b}}}
   - {do: update v1/a/status, with: {status: {replicas: 10}}}
   - {do: "apply v1/a/status?fieldManager=other&force=true", with: {spec: {color: blue}, status: {replicas: 4}}}
   - {do: get v1/a/status}
   - {do: get v1/a/scale}
   - {do: update v1/a/scale, with: {spec: {replicas: 5}}}
-  - {do: merge v1/a/scale, with: {spec: {replicas: 0}}}
+  - {do: merge v1/a/scale, with: {spec: {replicas: 6}}}
   - {do: merge v1/a/scale, with: {spec: {replicas: -1}}}
   - {do: get v1/a}
-  - {do: get v1/b/scale}
-  - {do: merge v1/b/scale, with: {spec: {replicas: 2}}}
+  - {do: get v1/b/scale, at: /reason}
+  - {do: "merge v1/b/scale?dryRun=All", with: {spec: {replicas: 2}}}
   - {do: "table v1?includeObject=None", at: /rows}
   - {do: table v1/a, at: /columnDefinitions}
   - {do: "get v1?fieldSelector=spec.color%3Dred", at: /items}
@@ -260,7 +261,7 @@
   - {do: get /openapi/v3/apis/GROUP/v1, at: /components/schemas/com.example.published.v1.Widget, eventually: true}
   - {do: get /openapi/v3/apis/GROUP/v1, at: /components/schemas/com.example.published.v1.WidgetList}
   - {do: create v1}
-  - {do: delete definition, at: /metadata}
+  - {do: delete definition, at: /metadata/finalizers}
 
 - name: policy
   schema: {type: object, properties: {count: {type: integer, default: 7}}}

@@ -41,3 +41,24 @@
 - why: The cluster has one range of Services.
   docs: A ServiceCIDR other than `kubernetes`
   lines: [ServiceCIDR/more]
+- why: Go writes a list or an object that is not set as `null`.
+  docs: empty values that nobody wrote
+  lines: ['.status.conditions: "<null>", here none', '[].object: "<null>", here none']
+- why: A definition is a built-in kind, and those keep the fields of newer versions.
+  docs: Unknown fields, unless validation is strict
+  lines: ["unknown definition .spec.versions[]."]
+- why: Objects are converted when they are read, so nothing has to notice a new storage version.
+  docs: "`storageVersionHash`"
+  lines: [.storageVersionHash]
+- why: These are checked while the body is decoded, as for built-in kinds.
+  docs: Another `kind` in the body
+  lines: ["(create v1) .code: 422, here 400", "(merge v1/a?fieldValidation=Strict) .code: 422, here 400"]
+- why: Kubernetes prunes in three passes.
+  docs: order of unknown fields
+  lines: ["fields step 1 (create v1?dryRun=All) .warnings", "fields step 2 (create v1?fieldValidation=Strict) .message"]
+- why: Kubernetes fails at these requests.
+  docs: A custom object as protobuf
+  lines: ["(protobuf v1) .code: 0, here 415", "(apply v1beta1/a?fieldManager=old) .code: 500, here 409"]
+- why: Clients treat them like absent ones, or do not read them.
+  docs: "`reason` of a policy's cause"
+  lines: ['.details.causes[].reason: none, here ""', '(apply v1/a) .metadata.managedFields[].time: none, here "chosen"']

@@ -24,6 +24,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(200);
 /// Runs until it is dropped.
 pub(super) struct KubeApiserver {
     connection: SendRequest<Full<Bytes>>,
+    port: u16,
     _processes: [Process; 2],
     _dir: TempDir,
 }
@@ -76,7 +77,7 @@ impl KubeApiserver {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
             if let Some(connection) = connect_if_ready(port).await {
-                return Some(Self { connection, _processes: processes, _dir: dir });
+                return Some(Self { connection, port, _processes: processes, _dir: dir });
             }
             let runs = processes.iter_mut().all(|process| process.0.try_wait().unwrap().is_none());
             let log = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
@@ -85,9 +86,15 @@ impl KubeApiserver {
         }
     }
 
-    /// Sends a request as administrator.
+    /// Sends a request as administrator. If its handler panics, kube-apiserver closes the
+    /// connection, and the response has the code 0.
     pub(super) async fn send(&mut self, request: Request<String>) -> TestResponse {
-        send(&mut self.connection, request).await.expect("kube-apiserver answers")
+        if self.connection.ready().await.is_err() {
+            self.connection = connect_if_ready(self.port).await.expect("kube-apiserver runs");
+        }
+        let none =
+            || TestResponse { code: 0, headers: http::HeaderMap::new(), bytes: Bytes::new() };
+        send(&mut self.connection, request).await.unwrap_or_else(none)
     }
 }
 

@@ -57,7 +57,7 @@ pub(super) async fn run(scenarios: &[Scenario], servers: &mut Servers) {
             defined.push(scenario);
         }
     }
-    for scenario in defined {
+    for scenario in defined.into_iter().filter(|scenario| !scenario.steps.is_empty()) {
         scenario.establish(servers).await;
         for (step, number) in scenario.steps.iter().zip(1..) {
             let what = format!("{} step {number} ({})", scenario.name, step.request);
@@ -96,7 +96,9 @@ impl Scenario {
             servers.send_same(json_request(Method::POST, DEFINITIONS, &definition)).await;
         let lines = Answer::exact(&theirs, "").differences(&Answer::exact(&ours, ""));
         servers.note(&format!("{} definition", self.name), &lines, [&theirs, &ours]);
-        assert!(theirs.code == 201 || self.steps.is_empty(), "{}", theirs.text());
+        if theirs.code != 201 && !self.steps.is_empty() {
+            servers.differences.push(format!("{} cannot run: {}", self.name, theirs.text()));
+        }
         theirs.code == 201 && ours.code == 201
     }
 
