@@ -32,14 +32,17 @@ impl Objects {
         options: &WriteOptions,
     ) -> Result<Object, Status> {
         let target = ObjectRef { resource, namespace, name };
-        let chain = self.chain(target, Operation::Create, WrittenPart::None, options)?;
-        let no_object = json!({});
-        let mut body = check_configuration(&*chain.kind, &configuration.value, &no_object)?;
-        name_missing(resource, name, &mut body)?;
-        let live = LiveObject { object: &no_object, managed_fields: None };
-        let applied = apply_to(&chain, live, &body, configuration.force)?;
-        let ownership = Ownership::Determined(applied.managed_fields);
-        Box::pin(self.create_owned(&chain, namespace, applied.object, ownership)).await
+        let write = self.under_one_definition(resource, (), move |objects, ()| async move {
+            let chain = objects.chain(target, Operation::Create, WrittenPart::None, options)?;
+            let no_object = json!({});
+            let mut body = check_configuration(&*chain.kind, &configuration.value, &no_object)?;
+            name_missing(resource, name, &mut body)?;
+            let live = LiveObject { object: &no_object, managed_fields: None };
+            let applied = apply_to(&chain, live, &body, configuration.force)?;
+            let ownership = Ownership::Determined(applied.managed_fields);
+            Box::pin(objects.create_owned(&chain, namespace, applied.object, ownership)).await
+        });
+        write.await
     }
 }
 

@@ -43,6 +43,11 @@ impl ClientRequest {
         }
     }
 
+    /// Drops the warnings after this number, because their write begins again.
+    pub(crate) fn keep_warnings(&self, count: usize) {
+        self.lock().warnings.truncate(count);
+    }
+
     /// Sets an annotation of the request's event in the audit log.
     pub fn annotate(&self, key: String, value: String) {
         let audit = &mut self.lock().audit;

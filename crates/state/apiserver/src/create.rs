@@ -55,11 +55,11 @@ impl Objects {
         body: Value,
         options: &'a WriteOptions,
     ) -> BoxFuture<'a, Result<Object, Status>> {
-        Box::pin(async move {
+        Box::pin(self.under_one_definition(resource, body, move |objects, body| async move {
             let target = ObjectRef { resource, namespace, name: "" };
-            let chain = self.chain(target, Operation::Create, WrittenPart::None, options)?;
-            self.create_owned(&chain, namespace, body, Ownership::of_new(options)).await
-        })
+            let chain = objects.chain(target, Operation::Create, WrittenPart::None, options)?;
+            objects.create_owned(&chain, namespace, body, Ownership::of_new(options)).await
+        }))
     }
 
     /// Creates the object of an update that found none with this name.

@@ -37,6 +37,7 @@ mod objects;
 mod options;
 mod ownership;
 mod patch;
+mod pinned;
 mod plugin;
 mod pod_security;
 mod quota;

@@ -14,7 +14,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::client::ClientRequest;
 use crate::conversion::Converter;
-use crate::definitions::Definitions;
+use crate::definitions::{DefinedKind, Definitions};
 use crate::encryption::SecretsKeyring;
 use crate::event_lease::EventLease;
 use crate::options::{ListOptions, WriteOptions, WrittenPart};
@@ -66,6 +66,8 @@ pub struct Objects {
     user: Option<Arc<Identity>>,
     client: Option<Arc<ClientRequest>>,
     has_pod_security: bool,
+    /// See [`Objects::pinned`].
+    pin: Option<(&'static Resource, Arc<DefinedKind>)>,
 }
 
 struct ObjectsInner {
@@ -108,6 +110,7 @@ impl Objects {
             user: None,
             client: None,
             has_pod_security: true,
+            pin: None,
         }
     }
 
@@ -140,6 +143,14 @@ impl Objects {
     #[must_use]
     pub fn with_pod_security(self, has_pod_security: bool) -> Self {
         Self { has_pod_security, ..self }
+    }
+
+    pub(crate) fn with_pin(&self, resource: &'static Resource, kind: Arc<DefinedKind>) -> Self {
+        Self { pin: Some((resource, kind)), ..self.clone() }
+    }
+
+    pub(crate) fn pin(&self) -> Option<&(&'static Resource, Arc<DefinedKind>)> {
+        self.pin.as_ref()
     }
 
     pub(crate) fn client(&self) -> Option<&ClientRequest> {

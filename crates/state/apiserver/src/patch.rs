@@ -41,6 +41,19 @@ impl Objects {
         }
         let target = ObjectRef { resource, namespace, name };
         let target = self.in_intercepted_version(target, Operation::Update).await?;
+        let write = self.under_one_definition(target.resource, (), move |objects, ()| async move {
+            objects.patch_pinned(target, patch, sub, options).await
+        });
+        as_requested(resource, write.await?)
+    }
+
+    async fn patch_pinned(
+        &self,
+        target: ObjectRef<'_>,
+        patch: &Patch,
+        sub: WrittenPart,
+        options: &WriteOptions,
+    ) -> Result<Object, Status> {
         let chain = &self.chain(target, Operation::Update, sub, options)?;
         chain.kind.check_patch(patch)?;
         let decide = move |current: Object| -> Decision<'_> {
@@ -50,7 +63,7 @@ impl Objects {
             })
         };
         let first = FirstVersion::Read(chain.first_read());
-        as_requested(resource, self.change(target, first, options.dry_run, Box::new(decide)).await?)
+        self.change(target, first, options.dry_run, Box::new(decide)).await
     }
 }
 

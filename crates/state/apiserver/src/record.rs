@@ -135,6 +135,7 @@ impl Objects {
             check_creation(resource, &object.meta.name, &definition)?;
         }
         let kind = definition.kind.as_ref().ok_or_else(Status::no_such_path)?;
+        self.check_pin(resource, kind)?;
         let value = self.converter().store(kind, object).await?;
         check_length(value.len())?;
         Ok(StoredValue { value, condition: Some(definition.unchanged(resource)) })
@@ -182,6 +183,7 @@ impl Objects {
     ) -> BoxFuture<'_, Result<Vec<Object>, Status>> {
         Box::pin(async move {
             let kind = self.converter().kind(resource).await?;
+            self.check_pin(resource, &kind)?;
             self.converter().serve(&kind, resource, stored).await
         })
     }

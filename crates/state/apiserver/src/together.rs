@@ -47,19 +47,23 @@ impl Objects {
             return Err(Status::internal("quotas can count only one of several patched objects"));
         }
         // All pass admission before the first takes the quotas' lock.
-        let mut writes = Vec::with_capacity(patches.len());
+        let (mut pinned, mut writes) = (Vec::new(), Vec::new());
         for (target, sub, patch) in patches {
-            let chain = self.chain(*target, Operation::Update, *sub, options)?;
-            let current = self.load(target.resource, target.namespace, target.name, read).await?;
+            let objects = self.pinned(target.resource).await?;
+            let chain = objects.chain(*target, Operation::Update, *sub, options)?;
+            let current =
+                objects.load(target.resource, target.namespace, target.name, read).await?;
             let new = patched_version(&chain, &current, &Patch::Merge(patch.clone()))?;
-            let write = self.next_version(&chain, &current, new).await?;
+            let write = objects.next_version(&chain, &current, new).await?;
+            drop(chain);
+            pinned.push(objects);
             writes.push((current, write));
         }
         let mut txn = Txn::new();
         let mut quotas = Vec::new();
         let mut patched = Vec::with_capacity(patches.len());
-        for (current, write) in writes {
-            let prepared = self.prepare_write(&current, write, read).await?;
+        for (objects, (current, write)) in pinned.iter().zip(writes) {
+            let prepared = objects.prepare_write(&current, write, read).await?;
             let is_changed = prepared.txn.is_some();
             if let Some(part) = prepared.txn {
                 txn.compare.extend(part.compare);

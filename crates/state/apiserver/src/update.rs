@@ -43,12 +43,25 @@ impl Objects {
         resource: &'static Resource,
         namespace: Option<&str>,
         name: &str,
-        mut body: Value,
+        body: Value,
         sub: WrittenPart,
         options: &WriteOptions,
     ) -> Result<Object, Status> {
         check_subresource(resource, sub)?;
         let target = ObjectRef { resource, namespace, name };
+        let write = self.under_one_definition(resource, body, move |objects, body| async move {
+            objects.update_pinned(target, body, sub, options).await
+        });
+        write.await
+    }
+
+    async fn update_pinned(
+        &self,
+        target: ObjectRef<'_>,
+        mut body: Value,
+        sub: WrittenPart,
+        options: &WriteOptions,
+    ) -> Result<Object, Status> {
         let chain = &self.chain(target, Operation::Update, sub, options)?;
         if sub == WrittenPart::Scale {
             check_scale(&body)?;
@@ -60,7 +73,7 @@ impl Objects {
         let (body, sent) = (&body, sent.as_ref());
         let decide = move |current: Object| -> Decision<'_> {
             Box::pin(async move {
-                check_resource_version(chain, name, body)?;
+                check_resource_version(chain, target.name, body)?;
                 if is_plain_status(chain)
                     && let Some(updated) = with_status(&current, body, options)?
                 {

@@ -1,6 +1,7 @@
 //! Tests of the writes of custom objects, and of their definitions.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use pontoon_model::object::Object;
 use pontoon_model::resource::{CUSTOM_RESOURCE_DEFINITIONS, Resource};
@@ -292,4 +293,61 @@ async fn a_creation_fails_if_the_definition_is_deleted_just_before_its_transacti
         "terminating",
     );
     assert!(!fixture.exists(widgets, "w").await);
+}
+
+/// A hook during whose first call `spec.added` is declared, and stored in the widget if it exists.
+fn redefining(fixture: &ObjectsFixture, widgets: &'static Resource) -> Arc<Hook> {
+    let (objects, is_done) = (fixture.without_plugins(), AtomicBool::new(false));
+    Hook::validating(move || {
+        let (objects, is_done) = (objects.clone(), is_done.swap(true, Ordering::SeqCst));
+        async move {
+            if is_done {
+                return Ok(());
+            }
+            let path = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/added";
+            let declare = json!([{"op": "add", "path": path, "value": {"type": "string"}}]);
+            let (declare, options) = (Patch::Json(declare), WriteOptions::default());
+            let sub = WrittenPart::None;
+            objects.patch(CUSTOM_RESOURCE_DEFINITIONS, None, NAME, &declare, sub, &options).await?;
+            let set = Patch::Merge(json!({"spec": {"added": "kept"}}));
+            let stored = objects.patch(widgets, DEFAULT, "w", &set, sub, &options).await;
+            assert!(stored.err().is_none_or(|status| status.is_not_found()));
+            Ok(())
+        }
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_keeps_a_field_that_is_declared_and_stored_meanwhile() {
+    let scale = json!({"metadata": {"name": "w"}, "spec": {"replicas": 2}});
+    let applied = Configuration { value: widget(json!({"count": 2})), force: true };
+    for (sub, patch) in [
+        (WrittenPart::None, Some(Patch::Merge(json!({"spec": {"count": 2}})))),
+        (WrittenPart::None, Some(Patch::Apply(applied))),
+        (WrittenPart::Scale, Some(Patch::Merge(scale.clone()))),
+        (WrittenPart::Scale, None),
+    ] {
+        let (fixture, widgets) = with_widgets().await;
+        fixture.make(widgets, widget(json!({"count": 1}))).await.unwrap();
+        let (objects, options) =
+            (redefining(&fixture, widgets).on(&fixture), WriteOptions::by("m"));
+        let written = match &patch {
+            Some(patch) => objects.patch(widgets, DEFAULT, "w", patch, sub, &options).await,
+            None => objects.update(widgets, DEFAULT, "w", scale.clone(), sub, &options).await,
+        };
+        written.unwrap();
+        let expected = json!({"count": 2, "size": 1, "added": "kept"});
+        assert_eq!(fixture.value(widgets, "w").await["spec"], expected, "{patch:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_creation_keeps_a_field_that_is_declared_meanwhile() {
+    let (fixture, widgets) = with_widgets().await;
+    let client = Arc::new(ClientRequest::default());
+    let objects = redefining(&fixture, widgets).on(&fixture).for_client(client.clone());
+    let options = WriteOptions { field_validation: FieldValidation::Warn, ..Default::default() };
+    objects.create(widgets, DEFAULT, widget(json!({"added": "kept"})), &options).await.unwrap();
+    assert_eq!(fixture.value(widgets, "w").await["spec"]["added"], "kept");
+    assert_eq!(client.notes().warnings, ["seen by the hook"]);
 }
