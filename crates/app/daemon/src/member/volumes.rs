@@ -18,7 +18,8 @@ impl ClusterMember {
     pub(super) fn volumes(&self) -> Result<VolumeCoordinator, RpcError> {
         let manager = self.manager()?;
         Ok(VolumeCoordinator {
-            objects: manager.objects.clone(),
+            // A webhook may have died with the node from which a volume is recovered.
+            objects: manager.objects.without_plugins(),
             view: manager.view.clone(),
             records: manager.records.clone(),
             tls: self.inner.tls.clone(),
