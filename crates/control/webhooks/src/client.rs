@@ -132,6 +132,7 @@ impl Client {
         post: &Post,
         patience: Duration,
     ) -> Result<Bytes, Failure> {
+        let _turn = self.pool.turn(&server).await;
         // The server may close an idle connection just as it is used again.
         if let Some(mut connection) = self.pool.take(&server)
             && let Ok(response) = send(&mut connection, post).await

@@ -1,16 +1,19 @@
-//! Connections to webhooks that wait for their next request.
+//! Limits the connections to a webhook, and keeps those that wait for their next request.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::client::conn::http1::SendRequest;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+/// How many calls to one server are under way at once. Each needs a connection.
+pub(crate) const MAX_CALLS: usize = 128;
 /// How many connections to one server are kept.
 const MAX_IDLE: usize = 64;
 /// A connection is closed after between one and two of these without a request.
@@ -36,9 +39,28 @@ pub(crate) struct Connection {
 type Idle = HashMap<Server, Vec<(Instant, Connection)>>;
 
 #[derive(Default)]
-pub(crate) struct Pool(Mutex<Idle>);
+pub(crate) struct Pool {
+    idle: Mutex<Idle>,
+    /// A server's semaphore lives while calls hold or await its permits.
+    turns: Mutex<HashMap<Server, Weak<Semaphore>>>,
+}
 
 impl Pool {
+    /// Waits until the server may get another call, which holds the permit.
+    pub(crate) async fn turn(&self, server: &Server) -> OwnedSemaphorePermit {
+        self.semaphore(server).acquire_owned().await.expect("the semaphore is never closed")
+    }
+
+    fn semaphore(&self, server: &Server) -> Arc<Semaphore> {
+        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        turns.get(server).and_then(Weak::upgrade).unwrap_or_else(|| {
+            turns.retain(|_, semaphore| semaphore.strong_count() > 0);
+            let semaphore = Arc::new(Semaphore::new(MAX_CALLS));
+            turns.insert(server.clone(), Arc::downgrade(&semaphore));
+            semaphore
+        })
+    }
+
     /// The open connection that was used last.
     pub(crate) fn take(&self, server: &Server) -> Option<Connection> {
         let mut idle = self.idle();
@@ -68,6 +90,6 @@ impl Pool {
     }
 
     fn idle(&self) -> MutexGuard<'_, Idle> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

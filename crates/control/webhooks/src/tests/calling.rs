@@ -8,6 +8,7 @@ use super::server::TestWebhook;
 use super::{
     Fixture, assert_refused, config_map, create, eventually, pod, rules, validating, with_notes,
 };
+use crate::pool::MAX_CALLS;
 
 /// The fields of a webhook that is only for the ConfigMap with this name.
 fn only_for(name: &str) -> Value {
@@ -131,6 +132,28 @@ async fn a_webhook_that_hangs_holds_up_no_other_write() {
         result = create(&objects, &stuck) => panic!("{result:?}"),
         () = others => {}
     }
+}
+
+#[tokio::test]
+async fn further_calls_wait_while_a_server_has_its_most_connections() {
+    let server = TestWebhook::start().await;
+    let (mut stuck, mut late) =
+        (server.webhook("hang", &only_for("stuck")), server.webhook("warn", &only_for("late")));
+    (stuck["timeoutSeconds"], late["timeoutSeconds"]) = (json!(30), json!(1));
+    let fixture = Fixture::with(&[validating(&[stuck, late])]).await;
+    let (objects, stuck, late) = (fixture.start(), config_map("stuck"), config_map("late"));
+    let waiting = async {
+        let is_full = async || server.accepted_connections() == MAX_CALLS;
+        eventually("all are connected", is_full).await;
+        assert_refused(create(&objects, &late).await, 500, "context deadline exceeded");
+        assert_eq!(server.accepted_connections(), MAX_CALLS);
+    };
+    let hanging = futures::future::join_all((0..MAX_CALLS).map(|_| create(&objects, &stuck)));
+    tokio::select! {
+        results = hanging => panic!("{results:?}"),
+        () = waiting => {}
+    }
+    create(&objects, &late).await.unwrap();
 }
 
 #[tokio::test]
