@@ -1,7 +1,7 @@
 //! Runs the controller of HorizontalPodAutoscalers: fetches the samples of their pods from the
 //! nodes, and carries out what it decides. Without autoscalers it asks no node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use pontoon_controllers::autoscaler::{self, Sample, Samples, ScalingHistory};
 use pontoon_metrics::usage::{PodUsage, Usage};
 use pontoon_model::resource::AUTOSCALERS;
 use pontoon_model::status::Status;
+use tokio::task::{Id, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -28,6 +29,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Duration::from_secs(15));
 /// Autoscalers whose writes are under way at the same time.
 const WORKERS: usize = 16;
+/// Rounds that may wait for webhooks besides those. Further ones fail.
+const HELD_MAX: usize = 256;
 
 /// What the leader keeps of an autoscaler.
 struct Tracked {
@@ -38,16 +41,45 @@ struct Tracked {
     backoff: Backoff,
 }
 
+/// The end of an autoscaler's round.
+struct Ended {
+    key: Key,
+    /// The object when the round began.
+    seen: Arc<HorizontalPodAutoscaler>,
+    history: ScalingHistory,
+    /// The time until the next round.
+    result: Result<Option<Duration>, Status>,
+}
+
+/// The rounds that a webhook holds up. They go on in tasks, which dropping this aborts.
+#[derive(Default)]
+struct HeldRounds {
+    tasks: JoinSet<Ended>,
+    keys: HashMap<Id, Key>,
+}
+
+impl HeldRounds {
+    fn take_ended(&mut self) -> Vec<Ended> {
+        let mut ended = Vec::new();
+        while let Some(joined) = self.tasks.try_join_next_with_id() {
+            self.keys.remove(&joined.as_ref().map_or_else(|error| error.id(), |(id, _)| *id));
+            ended.extend(joined.ok().map(|(_, round)| round));
+        }
+        ended
+    }
+}
+
 /// Runs until `stop` is cancelled.
 pub(super) async fn run(leader: Leader, stop: CancellationToken) {
-    let leader = as_controller(leader, "horizontal-pod-autoscaler");
+    let leader = Arc::new(as_controller(leader, "horizontal-pod-autoscaler"));
     let keep = async {
         // Any workload can be a target.
         leader.view.wait_until_listed(&[]).await;
         let (mut all, mut common) = (BTreeMap::new(), Instant::now());
+        let mut held = HeldRounds::default();
         loop {
             track(&leader, &mut all);
-            run_due(&leader, &mut all, &mut common).await;
+            run_due(&leader, &mut all, &mut held, &mut common).await;
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     };
@@ -67,8 +99,7 @@ fn track(leader: &Leader, all: &mut BTreeMap<Key, Tracked>) {
         if !Arc::ptr_eq(&seen, found) && seen.spec != found.spec {
             tracked.due = now;
         }
-        seen.metadata.uid == found.metadata.uid
-            && seen.spec.scale_target_ref == found.spec.scale_target_ref
+        shares_history(&seen, found)
     });
     for (key, entry) in cache.entries(AUTOSCALERS, None) {
         if let Some(found) = entry.get().filter(|_| !all.contains_key(key)) {
@@ -78,11 +109,21 @@ fn track(leader: &Leader, all: &mut BTreeMap<Key, Tracked>) {
     }
 }
 
+fn shares_history(one: &HorizontalPodAutoscaler, other: &HorizontalPodAutoscaler) -> bool {
+    one.metadata.uid == other.metadata.uid
+        && one.spec.scale_target_ref == other.spec.scale_target_ref
+}
+
 /// Runs a round of the autoscalers that are due, with one request to each of their nodes.
 /// Regular rounds are all at the time `common`, so that a node is asked once in an interval.
-async fn run_due(leader: &Leader, all: &mut BTreeMap<Key, Tracked>, common: &mut Instant) {
-    let now = Instant::now();
-    let due: Vec<_> = all.iter_mut().filter(|(_, tracked)| tracked.due <= now).collect();
+async fn run_due(
+    leader: &Arc<Leader>,
+    all: &mut BTreeMap<Key, Tracked>,
+    held: &mut HeldRounds,
+    common: &mut Instant,
+) {
+    let (now, busy) = (Instant::now(), BTreeSet::from_iter(held.keys.values()));
+    let due = Vec::from_iter(all.iter().filter(|(key, one)| one.due <= now && !busy.contains(key)));
     let mut nodes = BTreeSet::new();
     for (key, _) in &due {
         nodes.extend(autoscaler::nodes(key, &leader.view.read()));
@@ -92,26 +133,41 @@ async fn run_due(leader: &Leader, all: &mut BTreeMap<Key, Tracked>, common: &mut
         let pods = leader.usage.pods(Vec::from_iter(nodes)).await;
         samples.extend(pods.into_iter().map(pod_samples));
     }
-    let mut rounds = Vec::new();
-    for (key, tracked) in due {
-        let mut round = Box::pin(run_one(leader, key, tracked, &samples));
-        rounds.push(async move { unless_held(&mut round).await.ok_or(round) });
+    let (mut rounds, samples) = (Vec::new(), Arc::new(samples));
+    for (key, Tracked { seen, history, .. }) in due {
+        let (leader, samples) = (Arc::clone(leader), Arc::clone(&samples));
+        let (key, seen, mut history) = (key.clone(), Arc::clone(seen), history.clone());
+        let name = key.clone();
+        let mut running = Box::pin(async move {
+            let result = round(&leader, &key, &mut history, &samples).await;
+            Ended { key, seen, history, result }
+        });
+        rounds.push(async move { unless_held(&mut running).await.ok_or((name, running)) });
     }
-    // Those that a webhook holds up wait together, after all others.
-    let (mut pauses, mut held) = (Vec::new(), Vec::new());
-    for round in futures::stream::iter(rounds).buffer_unordered(WORKERS).collect::<Vec<_>>().await {
+    let mut ended = held.take_ended();
+    let mut rounds = futures::stream::iter(rounds).buffer_unordered(WORKERS);
+    while let Some(round) = rounds.next().await {
         match round {
-            Ok(pause) => pauses.push(pause),
-            Err(round) => held.push(round),
+            Ok(round) => ended.push(round),
+            Err((key, running)) if held.keys.len() < HELD_MAX => {
+                held.keys.insert(held.tasks.spawn(running).id(), key);
+            }
+            Err((key, _)) => {
+                if let Some(tracked) = all.get_mut(&key) {
+                    tracked.due = Instant::now() + tracked.backoff.next_delay();
+                }
+            }
         }
     }
-    pauses.extend(futures::future::join_all(held).await);
-    let ended = Instant::now();
+    let end = Instant::now();
     if *common <= now {
-        *common = ended + autoscaler::INTERVAL;
+        *common = end + autoscaler::INTERVAL;
     }
-    for (tracked, pause) in pauses {
-        tracked.due = (ended + pause).min(*common);
+    for round in ended {
+        let tracked = all.get_mut(&round.key).filter(|one| shares_history(&one.seen, &round.seen));
+        if let Some(tracked) = tracked {
+            tracked.due = (end + tracked.finish(round)).min(*common);
+        }
     }
 }
 
@@ -128,24 +184,23 @@ fn pod_samples(pod: PodUsage) -> (String, BTreeMap<String, Sample>) {
     (pod.uid, pod.containers.into_iter().filter_map(sample).collect())
 }
 
-/// Returns the longest pause until its next round.
-async fn run_one<'t>(
-    leader: &Leader,
-    key: &Key,
-    tracked: &'t mut Tracked,
-    samples: &Samples,
-) -> (&'t mut Tracked, Duration) {
-    let pause = match round(leader, key, &mut tracked.history, samples).await {
-        Ok(pause) => {
-            tracked.backoff.reset();
-            pause.unwrap_or(BACKOFF.max())
-        }
-        Err(status) => {
-            tracing::debug!(%key, error = status.message, "a round of an autoscaler failed");
-            tracked.backoff.next_delay()
-        }
-    };
-    (tracked, pause)
+impl Tracked {
+    /// Takes over the result of a round. Returns the longest pause until the next one.
+    fn finish(&mut self, round: Ended) -> Duration {
+        let Ended { key, seen, history, result } = round;
+        self.history = history;
+        let pause = match result {
+            Ok(pause) => {
+                self.backoff.reset();
+                pause.unwrap_or(BACKOFF.max())
+            }
+            Err(status) => {
+                tracing::debug!(%key, error = status.message, "a round of an autoscaler failed");
+                self.backoff.next_delay()
+            }
+        };
+        if seen.spec == self.seen.spec { pause } else { Duration::ZERO }
+    }
 }
 
 /// Returns the time until the next round.
@@ -165,4 +220,45 @@ async fn round(
     };
     let plan = decision.finish(refusal.as_deref(), history);
     execute(leader, autoscaler::NAME, key, &plan).await.map(|()| plan.requeue_after)
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_apiserver::WriteOptions;
+    use serde_json::json;
+
+    use super::*;
+    use crate::leader::hanging_webhook::HangingWebhook;
+
+    #[tokio::test]
+    async fn an_autoscaler_behind_a_webhook_that_hangs_delays_no_other() {
+        let (leader, _dir) = crate::leader::testing::leader().await;
+        for name in ["hangs", "other"] {
+            let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": name});
+            let spec = json!({"scaleTargetRef": target, "maxReplicas": 2});
+            let (body, options) =
+                (json!({"metadata": {"name": name}, "spec": spec}), WriteOptions::default());
+            let created = leader.objects.create(AUTOSCALERS, Some("default"), body, &options).await;
+            leader.view.apply_written(created.unwrap());
+        }
+        let webhook = Arc::new(HangingWebhook::for_names("hangs"));
+        let objects = leader.objects.with_plugin(webhook.clone());
+        let leader = Arc::new(Leader { objects, ..leader });
+        let (mut all, mut held, mut common) =
+            (BTreeMap::new(), HeldRounds::default(), Instant::now());
+        let hangs = Key::new(AUTOSCALERS, Some("default"), "hangs");
+        for _ in 0..2 {
+            track(&leader, &mut all);
+            run_due(&leader, &mut all, &mut held, &mut common).await;
+            assert_eq!(Vec::from_iter(held.keys.values()), [&hangs]);
+        }
+        let other = leader.objects.get(AUTOSCALERS, Some("default"), "other").await.unwrap();
+        assert_eq!(other.value().unwrap()["status"]["conditions"][0]["type"], "AbleToScale");
+        webhook.end();
+        while !held.keys.is_empty() {
+            tokio::task::yield_now().await;
+            run_due(&leader, &mut all, &mut held, &mut common).await;
+        }
+        assert_eq!(all[&hangs].backoff.retries(), 1);
+    }
 }
