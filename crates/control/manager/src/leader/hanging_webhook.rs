@@ -10,12 +10,21 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct HangingWebhook {
     prefix: &'static str,
     ended: CancellationToken,
+    refusal: Status,
 }
 
 impl HangingWebhook {
     /// It holds up the writes of objects whose names begin so.
     pub(super) fn for_names(prefix: &'static str) -> Self {
-        Self { prefix, ended: CancellationToken::new() }
+        let refusal = Status::internal("failed calling webhook");
+        Self { prefix, ended: CancellationToken::new(), refusal }
+    }
+
+    /// It denies those writes at once.
+    pub(super) fn denying(prefix: &'static str, refusal: Status) -> Self {
+        let webhook = Self { refusal, ..Self::for_names(prefix) };
+        webhook.end();
+        webhook
     }
 
     /// Makes the calls fail, as their timeout would.
@@ -39,7 +48,7 @@ impl AdmissionPlugin for HangingWebhook {
                 return Ok(());
             }
             self.ended.cancelled().await;
-            Err(Status::internal("failed calling webhook"))
+            Err(self.refusal.clone())
         })
     }
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 use pontoon_backoff::Backoff;
-use pontoon_cache::{CacheChange, CachedObject};
+use pontoon_cache::CacheChange;
 use pontoon_model::resource;
 use pontoon_rbac::Identity;
 use pontoon_scheduler::ClusterSnapshot;
@@ -65,6 +65,8 @@ struct Scheduling {
     pending: BTreeMap<PodKey, Arc<Pod>>,
     /// Pods that could not be scheduled or bound.
     unschedulable: BTreeMap<PodKey, UnschedulablePod>,
+    /// The pods whose bindings have failed, and until when they are not retried.
+    backoffs: BTreeMap<PodKey, (Backoff, Instant)>,
     /// When to retry the unschedulable pods. `None` if there are none.
     retry_at: Option<Instant>,
     /// Whether another pod on a node may make one of the unschedulable pods schedulable.
@@ -98,6 +100,7 @@ impl Scheduling {
             snapshot: ClusterSnapshot::new(),
             pending: BTreeMap::new(),
             unschedulable: BTreeMap::new(),
+            backoffs: BTreeMap::new(),
             retry_at: None,
             waits_for_pods: false,
             has_deferred_updates: false,
@@ -115,8 +118,8 @@ impl Scheduling {
             changes.collect_during(self.apply_changes(all)).await;
             while let Some(unread) = changes.take() {
                 changes.collect_during(self.apply_changes(unread)).await;
-                while let Some(pod) = self.held.failure().now_or_never() {
-                    self.take_back(pod);
+                while let Some(ended) = self.held.next_end().now_or_never() {
+                    self.settle(ended);
                 }
                 metrics::ACTIVE_PODS.set(self.pending.len());
                 metrics::UNSCHEDULABLE_PODS.set(self.unschedulable.len());
@@ -133,7 +136,7 @@ impl Scheduling {
                     () = tokio::time::sleep_until(self.rebalance_at) => {
                         changes.collect_during(self.rebalance()).await;
                     }
-                    pod = self.held.failure() => self.take_back(pod),
+                    ended = self.held.next_end() => self.settle(ended),
                     () = changes.wait() => {}
                     () = sleep_until(self.retry_at) => {}
                 }
@@ -150,11 +153,12 @@ impl Scheduling {
         self.reset().iter().for_each(|change| self.apply_change(change));
     }
 
-    /// Forgets everything. Returns the objects of the watch cache, which have to be applied.
+    /// Forgets all but the held writes. Returns the objects of the watch cache, to be applied.
     fn reset(&mut self) -> Vec<CacheChange> {
         self.snapshot = ClusterSnapshot::new();
         self.pending.clear();
         self.unschedulable.clear();
+        self.backoffs.clear();
         self.leader.view.read().changes()
     }
 
@@ -169,7 +173,8 @@ impl Scheduling {
     fn apply_change(&mut self, change: &CacheChange) {
         let key = &change.key;
         if key.is(resource::PODS) {
-            self.apply_pod((key.namespace().to_owned(), key.name.clone()), change.new.as_deref());
+            let pod = change.new.as_ref().and_then(|entry| entry.get::<Pod>());
+            self.apply_pod((key.namespace().to_owned(), key.name.clone()), pod);
         } else if key.is(resource::NODES) {
             let node = change.new.as_ref().and_then(|entry| entry.get::<Node>());
             if node.is_some_and(|node| !self.snapshot.is_changed_by(node)) {
@@ -197,21 +202,22 @@ impl Scheduling {
         }
     }
 
-    fn apply_pod(&mut self, key: PodKey, entry: Option<&CachedObject>) {
-        let Some(pod) = entry.and_then(|entry| entry.get::<Pod>()) else {
+    fn apply_pod(&mut self, key: PodKey, pod: Option<&Arc<Pod>>) {
+        let Some(pod) = pod else {
             self.snapshot.withdraw_nomination(&key.0, &key.1);
             self.snapshot.remove_pod(&key.0, &key.1);
             self.pending.remove(&key);
             self.unschedulable.remove(&key);
+            self.backoffs.remove(&key);
             return self.retry_soon();
         };
-        self.snapshot.upsert_pod(pod);
+        let needs_node = self.upsert_pod(pod);
         let nominated = pod.status.as_ref().and_then(|s| s.nominated_node_name.as_deref());
-        match nominated.filter(|node| !node.is_empty() && is_pending(pod)) {
+        match nominated.filter(|node| !node.is_empty() && needs_node) {
             Some(node) => self.snapshot.nominate(pod, node),
             None => self.snapshot.withdraw_nomination(&key.0, &key.1),
         }
-        if is_pending(pod) {
+        if needs_node {
             // Usually this is our own status update. Retry the pod only if its spec has changed.
             match self.unschedulable.get_mut(&key) {
                 Some(known) if known.pod.spec == pod.spec => known.pod = pod.clone(),
@@ -222,10 +228,31 @@ impl Scheduling {
         } else {
             self.pending.remove(&key);
             self.unschedulable.remove(&key);
+            if !is_pending(pod) {
+                self.backoffs.remove(&key);
+            }
             if self.waits_for_pods || is_finished(pod) {
                 self.retry_soon();
             }
         }
+    }
+
+    /// Updates a pod in the snapshot, where it counts as bound while a webhook holds up its
+    /// binding. Returns whether it needs a node.
+    fn upsert_pod(&mut self, pod: &Pod) -> bool {
+        let Some(node) = self.held_node(pod) else {
+            self.snapshot.upsert_pod(pod);
+            return is_pending(pod);
+        };
+        let mut bound = pod.clone();
+        bound.spec.get_or_insert_default().node_name = Some(node);
+        self.snapshot.upsert_pod(&bound);
+        false
+    }
+
+    /// The node of a pending pod whose binding a webhook holds up.
+    fn held_node(&self, pod: &Pod) -> Option<String> {
+        self.held.node_of(pod.metadata.uid.as_deref().filter(|_| is_pending(pod))?)
     }
 
     /// The cluster has changed, so retry the unschedulable pods soon.

@@ -13,7 +13,7 @@ use pontoon_scheduler::ClusterSnapshot;
 use tokio::task::JoinSet;
 
 use super::events::{reference, scheduler_event};
-use super::held::{HeldWrites, PodKey};
+use super::held::{HeldWrites, PlannedBinding, PodKey, is_overtaken};
 use crate::leader::context::Leader;
 use crate::leader::metrics;
 
@@ -21,14 +21,6 @@ use crate::leader::metrics;
 const BINDINGS_PER_TASK: usize = 128;
 /// Most tasks at the same time. With more, other tasks would wait longer for their turns.
 const TASKS_MAX: usize = 4;
-
-/// The node that the scheduler has chosen for a pod.
-pub(super) struct PlannedBinding {
-    pub namespace: String,
-    pub name: String,
-    pub uid: String,
-    pub node: String,
-}
 
 /// Binds the pods that were placed in this snapshot. Returns those that have to be scheduled again.
 /// Dropping the future aborts the tasks.
@@ -89,7 +81,8 @@ async fn bind(
     let cached = leader.view.read().entry(&key).cloned();
     // It may have been deleted during the round.
     let Some(cached) = cached.filter(|one| one.meta().uid == binding.uid) else { return Ok(()) };
-    if held.run(write(Arc::clone(leader), cached.object.clone(), binding).boxed()).await {
+    let write = write(Arc::clone(leader), cached.object.clone(), binding.clone());
+    if held.bind(write.boxed(), binding).await {
         return Ok(());
     }
     cached.get().cloned().map_or(Ok(()), Err)
@@ -108,9 +101,12 @@ async fn write(leader: Arc<Leader>, pod: Object, binding: PlannedBinding) -> Res
             Ok(())
         }
         // It was deleted, or has been bound before.
-        Err(status) if status.is_not_found() || status.is_conflict() => Ok(()),
+        Err(status) if is_overtaken(&status, &name) => Ok(()),
         Err(status) => {
             tracing::warn!(pod = name, node, error = status.message, "cannot bind a pod");
+            let message = format!("Binding rejected: {}", status.message);
+            let event = scheduler_event(EventType::Warning, "FailedScheduling", message);
+            leader.recorder.record(reference(namespace.clone(), name.clone(), uid), event);
             Err((namespace, name))
         }
     }

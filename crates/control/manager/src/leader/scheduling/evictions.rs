@@ -19,6 +19,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::events::{reference, scheduler_event};
+use super::held::is_overtaken;
 use super::waiting::is_pending;
 use super::{PodKey, Scheduling, catch_panic};
 
@@ -57,7 +58,7 @@ impl Scheduling {
             // The snapshot counts the pod as terminating.
             let pod = self.leader.view.read().get::<Pod>(Some(&namespace), &name).cloned();
             if let Some(pod) = pod {
-                self.snapshot.upsert_pod(&pod);
+                self.upsert_pod(&pod);
             }
         }
     }
@@ -126,7 +127,7 @@ impl Scheduling {
             match evicted {
                 Ok(object) => leader.view.apply_written(object),
                 // It is gone, or another pod has its name.
-                Err(status) if status.is_not_found() || status.is_conflict() => return Ok(()),
+                Err(status) if is_overtaken(&status, &name) => return Ok(()),
                 Err(status) => {
                     let error = status.message;
                     tracing::debug!(namespace, pod = name, error, "cannot evict a pod");

@@ -1,12 +1,16 @@
 //! The scheduler's writes that a webhook holds up. They go on in tasks of their own, and the round
 //! ends as if they had succeeded.
 
+use std::collections::HashMap;
 use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt};
 use pontoon_apiserver::unless_held;
+use pontoon_model::resource::PODS;
+use pontoon_model::status::Status;
 use tokio::task::JoinSet;
 
 /// The most writes that wait for webhooks. Further ones fail.
@@ -18,31 +22,79 @@ pub(super) type PodKey = (String, String);
 /// Fails with the pod about which the scheduler's snapshot is wrong then.
 pub(super) type SchedulerWrite = BoxFuture<'static, Result<(), PodKey>>;
 
+/// The node that the scheduler has chosen for a pod.
+#[derive(Clone)]
+pub(super) struct PlannedBinding {
+    pub namespace: String,
+    pub name: String,
+    pub uid: String,
+    pub node: String,
+}
+
+/// A held write that has ended, and that the scheduler must hear of.
+pub(super) enum EndedWrite {
+    Failed(PodKey),
+    /// A binding that has succeeded, or is no longer needed.
+    Binding(PodKey),
+}
+
 /// Dropping the last clone aborts the writes.
 #[derive(Clone, Default)]
-pub(super) struct HeldWrites(Arc<Mutex<JoinSet<Result<(), PodKey>>>>);
+pub(super) struct HeldWrites(Arc<Mutex<Held>>);
+
+#[derive(Default)]
+struct Held {
+    /// Each ends with the uid of its pod if it is a binding.
+    tasks: JoinSet<(Option<String>, Option<EndedWrite>)>,
+    /// The nodes of the bindings among them, by the uids of their pods.
+    nodes: HashMap<String, String>,
+}
 
 impl HeldWrites {
     /// Runs a write until it ends or is held. Returns false if it has failed.
-    pub(super) async fn run(&self, mut write: SchedulerWrite) -> bool {
+    pub(super) async fn run(&self, write: SchedulerWrite) -> bool {
+        self.run_write(write, None).await
+    }
+
+    /// [`HeldWrites::run`] for the write of this binding.
+    pub(super) async fn bind(&self, write: SchedulerWrite, binding: PlannedBinding) -> bool {
+        self.run_write(write, Some(binding)).await
+    }
+
+    async fn run_write(&self, mut write: SchedulerWrite, binding: Option<PlannedBinding>) -> bool {
         if let Some(written) = unless_held(&mut write).await {
             return written.is_ok();
         }
-        let mut tasks = self.lock();
-        let has_room = tasks.len() < HELD_MAX;
-        if has_room {
-            tasks.spawn(write);
+        let mut held = self.lock();
+        if held.tasks.len() >= HELD_MAX {
+            return false;
         }
-        has_room
+        held.nodes.extend(binding.as_ref().map(|one| (one.uid.clone(), one.node.clone())));
+        let (uid, pod) = binding.map(|one| (one.uid, (one.namespace, one.name))).unzip();
+        held.tasks.spawn(AssertUnwindSafe(write).catch_unwind().map(|written| match written {
+            Ok(Ok(())) => (uid, pod.map(EndedWrite::Binding)),
+            Ok(Err(pod)) => (uid, Some(EndedWrite::Failed(pod))),
+            Err(_) => (uid, pod.map(EndedWrite::Failed)),
+        }));
+        true
     }
 
-    /// Waits until one of the writes that are held now fails.
-    pub(super) async fn failure(&self) -> PodKey {
+    /// The node of the pod with this uid, until [`HeldWrites::next_end`] reports its binding.
+    pub(super) fn node_of(&self, uid: &str) -> Option<String> {
+        self.lock().nodes.get(uid).cloned()
+    }
+
+    /// Waits until one of the writes that are held now fails, or a binding among them ends.
+    pub(super) async fn next_end(&self) -> EndedWrite {
         poll_fn(|context| {
-            let mut tasks = self.lock();
-            while let Poll::Ready(Some(ended)) = tasks.poll_join_next(context) {
-                if let Ok(Err(pod)) = ended {
-                    return Poll::Ready(pod);
+            let mut held = self.lock();
+            while let Poll::Ready(Some(joined)) = held.tasks.poll_join_next(context) {
+                let (uid, ended) = joined.unwrap_or_default();
+                if let Some(uid) = uid {
+                    held.nodes.remove(&uid);
+                }
+                if let Some(ended) = ended {
+                    return Poll::Ready(ended);
                 }
             }
             Poll::Pending
@@ -50,7 +102,15 @@ impl HeldWrites {
         .await
     }
 
-    fn lock(&self) -> MutexGuard<'_, JoinSet<Result<(), PodKey>>> {
+    fn lock(&self) -> MutexGuard<'_, Held> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether a write has failed because this pod is gone, or no longer as the scheduler knew it. A
+/// webhook can deny with the same codes, but then the details name no pod.
+pub(super) fn is_overtaken(status: &Status, pod: &str) -> bool {
+    let details = status.details.as_ref();
+    (status.is_not_found() || status.is_conflict())
+        && details.is_some_and(|details| details.kind == PODS.plural && details.name == pod)
 }

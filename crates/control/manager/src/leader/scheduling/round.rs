@@ -8,6 +8,7 @@ use futures::StreamExt;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
+use pontoon_backoff::Schedule;
 use pontoon_cache::Key;
 use pontoon_controllers::placement::avoid_failing_nodes;
 use pontoon_controllers::volumes::{self, ClaimsOfPod};
@@ -18,8 +19,9 @@ use pontoon_scheduler::{Explanation, Placement, SchedulingOutcome, schedule};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::bindings::{PlannedBinding, bind_all};
+use super::bindings::bind_all;
 use super::events::{reference, scheduler_event};
+use super::held::{EndedWrite, PlannedBinding};
 use super::waiting::{depends_on_pods, is_pending, unschedulable_condition};
 use super::{PODS_PER_TURN, PodKey, Scheduling, UnschedulablePod, catch_panic, yield_before};
 use crate::leader::metrics;
@@ -38,18 +40,16 @@ const RETRY_DELAY_PER_POD: Duration = Duration::from_millis(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// A pod that waits longer than this for its volumes says why.
 const VOLUMES_EXPECTED_WITHIN: SignedDuration = SignedDuration::from_secs(30);
-/// Delay before the retry if a binding could not be written, or its node had changed.
-const RETRY_AFTER_FAILED_WRITE: Duration = Duration::from_millis(200);
+/// A pod's delays before the retries if its binding could not be written, or its node had changed.
+const BINDING_BACKOFF: Schedule =
+    Schedule::new(Duration::from_millis(200), Duration::from_secs(10));
 
 impl Scheduling {
     /// Schedules the pending pods, and writes the results.
     pub(super) async fn schedule_round(&mut self) {
         // A retry would put the same pods before the deferred ones again.
         if self.is_retry_due() && (!self.has_deferred_updates || self.pending.is_empty()) {
-            (self.retry_at, self.waits_for_pods) = (None, false);
-            for (key, UnschedulablePod { pod, .. }) in &self.unschedulable {
-                self.pending.entry(key.clone()).or_insert_with(|| pod.clone());
-            }
+            self.retry_unschedulable();
         }
         let max = self.bisection.map_or(BATCH_MAX, |(_, size)| size);
         self.bisection =
@@ -74,13 +74,7 @@ impl Scheduling {
             }
         }
         metrics::NOT_BOUND.add(not_bound.len() as u64);
-        let has_failed_write = !not_bound.is_empty();
-        for pod in not_bound {
-            let key = key_of(&pod);
-            // The scheduler has placed the pod on its node in the snapshot.
-            self.snapshot.remove_pod(&key.0, &key.1);
-            self.park(key, &pod, None);
-        }
+        not_bound.iter().for_each(|pod| self.back_off(pod));
         sort_by_priority(&mut unschedulable);
         for (turn, pods) in unschedulable.chunks(PODS_PER_TURN).enumerate() {
             yield_before(turn * PODS_PER_TURN).await;
@@ -88,25 +82,49 @@ impl Scheduling {
         }
         if !self.unschedulable.is_empty() {
             let count = u32::try_from(self.unschedulable.len()).unwrap_or(u32::MAX);
-            let delay = match has_failed_write {
-                true => RETRY_AFTER_FAILED_WRITE,
-                false => (RETRY_DELAY_PER_POD * count).clamp(RETRY_WITHOUT_CHANGE, RETRY_DELAY_MAX),
-            };
+            let delay = (RETRY_DELAY_PER_POD * count).clamp(RETRY_WITHOUT_CHANGE, RETRY_DELAY_MAX);
             self.retry_within(delay);
         }
     }
 
-    /// Corrects the snapshot after a binding or an eviction has failed that a webhook had held up.
-    pub(super) fn take_back(&mut self, key: PodKey) {
+    /// Makes the unschedulable pods pending, except those that still back off.
+    fn retry_unschedulable(&mut self) {
+        (self.retry_at, self.waits_for_pods) = (None, false);
+        let (now, mut waits) = (Instant::now(), Vec::new());
+        for (key, UnschedulablePod { pod, .. }) in &self.unschedulable {
+            match self.backoffs.get(key) {
+                Some((_, until)) if *until > now => waits.push(*until - now),
+                _ => _ = self.pending.entry(key.clone()).or_insert_with(|| pod.clone()),
+            }
+        }
+        if let Some(wait) = waits.into_iter().min() {
+            self.retry_within(wait.max(BINDING_BACKOFF.first()));
+        }
+    }
+
+    /// Parks a pod that was placed but not bound, for longer each time.
+    fn back_off(&mut self, pod: &Arc<Pod>) {
+        let (key, now) = (key_of(pod), Instant::now());
+        self.snapshot.remove_pod(&key.0, &key.1);
+        let (backoff, until) =
+            self.backoffs.entry(key.clone()).or_insert((BINDING_BACKOFF.start(), now));
+        let delay = backoff.next_exact_delay();
+        *until = now + delay;
+        self.park(key, pod, None);
+        self.retry_within(delay);
+    }
+
+    /// Corrects the snapshot after a binding or an eviction that a webhook had held up.
+    pub(super) fn settle(&mut self, ended: EndedWrite) {
+        let has_failed = matches!(ended, EndedWrite::Failed(_));
+        let (EndedWrite::Failed(key) | EndedWrite::Binding(key)) = ended;
         let pod = self.leader.view.read().get::<Pod>(Some(&key.0), &key.1).cloned();
         match pod {
-            Some(pod) if is_pending(&pod) => {
-                self.snapshot.remove_pod(&key.0, &key.1);
-                self.park(key, &pod, None);
-                self.retry_within(RETRY_AFTER_FAILED_WRITE);
+            Some(pod) if has_failed && is_pending(&pod) && self.held_node(&pod).is_none() => {
+                self.pending.remove(&key);
+                self.back_off(&pod);
             }
-            Some(pod) => self.snapshot.upsert_pod(&pod),
-            None => {}
+            pod => self.apply_pod(key, pod.as_ref()),
         }
     }
 

@@ -1,7 +1,9 @@
 //! Tests of scheduling rounds on a real store, with limits of four pods.
 
+use k8s_openapi::api::core::v1::Event;
 use pontoon_apiserver::WriteOptions;
 use pontoon_model::object::Object;
+use pontoon_model::status::Status;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -47,6 +49,22 @@ impl SchedulingFixture {
         }
     }
 
+    /// Makes the scheduler's writes pass this webhook. Returns the leader without it.
+    fn add_webhook(&mut self, webhook: Arc<HangingWebhook>) -> Arc<Leader> {
+        let plain = Arc::clone(&self.scheduling.leader);
+        let objects = plain.objects.with_plugin(webhook);
+        self.scheduling.leader = Arc::new(Leader { objects, ..Leader::clone(&plain) });
+        plain
+    }
+
+    /// Runs a round that retries the unschedulable pods. Their backoffs end after this time.
+    async fn retry(&mut self, backoff: Duration) {
+        let now = Instant::now();
+        self.scheduling.backoffs.values_mut().for_each(|(_, until)| *until = now + backoff);
+        self.scheduling.retry_at = self.scheduling.retry_at.map(|_| now);
+        self.scheduling.schedule_round().await;
+    }
+
     /// The stored pods in order: their node, `!` with a reason why they have none, or `-`.
     async fn outcomes(&self) -> String {
         let objects = &self.scheduling.leader.objects;
@@ -90,8 +108,7 @@ async fn a_node_that_is_cordoned_during_a_round_gets_no_pods() {
     fixture.scheduling.schedule_round().await;
     assert_eq!(fixture.outcomes().await.replace('-', ""), "bb");
     fixture.scheduling.apply_changes(changes.take().unwrap()).await;
-    fixture.scheduling.retry_at = fixture.scheduling.retry_at.map(|_| Instant::now());
-    fixture.scheduling.schedule_round().await;
+    fixture.retry(Duration::ZERO).await;
     assert_eq!(fixture.outcomes().await, "bbbb");
 }
 
@@ -100,20 +117,72 @@ async fn a_binding_that_a_webhook_holds_up_keeps_its_place_and_delays_no_other()
     let mut fixture = SchedulingFixture::new().await;
     fixture.set_node("a", 2, json!({}), 1);
     fixture.add_pods(3, 0).await;
-    let (plain, webhook) =
-        (Arc::clone(&fixture.scheduling.leader), Arc::new(HangingWebhook::for_names("p0")));
-    let objects = plain.objects.with_plugin(webhook.clone());
-    fixture.scheduling.leader = Arc::new(Leader { objects, ..Leader::clone(&plain) });
+    let webhook = Arc::new(HangingWebhook::for_names("p0"));
+    let plain = fixture.add_webhook(webhook.clone());
+    // The second time, all pods are applied again to an empty snapshot.
+    for _ in 0..2 {
+        fixture.scheduling.rebuild();
+        fixture.scheduling.schedule_round().await;
+        assert_eq!(fixture.outcomes().await, "-a!");
+    }
+    let key = ("default".to_owned(), "p0".to_owned());
+    fixture.scheduling.rebuild();
+    assert_eq!(fixture.scheduling.snapshot.node_of(&key.0, &key.1), Some("a"));
+    assert!(!fixture.scheduling.pending.contains_key(&key));
+    fixture.scheduling.schedule_round().await;
+    webhook.end();
+    let failed = fixture.scheduling.held.next_end().await;
+    fixture.scheduling.settle(failed);
+    assert_eq!(fixture.scheduling.snapshot.node_of(&key.0, &key.1), None);
+    fixture.scheduling.leader = plain;
+    fixture.retry(Duration::ZERO).await;
+    assert_eq!(fixture.outcomes().await, "aa!");
+}
+
+#[tokio::test]
+async fn a_denied_binding_is_reported_and_backs_off_whatever_its_code() {
+    for (code, reason) in [(403, "Forbidden"), (404, "NotFound"), (409, "Conflict")] {
+        let mut fixture = SchedulingFixture::new().await;
+        fixture.set_node("a", 1, json!({}), 1);
+        fixture.add_pods(1, 0).await;
+        let denial = Status { code, reason: reason.to_owned(), ..Status::bad_request("not there") };
+        let plain = fixture.add_webhook(Arc::new(HangingWebhook::denying("p0", denial)));
+        fixture.scheduling.rebuild();
+        for (backoff, failures) in [(0, 1), (3600, 1), (0, 2)] {
+            fixture.retry(Duration::from_secs(backoff)).await;
+            let backoffs = fixture.scheduling.backoffs.values();
+            assert_eq!(Vec::from_iter(backoffs.map(|(one, _)| one.retries())), [failures]);
+        }
+        let reported = async {
+            loop {
+                let events = plain.objects.list_as::<Event>(None, &Default::default()).await;
+                match events.unwrap().pop() {
+                    Some(event) => return (event.reason.unwrap(), event.message.unwrap()),
+                    None => tokio::time::sleep(Duration::from_millis(10)).await,
+                }
+            }
+        };
+        let (reason, message) =
+            tokio::time::timeout(Duration::from_secs(30), reported).await.unwrap();
+        assert_eq!([reason, message], ["FailedScheduling", "Binding rejected: not there"]);
+        fixture.scheduling.leader = plain;
+        fixture.retry(Duration::ZERO).await;
+        assert_eq!(fixture.outcomes().await, "a");
+    }
+}
+
+#[tokio::test]
+async fn a_pod_that_was_bound_or_deleted_meanwhile_is_not_retried() {
+    let mut fixture = SchedulingFixture::new().await;
+    fixture.set_node("a", 2, json!({}), 1);
+    fixture.add_pods(2, 0).await;
+    let objects = &fixture.scheduling.leader.objects;
+    objects.bind("default", "p0", None, "b").await.unwrap();
+    objects.delete(resource::PODS, Some("default"), "p1", &Default::default()).await.unwrap();
     fixture.scheduling.rebuild();
     fixture.scheduling.schedule_round().await;
-    assert_eq!(fixture.outcomes().await, "-a!");
-    webhook.end();
-    let failed = fixture.scheduling.held.failure().await;
-    fixture.scheduling.take_back(failed);
-    fixture.scheduling.leader = plain;
-    fixture.scheduling.retry_at = Some(Instant::now());
-    fixture.scheduling.schedule_round().await;
-    assert_eq!(fixture.outcomes().await, "aa!");
+    assert_eq!(fixture.outcomes().await, "b");
+    assert!(fixture.scheduling.unschedulable.is_empty());
 }
 
 #[tokio::test]
