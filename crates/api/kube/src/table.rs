@@ -117,7 +117,7 @@ pub(crate) fn partial(mut object: Value, version: &str) -> Value {
     })
 }
 
-/// The parts of the JSON of an object's [`partial`]. The object is not decoded, and all its watchers
+/// The parts of the JSON of an object's [`partial`]. The object is not decoded, and its watchers
 /// share the metadata.
 pub(crate) fn partial_json(object: &Object, version: &str) -> [Bytes; 3] {
     let head = match version {

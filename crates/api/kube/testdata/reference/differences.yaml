@@ -61,4 +61,4 @@
   lines: ["(protobuf v1) .code: 0, here 415", "(apply v1beta1/a?fieldManager=old) .code: 500, here 409"]
 - why: Clients treat them like absent ones, or do not read them.
   docs: "`reason` of a policy's cause"
-  lines: ['.details.causes[].reason: none, here ""', '(apply v1/a) .metadata.managedFields[].time: none, here "chosen"']
+  lines: ['.details.causes[].reason: none, here ""', '.metadata.managedFields[].time: none, here "chosen"']
