@@ -80,8 +80,8 @@ fn each_kind_of_kubernetes_is_compared() {
 
 #[test]
 fn each_difference_is_documented() {
-    let read = |path| fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-    let page = ["../../../docs/reference/kubernetes.md", "README.md"].map(read).concat();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/kubernetes.md");
+    let page = fs::read_to_string(path).unwrap();
     for Difference { why, docs, .. } in differences() {
         assert!(page.contains(&docs), "docs/reference/kubernetes.md lacks {docs:?} ({why})");
     }
