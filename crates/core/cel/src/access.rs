@@ -17,7 +17,7 @@ pub struct AccessCheck {
 /// What a verb applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AccessTarget {
-    /// A path that is no resource, such as `/healthz`.
+    /// A non-resource path, such as `/healthz`.
     Path(String),
     Resource(ResourceAttributes),
 }

@@ -39,7 +39,7 @@ pub struct Pattern {
     size: Size,
 }
 
-/// Why a text is no regular expression.
+/// Why a regular expression is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("error parsing regexp: {reason}: `{part}`")]
 pub struct PatternError {
