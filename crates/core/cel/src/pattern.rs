@@ -467,7 +467,7 @@ impl<'p> Translation<'p> {
     }
 }
 
-/// One character, or a range for a class. Surrogates are no characters, and match nothing.
+/// One character, or a range for a class. Surrogates are not characters, and match nothing.
 fn range(low: u32, high: u32) -> String {
     let low = char::from_u32(low).map_or(0xE000, u32::from);
     let high = char::from_u32(high).map_or(0xD7FF, u32::from);

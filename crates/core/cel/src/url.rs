@@ -14,7 +14,7 @@ pub struct Url {
     pub(crate) host: String,
     /// As it was written.
     path: String,
-    /// What follows the scheme, if that is no path: `a@b` in `mailto:a@b`.
+    /// What follows the scheme, if that is not a path: `a@b` in `mailto:a@b`.
     opaque: String,
     query: Option<String>,
     fragment: String,

@@ -25,7 +25,7 @@ const WRONG_TYPE: &str = "FieldValueTypeInvalid";
 pub struct Findings {
     /// Why the object is invalid; empty if it is valid.
     pub causes: Vec<StatusCause>,
-    /// What the client is told although it is no error.
+    /// What the client is told although it is not an error.
     pub warnings: Vec<String>,
 }
 

@@ -77,7 +77,7 @@ pub struct WebhookService {
     pub port: u16,
 }
 
-/// JSON that is no valid CRD.
+/// JSON that is not a valid CRD.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot read a CustomResourceDefinition: {0}")]
 pub struct BadDefinition(String);
@@ -207,7 +207,7 @@ impl ConversionWebhook {
         Some(Self {
             url: client["url"].as_str().map(str::to_owned),
             service,
-            // What is no base64 stays as it is: an empty bundle would mean the system's roots.
+            // Invalid base64 stays as it is: an empty bundle would mean the system's roots.
             ca_bundle: BASE64_STANDARD.decode(&bundle).unwrap_or_else(|_| bundle.into_bytes()),
             review_versions: Vec::deserialize(versions).unwrap_or_default(),
         })

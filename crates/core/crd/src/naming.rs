@@ -1,5 +1,5 @@
 //! The status of a CRD: which of its names are free in its group, and the conditions that follow.
-//! A conflict is no error. The CRD is stored, and is served once the other one is gone.
+//! A conflict is not an error. The CRD is stored, and is served once the other one is gone.
 
 use std::collections::BTreeSet;
 

@@ -83,7 +83,7 @@ impl CustomNames {
         };
         let own = [&self.group, &self.kind, &self.list_kind, &self.plural];
         let mut names = own.into_iter().chain(self.versions.iter().map(|version| &version.name));
-        // The keys of the core group, and those that are no objects, have no dot in this place.
+        // The keys of the core group, and those that are not objects, have no dot in this place.
         if !self.group.contains('.') || !names.all(is_plain) {
             return Err(UnservedKind::InvalidName);
         }
