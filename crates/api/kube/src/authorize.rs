@@ -5,6 +5,7 @@ use pontoon_model::resource::{NAMESPACES, Resource};
 use pontoon_model::status::Status;
 use pontoon_rbac::{AccessRequest, Identity, allows};
 
+use crate::aggregated_target::AggregatedTarget;
 use crate::path::RequestInfo;
 use crate::server::ServerContext;
 use crate::{node_authorizer, node_restriction};
@@ -46,6 +47,12 @@ impl<'r> Attributes<'r> {
             path: None,
             field_selector: None,
         }
+    }
+
+    /// The attributes of a request for objects of an aggregated API.
+    pub(crate) fn of_aggregated(verb: &'r str, target: &'r AggregatedTarget) -> Attributes<'r> {
+        let AggregatedTarget { group, resource, subresource, namespace, name, .. } = target;
+        Attributes { group, resource, subresource, namespace, name, ..Attributes::of_verb(verb) }
     }
 
     /// `pods/log`, as rules write it.

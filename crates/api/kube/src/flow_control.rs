@@ -214,6 +214,11 @@ fn attributes<'r, B>(route: Option<&'r ApiRoute>, request: &'r Request<B>) -> At
             let verb = call::verb(request.method(), target, &query);
             Attributes::of_target(verb.unwrap_or("get"), target)
         }
+        Some(ApiRoute::Aggregated(target)) if !target.is_document() => {
+            let query = KubeQuery::parse(request.uri().query().unwrap_or_default());
+            let verb = target.verb(request.method(), &query.unwrap_or_default());
+            Attributes::of_aggregated(verb.unwrap_or("get"), target)
+        }
         Some(ApiRoute::Review { review, namespace }) => Attributes {
             group: review.group,
             resource: review.plural,

@@ -46,6 +46,7 @@ impl KubeApi {
         let build = BuildInfo::of_version(env!("CARGO_PKG_VERSION"));
         let server = ApiServer::new(objects, Arc::new(proxy), build, stop.clone());
         let server = server.with_tokens(Arc::new(token_keys));
+        server.start_registration();
         Self { server: Arc::new(server), quorum: quorum.clone() }
     }
 

@@ -7,6 +7,8 @@
 //! ports, and to pods.
 
 mod accept;
+mod aggregated_target;
+mod aggregation;
 mod authenticate;
 mod authorize;
 mod body;

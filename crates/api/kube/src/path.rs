@@ -4,6 +4,7 @@ use pontoon_http::percent;
 use pontoon_metrics::registry::Endpoint;
 use pontoon_model::resource::{NAMESPACES, NODES, PODS, Resource, ResourceRegistry};
 
+use crate::aggregated_target::AggregatedTarget;
 use crate::discovery;
 use crate::metrics_group::{self, GROUP as METRICS, MetricsTarget};
 use crate::review_kinds::{self, Review};
@@ -68,6 +69,8 @@ pub(crate) enum ApiRoute {
     /// `/metrics` and `/metrics/state`, for Prometheus.
     Scrape(Endpoint),
     Objects(RequestInfo),
+    /// What an APIService passes on to a Service. [`parse`] knows none.
+    Aggregated(Box<AggregatedTarget>),
     /// What nodes or pods use, in `metrics.k8s.io`.
     ResourceMetrics(MetricsTarget),
     Review {
@@ -79,6 +82,9 @@ pub(crate) enum ApiRoute {
 impl ApiRoute {
     /// Whether it leads to a document about the API, not to objects.
     pub(crate) fn is_document(&self) -> bool {
+        if let ApiRoute::Aggregated(target) = self {
+            return target.is_document();
+        }
         !matches!(
             self,
             ApiRoute::Liveness
@@ -114,13 +120,13 @@ fn split_proxied(path: &str) -> (&str, &str) {
     if api_path.ends_with("/proxy") { (api_path, proxied_path) } else { (path, "") }
 }
 
+/// The decoded segments of a path; `None` if one is malformed or unsafe.
+pub(crate) fn segments(path: &str) -> Option<Vec<String>> {
+    path.strip_prefix('/')?.trim_end_matches('/').split('/').map(decode_segment).collect()
+}
+
 fn parse_segments(registry: &ResourceRegistry, path: &str) -> Option<ApiRoute> {
-    let segments = path
-        .strip_prefix('/')?
-        .trim_end_matches('/')
-        .split('/')
-        .map(decode_segment)
-        .collect::<Option<Vec<String>>>()?;
+    let segments = segments(path)?;
     let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
     match segments.as_slice() {
         ["healthz" | "livez"] | ["healthz" | "livez" | "readyz", "ping"] => {

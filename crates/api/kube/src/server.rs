@@ -1,5 +1,6 @@
 //! [`ApiServer`]: routes, authorizes and handles authenticated requests.
 
+mod aggregated;
 mod documents;
 mod questions;
 mod routing;
@@ -28,6 +29,7 @@ use pontoon_tokens::{PodToken, PodTokenRequest};
 use tokio_util::sync::CancellationToken;
 
 use crate::accept;
+use crate::aggregation::Aggregator;
 use crate::authenticate::{self, TokenIssuer, TokenVerifier};
 use crate::authorize::{self, AccessDecision, Attributes};
 use crate::body::Body;
@@ -66,6 +68,7 @@ pub(crate) struct ServerContext {
     pub shutdown: CancellationToken,
     pub tokens: TokenVerifier,
     pub usage: OnceLock<Arc<dyn UsageSource>>,
+    aggregator: Arc<Aggregator>,
     build: BuildInfo,
     flow_control: Arc<FlowControl>,
     in_flight: Arc<RequestsInFlight>,
@@ -96,6 +99,7 @@ impl ApiServer {
         let openapi = OpenApi::new(&build.git_version());
         let in_flight = RequestsInFlight::new(limits);
         let flow_control = FlowControl::start(&objects, &shutdown);
+        let aggregator = Aggregator::start(&objects, nodes.clone(), &shutdown);
         let roles = Roles::start(&objects, &shutdown);
         let (tokens, usage) = (TokenVerifier::default(), OnceLock::new());
         let shared = ServerContext {
@@ -105,6 +109,7 @@ impl ApiServer {
             shutdown,
             tokens,
             usage,
+            aggregator,
             build,
             flow_control,
             in_flight,
@@ -118,6 +123,12 @@ impl ApiServer {
     pub fn with_tokens(self, issuer: Arc<dyn TokenIssuer>) -> ApiServer {
         self.shared.tokens.set_issuer(issuer);
         self
+    }
+
+    /// While this manager leads, keeps the local APIServices, and the CAs that aggregated servers
+    /// trust.
+    pub(crate) fn start_registration(&self) {
+        self.shared.aggregator.start_registration();
     }
 
     /// Serves `metrics.k8s.io` from these samples. Only the first call has an effect.
@@ -217,7 +228,7 @@ impl ApiServer {
         if identity.is_anonymous() && !is_document(&routed) {
             return Err(Status::unauthorized());
         }
-        let routed = routed.settle(&self.shared.objects, request.uri().path()).await?;
+        let routed = routed.resolve(&self.shared, request.uri().path()).await?;
         if !identity.is_master() {
             self.shared.roles.wait_until_synced().await?;
         }
@@ -246,6 +257,10 @@ impl ApiServer {
             // The query belongs to the pod.
             Some(ApiRoute::Objects(target)) if target.is_proxied() => {
                 return self.objects(identity, target, KubeQuery::default(), request).await;
+            }
+            Some(ApiRoute::Aggregated(target)) => {
+                return Box::pin(aggregated::serve(&self.shared, &identity, &target, request))
+                    .await;
             }
             Some(route) => route,
             None => return Err(Status::no_such_path()),

@@ -1,12 +1,14 @@
 //! Tests of the API as its clients use it: with raw requests, and with the installed `kubectl`.
 
 mod admission;
+mod aggregation;
 mod apply;
 mod cluster;
 mod content;
 mod custom;
 mod documents;
 mod escalation;
+mod extension_server;
 mod fake_node;
 mod fake_pod;
 mod flow_control;

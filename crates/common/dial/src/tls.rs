@@ -43,6 +43,25 @@ impl Trust {
         Ok(Self::Roots(Arc::new(roots)))
     }
 
+    /// Trusts the certificates in a `caBundle` of Kubernetes, both as roots and as those of
+    /// servers. An empty one stands for this machine's roots.
+    ///
+    /// # Errors
+    /// If there is no certificate to trust.
+    pub async fn of_bundle(pem: &[u8]) -> io::Result<Self> {
+        if pem.is_empty() {
+            return system_roots().await.map(Self::Roots);
+        }
+        let certificates =
+            Vec::from_iter(CertificateDer::pem_slice_iter(pem).map_while(Result::ok));
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(certificates.iter().cloned());
+        if roots.is_empty() {
+            return Err(io::Error::other("unable to load root certificates: caBundle has none"));
+        }
+        Ok(Self::RootsAndServers(Arc::new(roots), certificates))
+    }
+
     /// Trusts this machine's roots, if it has any, and the certificates in PEM files, both as roots
     /// and as those of servers. Blocking: it reads the machine's roots from disk.
     ///

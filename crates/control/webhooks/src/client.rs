@@ -18,9 +18,6 @@ use pontoon_apiserver::Objects;
 use pontoon_dial::resolver;
 use pontoon_dial::tls::{self, Trust};
 use pontoon_http::{NodeProxy, NodeStream};
-use rustls::RootCertStore;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -171,7 +168,7 @@ impl Client {
     }
 
     async fn connect(&self, server: &Server, patience: Duration) -> io::Result<Connection> {
-        let trust = trust(&server.ca_bundle).await?;
+        let trust = Trust::of_bundle(&server.ca_bundle).await?;
         let stream = match server.pod {
             Some(pod) => timeout(patience, self.nodes.connect_pod(pod)).await??,
             None => connect_host(&server.host, server.port).await?,
@@ -218,21 +215,6 @@ fn prepare(
 async fn send(connection: &mut Connection, post: &Post) -> hyper::Result<Response<Incoming>> {
     connection.sender.ready().await?;
     connection.sender.send_request(post.request.clone()).await
-}
-
-/// The bundle's certificates count as roots, and as those of servers.
-async fn trust(ca_bundle: &[u8]) -> io::Result<Trust> {
-    if ca_bundle.is_empty() {
-        return tls::system_roots().await.map(Trust::Roots);
-    }
-    let certificates =
-        Vec::from_iter(CertificateDer::pem_slice_iter(ca_bundle).map_while(Result::ok));
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates.iter().cloned());
-    if roots.is_empty() {
-        return Err(io::Error::other("unable to load root certificates: caBundle has none"));
-    }
-    Ok(Trust::RootsAndServers(Arc::new(roots), certificates))
 }
 
 async fn connect_host(host: &str, port: u16) -> io::Result<NodeStream> {

@@ -37,6 +37,7 @@ kinds! {
     validating_admission_policy_binding::VALIDATING_ADMISSION_POLICY_BINDINGS,
     validating_webhook_configuration::VALIDATING_WEBHOOK_CONFIGURATIONS,
     custom_resource_definition::CUSTOM_RESOURCE_DEFINITIONS,
+    api_service::API_SERVICES,
     controller_revision::CONTROLLER_REVISIONS,
     daemon_set::DAEMON_SETS,
     deployment::DEPLOYMENTS,

@@ -33,6 +33,10 @@ pub const SERVICE_ACCOUNT_DEFAULT: &str = "default";
 pub const SERVICE_ACCOUNT_USER_PREFIX: &str = "system:serviceaccount:";
 /// The ConfigMap with the CA of the API server's certificate, which every namespace has.
 pub const CONFIG_MAP_ROOT_CA: &str = "kube-root-ca.crt";
+/// The ConfigMap in `kube-system` from which aggregated API servers learn whom to trust.
+pub const CONFIG_MAP_EXTENSION_TRUST: &str = "extension-apiserver-authentication";
+/// Marks the APIServices that the leader keeps for local group versions.
+pub const LABEL_AUTOMANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
 
 /// The field managers of the cluster's own writes. Many tools know Kubernetes' names, and leave the
 /// fields of these managers alone.

@@ -56,6 +56,11 @@ apiextensions.v1.CustomResourceDefinition:
   status: {of: apiextensions.v1.CustomResourceDefinitionStatus}
 apiextensions.v1.CustomResourceDefinitionStatus:
   conditions: {keys: [type]}
+apiregistration.v1.APIService:
+  metadata: {of: meta.v1.ObjectMeta}
+  status: {of: apiregistration.v1.APIServiceStatus}
+apiregistration.v1.APIServiceStatus:
+  conditions: {keys: [type]}
 apps.v1.ControllerRevision:
   data: {atomic: true}
   metadata: {of: meta.v1.ObjectMeta}

@@ -230,6 +230,12 @@
 - {name: a runtime class and a CSI volume, kind: Pod, with: {spec: {runtimeClassName: x, overhead: {cpu: 1m}, volumes: [{name: v, csi: {driver: Disk.example.com}}]}}}
 - {name: wrong ones, kind: Pod, with: {spec: {runtimeClassName: X, overhead: {cpu: "-1"}, volumes: [{name: v, csi: {}}]}}, faults: ["spec.volumes[0].csi.driver: Required value", "spec.overhead[cpu]: Invalid", "spec.runtimeClassName: Invalid"]}
 - {name: what a RuntimeClass gives pods, kind: RuntimeClass, with: {overhead: {podFixed: {cpu: "-1"}}, scheduling: {nodeSelector: {a: "?"}, tolerations: [{key: a, operator: Is}]}}, faults: ["overhead.podFixed[cpu]: Invalid", "scheduling.nodeSelector: Invalid", "scheduling.tolerations[0].operator: Unsupported"]}
+- {name: an aggregated API, kind: APIService, with: {spec: {service: {namespace: a, name: b}, caBundle: AA==}}}
+- {name: another version than in the name, kind: APIService, with: {spec: {version: v2}}, faults: ["metadata.name: Invalid value: \"v1.a.test\": must be"]}
+- {name: wrong priorities, kind: APIService, with: {spec: {groupPriorityMinimum: 0, versionPriority: 1001}}, faults: ["spec.groupPriorityMinimum: Invalid", "spec.versionPriority: Invalid"]}
+- {name: trust in a local API, kind: APIService, with: {spec: {caBundle: AA==, insecureSkipTLSVerify: true}}, faults: ["spec.caBundle: Invalid value: \"1 bytes\"", "spec.insecureSkipTLSVerify: Invalid"]}
+- {name: a wrong Service, kind: APIService, with: {spec: {service: {port: 70000}, caBundle: AA==, insecureSkipTLSVerify: true}}, faults: ["spec.insecureSkipTLSVerify: Invalid", "spec.service.namespace: Required", "spec.service.name: Required", "spec.service.port: Invalid"]}
+- {name: a Service for a built-in group, kind: APIService, with: {metadata: {name: v1.apps}, spec: {group: apps, service: {namespace: a, name: b}}}, faults: ["spec.service: Forbidden"]}
 - {name: a second range, kind: ServiceCIDR, with: {metadata: {name: more}}, faults: ["metadata.name: Forbidden: this cluster does not support a ServiceCIDR other than"]}
 - {name: a second family, kind: ServiceCIDR, then: {spec: {cidrs: [10.96.0.0/16, "fd00::/108"]}}, faults: ["spec.cidrs: Invalid value"]}
 - {name: an address in another notation, kind: IPAddress, with: {metadata: {name: "fe80:0::1"}}, faults: ["metadata.name: Invalid value: \"fe80:0::1\": must be in canonical form"]}

@@ -15,6 +15,7 @@ use k8s_openapi::api::{
 };
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1 as extensions;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1 as registration;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::Value;
 
@@ -36,7 +37,7 @@ fn main() -> io::Result<()> {
         admission::MutatingAdmissionPolicy, admission::MutatingAdmissionPolicyBinding,
         admission::ValidatingAdmissionPolicy, admission::ValidatingAdmissionPolicyBinding,
         admission::MutatingWebhookConfiguration, admission::ValidatingWebhookConfiguration,
-        extensions::CustomResourceDefinition,
+        extensions::CustomResourceDefinition, registration::APIService,
         apps::Deployment, apps::ReplicaSet,
         apps::DaemonSet, apps::ControllerRevision,
         apps::StatefulSet,

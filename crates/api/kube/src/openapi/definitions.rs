@@ -24,6 +24,7 @@ const SOURCE_PREFIX: &str = "#/definitions/";
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
 const EXTENSIONS_GROUP: &str = "apiextensions.k8s.io";
 const EXTENSIONS_PACKAGE: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions";
+const REGISTRATION_PACKAGE: &str = "io.k8s.kube-aggregator.pkg.apis.apiregistration";
 /// The types of that package that are not objects in JSON.
 const UNIONS: [&str; 4] =
     ["JSON", "JSONSchemaPropsOrArray", "JSONSchemaPropsOrBool", "JSONSchemaPropsOrStringArray"];
@@ -281,6 +282,7 @@ pub(crate) fn schema_name(group: &str, version: &str, kind: &str) -> String {
     let package = match group.split('.').next() {
         None | Some("") => "io.k8s.api.core".to_owned(),
         _ if group == EXTENSIONS_GROUP => EXTENSIONS_PACKAGE.to_owned(),
+        Some("apiregistration") if is_kubernetes_group => REGISTRATION_PACKAGE.to_owned(),
         Some(first) if is_kubernetes_group => format!("io.k8s.api.{first}"),
         Some(_) => reversed(group),
     };

@@ -25,10 +25,20 @@ pub(super) async fn serve(
     let (objects, openapi) = (&shared.objects, &shared.openapi);
     let value = match route {
         ApiRoute::Version => shared.build.to_json(),
-        ApiRoute::CoreVersions | ApiRoute::Groups => return groups(registry, route, headers).await,
-        ApiRoute::Group(group) => discovery::group_document(registry, group),
+        ApiRoute::CoreVersions | ApiRoute::Groups => {
+            return groups(shared, registry, route, headers).await;
+        }
+        ApiRoute::Group(group) => {
+            let mut document = discovery::group_document(registry, group);
+            shared.aggregator.remotes().await?.add_to_group(&mut document);
+            document
+        }
         ApiRoute::GroupVersion { group, version } => discovery::resources(registry, group, version),
-        ApiRoute::OpenApiIndex => openapi.index(&GroupVersion::all(objects, registry)),
+        ApiRoute::OpenApiIndex => {
+            let mut index = openapi.index(&GroupVersion::all(objects, registry));
+            shared.aggregator.remotes().await?.add_to_schemas(&mut index);
+            index
+        }
         ApiRoute::OpenApiDocument { group, version } => {
             check_accepts_json(headers)?;
             let kinds = GroupVersion::of(objects, registry, group, version);
@@ -55,6 +65,7 @@ pub(super) async fn serve(
         | ApiRoute::Readiness
         | ApiRoute::Scrape(_)
         | ApiRoute::Objects(_)
+        | ApiRoute::Aggregated(_)
         | ApiRoute::ResourceMetrics(_)
         | ApiRoute::Review { .. } => return Err(Status::no_such_path()),
     };
@@ -63,6 +74,7 @@ pub(super) async fn serve(
 
 /// `/api` or `/apis`, in the first format of the client's that is supported.
 async fn groups(
+    shared: &ServerContext,
     registry: &ResourceRegistry,
     route: &ApiRoute,
     headers: &HeaderMap,
@@ -73,7 +85,11 @@ async fn groups(
             ResponseFormat::Discovery(version) => {
                 let json = respond::to_json(&match is_core {
                     true => discovery::aggregated_core(registry, version),
-                    false => discovery::aggregated_groups(registry, version),
+                    false => {
+                        let mut document = discovery::aggregated_groups(registry, version);
+                        shared.aggregator.remotes().await?.add_to_aggregated(&mut document);
+                        document
+                    }
                 })?;
                 let tag = format!("{:016X}", openapi::hash_of(&json));
                 let content_type = format!(
@@ -87,7 +103,11 @@ async fn groups(
                 let host = headers.get(HOST).and_then(|host| host.to_str().ok());
                 let document = match is_core {
                     true => discovery::core_versions(host.unwrap_or_default()),
-                    false => discovery::groups(registry),
+                    false => {
+                        let mut document = discovery::groups(registry);
+                        shared.aggregator.remotes().await?.add_to_groups(&mut document);
+                        document
+                    }
                 };
                 return respond::value(StatusCode::OK, &document, format);
             }

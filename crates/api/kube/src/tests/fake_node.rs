@@ -1,7 +1,7 @@
 //! Fake nodes with an API for logs, commands and ports, on in-memory streams.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
 use base64::Engine;
@@ -17,8 +17,12 @@ use pontoon_streaming::{
     CommandClient, CommandHandshake, ConnectPort, ForwardHandshake, RequestedStreams,
 };
 use serde_json::json;
+use tokio::net::TcpStream;
 
 use super::fake_pod;
+
+/// The address of a pod whose ports are those on loopback.
+pub(super) const LOOPBACK_POD: &str = "10.244.9.9";
 
 /// Fake nodes that record their requests. `n1` responds, `n2` is unreachable, `n3` refuses all but
 /// logs, `n4` has an earlier version.
@@ -75,7 +79,14 @@ impl NodeProxy for FakeNodes {
     }
 
     fn connect_pod(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<NodeStream>> {
-        Box::pin(async move { fake_pod::connect(address) })
+        Box::pin(async move {
+            if address.ip().to_string() != LOOPBACK_POD {
+                return fake_pod::connect(address);
+            }
+            let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, address.port())).await?;
+            stream.set_nodelay(true)?;
+            Ok(Box::new(stream) as NodeStream)
+        })
     }
 }
 

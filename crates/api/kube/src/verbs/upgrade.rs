@@ -57,7 +57,7 @@ pub(super) fn is_websocket(headers: &HeaderMap) -> bool {
 
 /// Removes the headers that are only for this connection: some always are, and `Connection` names
 /// others.
-pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
+pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let named: Vec<HeaderName> =
         connection_options(headers).filter_map(|name| name.parse().ok()).collect();
     for name in HOP_BY_HOP.into_iter().chain(named) {
@@ -74,24 +74,46 @@ pub(super) fn forward(
     response: Response<Incoming>,
     connection: ResponseConnection,
 ) -> Option<Response<Body>> {
-    let protocol = accepted_protocol(requested?, response.headers())?;
-    let client = call.upgrade.take()?;
-    let mut headers = response.headers().clone();
-    remove_hop_by_hop(&mut headers);
-    headers.remove(CONTENT_LENGTH);
-    headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    headers.insert(UPGRADE, protocol);
-    let session = UpgradedConnection {
-        client,
-        response,
-        _connection: connection,
-        _in_flight: call.in_flight.take(),
-    };
-    tokio::spawn(session.run(call.cancellation.clone()).boxed());
-    let mut client_response = Response::new(body::full(Bytes::new()));
-    *client_response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    *client_response.headers_mut() = headers;
-    Some(client_response)
+    let (upgrade, in_flight) = (call.upgrade.take(), call.in_flight.take());
+    let client = UpgradingClient { upgrade, in_flight, cancellation: call.cancellation.clone() };
+    client.connect(requested, response, connection)
+}
+
+/// What an upgraded connection takes over from its request.
+pub(crate) struct UpgradingClient {
+    /// Set if the client has asked for an upgrade.
+    pub upgrade: Option<OnUpgrade>,
+    pub in_flight: Option<InFlightGuard>,
+    pub cancellation: CancellationToken,
+}
+
+impl UpgradingClient {
+    /// See [`forward`].
+    pub(crate) fn connect(
+        self,
+        requested: Option<&HeaderValue>,
+        response: Response<Incoming>,
+        connection: ResponseConnection,
+    ) -> Option<Response<Body>> {
+        let protocol = accepted_protocol(requested?, response.headers())?;
+        let client = self.upgrade?;
+        let mut headers = response.headers().clone();
+        remove_hop_by_hop(&mut headers);
+        headers.remove(CONTENT_LENGTH);
+        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+        headers.insert(UPGRADE, protocol);
+        let session = UpgradedConnection {
+            client,
+            response,
+            _connection: connection,
+            _in_flight: self.in_flight,
+        };
+        tokio::spawn(session.run(self.cancellation).boxed());
+        let mut client_response = Response::new(body::full(Bytes::new()));
+        *client_response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+        *client_response.headers_mut() = headers;
+        Some(client_response)
+    }
 }
 
 /// The protocol to which a 101 switches, if the request has asked for it.

@@ -62,3 +62,6 @@
 - why: Clients treat them like absent ones, or do not read them.
   docs: "`reason` of a policy's cause"
   lines: ['.details.causes[].reason: none, here ""', '.metadata.managedFields[].time: none, here "chosen"']
+- why: The status of a built-in kind is checked only for its types.
+  docs: An APIService's condition
+  lines: ["APIService/v1.local.test step 4 .code: 422, here 200"]

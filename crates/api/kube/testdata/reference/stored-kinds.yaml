@@ -30,3 +30,15 @@
   steps: [{merge: {spec: {limited: {nominalConcurrencyShares: 0}}}}]
 # kube-apiserver would add a condition to a valid one, at a time of its own.
 - object: {apiVersion: flowcontrol.apiserver.k8s.io/v1, kind: FlowSchema, metadata: {name: schema}, spec: {matchingPrecedence: 1, priorityLevelConfiguration: {name: level}}}
+# The same goes for one with a Service.
+- object:
+    apiVersion: apiregistration.k8s.io/v1
+    kind: APIService
+    metadata: {name: v1.local.test}
+    spec: {group: local.test, version: v1, groupPriorityMinimum: 1, versionPriority: 1}
+  steps:
+  - merge: {spec: {versionPriority: 2}}
+  - merge: {spec: {version: V, versionPriority: 1001, caBundle: AA==, insecureSkipTLSVerify: true}}
+  - merge: {spec: {service: {port: 0}}}
+  - {subresource: status, strategic: {status: {conditions: [{type: Own, status: Maybe}]}}}
+  - {subresource: status, strategic: {metadata: {labels: {ignored: a}}, status: {conditions: [{type: Own, status: "True"}]}}}

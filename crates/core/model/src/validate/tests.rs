@@ -70,6 +70,9 @@ fn valid_other(kind: &str) -> Value {
         "CertificateSigningRequest" => {
             json!({"request": "AA==", "signerName": "example.com/a", "usages": ["client auth"]})
         }
+        "APIService" => {
+            json!({"group": "a.test", "version": "v1", "groupPriorityMinimum": 1, "versionPriority": 1})
+        }
         "FlowSchema" => json!({"priorityLevelConfiguration": {"name": "l"}}),
         "PriorityLevelConfiguration" => {
             json!({"type": "Limited", "limited": {"limitResponse": {"type": "Reject"}}})
@@ -124,6 +127,7 @@ fn valid_object(kind: &str) -> Value {
     };
     let resource = ALL.iter().find(|r| r.kind == kind).expect("a known kind");
     let name = match kind {
+        "APIService" => "v1.a.test",
         "IPAddress" => "192.0.2.1",
         "ServiceCIDR" => "kubernetes",
         _ => "x",

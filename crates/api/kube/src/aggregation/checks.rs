@@ -1,0 +1,158 @@
+//! Asks an aggregated server for its discovery again and again, and keeps the condition
+//! `Available`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use http::Request;
+use http::header::{ACCEPT, HOST};
+use http_body_util::{BodyExt, Empty, Limited};
+use jiff::Timestamp;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{
+    APIService, APIServiceCondition,
+};
+use pontoon_apiserver::Objects;
+use pontoon_http::client;
+use pontoon_model::object::time;
+use pontoon_model::resource::API_SERVICES;
+use pontoon_model::status::Status;
+use pontoon_rbac::Identity;
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+
+use super::client::{Client, Unavailable, set_user};
+use super::merge;
+use super::remote::{AVAILABLE, Checked, Endpoint};
+
+/// The pause after a check that has passed.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// The pause after one that has failed.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// The shortest pause, however often a check is asked for.
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+/// The time for one answer.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// One bad pod or lost answer does not make an API unavailable.
+const ATTEMPTS: usize = 3;
+/// The limit of an answer. Adapters for metrics list thousands of resources.
+const MAX_BYTES: usize = 16 << 20;
+
+/// Runs until it is dropped.
+pub(super) async fn run(objects: Objects, client: Arc<Client>, checked: Arc<Checked>) {
+    loop {
+        let result = check(&client, &checked).await;
+        if objects.store().leadership().borrow().is_me {
+            let reported = report(&objects, &checked.endpoint, &result).boxed().await;
+            if let Err(status) = reported {
+                let name = checked.endpoint.name();
+                tracing::debug!(name, error = status.message, "cannot update an APIService");
+            }
+        }
+        sleep(MIN_PAUSE).await;
+        let pause = if result.is_ok() { INTERVAL } else { RETRY_PAUSE };
+        timeout(pause, checked.wake.notified()).await.ok();
+    }
+}
+
+async fn check(client: &Client, checked: &Checked) -> Result<(), Unavailable> {
+    let endpoint = &checked.endpoint;
+    let path = format!("/{}", endpoint.path());
+    let mut answer = get(client, endpoint, &path).await;
+    for _ in 1..ATTEMPTS {
+        if answer.is_err() {
+            answer = get(client, endpoint, &path).await;
+        }
+    }
+    let list = answer.inspect_err(|_| checked.findings().is_current = false)?;
+    // As in Kubernetes, a server that answers anything is available.
+    let resources = merge::resources(endpoint, &list);
+    {
+        let mut findings = checked.findings();
+        findings.is_current = resources.is_some();
+        if let Some(resources) = resources {
+            findings.resources = resources;
+        }
+    }
+    let index = get(client, endpoint, "/openapi/v3").await.unwrap_or_default();
+    checked.findings().schema_url = schema_url(endpoint, &index);
+    Ok(())
+}
+
+/// The URL of the group version's schema in the server's index, if that leads to the server.
+fn schema_url(endpoint: &Endpoint, index: &[u8]) -> Option<String> {
+    let (index, path) = (serde_json::from_slice::<Value>(index).ok()?, endpoint.path());
+    let url = index["paths"][&path]["serverRelativeURL"].as_str()?;
+    (url.split('?').next()?.strip_prefix("/openapi/v3/")? == path).then(|| url.to_owned())
+}
+
+/// The body of a successful response.
+async fn get(client: &Client, endpoint: &Endpoint, path: &str) -> Result<Bytes, Unavailable> {
+    let failed = |why: &dyn std::fmt::Display| Unavailable::failed(why.to_string());
+    let getting = async {
+        let stream = client.connect(endpoint).await?;
+        let request = Request::get(path).header(HOST, endpoint.host());
+        let request = request.header(ACCEPT, "application/json").body(Empty::<Bytes>::new());
+        let mut request = request.map_err(|e| failed(&e))?;
+        let identity = Identity::new("system:kube-aggregator", ["system:masters".to_owned()]);
+        set_user(request.headers_mut(), &identity).map_err(|status| failed(&status.message))?;
+        let (response, _connection) =
+            client::send(stream, request).await.map_err(|e| failed(&e))?;
+        if !response.status().is_success() {
+            return Err(failed(&format!("bad status {}", response.status())));
+        }
+        let body = Limited::new(response.into_body(), MAX_BYTES).collect().boxed().await;
+        Ok(body.map_err(|e| failed(&e))?.to_bytes())
+    };
+    let result = timeout(TIMEOUT, getting.boxed()).await;
+    result.unwrap_or_else(|elapsed| Err(failed(&elapsed))).map_err(|mut error| {
+        if error.reason == Unavailable::FAILED {
+            let url = format!("https://{}:{}{path}", endpoint.host(), endpoint.port);
+            error.message = format!("failing or missing response from {url}: {}", error.message);
+        }
+        error
+    })
+}
+
+/// Writes the result of a check, unless the APIService has got another endpoint meanwhile.
+async fn report(
+    objects: &Objects,
+    endpoint: &Endpoint,
+    result: &Result<(), Unavailable>,
+) -> Result<(), Status> {
+    let stored = objects.get_local(API_SERVICES, None, &endpoint.name()).await?;
+    let typed = stored.typed::<APIService>().ok();
+    let Some(typed) = typed.filter(|typed| Endpoint::of(typed).as_ref() == Some(endpoint)) else {
+        return Ok(());
+    };
+    match result {
+        Ok(()) => set_condition(objects, typed, ["True", "Passed", "all checks passed"]).await,
+        Err(why) => set_condition(objects, typed, ["False", why.reason, &why.message]).await,
+    }
+}
+
+/// Writes the condition `Available` if it differs, and keeps the others.
+pub(super) async fn set_condition(
+    objects: &Objects,
+    mut object: APIService,
+    [status, reason, message]: [&str; 3],
+) -> Result<(), Status> {
+    let conditions = object.status.get_or_insert_default().conditions.get_or_insert_default();
+    let own = conditions.iter_mut().find(|condition| condition.type_ == AVAILABLE);
+    let unchanged = own.as_ref().filter(|own| own.status == status);
+    let since = unchanged.and_then(|own| own.last_transition_time.clone());
+    let new = APIServiceCondition {
+        type_: AVAILABLE.to_owned(),
+        status: status.to_owned(),
+        reason: Some(reason.to_owned()),
+        message: Some(message.to_owned()),
+        last_transition_time: since.or_else(|| Some(time(Timestamp::now()))),
+    };
+    match own {
+        Some(own) if *own == new => return Ok(()),
+        Some(own) => *own = new,
+        None => conditions.push(new),
+    }
+    objects.update_status_as(&object).await.map(drop)
+}
