@@ -7,6 +7,7 @@
 mod checks;
 mod client;
 mod merge;
+mod namespaces;
 mod registration;
 mod remote;
 
@@ -14,7 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use pontoon_apiserver::{Informer, ListOptions, Objects};
+use futures::future::BoxFuture;
+use pontoon_apiserver::{AggregatedObjects, Informer, ListOptions, Objects};
 use pontoon_http::NodeProxy;
 use pontoon_model::object::Object;
 use pontoon_model::resource::API_SERVICES;
@@ -55,6 +57,7 @@ impl Aggregator {
         let client = Arc::new(Client::new(&objects, nodes));
         let remotes = watch::Sender::new(None);
         let aggregator = Arc::new(Self { objects, client, remotes, shutdown: shutdown.clone() });
+        aggregator.objects.set_aggregated(Arc::<Self>::downgrade(&aggregator));
         aggregator.spawn(Arc::clone(&aggregator).follow());
         aggregator
     }
@@ -130,5 +133,14 @@ impl Aggregator {
         let checks = checks::run(self.objects.clone(), self.client.clone(), checked.clone());
         tokio::spawn(stop.clone().run_until_cancelled_owned(checks.boxed()));
         Some(Remote::new(&typed, revision, checked, Arc::new(stop.drop_guard())))
+    }
+}
+
+impl AggregatedObjects for Aggregator {
+    fn delete_in<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(async move {
+            let remotes = self.remotes().await?;
+            namespaces::empty(&self.objects, &self.client, &remotes, namespace).await
+        })
     }
 }

@@ -4,6 +4,7 @@
 mod account;
 mod added_hosts;
 mod admission;
+mod aggregated;
 mod allocation;
 mod apply;
 mod backends;
@@ -60,6 +61,7 @@ mod watch_cache;
 
 pub use account::TOKENS_PROTOCOL;
 pub use admission::TRAFFIC_PROTOCOL;
+pub use aggregated::AggregatedObjects;
 pub use backends::{AddressCheck, ServiceBackends, pod_address};
 pub use bind::PodBinding;
 pub use body::strict_decoding_error;

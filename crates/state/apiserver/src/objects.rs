@@ -1,6 +1,6 @@
 //! [`Objects`], through which API servers, controllers and nodes access the API objects.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock, Weak};
 
 use ipnet::Ipv4Net;
 use pontoon_model::object::Object;
@@ -12,6 +12,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::aggregated::AggregatedObjects;
 use crate::client::ClientRequest;
 use crate::conversion::Converter;
 use crate::definitions::{DefinedKind, Definitions};
@@ -74,6 +75,7 @@ struct ObjectsInner {
     store: Store,
     config: ServiceRanges,
     converter: Converter,
+    aggregated: OnceLock<Weak<dyn AggregatedObjects>>,
     /// Stops the task that follows the definitions.
     _stop: DropGuard,
     event_lease: EventLease,
@@ -99,6 +101,7 @@ impl Objects {
                 store,
                 config,
                 converter: Converter { definitions, webhooks: Arc::default() },
+                aggregated: OnceLock::new(),
                 _stop: stop.drop_guard(),
                 event_lease: EventLease::default(),
                 secrets_keyring: SecretsKeyring::default(),
@@ -151,6 +154,19 @@ impl Objects {
 
     pub(crate) fn pin(&self) -> Option<&(&'static Resource, Arc<DefinedKind>)> {
         self.pin.as_ref()
+    }
+
+    /// Sets what reaches the aggregated servers, for all clones. Only the first call counts.
+    pub fn set_aggregated(&self, servers: Weak<dyn AggregatedObjects>) {
+        self.inner.aggregated.get_or_init(|| servers);
+    }
+
+    /// Deletes the objects of aggregated APIs in a namespace. Fails unless none remains.
+    pub async fn delete_aggregated(&self, namespace: &str) -> Result<(), Status> {
+        let Some(servers) = self.inner.aggregated.get() else { return Ok(()) };
+        let stopping = || Status::service_unavailable("the API server is shutting down");
+        let servers = servers.upgrade().ok_or_else(stopping)?;
+        servers.delete_in(namespace).await
     }
 
     pub(crate) fn client(&self) -> Option<&ClientRequest> {

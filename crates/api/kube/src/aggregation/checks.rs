@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use http::Request;
 use http::header::{ACCEPT, HOST};
+use http::{Method, Request};
 use http_body_util::{BodyExt, Empty, Limited};
 use jiff::Timestamp;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{
@@ -59,10 +59,10 @@ pub(super) async fn run(objects: Objects, client: Arc<Client>, checked: Arc<Chec
 async fn check(client: &Client, checked: &Checked) -> Result<(), Unavailable> {
     let endpoint = &checked.endpoint;
     let path = format!("/{}", endpoint.path());
-    let mut answer = get(client, endpoint, &path).await;
+    let mut answer = call(client, endpoint, Method::GET, &path).await;
     for _ in 1..ATTEMPTS {
         if answer.is_err() {
-            answer = get(client, endpoint, &path).await;
+            answer = call(client, endpoint, Method::GET, &path).await;
         }
     }
     let list = answer.inspect_err(|_| checked.findings().is_current = false)?;
@@ -71,11 +71,11 @@ async fn check(client: &Client, checked: &Checked) -> Result<(), Unavailable> {
     {
         let mut findings = checked.findings();
         findings.is_current = resources.is_some();
-        if let Some(resources) = resources {
+        if resources.is_some() {
             findings.resources = resources;
         }
     }
-    let index = get(client, endpoint, "/openapi/v3").await.unwrap_or_default();
+    let index = call(client, endpoint, Method::GET, "/openapi/v3").await.unwrap_or_default();
     checked.findings().schema_url = schema_url(endpoint, &index);
     Ok(())
 }
@@ -87,12 +87,17 @@ fn schema_url(endpoint: &Endpoint, index: &[u8]) -> Option<String> {
     (url.split('?').next()?.strip_prefix("/openapi/v3/")? == path).then(|| url.to_owned())
 }
 
-/// The body of a successful response.
-async fn get(client: &Client, endpoint: &Endpoint, path: &str) -> Result<Bytes, Unavailable> {
+/// Sends a request in the manager's own name, and returns the body of a successful response.
+pub(super) async fn call(
+    client: &Client,
+    endpoint: &Endpoint,
+    method: Method,
+    path: &str,
+) -> Result<Bytes, Unavailable> {
     let failed = |why: &dyn std::fmt::Display| Unavailable::failed(why.to_string());
     let getting = async {
         let stream = client.connect(endpoint).await?;
-        let request = Request::get(path).header(HOST, endpoint.host());
+        let request = Request::builder().method(method).uri(path).header(HOST, endpoint.host());
         let request = request.header(ACCEPT, "application/json").body(Empty::<Bytes>::new());
         let mut request = request.map_err(|e| failed(&e))?;
         let identity = Identity::new("system:kube-aggregator", ["system:masters".to_owned()]);

@@ -49,7 +49,7 @@ impl Remotes {
                 let findings = remote.checked.findings();
                 json!({
                     "version": remote.checked.endpoint.version,
-                    "resources": findings.resources,
+                    "resources": findings.resources.as_deref().unwrap_or_default(),
                     "freshness": if findings.is_current { "Current" } else { "Stale" },
                 })
             });

@@ -47,8 +47,8 @@ pub(crate) struct Checked {
 
 #[derive(Default)]
 pub(super) struct Findings {
-    /// The entries for aggregated discovery, as the server has last listed them.
-    pub(super) resources: Vec<Value>,
+    /// The entries for aggregated discovery, as the server has last listed them, if it ever has.
+    pub(super) resources: Option<Vec<Value>>,
     /// Whether it did so in the last check.
     pub(super) is_current: bool,
     /// The URL of its OpenAPI v3 document, if it has one.

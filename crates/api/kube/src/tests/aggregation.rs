@@ -214,7 +214,7 @@ async fn discovery_has_what_the_servers_have_last_said() {
     let kind = json!({"group": "wardle.test", "version": "v1", "kind": "Flunder"});
     let flunders = json!({
         "resource": "flunders", "singularResource": "flunder", "scope": "Namespaced",
-        "responseKind": kind, "verbs": ["get", "list"], "shortNames": ["fl"],
+        "responseKind": kind, "verbs": ["delete", "get", "list"], "shortNames": ["fl"],
         "subresources": [{"subresource": "status", "responseKind": kind, "verbs": ["get"]}],
     });
     let mut expected = json!([{"version": "v1", "resources": [flunders], "freshness": "Current"}]);
@@ -312,4 +312,21 @@ async fn kubectl_finds_aggregated_resources() {
     assert_eq!(found.stdout, "flunder.wardle.test/described\n", "{}", found.stderr);
     let table = kubectl.run(&["get", "apiservice", WARDLE, "--no-headers"], "").await.stdout;
     assert_eq!(Vec::from_iter(table.split_whitespace())[..3], [WARDLE, "default/api", "True"]);
+}
+
+#[tokio::test]
+async fn a_namespace_is_not_empty_until_its_aggregated_objects_are_gone() {
+    let cluster = TestCluster::start().await;
+    let (server, _) = serve_wardle(&cluster).await;
+    cluster.create("/api/v1/namespaces", json!({"metadata": {"name": "doomed"}})).await;
+    cluster.objects.delete_aggregated("doomed").await.unwrap();
+    assert!(!server.has_object.load(Ordering::SeqCst));
+    server.is_broken.store(true, Ordering::SeqCst);
+    wait_for_reason(&cluster, "FailedDiscoveryCheck").await;
+    eventually("503", async || cluster.get(FLUNDERS).await.code == 503).await;
+    let refusal = cluster.objects.delete_aggregated("doomed").await.unwrap_err().message;
+    assert!(refusal.ends_with("APIService v1.wardle.test: it is not available"), "{refusal}");
+    let namespace = cluster.get("/api/v1/namespaces/doomed").await.json();
+    assert_eq!(namespace["status"]["conditions"][0]["message"], refusal);
+    cluster.objects.delete_aggregated("default").await.expect("the server's own namespace");
 }

@@ -38,6 +38,8 @@ pub(super) struct ExtensionServer {
     pub(super) is_broken: AtomicBool,
     /// Whether it never answers.
     pub(super) is_silent: AtomicBool,
+    /// Whether the namespace `doomed` has its object.
+    pub(super) has_object: AtomicBool,
 }
 
 /// The data of the ConfigMap; `null` while there is none.
@@ -56,6 +58,7 @@ impl ExtensionServer {
             port: listener.local_addr().unwrap().port(),
             is_broken: AtomicBool::new(false),
             is_silent: AtomicBool::new(false),
+            has_object: AtomicBool::new(true),
         });
         let serving = server.clone();
         tokio::spawn(cluster.shutdown.clone().run_until_cancelled_owned(async move {
@@ -114,15 +117,16 @@ impl ExtensionServer {
             .unwrap();
         let Ok(stream) = TlsAcceptor::from(Arc::new(config)).accept(stream).await else { return };
         let service = service_fn(move |request| {
-            let is_broken = self.is_broken.load(Ordering::SeqCst);
-            async move { Ok::<_, io::Error>(respond(request, is_broken).await) }
+            let server = self.clone();
+            async move { Ok::<_, io::Error>(respond(request, &server).await) }
         });
         let http = hyper::server::conn::http1::Builder::new();
         drop(http.serve_connection(TokioIo::new(stream), service).with_upgrades().await);
     }
 }
 
-async fn respond(request: Request<Incoming>, is_broken: bool) -> Response<Body> {
+async fn respond(request: Request<Incoming>, server: &ExtensionServer) -> Response<Body> {
+    let is_broken = server.is_broken.load(Ordering::SeqCst);
     let response = Response::builder().header("content-type", "application/json");
     let (uri, empty) = (request.uri().clone(), body::full(Bytes::new()));
     let document = match Vec::from_iter(uri.path().split('/').skip(1))[..] {
@@ -131,12 +135,23 @@ async fn respond(request: Request<Incoming>, is_broken: bool) -> Response<Body> 
             "kind": "APIResourceList", "apiVersion": "v1", "groupVersion": format!("{group}/{version}"),
             "resources": [
                 {"name": "flunders/status", "namespaced": true, "kind": "Flunder", "verbs": ["get"]},
-                {"name": "flunders", "singularName": "flunder", "namespaced": true, "kind": "Flunder", "verbs": ["get", "list"], "shortNames": ["fl"]},
+                {"name": "flunders", "singularName": "flunder", "namespaced": true, "kind": "Flunder", "verbs": ["delete", "get", "list"], "shortNames": ["fl"]},
             ],
         }),
         ["openapi", "v3"] => {
             let url = json!({"serverRelativeURL": "/openapi/v3/apis/wardle.test/v1?hash=1"});
             json!({"paths": {"apis/wardle.test/v1": url}})
+        }
+        [.., "doomed", "flunders"] => {
+            let item = server
+                .has_object
+                .load(Ordering::SeqCst)
+                .then(|| json!({"metadata": {"name": "a"}}));
+            json!({"items": Vec::from_iter(item)})
+        }
+        [.., "doomed", "flunders", "a"] if request.method() == "DELETE" => {
+            server.has_object.store(false, Ordering::SeqCst);
+            json!({})
         }
         [.., "moved"] => return response.status(302).header("location", "/").body(empty).unwrap(),
         [.., "echo"] => {

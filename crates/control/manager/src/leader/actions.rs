@@ -55,7 +55,7 @@ pub(super) async fn delete_all(leader: &Leader, namespace: &str) -> Result<(), S
             return Err(Status::conflict(NAMESPACES, namespace, reason));
         }
     }
-    Ok(())
+    leader.objects.delete_aggregated(namespace).await
 }
 
 /// Fails if a custom kind has objects.
