@@ -1,6 +1,6 @@
-//! Authenticates clients by the token of a service account: in the header `Authorization`, or in a
-//! subprotocol of a WebSocket, because browsers cannot set that header. A token is valid while its
-//! service account and the object that it is bound to exist.
+//! Authenticates clients by a token: in the header `Authorization`, or in a subprotocol of a
+//! WebSocket, because browsers cannot set that header. That of a service account is valid while the
+//! account and the object that it is bound to exist. Any other must be from the OIDC issuer.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -10,9 +10,11 @@ use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::{HeaderMap, HeaderValue};
 use jiff::Timestamp;
 use pontoon_apiserver::Objects;
+use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::object::Object;
-use pontoon_model::resource::{NODES, PODS, Resource, SECRETS, SERVICE_ACCOUNTS};
+use pontoon_model::resource::{NAMESPACES, NODES, PODS, Resource, SECRETS, SERVICE_ACCOUNTS};
 use pontoon_model::status::Status;
+use pontoon_oidc::{CurrentProvider, IdToken, OidcUser};
 use pontoon_rbac::Identity;
 use pontoon_tokens::{
     Claims, ISSUER, InvalidToken, KubernetesClaims, RecentTokens, TokenKeys, VerifiedToken,
@@ -23,6 +25,7 @@ use crate::server::ServerContext;
 
 /// The beginning of a subprotocol that is a token in base64.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
+const OTHER_AUDIENCES: &str = "the token is for other audiences";
 /// How long a token stays valid after the deletion of what it is bound to, in seconds.
 const DELETION_LEEWAY: i64 = 60;
 
@@ -43,6 +46,14 @@ impl TokenIssuer for watch::Receiver<Option<Arc<TokenKeys>>> {
 pub(crate) struct TokenVerifier {
     issuer: OnceLock<Arc<dyn TokenIssuer>>,
     recent: Mutex<RecentTokens>,
+    oidc: CurrentProvider,
+}
+
+/// Whose a valid token is.
+pub(crate) struct Authenticated<'a> {
+    pub(crate) identity: Identity,
+    /// Those of the audiences that were asked for which the token is for.
+    pub(crate) audiences: Vec<&'a str>,
 }
 
 impl TokenVerifier {
@@ -98,7 +109,7 @@ pub(crate) async fn with_token(
     }
     let Some(token) = token_in(headers)? else { return Ok(identity) };
     match authenticate(shared, &token, &[ISSUER]).await? {
-        Ok(verified) => Ok(identity_of(&verified.claims)),
+        Ok(user) => Ok(user.identity),
         Err(why) => {
             tracing::debug!(why, "refused a token");
             Err(Status::unauthorized())
@@ -154,23 +165,58 @@ fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 
 /// Verifies a token that is for one of these audiences. The inner error says why it is invalid. The
 /// outer one means that this manager cannot tell.
-pub(crate) async fn authenticate(
+pub(crate) async fn authenticate<'a>(
     shared: &ServerContext,
     token: &str,
-    audiences: &[&str],
-) -> Result<Result<Arc<VerifiedToken>, String>, Status> {
+    audiences: &[&'a str],
+) -> Result<Result<Authenticated<'a>, String>, Status> {
     let now = Timestamp::now().as_second();
     let keys = shared.tokens.keys()?;
     let verified = match shared.tokens.verify(&keys, token, now) {
         Ok(verified) => verified,
-        Err(why) => return Ok(Err(format!("the token is invalid: {why}"))),
+        Err(why) => {
+            let of_issuer = Box::pin(authenticate_at_issuer(shared, token, audiences, now)).await?;
+            return Ok(of_issuer.unwrap_or_else(|| Err(format!("the token is invalid: {why}"))));
+        }
     };
     let claims = &verified.claims;
-    if !claims.audiences.iter().any(|audience| audiences.contains(&audience.as_str())) {
-        return Ok(Err("the token is for other audiences".to_owned()));
+    let mut audiences = audiences.to_vec();
+    audiences.retain(|audience| claims.audiences.iter().any(|own| own == audience));
+    if audiences.is_empty() {
+        return Ok(Err(OTHER_AUDIENCES.to_owned()));
     }
     let deleted = deleted_object(&shared.objects, &claims.kubernetes, now).await?;
-    Ok(deleted.map_or(Ok(verified), Err))
+    Ok(deleted.map_or_else(|| Ok(Authenticated { identity: identity_of(claims), audiences }), Err))
+}
+
+/// [`authenticate`] for an ID token; `None` unless it names the cluster's OIDC issuer. As in
+/// Kubernetes, it counts as a token for the API server.
+async fn authenticate_at_issuer<'a>(
+    shared: &ServerContext,
+    token: &str,
+    audiences: &[&'a str],
+    now: i64,
+) -> Result<Option<Result<Authenticated<'a>, String>>, Status> {
+    let Some(token) = IdToken::parse(token).filter(|token| token.issuer() != Some(ISSUER)) else {
+        return Ok(None);
+    };
+    let system = shared.objects.get_local(NAMESPACES, None, NAMESPACE_SYSTEM).await?;
+    let provider = shared.tokens.oidc.get(&system.meta.annotations);
+    let Some(provider) = provider.filter(|one| token.issuer() == Some(&one.settings.issuer)) else {
+        return Ok(None);
+    };
+    if !audiences.contains(&ISSUER) {
+        return Ok(Some(Err(OTHER_AUDIENCES.to_owned())));
+    }
+    let user = provider.verify(&token, now).await.map_err(|why| why.to_string());
+    Ok(Some(user.map(|OidcUser { name, groups, token_id }| {
+        let mut identity = Identity::new(name, groups);
+        if let Some(id) = token_id {
+            let key = "authentication.kubernetes.io/credential-id".to_owned();
+            identity.extra.insert(key, vec![format!("JTI={id}")]);
+        }
+        Authenticated { identity, audiences: vec![ISSUER] }
+    })))
 }
 
 /// What of the objects to which the token is bound does not exist any more.
@@ -225,7 +271,7 @@ pub(crate) async fn find(
 }
 
 /// The service account of a verified token, with what Kubernetes tells about the token.
-pub(crate) fn identity_of(claims: &Claims) -> Identity {
+fn identity_of(claims: &Claims) -> Identity {
     let KubernetesClaims { namespace, node, pod, service_account, .. } = &claims.kubernetes;
     let mut identity =
         Identity::service_account(namespace, &service_account.name, &service_account.uid);

@@ -136,7 +136,7 @@ pub(crate) async fn authorize_node_read(
 ) -> Result<(), Status> {
     if let Some(token) = token {
         let verified = authenticate::authenticate(shared, token, &[pontoon_tokens::ISSUER]).await?;
-        identity = authenticate::identity_of(&verified.map_err(|_| Status::unauthorized())?.claims);
+        identity = verified.map_err(|_| Status::unauthorized())?.identity;
     }
     shared.roles.wait_until_synced().await?;
     let attributes = Attributes {

@@ -24,6 +24,7 @@ mod kubectl_streams;
 mod limits;
 mod nulls;
 mod objects;
+mod oidc;
 mod permissions;
 mod pod_security;
 mod protocol;

@@ -4,7 +4,7 @@ use pontoon_model::status::Status;
 use pontoon_tokens::ISSUER;
 use serde_json::{Value, json};
 
-use crate::authenticate::{authenticate, identity_of};
+use crate::authenticate::{Authenticated, authenticate};
 use crate::review::user_info;
 use crate::server::ServerContext;
 
@@ -20,14 +20,14 @@ pub(crate) async fn status(shared: &ServerContext, spec: &Value) -> Result<Value
     if audiences.is_empty() {
         audiences.push(ISSUER);
     }
-    let verified = match authenticate(shared, token, &audiences).await? {
-        Ok(verified) => verified,
-        Err(why) => return Ok(json!({"user": {}, "error": why})),
-    };
-    audiences.retain(|audience| verified.claims.audiences.iter().any(|own| own == audience));
+    let Authenticated { identity, audiences } =
+        match authenticate(shared, token, &audiences).await? {
+            Ok(user) => user,
+            Err(why) => return Ok(json!({"user": {}, "error": why})),
+        };
     Ok(json!({
         "authenticated": true,
-        "user": user_info(&identity_of(&verified.claims)),
+        "user": user_info(&identity),
         "audiences": audiences,
     }))
 }

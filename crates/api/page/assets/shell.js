@@ -3,7 +3,7 @@
 import { consul, criticalChecks } from './api/consul.js';
 import { listOf, may } from './api/kube.js';
 import { link, stayLive } from './api/live.js';
-import { access, declineLink, renew, useLink } from './api/session.js';
+import { access, declineLink, goToIssuer, renew, useLink } from './api/session.js';
 import { age, number, time } from './core/format.js';
 import { afterDraw, keep, lazy } from './core/frame.js';
 import { html, keyed } from './core/html.js';
@@ -114,7 +114,7 @@ function warning() {
 
 /** Without a session, or with a link that would replace it. */
 function door() {
-  const { session, offer, isSignedOut, refusal, error } = access;
+  const { session, offer, isSignedOut, refusal, error, issuer, issuerError } = access;
   if (!isSignedOut && !error && !offer) return '';
   document.title = 'Sign in · Pontoon';
   const content = session && offer
@@ -123,8 +123,9 @@ function door() {
       <div class="buttons"><button class="primary" @click=${declineLink}>Stay ${session.user}</button>
         <button @click=${() => useLink(offer)}>Use the link</button></div>`
     : isSignedOut
-      ? html`<h1>${refusal ? 'This link does not sign in' : 'Sign in'}</h1>${failure(refusal || error)}
-        <p>Run this on a manager. It prints a link that signs in once.</p>${command('pontoon ui')}`
+      ? html`<h1>${refusal ? 'This link does not sign in' : 'Sign in'}</h1>${failure(refusal || issuerError || error)}
+        ${issuer && html`<div class="buttons"><button class="primary" @click=${goToIssuer}>Sign in with ${new URL(issuer).host}</button></div>`}
+        <p>${issuer ? 'Or run' : 'Run'} this on a manager. It prints a link that signs in once.</p>${command('pontoon ui')}`
       : html`<h1>No connection</h1>${failure(error)}<button @click=${() => renew()}>Try again</button>`;
   return html`<main class="door"><div><img src=${LOGO} alt="Pontoon">${content}
     <p class="quiet" role="status">${notice.text}</p></div></main>`;

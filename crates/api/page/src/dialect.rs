@@ -29,6 +29,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::server::TlsStream;
 
+use crate::oidc::OidcSignIn;
 use crate::server::{PageConnection, PageServer};
 use crate::sessions::Sessions;
 use backend::ManagerBackend;
@@ -116,14 +117,21 @@ impl Dialect for PageDialect {
         let (backend, endpoints) = (Arc::new(backend), endpoints::all(context, manager));
         let commands = Arc::new(PageCommands { sessions, backend });
         let (sessions, backend) = (Arc::clone(&commands.sessions), Arc::clone(&commands.backend));
-        let server = PageServer::new(&context.membership.cluster, sessions, backend, endpoints);
+        let (cluster, oidc) =
+            (&context.membership.cluster, OidcSignIn::new(manager.objects.clone()));
+        let server = PageServer::new(cluster, sessions, Arc::clone(&oidc), backend, endpoints);
         context.spawn(Arc::clone(&self).serve(server, context.clone()));
         self.commands.send_replace(Some(Arc::clone(&commands)));
         context.spawn(async move {
             let PageCommands { sessions, backend } = &*commands;
             let address = || self.served_at();
-            let running =
-                async { tokio::join!(sessions.run(address), publish::run(sessions, backend)) };
+            let running = async {
+                tokio::join!(
+                    sessions.run(address),
+                    publish::run(sessions, backend),
+                    oidc.run(sessions)
+                )
+            };
             stop.run_until_cancelled(running).await;
             self.commands.send_replace(None);
         });

@@ -19,6 +19,10 @@ const LIFETIME_MAX: u32 = 365 * 86_400;
 const LINKS_MAX: usize = 100;
 /// With more sessions, those end that would end first.
 const SESSIONS_MAX: usize = 1000;
+/// The limits on the sessions from the issuer, whose users need nobody's link: on those of one
+/// user, and on the size of all. The ledger is one value in the store.
+const ISSUER_SESSIONS_OF_USER_MAX: usize = 20;
+const ISSUER_SESSIONS_BYTES_MAX: usize = 256 << 10;
 
 /// Times are seconds since the epoch.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +61,9 @@ pub(crate) struct SessionRecord {
     /// The tickets that were used, and when they expire.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) used_tickets: BTreeMap<String, i64>,
+    /// For a session from the OIDC issuer, the fingerprint of the settings that let its user in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    settings: Option<String>,
 }
 
 /// A change that a manager acts on at once, and stores when there is a quorum. Applying it twice is
@@ -66,6 +73,17 @@ pub(crate) enum LedgerChange {
     SignOut { session: String },
     UseTicket { session: String, ticket: String, expires: i64 },
     Serve { manager: String, address: Option<SocketAddr> },
+}
+
+impl SessionRecord {
+    fn new(grant: Grant, settings: Option<String>, now: i64) -> Self {
+        let ends = now + i64::from(grant.lifetime.unwrap_or(SESSION_SECONDS));
+        Self { grant, ends, used_tickets: BTreeMap::new(), settings }
+    }
+
+    fn has_other_settings(&self, settings: Option<&str>) -> bool {
+        self.settings.is_some() && self.settings.as_deref() != settings
+    }
 }
 
 impl Ledger {
@@ -99,15 +117,59 @@ impl Ledger {
     pub(crate) fn use_link(&mut self, once: &str, session: &str, now: i64) -> Result<(), Status> {
         let link = self.links.remove(&digest(once)).filter(|link| now < link.expires);
         let Link { grant, .. } = link.ok_or_else(used_link)?;
-        if self.sessions.len() >= SESSIONS_MAX {
-            let first = self.sessions.iter().min_by_key(|(_, record)| record.ends);
-            let first = first.map(|(id, _)| id.clone()).unwrap_or_default();
-            self.sessions.remove(&first);
-        }
-        let ends = now + i64::from(grant.lifetime.unwrap_or(SESSION_SECONDS));
-        let record = SessionRecord { grant, ends, used_tickets: BTreeMap::new() };
-        self.sessions.insert(session.to_owned(), record);
+        self.make_room(SESSIONS_MAX - 1, |record| usize::from(record.settings.is_none()));
+        self.sessions.insert(session.to_owned(), SessionRecord::new(grant, None, now));
         Ok(())
+    }
+
+    /// Adds a session from the issuer. It displaces none from a link. `random` becomes the key that
+    /// signs, if there is none.
+    pub(crate) fn add_from_issuer(
+        &mut self,
+        session: &str,
+        grant: Grant,
+        settings: &str,
+        random: &str,
+        now: i64,
+    ) {
+        if self.secret.is_empty() {
+            random.clone_into(&mut self.secret);
+        }
+        let new = SessionRecord::new(grant, Some(settings.to_owned()), now);
+        self.make_room(ISSUER_SESSIONS_OF_USER_MAX - 1, |record| {
+            usize::from(record.settings.is_some() && record.grant.user == new.grant.user)
+        });
+        let bytes = |record: &SessionRecord| match record.settings {
+            Some(_) => serde_json::to_vec(record).map_or(0, |json| json.len()),
+            None => 0,
+        };
+        self.make_room(ISSUER_SESSIONS_BYTES_MAX.saturating_sub(bytes(&new)), bytes);
+        self.sessions.insert(session.to_owned(), new);
+    }
+
+    /// Ends the sessions with a weight that would end first, until the rest weigh `max` at most.
+    fn make_room(&mut self, max: usize, weight: impl Fn(&SessionRecord) -> usize) {
+        let all =
+            self.sessions.iter().map(|(id, record)| (record.ends, id.clone(), weight(record)));
+        let mut all: Vec<_> = all.filter(|(.., weight)| *weight > 0).collect();
+        all.sort_unstable();
+        let mut kept = 0;
+        for (_, id, weight) in all.into_iter().rev() {
+            kept += weight;
+            if kept > max {
+                self.sessions.remove(&id);
+            }
+        }
+    }
+
+    /// Whether a session from the issuer began with other settings than these.
+    pub(crate) fn has_other_settings(&self, settings: Option<&str>) -> bool {
+        self.sessions.values().any(|record| record.has_other_settings(settings))
+    }
+
+    /// Ends those sessions.
+    pub(crate) fn end_other_settings(&mut self, settings: Option<&str>) {
+        self.sessions.retain(|_, record| !record.has_other_settings(settings));
     }
 
     /// The session with this id, unless it has ended.
@@ -217,6 +279,22 @@ pub(crate) mod tests {
         }
         assert_eq!(ledger.sessions.len(), SESSIONS_MAX);
         assert!(ledger.session("wall", 1).is_some());
+    }
+
+    #[test]
+    fn sessions_from_the_issuer_displace_only_each_other() {
+        let mut ledger = with_sessions(&["admin"], Some(1));
+        ledger.add_from_issuer("bob", grant("bob", None), "settings", "secret", 0);
+        for n in 0..30 {
+            ledger.add_from_issuer(&n.to_string(), grant("eve", None), "settings", "secret", n);
+        }
+        assert_eq!(ledger.sessions.len(), 2 + ISSUER_SESSIONS_OF_USER_MAX);
+        assert!(ledger.session("bob", 0).is_some() && ledger.session("9", 0).is_none());
+        for user in ["a", "b", "c"] {
+            let groups = vec!["g".repeat(ISSUER_SESSIONS_BYTES_MAX / 3)];
+            ledger.add_from_issuer(user, Grant { groups, ..grant(user, None) }, "settings", "", 99);
+        }
+        assert_eq!(Vec::from_iter(ledger.sessions.keys()), ["admin", "b", "c"]);
     }
 
     #[test]

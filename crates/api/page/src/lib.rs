@@ -9,6 +9,7 @@ mod forward;
 pub mod ledger;
 pub mod live;
 pub mod objects;
+pub mod oidc;
 pub mod respond;
 pub mod server;
 pub mod sessions;

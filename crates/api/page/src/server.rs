@@ -23,12 +23,14 @@ use crate::credentials::random;
 use crate::files::{self, PageMode};
 use crate::forward::{ConsulPermission, Halves, authorize_consul, take_credentials};
 use crate::ledger::{Grant, Ledger};
+use crate::oidc::{Callback, OidcSignIn, redirect_uri};
 use crate::sessions::{Session, Sessions, not_signed_in, now};
 use crate::{Body, Endpoint, PageUser, Permissions, respond};
 
 const SESSION_PATH: &str = "/ui/session";
+const OIDC_PATH: &str = "/ui/oidc";
 /// The limits on the body of a request to sign in, and to an [`Endpoint`].
-const SIGN_IN_BYTES_MAX: usize = 1 << 10;
+const SIGN_IN_BYTES_MAX: usize = 8 << 10;
 const BODY_BYTES_MAX: usize = 4 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -87,6 +89,7 @@ pub struct PageConnection {
 /// The server of the page's port.
 pub struct PageServer {
     sessions: Arc<Sessions>,
+    oidc: Arc<OidcSignIn>,
     backend: Arc<dyn PageBackend>,
     endpoints: Vec<Arc<dyn Endpoint>>,
     /// Has the cluster's id, since tunnels to several clusters share the cookies of `localhost`.
@@ -94,8 +97,10 @@ pub struct PageServer {
 }
 
 #[derive(Deserialize)]
-struct SignIn {
-    once: String,
+#[serde(untagged)]
+enum SignIn {
+    Link { once: String },
+    Issuer(Callback),
 }
 
 /// The link that signs in with this secret at `HOST[:PORT]`. A fragment reaches no log or proxy.
@@ -108,11 +113,13 @@ impl PageServer {
     pub fn new(
         cluster: &str,
         sessions: Arc<Sessions>,
+        oidc: Arc<OidcSignIn>,
         backend: Arc<dyn PageBackend>,
         endpoints: Vec<Arc<dyn Endpoint>>,
     ) -> Arc<Self> {
         let id: String = cluster.chars().filter(char::is_ascii_alphanumeric).take(32).collect();
-        Arc::new(Self { sessions, backend, endpoints, cookie_name: format!("__Host-pontoon-{id}") })
+        let cookie_name = format!("__Host-pontoon-{id}");
+        Arc::new(Self { sessions, oidc, backend, endpoints, cookie_name })
     }
 
     /// Handles a request. The future is boxed, so that it is compiled in this crate.
@@ -140,9 +147,18 @@ impl PageServer {
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Status> {
         origin::check(&request)?;
+        if request.uri().path() == OIDC_PATH {
+            let (method, back) = (request.method().clone(), redirect_uri(&request));
+            let body = match method {
+                Method::GET => self.oidc.describe().await?,
+                Method::POST => self.oidc.begin(&back).await?,
+                _ => return Err(respond::method_not_allowed(&method, OIDC_PATH)),
+            };
+            return Ok(respond::json(body.to_string()));
+        }
         let is_for_session = request.uri().path() == SESSION_PATH;
         if is_for_session && request.method() == Method::POST {
-            return self.sign_in(connection, request.into_body()).await;
+            return self.sign_in(connection, request).await;
         }
         let Halves { cookies, key } = take_credentials(request.headers_mut(), &self.cookie_name);
         let session = self.sessions.authenticate(&cookies, key.as_deref()).await?;
@@ -216,11 +232,15 @@ impl PageServer {
     async fn sign_in(
         &self,
         connection: &PageConnection,
-        body: Incoming,
+        request: Request<Incoming>,
     ) -> Result<Response<Body>, Status> {
-        let SignIn { once } = serde_json::from_slice(&read(body, SIGN_IN_BYTES_MAX).await?)
-            .map_err(|_| Status::bad_request("the body must be {\"once\": SECRET}"))?;
-        let session = self.sessions.sign_in(&once).await?;
+        let back = redirect_uri(&request);
+        let body = read(request.into_body(), SIGN_IN_BYTES_MAX).await?;
+        let usage = "the body must be {\"once\": SECRET}, or have a code, a state and a verifier";
+        let session = match serde_json::from_slice(&body).map_err(|_| Status::bad_request(usage))? {
+            SignIn::Link { once } => self.sessions.sign_in(&once).await?,
+            SignIn::Issuer(callback) => self.oidc.finish(&self.sessions, &callback, &back).await?,
+        };
         (connection.on_signed_in)();
         let mut response = respond::json(self.describe(&session).to_string());
         let cookie = session.ledger.cookie(&session.id);

@@ -139,6 +139,21 @@ impl Sessions {
         self.find(|state| self.open(state, &id)).await?.ok_or_else(used_link)
     }
 
+    /// Begins a session for a user whom the issuer has named, by settings with this fingerprint.
+    pub(crate) async fn sign_in_from_issuer(
+        &self,
+        grant: &Grant,
+        settings: &str,
+    ) -> Result<Session, Status> {
+        let (id, secret) = (random(), random() + &random());
+        let add = |ledger: &mut Ledger| {
+            ledger.add_from_issuer(&id, grant.clone(), settings, &secret, now());
+            Ok(())
+        };
+        change(&self.store, add).await?;
+        self.find(|state| self.open(state, &id)).await?.ok_or_else(not_signed_in)
+    }
+
     /// The session of a request with these cookies and this key.
     pub(crate) async fn authenticate(
         &self,

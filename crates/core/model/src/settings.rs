@@ -82,8 +82,44 @@ pub const LOAD_BALANCER_POOL: Setting =
 pub const EXTERNAL_IP_RANGES: Setting =
     addresses("external-ip-ranges", "addresses allowed in externalIPs", Unit::Ipv4Ranges);
 
+/// The issuer whose ID tokens name users.
+pub const OIDC_ISSUER_URL: Setting =
+    text("oidc-issuer-url", "OpenID Connect issuer of users", Unit::HttpsUrl, "");
+
+/// The audience of those tokens.
+pub const OIDC_CLIENT_ID: Setting =
+    text("oidc-client-id", "the cluster's client at that issuer", Unit::Text, "");
+
+/// The certificates that the issuer's own is verified with.
+pub const OIDC_CA: Setting =
+    text("oidc-ca", "the issuer's CA; empty: those of the machine", Unit::Certificates, "");
+
+/// The claim with the user's name.
+pub const OIDC_USERNAME_CLAIM: Setting =
+    text("oidc-username-claim", "claim with the user's name", Unit::Name, "sub");
+
+/// What the names of the issuer's users begin with.
+pub const OIDC_USERNAME_PREFIX: Setting =
+    text("oidc-username-prefix", "prefix of the users' names", Unit::Prefix, "oidc:");
+
+/// The claim with the user's groups.
+pub const OIDC_GROUPS_CLAIM: Setting =
+    text("oidc-groups-claim", "claim with the user's groups", Unit::Text, "groups");
+
+/// What the names of the issuer's groups begin with.
+pub const OIDC_GROUPS_PREFIX: Setting =
+    text("oidc-groups-prefix", "prefix of the groups' names", Unit::Prefix, "oidc:");
+
+/// The claims that a token must have, with their values.
+pub const OIDC_REQUIRED_CLAIMS: Setting =
+    text("oidc-required-claims", "CLAIM=VALUE that each token must have", Unit::Pairs, "");
+
+/// The scopes that the page asks for, besides `openid`.
+pub const OIDC_SCOPES: Setting =
+    text("oidc-scopes", "scopes that the page asks for", Unit::Text, "email,profile");
+
 /// All settings.
-pub const ALL: [Setting; 13] = [
+pub const ALL: [Setting; 22] = [
     EXTERNAL_IP_RANGES,
     FAILOVER_DELAY,
     FAILOVER_GRACE_PERIOD,
@@ -95,6 +131,15 @@ pub const ALL: [Setting; 13] = [
     INGRESS_TRUSTED_PROXIES,
     LOAD_BALANCER,
     LOAD_BALANCER_POOL,
+    OIDC_CA,
+    OIDC_CLIENT_ID,
+    OIDC_GROUPS_CLAIM,
+    OIDC_GROUPS_PREFIX,
+    OIDC_ISSUER_URL,
+    OIDC_REQUIRED_CLAIMS,
+    OIDC_SCOPES,
+    OIDC_USERNAME_CLAIM,
+    OIDC_USERNAME_PREFIX,
     SNAPSHOT_INTERVAL,
     SNAPSHOT_RETENTION,
 ];
@@ -108,6 +153,22 @@ const fn flag(name: &'static str, help: &'static str, default: &'static str) -> 
 
 const fn addresses(name: &'static str, help: &'static str, unit: Unit) -> Setting {
     Setting { name, help, unit, default: "", range: (0, RANGES_MAX) }
+}
+
+/// A setting whose range is that of its length.
+const fn text(
+    name: &'static str,
+    help: &'static str,
+    unit: Unit,
+    default: &'static str,
+) -> Setting {
+    let range = match unit {
+        Unit::Certificates => (0, 32 << 10),
+        Unit::Prefix => (0, 64),
+        Unit::Name => (1, 1024),
+        _ => (0, 1024),
+    };
+    Setting { name, help, unit, default, range }
 }
 
 /// The addresses from one to another of the same family.
@@ -136,6 +197,18 @@ enum Unit {
     /// See [`address_ranges`].
     Ranges,
     Ipv4Ranges,
+    /// One line.
+    Text,
+    /// One line that is not empty.
+    Name,
+    /// The beginning of the names of users or groups.
+    Prefix,
+    /// A URL without a query, or nothing.
+    HttpsUrl,
+    /// In PEM, or nothing.
+    Certificates,
+    /// See [`pairs`].
+    Pairs,
 }
 
 impl Setting {
@@ -178,12 +251,28 @@ impl Setting {
         valid.and_then(|text| address_ranges(text)).unwrap_or_default()
     }
 
-    /// Parses a value. Times are in seconds, `true` is 1, and ranges of addresses are counted.
+    /// The text in these annotations of `kube-system`, or the default; `None` if it is invalid.
+    #[must_use]
+    pub fn text<'a>(&self, annotations: &'a BTreeMap<String, String>) -> Option<&'a str> {
+        let text = annotations.get(&self.annotation()).map_or(self.default, String::as_str);
+        self.parse(text).is_ok().then_some(text)
+    }
+
+    /// Whether the setting decides who can sign in, and as whom. Only administrators change those.
+    #[must_use]
+    pub fn is_of_sign_in(&self) -> bool {
+        self.name.starts_with("oidc-")
+    }
+
+    /// Parses a value. Times are in seconds, `true` is 1, ranges of addresses are counted, and so
+    /// are the bytes of a text.
     ///
     /// # Errors
     /// When it is malformed or out of range, with what is allowed.
     pub fn parse(&self, text: &str) -> Result<i64, String> {
         let (least, most) = self.range;
+        let length = |is_valid: bool| i64::try_from(text.len()).ok().filter(|_| is_valid);
+        let is_line = !text.contains(char::is_control) && text.trim() == text;
         let value = match self.unit {
             Unit::Seconds => seconds(text),
             Unit::Count => text.parse().ok(),
@@ -194,6 +283,11 @@ impl Setting {
             Unit::Ipv4Ranges => address_ranges(text)
                 .filter(|all| all.iter().all(|range| range.start().is_ipv4()))
                 .and_then(|all| all.len().try_into().ok()),
+            Unit::Text | Unit::Name => length(is_line),
+            Unit::Prefix => length(is_line && !text.starts_with("system:")),
+            Unit::HttpsUrl => length(text.is_empty() || is_https_url(text)),
+            Unit::Certificates => length(text.is_empty() || has_only_certificates(text)),
+            Unit::Pairs => length(is_line && pairs(text).is_some()),
         };
         value.filter(|value| (least..=most).contains(value)).ok_or_else(|| match self.unit {
             Unit::Seconds => {
@@ -207,6 +301,11 @@ impl Setting {
                  192.0.2.0/28,192.0.2.40-192.0.2.49",
                 if matches!(self.unit, Unit::Ipv4Ranges) { "IPv4 " } else { "" }
             ),
+            Unit::Text | Unit::Name => format!("must be one line of {least} to {most} bytes"),
+            Unit::Prefix => format!("must have up to {most} bytes, and not begin with system:"),
+            Unit::HttpsUrl => "must be a URL with https://, and without a query".to_owned(),
+            Unit::Certificates => format!("must be up to {most} bytes of certificates in PEM"),
+            Unit::Pairs => format!("must be up to {most} bytes such as team=web,tier=1"),
         })
     }
 }
@@ -224,6 +323,26 @@ pub fn address_ranges(text: &str) -> Option<Vec<AddressRange>> {
         (first <= last && first.is_ipv4() == last.is_ipv4()).then_some(first..=last)
     };
     text.split(',').map(str::trim).filter(|text| !text.is_empty()).map(range).collect()
+}
+
+/// Parses a list such as `team=web,tier=1`, which may be empty.
+#[must_use]
+pub fn pairs(text: &str) -> Option<Vec<(&str, &str)>> {
+    let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
+    items.map(|item| item.split_once('=').filter(|(name, _)| !name.is_empty())).collect()
+}
+
+fn is_https_url(text: &str) -> bool {
+    let Some(rest) = text.strip_prefix("https://") else { return false };
+    let host = rest.split('/').next().unwrap_or_default();
+    let is_allowed = |c: char| c.is_ascii_graphic() && !"?#".contains(c);
+    !host.is_empty() && !host.contains('@') && rest.chars().all(is_allowed)
+}
+
+/// Everybody who may see namespaces can read a setting, so it must not have a key.
+fn has_only_certificates(text: &str) -> bool {
+    let certificates = text.matches("-----BEGIN CERTIFICATE-----").count();
+    certificates > 0 && certificates == text.matches("-----BEGIN").count()
 }
 
 /// Parses a time with units, such as `90s` or `1h30m`; `0` needs none.
@@ -248,7 +367,7 @@ mod tests {
 
     #[test]
     fn values_are_parsed_and_checked() {
-        let defaults = [0, 0, 300, 1, 1, 0, 0, 0, 0, 1, 0, 43_200, 5];
+        let defaults = [0, 0, 300, 1, 1, 0, 0, 0, 0, 1, 0, 0, 0, 6, 5, 0, 0, 13, 3, 5, 43_200, 5];
         assert_eq!(ALL.map(|setting| setting.value(None)), defaults);
         for (text, seconds) in [("0", 0), ("90s", 90), ("1h30m", 5_400), ("2d", 172_800)] {
             assert_eq!(FAILOVER_GRACE_PERIOD.parse(text), Ok(seconds));
@@ -259,5 +378,26 @@ mod tests {
         assert!(fault("settings.pontoon.io/snapshot-retention", "0").is_some());
         assert!(fault("settings.pontoon.io/failover", "1s").unwrap().contains("failover-delay"));
         assert_eq!(fault("example.com/failover", "soon"), None);
+    }
+
+    #[test]
+    fn texts_are_checked() {
+        let certificate = "-----BEGIN CERTIFICATE-----\nAA==\n-----END CERTIFICATE-----\n";
+        let with_key = format!("{certificate}-----BEGIN PRIVATE KEY-----");
+        for (setting, valid, invalid) in [
+            (OIDC_ISSUER_URL, "https://id.example/realm", "http://id.example"),
+            (OIDC_ISSUER_URL, "https://[::1]:5556", "https://id.example?a"),
+            (OIDC_ISSUER_URL, "", "https://eve@id.example"),
+            (OIDC_CA, certificate, with_key.as_str()),
+            (OIDC_CA, "", "/etc/ca.pem"),
+            (OIDC_CLIENT_ID, "pontoon", "pontoon\n"),
+            (OIDC_USERNAME_CLAIM, "email", ""),
+            (OIDC_GROUPS_PREFIX, "", "system:oidc:"),
+            (OIDC_REQUIRED_CLAIMS, "a=b, c=d=e", "a=b,c"),
+        ] {
+            let annotations = |value: &str| BTreeMap::from([(setting.annotation(), value.into())]);
+            assert_eq!(setting.text(&annotations(valid)), Some(valid));
+            assert_eq!(setting.text(&annotations(invalid)), None, "{invalid}");
+        }
     }
 }

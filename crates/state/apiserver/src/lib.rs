@@ -48,6 +48,7 @@ mod reservations;
 mod scale;
 mod secrets;
 mod service;
+mod sign_in_settings;
 mod status;
 mod steps;
 mod time_zone;

@@ -12,7 +12,7 @@ use crate::admission::TRAFFIC_PROTOCOL;
 use crate::error::reject_invalid;
 use crate::objects::Objects;
 use crate::options::WrittenPart;
-use crate::{clock, networks, time_zone};
+use crate::{clock, networks, sign_in_settings, time_zone};
 
 /// The write that a step is about.
 pub(crate) struct Subject<'s> {
@@ -93,6 +93,10 @@ const CHECKS: &[Step<Check>] = &[
     Step {
         applies: |write| write.resource.admits(Admission::TimeZone),
         run: |write, new| Box::pin(time_zone::admit(write.resource, write.name, new, write.old)),
+    },
+    Step {
+        applies: |write| sign_in_settings::applies_to(write.resource, write.name),
+        run: |write, new| Box::pin(sign_in_settings::check(write.objects, new, write.old)),
     },
     Step {
         applies: |write| crate::pod_security::applies_to(write.resource),

@@ -3,21 +3,27 @@
 import { asError, redraw } from '../core/frame.js';
 import { hasStatus, KEY_NAME, request, requestJson, sessionKey, storeKey } from './http.js';
 
-/** @import { Session } from './types.js' */
+/** @import { Departure, Issuer, Session } from './types.js' */
 
 const PATH = '/ui/session';
+const OIDC_PATH = '/ui/oidc';
+/** Where the issuer sends the browser back to. */
+const RETURN_PATH = '/ui/signed-in';
+/** What a tab keeps while its user is at the issuer. */
+const DEPARTURE_NAME = 'pontoon.departure';
 const RENEW_MS = 60_000;
 
 /**
- * `offer` is the secret of a link that would replace the session.
- * @type {{session?: Session, isSignedOut?: boolean, offer?: string, refusal?: string, error?: string}}
+ * `offer` is the secret of a link that would replace the session. `issuer` is where users can sign in.
+ * @type {{session?: Session, isSignedOut?: boolean, offer?: string, refusal?: string, error?: string,
+ *   issuer?: string, issuerError?: string}}
  */
 export const access = {};
 
 /** @param {Session} session @param {boolean} storesKey */
 function accept(session, storesKey) {
   if (session.key && storesKey) storeKey(session.key);
-  Object.assign(access, { session, isSignedOut: false, error: '' });
+  Object.assign(access, { session, isSignedOut: false, error: '', issuerError: '' });
 }
 
 /** Also gets fresh links to the other managers. @param {boolean} [storesKey] */
@@ -33,6 +39,44 @@ export async function renew(storesKey = true) {
     else if (key === sessionKey()) Object.assign(access, { session: undefined, isSignedOut: true });
   }
   redraw();
+  if (access.isSignedOut) findIssuer();
+}
+
+async function findIssuer() {
+  /** @type {Issuer} */
+  const { issuer } = await requestJson(OIDC_PATH).catch(() => ({}));
+  Object.assign(access, { issuer });
+  redraw();
+}
+
+export async function goToIssuer() {
+  try {
+    /** @type {Departure} */
+    const { url, verifier } = await requestJson(OIDC_PATH, { method: 'POST' });
+    sessionStorage.setItem(DEPARTURE_NAME, JSON.stringify({ verifier, from: location.pathname + location.search }));
+    location.assign(url);
+  } catch (error) {
+    access.issuerError = asError(error).message;
+    redraw();
+  }
+}
+
+/** Finishes a sign-in that this tab has begun. Any site can lead the browser here, with any words. */
+async function returnFromIssuer() {
+  const { code, state, error, error_description: why } = Object.fromEntries(new URLSearchParams(location.search));
+  const { verifier, from = '/ui/' } = JSON.parse(sessionStorage.getItem(DEPARTURE_NAME) ?? '{}');
+  sessionStorage.removeItem(DEPARTURE_NAME);
+  history.replaceState(null, '', from);
+  dispatchEvent(new PopStateEvent('popstate'));
+  try {
+    if (!verifier) throw new Error('This tab has not begun a sign-in.');
+    if (error) throw new Error(`The issuer has refused: ${why ?? error}`);
+    accept(await requestJson(PATH, { method: 'POST', json: { code, state, verifier } }), true);
+    redraw();
+  } catch (refusal) {
+    access.issuerError = asError(refusal).message;
+    await renew();
+  }
 }
 
 /** @param {string} once */
@@ -60,6 +104,7 @@ export function declineLink() {
  * first, since another site can lead the browser to a link of another user.
  */
 async function signIn() {
+  if (location.pathname === RETURN_PATH) return returnFromIssuer();
   const once = new URLSearchParams(location.hash.slice(1)).get('once');
   if (!once) return renew();
   history.replaceState(null, '', location.pathname + location.search);

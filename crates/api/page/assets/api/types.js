@@ -3,6 +3,17 @@
 // Times are seconds since 1970, CPU is in cores and memory in bytes. Absent values are left out.
 
 /**
+ * GET /ui/oidc, without a session: the cluster's OpenID Connect issuer, if it has one.
+ * @typedef {{issuer?: string}} Issuer
+ */
+
+/**
+ * POST /ui/oidc begins a sign-in at `url`. The issuer sends the browser back to /ui/signed-in with
+ * `code` and `state`. POST /ui/session with those and `verifier` then signs in.
+ * @typedef {{url: string, verifier: string}} Departure
+ */
+
+/**
  * GET /ui/session. Without a session it is 401. POST /ui/session with `{"once": SECRET}` signs in
  * and adds `key`; DELETE signs out. Each request has the cookie, and the key in the header
  * `X-Pontoon-Key`; a WebSocket has the key in the subprotocol `pontoon.key.KEY`.

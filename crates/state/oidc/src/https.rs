@@ -1,0 +1,113 @@
+//! Requests to the issuer: each on a new connection, without a proxy, and without redirects.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, select_ok};
+use http::header::{ACCEPT, HOST, USER_AGENT};
+use http::{StatusCode, Uri, request};
+use http_body_util::{BodyExt, Full, Limited};
+use pontoon_dial::resolver;
+use pontoon_dial::tls::{self, Trust};
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use serde_json::Value;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+/// How long the issuer has for one request.
+const TIMEOUT: Duration = Duration::from_secs(4);
+/// How long one of the issuer's addresses is tried before the next one is, too.
+const NEXT_ADDRESS_PAUSE: Duration = Duration::from_millis(250);
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// Parses a URL that begins with `https://`.
+pub(crate) fn parse_url(url: &str) -> Result<Uri, String> {
+    let is_https = |uri: &Uri| {
+        let has_host = uri.authority().is_some_and(|host| !host.as_str().contains('@'));
+        url.starts_with("https://") && !url.contains('#') && has_host
+    };
+    url.parse().ok().filter(is_https).ok_or_else(|| format!("{url:?} is not a URL with https://"))
+}
+
+/// Sends a request. Returns the status, and the body: null unless it is JSON.
+pub(crate) async fn send(
+    ca: &str,
+    url: &str,
+    request: request::Builder,
+    body: String,
+) -> Result<(StatusCode, Value), String> {
+    let uri = parse_url(url)?;
+    match timeout(TIMEOUT, exchange(ca, &uri, request, body)).await {
+        Ok(result) => result.map_err(|error| format!("request {url}: {error}")),
+        Err(_) => Err(format!("request {url}: no response within {} s", TIMEOUT.as_secs())),
+    }
+}
+
+/// Gets a JSON object.
+pub(crate) async fn get(ca: &str, url: &str) -> Result<Value, String> {
+    match send(ca, url, request::Builder::new(), String::new()).await? {
+        (StatusCode::OK, body) if body.is_object() => Ok(body),
+        (StatusCode::OK, _) => Err(format!("request {url}: the response is no JSON object")),
+        (status, _) => Err(format!("request {url}: {status}")),
+    }
+}
+
+async fn exchange(
+    ca: &str,
+    uri: &Uri,
+    request: request::Builder,
+    body: String,
+) -> io::Result<(StatusCode, Value)> {
+    let (trust, host) = (trust(ca).await?, uri.host().unwrap_or_default());
+    let stream = connect(host, uri.port_u16().unwrap_or(443)).await?;
+    let stream = tls::connect(stream, host, trust, &[b"http/1.1"]).await?;
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let request = request
+        .uri(format!("{}{query}", uri.path()))
+        .header(HOST, uri.authority().map_or(host, |authority| authority.as_str()))
+        .header(ACCEPT, "application/json")
+        .header(USER_AGENT, "pontoon")
+        .body(Full::new(Bytes::from(body)))
+        .map_err(io::Error::other)?;
+    let sent = pontoon_http::client::send(Box::new(stream), request).await;
+    let (response, _connection) = sent.map_err(io::Error::other)?;
+    let status = response.status();
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+    let body = body.map_err(io::Error::other)?.to_bytes();
+    Ok((status, serde_json::from_slice(&body).unwrap_or_default()))
+}
+
+/// Connects to the first of a host's addresses that responds.
+async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
+    let found = resolver::addresses(host.trim_matches(['[', ']'])).await;
+    let mut attempts: Vec<BoxFuture<'static, io::Result<TcpStream>>> = Vec::new();
+    for (address, earlier) in found.map_err(io::Error::other)?.into_iter().zip(0..) {
+        attempts.push(Box::pin(async move {
+            sleep(NEXT_ADDRESS_PAUSE * earlier).await;
+            TcpStream::connect((address, port)).await
+        }));
+    }
+    if attempts.is_empty() {
+        return Err(io::Error::other(format!("{host} has no address")));
+    }
+    Ok(select_ok(attempts).await?.0)
+}
+
+/// Only the certificates of the setting, if it has any.
+async fn trust(ca: &str) -> io::Result<Trust> {
+    if ca.is_empty() {
+        return Ok(Trust::Roots(tls::system_roots().await?));
+    }
+    let malformed = |error: &dyn std::fmt::Display| io::Error::other(format!("oidc-ca: {error}"));
+    let (mut roots, mut servers) = (RootCertStore::empty(), Vec::new());
+    for certificate in CertificateDer::pem_slice_iter(ca.as_bytes()) {
+        let certificate = certificate.map_err(|error| malformed(&error))?;
+        roots.add(certificate.clone()).map_err(|error| malformed(&error))?;
+        servers.push(certificate);
+    }
+    Ok(Trust::RootsAndServers(Arc::new(roots), servers))
+}
