@@ -124,7 +124,7 @@ function door() {
         <button @click=${() => useLink(offer)}>Use the link</button></div>`
     : isSignedOut
       ? html`<h1>${refusal ? 'This link does not sign in' : 'Sign in'}</h1>${failure(refusal || issuerError || error)}
-        ${issuer && html`<div class="buttons"><button class="primary" @click=${goToIssuer}>Sign in with ${new URL(issuer).host}</button></div>`}
+        ${issuer && html`<div class="buttons"><button class="primary" @click=${goToIssuer}>Sign in with ${issuer.split('/')[2]}</button></div>`}
         <p>${issuer ? 'Or run' : 'Run'} this on a manager. It prints a link that signs in once.</p>${command('pontoon ui')}`
       : html`<h1>No connection</h1>${failure(error)}<button @click=${() => renew()}>Try again</button>`;
   return html`<main class="door"><div><img src=${LOGO} alt="Pontoon">${content}

@@ -2,7 +2,8 @@
 //!
 //! `lists` computes rows from the view. `index` keeps all of them current in `tables`, and `feed`
 //! runs it. `window` selects the rows of a query for a user, `tab` finds what differs from those
-//! that were sent, and `stream` paces the lines.
+//! that were sent, and `stream` paces the lines. The rows of custom objects are computed only when
+//! a tab shows them, by `kinds`.
 
 mod feed;
 mod fields;
@@ -10,6 +11,7 @@ mod history;
 mod host_errors;
 mod hub;
 mod index;
+mod kinds;
 mod lists;
 mod losses;
 mod order;

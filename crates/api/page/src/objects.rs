@@ -1,5 +1,5 @@
 //! `POST /ui/objects`: converts a pasted manifest or Compose file to objects with their paths. It
-//! changes nothing, and reads neither the cluster nor the manager's files and environment.
+//! changes nothing, and reads only the cluster's kinds: no files, and no environment.
 
 mod yaml;
 
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Method, Request, Response};
+use pontoon_apiserver::Objects;
 use pontoon_http::percent::encode;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{NAMESPACES, ResourceRegistry};
@@ -51,11 +52,15 @@ struct PlacedObject {
 }
 
 /// The endpoint. It converts one text at a time.
-pub struct Converter(Arc<Semaphore>);
+pub struct Converter {
+    objects: Objects,
+    turns: Arc<Semaphore>,
+}
 
-impl Default for Converter {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(1)))
+impl Converter {
+    #[must_use]
+    pub fn new(objects: Objects) -> Self {
+        Self { objects, turns: Arc::new(Semaphore::new(1)) }
     }
 }
 
@@ -74,10 +79,11 @@ impl Endpoint for Converter {
                 return Err(respond::method_not_allowed(request.method(), request.uri().path()));
             }
             // The turn lasts as long as the work, also if the client has left.
-            let turn = self.0.clone().acquire_owned().await;
+            let turn = self.turns.clone().acquire_owned().await;
+            let registry = self.objects.registry();
             let converting = tokio::task::spawn_blocking(move || {
                 let _turn = turn;
-                convert(request.body()).map(|converted| json!(converted).to_string())
+                convert(&registry, request.body()).map(|converted| json!(converted).to_string())
             });
             let failed = |error| Status::internal(format!("convert the text: {error}"));
             Ok(respond::json(converting.await.map_err(failed)??))
@@ -89,7 +95,7 @@ impl Endpoint for Converter {
 ///
 /// # Errors
 /// 400 with the line that is wrong, or 413.
-fn convert(body: &[u8]) -> Result<Converted, Status> {
+fn convert(registry: &ResourceRegistry, body: &[u8]) -> Result<Converted, Status> {
     let mut pasted: Pasted = serde_json::from_slice(body)
         .map_err(|error| Status::bad_request(format!("read the request: {error}")))?;
     if pasted.text.len() > TEXT_BYTES_MAX {
@@ -100,7 +106,7 @@ fn convert(body: &[u8]) -> Result<Converted, Status> {
     if pasted.namespace.is_empty() {
         NAMESPACE_DEFAULT.clone_into(&mut pasted.namespace);
     }
-    let mut converted = convert_text(&pasted).map_err(Status::bad_request)?;
+    let mut converted = convert_text(registry, &pasted).map_err(Status::bad_request)?;
     if converted.objects.len() > OBJECTS_MAX {
         let message = format!("the text has more than {OBJECTS_MAX} objects; use `kubectl apply`");
         return Err(Status::too_large(message));
@@ -109,7 +115,7 @@ fn convert(body: &[u8]) -> Result<Converted, Status> {
     Ok(converted)
 }
 
-fn convert_text(pasted: &Pasted) -> Result<Converted, String> {
+fn convert_text(registry: &ResourceRegistry, pasted: &Pasted) -> Result<Converted, String> {
     let text = pasted.text.trim_start_matches('\u{feff}');
     let has_field = |name: &str| text.lines().any(|line| line.starts_with(name));
     // Compose accepts some files that are not quite YAML.
@@ -124,10 +130,10 @@ fn convert_text(pasted: &Pasted) -> Result<Converted, String> {
         }
         Some(_) => {}
     }
-    let (registry, mut objects) = (ResourceRegistry::default(), Vec::new());
+    let mut objects = Vec::new();
     for (line, document) in documents {
         for (item, object) in list_items(document) {
-            let placed = place(&registry, object, &pasted.namespace);
+            let placed = place(registry, object, &pasted.namespace);
             objects.push(placed.map_err(|why| format!("line {line}: {item}{why}"))?);
         }
     }

@@ -48,6 +48,11 @@ impl Columns {
         let cells = self.0.iter().map(|column| column.cell(object, now).unwrap_or_default());
         [printer::name(object)].into_iter().chain(cells).collect()
     }
+
+    pub(crate) fn values(&self, object: &Value) -> Vec<Value> {
+        let values = self.0.iter().map(|column| column.path.as_ref()?.first(object).cloned());
+        [printer::name(object)].into_iter().chain(values.map(Option::unwrap_or_default)).collect()
+    }
 }
 
 impl Column {

@@ -234,6 +234,11 @@ impl Version {
         self.columns().cells(object, now)
     }
 
+    /// What an object has at the path of each column, whatever its type; null for nothing.
+    pub fn column_values(&self, object: &Value) -> Vec<Value> {
+        self.columns().values(object)
+    }
+
     /// How server-side apply merges the objects. `resource` has the names of this version.
     pub fn merge_rules<'r>(&'r self, resource: &'r Resource) -> MergeRules<'r> {
         MergeRules::custom(resource, self.schema())

@@ -38,16 +38,26 @@ const KINDS = new Map([
   ['Secret', ['', 'secrets', 'configs']],
 ]);
 
-/** @param {string} kind */
-export const listOf = (kind) => KINDS.get(kind)?.[2];
+/** The group in a custom kind such as `Certificate.cert-manager.io`. @param {string} kind */
+export const customGroup = (kind) => /\.(.+)/.exec(kind)?.[1];
+
+/** @param {string} kind @returns {keyof Lists | undefined} */
+export const listOf = (kind) => (customGroup(kind) ? 'custom' : KINDS.get(kind)?.[2]);
+
+/** A custom kind as the subject of a query. @param {string} name @returns {Ref} */
+export const kindRef = (name) => ({ kind: 'Kind', namespace: '', name });
+
+/** The group and resource. Of a custom object, only its row has the latter. @param {Ref} ref */
+const resourceOf = ({ kind, plural }) => KINDS.get(kind) ?? [customGroup(kind), plural];
 
 /** An empty name gives the path of the collection. @param {Ref} ref */
-export function pathOf({ kind, namespace, name }) {
-  const [group, resource] = KINDS.get(kind) ?? [];
+export function pathOf(ref) {
+  const [{ namespace, name }, [group, resource]] = [ref, resourceOf(ref)];
+  const version = (ref.plural && ref.version) || 'v1';
   // The browser would resolve these, and a link could then lead a request elsewhere.
   const part = (/** @type {string} */ text) => (/^\.\.?$/.test(text) ? '-' : encodeURIComponent(text));
   const scope = namespace && `/namespaces/${part(namespace)}`;
-  return `${group ? `/apis/${group}/v1` : '/api/v1'}${scope}/${resource}${name && `/${part(name)}`}`;
+  return `${group ? `/apis/${group}/${version}` : '/api/v1'}${scope}/${resource}${name && `/${part(name)}`}`;
 }
 
 /** The list that has only this object. Without a quorum, a manager still responds to that. @param {Ref} ref */
@@ -90,8 +100,8 @@ function rulesIn(namespace) {
  * Whether to show a button; the API decides again. Call it only while drawing.
  * @param {string} verb @param {Ref} ref @param {string} [subresource]
  */
-export function may(verb, { kind, namespace, name }, subresource) {
-  const [group = '', resource = ''] = KINDS.get(kind) ?? [];
+export function may(verb, ref, subresource) {
+  const [{ namespace, name }, [group = '', resource = '']] = [ref, resourceOf(ref)];
   const wanted = subresource ? [`${resource}/${subresource}`, `*/${subresource}`] : [resource];
   const has = (/** @type {string[] | undefined} */ list, /** @type {string[]} */ ...any) =>
     list?.some((item) => item === '*' || any.includes(item));

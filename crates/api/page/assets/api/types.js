@@ -31,8 +31,9 @@
 /** @typedef {'failing' | 'warning' | 'pending' | 'unknown' | 'fine'} State */
 
 /**
- * An object. `namespace` is empty for those of the whole cluster; `title` is as in a row.
- * @typedef {{kind: string, namespace: string, name: string, title?: string}} Ref
+ * An object. `namespace` is empty for those of the whole cluster; `title` is as in a row. A custom
+ * kind has its group, as in `Certificate.cert-manager.io`, and its rows have `version` and `plural`.
+ * @typedef {{kind: string, namespace: string, name: string, title?: string, version?: string, plural?: string}} Ref
  */
 
 /**
@@ -51,7 +52,7 @@
  * @property {number} [limit] At most 500, which is the default.
  * @property {Ref} [of] Only the rows of this object: its own row, or what belongs to it. Pods and
  *   changes of an app or node; hosts, services and volumes of an app; `fit` of a pod; nodes of
- *   the kind `Zone`.
+ *   the kind `Zone`. `custom` needs it: a row of `kinds`, or an object for itself and what it owns.
  */
 
 /**
@@ -212,6 +213,31 @@
  */
 
 /**
+ * A custom kind. Its row has the kind `Kind`, and its objects' kind as its name.
+ * @typedef {object} KindFields
+ * @property {string} definition
+ * @property {string} group
+ * @property {string} version The one that the page uses.
+ * @property {string[]} shortNames
+ * @property {boolean} namespaced
+ * @property {number} objects
+ * @property {KindColumn[]} columns Empty unless the query is of this kind.
+ */
+
+/** @typedef {{name: string, type: string, wide: boolean}} KindColumn */
+/** @typedef {string | number | null} Cell */
+
+/**
+ * A custom object. `problems` has none, and `search` finds them by kind, namespace and name.
+ * @typedef {object} CustomFields
+ * @property {string} version
+ * @property {string} plural
+ * @property {Cell[]} cells Those of its kind's columns. They are sorted as `cell0`, `cell1` and so on.
+ * @property {{type: string, status: string, reason: string, message: string, parent?: string, since?: number}[]} conditions
+ * @property {{kind: string, name: string}} [owner]
+ */
+
+/**
  * `problems` has the apps, nodes, volumes, hosts and services that are failing or have a warning,
  * and apps that have been pending for long. `search` has the best matches of all lists for its
  * filter. Both name the list that a row is from. Among problems, a host has its name in `detail`.
@@ -230,6 +256,8 @@
  * @property {Common & ServiceFields} services
  * @property {Common & NetworkFields} networks
  * @property {Common & ConfigFields} configs
+ * @property {Common & KindFields} kinds
+ * @property {Common & CustomFields} custom
  */
 
 /** @typedef {Lists[keyof Lists]} Row */

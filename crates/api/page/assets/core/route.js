@@ -36,8 +36,9 @@ export function linkWith(changes) {
 /** @param {Ref} ref */
 export const refText = (ref) => `${ref.kind}/${ref.namespace}/${ref.name}`;
 
-/** This view, with an object open beside it. @param {Ref} ref @param {Params} [params] */
-export const linkOpen = (ref, params) => linkWith({ ...CLOSED, open: refText(ref), ...params });
+/** This view, with an object open beside it; for a custom kind, its list. @param {Ref} ref @param {Params} [params] */
+export const linkOpen = (ref, params) =>
+  (ref.kind === 'Kind' ? linkTo('apps/custom', { kind: ref.name }) : linkWith({ ...CLOSED, open: refText(ref), ...params }));
 
 /** @returns {Ref | undefined} */
 export function opened() {

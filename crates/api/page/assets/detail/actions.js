@@ -120,7 +120,7 @@ export function remove(refs, done) {
     label: 'Delete',
     title: `Delete ${what}?`,
     isDangerous: true,
-    body: () => html`<p>${CONSEQUENCES[refs[0].kind]} This cannot be undone.</p>
+    body: () => html`<p>${refs[0].plural ? 'What it owns is deleted, too.' : CONSEQUENCES[refs[0].kind]} This cannot be undone.</p>
       <ul class="names">${refs.slice(0, NAMES_MAX).map((ref) => html`<li>${fullName(ref)} <small>${kindWord(ref)}</small></li>`)}
       ${refs.length > NAMES_MAX ? html`<li>and ${refs.length - NAMES_MAX} more</li>` : ''}</ul>`,
     command: () => removeCommand(refs),

@@ -1,7 +1,7 @@
 // The events of an object, and of its pods if it is an app.
 
 import { requestJson } from '../api/http.js';
-import { inNamespace } from '../api/kube.js';
+import { customGroup, inNamespace } from '../api/kube.js';
 import { number, seconds } from '../core/format.js';
 import { load } from '../core/frame.js';
 import { cut, html } from '../core/html.js';
@@ -12,7 +12,7 @@ import { podsOf } from './pods.js';
 /** @import { Ref, Row } from '../api/types.js' */
 /**
  * @typedef {{type?: string, reason?: string, message?: string, count?: number, lastTimestamp?: string,
- *   eventTime?: string, involvedObject: Ref, metadata: {creationTimestamp: string}}} KubeEvent
+ *   eventTime?: string, involvedObject: Ref & {apiVersion?: string}, metadata: {creationTimestamp: string}}} KubeEvent
  */
 
 const PODS_MAX = 4;
@@ -23,7 +23,7 @@ const timeOf = (event) => seconds(event.lastTimestamp ?? event.eventTime ?? even
 
 /** @param {Ref} ref */
 function eventsOf({ kind, namespace, name }) {
-  const fieldSelector = `involvedObject.kind=${kind},involvedObject.name=${name}`;
+  const fieldSelector = `involvedObject.kind=${kind.split('.')[0]},involvedObject.name=${name}`;
   const query = new URLSearchParams({ fieldSelector, resourceVersion: '0' });
   const path = `/api/v1${namespace && `/namespaces/${encodeURIComponent(namespace)}`}/events?${query}`;
   return load(path, (signal) => /** @type {Promise<{items: KubeEvent[]}>} */ (requestJson(path, { signal })));
@@ -33,7 +33,10 @@ function eventsOf({ kind, namespace, name }) {
 export function events(of, isEvidence) {
   const pods = 'desired' in of ? podsOf(of).rows : [];
   const lists = [of, ...pods.slice(0, PODS_MAX)].map(eventsOf);
-  const all = lists.flatMap((list) => list.value?.items ?? []).sort((a, b) => timeOf(b) - timeOf(a));
+  // Several groups can have a kind of one name.
+  const group = customGroup(of.kind);
+  const isOwn = (/** @type {KubeEvent} */ event) => !group || event.involvedObject.apiVersion?.startsWith(`${group}/`);
+  const all = lists.flatMap((list) => list.value?.items ?? []).filter(isOwn).sort((a, b) => timeOf(b) - timeOf(a));
   const warnings = all.filter((event) => event.type === 'Warning');
   const shown = isEvidence ? (warnings.length ? warnings : all).slice(0, 4) : all.slice(0, EVENTS_MAX);
   const entry = (/** @type {KubeEvent} */ event) => html`<li><time>${ago(timeOf(event))}</time>

@@ -13,6 +13,7 @@ import { certificate, COLUMNS, name as nameColumn } from '../views/columns.js';
 import { gauges } from '../views/nodes.js';
 import { autoscaler } from './autoscaler.js';
 import { cause } from './cause.js';
+import { customParts } from './custom.js';
 import { facts, labelTags, mono, section, table, tags } from './frame.js';
 import { shortPodName } from './pods.js';
 
@@ -92,6 +93,7 @@ const PARTS = {
     facts: [['Subnet', mono(network.subnet)], ['Members', network.members], ['Internal', network.internal ? 'yes' : 'no']],
   }),
   configs: (config) => ({ facts: [['Type', config.type], ['Keys', tags(config.keys)]] }),
+  custom: customParts,
 };
 
 /** @param {Row} row @param {keyof Lists} list @param {Row[]} own All rows of the object. */

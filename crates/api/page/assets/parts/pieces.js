@@ -79,7 +79,7 @@ const KIND_WORDS = {
 /** In Swarm's and Docker's words where it is theirs. @param {Named} row */
 export function kindWord(row) {
   if (row.swarm) return 'Swarm service';
-  return row.container ? 'Container' : (KIND_WORDS[row.kind] ?? row.kind);
+  return row.container ? 'Container' : (KIND_WORDS[row.kind] ?? row.kind.split('.')[0]);
 }
 
 /** What is requested as a pale bar, and what is used as a dark one in it. @param {Amount} amount */

@@ -16,13 +16,22 @@ import { COLUMNS } from './columns.js';
 /** @import { Rows } from '../api/live.js' */
 /** @import { Common } from '../api/types.js' */
 
-const SECTIONS = /** @type {const} */ (['apps', 'pods', 'hosts', 'services', 'volumes', 'networks', 'configs']);
+const SECTIONS = /** @type {const} */ (['apps', 'pods', 'hosts', 'services', 'volumes', 'networks', 'configs', 'custom']);
 
 /** @param {string} word */
 const capital = (word) => word[0].toUpperCase() + word.slice(1);
 
 export function apps() {
   const list = SECTIONS.find((section) => section === route.section) ?? 'apps';
+  const sections = SECTIONS.map((section) => ({
+    title: capital(section), link: linkTo(section === 'apps' ? 'apps' : `apps/${section}`), isCurrent: section === list,
+  }));
+  const content = list === 'custom' ? lazy('custom', () => import('./custom.js'), (module) => module.custom()) : listing(list);
+  return html`${tabs('Lists', sections)}${content}`;
+}
+
+/** @param {Exclude<(typeof SECTIONS)[number], 'custom'>} list */
+function listing(list) {
   const namespace = route.params.ns;
   const query = { namespace, ...listQuery() };
   // Nothing stays selected that a filter has hidden.
@@ -44,11 +53,7 @@ export function apps() {
     },
     empty: () => (isFiltered() ? noMatch() : lazy('teach', () => import('./teach.js'), (module) => module.teach(list))),
   });
-  const sections = SECTIONS.map((section) => ({
-    title: capital(section), link: linkTo(section === 'apps' ? 'apps' : `apps/${section}`), isCurrent: section === list,
-  }));
-  return html`${tabs('Lists', sections)}
-    ${toolbar(list, counts, selection.size ? selected(selection) : '')}${rows}`;
+  return html`${toolbar(list, counts, selection.size ? selected(selection) : '')}${rows}`;
 }
 
 /** @param {Map<string, Common>} selection */

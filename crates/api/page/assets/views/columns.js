@@ -21,7 +21,7 @@ export const status = {
 };
 
 /** @type {Column<Common>} */
-const created = { title: 'Age', width: 72, rank: 4, sort: 'created', isNumber: true, cell: (row) => ago(row.created) };
+export const created = { title: 'Age', width: 72, rank: 4, sort: 'created', isNumber: true, cell: (row) => ago(row.created) };
 
 /** @param {string[]} items @param {string} [style] */
 export const several = (items, style = '') =>

@@ -3,14 +3,15 @@
 import { checkRow, criticalChecks } from '../api/consul.js';
 import { requestJson } from '../api/http.js';
 import { link, rowsOf } from '../api/live.js';
-import { bytes, count, number, percent, rounded } from '../core/format.js';
+import { access } from '../api/session.js';
+import { bytes, count, number, percent, quote, rounded } from '../core/format.js';
 import { lazy, load } from '../core/frame.js';
 import { html, svg } from '../core/html.js';
 import { linkTo, route } from '../core/route.js';
 import { rowHeight } from '../core/settings.js';
 import { grid } from '../parts/grid.js';
 import { icon, shape } from '../parts/icons.js';
-import { ago, fullName, kindWord, prose, statusOf } from '../parts/pieces.js';
+import { ago, command, empty, fullName, kindWord, prose, statusOf } from '../parts/pieces.js';
 import { whole, worstFirst } from '../parts/toolbar.js';
 import { changesOf, timeline } from './changes.js';
 import { cards, CARDS_MAX } from './nodes.js';
@@ -44,6 +45,11 @@ export function now() {
   const changes = changesOf();
   const checks = namespace ? [] : criticalChecks();
   if (!cluster || !problems.asked) return '';
+  // Everybody whom the issuer knows can sign in.
+  if (!cluster.nodes && !cluster.namespaces.length && !problems.total && !problems.error) {
+    return empty('Your roles show nothing here', 'An administrator can give you one, for example to read most objects:',
+      command(`kubectl create clusterrolebinding NAME --clusterrole view --user ${quote(access.session?.user ?? '')}`));
+  }
   const total = problems.total + checks.length;
   const rows = [...problems.rows, ...checks.slice(0, PROBLEMS_MAX).map(checkRow)].sort(worstFirst);
   const isNew = apps?.asked && !apps.total && !apps.error;

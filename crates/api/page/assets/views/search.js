@@ -23,6 +23,7 @@ const PLACES = [
   ['apps/volumes', 'Volumes', 'claims, storage, copies'],
   ['apps/networks', 'Networks', 'overlays'],
   ['apps/configs', 'Configs', 'ConfigMaps, Secrets, variables'],
+  ['apps/custom', 'Custom', 'custom resources, CRDs, operators'],
   ['nodes', 'Nodes', 'machines, servers, clients, topology'],
   ['catalog', 'Catalog', 'Consul’s services and checks'],
   ['catalog/keys', 'Keys', 'Consul’s key/value store, kv'],
@@ -33,7 +34,8 @@ const PLACES = [
 function objects(text) {
   if (isCatalogOnly || !text) return [];
   return rowsOf('search', 'search', { filter: text, limit: 20 }).rows.map((row) => ({
-    sign: shape(row.state), name: fullName(row), detail: row.detail ?? statusOf(row), kind: kindWord(row), link: linkOpen(row),
+    sign: row.list === 'kinds' ? icon('right') : shape(row.state),
+    name: fullName(row), detail: row.detail ?? statusOf(row), kind: kindWord(row), link: linkOpen(row),
     logs: ['apps', 'pods'].includes(row.list) ? linkOpen(row, { tab: 'logs' }) : undefined,
   }));
 }

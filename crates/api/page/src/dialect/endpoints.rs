@@ -12,5 +12,8 @@ use crate::objects::Converter;
 /// Creates the endpoints, when the manager starts.
 pub(super) fn all(context: &DialectContext, manager: &ManagerContext) -> Vec<Arc<dyn Endpoint>> {
     let source = Arc::new(ManagerSource { context: context.clone(), manager: manager.clone() });
-    vec![Arc::new(Live::new(source, context.stop.clone())), Arc::new(Converter::default())]
+    vec![
+        Arc::new(Live::new(source, context.stop.clone())),
+        Arc::new(Converter::new(manager.objects.clone())),
+    ]
 }

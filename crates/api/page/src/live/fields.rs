@@ -8,6 +8,7 @@ use pontoon_model::resource::{
     ENDPOINTS, INGRESSES, PERSISTENT_VOLUMES, PODS, REPLICA_SETS, SECRETS, SERVICES,
 };
 use serde::{Serialize, Serializer};
+use serde_json::Value;
 
 use super::row::{List, State};
 use super::sight::Sight;
@@ -25,6 +26,8 @@ pub(super) enum Fields {
     Change(Box<ChangeFields>),
     Fit(Box<FitFields>),
     Zone(Box<ZoneFields>),
+    Kind(Box<KindFields>),
+    Custom(Box<CustomFields>),
     Network {
         #[serde(skip_serializing_if = "Option::is_none")]
         subnet: Option<String>,
@@ -323,6 +326,65 @@ pub(super) struct ServiceFields {
     pub selector: Option<Labels>,
 }
 
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct KindFields {
+    pub definition: String,
+    pub group: String,
+    pub version: String,
+    pub short_names: Vec<String>,
+    pub namespaced: bool,
+    pub objects: usize,
+    pub columns: Vec<Column>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct Column {
+    pub name: String,
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub wide: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct CustomFields {
+    pub version: String,
+    pub plural: String,
+    pub cells: Vec<Value>,
+    pub conditions: Vec<Condition>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct Condition {
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub status: String,
+    pub reason: String,
+    pub message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<i64>,
+    /// That of the object which it is about.
+    #[serde(skip)]
+    pub generation: Option<i64>,
+}
+
+/// It is in the namespace of what it owns, or in none.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(super) struct Owner {
+    pub kind: String,
+    pub name: String,
+}
+
+impl Owner {
+    pub(super) fn is(&self, kind: &str, name: &str) -> bool {
+        self.name == name && self.kind == kind
+    }
+}
+
 /// What the relation between an app and its hosts is read from.
 fn routes() -> Sight {
     Sight::of(INGRESSES) | Sight::of(SERVICES)
@@ -353,7 +415,12 @@ impl Fields {
                 routes() | Sight::of(ENDPOINTS) | Sight::of(SECRETS) | sight_of(&host.apps)
             }
             Self::Service(service) => Sight::of(ENDPOINTS) | sight_of(&service.apps),
-            Self::Pod(_) | Self::Zone(_) | Self::Config { .. } | Self::Found { .. } => Sight::NONE,
+            Self::Pod(_)
+            | Self::Zone(_)
+            | Self::Kind(_)
+            | Self::Custom(_)
+            | Self::Config { .. }
+            | Self::Found { .. } => Sight::NONE,
         }
     }
 
@@ -417,6 +484,8 @@ impl Fields {
             Self::Change(change) => all(&[text(&change.from), text(&change.to)], &[]),
             Self::Network { subnet, .. } => all(&[text(subnet)], &[]),
             Self::Config { keys, kind } => all(&[text(kind)], &[keys]),
+            Self::Kind(kind) => all(&[kind.definition.as_str()], &[&kind.short_names]),
+            Self::Custom(object) => object.cells.iter().filter_map(Value::as_str).collect(),
             Self::Fit(_) | Self::Zone(_) | Self::Found { .. } => Vec::new(),
         }
     }

@@ -57,6 +57,7 @@ impl Index {
     /// Marks the rows that depend on a changed object.
     pub(super) fn note(&mut self, change: &CacheChange, cache: &Cache) {
         let key = &change.key;
+        self.tables.kinds.note(change);
         if key.is(NAMESPACES) {
             match change.new {
                 Some(_) => self.tables.namespaces.insert(key.name.clone()),

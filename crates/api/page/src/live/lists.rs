@@ -3,8 +3,10 @@
 
 pub(super) mod apps;
 pub(super) mod changes;
+mod conditions;
 mod configs;
 pub(super) mod context;
+pub(super) mod custom;
 pub(super) mod fit;
 mod hosts;
 mod networks;

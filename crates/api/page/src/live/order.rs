@@ -10,15 +10,24 @@ const SORTABLE: &str = "id kind namespace name state status cause since created 
     desired updated images hosts schedule container app node containers restarts restarted ip cpu \
     memory memoryLimit role zone cordoned pods address podRange version at from to note fitsIf \
     volume class size apps host backends certificate type addresses ports subnet members \
-    internal keys";
+    internal keys group objects";
 
 pub(super) fn is_sortable(field: &str) -> bool {
-    SORTABLE.split(' ').any(|known| known == field)
+    SORTABLE.split(' ').any(|known| known == field) || cell(field).is_some()
+}
+
+/// The position of a custom object's cell, from a field such as `cell0`.
+fn cell(field: &str) -> Option<usize> {
+    field.strip_prefix("cell")?.parse().ok()
 }
 
 /// What a row is compared by. Rows that are equal in it keep the order of their ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SortKey<'r>(i64, &'r str);
+
+impl SortKey<'_> {
+    pub(super) const FIRST: Self = Self(i64::MIN, "");
+}
 
 fn number(number: impl TryInto<i64>) -> Option<SortKey<'static>> {
     Some(SortKey(number.try_into().unwrap_or(i64::MAX), ""))
@@ -46,6 +55,7 @@ fn share(amount: &Amount) -> Option<SortKey<'static>> {
 pub(super) fn natural(list: List, row: &Row, words: &[String]) -> Option<SortKey<'static>> {
     match (list, &row.fields) {
         (List::Changes, Fields::Change(change)) => number(change.at.saturating_neg()),
+        (List::Kinds, Fields::Kind(kind)) => number(kind.objects == 0),
         (List::Search, _) => {
             let title = text(&row.title).to_lowercase();
             let closeness = |name: &str, word: &str| match name.find(word) {
@@ -66,7 +76,7 @@ pub(super) fn natural(list: List, row: &Row, words: &[String]) -> Option<SortKey
 pub(super) fn by_field<'r>(row: &'r Row, field: &str, samples: &Samples) -> Option<SortKey<'r>> {
     match field {
         "id" => word(&row.id),
-        "kind" => word(row.kind),
+        "kind" => word(&row.kind),
         "namespace" => word(&row.namespace),
         "name" => word(&row.name),
         "state" => number(row.state as i64),
@@ -142,6 +152,12 @@ fn of_others<'r>(fields: &'r Fields, field: &str) -> Option<SortKey<'r>> {
         (Fields::Network { internal, .. }, "internal") => number(*internal),
         (Fields::Config { keys, .. }, "keys") => first(keys),
         (Fields::Config { kind, .. }, "type") => word(text(kind)),
+        (Fields::Kind(kind), "group") => word(&kind.group),
+        (Fields::Kind(kind), "objects") => number(kind.objects),
+        (Fields::Custom(object), _) => {
+            let cell = object.cells.get(cell(field)?)?;
+            cell.as_f64().map_or_else(|| word(cell.as_str()?), |one| number((one * 1e3) as i64))
+        }
         _ => None,
     }
 }

@@ -8,7 +8,7 @@ use pontoon_model::status::Status;
 use serde::Deserialize;
 
 use super::fields::{Fields, Ref};
-use super::lists::zones;
+use super::lists::{custom, zones};
 use super::row::{List, Row, State};
 use super::words::{cut, text};
 
@@ -73,6 +73,12 @@ pub(super) fn parse(body: &[u8]) -> Result<BTreeMap<String, Query>, Status> {
 }
 
 impl Query {
+    /// The one namespace that its rows are in, if they have any.
+    pub(super) fn namespace_of_rows(&self) -> Option<&str> {
+        let of_subject = self.of.as_ref().map(|of| of.namespace.as_str());
+        self.namespace.as_deref().or(of_subject.filter(|one| !one.is_empty()))
+    }
+
     /// The words of the filter, in lower case; or why the query is beyond a limit.
     pub(super) fn words(&self) -> Result<Vec<String>, String> {
         let filter = text(&self.filter);
@@ -106,10 +112,18 @@ impl Subject {
             Fields::Host(host) => is_among(&host.apps),
             Fields::Service(service) => is_among(&service.apps),
             Fields::Node(node) => self.kind == zones::KIND && text(&node.zone) == self.name,
+            Fields::Custom(object) => {
+                (self.kind == custom::KIND && self.name == row.kind)
+                    || object.owner.as_ref().is_some_and(|owner| owner.is(&self.kind, &self.name))
+            }
             Fields::Fit(_) => true,
             _ => false,
         };
-        belongs
-            || (self.name == row.name && self.kind == row.kind && self.namespace == row.namespace)
+        belongs || self.is_of(row)
+    }
+
+    /// Whether a row is its own.
+    pub(super) fn is_of(&self, row: &Row) -> bool {
+        self.name == row.name && self.kind == row.kind && self.namespace == row.namespace
     }
 }

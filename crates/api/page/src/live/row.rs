@@ -30,6 +30,8 @@ pub(super) enum List {
     Search,
     Zones,
     Fit,
+    Kinds,
+    Custom,
 }
 
 /// The worst is the least.
@@ -120,7 +122,8 @@ impl Finding {
 pub(super) struct Row {
     /// Begins with [`id_of`] its object.
     pub id: Arc<str>,
-    pub kind: &'static str,
+    /// That of a custom object has its group.
+    pub kind: Cow<'static, str>,
     pub namespace: String,
     pub name: String,
     /// What its users call it, if its name was generated.
@@ -169,7 +172,7 @@ impl Row {
     pub(super) fn new(list: List, key: &Key, status: &str, fields: Fields) -> Self {
         Self {
             id: id_of(key).into(),
-            kind: key.resource.kind,
+            kind: key.resource.kind.into(),
             namespace: key.namespace().to_owned(),
             name: key.name.clone(),
             title: None,
@@ -204,7 +207,7 @@ impl Row {
         self.state = findings.first().map_or(State::Fine, |finding| finding.state);
         let uses = findings.iter().fold(self.fields.uses(), |all, finding| all | finding.needs);
         let cause = findings.first().map_or("", |finding| finding.cause.as_str());
-        let mut texts = vec![text(&self.title), self.kind, self.status.as_str(), cause];
+        let mut texts = vec![text(&self.title), &*self.kind, self.status.as_str(), cause];
         texts.extend(self.fields.texts());
         let text = format!("{}/{} {}", self.namespace, self.name, texts.join(" ")).to_lowercase();
         (self.uses, self.text, self.findings) = (uses, text.into(), findings);

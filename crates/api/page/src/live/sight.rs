@@ -1,6 +1,6 @@
 //! What a user may list, in a form that is quick to ask for each row.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::BitOr;
 
 use pontoon_model::resource::{self, Resource};
@@ -81,6 +81,9 @@ pub(super) struct Access {
     pub everywhere: Sight,
     /// Only the namespaces in which the user may list more.
     pub by_namespace: BTreeMap<String, Sight>,
+    /// For the custom kinds that a tab asks for, the namespaces in which the user may list them.
+    /// The empty one is all of them.
+    pub custom: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Access {

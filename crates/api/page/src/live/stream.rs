@@ -100,7 +100,7 @@ impl Updates {
         let tables = self.seat.tables.borrow_and_update().clone();
         let samples = self.seat.sampler.samples.borrow().clone();
         self.access.take_if(|(_, asked)| asked.elapsed() >= BEAT);
-        let ask = || (Access::of(&*self.permissions, tables.namespaces.iter()), start);
+        let ask = || (self.tab.access(&*self.permissions, &tables), start);
         let (access, managers) = (&self.access.get_or_insert_with(ask).0, source.managers());
         let scene = Scene { tables: &tables, access, samples: &samples, managers: &managers };
         // It rests by itself, and does not delay the other lists.

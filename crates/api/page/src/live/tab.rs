@@ -15,7 +15,9 @@ use super::shared_snapshot::{REST_FACTOR, SharedSnapshot, Versions};
 use super::sight::Access;
 use super::source::Managers;
 use super::summary::{self, Cluster};
+use super::tables::Tables;
 use super::window::{self, Scene, Window};
+use crate::endpoint::Permissions;
 
 /// The most bytes of all rows in a line.
 const ROWS_BYTES_MAX: usize = 2 << 20;
@@ -52,7 +54,7 @@ struct Fit {
 struct Subscription {
     query: Query,
     /// The window or error that the tab has, and the versions of what it was selected from.
-    sent: Option<(Window, Option<String>, [u64; 4])>,
+    sent: Option<(Window, Option<String>, [u64; 6])>,
     fit: Fit,
 }
 
@@ -69,6 +71,14 @@ impl Tab {
             |(name, query)| (name, Subscription { query, sent: None, fit: Fit::default() });
         let subscriptions = queries.into_iter().map(subscribe).collect();
         Self { subscriptions, cluster: None, seen_with: None }
+    }
+
+    /// Asks what the user may list.
+    pub(super) fn access(&self, permissions: &dyn Permissions, tables: &Tables) -> Access {
+        let access = Access::of(permissions, tables.namespaces.iter());
+        let queries = self.subscriptions.values().map(|one| &one.query);
+        let custom = tables.kinds.reach(queries, permissions, &access, &tables.namespaces);
+        Access { custom, ..access }
     }
 
     /// Computes the rows of `fit` again, if they may have changed and have rested.
@@ -142,7 +152,9 @@ impl Subscription {
     fn update(&mut self, scene: Scene<'_>, is_same: bool, room: &mut usize) -> Option<Delta> {
         let (tables, query) = (scene.tables, &self.query);
         let lists = window::sources(&query.list).iter().map(|list| tables.version(*list)).sum();
-        let versions = [tables.generation, lists, scene.samples.version, self.fit.version];
+        let [kinds, custom] = tables.kinds.version_for(query);
+        let versions =
+            [tables.generation, lists, kinds, custom, scene.samples.version, self.fit.version];
         if is_same && self.sent.as_ref().is_some_and(|(.., sent)| *sent == versions) {
             return None;
         }

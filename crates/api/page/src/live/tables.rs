@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::kinds::Kinds;
 use super::row::{List, Row};
 
 /// The lists that are kept. The others are computed from these for each query.
@@ -24,6 +25,7 @@ pub(super) struct Tables {
     rows: [OrdMap<Arc<str>, Arc<Row>>; KEPT],
     /// How often each list has changed.
     versions: [u64; KEPT],
+    pub kinds: Kinds,
     pub namespaces: OrdSet<String>,
     /// By namespace. Only pods that have a node request something.
     pub loads: OrdMap<String, Load>,
@@ -55,7 +57,8 @@ impl Tables {
 
     /// Whether a copy has all changes of rows.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        (self.generation, self.versions) == (other.generation, other.versions)
+        (self.generation, self.versions, self.kinds.version)
+            == (other.generation, other.versions, other.kinds.version)
     }
 
     /// Replaces the rows whose ids begin with a prefix. Returns the former ones if they differ.

@@ -2,6 +2,7 @@
 
 mod causes;
 mod changes;
+mod custom;
 mod objects;
 mod permissions;
 mod properties;
@@ -22,7 +23,6 @@ use super::feed::{self, Inbox};
 use super::index::Index;
 use super::samples::Samples;
 use super::shared_snapshot::SharedSnapshot;
-use super::sight::Access;
 use super::tab::Tab;
 use super::warnings::Warning;
 use super::window::Scene;
@@ -104,7 +104,7 @@ impl Cluster {
     /// The next line of a tab; null if it has no news.
     fn line(&self, tab: &mut Tab, permissions: &dyn Permissions) -> Value {
         let tables = &self.index.tables;
-        let access = Access::of(permissions, tables.namespaces.iter());
+        let access = tab.access(permissions, tables);
         let (samples, managers) = (Samples::default(), Managers::default());
         let scene = Scene { tables, access: &access, samples: &samples, managers: &managers };
         tab.update_fit(scene, &self.view, &SharedSnapshot::default());

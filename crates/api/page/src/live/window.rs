@@ -49,7 +49,7 @@ pub(super) fn sources(list: &List) -> &[List] {
     match list {
         List::Search => &[Apps, Nodes, Hosts, Services, Volumes, Pods, Networks, Configs],
         List::Zones => &[Nodes],
-        List::Fit => &[],
+        List::Fit | List::Kinds | List::Custom => &[],
         kept => std::slice::from_ref(kept),
     }
 }
@@ -74,7 +74,7 @@ pub(super) fn check_permissions(query: &Query, access: &Access) -> Result<(), St
         List::Pods => &[PODS],
         List::Networks => &[NETWORKS],
         List::Configs => &[CONFIG_MAPS, SECRETS],
-        List::Changes | List::Problems | List::Search => return Ok(()),
+        List::Changes | List::Problems | List::Search | List::Kinds | List::Custom => return Ok(()),
     };
     let check = |resources: &[&Resource], namespace: Option<&str>| {
         let sight = namespace.map_or_else(|| access.somewhere(), |one| access.within(one));
@@ -99,13 +99,17 @@ pub(super) fn window(scene: Scene<'_>, query: &Query, fit: &[Arc<Row>]) -> Resul
     if let Some(field) = query.sort.as_deref().filter(|field| !order::is_sortable(field)) {
         return Err(cut(&format!("Rows cannot be sorted by {field}")));
     }
-    let zones = (query.list == List::Zones).then(|| {
-        let nodes = scene.tables.rows(List::Nodes, "");
-        let nodes = Vec::from_iter(nodes.filter_map(|row| seen(row, scene.access.everywhere)));
-        zones::rows(nodes.iter().map(|row| &**row), scene.samples)
-    });
+    let computed = match query.list {
+        List::Zones => {
+            let nodes = scene.tables.rows(List::Nodes, "");
+            let nodes = Vec::from_iter(nodes.filter_map(|row| seen(row, scene.access.everywhere)));
+            zones::rows(nodes.iter().map(|row| &**row), scene.samples)
+        }
+        List::Fit => fit.to_vec(),
+        _ => scene.tables.kinds.rows(query, scene.access, &words)?,
+    };
     let mut window = Window::default();
-    let mut rows = matching(scene, query, &words, zones.as_deref().unwrap_or(fit));
+    let mut rows = matching(scene, query, &words, &computed);
     let mut counts = [0; State::Fine as usize + 1];
     rows.iter().for_each(|row| counts[row.state as usize] += 1);
     let states = [State::Failing, State::Warning, State::Pending, State::Unknown, State::Fine];
@@ -140,10 +144,8 @@ fn matching<'s>(
     if query.list == List::Search && words.is_empty() {
         return Vec::new();
     }
-    let of_subject =
-        query.of.as_ref().map(|of| of.namespace.as_str()).filter(|one| !one.is_empty());
     // The rows of nodes are in no namespace, and concern all.
-    let prefixes = match query.namespace.as_deref().or(of_subject) {
+    let prefixes = match query.namespace_of_rows() {
         Some(namespace) => vec![",".to_owned(), format!("{namespace},")],
         None => vec![String::new()],
     };
@@ -193,6 +195,10 @@ fn is_called(row: &Row, word: &str) -> bool {
 fn select(scene: Scene<'_>, query: &Query, words: &[String], rows: &[Seen<'_>]) -> Vec<usize> {
     let keys = rows.iter().map(|row| match &query.sort {
         Some(field) => order::by_field(row, field, scene.samples),
+        // However much it owns, an open object is in the first window.
+        None if query.of.as_ref().is_some_and(|of| query.list == List::Custom && of.is_of(row)) => {
+            Some(SortKey::FIRST)
+        }
         None => order::natural(query.list, row, words),
     });
     let mut keys: Vec<(Option<SortKey<'_>>, usize)> = keys.zip(0..).collect();
@@ -240,6 +246,8 @@ fn found(row: &Row, list: List, words: &[String]) -> Arc<Row> {
     let detail = texts.iter().find(has_word).or(texts.first());
     // An Ingress has a row for each of its hosts.
     let detail = detail.filter(|_| list == List::Search || row.list == List::Hosts);
+    // A custom object is found by its name, and a cell says nothing without its column.
+    let detail = detail.filter(|_| row.list != List::Custom);
     let mut found = row.clone();
     let (swarm, container) = match &row.fields {
         Fields::App(app) => (app.swarm.clone(), app.container.clone()),

@@ -16,9 +16,13 @@ pub(super) type Labels = BTreeMap<String, String>;
 
 /// At most [`TEXT_MAX`] characters of a text.
 pub(super) fn cut(text: &str) -> String {
-    match text.char_indices().nth(TEXT_MAX) {
+    cut_at(text, TEXT_MAX)
+}
+
+pub(super) fn cut_at(text: &str, max: usize) -> String {
+    match text.char_indices().nth(max) {
         None => text.to_owned(),
-        Some(_) => text.chars().take(TEXT_MAX - 1).chain(['…']).collect(),
+        Some(_) => text.chars().take(max - 1).chain(['…']).collect(),
     }
 }
 

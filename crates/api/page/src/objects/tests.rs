@@ -3,7 +3,8 @@
 use super::*;
 
 fn paste(text: &str) -> Result<Converted, Status> {
-    convert(json!({"text": text, "namespace": "team", "project": "shop"}).to_string().as_bytes())
+    let pasted = json!({"text": text, "namespace": "team", "project": "shop"});
+    convert(&ResourceRegistry::default(), pasted.to_string().as_bytes())
 }
 
 fn paths(converted: &Converted) -> Vec<&str> {
@@ -100,8 +101,10 @@ fn compose_gets_no_file_and_no_variable_of_the_manager() {
 fn a_compose_file_gets_the_pasted_variables() {
     let text = "name: a\nservices:\n  a: {image: 'web:${TAG:?set it}', environment: [KEY]}\n";
     let with = |variables: &str| {
-        let converted =
-            convert(json!({"text": text, "variables": variables}).to_string().as_bytes());
+        let converted = convert(
+            &ResourceRegistry::default(),
+            json!({"text": text, "variables": variables}).to_string().as_bytes(),
+        );
         converted.map(|all| json!(all).to_string()).map_err(|status| status.message)
     };
     let objects = with("# a comment\nTAG=7\nKEY='pa$word'\n").unwrap();

@@ -7,6 +7,7 @@ import { join } from 'node:path';
 
 import { browser, faults, signedIn } from './browser.js';
 import { powerOn } from './cluster.js';
+import { aCertificateSaysWhyItIsNotReady } from './custom.js';
 import * as failures from './failures.js';
 import { mergesKeepBothChanges } from './merge.js';
 import * as problems from './problems.js';
@@ -28,6 +29,7 @@ const JOURNEYS = [
   [problems.aPendingPodHasEachNodesReason, MAIN],
   [problems.aCrashLoopLeadsToItsLastLines, MAIN],
   [problems.aPhoneWithAKeyboardFindsTheCause, OTHER],
+  [aCertificateSaysWhyItIsNotReady, MAIN],
   [work.theLogOfAnAppStaysWhereOneReads, MAIN],
   [work.aTerminalFollowsItsWindow, MAIN],
   [work.aLinkShowsTheSame, OTHER],

@@ -49,6 +49,6 @@ fn row(name: &str, mut fields: ZoneFields, mut nodes: Vec<&Row>) -> Arc<Row> {
     });
     let key = Key::new(NODES, None, name);
     let mut row = Row::new(List::Zones, &key, &status, Fields::Zone(Box::new(fields)));
-    row.kind = KIND;
+    row.kind = KIND.into();
     row.finish(Vec::from_iter(worst))
 }
