@@ -19,9 +19,10 @@ const LIFETIME_MAX: u32 = 365 * 86_400;
 const LINKS_MAX: usize = 100;
 /// With more sessions, those end that would end first.
 const SESSIONS_MAX: usize = 1000;
-/// The limits on the sessions from the issuer, whose users need nobody's link: on those of one
-/// user, and on the size of all. The ledger is one value in the store.
+/// The limits on the sessions from the issuer, whose users need nobody's link: on the number and
+/// size of those of one user, and on the size of all. The ledger is one value in the store.
 const ISSUER_SESSIONS_OF_USER_MAX: usize = 20;
+const ISSUER_BYTES_OF_USER_MAX: usize = 32 << 10;
 const ISSUER_SESSIONS_BYTES_MAX: usize = 256 << 10;
 
 /// Times are seconds since the epoch.
@@ -136,13 +137,17 @@ impl Ledger {
             random.clone_into(&mut self.secret);
         }
         let new = SessionRecord::new(grant, Some(settings.to_owned()), now);
-        self.make_room(ISSUER_SESSIONS_OF_USER_MAX - 1, |record| {
-            usize::from(record.settings.is_some() && record.grant.user == new.grant.user)
-        });
+        let is_own = |record: &SessionRecord| {
+            record.settings.is_some() && record.grant.user == new.grant.user
+        };
+        self.make_room(ISSUER_SESSIONS_OF_USER_MAX - 1, |record| usize::from(is_own(record)));
         let bytes = |record: &SessionRecord| match record.settings {
             Some(_) => serde_json::to_vec(record).map_or(0, |json| json.len()),
             None => 0,
         };
+        // Otherwise one user with many groups could sign all others out.
+        let own_bytes = |record: &SessionRecord| if is_own(record) { bytes(record) } else { 0 };
+        self.make_room(ISSUER_BYTES_OF_USER_MAX.saturating_sub(bytes(&new)), own_bytes);
         self.make_room(ISSUER_SESSIONS_BYTES_MAX.saturating_sub(bytes(&new)), bytes);
         self.sessions.insert(session.to_owned(), new);
     }
@@ -290,6 +295,11 @@ pub(crate) mod tests {
         }
         assert_eq!(ledger.sessions.len(), 2 + ISSUER_SESSIONS_OF_USER_MAX);
         assert!(ledger.session("bob", 0).is_some() && ledger.session("9", 0).is_none());
+        for n in 30..50 {
+            let large = Grant { groups: vec!["g".repeat(20_000)], ..grant("eve", None) };
+            ledger.add_from_issuer(&n.to_string(), large, "settings", "secret", n);
+        }
+        assert_eq!(Vec::from_iter(ledger.sessions.keys()), ["49", "admin", "bob"]);
         for user in ["a", "b", "c"] {
             let groups = vec!["g".repeat(ISSUER_SESSIONS_BYTES_MAX / 3)];
             ledger.add_from_issuer(user, Grant { groups, ..grant(user, None) }, "settings", "", 99);

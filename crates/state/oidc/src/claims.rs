@@ -79,6 +79,10 @@ fn prefixed(prefix: &str, name: &str) -> Result<String, OidcError> {
     if name.starts_with(RESERVED) {
         return Err(invalid(format!("the token names {name:?}, but {RESERVED} is reserved")));
     }
+    // An aggregated API gets the names in headers, where ` system:masters` would lose its space.
+    if name.trim() != name || name.contains(char::is_control) {
+        return Err(invalid(format!("{name:?} has a control character, or a space at one end")));
+    }
     Ok(name)
 }
 

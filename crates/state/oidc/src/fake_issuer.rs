@@ -1,4 +1,4 @@
-//! An issuer on loopback, for tests. It has the keys `rsa` and `ec`, and the client `pontoon`.
+//! An issuer on loopback, for tests. It has a new key `ec`, and the client `pontoon`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
@@ -16,10 +16,7 @@ use pontoon_http::percent::encode;
 use pontoon_http::server::{ConnectionLimits, serve};
 use pontoon_model::settings::{OIDC_CA, OIDC_CLIENT_ID, OIDC_ISSUER_URL};
 use ring::rand::SystemRandom;
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair, RSA_PKCS1_SHA256, RsaKeyPair,
-    RsaPublicKeyComponents,
-};
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde_json::{Value, json};
@@ -42,7 +39,6 @@ pub struct FakeIssuer {
 
 struct Issuer {
     url: String,
-    rsa: RsaKeyPair,
     ec: EcdsaKeyPair,
     state: Mutex<IssuerState>,
     /// Responses wait while a test holds it.
@@ -85,14 +81,13 @@ impl FakeIssuer {
         all.map(|(setting, value)| (setting.annotation(), value.to_owned())).into()
     }
 
-    /// A token of the user `eve`, signed by the key `rsa`. `changes` replace claims, and null
-    /// removes one.
+    /// A token of the user `eve`. `changes` replace claims, and null removes one.
     #[must_use]
     pub fn token(&self, changes: &Value) -> String {
-        self.sign(&json!({"alg": "RS256", "kid": "rsa"}), changes)
+        self.sign(&json!({"alg": "ES256", "kid": "ec"}), changes)
     }
 
-    /// [`FakeIssuer::token`] with this header. The key `ec` signs if it asks for ES256.
+    /// [`FakeIssuer::token`] with this header, which does not change how it is signed.
     #[must_use]
     pub fn sign(&self, header: &Value, changes: &Value) -> String {
         self.shared.sign(header, changes)
@@ -124,18 +119,12 @@ impl FakeIssuer {
 
 impl Issuer {
     fn new(url: String) -> Self {
-        let rsa = STANDARD.decode(include_str!("../testdata/rsa-key.txt").replace('\n', ""));
-        let rsa = RsaKeyPair::from_pkcs8(&rsa.expect("base64")).expect("a key in PKCS #8");
         let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
         let ec = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("random numbers");
         let ec = EcdsaKeyPair::from_pkcs8(algorithm, ec.as_ref(), &random).expect("a new key");
-        let RsaPublicKeyComponents::<Vec<u8>> { n, e } = rsa.public().into();
         let (x, y) = ec.public_key().as_ref()[1..].split_at(32);
-        let [n, e, x, y] = [&n[..], &e[..], x, y].map(|bytes| URL_SAFE_NO_PAD.encode(bytes));
-        let keys = json!({"keys": [
-            {"kid": "rsa", "kty": "RSA", "use": "sig", "alg": "RS256", "n": n, "e": e},
-            {"kid": "ec", "kty": "EC", "crv": "P-256", "x": x, "y": y},
-        ]});
+        let [x, y] = [x, y].map(|bytes| URL_SAFE_NO_PAD.encode(bytes));
+        let keys = json!({"keys": [{"kid": "ec", "kty": "EC", "crv": "P-256", "x": x, "y": y}]});
         let discovery = json!({
             "issuer": url,
             "jwks_uri": format!("{url}/keys"),
@@ -145,7 +134,7 @@ impl Issuer {
         let documents = [(FakeIssuer::DISCOVERY, discovery), ("/keys", keys)];
         let documents = documents.map(|(path, document)| (path.to_owned(), document)).into();
         let state = Mutex::new(IssuerState { documents, ..IssuerState::default() });
-        Self { url, rsa, ec, state, gate: Arc::default() }
+        Self { url, ec, state, gate: Arc::default() }
     }
 
     fn sign(&self, header: &Value, changes: &Value) -> String {
@@ -155,16 +144,9 @@ impl Issuer {
         all.extend(changes.as_object().cloned().unwrap_or_default());
         all.retain(|_, value| !value.is_null());
         let message = [header, &claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
-        let (message, random) = (message.join("."), SystemRandom::new());
-        let mut signature = vec![0; self.rsa.public().modulus_len()];
-        if header["alg"] == "ES256" {
-            let signed = self.ec.sign(&random, message.as_bytes());
-            signature = signed.expect("random numbers").as_ref().to_vec();
-        } else {
-            let signed =
-                self.rsa.sign(&RSA_PKCS1_SHA256, &random, message.as_bytes(), &mut signature);
-            signed.expect("the signature fits");
-        }
+        let message = message.join(".");
+        let signature =
+            self.ec.sign(&SystemRandom::new(), message.as_bytes()).expect("random numbers");
         format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature))
     }
 
@@ -242,7 +224,7 @@ impl Issuer {
         if claims["nonce"].is_null() {
             claims["nonce"] = json!(field(&asked, "nonce"));
         }
-        Ok(self.sign(&json!({"alg": "RS256", "kid": "rsa"}), &claims))
+        Ok(self.sign(&json!({"alg": "ES256", "kid": "ec"}), &claims))
     }
 
     fn document(&self, path: &str) -> Value {

@@ -1,7 +1,6 @@
 //! Requests to the issuer: each on a new connection, without a proxy, and without redirects.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,9 +10,6 @@ use http::{StatusCode, Uri, request};
 use http_body_util::{BodyExt, Full, Limited};
 use pontoon_dial::resolver;
 use pontoon_dial::tls::{self, Trust};
-use rustls::RootCertStore;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -62,7 +58,9 @@ async fn exchange(
     request: request::Builder,
     body: String,
 ) -> io::Result<(StatusCode, Value)> {
-    let (trust, host) = (trust(ca).await?, uri.host().unwrap_or_default());
+    let trust = Trust::of_bundle(ca.as_bytes()).await;
+    let trust = trust.map_err(|error| io::Error::other(format!("oidc-ca: {error}")))?;
+    let host = uri.host().unwrap_or_default();
     let stream = connect(host, uri.port_u16().unwrap_or(443)).await?;
     let stream = tls::connect(stream, host, trust, &[b"http/1.1"]).await?;
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
@@ -95,19 +93,4 @@ async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
         return Err(io::Error::other(format!("{host} has no address")));
     }
     Ok(select_ok(attempts).await?.0)
-}
-
-/// Only the certificates of the setting, if it has any.
-async fn trust(ca: &str) -> io::Result<Trust> {
-    if ca.is_empty() {
-        return Ok(Trust::Roots(tls::system_roots().await?));
-    }
-    let malformed = |error: &dyn std::fmt::Display| io::Error::other(format!("oidc-ca: {error}"));
-    let (mut roots, mut servers) = (RootCertStore::empty(), Vec::new());
-    for certificate in CertificateDer::pem_slice_iter(ca.as_bytes()) {
-        let certificate = certificate.map_err(|error| malformed(&error))?;
-        roots.add(certificate.clone()).map_err(|error| malformed(&error))?;
-        servers.push(certificate);
-    }
-    Ok(Trust::RootsAndServers(Arc::new(roots), servers))
 }

@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use serde_json::{Value, json};
 
+use crate::keys::KeySet;
 use crate::provider::{FETCH_PAUSE, KEYS_AGE_MAX};
 use crate::{CodeFlow, CurrentProvider, FakeIssuer, IdToken, OidcError, OidcSettings, Provider};
 
@@ -64,6 +65,8 @@ fn claim_cases(now: i64) -> Vec<(Value, &'static str)> {
         (json!({"sub": null}), "!no name"),
         (json!({"sub": ""}), "!no name"),
         (json!({"sub": 7}), "!no name"),
+        (json!({"sub": "eve "}), "!a space at one end"),
+        (json!({"sub": "e\nve"}), "!control character"),
         (json!({"sub": "system:node:a"}), "oidc:system:node:a"),
         (json!({"email_verified": false}), "oidc:eve"),
         (json!({"groups": ["a", "system:masters"]}), "oidc:eve oidc:a oidc:system:masters"),
@@ -82,13 +85,12 @@ fn header_cases() -> Vec<(Value, &'static str)> {
     vec![
         (json!({"alg": "ES256", "kid": "ec"}), "oidc:eve"),
         (json!({"alg": "ES256"}), "oidc:eve"),
-        (json!({"alg": "RS256"}), "oidc:eve"),
-        (json!({"alg": "ES256", "kid": "rsa"}), "!none of the issuer's keys"),
+        (json!({"alg": "RS256"}), "!none of the issuer's keys"),
         (json!({"alg": "RS256", "kid": "ec"}), "!none of the issuer's keys"),
-        (json!({"alg": "RS256", "kid": "other"}), "!none of the issuer's keys"),
-        (json!({"alg": "HS256", "kid": "rsa"}), "!neither RS256 nor ES256"),
+        (json!({"alg": "ES256", "kid": "other"}), "!none of the issuer's keys"),
+        (json!({"alg": "HS256", "kid": "ec"}), "!neither RS256 nor ES256"),
         (json!({"alg": "none"}), "!neither RS256 nor ES256"),
-        (json!({"alg": "RS256", "crit": ["exp"]}), "!crit"),
+        (json!({"alg": "ES256", "crit": ["exp"]}), "!crit"),
     ]
 }
 
@@ -118,6 +120,7 @@ fn email_cases() -> Vec<(Value, &'static str)> {
         (with("hd", json!(["example.com"])), "!claim hd"),
         (with("email", json!("system:node:a")), "!reserved"),
         (with("groups", json!(["a", "system:masters"])), "!reserved"),
+        (with("groups", json!([" system:masters"])), "!a space at one end"),
     ]
 }
 
@@ -146,16 +149,30 @@ fn a_token_with_any_change_is_invalid() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let issuer = runtime.block_on(FakeIssuer::start());
     let provider = provider(&issuer, &[]);
-    let tokens = ["RS256", "ES256"].map(|alg| issuer.sign(&json!({"alg": alg}), &json!({})));
+    let valid = issuer.token(&json!({}));
     let config = Config { rng_seed: RngSeed::Fixed(1), ..Config::default() };
-    proptest!(config, |(which in 0..2_usize, at: prop::sample::Index, new in "[ -~]{0,2}")| {
-        let mut token = tokens[which].clone();
+    proptest!(config, |(at: prop::sample::Index, new in "[ -~]{0,2}")| {
+        let mut token = valid.clone();
         let at = at.index(token.len());
         token.replace_range(at..=at, &new);
         let verdict = runtime.block_on(verdict(&provider, &token, NOW));
-        prop_assert_eq!(verdict == "oidc:eve", token == tokens[which], "{}", verdict);
+        prop_assert_eq!(verdict == "oidc:eve", token == valid, "{}", verdict);
         prop_assert!(verdict == "oidc:eve" || verdict.starts_with('!'));
     });
+}
+
+/// `ring` cannot make RSA keys. OpenSSL has signed this token, with a key that was not kept.
+#[test]
+fn an_rsa_key_verifies_only_what_it_has_signed() {
+    let recorded: Value = serde_json::from_str(include_str!("../testdata/rs256.json")).unwrap();
+    let (keys, valid) = (KeySet::parse(&recorded).unwrap(), recorded["token"].as_str().unwrap());
+    for at in 0..valid.len() {
+        let mut token = valid.to_owned();
+        token.replace_range(at..=at, "A");
+        let is_signed = IdToken::parse(&token).is_some_and(|token| keys.has_signed(&token));
+        assert_eq!(is_signed, token == valid, "{token}");
+    }
+    assert!(keys.has_signed(&IdToken::parse(valid).unwrap()));
 }
 
 #[tokio::test]
@@ -163,7 +180,7 @@ async fn keys_are_fetched_again_for_an_unknown_one_but_not_at_once() {
     let issuer = FakeIssuer::start().await;
     let provider = provider(&issuer, &[]);
     let old = issuer.token(&json!({}));
-    let new = issuer.sign(&json!({"alg": "RS256", "kid": "new"}), &json!({}));
+    let new = issuer.sign(&json!({"alg": "ES256", "kid": "new"}), &json!({}));
     for verdict in join_all((0..20).map(|_| verdict(&provider, &old, NOW))).await {
         check(&verdict, "oidc:eve");
     }

@@ -40,9 +40,18 @@ pub(super) async fn run(
     output::print(output, &json!({"settings": ALL.map(describe)}), |list| {
         let mut table = TextTable::new(&["NAME", "VALUE", "DEFAULT", "DESCRIPTION"]);
         for setting in list["settings"].as_array().into_iter().flatten() {
-            table
-                .row(["name", "value", "default", "description"].map(|f| text(&setting[f])).into());
+            let cell = |field: &str| summarize(text(&setting[field]));
+            table.row(["name", "value", "default", "description"].map(cell).into());
         }
         table
     })
+}
+
+/// PEM does not fit into a table. JSON and YAML have all of it.
+fn summarize(value: String) -> String {
+    match value.matches("-----BEGIN CERTIFICATE-----").count() {
+        0 => value,
+        1 => "(1 certificate)".to_owned(),
+        count => format!("({count} certificates)"),
+    }
 }

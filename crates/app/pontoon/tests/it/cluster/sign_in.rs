@@ -1,6 +1,7 @@
 //! The page's port without a browser: signing in and out, and what a session can reach.
 
 mod client;
+mod issuer;
 mod live;
 
 use std::fs;
@@ -31,6 +32,7 @@ scenario!(managers: set_up => [
     no_content_of_a_pod_is_served,
     signing_out_ends_streams_and_terminals,
     removed_users_are_signed_out,
+    an_issuer_signs_in_to_kubectl_and_the_page,
     consuls_port_shows_the_catalog,
     the_page_has_its_host_alone,
     sessions_outlive_the_quorum,
@@ -257,6 +259,10 @@ fn removed_users_are_signed_out(world: &World) {
     world.pontoon("a", &["cert", "revoke", line.split_whitespace().next().unwrap()]).expect_ok();
     lee.get(SESSION).assert_refused(401, "not signed in");
     assert_eq!(admin.get(SESSION).code, 200);
+}
+
+fn an_issuer_signs_in_to_kubectl_and_the_page(world: &World) {
+    issuer::check(world);
 }
 
 fn consuls_port_shows_the_catalog(world: &World) {

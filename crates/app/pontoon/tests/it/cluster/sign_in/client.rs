@@ -70,8 +70,11 @@ impl Tab {
 
     /// Sends the secret of a link to this tab's origin.
     pub(super) fn sign_in(&mut self, link: &str) -> Reply {
-        let body = json!({"once": link.split_once("/ui/#once=").unwrap().1}).to_string();
-        let reply = self.send("POST", "/ui/session", &["-d", &body]);
+        self.begin_session(&json!({"once": link.split_once("/ui/#once=").unwrap().1}))
+    }
+
+    pub(super) fn begin_session(&mut self, body: &Value) -> Reply {
+        let reply = self.send("POST", "/ui/session", &["-d", &body.to_string()]);
         if reply.code == 200 {
             self.cookie = reply.header("set-cookie").split(';').next().unwrap().to_owned();
             self.key = text(&reply.json()["key"]);
