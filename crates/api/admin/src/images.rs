@@ -85,6 +85,8 @@ pub(crate) async fn import(
     let reference = reference(query)?;
     let changes = ImportChanges {
         entrypoint: query.all("entrypoint").cloned().collect(),
+        cmd: query.all("cmd").cloned().collect(),
+        user: query.first("user").cloned(),
         env: query.all("env").cloned().collect(),
         working_dir: query.first("workdir").cloned(),
         created: Some(jiff::Timestamp::now().to_string()),

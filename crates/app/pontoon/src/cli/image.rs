@@ -42,7 +42,7 @@ pub(crate) enum ImageCommand {
     },
     /// Create an image from a root filesystem; on a manager, for all nodes
     #[command(
-        after_help = "Examples:\n  pontoon image import rootfs.tar box:1 --entrypoint /bin/sh"
+        after_help = "Examples:\n  pontoon image import rootfs.tar box:1 --entrypoint /bin/sh\n  pontoon image import rootfs.tar web:1 --user 1000 --cmd /bin/httpd --cmd -f"
     )]
     Import {
         /// The tar file of the root filesystem; `-` reads standard input
@@ -51,8 +51,14 @@ pub(crate) enum ImageCommand {
         #[arg(value_parser = image)]
         reference: String,
         /// Program or argument of the entrypoint; repeatable
-        #[arg(long, value_name = "WORD")]
+        #[arg(long, value_name = "WORD", allow_hyphen_values = true)]
         entrypoint: Vec<String>,
+        /// Word of the default command, which follows the entrypoint; repeatable
+        #[arg(long, value_name = "WORD", allow_hyphen_values = true)]
+        cmd: Vec<String>,
+        /// User that containers run as; `runAsNonRoot` needs a number [default: root]
+        #[arg(long, value_name = "USER[:GROUP]")]
+        user: Option<String>,
         /// Environment variable, NAME=VALUE; repeatable
         #[arg(long, value_name = "NAME=VALUE")]
         env: Vec<String>,

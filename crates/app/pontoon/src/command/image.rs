@@ -48,15 +48,18 @@ pub(super) async fn run(
             let response = client.call(Method::POST, &path, None).await?;
             output::print_result(output, &response, &format!("tagged {source} as {target}"))
         }
-        ImageCommand::Import { file, reference, entrypoint, env, workdir } => {
+        ImageCommand::Import { file, reference, entrypoint, cmd, user, env, workdir } => {
             let mut path = format!("/pontoon/v1/images/import?reference={}", encode(&reference));
-            for (key, values) in [("entrypoint", entrypoint), ("env", env)] {
+            for (key, values) in [
+                ("entrypoint", entrypoint),
+                ("cmd", cmd),
+                ("user", Vec::from_iter(user)),
+                ("env", env),
+                ("workdir", Vec::from_iter(workdir)),
+            ] {
                 for value in values {
                     path.push_str(&format!("&{key}={}", encode(&value)));
                 }
-            }
-            if let Some(dir) = workdir {
-                path.push_str(&format!("&workdir={}", encode(&dir)));
             }
             let response = upload(client, &path, &file).await?;
             output::print_result(output, &response, &format!("imported {}", names(&response)))

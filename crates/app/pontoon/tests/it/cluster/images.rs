@@ -36,16 +36,29 @@ fn set_up() -> Option<Cluster> {
 /// Imports `box:1` with this entrypoint, and returns its digest.
 fn import(world: &World, at: &str, archive: &str, entrypoint: &str) -> String {
     let args = ["image", "import", archive, "box:1", "--entrypoint", entrypoint];
-    let result = world.pontoon(at, &args).expect_ok();
+    let result = world.pontoon(at, &[&args[..], &["--cmd", "900", "--user", "7"]].concat());
+    let result = result.expect_ok();
     assert_eq!(result.err, "", "it would warn if no other node had a copy yet");
     digest_of_box(world, at).unwrap()
 }
 
 fn an_imported_image_reaches_another_node(Cluster { world, archive }: &Cluster) {
     let digest = import(world, "a", archive, "/bin/sleep");
-    run_on(world, "b", "box:1");
+    let container = json!({ "name": "main", "image": "box:1" });
+    let spec = json!({
+        "nodeName": "b", "terminationGracePeriodSeconds": 0, "containers": [container],
+        "securityContext": { "runAsNonRoot": true },
+    });
+    world.api_create(
+        "a",
+        PODS,
+        &json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "on-b" }, "spec": spec }),
+    );
     let container = wait_until("the pod runs on b", || running_container(world, "on-b"));
     assert!(text(&container["imageID"]).ends_with(&digest));
+    let process = "busybox id -u; busybox tr '\\0' ' ' < /proc/1/cmdline";
+    let process = world.pontoon("b", &["exec", "on-b", "--", "/bin/sh", "-c", process]);
+    assert_eq!(process.expect_ok().out, "7\n/bin/sleep 900 ");
     let (path, no_body) = (format!("{PODS}/on-b"), Value::Null);
     world.api_request("a", "DELETE", &path, &no_body).unwrap();
     wait_until("the pod is deleted", || {
