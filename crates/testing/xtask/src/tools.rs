@@ -9,12 +9,12 @@ mod system;
 use std::ffi::OsString;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::{env, fs};
 
 use anyhow::{Context, Result};
 
-use crate::command::{self, quote};
+use crate::command::{self, CommandExt, quote};
 use crate::report::Report;
 use crate::workspace::Workspace;
 
@@ -71,6 +71,7 @@ pub(crate) fn set_up(workspace: &Workspace, report: &Report) -> Result<Tools> {
     }
     attempt("Node.js, playwright-core and axe-core", install_browser_driver(workspace, &bin));
     attempt("kopf", pip::install(workspace).and_then(|dir| link(&dir.join("kopf"), &bin)));
+    attempt("the client libraries", build_client_libraries(workspace, &bin));
     // A variable that the user has set is kept.
     let variables = VARIABLES.into_iter().filter_map(|(name, path)| {
         let ours = Some(workspace.tools(path)).filter(|path| path.exists());
@@ -83,6 +84,17 @@ fn install_browser_driver(workspace: &Workspace, bin: &Path) -> Result<()> {
     let node = npm::NODE.install(workspace)?;
     npm::BROWSER.install(workspace, &node)?;
     link(&node.join("node"), bin)
+}
+
+/// Builds the packages that use published client libraries; the tests have no network to download
+/// those. The cluster tests run one of them, an operator.
+fn build_client_libraries(workspace: &Workspace, bin: &Path) -> Result<()> {
+    let mut build =
+        workspace.command(workspace.root.join("crates/app/pontoon/tests/clients/build"));
+    // One library needs protoc.
+    put_first_in_path(&mut build, bin)?;
+    let operator = build.args(["libraries", "gadget-operator"]).stderr(Stdio::inherit()).read()?;
+    link(Path::new(operator.trim_end()), bin)
 }
 
 impl Tools {

@@ -1,7 +1,7 @@
 //! The tests with published client libraries, which have a workspace of their own.
 
 use super::runner::Runner;
-use crate::command::{self, CommandExt};
+use crate::command;
 
 struct LibraryTest {
     name: &'static str,
@@ -35,31 +35,19 @@ const TESTS: [LibraryTest; 3] = [
 /// Runs those that the arguments for the test harness select. Returns whether there are any.
 pub(super) fn run(runner: &Runner<'_>, args: &[String]) -> bool {
     let Runner { workspace, tools, report, .. } = runner;
-    let mut tests = Vec::new();
+    let mut has_run = false;
     for test in TESTS.iter().filter(|test| is_selected(test.name, args)) {
         if let Some(missing) = test.programs.iter().find(|program| !tools.has(program)) {
             report.skip(format!("{}: {missing} is not installed", test.name));
         } else if test.needs_root && !command::is_root() {
             report.skip(format!("{}: this test needs root", test.name));
         } else {
-            tests.push(test);
+            let script = workspace.root.join(test.script);
+            report.step(test.name, || runner.run(&mut runner.command(script)?));
+            has_run = true;
         }
     }
-    // The scripts would build the libraries, too, but have no network to download them.
-    let build = || {
-        let mut build =
-            workspace.command(workspace.root.join("crates/app/pontoon/tests/clients/build"));
-        tools.add_to(&mut build)?;
-        build.arg("libraries").run()
-    };
-    if tests.is_empty() || report.step("build the client libraries", build).is_none() {
-        return !tests.is_empty();
-    }
-    for test in tests {
-        let script = workspace.root.join(test.script);
-        report.step(test.name, || runner.run(&mut runner.command(script)?));
-    }
-    true
+    has_run
 }
 
 /// Whether the test harness would run a test of this name. Filters come before the options.

@@ -1,9 +1,10 @@
-//! An operator that is written with kopf, and admission of what controllers write.
+//! Operators that are written with kopf and with the `kube` crate, and admission of what controllers write.
 
 use std::fs;
 use std::net::{IpAddr, TcpListener, UdpSocket};
 use std::process::Command;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::etcd::machines_with_etcd;
@@ -15,7 +16,7 @@ const MANAGERS: [&str; 3] = ["a", "b", "c"];
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/operators");
 
 scenario!(operators: set_up => [
-    kopf_works_through_a_change_of_leader_and_a_compaction,
+    operators_work_through_a_change_of_leader_and_a_compaction,
     dependents_go_with_a_custom_owner,
     a_policy_applies_to_the_pods_of_controllers,
     a_webhook_that_hangs_holds_up_no_other_workload,
@@ -35,9 +36,9 @@ fn apply(world: &World, at: &str, object: &Value) -> CommandOutput {
     run_with_input(command, &object.to_string())
 }
 
-fn widget(name: &str, size: u32) -> Value {
+fn sized(kind: &str, name: &str, size: u32) -> Value {
     json!({
-        "apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": name},
+        "apiVersion": "example.com/v1", "kind": kind, "metadata": {"name": name},
         "spec": {"size": size},
     })
 }
@@ -53,7 +54,7 @@ fn own_address(world: &World) -> IpAddr {
     socket.local_addr().unwrap().ip()
 }
 
-/// Starts the operator as a client of this manager, and waits until its webhooks are configured.
+/// Starts the operator of Widgets as a client of this manager, and waits until its webhooks are configured.
 fn start_kopf(world: &World, at: &str) -> Background {
     let (dir, host) = (world.machine_dir(at), own_address(world).to_string());
     let identity = rcgen::generate_simple_self_signed([host.clone()]).unwrap();
@@ -69,7 +70,7 @@ fn start_kopf(world: &World, at: &str) -> Background {
             assert!(kopf.is_running(), "{}", kopf.err.remaining());
             let create = ["create", "--dry-run=server", "-o", "json", "-f", "-"];
             let create = world.kubectl_command(manager, &create);
-            let result = run_with_input(create, &widget("probe", 12).to_string());
+            let result = run_with_input(create, &sized("Widget", "probe", 12).to_string());
             let is_warned = result.err.contains("Warning: that is close to 13");
             (is_warned && result.out.contains("example.com/creator")).then_some(())
         });
@@ -77,11 +78,61 @@ fn start_kopf(world: &World, at: &str) -> Background {
     kopf
 }
 
-fn wait_until_built(world: &World, kopf: &mut Background, at: &str, name: &str, size: u32) {
-    wait_until("the operator reports the size", || {
-        assert!(kopf.is_running(), "{}", kopf.err.remaining());
-        (world.kubectl_get(at, &["wd", name])["status"]["size"] == size).then_some(())
-    });
+/// Starts the operator of Gadgets as a client of this manager, and waits until all serve its kind.
+fn start_kube(world: &World, at: &str) -> Background {
+    let mut kube = Command::new(require("gadget-operator"));
+    let mut kube =
+        Background::spawn(kube.env("KUBECONFIG", world.data_dir(at).join("admin.kubeconfig")));
+    for manager in MANAGERS {
+        wait_until("Gadgets are served", || {
+            assert!(kube.is_running(), "{}", kube.err.remaining());
+            world.kubectl(manager, &["get", "gadgets"]).ok.then_some(())
+        });
+    }
+    kube
+}
+
+/// A running operator, which copies the size of each object of its kind into the status.
+struct Operator {
+    kind: &'static str,
+    process: Background,
+}
+
+impl Operator {
+    fn wait_until_built(&mut self, world: &World, at: &str, name: &str, size: u32) {
+        let Self { kind, process } = self;
+        wait_until(&format!("the {kind} {name} has size {size}"), || {
+            assert!(process.is_running(), "{}", process.err.remaining());
+            (world.kubectl_get(at, &[kind, name])["status"]["size"] == size).then_some(())
+        });
+    }
+
+    /// Waits until it has printed these lines, in any order.
+    fn wait_for_lines(&self, lines: &[&str]) {
+        let mut missing = lines.to_vec();
+        while !missing.is_empty() {
+            let line = self.process.out.next_line().expect("the operator runs");
+            missing.retain(|wanted| *wanted != line);
+        }
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process.child), signal).ok();
+    }
+}
+
+impl Drop for Operator {
+    /// It may be stopped, and then handles no other signal.
+    fn drop(&mut self) {
+        self.process.child.kill().ok();
+        self.process.child.wait().ok();
+    }
+}
+
+/// The store's newest revision.
+fn revision(world: &World, at: &str) -> String {
+    let list = wait_until("the manager answers", || world.api_get(at, "/api/v1/namespaces"));
+    text(&list["metadata"]["resourceVersion"])
 }
 
 /// Compacts the store up to its newest revision.
@@ -91,50 +142,52 @@ fn compact(world: &World, at: &str) {
     let variables = environment.as_object().unwrap().iter();
     let variables =
         Vec::from_iter(variables.map(|(name, value)| format!("{name}={}", text(value))));
-    let list = world.api_get(at, "/api/v1/namespaces").unwrap();
-    let revision = text(&list["metadata"]["resourceVersion"]);
+    let revision = revision(world, at);
     let mut command = vec!["env"];
     command.extend(variables.iter().map(String::as_str));
     command.extend(["etcdctl", "compact", &revision]);
     world.run_inside(at, &command).expect_ok();
 }
 
-fn kopf_works_through_a_change_of_leader_and_a_compaction(world: &World) {
-    let leader = |at: &str| text(&world.json(at, &["status"])["leader"]);
-    let former = leader("a");
+fn operators_work_through_a_change_of_leader_and_a_compaction(world: &World) {
+    let former = text(&world.json("a", &["status"])["leader"]);
     let at = MANAGERS.into_iter().find(|name| *name != former).unwrap();
-    let mut kopf = start_kopf(world, &former);
-    for name in ["kept", "deleted"] {
-        apply(world, at, &widget(name, 2)).expect_ok();
-        wait_until_built(world, &mut kopf, at, name, 2);
+    let mut operators = [
+        Operator { kind: "Widget", process: start_kopf(world, &former) },
+        Operator { kind: "Gadget", process: start_kube(world, &former) },
+    ];
+    for operator in &mut operators {
+        let kind = operator.kind;
+        for name in ["kept", "deleted"] {
+            apply(world, at, &sized(kind, name, 2)).expect_ok();
+            operator.wait_until_built(world, at, name, 2);
+        }
+        let table = world.kubectl(at, &["get", kind, "kept"]).expect_ok().out;
+        assert_eq!(Vec::from_iter(table.split_whitespace()), ["NAME", "BUILT", "kept", "2"]);
+        let error = apply(world, at, &sized(kind, "kept", 1)).expect_error();
+        assert!(error.contains(&format!("a {} cannot shrink", kind.to_lowercase())), "{error}");
     }
-    let table = world.kubectl(at, &["get", "wd", "kept"]).expect_ok().out;
-    assert_eq!(Vec::from_iter(table.split_whitespace()), ["NAME", "BUILT", "kept", "2"]);
-    let error = apply(world, at, &widget("kept", 13)).expect_error();
+    let error = apply(world, at, &sized("Widget", "kept", 13)).expect_error();
     assert!(error.contains("denied the request: 13 is unlucky"), "{error}");
-    let error = apply(world, at, &widget("kept", 1)).expect_error();
-    assert!(error.contains("a widget cannot shrink"), "{error}");
+    assert!(exists(world, at, "configmap/deleted"));
 
-    // The operator misses these changes, and cannot resume its watch.
-    world.keep_daemon_down(&former);
-    wait_until("another manager leads", || {
-        (![former.as_str(), "none"].contains(&leader(at).as_str())).then_some(())
+    change_objects_unseen(world, &operators, &former, at);
+    for operator in &mut operators {
+        operator.wait_until_built(world, at, "kept", 3);
+        operator.wait_until_built(world, at, "new", 4);
+    }
+    operators[0].wait_for_lines(&["dismantled deleted"]);
+    operators[1].wait_for_lines(&["dismantled deleted", "expired"]);
+    world.kubectl(at, &["patch", "configmap/new", "-p", r#"{"data":{"size":"0"}}"#]).expect_ok();
+    wait_until("a Gadget's ConfigMap is repaired, and that of the deleted one is gone", || {
+        let is_repaired = world.kubectl_get(at, &["configmap/new"])["data"]["size"] == "4";
+        (is_repaired && !exists(world, at, "configmap/deleted")).then_some(())
     });
-    apply(world, at, &widget("kept", 3)).expect_ok();
-    apply(world, at, &widget("new", 4)).expect_ok();
-    world.kubectl(at, &["delete", "--wait=false", "wd", "deleted"]).expect_ok();
-    assert!(exists(world, at, "wd/deleted"), "its finalizer keeps it");
-    compact(world, at);
-    world.let_daemon_restart(&former);
-    wait_until_built(world, &mut kopf, at, "kept", 3);
-    wait_until_built(world, &mut kopf, at, "new", 4);
-    assert_eq!(kopf.out.next_line().as_deref(), Some("dismantled deleted"));
 
-    // The operator removes its finalizers while the definition terminates.
-    world.kubectl(at, &["delete", "crd", "widgets.example.com"]).expect_ok();
+    // The operators remove their finalizers while the definitions terminate.
+    world.kubectl(at, &["delete", "crd", "widgets.example.com", "gadgets.example.com"]).expect_ok();
+    drop(operators);
     let hooks = "mutatingwebhookconfigurations,validatingwebhookconfigurations";
-    kopf.child.kill().unwrap();
-    kopf.finish();
     world.kubectl(at, &["delete", hooks, "--all"]).expect_ok();
     world.wait_for_nodes(at, MANAGERS.len());
     world.kubectl(at, &["apply", "-f", &format!("{FILES}/widgets.yaml")]).expect_ok();
@@ -142,8 +195,48 @@ fn kopf_works_through_a_change_of_leader_and_a_compaction(world: &World) {
     assert_eq!(world.kubectl_get(at, &["wd"])["items"], json!([]));
 }
 
+/// Changes, creates and deletes objects while the operators' manager, the former leader, is down.
+/// Then compacts the store, so that they cannot resume their watches.
+fn change_objects_unseen(world: &World, operators: &[Operator], former: &str, at: &str) {
+    world.keep_daemon_down(former);
+    wait_until("another manager leads", || {
+        let leader = text(&world.json(at, &["status"])["leader"]);
+        (![former, "none"].contains(&leader.as_str())).then_some(())
+    });
+    let missed = revision(world, at);
+    for Operator { kind, .. } in operators {
+        apply(world, at, &sized(kind, "kept", 3)).expect_ok();
+        apply(world, at, &sized(kind, "new", 4)).expect_ok();
+        let deleted = format!("{kind}/deleted");
+        world.kubectl(at, &["delete", "--wait=false", &deleted]).expect_ok();
+        assert!(exists(world, at, &deleted), "its finalizer keeps it");
+    }
+    compact(world, at);
+    operators.iter().for_each(|operator| operator.signal(Signal::STOP));
+    world.let_daemon_restart(former);
+    for operator in operators {
+        wait_until_forgotten(world, former, operator.kind, &missed);
+    }
+    operators.iter().for_each(|operator| operator.signal(Signal::CONT));
+}
+
+/// Waits until a manager refuses to watch a kind from a compacted revision. Its watch cache keeps
+/// the changes with which it has caught up, so that takes another restart.
+fn wait_until_forgotten(world: &World, at: &str, kind: &str, revision: &str) {
+    let list = format!("/apis/example.com/v1/{}s", kind.to_lowercase());
+    let watch = format!("{list}?watch=1&timeoutSeconds=1&resourceVersion={revision}");
+    wait_until("the missed changes are gone from the history", || {
+        world.api_get(at, &list)?;
+        let events = world.kubectl(at, &["get", "--raw", &watch]).out;
+        if events.contains("ADDED") {
+            world.kill_daemon(at);
+        }
+        events.contains("too old resource version").then_some(())
+    });
+}
+
 fn dependents_go_with_a_custom_owner(world: &World) {
-    apply(world, "b", &widget("owner", 1)).expect_ok();
+    apply(world, "b", &sized("Widget", "owner", 1)).expect_ok();
     let uid = &world.kubectl_get("c", &["wd", "owner"])["metadata"]["uid"];
     let owner =
         json!({"apiVersion": "example.com/v1", "kind": "Widget", "name": "owner", "uid": uid});
