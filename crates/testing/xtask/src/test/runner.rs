@@ -1,5 +1,6 @@
 //! Runs tests with their tools and without a network, and collects what they skip.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::process::{Command, Stdio};
@@ -20,6 +21,8 @@ const UNSHARE_ARGS: [&str; 5] = ["--net", "sh", "-c", r#"ip link set lo up && ex
 /// How long to wait for the end of a finished command's output. Daemons that it has left running
 /// can keep the pipe open.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
+/// How much of a panic's message the summary repeats.
+const MESSAGE_CHARS_MAX: usize = 400;
 
 pub(super) struct Runner<'a> {
     pub(super) workspace: &'a Workspace,
@@ -68,16 +71,20 @@ impl<'a> Runner<'a> {
         let status = child.wait().context("cannot wait for the tests")?;
         let deadline = Instant::now() + DRAIN_TIME;
         let remaining = || deadline.saturating_duration_since(Instant::now());
-        let (mut passed, mut failed) = (0, Vec::new());
+        let (mut passed, mut failed, mut panics) = (0, Vec::new(), BTreeMap::new());
         while let Ok(result) = results.recv_timeout(remaining()) {
             match result {
                 TestResult::Skipped(what_and_why) => self.report.skip(what_and_why),
                 TestResult::Failed(name) => failed.push(name),
+                TestResult::Panicked { thread, cause } => {
+                    drop(panics.entry(thread).or_insert(cause))
+                }
                 TestResult::Passed(count) => passed += count,
             }
         }
         for name in &failed {
-            self.report.note(format!("failed: {name}"));
+            let cause = panics.get(name).map(|cause| format!("\n    {cause}")).unwrap_or_default();
+            self.report.note(format!("failed: {name}{cause}"));
         }
         ensure!(status.success(), "{status}; the failures are above");
         Ok(passed)
@@ -89,11 +96,26 @@ impl<'a> Runner<'a> {
 enum TestResult {
     Skipped(String),
     Failed(String),
+    /// The thread of a test has the test's name.
+    Panicked {
+        thread: String,
+        cause: String,
+    },
     Passed(usize),
 }
 
 impl TestResult {
-    fn of(line: &str) -> Option<Self> {
+    fn of(previous_line: &str, line: &str) -> Option<Self> {
+        if let Some((thread, rest)) =
+            previous_line.strip_prefix("thread '").and_then(|rest| rest.split_once("' "))
+            && let Some((_, place)) = rest.split_once("panicked at ")
+        {
+            let message: String = line.chars().take(MESSAGE_CHARS_MAX).collect();
+            return Some(Self::Panicked {
+                thread: thread.to_owned(),
+                cause: format!("{place} {message}"),
+            });
+        }
         if let Some(what_and_why) = line.strip_prefix("skipped: ") {
             return Some(Self::Skipped(what_and_why.to_owned()));
         }
@@ -108,10 +130,13 @@ impl TestResult {
 
 /// Copies the output of tests, and sends the results in it.
 fn forward(output: impl Read, mut copy: impl Write, results: &mpsc::Sender<TestResult>) {
+    let mut previous = String::new();
     for mut line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
-        if let Some(result) = TestResult::of(&String::from_utf8_lossy(&line)) {
+        let text = String::from_utf8_lossy(&line).into_owned();
+        if let Some(result) = TestResult::of(&previous, &text) {
             results.send(result).ok();
         }
+        previous = text;
         line.push(b'\n');
         // The tests go on if nobody reads their output.
         copy.write_all(&line).ok();
@@ -125,6 +150,7 @@ mod tests {
     #[test]
     fn all_output_is_copied_and_results_are_collected() {
         let output = b"Running a\nskipped: a::b: needs root\n\xff not skipped: c\ntest d ... ok\n\
+                       thread 'e' (7) panicked at e.rs:1:2:\nwaited 90 s\n\
                        test e   ... FAILED\ntest result: FAILED. 12 passed; 1 failed; 0 ignored\n";
         let (sender, results) = mpsc::channel();
         let mut copy = Vec::new();
@@ -132,6 +158,10 @@ mod tests {
         assert_eq!(copy, output);
         let expected = [
             TestResult::Skipped("a::b: needs root".to_owned()),
+            TestResult::Panicked {
+                thread: "e".to_owned(),
+                cause: "e.rs:1:2: waited 90 s".to_owned(),
+            },
             TestResult::Failed("e".to_owned()),
             TestResult::Passed(12),
         ];
