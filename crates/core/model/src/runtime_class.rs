@@ -44,7 +44,7 @@ pub fn apply(class: Option<&Value>, pod: &mut Value) -> Result<(), String> {
 
 /// Gives the new version of a pod the handler of the old one. Otherwise whoever may change a pod
 /// could have it run outside the sandbox that its class promises.
-pub(crate) fn keep_handler(new: &mut Value, old: &Value) {
+pub fn keep_handler(new: &mut Value, old: &Value) {
     set_handler(new, old["metadata"]["annotations"][ANNOTATION_RUNTIME_HANDLER].as_str());
 }
 

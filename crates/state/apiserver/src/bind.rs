@@ -1,7 +1,7 @@
 //! Binds pods to nodes.
 
 use pontoon_admission::Operation;
-use pontoon_model::names::ANNOTATION_CONTAINER;
+use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_RUNTIME_HANDLER};
 use pontoon_model::object::Object;
 use pontoon_model::resource::PODS;
 use pontoon_model::status::Status;
@@ -82,10 +82,12 @@ impl Objects {
         if binding.node.is_empty() {
             return Err(Status::bad_request("target.name: Required value"));
         }
-        // Pod Security would not see it.
-        if !binding.metadata["annotations"][ANNOTATION_CONTAINER].is_null() {
-            let why = format!("a binding cannot set the annotation {ANNOTATION_CONTAINER}");
-            return Err(Status::forbidden(PODS, target.name, &why));
+        // They would get past Pod Security, and past the pod's RuntimeClass.
+        for name in [ANNOTATION_CONTAINER, ANNOTATION_RUNTIME_HANDLER] {
+            if !binding.metadata["annotations"][name].is_null() {
+                let why = format!("a binding cannot set the annotation {name}");
+                return Err(Status::forbidden(PODS, target.name, &why));
+            }
         }
         let decide = at_once(move |current| bound_pod(current, &binding));
         self.change(target, first, dry_run, decide).await

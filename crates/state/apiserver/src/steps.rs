@@ -5,6 +5,7 @@ use futures::future::BoxFuture;
 use pontoon_model::certificate_request::{self, Requester};
 use pontoon_model::object::Object;
 use pontoon_model::resource::{Admission, Resource};
+use pontoon_model::runtime_class;
 use pontoon_model::status::Status;
 use serde_json::Value;
 
@@ -120,6 +121,9 @@ pub(crate) fn complete(write: &Subject<'_>, object: &mut Value) -> Result<(), St
     let resource = write.resource;
     if write.old.is_none() && resource.admits(Admission::Networks) {
         networks::strip_attachments(object);
+    }
+    if let Some(old) = write.old.filter(|_| resource.admits(Admission::RuntimeClass)) {
+        runtime_class::keep_handler(object, old);
     }
     if !resource.admits(Admission::CertificateRequest) {
         return Ok(());

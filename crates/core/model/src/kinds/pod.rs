@@ -17,7 +17,6 @@ use crate::resource::{
     Admission, CONNECT, CREATE, GET_WRITE, Resource, RoleAccess, Subresource, Typed, resource,
     status, typed,
 };
-use crate::runtime_class::keep_handler;
 use crate::validate::{self, ErrorList, MAX_GRACE_SECONDS, SPEC};
 
 /// The default grace period, in seconds.
@@ -110,9 +109,8 @@ impl Typed for Pod {
         set(object, "status", json!({"phase": "Pending", "qosClass": qos}));
     }
 
-    /// Keeps the priority, which clients need not send, and the handler.
+    /// Keeps the priority, which clients need not send.
     fn prepare_for_update(new: &mut Value, old: &Value) {
-        keep_handler(new, old);
         with(new.get_mut("spec"), |spec| {
             for field in ["priority", "preemptionPolicy"] {
                 if let Some(value) = old.get("spec").and_then(|spec| spec.get(field)) {

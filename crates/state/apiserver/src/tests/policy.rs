@@ -204,7 +204,19 @@ async fn a_pod_needs_its_runtime_class_and_gets_its_handler() {
     let class = json!({"metadata": {"name": "sandboxed"}, "handler": "gvisor"});
     fixture.make(RUNTIME_CLASSES, class).await.unwrap();
     let pod = fixture.make(PODS, body).await.unwrap();
-    assert_eq!(pod.meta.annotations[pontoon_model::names::ANNOTATION_RUNTIME_HANDLER], "gvisor");
+    let handler = pontoon_model::names::ANNOTATION_RUNTIME_HANDLER;
+    assert_eq!(pod.meta.annotations[handler], "gvisor");
+    for part in [WrittenPart::None, WrittenPart::StatusAndMetadata] {
+        let mut update = fixture.value(PODS, "a").await;
+        update["metadata"]["annotations"][handler] = json!("runc");
+        let updated = fixture.put(PODS, "a", update, part).await.unwrap();
+        assert_eq!(updated.meta.annotations[handler], "gvisor", "{part:?}");
+    }
+    let metadata = &json!({"annotations": {handler: "runc"}});
+    let binding = crate::PodBinding { node: "n1", uid: None, metadata };
+    let namespace = pod.meta.namespace.as_deref().unwrap();
+    let bound = fixture.objects.create_binding(namespace, "a", &binding, false).await;
+    assert_refused(bound, 403, "a binding cannot set the annotation");
 }
 
 #[tokio::test(flavor = "multi_thread")]
