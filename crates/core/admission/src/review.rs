@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::ByteString;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
-use pontoon_model::status::{Status, StatusCause, StatusDetails};
+use pontoon_model::status::{InnerReason, Status, StatusCause, StatusDetails};
 use pontoon_model::validate::name;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -184,7 +184,8 @@ impl Webhook {
             code => u16::try_from(code).ok().filter(|code| *code < 600).unwrap_or(500),
         };
         let details = given.details.map(|given| Box::new(details(given)));
-        Status { reason, code, details, ..Status::bad_request(message) }
+        let inner_reason = Some(InnerReason::Denied);
+        Status { reason, code, details, inner_reason, ..Status::bad_request(message) }
     }
 
     /// The error of a request if the call fails for this reason, and failures are not ignored.
@@ -219,6 +220,5 @@ fn details(given: meta::StatusDetails) -> StatusDetails {
         uid: given.uid.unwrap_or_default(),
         causes: given.causes.into_iter().flatten().map(cause).collect(),
         retry_after_seconds: given.retry_after_seconds.and_then(|seconds| seconds.try_into().ok()),
-        ..StatusDetails::default()
     }
 }

@@ -267,6 +267,15 @@ fn a_denial_has_the_code_of_an_error() {
 }
 
 #[test]
+fn a_denial_says_nothing_about_the_object() {
+    for (code, reason) in [(404, "NotFound"), (409, "Conflict"), (409, "AlreadyExists")] {
+        let response = json!({"uid": "u", "status": {"code": code, "reason": reason}});
+        let denial = answer("v1", &response, false).unwrap().result.unwrap_err();
+        assert!(!denial.is_not_found() && !denial.is_conflict() && !denial.is_already_exists());
+    }
+}
+
+#[test]
 fn patches_find_the_empty_parts_that_go_writes() {
     let object = json!({"kind": "Deployment", "spec": {"template": {"spec": {}}}});
     let request = Request { object: Some(Arc::new(object)), ..request(DEPLOYMENTS, "", Create) };

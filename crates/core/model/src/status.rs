@@ -34,9 +34,6 @@ pub struct StatusDetails {
     /// When to retry, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after_seconds: Option<u32>,
-    /// Not sent to clients.
-    #[serde(skip)]
-    pub inner_reason: Option<InnerReason>,
 }
 
 /// Tells errors apart for callers in this process, where the API has one reason for several.
@@ -44,6 +41,9 @@ pub struct StatusDetails {
 pub enum InnerReason {
     /// The subnet of a network overlaps with a range that is in use. The only cause says which.
     SubnetOverlaps,
+    /// A webhook has denied the request. It chooses code and reason, so they say nothing about the
+    /// object.
+    Denied,
 }
 
 /// A response without an object: an error, or with code 200 a success.
@@ -63,6 +63,9 @@ pub struct Status {
     pub details: Option<Box<StatusDetails>>,
     /// The HTTP status code.
     pub code: u16,
+    /// Not sent to clients.
+    #[serde(skip)]
+    pub inner_reason: Option<InnerReason>,
 }
 
 /// The metadata of a Status, which is usually empty.
@@ -83,6 +86,7 @@ impl Status {
             reason: reason.to_owned(),
             details: None,
             code,
+            inner_reason: None,
         }
     }
 
@@ -308,12 +312,12 @@ impl Status {
 
     /// Whether the object or path does not exist.
     pub fn is_not_found(&self) -> bool {
-        self.code == 404
+        self.code == 404 && !self.is_denial()
     }
 
     /// Whether the name was taken.
     pub fn is_already_exists(&self) -> bool {
-        self.reason == "AlreadyExists"
+        self.reason == "AlreadyExists" && !self.is_denial()
     }
 
     /// Whether the object's namespace is terminating.
@@ -324,7 +328,11 @@ impl Status {
 
     /// Whether it is a conflict.
     pub fn is_conflict(&self) -> bool {
-        self.reason == "Conflict"
+        self.reason == "Conflict" && !self.is_denial()
+    }
+
+    fn is_denial(&self) -> bool {
+        self.inner_reason == Some(InnerReason::Denied)
     }
 
     /// Whether the requested revision was compacted.

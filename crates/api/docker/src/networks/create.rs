@@ -160,8 +160,8 @@ fn creation_error(status: Status, name: &str) -> DockerError {
     if status.is_already_exists() {
         return already_exists(name);
     }
-    let details = status.details.as_ref();
-    let details = details.filter(|all| all.inner_reason == Some(InnerReason::SubnetOverlaps));
+    let overlaps = status.inner_reason == Some(InnerReason::SubnetOverlaps);
+    let details = status.details.as_ref().filter(|_| overlaps);
     let overlap = details.and_then(|details| details.causes.first());
     let Some(overlap) = overlap else { return status.into() };
     DockerError::new(

@@ -111,7 +111,7 @@ fn check_overlap(name: &str, subnet: Ipv4Net, used: &[UsedRange]) -> Result<(), 
     let why = format!("overlaps with {}, the range of {}", other.range, other.user);
     let error = invalid_value("spec.subnet", &format!("\"{subnet}\""), &why);
     let mut status = Status::invalid(NETWORKS, name, vec![error.into()]);
-    status.details.get_or_insert_default().inner_reason = Some(InnerReason::SubnetOverlaps);
+    status.inner_reason = Some(InnerReason::SubnetOverlaps);
     Err(status)
 }
 

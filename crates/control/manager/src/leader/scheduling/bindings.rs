@@ -13,7 +13,7 @@ use pontoon_scheduler::ClusterSnapshot;
 use tokio::task::JoinSet;
 
 use super::events::{reference, scheduler_event};
-use super::held::{HeldWrites, PlannedBinding, PodKey, is_overtaken};
+use super::held::{HeldWrites, PlannedBinding, PodKey};
 use crate::leader::context::Leader;
 use crate::leader::metrics;
 
@@ -101,7 +101,7 @@ async fn write(leader: Arc<Leader>, pod: Object, binding: PlannedBinding) -> Res
             Ok(())
         }
         // It was deleted, or has been bound before.
-        Err(status) if is_overtaken(&status, &name) => Ok(()),
+        Err(status) if status.is_not_found() || status.is_conflict() => Ok(()),
         Err(status) => {
             tracing::warn!(pod = name, node, error = status.message, "cannot bind a pod");
             let message = format!("Binding rejected: {}", status.message);

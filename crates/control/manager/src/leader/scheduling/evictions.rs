@@ -19,7 +19,6 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::events::{reference, scheduler_event};
-use super::held::is_overtaken;
 use super::waiting::is_pending;
 use super::{PodKey, Scheduling, catch_panic};
 
@@ -127,7 +126,7 @@ impl Scheduling {
             match evicted {
                 Ok(object) => leader.view.apply_written(object),
                 // It is gone, or another pod has its name.
-                Err(status) if is_overtaken(&status, &name) => return Ok(()),
+                Err(status) if status.is_not_found() || status.is_conflict() => return Ok(()),
                 Err(status) => {
                     let error = status.message;
                     tracing::debug!(namespace, pod = name, error, "cannot evict a pod");

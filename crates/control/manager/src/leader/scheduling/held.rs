@@ -9,8 +9,6 @@ use std::task::Poll;
 
 use futures::future::{BoxFuture, FutureExt};
 use pontoon_apiserver::unless_held;
-use pontoon_model::resource::PODS;
-use pontoon_model::status::Status;
 use tokio::task::JoinSet;
 
 /// The most writes that wait for webhooks. Further ones fail.
@@ -105,12 +103,4 @@ impl HeldWrites {
     fn lock(&self) -> MutexGuard<'_, Held> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Whether a write has failed because this pod is gone, or no longer as the scheduler knew it. A
-/// webhook can deny with the same codes, but then the details name no pod.
-pub(super) fn is_overtaken(status: &Status, pod: &str) -> bool {
-    let details = status.details.as_ref();
-    (status.is_not_found() || status.is_conflict())
-        && details.is_some_and(|details| details.kind == PODS.plural && details.name == pod)
 }
