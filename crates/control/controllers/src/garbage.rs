@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_model::names;
 use pontoon_model::object::OwnerReference;
-use pontoon_model::resource::{Resource, ResourceRegistry};
+use pontoon_model::resource::{API_SERVICES, Resource, ResourceRegistry};
 
 use crate::edit;
 use crate::plan::{Absent, Plan, PlanAction, Propagation};
@@ -101,6 +101,7 @@ fn owner_state(dependent: &CachedObject, owner: &OwnerReference, cache: &Cache) 
     };
     match cache.by_uid(&owner.uid) {
         None if !cache.is_listed(kind) => OwnerState::Unlisted,
+        None if kind.is_custom && is_aggregated(&owner.api_version, cache) => OwnerState::Existing,
         None => OwnerState::Deleted,
         Some((_, entry)) => {
             let is_waiting =
@@ -108,6 +109,14 @@ fn owner_state(dependent: &CachedObject, owner: &OwnerReference, cache: &Cache) 
             if is_waiting { OwnerState::Waiting } else { OwnerState::Existing }
         }
     }
+}
+
+/// Whether an aggregated server has the objects of this group version, instead of the store.
+fn is_aggregated(api_version: &str, cache: &Cache) -> bool {
+    let Some((group, version)) = api_version.split_once('/') else { return false };
+    let entry = cache.entry(&Key::new(API_SERVICES, None, &format!("{version}.{group}")));
+    let value = entry.and_then(|entry| entry.object.value().ok());
+    value.is_some_and(|value| value["spec"]["service"].is_object())
 }
 
 /// Deletes the object if none of its owners exists, or removes references to deleted owners.

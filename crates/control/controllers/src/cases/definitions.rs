@@ -6,8 +6,8 @@ use pontoon_crd::CLEANUP_FINALIZER;
 use pontoon_model::object::Object;
 use pontoon_model::patch;
 use pontoon_model::resource::{
-    CLUSTER_ROLES, CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, CustomNames, CustomResources,
-    POD_DISRUPTION_BUDGETS, PODS, Resource, ResourceRegistry,
+    API_SERVICES, CLUSTER_ROLES, CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, CustomNames,
+    CustomResources, POD_DISRUPTION_BUDGETS, PODS, Resource, ResourceRegistry,
 };
 use pontoon_scheduler::Move;
 use serde_json::{Value, json};
@@ -97,6 +97,20 @@ fn add_dependent(cache: &mut Cache) -> Key {
     let owner = json!({"apiVersion": "example.com/v0", "kind": "Widget", "name": "w", "uid": "w"});
     add_object(cache, CONFIG_MAPS, object("c", &json!({"ownerReferences": [owner]})));
     Key::new(CONFIG_MAPS, Some("default"), "c")
+}
+
+#[test]
+fn an_owner_in_an_aggregated_server_is_not_taken_for_deleted() {
+    for (service, is_collected) in [(json!(null), true), (json!({"name": "api"}), false)] {
+        let mut cache = Cache::default();
+        let widgets = serve_widgets(&mut cache);
+        cache.mark_listed(widgets);
+        let metadata = json!({"name": "v0.example.com", "uid": "api"});
+        let api = json!({"metadata": metadata, "spec": {"service": service}});
+        add_object(&mut cache, API_SERVICES, api);
+        let dependent = add_dependent(&mut cache);
+        assert_eq!(!garbage::reconcile(now(), &dependent, &cache).is_empty(), is_collected);
+    }
 }
 
 #[test]
