@@ -16,11 +16,13 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use pontoon_apiserver::{AggregatedObjects, Informer, ListOptions, Objects};
-use pontoon_http::NodeProxy;
+use http::Method;
+use pontoon_apiserver::{AggregatedObjects, AggregatedRead, Informer, ListOptions, Objects};
+use pontoon_http::{NodeProxy, percent};
 use pontoon_model::object::Object;
 use pontoon_model::resource::API_SERVICES;
 use pontoon_model::status::Status;
+use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -114,16 +116,16 @@ impl Aggregator {
 
     fn publish(&self, stored: &[Object]) {
         let known = self.remotes.borrow().clone().unwrap_or_default();
-        let remotes = stored.iter().filter_map(|object| self.remote(object, &known)).collect();
-        self.remotes.send_replace(Some(Arc::new(Remotes(remotes))));
+        let remotes = Remotes::new(stored.iter().filter_map(|object| self.remote(object, &known)));
+        self.remotes.send_replace(Some(Arc::new(remotes)));
     }
 
     /// The API of an APIService that is not local. Its checks go on while its endpoint stays.
     fn remote(&self, object: &Object, known: &Remotes) -> Option<Remote> {
         let typed = object.typed().ok()?;
         let (endpoint, revision) = (Endpoint::of(&typed)?, object.meta.resource_version);
-        let same = known.find(&endpoint.group, &endpoint.version);
-        if let Some(same) = same.filter(|same| same.checked.endpoint == endpoint) {
+        let mut known = known.served.iter().chain(&known.waiting);
+        if let Some(same) = known.find(|one| one.checked.endpoint == endpoint) {
             if same.revision != revision {
                 same.checked.check_soon();
             }
@@ -141,6 +143,26 @@ impl AggregatedObjects for Aggregator {
         Box::pin(async move {
             let remotes = self.remotes().await?;
             namespaces::empty(&self.objects, &self.client, &remotes, namespace).await
+        })
+    }
+
+    fn read<'a>(&'a self, read: AggregatedRead<'a>) -> BoxFuture<'a, Result<Value, String>> {
+        Box::pin(async move {
+            let AggregatedRead { group, segments, parameters } = read;
+            let remotes = self.remotes().await.map_err(|status| status.message)?;
+            let checked = remotes.preferred(group).map(|remote| remote.checked.clone());
+            let checked =
+                checked.ok_or_else(|| format!("no APIService for {group} is available"))?;
+            drop(remotes);
+            let segments = Vec::from_iter(segments.iter().map(percent::encode));
+            let query =
+                parameters.iter().map(|(name, text)| format!("{name}={}", percent::encode(text)));
+            let (endpoint, query) = (&checked.endpoint, Vec::from_iter(query).join("&"));
+            let path = format!("/{}/{}?{query}", endpoint.path(), segments.join("/"));
+            let body =
+                checks::call(&self.client, endpoint, Method::GET, path.trim_end_matches('?'));
+            let body = body.await.map_err(|error| error.message)?;
+            serde_json::from_slice(&body).map_err(|e| format!("read the response of {group}: {e}"))
         })
     }
 }

@@ -3,11 +3,15 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
+use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
 use crate::ByteStream;
+
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A new connection to a node's API (port 10250), authenticated by TLS, or to a pod.
 pub type NodeStream = Box<dyn ByteStream>;
@@ -40,6 +44,11 @@ pub trait NodeProxy: Send + Sync + 'static {
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
+            // A watch writes nothing, and would never notice that the pod's node has died.
+            sockopt::set_socket_keepalive(&stream, true)?;
+            sockopt::set_tcp_keepidle(&stream, KEEPALIVE_INTERVAL)?;
+            sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
+            sockopt::set_tcp_keepcnt(&stream, 3)?;
             Ok(Box::new(stream) as NodeStream)
         })
     }

@@ -62,7 +62,7 @@ mod watch_cache;
 
 pub use account::TOKENS_PROTOCOL;
 pub use admission::TRAFFIC_PROTOCOL;
-pub use aggregated::AggregatedObjects;
+pub use aggregated::{AggregatedObjects, AggregatedRead};
 pub use backends::{AddressCheck, ServiceBackends, pod_address};
 pub use bind::PodBinding;
 pub use body::strict_decoding_error;

@@ -12,12 +12,13 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::aggregated::AggregatedObjects;
+use crate::aggregated::{AggregatedObjects, AggregatedRead};
 use crate::client::ClientRequest;
 use crate::conversion::Converter;
 use crate::definitions::{DefinedKind, Definitions};
 use crate::encryption::SecretsKeyring;
 use crate::event_lease::EventLease;
+use crate::held::may_hold;
 use crate::options::{ListOptions, WriteOptions, WrittenPart};
 use crate::plugin::AdmissionPlugin;
 use crate::quota_locks::QuotaLocks;
@@ -167,6 +168,12 @@ impl Objects {
         let stopping = || Status::service_unavailable("the API server is shutting down");
         let servers = servers.upgrade().ok_or_else(stopping)?;
         servers.delete_in(namespace).await
+    }
+
+    /// Reads from an aggregated API. A slow one holds the caller as a webhook does.
+    pub async fn read_aggregated(&self, read: AggregatedRead<'_>) -> Result<Value, String> {
+        let servers = self.inner.aggregated.get().and_then(Weak::upgrade);
+        may_hold(servers.ok_or("the API server is not running")?.read(read)).await
     }
 
     pub(crate) fn client(&self) -> Option<&ClientRequest> {

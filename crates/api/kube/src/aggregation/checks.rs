@@ -14,13 +14,14 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{
     APIService, APIServiceCondition,
 };
 use pontoon_apiserver::Objects;
+use pontoon_backoff::Schedule;
 use pontoon_http::client;
 use pontoon_model::object::time;
 use pontoon_model::resource::API_SERVICES;
 use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
 use serde_json::Value;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::client::{Client, Unavailable, set_user};
 use super::merge;
@@ -28,8 +29,11 @@ use super::remote::{AVAILABLE, Checked, Endpoint};
 
 /// The pause after a check that has passed.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// The pause after one that has failed.
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// The pauses after those that have failed for the same reason. They grow only if a server was
+/// asked.
+const BACKOFF: Schedule = Schedule::new(Duration::from_secs(2), INTERVAL);
+/// How often the message of a lasting failure is written. It may differ in each check.
+const MESSAGE_INTERVAL: Duration = Duration::from_secs(60);
 /// The shortest pause, however often a check is asked for.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
 /// The time for one answer.
@@ -41,17 +45,25 @@ const MAX_BYTES: usize = 16 << 20;
 
 /// Runs until it is dropped.
 pub(super) async fn run(objects: Objects, client: Arc<Client>, checked: Arc<Checked>) {
+    let (mut backoff, mut reported_at) = (BACKOFF.start(), Instant::now());
     loop {
         let result = check(&client, &checked).await;
         if objects.store().leadership().borrow().is_me {
-            let reported = report(&objects, &checked.endpoint, &result).boxed().await;
-            if let Err(status) = reported {
+            let renews_message = reported_at.elapsed() >= MESSAGE_INTERVAL;
+            if renews_message {
+                reported_at = Instant::now();
+            }
+            let reported = report(&objects, &checked.endpoint, &result, renews_message);
+            if let Err(status) = reported.boxed().await {
                 let name = checked.endpoint.name();
                 tracing::debug!(name, error = status.message, "cannot update an APIService");
             }
         }
         sleep(MIN_PAUSE).await;
-        let pause = if result.is_ok() { INTERVAL } else { RETRY_PAUSE };
+        if !result.as_ref().is_err_and(|error| error.reason == Unavailable::FAILED) {
+            backoff.reset();
+        }
+        let pause = if result.is_ok() { INTERVAL } else { backoff.next_delay() };
         timeout(pause, checked.wake.notified()).await.ok();
     }
 }
@@ -75,8 +87,9 @@ async fn check(client: &Client, checked: &Checked) -> Result<(), Unavailable> {
             findings.resources = resources;
         }
     }
-    let index = call(client, endpoint, Method::GET, "/openapi/v3").await.unwrap_or_default();
-    checked.findings().schema_url = schema_url(endpoint, &index);
+    if let Ok(index) = call(client, endpoint, Method::GET, "/openapi/v3").await {
+        checked.findings().schema_url = schema_url(endpoint, &index);
+    }
     Ok(())
 }
 
@@ -104,8 +117,9 @@ pub(super) async fn call(
         set_user(request.headers_mut(), &identity).map_err(|status| failed(&status.message))?;
         let (response, _connection) =
             client::send(stream, request).await.map_err(|e| failed(&e))?;
-        if !response.status().is_success() {
-            return Err(failed(&format!("bad status {}", response.status())));
+        let code = response.status();
+        if !code.is_success() {
+            return Err(Unavailable { code: Some(code), ..failed(&format!("bad status {code}")) });
         }
         let body = Limited::new(response.into_body(), MAX_BYTES).collect().boxed().await;
         Ok(body.map_err(|e| failed(&e))?.to_bytes())
@@ -125,13 +139,25 @@ async fn report(
     objects: &Objects,
     endpoint: &Endpoint,
     result: &Result<(), Unavailable>,
+    renews_message: bool,
 ) -> Result<(), Status> {
     let stored = objects.get_local(API_SERVICES, None, &endpoint.name()).await?;
     let typed = stored.typed::<APIService>().ok();
     let Some(typed) = typed.filter(|typed| Endpoint::of(typed).as_ref() == Some(endpoint)) else {
         return Ok(());
     };
+    let has_reason = |reason: &str| {
+        let mut conditions = typed.status.iter().flat_map(|s| s.conditions.iter().flatten());
+        conditions.any(|one| {
+            one.type_ == AVAILABLE && one.status == "False" && one.reason.as_deref() == Some(reason)
+        })
+    };
     match result {
+        Err(why)
+            if why.reason == Unavailable::FAILED && !renews_message && has_reason(why.reason) =>
+        {
+            Ok(())
+        }
         Ok(()) => set_condition(objects, typed, ["True", "Passed", "all checks passed"]).await,
         Err(why) => set_condition(objects, typed, ["False", why.reason, &why.message]).await,
     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use pontoon_apiserver::Objects;
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_dial::tls::{self, Trust};
@@ -56,14 +56,20 @@ struct Certificate {
 pub(crate) struct Unavailable {
     pub(super) reason: &'static str,
     pub message: String,
+    /// The status of the server's response, if it has sent one.
+    pub(super) code: Option<StatusCode>,
 }
 
 impl Unavailable {
     /// The reason if the Service has a pod, which has failed.
     pub(super) const FAILED: &str = "FailedDiscoveryCheck";
 
+    fn new(reason: &'static str, message: String) -> Self {
+        Self { reason, message, code: None }
+    }
+
     pub(super) fn failed(message: String) -> Self {
-        Self { reason: Self::FAILED, message }
+        Self::new(Self::FAILED, message)
     }
 }
 
@@ -97,7 +103,7 @@ impl Client {
                         Err(error) => Unavailable::failed(error.to_string()),
                     }
                 }
-                Err(status) => Unavailable { reason: "MissingEndpoints", message: status.message },
+                Err(status) => Unavailable::new("MissingEndpoints", status.message),
             };
             if backends.is_empty() {
                 return Err(first_error.unwrap_or(error));
@@ -119,7 +125,7 @@ impl Client {
             _ if status.is_not_found() => ("ServiceNotFound", "is not present".to_owned()),
             _ => ("ServiceAccessError", format!("cannot be checked due to: {}", status.message)),
         };
-        Unavailable { reason, message: format!("service/{service} in {namespace:?} {problem}") }
+        Unavailable::new(reason, format!("service/{service} in {namespace:?} {problem}"))
     }
 
     async fn connect_pod(&self, endpoint: &Endpoint, pod: SocketAddr) -> io::Result<NodeStream> {

@@ -59,7 +59,7 @@ impl Remotes {
     /// Completes `/openapi/v3`.
     pub(crate) fn add_to_schemas(&self, index: &mut Value) {
         let Some(paths) = index["paths"].as_object_mut() else { return };
-        for remote in &self.0 {
+        for remote in &self.served {
             let path = remote.checked.endpoint.path();
             match remote.checked.findings().schema_url.as_ref().filter(|_| remote.is_available) {
                 Some(url) => paths.insert(path, json!({"serverRelativeURL": url})),
@@ -77,12 +77,14 @@ impl Remotes {
         new: impl Fn(&str) -> Value,
         complete: impl Fn(&mut Value),
     ) {
-        let Some(groups) = groups.as_array_mut().filter(|_| !self.0.is_empty()) else { return };
+        let Some(groups) = groups.as_array_mut().filter(|_| !self.served.is_empty()) else {
+            return;
+        };
         let name_of = |group: &Value| {
             group.pointer(name_at).and_then(Value::as_str).unwrap_or_default().to_owned()
         };
         let mut priorities = BTreeMap::<&str, i32>::new();
-        for remote in &self.0 {
+        for remote in &self.served {
             let highest = priorities.entry(&remote.checked.endpoint.group).or_default();
             *highest = remote.group_priority.max(*highest);
         }
@@ -113,7 +115,7 @@ impl Remotes {
             group != metrics_group::GROUP && self.find(group, &version_of(local)).is_none()
         });
         let mut all = Vec::from_iter(local.map(|local| (CUSTOM_PRIORITIES.1, local.clone())));
-        let remotes = self.0.iter().filter(|remote| remote.checked.endpoint.group == group);
+        let remotes = self.served.iter().filter(|remote| remote.checked.endpoint.group == group);
         all.extend(remotes.map(|remote| (remote.version_priority, entry(remote))));
         all.sort_by(|(a, one), (b, other)| {
             b.cmp(a).then_with(|| compare_versions(&version_of(one), &version_of(other)))

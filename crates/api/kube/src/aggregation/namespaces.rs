@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::join_all;
-use http::Method;
+use http::{Method, StatusCode};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition};
 use pontoon_apiserver::Objects;
@@ -16,12 +17,14 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::checks::call;
-use super::client::Client;
+use super::client::{Client, Unavailable};
 use super::remote::{Endpoint, Remote, Remotes};
 
 /// The time that a server gets in one attempt. The namespace controller repeats it.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const FAILURE: &str = "NamespaceDeletionContentFailure";
+const METRICS_GROUPS: [&str; 3] =
+    ["metrics.k8s.io", "custom.metrics.k8s.io", "external.metrics.k8s.io"];
 
 /// Fails unless no object remains, and says why in a condition of the namespace.
 pub(super) async fn empty(
@@ -32,7 +35,12 @@ pub(super) async fn empty(
 ) -> Result<(), Status> {
     let mut each = Vec::new();
     // A server in this namespace has gone with its pods, and would hold it up for ever.
-    for remote in remotes.0.iter().filter(|one| one.checked.endpoint.namespace != namespace) {
+    // One for metrics has nothing to delete, even if it has never said so.
+    let remotes = remotes.served.iter().filter(|one| {
+        let endpoint = &one.checked.endpoint;
+        endpoint.namespace != namespace && !METRICS_GROUPS.contains(&endpoint.group.as_str())
+    });
+    for remote in remotes {
         let emptying = async move {
             let result = timeout(TIMEOUT, empty_one(client, remote, namespace)).await;
             let why = result.unwrap_or_else(|elapsed| Err(elapsed.to_string())).err()?;
@@ -49,7 +57,7 @@ pub(super) async fn empty(
     Err(Status::service_unavailable(message))
 }
 
-/// A server that has listed nothing to delete, such as one for metrics, need not be available.
+/// A server that has listed nothing to delete need not be available.
 async fn empty_one(client: &Client, remote: &Remote, namespace: &str) -> Result<(), String> {
     let resources = remote.checked.findings().resources.clone();
     let resources = resources.ok_or("it has not listed its resources yet")?;
@@ -69,12 +77,10 @@ async fn empty_one(client: &Client, remote: &Remote, namespace: &str) -> Result<
         if found.is_empty() {
             continue;
         }
-        let paths: Vec<String> = match has("deletecollection") {
-            true => vec![path.clone()],
-            false => found.iter().map(|name| format!("{path}/{}", percent::encode(name))).collect(),
-        };
-        for path in &paths {
-            call(client, endpoint, Method::DELETE, path).await.map_err(|error| error.message)?;
+        if !has("deletecollection") || !delete(client, endpoint, &path).await? {
+            for name in found {
+                delete(client, endpoint, &format!("{path}/{}", percent::encode(&name))).await?;
+            }
         }
         if !names(client, endpoint, &path).await?.is_empty() {
             return Err(format!("some {plural} remain"));
@@ -83,10 +89,28 @@ async fn empty_one(client: &Client, remote: &Remote, namespace: &str) -> Result<
     Ok(())
 }
 
+/// Returns false if the server has no such thing. The policy removes the finalizers of a foreground
+/// or orphan deletion, which no garbage collector would.
+async fn delete(client: &Client, endpoint: &Endpoint, path: &str) -> Result<bool, String> {
+    let path = format!("{path}?propagationPolicy=Background");
+    Ok(if_served(call(client, endpoint, Method::DELETE, &path).await)?.is_some())
+}
+
+fn if_served(response: Result<Bytes, Unavailable>) -> Result<Option<Bytes>, String> {
+    match response {
+        Ok(body) => Ok(Some(body)),
+        Err(Unavailable {
+            code: Some(StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED),
+            ..
+        }) => Ok(None),
+        Err(error) => Err(error.message),
+    }
+}
+
 /// The names of the first objects in a collection.
 async fn names(client: &Client, endpoint: &Endpoint, path: &str) -> Result<Vec<String>, String> {
     let list = call(client, endpoint, Method::GET, &format!("{path}?limit=100")).await;
-    let list = list.map_err(|error| error.message)?;
+    let Some(list) = if_served(list)? else { return Ok(Vec::new()) };
     let list: Value = serde_json::from_slice(&list).map_err(|e| format!("read {path}: {e}"))?;
     let items = list["items"].as_array().into_iter().flatten();
     Ok(items.filter_map(|item| item["metadata"]["name"].as_str().map(str::to_owned)).collect())

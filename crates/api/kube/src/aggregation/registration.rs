@@ -8,10 +8,12 @@ use std::time::Duration;
 use futures::FutureExt;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, TRAFFIC_PROTOCOL};
-use pontoon_cluster::records::{ClusterRecords, PROXY_CLIENT};
+use pontoon_backoff::Schedule;
+use pontoon_cluster::records::{CLUSTER_KEY, ClusterRecords, PROXY_CLIENT};
 use pontoon_model::names::{CONFIG_MAP_EXTENSION_TRUST, LABEL_AUTOMANAGED, NAMESPACE_SYSTEM};
 use pontoon_model::resource::{API_SERVICES, CONFIG_MAPS, ResourceRegistry};
 use pontoon_model::status::Status;
+use pontoon_store::WatchRequest;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -24,15 +26,21 @@ use crate::discovery;
 
 /// The pause in which changes gather.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The pause after an error, and between two looks at the CAs.
+/// The pause after an error, and while some managers do not know the kind.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// The pauses after failures to publish the CAs.
+const BACKOFF: Schedule = Schedule::new(PAUSE, Duration::from_secs(60));
 /// The `groupPriorityMinimum` and `versionPriority` of built-in groups.
 const BUILT_IN_PRIORITIES: (i32, i32) = (18_000, 15);
 
-/// Whether this manager leads, and all managers know the kind.
-fn is_in_charge(objects: &Objects) -> bool {
+/// Waits until this manager leads, and all managers know the kind.
+async fn be_in_charge(objects: &Objects) {
     let store = objects.store();
-    store.leadership().borrow().is_me && store.protocol() >= TRAFFIC_PROTOCOL
+    while store.leadership().wait_for(|now| now.is_me).await.is_err()
+        || store.protocol() < TRAFFIC_PROTOCOL
+    {
+        sleep(INTERVAL).await;
+    }
 }
 
 /// Keeps the local APIServices. `stored` changes with any APIService.
@@ -43,9 +51,8 @@ pub(super) async fn keep_local(
     let (mut registry, mut leadership) = (objects.watch_registry(), objects.store().leadership());
     loop {
         sleep(PAUSE).await;
-        if !is_in_charge(&objects) {
-            sleep(INTERVAL).await;
-        } else if let Err(status) = register(&objects).boxed().await {
+        be_in_charge(&objects).await;
+        if let Err(status) = register(&objects).boxed().await {
             tracing::debug!(error = status.message, "cannot update the local APIServices");
             sleep(INTERVAL).await;
         } else {
@@ -107,13 +114,28 @@ fn local_services(registry: &ResourceRegistry) -> BTreeMap<String, Value> {
 /// Keeps the CAs of the managers' client certificates, and the ConfigMap.
 pub(super) async fn keep_trust(objects: Objects) {
     let records = ClusterRecords::new(objects.store().clone());
+    let config_map = CONFIG_MAPS.key(Some(NAMESPACE_SYSTEM), CONFIG_MAP_EXTENSION_TRUST);
+    let watch = |key: &str| objects.store().watch(WatchRequest::key(key.to_owned()));
+    let (mut last_error, mut backoff) = (None, BACKOFF.start());
     loop {
-        if is_in_charge(&objects)
-            && let Err(error) = publish_trust(&objects, &records).boxed().await
-        {
-            tracing::debug!(error, "cannot publish the CAs for aggregated APIs");
+        sleep(PAUSE).await;
+        be_in_charge(&objects).await;
+        // Before the reads, so that no change is missed.
+        let watches = (watch(CLUSTER_KEY), watch(&config_map));
+        let error = publish_trust(&objects, &records).boxed().await.err();
+        if let Some(error) = error.as_ref().filter(|_| error == last_error) {
+            tracing::warn!(error, "cannot publish the CAs for aggregated APIs");
         }
-        sleep(INTERVAL).await;
+        if let (None, (Ok(mut cluster), Ok(mut config_map))) = (&error, watches) {
+            tokio::select! {
+                _ = cluster.next() => {}
+                _ = config_map.next() => {}
+            }
+            backoff.reset();
+        } else {
+            sleep(backoff.next_delay()).await;
+        }
+        last_error = error;
     }
 }
 
@@ -123,7 +145,9 @@ async fn publish_trust(objects: &Objects, records: &ClusterRecords) -> Result<()
     let wanted = json!({
         "metadata": {"namespace": NAMESPACE_SYSTEM, "name": CONFIG_MAP_EXTENSION_TRUST},
         "data": {
-            "client-ca-file": cas.cluster_bundle(),
+            // Not the cluster's CA: a server would take a node for the user of the same name, and
+            // would not know which certificates are revoked.
+            "client-ca-file": cas.bundle(),
             "requestheader-client-ca-file": cas.bundle(),
             "requestheader-allowed-names": list(PROXY_CLIENT),
             "requestheader-username-headers": list(USER),

@@ -7,12 +7,18 @@ use serde_json::Value;
 use tokio::sync::Notify;
 use tokio_util::sync::DropGuard;
 
+use crate::metrics_group;
+
 /// The type of the condition.
 pub(super) const AVAILABLE: &str = "Available";
 
 /// All aggregated APIs at one moment.
 #[derive(Default)]
-pub(crate) struct Remotes(pub(super) Vec<Remote>);
+pub(crate) struct Remotes {
+    pub(super) served: Vec<Remote>,
+    /// Those of `metrics.k8s.io` that are not available. The built-in group serves meanwhile.
+    pub(super) waiting: Vec<Remote>,
+}
 
 /// An APIService that has a Service.
 pub(crate) struct Remote {
@@ -56,15 +62,28 @@ pub(super) struct Findings {
 }
 
 impl Remotes {
+    pub(super) fn new(all: impl Iterator<Item = Remote>) -> Self {
+        let (served, waiting) = all.partition(|remote| {
+            remote.is_available || remote.checked.endpoint.group != metrics_group::GROUP
+        });
+        Self { served, waiting }
+    }
+
     pub(crate) fn find(&self, group: &str, version: &str) -> Option<&Remote> {
-        self.0.iter().find(|remote| {
+        self.served.iter().find(|remote| {
             let endpoint = &remote.checked.endpoint;
             endpoint.group == group && endpoint.version == version
         })
     }
 
+    /// The available version of a group that has the highest priority.
+    pub(super) fn preferred(&self, group: &str) -> Option<&Remote> {
+        let versions = self.served.iter().filter(|one| one.checked.endpoint.group == group);
+        versions.filter(|one| one.is_available).max_by_key(|one| one.version_priority)
+    }
+
     pub(crate) fn has_group(&self, group: &str) -> bool {
-        self.0.iter().any(|remote| remote.checked.endpoint.group == group)
+        self.served.iter().any(|remote| remote.checked.endpoint.group == group)
     }
 }
 

@@ -45,7 +45,10 @@ pub(super) async fn serve(
     let class = if is_long_running { RequestClass::LongRunning } else { RequestClass::Short };
     let in_flight = shared.in_flight.enter(&identity.user, address(&request), class)?;
     if !target.is_document() {
-        check_access(shared, identity, Attributes::of_aggregated(verb, target), &query).await?;
+        // Go's servers drop a parameter that has a semicolon, and would list all objects.
+        let is_dropped = request.uri().query().is_some_and(|raw| raw.contains(';'));
+        let selector = query.get("fieldSelector").filter(|_| !is_dropped).unwrap_or_default();
+        check_access(shared, identity, Attributes::of_aggregated(verb, target), selector).await?;
     }
     let forwarding = forward(shared, identity, target, request, in_flight).boxed();
     match class {
@@ -58,11 +61,10 @@ async fn check_access<'r>(
     shared: &ServerContext,
     identity: &Identity,
     mut attributes: Attributes<'r>,
-    query: &'r KubeQuery,
+    selector: &'r str,
 ) -> Result<(), Status> {
     // A list or watch of one object has its name.
     if matches!(attributes.verb, "list" | "watch") && attributes.name.is_empty() {
-        let selector = query.get("fieldSelector").unwrap_or_default();
         attributes.name = authorize::required_value(selector, "metadata.name").unwrap_or_default();
     }
     match authorize::authorize(shared, identity, &attributes).await {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use http::Request;
 use http_body_util::BodyExt;
+use pontoon_apiserver::AggregatedRead;
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::testing::cluster_record;
 use pontoon_model::resource::{ROLE_BINDINGS, ROLES};
@@ -97,11 +98,13 @@ async fn versions(cluster: &TestCluster, group: &str) -> Vec<Value> {
 async fn authorized_requests_are_passed_on_with_their_user() {
     let metadata = json!({"name": "flunders", "namespace": "default"});
     let rule = json!({"apiGroups": ["wardle.test"], "resources": ["flunders"], "verbs": ["create", "list"]});
+    let named = json!({"apiGroups": ["wardle.test"], "resources": ["fischers"], "verbs": ["list"], "resourceNames": ["a"]});
     let binding = json!({
         "metadata": metadata, "subjects": [{"kind": "User", "name": "eve"}],
         "roleRef": {"kind": "Role", "name": "flunders"},
     });
-    let roles = [(ROLES, json!({"metadata": metadata, "rules": [rule]})), (ROLE_BINDINGS, binding)];
+    let roles =
+        [(ROLES, json!({"metadata": metadata, "rules": [rule, named]})), (ROLE_BINDINGS, binding)];
     let cluster = TestCluster::start_with_roles(&roles).await;
     serve_wardle(&cluster).await;
     let extra = [("example.com/a".to_owned(), vec!["b".to_owned()])].into();
@@ -127,7 +130,10 @@ async fn authorized_requests_are_passed_on_with_their_user() {
     ]);
     assert_eq!((&response.json()["headers"], response.header("set-cookie")), (&expected, ""));
     let padded = Identity::new("eve", [" system:masters".to_owned()]);
+    let by_name = FLUNDERS.replace("flunders", "fischers?fieldSelector=metadata.name%3Da");
     for (identity, path, code) in [
+        (&eve, by_name.clone(), 200),
+        (&eve, format!("{by_name},b%3Dc;d"), 403),
         (&eve, FLUNDERS.to_owned(), 200),
         (&eve, "/apis/wardle.test/v1".to_owned(), 200),
         (&eve, format!("{FLUNDERS}?watch=1"), 403),
@@ -255,10 +261,30 @@ async fn a_service_replaces_metrics_and_custom_resources() {
     assert_eq!(discovered(&cluster, "metrics.k8s.io").await.as_array().unwrap().len(), 1);
     assert_eq!(cluster.get("/apis/metrics.k8s.io/v1beta1/nodes").await.json()["kind"], "Flunder");
     assert_eq!(cluster.get("/apis/metrics.k8s.io/v1").await.code, 404);
-    let delete = Request::delete(format!("{API_SERVICES}/v1beta1.metrics.k8s.io"));
-    assert_eq!(cluster.send(delete.body(String::new()).unwrap()).await.code, 200);
+    server.is_broken.store(true, Ordering::SeqCst);
+    patch(&cluster, "v1beta1.metrics.k8s.io", json!({"metadata": {"labels": {"a": "b"}}})).await;
     eventually("the built-in one", async || versions(&cluster, "metrics.k8s.io").await.len() == 2)
         .await;
+    let built_in = cluster.get("/apis/metrics.k8s.io/v1beta1/nodes").await.json();
+    assert_eq!(built_in["kind"], "NodeMetricsList");
+}
+
+#[tokio::test]
+async fn the_manager_reads_from_the_available_version() {
+    let cluster = TestCluster::start().await;
+    let (segments, parameters) = (["a b".to_owned(), "c".to_owned()], [("x", "y=&z".to_owned())]);
+    let read =
+        AggregatedRead { group: "wardle.test", segments: &segments, parameters: &parameters };
+    let refusal = cluster.objects.read_aggregated(read).await.unwrap_err();
+    assert_eq!(refusal, "no APIService for wardle.test is available");
+    let (server, _) = serve_wardle(&cluster).await;
+    let mut unavailable = server.api_service("wardle.test", "v2");
+    unavailable["spec"]["versionPriority"] = json!(300);
+    unavailable["spec"]["service"]["name"] = json!("missing");
+    cluster.create(API_SERVICES, unavailable).await;
+    eventually("both", async || versions(&cluster, "wardle.test").await.len() == 2).await;
+    let seen = cluster.objects.read_aggregated(read).await.unwrap();
+    assert_eq!(seen["request"], "GET /apis/wardle.test/v1/a%20b/c?x=y%3D%26z ");
 }
 
 #[tokio::test]
@@ -288,20 +314,21 @@ async fn the_second_ca_is_replaced_with_that_of_the_cluster() {
     let cluster = TestCluster::start().await;
     let (_server, records) = serve_wardle(&cluster).await;
     let bundle = async |key: &str| trust(&cluster.objects).await[key].as_str().unwrap().to_owned();
-    let follow = async || {
-        let own = records.cluster().await.unwrap().ca_bundle();
-        eventually("the new CAs", async || bundle("client-ca-file").await == own).await;
+    let follow = async |before: &str| {
+        let key = "requestheader-client-ca-file";
+        eventually("the new CAs", async || bundle(key).await != before).await;
         assert_eq!(cluster.get(FLUNDERS).await.code, 200);
-        let second = bundle("requestheader-client-ca-file").await;
+        let (own, second) = (records.cluster().await.unwrap().ca_bundle(), bundle(key).await);
         assert!(second.split("-----").all(|part| part.len() < 100 || !own.contains(part)));
+        assert_eq!(bundle("client-ca-file").await, second, "no node's certificate counts");
         second
     };
-    let first = follow().await;
+    let first = follow("").await;
     assert_eq!(bundle("requestheader-allowed-names").await, r#"["front-proxy-client"]"#);
     records.replace_ca(0).await.unwrap();
-    let both = follow().await;
+    let both = follow(&first).await;
     records.drop_former_ca(&records.cluster().await.unwrap(), 0).await.unwrap();
-    assert_eq!(format!("{}{first}", follow().await), both);
+    assert_eq!(format!("{}{first}", follow(&both).await), both);
 }
 
 #[tokio::test]
@@ -319,6 +346,11 @@ async fn a_namespace_is_not_empty_until_its_aggregated_objects_are_gone() {
     let cluster = TestCluster::start().await;
     let (server, _) = serve_wardle(&cluster).await;
     cluster.create("/api/v1/namespaces", json!({"metadata": {"name": "doomed"}})).await;
+    let mut never_up = server.api_service("external.metrics.k8s.io", "v1beta1");
+    never_up["spec"]["service"]["name"] = json!("missing");
+    cluster.create(API_SERVICES, never_up).await;
+    eventually("metrics", async || cluster.get("/apis/external.metrics.k8s.io").await.code == 200)
+        .await;
     cluster.objects.delete_aggregated("doomed").await.unwrap();
     assert!(!server.has_object.load(Ordering::SeqCst));
     server.is_broken.store(true, Ordering::SeqCst);

@@ -150,7 +150,8 @@ async fn respond(request: Request<Incoming>, server: &ExtensionServer) -> Respon
             json!({"items": Vec::from_iter(item)})
         }
         [.., "doomed", "flunders", "a"] if request.method() == "DELETE" => {
-            server.has_object.store(false, Ordering::SeqCst);
+            let has_finalizer = uri.query() != Some("propagationPolicy=Background");
+            server.has_object.store(has_finalizer, Ordering::SeqCst);
             json!({})
         }
         [.., "moved"] => return response.status(302).header("location", "/").body(empty).unwrap(),

@@ -35,8 +35,7 @@ impl ProxyCas {
     }
 
     /// The certificates (PEM) of the cluster's CAs to which they belong.
-    #[must_use]
-    pub fn cluster_bundle(&self) -> String {
+    fn cluster_bundle(&self) -> String {
         self.0.iter().map(|one| one.owner.as_str()).collect()
     }
 
