@@ -1,9 +1,12 @@
 //! The controller of HorizontalPodAutoscalers. Unlike the others, it needs more than the cache: the
-//! samples of the pods, and what it has recommended before. So the leader runs it apart from them.
+//! samples of the pods, the answers of adapters, and what it has recommended before. So the leader
+//! runs it apart from them.
 //!
 //! A round has two steps. [`decide`] says whether the target gets another size, and
 //! [`Decision::finish`] plans the status and the events once it is known how that went.
 
+mod adapter;
+mod amount;
 mod behavior;
 mod metric;
 mod status;
@@ -21,6 +24,7 @@ use pontoon_cache::{Cache, Key, pod_state};
 
 use crate::edit;
 use crate::plan::{EventType, Plan, PlanAction};
+pub use adapter::{MetricAnswers, MetricQuery};
 use behavior::Behavior;
 pub use behavior::ScalingHistory;
 use metric::Measurement;
@@ -55,6 +59,26 @@ pub fn nodes(key: &Key, cache: &Cache) -> BTreeSet<String> {
     pods.into_iter().filter_map(|pod| pod_state::node(pod)).map(str::to_owned).collect()
 }
 
+/// What an autoscaler needs from adapters, by the index of the metric.
+pub fn queries(key: &Key, cache: &Cache) -> Vec<(usize, Result<MetricQuery, String>)> {
+    let autoscaler = cache.get::<HorizontalPodAutoscaler>(key.namespace.as_deref(), &key.name);
+    let Some(autoscaler) = autoscaler else { return Vec::new() };
+    let target = ScaleTarget::find(autoscaler, cache).ok().filter(|target| target.replicas > 0);
+    let Some(target) = target else { return Vec::new() };
+    let metrics = autoscaler.spec.metrics.iter().flatten().enumerate();
+    let query = |(index, spec)| {
+        Some((index, adapter::query(spec, adapter::source(spec)?.0, &target, cache)))
+    };
+    metrics.filter_map(query).collect()
+}
+
+/// What has been measured for a round.
+#[derive(Clone, Copy)]
+pub struct Readings<'r> {
+    pub samples: &'r Samples,
+    pub answers: &'r MetricAnswers,
+}
+
 /// A change of the target's size.
 struct Rescale {
     patch: PlanAction,
@@ -80,7 +104,7 @@ pub fn decide(
     now: Timestamp,
     key: &Key,
     cache: &Cache,
-    samples: &Samples,
+    readings: Readings<'_>,
     history: &mut ScalingHistory,
 ) -> Option<Decision> {
     let autoscaler = cache.get::<HorizontalPodAutoscaler>(key.namespace.as_deref(), &key.name);
@@ -95,7 +119,7 @@ pub fn decide(
         next_round: INTERVAL,
     };
     match ScaleTarget::find(autoscaler, cache) {
-        Ok(target) => decision.size(&target, cache, samples, history),
+        Ok(target) => decision.size(&target, cache, readings, history),
         Err(why) => {
             let message = format!("the autoscaler cannot read the size of its target: {why}");
             decision.draft.fail(ABLE_TO_SCALE, "FailedGetScale", message);
@@ -150,7 +174,7 @@ impl Decision {
         &mut self,
         target: &ScaleTarget<'_>,
         cache: &Cache,
-        samples: &Samples,
+        Readings { samples, answers }: Readings<'_>,
         history: &mut ScalingHistory,
     ) {
         let autoscaler = Arc::clone(&self.autoscaler);
@@ -180,7 +204,7 @@ impl Decision {
             let pods = target.pods(cache);
             let tolerance = (behavior.down.tolerance, behavior.up.tolerance);
             let measurement =
-                Measurement { now: self.now, pods: &pods, samples, current, tolerance };
+                Measurement { now: self.now, pods: &pods, samples, answers, current, tolerance };
             self.recommend(&measurement).map(|(recommended, reason)| {
                 (self.restrain(&behavior, current, recommended, history), reason)
             })
@@ -196,8 +220,8 @@ impl Decision {
     fn recommend(&mut self, measurement: &Measurement<'_>) -> Option<(i32, String)> {
         let (mut largest, mut failure) = (None::<(i32, String)>, None);
         let mut statuses = Vec::new();
-        for metric in self.autoscaler.spec.metrics.iter().flatten() {
-            match measurement.propose(metric) {
+        for (index, metric) in self.autoscaler.spec.metrics.iter().flatten().enumerate() {
+            match measurement.propose(index, metric) {
                 Ok(proposal) => {
                     if largest.as_ref().is_none_or(|(replicas, _)| proposal.replicas > *replicas) {
                         largest = Some((proposal.replicas, proposal.name));

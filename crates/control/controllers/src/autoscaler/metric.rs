@@ -1,5 +1,6 @@
-//! How many replicas one metric asks for. Amounts are in thousandths of a core or of a byte.
+//! How many replicas one metric asks for.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
@@ -12,6 +13,8 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use pontoon_cache::pod_state;
 use pontoon_model::quantity;
 
+use super::adapter::{self, MetricAnswers};
+use super::amount::{AMOUNT_MAX, divide_up, thousandths, to_quantity};
 use super::behavior::ONE;
 use super::{Sample, Samples};
 
@@ -19,14 +22,13 @@ use super::{Sample, Samples};
 const CPU_INITIALIZATION: SignedDuration = SignedDuration::from_mins(5);
 /// A pod whose readiness has last changed within this time of its start was never ready.
 const READINESS_DELAY: SignedDuration = SignedDuration::from_secs(30);
-/// The limit of an amount, which keeps the products below from overflowing.
-const AMOUNT_MAX: i128 = 1 << 60;
 
 /// What the metrics of an autoscaler are computed from.
 pub(super) struct Measurement<'a> {
     pub now: Timestamp,
     pub pods: &'a [&'a Arc<Pod>],
     pub samples: &'a Samples,
+    pub answers: &'a MetricAnswers,
     /// The target's replicas.
     pub current: i32,
     /// How far the use may be below and above its target, in billionths.
@@ -73,6 +75,14 @@ impl PodSums {
             requested: self.requested + other.requested,
         }
     }
+
+    /// What the pods use, in the unit of the target.
+    fn level(self, target: &MetricTarget) -> i128 {
+        match target.average_utilization {
+            Some(_) => self.used * 100 / self.requested.max(1),
+            None => self.used / self.count.max(1),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -85,7 +95,12 @@ struct PodGroups {
 }
 
 impl Measurement<'_> {
-    pub(super) fn propose(&self, spec: &MetricSpec) -> Result<Proposal, MetricFailure> {
+    /// The proposal of the metric at this index.
+    pub(super) fn propose(
+        &self,
+        index: usize,
+        spec: &MetricSpec,
+    ) -> Result<Proposal, MetricFailure> {
         let reason = match spec.type_.as_str() {
             "Resource" => "FailedGetResourceMetric",
             "ContainerResource" => "FailedGetContainerResourceMetric",
@@ -94,12 +109,14 @@ impl Measurement<'_> {
             _ => "FailedGetExternalMetric",
         };
         let failure = |message| MetricFailure { reason, message, awaits_samples: false };
+        if let Some((metric, target)) = adapter::source(spec) {
+            let name = format!("{} metric {}", spec.type_.to_lowercase(), metric.name);
+            let proposed = self.by_adapter(index, spec, target);
+            let (replicas, current) = proposed.map_err(|why| failure(format!("{name}: {why}")))?;
+            return Ok(Proposal { replicas, name, status: adapter::status(spec, metric, current) });
+        }
         let Some(metric) = ResourceMetric::of(spec) else {
-            return Err(failure(format!(
-                "this cluster has only the metrics cpu and memory, of the types Resource and \
-                 ContainerResource; remove the other metric, of the type {}",
-                spec.type_
-            )));
+            return Err(failure("this cluster measures only the resources cpu and memory".into()));
         };
         let name = metric.name();
         let groups = self.group(metric).map_err(|why| failure(format!("{name}: {why}")))?;
@@ -109,8 +126,59 @@ impl Measurement<'_> {
             let awaits_samples = self.pods.iter().any(|pod| pod_state::phase(pod) == "Running");
             return Err(MetricFailure { reason, message, awaits_samples });
         }
-        let replicas = self.replicas(metric, &groups);
+        let replicas = self.replicas(metric.target, &groups);
         Ok(Proposal { replicas, name, status: metric.status(measured) })
+    }
+
+    /// The replicas that an adapter's answer asks for, and the metric's value.
+    fn by_adapter(
+        &self,
+        index: usize,
+        spec: &MetricSpec,
+        target: &MetricTarget,
+    ) -> Result<(i32, MetricValueStatus), String> {
+        let answer = self.answers.get(&index).ok_or("the adapter has not been asked yet")?;
+        let amounts = adapter::amounts(answer.as_ref().map_err(String::clone)?)?;
+        let mut current = MetricValueStatus::default();
+        if spec.pods.is_some() {
+            let groups = self.group_by_name(&BTreeMap::from_iter(amounts));
+            if groups.measured.count == 0 {
+                return Err("the adapter has no value for a running pod".to_owned());
+            }
+            current.average_value = Some(to_quantity(groups.measured.used / groups.measured.count));
+            let target = MetricTarget { average_utilization: None, ..target.clone() };
+            return Ok((self.replicas(&target, &groups), current));
+        }
+        let total = amounts.iter().map(|(_, amount)| amount).sum::<i128>().min(AMOUNT_MAX);
+        let replicas = i128::from(self.current);
+        // The total at which nothing would change, and the pods that have brought about the real one.
+        let (wanted, pods) = match target.average_value.as_ref() {
+            Some(average) if target.type_ != "Value" || target.value.is_none() => {
+                current.average_value = Some(to_quantity(divide_up(total, replicas)));
+                (thousandths(average).max(1) * replicas, replicas)
+            }
+            _ => {
+                current.value = Some(to_quantity(total));
+                let ready =
+                    self.pods.iter().filter(|pod| pod_state::is_ready(pod)).map(|_| 1).sum();
+                (target.value.as_ref().map_or(1, thousandths).max(1), ready)
+            }
+        };
+        Ok((self.in_proportion(total > wanted, total, wanted, pods), current))
+    }
+
+    fn group_by_name(&self, amounts: &BTreeMap<&str, i128>) -> PodGroups {
+        let mut groups = PodGroups::default();
+        for pod in self.pods {
+            let (group, used) = match amounts.get(pod.metadata.name.as_deref().unwrap_or_default())
+            {
+                _ if pod_state::phase(pod) == "Pending" => (&mut groups.unready, 0),
+                None => (&mut groups.missing, 0),
+                Some(used) => (&mut groups.measured, *used),
+            };
+            *group = group.plus(PodSums { count: 1, used, requested: 0 });
+        }
+        groups
     }
 
     fn group(&self, metric: ResourceMetric<'_>) -> Result<PodGroups, String> {
@@ -162,26 +230,32 @@ impl Measurement<'_> {
 
     /// The replicas with which the use would meet the target. Pods without a usable sample count
     /// as using what speaks most against the change.
-    fn replicas(&self, metric: ResourceMetric<'_>, groups: &PodGroups) -> i32 {
+    fn replicas(&self, target: &MetricTarget, groups: &PodGroups) -> i32 {
         let PodGroups { measured, unready, missing } = *groups;
-        let wanted = metric.wanted();
-        let is_up = metric.level(measured) > wanted;
+        let amount = target.average_value.as_ref().map(thousandths);
+        let wanted = target.average_utilization.map(i128::from).or(amount).unwrap_or(1).max(1);
+        let is_up = measured.level(target) > wanted;
         let all = if is_up {
             measured.plus(missing).plus(unready)
         } else {
-            let used = match metric.target.average_utilization {
+            let used = match target.average_utilization {
                 Some(_) => missing.requested * wanted.max(100) / 100,
                 None => missing.count * wanted,
             };
             measured.plus(PodSums { used, ..missing })
         };
-        let level = metric.level(all);
+        self.in_proportion(is_up, all.level(target), wanted, all.count)
+    }
+
+    /// The replicas that bring the level of these pods to the wanted one. They change only in the
+    /// given direction, and only beyond the tolerance.
+    fn in_proportion(&self, is_up: bool, level: i128, wanted: i128, pods: i128) -> i32 {
         let excess = if is_up { level - wanted } else { wanted - level };
         let tolerance = if is_up { self.tolerance.1 } else { self.tolerance.0 };
         if excess.saturating_mul(ONE) <= wanted.saturating_mul(tolerance) {
             return self.current;
         }
-        let replicas = i32::try_from(divide_up(level * all.count, wanted)).unwrap_or(i32::MAX);
+        let replicas = i32::try_from(divide_up(level * pods, wanted)).unwrap_or(i32::MAX);
         if is_up { replicas.max(self.current) } else { replicas.min(self.current) }
     }
 }
@@ -239,27 +313,13 @@ impl<'a> ResourceMetric<'a> {
         used.min(AMOUNT_MAX)
     }
 
-    /// The target, in percent or as an amount.
-    fn wanted(self) -> i128 {
-        let amount = self.target.average_value.as_ref().map(thousandths);
-        self.target.average_utilization.map(i128::from).or(amount).unwrap_or(1).max(1)
-    }
-
-    /// What some pods use, in the unit of the target.
-    fn level(self, pods: PodSums) -> i128 {
-        match self.target.average_utilization {
-            Some(_) => pods.used * 100 / pods.requested.max(1),
-            None => pods.used / pods.count.max(1),
-        }
-    }
-
     fn status(self, measured: PodSums) -> MetricStatus {
         let average = measured.used / measured.count.max(1);
         let average = match self.resource {
             "cpu" => quantity::format_millis(i64::try_from(average).unwrap_or(i64::MAX)),
             _ => quantity::format_bytes(i64::try_from(average / 1_024_000 * 1024).unwrap_or(0)),
         };
-        let percent = i32::try_from(self.level(measured)).unwrap_or(i32::MAX);
+        let percent = i32::try_from(measured.level(self.target)).unwrap_or(i32::MAX);
         let current = MetricValueStatus {
             average_utilization: self.target.average_utilization.map(|_| percent),
             average_value: Some(Quantity(average)),
@@ -292,12 +352,16 @@ fn is_down(pod: &Pod, container: &str) -> bool {
     status.and_then(|status| status.state.as_ref()).is_some_and(|state| state.running.is_none())
 }
 
-/// Whether no use has changed by more than 5 % and two millicores. Such noise is not worth a write.
+/// Whether no use has changed by more than 5 % and two thousandths. Such noise is not worth a write.
 pub(super) fn are_alike(old: &[MetricStatus], new: &[MetricStatus]) -> bool {
     let current = |status: &MetricStatus| {
-        let of_container = status.container_resource.as_ref().map(|source| &source.current);
-        let current = status.resource.as_ref().map(|source| &source.current).or(of_container)?;
-        Some((thousandths(current.average_value.as_ref()?), current.average_utilization))
+        let current = (status.resource.as_ref().map(|source| &source.current))
+            .or(status.container_resource.as_ref().map(|source| &source.current))
+            .or(status.pods.as_ref().map(|source| &source.current))
+            .or(status.object.as_ref().map(|source| &source.current))
+            .or(status.external.as_ref().map(|source| &source.current))?;
+        let amount = current.average_value.as_ref().or(current.value.as_ref())?;
+        Some((thousandths(amount), current.average_utilization))
     };
     let is_near = |old: i128, new: i128| (old - new).abs() <= (old / 20).max(2);
     let is_alike = |(old, new)| match (current(old), current(new)) {
@@ -309,14 +373,6 @@ pub(super) fn are_alike(old: &[MetricStatus], new: &[MetricStatus]) -> bool {
         }
         (old, new) => old == new,
     };
-    old.len() == new.len() && old.iter().zip(new).all(is_alike)
-}
-
-fn thousandths(amount: &Quantity) -> i128 {
-    let nanos = quantity::nanos(&amount.0).unwrap_or(0);
-    divide_up(nanos.clamp(0, AMOUNT_MAX * 1_000_000), 1_000_000)
-}
-
-fn divide_up(dividend: i128, divisor: i128) -> i128 {
-    (dividend + divisor - 1) / divisor
+    let has_same_type = |(old, new): (&MetricStatus, &MetricStatus)| old.type_ == new.type_;
+    old.len() == new.len() && old.iter().zip(new).all(|pair| has_same_type(pair) && is_alike(pair))
 }

@@ -102,6 +102,15 @@ impl<'c> ScaleTarget<'c> {
         PlanAction::Patch { key, sub: PatchedPart::Whole, patch }
     }
 
+    /// The selector of its pods.
+    pub(super) fn selector(&self) -> ParsedLabelSelector {
+        if let Some(scale) = &self.custom {
+            return scale.selector.clone();
+        }
+        let object = self.entry.object.value().unwrap_or_default();
+        (self.key.resource.pod_selector)(&object["spec"]["selector"]).unwrap_or_default()
+    }
+
     /// The pods that count as replicas.
     pub(super) fn pods(&self, cache: &'c Cache) -> Vec<&'c Arc<Pod>> {
         if let Some(scale) = &self.custom {

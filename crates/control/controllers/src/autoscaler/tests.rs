@@ -17,6 +17,7 @@ struct Fixture {
     revision: u64,
     now: Timestamp,
     samples: Samples,
+    answers: MetricAnswers,
     history: ScalingHistory,
     events: Vec<&'static str>,
 }
@@ -51,6 +52,7 @@ impl Fixture {
             revision: 0,
             now: "2026-01-01T01:00:00Z".parse().unwrap(),
             samples: Samples::new(),
+            answers: MetricAnswers::new(),
             history: ScalingHistory::default(),
             events: Vec::new(),
         };
@@ -151,7 +153,13 @@ impl Fixture {
 
     /// Carries a round out. Returns the number of its actions.
     fn round(&mut self) -> usize {
-        let decision = decide(self.now, &key(), &self.cache, &self.samples, &mut self.history);
+        let decision = decide(
+            self.now,
+            &key(),
+            &self.cache,
+            Readings { samples: &self.samples, answers: &self.answers },
+            &mut self.history,
+        );
         let decision = decision.unwrap();
         let mut actions = Vec::from_iter(decision.rescale().cloned());
         actions.extend(decision.finish(None, &mut self.history).actions);
@@ -245,7 +253,7 @@ fn the_largest_metric_wins_and_a_failed_one_forbids_scaling_down() {
         (json!([of_container("c")]), "100:sidecar 100:sidecar", 4, "True"),
         (json!([of_container("x")]), "100 100", 2, "False FailedGetContainerResourceMetric"),
         (json!([external, cpu]), "100 100", 4, "True"),
-        (json!([external, cpu]), "1 1", 2, "False FailedGetExternalMetric: this cluster has only"),
+        (json!([external, cpu]), "1 1", 2, "False FailedGetExternalMetric: external metric"),
         (json!([metric("gpu", "1")]), "1 1", 2, "False FailedGetResourceMetric: this cluster"),
         (json!([cpu]), "100 100:no-request", 2, "missing request for cpu in container c"),
         (json!([cpu]), "- 9:starting", 2, "no ready pod has a sample"),
@@ -256,6 +264,73 @@ fn the_largest_metric_wins_and_a_failed_one_forbids_scaling_down() {
         let condition = fixture.condition(SCALING_ACTIVE);
         assert!(condition.contains(active), "{metrics}: {condition}");
         assert_eq!(fixture.size(), size, "{metrics}");
+    }
+}
+
+/// A metric of an adapter. The target is a `Value`, or with a leading slash an `AverageValue`.
+fn adapter_metric(type_: &str, target: &str) -> Value {
+    let target = match target.strip_prefix('/') {
+        Some(average) => json!({"type": "AverageValue", "averageValue": average}),
+        None => json!({"type": "Value", "value": target}),
+    };
+    let metric = json!({"name": "queue", "selector": {"matchLabels": {"q": "1"}}});
+    let mut source = json!({"metric": metric, "target": target});
+    if type_ == "Object" {
+        source["describedObject"] =
+            json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"});
+    }
+    json!({"type": type_, type_.to_lowercase(): source})
+}
+
+#[test]
+fn adapters_are_asked_within_the_namespace() {
+    let mut metrics = Vec::from_iter(
+        ["Pods", "External", "Object", "Object"].map(|type_| adapter_metric(type_, "/1")),
+    );
+    metrics[3]["object"]["describedObject"] = json!({"kind": "Namespace", "name": "other"});
+    metrics.insert(0, metric("cpu", "50%"));
+    let mut fixture = Fixture::new(2, json!({"metrics": metrics}));
+    fixture.write(DEPLOYMENTS, "web", &json!({"spec": {"selector": {"matchLabels": {"a": "b"}}}}));
+    let describe = |(index, query): (usize, Result<MetricQuery, String>)| {
+        let MetricQuery { group, segments, parameters } = query.unwrap();
+        let parameters = parameters.iter().map(|(name, value)| format!(" {name}:{value}"));
+        format!("{index} {group}/{}{}", segments.join("/"), String::from_iter(parameters))
+    };
+    let expected = [
+        "1 custom.metrics.k8s.io/namespaces/n/pods/*/queue labelSelector:a=b metricLabelSelector:q=1",
+        "2 external.metrics.k8s.io/namespaces/n/queue labelSelector:q=1",
+        "3 custom.metrics.k8s.io/namespaces/n/deployments.apps/d/queue metricLabelSelector:q=1",
+        "4 custom.metrics.k8s.io/namespaces/n/metrics/queue metricLabelSelector:q=1",
+    ];
+    assert_eq!(Vec::from_iter(queries(&key(), &fixture.cache).into_iter().map(describe)), expected);
+}
+
+#[test]
+fn the_answers_of_adapters_decide() {
+    for (type_, target, pods, values, size, shown) in [
+        ("External", "/5", "1 1", "12 8", 4, json!({"averageValue": "10"})),
+        ("External", "/5", "1 1", "10500m", 2, json!({"averageValue": "5250m"})),
+        ("External", "/5", "1 1", "-3", 1, json!({"averageValue": "0"})),
+        ("External", "10", "1 1", "25", 5, json!({"value": "25"})),
+        ("Object", "10", "1 1:starting", "25", 3, json!({"value": "25"})),
+        ("Object", "10", "1:starting 1:starting", "25", 2, json!({"value": "25"})),
+        ("Pods", "/10", "1 1", "20 30", 5, json!({"averageValue": "25"})),
+        ("Pods", "/10", "1 1", "15", 2, json!({"averageValue": "15"})),
+        ("Pods", "/10", "1 1", "2 2 900", 1, json!({"averageValue": "2"})),
+        ("Pods", "/10", "1:Pending 1:Pending", "2 2", 2, json!(null)),
+        ("External", "/5", "1 1", "", 2, json!(null)),
+        ("External", "/5", "1 1", "NaN", 2, json!(null)),
+    ] {
+        let spec = json!({"metrics": [adapter_metric(type_, target)], "behavior": no_windows()});
+        let mut fixture = Fixture::new(2, spec);
+        fixture.set_pods(pods);
+        let item = |(index, value)| json!({"describedObject": {"name": format!("pod-{index}")}, "value": value});
+        let items = Vec::from_iter(values.split_whitespace().enumerate().map(item));
+        fixture.answers.insert(0, Ok(json!({"items": items})));
+        fixture.round();
+        let status = &fixture.read(AUTOSCALERS, "web")["status"]["currentMetrics"][0];
+        let found = (fixture.size(), &status[type_.to_lowercase()]["current"]);
+        assert_eq!(found, (size, &shown), "{type_} {target} {pods} {values}");
     }
 }
 
@@ -357,8 +432,10 @@ fn a_refused_change_is_reported_and_uses_up_no_policy() {
     let policies = [json!({"type": "Pods", "value": 1, "periodSeconds": 600})];
     let mut fixture = Fixture::new(1, json!({"behavior": {"scaleUp": {"policies": policies}}}));
     fixture.set_pods("200");
-    let Fixture { now, cache, samples, history, .. } = &mut fixture;
-    let plan = decide(*now, &key(), cache, samples, history).unwrap().finish(Some("no"), history);
+    let Fixture { now, cache, samples, answers, history, .. } = &mut fixture;
+    let plan = decide(*now, &key(), cache, Readings { samples, answers }, history)
+        .unwrap()
+        .finish(Some("no"), history);
     let is_warning = |action: &PlanAction| {
         matches!(action, PlanAction::Event { reason: "FailedUpdateScale", .. })
     };
@@ -438,8 +515,8 @@ fn a_custom_object_is_scaled_by_the_paths_of_its_definition() {
     fixture.write(widgets.stored, "web", &widget);
     fixture.set_pods("100 100 0");
     fixture.write(PODS, "pod-2", &json!({"metadata": {"labels": {"other": "app"}}}));
-    let Fixture { now, cache, samples, history, .. } = &mut fixture;
-    let decision = decide(*now, &key(), cache, samples, history).unwrap();
+    let Fixture { now, cache, samples, answers, history, .. } = &mut fixture;
+    let decision = decide(*now, &key(), cache, Readings { samples, answers }, history).unwrap();
     let Some(PlanAction::Patch { key, patch, .. }) = decision.rescale() else { panic!("no patch") };
     assert_eq!((key.resource, &patch["spec"]), (widgets.served[0], &json!({"size": 4})));
 }

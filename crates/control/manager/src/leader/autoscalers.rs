@@ -8,11 +8,13 @@ use std::time::Duration;
 use futures::StreamExt;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
-use pontoon_apiserver::unless_held;
+use pontoon_apiserver::{AggregatedRead, unless_held};
 use pontoon_backoff::{Backoff, Schedule};
 use pontoon_cache::Key;
 use pontoon_controllers::Plan;
-use pontoon_controllers::autoscaler::{self, Sample, Samples, ScalingHistory};
+use pontoon_controllers::autoscaler::{
+    self, MetricAnswers, MetricQuery, Readings, Sample, Samples, ScalingHistory,
+};
 use pontoon_metrics::usage::{PodUsage, Usage};
 use pontoon_model::resource::AUTOSCALERS;
 use pontoon_model::status::Status;
@@ -203,6 +205,22 @@ impl Tracked {
     }
 }
 
+/// Asks about all metrics that adapters serve. The answers are dropped if the metrics have changed
+/// meanwhile.
+async fn ask_adapters(leader: &Leader, key: &Key) -> MetricAnswers {
+    let queries = autoscaler::queries(key, &leader.view.read());
+    let asking = queries.clone().into_iter().map(|(index, query)| async move {
+        let answer = async {
+            let MetricQuery { group, segments, parameters } = &query?;
+            leader.objects.read_aggregated(AggregatedRead { group, segments, parameters }).await
+        };
+        (index, answer.await)
+    });
+    let answers = futures::stream::iter(asking).buffer_unordered(WORKERS).collect().await;
+    let is_current = queries.is_empty() || queries == autoscaler::queries(key, &leader.view.read());
+    if is_current { answers } else { MetricAnswers::new() }
+}
+
 /// Returns the time until the next round.
 async fn round(
     leader: &Leader,
@@ -210,7 +228,9 @@ async fn round(
     history: &mut ScalingHistory,
     samples: &Samples,
 ) -> Result<Option<Duration>, Status> {
-    let decision = autoscaler::decide(Timestamp::now(), key, &leader.view.read(), samples, history);
+    let readings = Readings { samples, answers: &ask_adapters(leader, key).await };
+    let decision =
+        autoscaler::decide(Timestamp::now(), key, &leader.view.read(), readings, history);
     let Some(decision) = decision else { return Ok(None) };
     let rescale = Plan { actions: Vec::from_iter(decision.rescale().cloned()), ..Plan::none() };
     let refusal = match execute(leader, autoscaler::NAME, key, &rescale).await {
