@@ -61,6 +61,7 @@ impl Definitions {
         }
         for schema in definitions.schemas.values_mut() {
             rewrite_references(schema, prefix);
+            make_metadata_optional(schema);
         }
         for resource in resource::ALL {
             definitions.add_merge_type(resource, resource.merge);
@@ -192,6 +193,16 @@ impl Definitions {
         if let Some(schema) = self.schemas.get_mut(&schema_name(group, version, kind)) {
             mark_kind(schema, group, version, kind);
         }
+    }
+}
+
+/// `k8s-openapi` requires it. Kubernetes does not, and reviews are written without it.
+fn make_metadata_optional(schema: &mut Value) {
+    let Some(schema) = schema.as_object_mut() else { return };
+    let Some(Value::Array(required)) = schema.get_mut("required") else { return };
+    required.retain(|field| field != "metadata");
+    if required.is_empty() {
+        schema.remove("required");
     }
 }
 

@@ -172,6 +172,9 @@ async fn auth_commands() {
     kubectl.fails("auth can-i delete pods --as=eve").await;
     let list = kubectl.ok("auth can-i --list --as=eve").await;
     assert!(list.contains("pods/log") && !list.contains("*.*"), "{list}");
+    let without_metadata = r#"{"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview",
+        "spec": {"user": "eve", "nonResourceAttributes": {"path": "/metrics", "verb": "get"}}}"#;
+    kubectl.ok_with("create -f -", without_metadata).await;
     let refused = kubectl.fails("get secrets --as=eve").await;
     assert!(refused.contains("User \"eve\" cannot list resource \"secrets\""), "{refused}");
 }
