@@ -4,6 +4,8 @@
 //! A local machine (`pontoon machine create`) is a set of namespaces with its own init, daemon and
 //! address. All machines share the file system of the host, so a path is valid on each of them.
 
+mod wait;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
@@ -11,22 +13,17 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::{OnceLock, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::fd::AsFd;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
 
+pub(crate) use self::wait::{WAIT_TIMEOUT, wait_until};
 use crate::harness::require;
 
-/// The time limit of any condition, also on a loaded machine.
-pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 /// The time limit of a command. It is longer than what any of them waits for itself.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(360);
-/// The shortest and the longest pause between two polls.
-const POLL_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// The pause to which that of quick polls grows.
-const LATE_POLL_PAUSE: Duration = Duration::from_millis(250);
 
 /// If this variable is set, the machines of a failed test keep running.
 const KEEP_VARIABLE: &str = "PONTOON_KEEP";
@@ -564,26 +561,6 @@ pub(crate) fn run_with_input(mut command: Command, input: &str) -> CommandOutput
 /// `{"pod":"hello-5d8f-x2x7p","path":"/",…}`. `None` for an error message.
 pub(crate) fn pod_in_response(line: &str) -> Option<String> {
     Some(text(&serde_json::from_str::<Value>(line).ok()?["pod"]))
-}
-
-/// Polls until there is a result. `condition` completes the error message "waited 90 s until …". A
-/// closure that only checks something returns `Some(())` when it is true.
-#[track_caller]
-pub(crate) fn wait_until<T>(condition: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let waiting_since = Instant::now();
-    loop {
-        let poll_started = Instant::now();
-        if let Some(result) = poll() {
-            return result;
-        }
-        let waited = waiting_since.elapsed();
-        assert!(waited < WAIT_TIMEOUT, "waited {} s until {condition}", WAIT_TIMEOUT.as_secs());
-        // Polls must not take the time that the condition needs: neither one that runs commands,
-        // nor the hundreds of quick ones in a long wait.
-        let (shortest, longest) = POLL_PAUSE;
-        let pause = (poll_started.elapsed() * 3).max((waited / 10).min(LATE_POLL_PAUSE));
-        std::thread::park_timeout(pause.clamp(shortest, longest));
-    }
 }
 
 /// The text of a JSON string.

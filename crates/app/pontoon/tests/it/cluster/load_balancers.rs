@@ -17,6 +17,9 @@ const SERVICES: &str = "/api/v1/namespaces/default/services";
 const PUBLIC_ADDRESS: &str = "203.0.113.3";
 /// How long a client waits for a connection that may be dropped, or have no server.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a client that tries again waits for a response. It never gets one if the way to the pod
+/// or back goes away after it has connected.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 scenario!(three_nodes: start_cluster => [
     the_nodes_are_the_addresses_of_a_load_balancer,
@@ -310,8 +313,12 @@ fn neighbour_mac(address: &str) -> Option<String> {
 }
 
 /// Sends a request on a connection to `hello`, and returns the response's body.
-fn request(mut connection: &TcpStream) -> io::Result<Value> {
-    connection.set_read_timeout(Some(WAIT_TIMEOUT))?;
+fn request(connection: &TcpStream) -> io::Result<Value> {
+    request_within(connection, WAIT_TIMEOUT)
+}
+
+fn request_within(mut connection: &TcpStream, timeout: Duration) -> io::Result<Value> {
+    connection.set_read_timeout(Some(timeout))?;
     connection.write_all(b"GET / HTTP/1.1\r\nHost: hello\r\n\r\n")?;
     for line in BufReader::new(connection).lines() {
         if let Ok(body) = serde_json::from_str(&line?) {
@@ -324,7 +331,7 @@ fn request(mut connection: &TcpStream) -> io::Result<Value> {
 /// The response on a new connection, and the client's address.
 fn get(at: SocketAddr) -> io::Result<(Value, SocketAddr)> {
     let connection = TcpStream::connect_timeout(&at, CONNECT_TIMEOUT)?;
-    Ok((request(&connection)?, connection.local_addr()?))
+    Ok((request_within(&connection, RESPONSE_TIMEOUT)?, connection.local_addr()?))
 }
 
 fn wait_for_all_nodes_to_see_the_client(world: &World, at: SocketAddr) {
