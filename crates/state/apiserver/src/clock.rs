@@ -15,6 +15,11 @@ pub(crate) fn now() -> String {
     timestamp(Timestamp::now())
 }
 
+/// The current time in Unix seconds.
+pub(crate) fn unix_seconds() -> i64 {
+    Timestamp::now().as_second()
+}
+
 /// The time in this many seconds; the current time if that overflows.
 pub(crate) fn in_seconds(seconds: i64) -> String {
     let now = Timestamp::now();

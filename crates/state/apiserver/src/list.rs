@@ -208,6 +208,9 @@ impl Pages {
         let mut pages = Self { prefix, single_key, after: None, revision, limit };
         if let Some(token) = &options.continue_token {
             let token = ContinueToken::read(token, &pages.prefix)?;
+            if token.has_expired() {
+                return Err(expired(options));
+            }
             pages.revision = token.rev;
             pages.after = Some(Bytes::from(token.after));
         }

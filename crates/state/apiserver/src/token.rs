@@ -5,7 +5,12 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use pontoon_model::status::Status;
 use serde::{Deserialize, Serialize};
 
+use crate::clock;
+
 const VERSION: u8 = 1;
+/// How long a token holds its revision, as in Kubernetes. A quiet store keeps its history longer,
+/// but a client that came to rely on that would fail once the cluster is busy.
+const LIFETIME_SECONDS: i64 = 300;
 
 /// The position of the next chunk in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,15 +21,22 @@ pub(crate) struct ContinueToken {
     pub(crate) rev: u64,
     /// The last key of the previous chunk.
     pub(crate) after: String,
+    /// When the token expires, in Unix seconds. Older managers set none.
+    pub(crate) expires: Option<i64>,
 }
 
 impl ContinueToken {
     pub(crate) fn new(rev: u64, after: String) -> Self {
-        Self { v: VERSION, rev, after }
+        let expires = (rev > 0).then(|| clock::unix_seconds() + LIFETIME_SECONDS);
+        Self { v: VERSION, rev, after, expires }
+    }
+
+    pub(crate) fn has_expired(&self) -> bool {
+        self.expires.is_some_and(|expires| expires <= clock::unix_seconds())
     }
 
     pub(crate) fn write(&self) -> String {
-        let text = serde_json::to_vec(self).expect("a token has only a number and a string");
+        let text = serde_json::to_vec(self).expect("a token has only numbers and a string");
         BASE64_URL_SAFE_NO_PAD.encode(text)
     }
 

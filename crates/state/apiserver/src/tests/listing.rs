@@ -65,6 +65,22 @@ async fn a_continue_token_expires_with_compaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_continue_token_expires_with_age_in_a_quiet_store() {
+    let fixture = fixture().await;
+    create_ten_config_maps(&fixture).await;
+    let mut options = ListOptions { limit: 4, ..ListOptions::default() };
+    let first = fixture.list(CONFIG_MAPS, None, &options).await.unwrap();
+    let mut token = crate::token::ContinueToken::read(&first.continue_token.unwrap(), "").unwrap();
+    token.expires = token.expires.map(|expires| expires - 300);
+    options.continue_token = Some(token.write());
+    let error = fixture.list(CONFIG_MAPS, None, &options).await.unwrap_err();
+    assert!(error.is_gone() && error.reason == "Expired", "{error:?}");
+    options.continue_token = Some(error.metadata.continue_token);
+    let second = fixture.list(CONFIG_MAPS, None, &options).await.unwrap();
+    assert_eq!(names(&second), ["c4", "c5", "c6", "c7"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn label_selectors_filter_lists_also_in_chunks() {
     let fixture = fixture().await;
     create_ten_config_maps(&fixture).await;
