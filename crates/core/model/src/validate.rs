@@ -25,6 +25,7 @@ mod resize;
 mod resources;
 pub(crate) mod scheduling;
 mod shape;
+mod status;
 mod type_error;
 mod unknown_fields;
 mod volume;
@@ -174,6 +175,13 @@ pub fn metadata(
         .validate_metadata(resource, new, old, &mut errors)
         .map_err(|e| wrong_type(resource, e))?;
     Ok(errors.list)
+}
+
+/// Validates a client's write to the status of a built-in kind.
+pub fn status(resource: &Resource, new: &Value, old: &Value) -> Result<Vec<FieldError>, WrongType> {
+    let mut errors = ErrorList::default();
+    status::check_quantities(&FieldPath::root("status"), &new["status"], &mut errors);
+    Ok(metadata(resource, new, old)?.into_iter().chain(errors.list).collect())
 }
 
 /// Validates only the types, for a status that the cluster itself writes.

@@ -9,7 +9,7 @@ use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 
 use crate::apply::applied_version;
-use crate::body::{check_depth, metadata_mut};
+use crate::body::{check_depth, meta_text, metadata_mut};
 use crate::chain::Chain;
 use crate::change::{Decision, FirstVersion, ObjectRef};
 use crate::error::{object_error, patch_error};
@@ -94,6 +94,13 @@ pub(crate) fn patched_version<'c>(
     applied.map_err(|e| patch_error(&e))?;
     if matches!(patch, Patch::Json(_)) {
         check_depth(&value)?;
+    }
+    // Otherwise `"metadata": null` would remove all labels, owners and finalizers.
+    if meta_text(&value, "name").is_empty() {
+        return Err(Status::bad_request(format!(
+            "the name of the object ({} based on URL) was undeterminable: name must be provided",
+            current.meta.name
+        )));
     }
     if is_scale {
         check_scale(&value)?;

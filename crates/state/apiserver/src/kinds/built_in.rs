@@ -123,7 +123,7 @@ impl Kind for BuiltIn {
             (_, None) => validate::create(resource, new),
             (WrittenPart::Status, _) => Ok(Vec::new()),
             (WrittenPart::StatusAndMetadata | WrittenPart::Approval, Some(old)) => {
-                validate::metadata(resource, new, old)
+                validate::status(resource, new, old)
             }
             (WrittenPart::EphemeralContainers, Some(old)) => {
                 validate::ephemeral_containers(new, old)

@@ -512,3 +512,22 @@ async fn a_pod_gets_a_token_unless_it_or_its_service_account_refuses() {
         assert_eq!(volumes[0]["name"].is_string(), has_token, "{name}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_patch_cannot_remove_the_name() {
+    let (fixture, options) = (fixture().await, WriteOptions::default());
+    fixture.make(PODS, pod("a")).await.unwrap();
+    let patch = Patch::Merge(json!({"metadata": null}));
+    let patched = fixture.patch(PODS, Some("default"), "a", &patch, WrittenPart::None, &options);
+    assert_refused(patched.await, 400, "name must be provided");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_status_has_only_valid_quantities() {
+    let fixture = fixture().await;
+    fixture.make(NODES, json!({"metadata": {"name": "n"}})).await.unwrap();
+    let node = |cpu: &str| json!({"metadata": {"name": "n"}, "status": {"capacity": {"cpu": cpu}}});
+    let part = WrittenPart::StatusAndMetadata;
+    fixture.put(NODES, "n", node("2"), part).await.unwrap();
+    assert_refused(fixture.put(NODES, "n", node("two"), part).await, 422, "status.capacity[cpu]");
+}
