@@ -51,6 +51,10 @@ class ApiServer(Nodes):
             raise RuntimeError(f"{self.name}: {op}: {result.stderr.strip()[-500:]}")
         return result.stdout
 
+    def server_pid(self):
+        """The process that serves the API."""
+        return self.cluster.daemon(self.cluster.names[0])
+
     def load(self, op, user="admin"):
         """This server and its client, for `measure_loads`."""
         return self, lambda count: self.client(op, count, self.options.seconds, user=user)
@@ -81,6 +85,10 @@ class Pontoon(ApiServer):
             if not encoded:
                 raise RuntimeError(f"the kubeconfig of {user} has no {field}")
             (directory / file).write_bytes(base64.b64decode(encoded[1]))
+
+    def __exit__(self, *error):
+        super().__exit__(*error)
+        shutil.rmtree(self.files, ignore_errors=True)
 
     def pid(self, name):
         return self.cluster.daemon(name)
@@ -166,6 +174,9 @@ class KubeApiserver(ApiServer):
         certificate("/CN=server", "server.key", "server.pem", f"subjectAltName=IP:{address}", *by_authority)
         certificate("/O=system:masters/CN=admin", "key.pem", "cert.pem", "extendedKeyUsage=clientAuth", *by_authority)
         subprocess.run(["openssl", "pkey", "-in", "server.key", "-pubout", "-out", "server.pub"], cwd=files, check=True)
+
+    def server_pid(self):
+        return self.processes[-1].pid
 
     def cpu_seconds(self):
         return sum(cpu_seconds(process.pid) for process in self.processes)  # nsenter has executed the programs in its own process.

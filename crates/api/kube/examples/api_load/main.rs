@@ -1,31 +1,28 @@
 //! Load tests for this API server or kube-apiserver. Each client has its own HTTP/2 connection, and
 //! sends the next request when it has read the response.
 //!
-//!     api_load prepare ADDRESS CREDENTIALS    creates what the loads read and change
-//!     api_load clear   ADDRESS CREDENTIALS    removes the managedFields of these objects
-//!     api_load get|list|update|create ADDRESS CREDENTIALS CLIENTS SECONDS
+//!     api_load prepare  ADDRESS CREDENTIALS    creates what the loads read and change
+//!     api_load define   ADDRESS CREDENTIALS    after that, creates the custom kind
+//!     api_load clear    ADDRESS CREDENTIALS    removes the managedFields of the prepared objects
+//!     api_load watchers ADDRESS CREDENTIALS COUNT CHANGES
+//!     api_load LOAD     ADDRESS CREDENTIALS CLIENTS SECONDS
 //!
-//! CREDENTIALS is a directory with `ca.pem`, `cert.pem` and `key.pem`. `get` reads a pod, `list`
-//! 500 pods, `update` replaces a ConfigMap, and `create` creates a pod. Each of the four prints one
-//! line of results.
+//! CREDENTIALS is a directory with `ca.pem`, `cert.pem` and `key.pem`. The load `get` reads a pod,
+//! `list` 500 pods, `update` replaces a ConfigMap, and `create` creates a pod. `update-custom` and
+//! `create-custom` write custom objects. Each load prints one line of results.
 
-use std::net::SocketAddr;
+mod client;
+mod custom;
+mod watchers;
+
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::client::conn::http2::{SendRequest, handshake};
-use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::Method;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use client::{JSON, LoadClient, LoadedServer, Res};
 
 /// The number of pods and of ConfigMaps that `prepare` creates.
 const OBJECTS: u64 = 500;
@@ -34,86 +31,6 @@ const PREPARED: &str = "/api/v1/namespaces/prepared";
 const NEW_PODS: &str = "/api/v1/namespaces/default/pods";
 /// The node of the pods is only an object, so that nobody schedules or runs them.
 const NODE: &str = "only-an-object";
-
-type Res<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
-
-/// The server, and the certificates for it.
-struct LoadedServer {
-    address: SocketAddr,
-    tls: TlsConnector,
-}
-
-impl LoadedServer {
-    fn new(address: &str, credentials: &Path) -> Res<LoadedServer> {
-        let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_file_iter(credentials.join("ca.pem"))? {
-            roots.add(certificate?)?;
-        }
-        let certificates = CertificateDer::pem_file_iter(credentials.join("cert.pem"))?;
-        let certificates = certificates.collect::<Result<Vec<_>, _>>()?;
-        let key = PrivateKeyDer::from_pem_file(credentials.join("key.pem"))?;
-        let mut config = ClientConfig::builder_with_provider(pontoon_dial::tls::provider())
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(certificates, key)?;
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(LoadedServer { address: address.parse()?, tls: TlsConnector::from(Arc::new(config)) })
-    }
-
-    async fn connect(&self) -> Res<LoadClient> {
-        let stream = TcpStream::connect(self.address).await?;
-        stream.set_nodelay(true)?;
-        let stream = self.tls.connect(ServerName::from(self.address.ip()), stream).await?;
-        let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
-        tokio::spawn(connection);
-        Ok(LoadClient { sender, server: self.address })
-    }
-}
-
-/// A connection.
-struct LoadClient {
-    sender: SendRequest<Full<Bytes>>,
-    server: SocketAddr,
-}
-
-impl LoadClient {
-    /// Sends a request, whose body is not sent if it is null. Returns the response when all of it
-    /// has arrived.
-    async fn send(
-        &mut self,
-        method: Method,
-        path: &str,
-        content_type: &str,
-        body: &Value,
-    ) -> Res<(StatusCode, Bytes)> {
-        let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
-        let request = Request::builder()
-            .method(method)
-            .uri(format!("https://{}{path}", self.server))
-            .header("accept", "application/json")
-            .header("content-type", content_type)
-            .body(Full::new(body))?;
-        self.sender.ready().await?;
-        let response = self.sender.send_request(request).await?;
-        let status = response.status();
-        Ok((status, response.into_body().collect().await?.to_bytes()))
-    }
-
-    /// Sends a request that must succeed.
-    async fn change(
-        &mut self,
-        method: Method,
-        path: &str,
-        content_type: &str,
-        body: &Value,
-    ) -> Res<()> {
-        let (status, response) = self.send(method, path, content_type, body).await?;
-        if status.is_success() {
-            return Ok(());
-        }
-        Err(format!("{path}: {status}: {}", String::from_utf8_lossy(&response)).into())
-    }
-}
 
 fn pod(name: &str) -> Value {
     json!({
@@ -149,7 +66,7 @@ async fn prepare(server: &LoadedServer) -> Res<()> {
         objects.push((format!("{PREPARED}/configmaps"), config_map(&name, number)));
     }
     for (path, object) in objects {
-        client.change(Method::POST, &path, "application/json", &object).await?;
+        client.change(Method::POST, &path, JSON, &object).await?;
     }
     Ok(())
 }
@@ -174,6 +91,8 @@ enum LoadKind {
     List,
     Update,
     Create,
+    UpdateCustom,
+    CreateCustom,
 }
 
 impl LoadKind {
@@ -183,12 +102,15 @@ impl LoadKind {
             "list" => LoadKind::List,
             "update" => LoadKind::Update,
             "create" => LoadKind::Create,
+            "update-custom" => LoadKind::UpdateCustom,
+            "create-custom" => LoadKind::CreateCustom,
             _ => return None,
         })
     }
 
-    /// Sends one request. `number` is different for each.
-    async fn send(self, client: &mut LoadClient, number: u64) -> Res<bool> {
+    /// Sends one request. `number` is different for each. `written` is kept for the client's next.
+    async fn send(self, client: &mut LoadClient, number: u64, written: &mut Value) -> Res<bool> {
+        let new_name = || format!("new-{}-{number}", std::process::id());
         let object = format!("o{}", number % OBJECTS);
         let (method, path, body) = match self {
             LoadKind::Get => (Method::GET, format!("{PREPARED}/pods/{object}"), Value::Null),
@@ -197,12 +119,11 @@ impl LoadKind {
                 let path = format!("{PREPARED}/configmaps/{object}");
                 (Method::PUT, path, config_map(&object, number))
             }
-            LoadKind::Create => {
-                let name = format!("new-{}-{number}", std::process::id());
-                (Method::POST, NEW_PODS.to_owned(), pod(&name))
-            }
+            LoadKind::Create => (Method::POST, NEW_PODS.to_owned(), pod(&new_name())),
+            LoadKind::UpdateCustom => return custom::update(client, written, &new_name()).await,
+            LoadKind::CreateCustom => return custom::create(client, &new_name()).await,
         };
-        let (status, _) = client.send(method, &path, "application/json", &body).await?;
+        let (status, _) = client.send(method, &path, JSON, &body).await?;
         Ok(status.is_success())
     }
 }
@@ -216,13 +137,13 @@ async fn run_client(
     end: Instant,
 ) -> Res<(Vec<Duration>, u64)> {
     let (mut latencies, mut errors) = (Vec::new(), 0);
-    let mut number = first;
+    let (mut number, mut written) = (first, Value::Null);
     loop {
         let sent_at = Instant::now();
         if sent_at >= end {
             return Ok((latencies, errors));
         }
-        if kind.send(&mut client, number).await? {
+        if kind.send(&mut client, number, &mut written).await? {
             latencies.push(sent_at.elapsed());
         } else {
             errors += 1;
@@ -268,7 +189,8 @@ async fn run(kind: LoadKind, server: &LoadedServer, clients: u64, duration: Dura
 async fn main() -> Res<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let usage = "usage: api_load prepare|clear|get|list|update|create ADDRESS CREDENTIALS [CLIENTS SECONDS]";
+    let usage =
+        "usage: api_load prepare|define|clear|watchers|LOAD ADDRESS CREDENTIALS [NUMBER NUMBER]";
     let [name, address, credentials, numbers @ ..] = args.as_slice() else {
         return Err(usage.into());
     };
@@ -276,6 +198,10 @@ async fn main() -> Res<()> {
     match (*name, numbers) {
         ("prepare", []) => prepare(&server).await,
         ("clear", []) => clear(&server).await,
+        ("define", []) => custom::define(&server).await,
+        ("watchers", [count, changes]) => {
+            watchers::run(&server, count.parse()?, changes.parse()?).await
+        }
         (name, [clients, seconds]) => {
             let kind = LoadKind::parse(name).ok_or(usage)?;
             let duration = Duration::try_from_secs_f64(seconds.parse()?)?;
