@@ -16,6 +16,7 @@ pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     let manager = daemon.member().await?.manager?;
     let hosts = ingress::hosts(&manager.view.read());
     let unserved = ingress::unserved(&manager.view.read());
+    let gateway_backends = pontoon_controllers::gateway_routes::backends(&manager.view.read());
     let unread = with_unread_traefik_labels(&manager.view.read());
     let unread = Vec::from_iter(unread.into_iter().map(|workload| {
         format!("{}/{}", workload.namespace.unwrap_or_default(), workload.name.unwrap_or_default())
@@ -23,6 +24,7 @@ pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     Ok(json!({
         "hosts": hosts,
         "unserved": unserved,
+        "gatewayBackends": gateway_backends,
         "unreadTraefikLabels": unread,
         "warning": manager.quorum.problem(),
     }))

@@ -23,6 +23,7 @@ use pontoon_model::resource::{CUSTOM_RESOURCE_DEFINITIONS, Typed};
 use pontoon_model::task_record::TaskRecord;
 use serde_json::value::RawValue;
 
+use crate::gateway::GatewayObject;
 use crate::key::Key;
 
 /// A stored object that is not valid for its kind.
@@ -48,8 +49,17 @@ impl CachedObject {
         Ok(Self { object, decoded, shared_json: OnceLock::new() })
     }
 
-    /// The same as [`CachedObject::read`] for a later version of this object, but faster for pods.
+    /// The same as [`CachedObject::read`] for a later version of this object, but faster for pods,
+    /// and for a route with a new status.
     pub fn read_update(&self, key: &Key, object: Object) -> Result<Self, InvalidObject> {
+        let (old, new) = (self.meta(), &object.meta);
+        if self.gateway().is_some() && (&old.uid, old.generation) == (&new.uid, new.generation) {
+            return Ok(Self {
+                object,
+                decoded: self.decoded.clone(),
+                shared_json: OnceLock::new(),
+            });
+        }
         let Some(old) = self.get::<Pod>() else { return Self::read(key, object) };
         let pod = object.typed_pod(&self.object, old).map(Arc::new);
         let pod = pod.map_err(|source| InvalidObject { key: key.clone(), source })?;
@@ -71,6 +81,14 @@ impl CachedObject {
     pub fn definition(&self) -> Option<&Arc<Definition>> {
         match &self.decoded {
             Decoded::Definition(definition) => Some(definition),
+            _ => None,
+        }
+    }
+
+    /// The specification of an object of Gateway API.
+    pub fn gateway(&self) -> Option<&GatewayObject> {
+        match &self.decoded {
+            Decoded::Gateway(object) => Some(object),
             _ => None,
         }
     }
@@ -125,6 +143,7 @@ macro_rules! cached {
         enum Decoded {
             $($kind(Arc<$kind>),)*
             Definition(Arc<Definition>),
+            Gateway(Arc<GatewayObject>),
             /// An object of another kind, of which reconcilers only read the metadata.
             MetadataOnly,
         }
@@ -137,7 +156,8 @@ macro_rules! cached {
                 if key.is(CUSTOM_RESOURCE_DEFINITIONS) {
                     return Ok(Self::Definition(decode_definition(key, object)?));
                 }
-                Ok(Self::MetadataOnly)
+                let gateway = GatewayObject::read(key, object).map(Arc::new);
+                Ok(gateway.map_or(Self::MetadataOnly, Self::Gateway))
             }
         }
 

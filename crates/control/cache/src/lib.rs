@@ -5,6 +5,7 @@
 mod cache;
 pub mod config_use;
 mod entry;
+mod gateway;
 mod key;
 pub mod node_state;
 pub mod pod_state;
@@ -14,5 +15,6 @@ mod used_names;
 
 pub use cache::{Cache, CacheChange, Liveness, TimeZoneRules};
 pub use entry::{Cached, CachedObject, InvalidObject};
+pub use gateway::{GatewayObject, gateway_kind};
 pub use key::Key;
 pub use settings::ClusterSettings;

@@ -6,20 +6,26 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_model::names::{ANNOTATION_ANY_PORT, LABEL_INGRESS, MANAGER_CONTROLLERS};
 use pontoon_model::{load_balancer, networks, volumes};
+use pontoon_routes::gateway::objects::Reference;
 use pontoon_routes::ingress::References;
 use serde_json::Value;
 
 use crate::entry::CachedObject;
+use crate::gateway::GatewayObject;
 
 /// A value by which the cache finds objects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Relation {
-    /// Ingresses that name this host.
+    /// Ingresses, Gateways and routes that name this host.
     Host(String),
-    /// Ingresses that name the Secret with this namespace and name.
+    /// Ingresses and Gateways that name the Secret with this namespace and name.
     ServedWith(String, String),
-    /// Ingresses that lead to the Service with this namespace and name.
+    /// Ingresses and routes that lead to the Service with this namespace and name.
     RoutesTo(String, String),
+    /// Routes with a parent of this namespace and name.
+    ChildOf(String, String),
+    /// Gateways and routes of other namespaces that name a Secret or a Service in this one.
+    RefersInto(String),
     /// Nodes whose label says that they serve Ingresses.
     ChosenForIngress,
     /// Pods that use the claim with this namespace and name.
@@ -71,6 +77,9 @@ pub(crate) fn of(entry: &CachedObject) -> Vec<Relation> {
             None => Relation::Unbound(class),
         }];
     }
+    if let Some(object) = entry.gateway() {
+        return of_gateway(object, &namespace());
+    }
     let Some(volume) = entry.get::<PersistentVolume>() else {
         return of_ingress(entry);
     };
@@ -95,6 +104,30 @@ fn of_ingress(entry: &CachedObject) -> Vec<Relation> {
     let secrets = secrets.into_iter().map(|name| Relation::ServedWith(namespace(), name));
     let services = services.into_iter().map(|name| Relation::RoutesTo(namespace(), name));
     hosts.into_keys().map(Relation::Host).chain(secrets).chain(services).collect()
+}
+
+/// The relations of a Gateway or a route in the namespace `own`.
+fn of_gateway(object: &GatewayObject, own: &str) -> Vec<Relation> {
+    let mut all = Vec::from_iter(object.hosts().into_iter().cloned().map(Relation::Host));
+    let mut add = |relation: fn(String, String) -> Relation, one: &Reference, needs_grant: bool| {
+        let namespace = one.namespace(own);
+        all.push(relation(namespace.to_owned(), one.name.clone()));
+        all.extend(
+            (needs_grant && namespace != own).then(|| Relation::RefersInto(namespace.into())),
+        );
+    };
+    match object {
+        GatewayObject::Gateway(spec) => {
+            let named = spec.listeners.iter().flat_map(|listener| &listener.tls.certificate_refs);
+            named.for_each(|secret| add(Relation::ServedWith, secret, true));
+        }
+        GatewayObject::Route(_, spec, _) => {
+            spec.parent_refs.iter().for_each(|parent| add(Relation::ChildOf, parent, false));
+            spec.backends().for_each(|backend| add(Relation::RoutesTo, backend, true));
+        }
+        GatewayObject::Class(_) | GatewayObject::Grant(_) => {}
+    }
+    all
 }
 
 /// The value of a node's label that says whether it serves Ingresses.

@@ -3,6 +3,7 @@
 //! certificates the cluster must have.
 
 mod certificates;
+mod gateway_summary;
 mod problems;
 mod served;
 mod summary;
@@ -22,13 +23,14 @@ use serde_json::json;
 
 use crate::edit;
 use crate::external_addresses::node_address;
+use crate::gateway_routes::contested_hosts;
 use crate::plan::{EventType, PatchedPart, Plan};
 pub use certificates::{WantedCertificate, certificate_keys, wanted_certificate};
-pub(crate) use served::proxy_problem;
 pub use served::{
     changes_classes, changes_node_labels, has_same_routes, is_secret_used, is_served, may_serve,
     secrets_of, serving_nodes,
 };
+pub(crate) use served::{expected_nodes, owner_of, port_problem, port_problems, proxy_problem};
 pub use summary::{
     CertificateSummary, HostSummary, RouteSummary, certificates, hosts, hosts_of, is_admitted,
     unserved,
@@ -61,11 +63,11 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     if changes_nodes(change) {
         return outdated_by_nodes(cache);
     }
-    if change.key.is(resource::SERVICES) || change.key.is(resource::SECRETS) {
-        return users_of(cache, &change.key);
-    }
     if !change.key.is(resource::INGRESSES) {
-        return Vec::new();
+        let is_used = change.key.is(resource::SERVICES) || change.key.is(resource::SECRETS);
+        let mut keys = if is_used { users_of(cache, &change.key) } else { Vec::new() };
+        keys.extend(beside_gateways(change, cache).map(|ingress| key_of(ingress)));
+        return keys;
     }
     // A new Ingress is the youngest, and takes nothing from the others on its hosts.
     let may_be_affected =
@@ -99,11 +101,19 @@ fn neighbours<'c>(
     hosts.into_iter().flat_map(|host| cache.related(&Relation::Host(host)))
 }
 
-/// Whether a node has changed in what the statuses and problems of Ingresses say about it.
-fn changes_nodes(change: &CacheChange) -> bool {
+/// The Ingresses on the hosts that a Gateway or a route may gain or lose by a change.
+fn beside_gateways<'c>(
+    change: &CacheChange,
+    cache: &'c Cache,
+) -> impl Iterator<Item = &'c Arc<Ingress>> + use<'c> {
+    contested_hosts(change, cache).into_iter().flat_map(|host| cache.related(&Relation::Host(host)))
+}
+
+/// Whether a node has changed in what the statuses of Ingresses and Gateways say about it.
+pub(crate) fn changes_nodes(change: &CacheChange) -> bool {
     fn facts(state: Option<&Arc<CachedObject>>) -> Option<impl PartialEq> {
         let node = state?.get::<Node>()?;
-        Some((node_address(node), served::is_up(node), proxy_problem(node)))
+        Some((node_address(node), served::is_up(node), port_problems(node)))
     }
     changes_node_labels(change) || facts(change.old.as_ref()) != facts(change.new.as_ref())
 }

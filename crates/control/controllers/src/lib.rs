@@ -26,6 +26,8 @@ mod external_addresses;
 mod failover;
 pub mod fencing;
 mod garbage;
+pub mod gateway_routes;
+mod gateway_status;
 mod generated_name;
 pub mod ingress;
 mod job;
@@ -217,16 +219,16 @@ pub const ALL: &[Controller] = &[
     },
     Controller {
         name: "ingress-controller",
-        watches: &[
-            resource::INGRESSES,
-            resource::INGRESS_CLASSES,
-            resource::NAMESPACES,
-            resource::NODES,
-            resource::SECRETS,
-            resource::SERVICES,
-        ],
+        // The custom kinds of Gateway API may own their hosts.
+        watches: &[],
         keys: ingress::keys,
         reconcile: ingress::reconcile,
+    },
+    Controller {
+        name: "gateway-controller",
+        watches: &[],
+        keys: gateway_status::keys,
+        reconcile: gateway_status::reconcile,
     },
     Controller {
         name: "network-controller",

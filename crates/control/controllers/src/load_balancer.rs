@@ -21,6 +21,7 @@ use pontoon_model::load_balancer::{
 use pontoon_model::names::{LABEL_SERVICE_NAME, NAMESPACE_SYSTEM};
 use pontoon_model::resource;
 use pontoon_model::settings::LOAD_BALANCER;
+use pontoon_routes::gateway::is_of_gateway;
 
 use crate::edit;
 use crate::plan::{EventType, Plan};
@@ -103,6 +104,8 @@ fn wants_pool(service: &Service, allowed: &AllowedAddresses) -> bool {
     let annotations = service.metadata.annotations.as_ref();
     let on_nodes = annotations.and_then(|all| all.get(ANNOTATION_NODE_ADDRESSES));
     pool::requested(service).is_some()
+        // Its ports at the nodes' addresses would be taken from the proxy.
+        || is_of_gateway(service)
         || (!allowed.pool.is_empty() && on_nodes.is_none_or(|value| value != "true"))
 }
 

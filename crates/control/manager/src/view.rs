@@ -268,7 +268,7 @@ impl View {
     fn publish(&self, changed: Option<CacheChange>, cache: &RwLockWriteGuard<'_, Cache>) {
         let Some(change) = changed.map(Arc::new) else { return };
         self.policies.apply(&change, cache);
-        self.nodes.send(&change);
+        self.nodes.send(&change, cache);
         // Fails without subscribers, which is not an error.
         drop(self.changes.send(change));
     }

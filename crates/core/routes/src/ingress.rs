@@ -1,10 +1,9 @@
 //! Translates Ingresses to the route table. [`Site::read`] translates one, [`assemble`] joins those
-//! that name the same host, and [`Compiler`] keeps a table up to date.
+//! that name the same host, and the compiler keeps a table up to date.
 
 mod access;
 mod annotations;
 mod assemble;
-mod compiler;
 mod hosts;
 mod options;
 mod site;
@@ -12,14 +11,20 @@ mod site;
 mod tests;
 
 use std::fmt;
+use std::sync::Arc;
 
+use imbl::OrdMap;
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_model::names::ANNOTATION_INGRESS_CLASS;
 
 pub use assemble::{Assembled, assemble};
-pub use compiler::{Compiler, ObjectKey, ObjectMap};
-pub use hosts::{HostTls, References, age, age_on};
+pub use hosts::{HostTls, References, age, age_on, claim_of};
 pub use site::Site;
+
+/// Namespace and name.
+pub type ObjectKey = (String, String);
+/// Objects by namespace and name.
+pub type ObjectMap<K> = OrdMap<ObjectKey, Arc<K>>;
 
 /// The class of ingress-nginx. Its Ingresses keep that controller's defaults.
 pub const NGINX_CLASS: &str = "nginx";
@@ -51,6 +56,13 @@ impl fmt::Display for ServicePort {
 }
 
 impl ServicePort {
+    /// The port with this number of the Service with this namespace and name.
+    #[must_use]
+    pub fn of_backend((namespace, name, port): &(String, String, u16)) -> Self {
+        let service = (namespace.clone(), name.clone());
+        Self { service, port: port.to_string(), by_cluster_ip: false }
+    }
+
     /// That port among those of the Service.
     #[must_use]
     pub fn find<'s>(

@@ -5,29 +5,57 @@
 mod filter;
 mod find;
 
+use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-pub use filter::{BasicAuth, Cors, ExternalAuth, Filter, RateLimit};
-pub use find::{Condition, Found, PathMatch, Pattern, cookie, wildcard_of};
+pub use filter::{BasicAuth, Cors, ExternalAuth, Filter, HeaderChanges, RateLimit};
+pub use find::{Condition, Found, PathMatch, Pattern, RequestHead, cookie, covers, wildcard_of};
 
 /// The name of the host that has the requests for all others.
 pub const ANY_HOST: &str = "";
+/// The ports of Ingresses: that without TLS, and that with it.
+pub const HTTP_PORT: u16 = 80;
+pub const HTTPS_PORT: u16 = 443;
+
+/// The key of a host in [`RouteTable::hosts`]. A Gateway with an address of its own has hosts of
+/// its own there.
+#[must_use]
+pub fn host_key(name: &str, address: Option<IpAddr>) -> Cow<'_, str> {
+    address.map_or(name.into(), |address| format!("{name}@{address}").into())
+}
+
+/// The name and the address in such a key.
+#[must_use]
+pub fn split_host_key(key: &str) -> (&str, Option<IpAddr>) {
+    key.split_once('@').map_or((key, None), |(name, address)| (name, address.parse().ok()))
+}
 
 /// All that a proxy serves. Cheap to clone, and to compare with an earlier state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RouteTable {
     pub settings: Arc<ProxySettings>,
-    /// By name: `example.com`, `*.example.com` or [`ANY_HOST`].
+    /// By [`host_key`]. A name is `example.com`, `*.example.com` or [`ANY_HOST`].
     pub hosts: OrdMap<String, Arc<Host>>,
     pub backends: OrdMap<String, Arc<Backend>>,
     pub certificates: OrdMap<String, Arc<Certificate>>,
+    /// The daemon opens them, so they are not sent.
+    pub ports: Arc<GatewayPorts>,
+}
+
+/// The ports of Gateways other than [`HTTP_PORT`] and [`HTTPS_PORT`], from the oldest Gateway on.
+#[derive(Debug, Default, PartialEq)]
+pub struct GatewayPorts {
+    pub wanted: Vec<u16>,
+    /// Those that exceed the share of their namespace.
+    pub excess: Vec<u16>,
 }
 
 /// What applies to all routes.
@@ -56,6 +84,9 @@ pub struct ProxySettings {
 pub struct Host {
     /// Who owns the name. Requests without a route here go to this tenant's routes of [`ANY_HOST`].
     pub tenant: String,
+    /// The same holds for these: the tenants whose Gateways, and their routes, have the name.
+    pub guests: Vec<String>,
+    pub listeners: Vec<ListenerCertificates>,
     /// A key of [`RouteTable::certificates`].
     pub certificate: Option<String>,
     /// Whether the cluster orders the certificate, and so answers the CA's challenges.
@@ -66,11 +97,30 @@ pub struct Host {
     pub routes: Vec<Arc<Route>>,
 }
 
+/// The keys of [`RouteTable::certificates`] that a listener of a Gateway has.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ListenerCertificates {
+    pub tenant: String,
+    pub port: u16,
+    pub certificates: Vec<String>,
+}
+
+/// The listener of a Gateway to which a route is attached.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Listener {
+    pub port: u16,
+    pub is_tls: bool,
+    /// The names and wildcards whose requests other listeners get.
+    pub except: Vec<String>,
+}
+
 /// What happens to the requests that match.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Route {
-    /// The object that it comes from, as `TENANT/NAME`.
+    /// The object that it comes from, as `TENANT/NAME`, or else `TENANT/KIND/NAME`.
     pub source: String,
+    /// Without one, it is a route of an Ingress, and has [`HTTP_PORT`] and [`HTTPS_PORT`].
+    pub listener: Option<Arc<Listener>>,
     pub path: PathMatch,
     /// All must hold.
     pub conditions: Vec<Condition>,
@@ -85,6 +135,8 @@ pub struct Route {
 pub struct WeightedBackend {
     pub name: String,
     pub weight: u32,
+    /// Applied to these requests, after those of the route.
+    pub filters: Vec<Filter>,
 }
 
 /// How requests are passed to a backend.
@@ -101,6 +153,24 @@ pub struct Forwarding {
     pub sticky_cookie: Option<Box<StickyCookie>>,
     /// Whether headers are as with nginx: none with an underscore, and `X-Request-ID`.
     pub nginx_headers: bool,
+    /// From the head of a request to the end of its response.
+    pub time_limit: Option<Duration>,
+}
+
+impl Default for Forwarding {
+    /// The timeouts between reads and writes are long: WebSockets and event streams may be silent.
+    fn default() -> Self {
+        Self {
+            protocol: None,
+            max_body: None,
+            connect_timeout: 5,
+            read_timeout: 3_600,
+            send_timeout: 3_600,
+            sticky_cookie: None,
+            nginx_headers: false,
+            time_limit: None,
+        }
+    }
 }
 
 /// The cookie by which a client keeps its endpoint.

@@ -26,6 +26,10 @@ pub enum Part {
     EscapedPathAndQuery,
     Method,
     ClientAddress,
+    /// A colon and this port, or else the listener's. Nothing if it is the usual one of the scheme.
+    Port(Option<u16>),
+    /// The path, with this text instead of the prefix that the route has matched.
+    PathWithPrefix(String),
 }
 
 impl Template {

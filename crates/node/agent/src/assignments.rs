@@ -13,6 +13,7 @@ use pontoon_discovery::policy::Policies;
 pub use pontoon_discovery::services::{ObjectKey, ObjectMap, is_ready, old_and_new};
 use pontoon_model::load_balancer::Grant;
 use pontoon_network::TransportProtocol;
+use pontoon_routes::gateway::Served;
 
 /// The desired state of one node. Objects are shared and compared by pointer first, so that the
 /// cost of an update depends on what changed.
@@ -49,6 +50,8 @@ pub struct Assignments {
     pub system: Option<Arc<Namespace>>,
     /// The Ingresses that nodes serve.
     pub ingresses: ObjectMap<Ingress>,
+    /// The same for Gateways and their routes.
+    pub gateways: ObjectMap<Served>,
     /// Whether this node serves them, and then the Secrets that they use.
     pub serves_ingress: bool,
     pub ingress_secrets: ObjectMap<Secret>,
@@ -58,6 +61,11 @@ impl Assignments {
     /// Whether there is any state, from a manager or from disk.
     pub(crate) fn is_known(&self) -> bool {
         self.complete || self.remembered
+    }
+
+    /// Whether the node's proxy has anything to serve.
+    pub fn has_routes(&self) -> bool {
+        self.serves_ingress && !(self.ingresses.is_empty() && self.gateways.is_empty())
     }
 
     /// The annotations that have the cluster's settings.

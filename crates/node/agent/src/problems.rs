@@ -37,6 +37,8 @@ pub(crate) enum ProblemKind {
     PublishedPorts,
     /// The proxy of Ingresses does not run, or lacks a port.
     Ingress,
+    /// It lacks a port that only Gateways have.
+    GatewayPorts,
     /// The node cannot hold or announce an address of the load balancers' pool.
     PoolAddresses,
     /// NetworkPolicies cannot be enforced.
@@ -57,7 +59,10 @@ impl ProblemKind {
     /// Whether the node works in spite of it.
     pub(crate) fn is_warning(self) -> bool {
         self.is_protection()
-            || matches!(self, Self::Ingress | Self::MemoryPressure | Self::DiskPressure)
+            || matches!(
+                self,
+                Self::Ingress | Self::GatewayPorts | Self::MemoryPressure | Self::DiskPressure
+            )
     }
 
     /// Whether only a protection of pods from each other is missing. Pods also run without it.

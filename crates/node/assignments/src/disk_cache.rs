@@ -20,6 +20,7 @@ use pontoon_model::names::{
     ANNOTATION_ALIASES, ANNOTATION_ATTACHMENTS, ANNOTATION_CLIENT_ADDRESS, ANNOTATION_DOCKER_NAME,
     ANNOTATION_NETWORKS,
 };
+use pontoon_routes::gateway::Served;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
@@ -58,10 +59,12 @@ struct CachedAssignments {
     ingress: Option<CachedIngresses>,
 }
 
-/// The Ingresses that a node serves, and their Secrets.
+/// The Ingresses, Gateways and routes that a node serves, and their Secrets.
 #[derive(Default, Serialize, Deserialize)]
 struct CachedIngresses {
     ingresses: Vec<Arc<Ingress>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    gateways: Vec<Arc<Served>>,
     secrets: Vec<Arc<Secret>>,
 }
 
@@ -98,8 +101,9 @@ impl CachedAssignments {
             services: all.services.values().map(|one| Arc::new(service(one))).collect(),
             slices: all.slices.values().map(|one| Arc::new(slice(one))).collect(),
             system: all.system.clone(),
-            ingress: (all.serves_ingress && !all.ingresses.is_empty()).then(|| CachedIngresses {
+            ingress: all.has_routes().then(|| CachedIngresses {
                 ingresses: all.ingresses.values().cloned().collect(),
+                gateways: all.gateways.values().cloned().collect(),
                 secrets: all.ingress_secrets.values().cloned().collect(),
             }),
         }
@@ -117,10 +121,11 @@ impl CachedAssignments {
             (meta.namespace.clone().unwrap_or_default(), meta.name.clone().unwrap_or_default())
         };
         let serves_ingress = self.ingress.is_some();
-        let CachedIngresses { ingresses, secrets } = self.ingress.unwrap_or_default();
+        let CachedIngresses { ingresses, gateways, secrets } = self.ingress.unwrap_or_default();
         Assignments {
             serves_ingress,
             ingresses: ingresses.into_iter().map(|one| (key(&one.metadata), one)).collect(),
+            gateways: gateways.into_iter().map(|one| (one.key(), one)).collect(),
             ingress_secrets: secrets.into_iter().map(|one| (key(&one.metadata), one)).collect(),
             remembered: true,
             system: self.system,

@@ -312,6 +312,8 @@ impl NodeWatch {
         }
         let Some(kind) = AssignedKind::of(change.key.resource) else { return Ok(()) };
         match kind {
+            // Others matter only for the routes in them.
+            AssignedKind::Namespace if change.key.name != NAMESPACE_SYSTEM => Ok(()),
             AssignedKind::Node
             | AssignedKind::Service
             | AssignedKind::Slice
@@ -320,7 +322,7 @@ impl NodeWatch {
                 None => self.send_removal(kind, &change.key).await,
             },
             AssignedKind::Pod => self.send_pod(change).await,
-            AssignedKind::Ingress | AssignedKind::IngressSecret => Ok(()),
+            AssignedKind::Ingress | AssignedKind::IngressSecret | AssignedKind::Gateway => Ok(()),
             AssignedKind::ConfigMap
             | AssignedKind::Secret
             | AssignedKind::Claim

@@ -11,7 +11,8 @@ use pontoon_cluster::gossip_keys::GossipKey;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::{KnownNode, ManagerAddress};
 use pontoon_cluster::records::CaBundle;
-use pontoon_model::resource::Typed;
+use pontoon_routes::gateway::Served;
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
 
@@ -122,6 +123,9 @@ fn put(all: &mut Assignments, this_node: &str, kind: AssignedKind, raw: &RawValu
         AssignedKind::Namespace => all.system = read(raw),
         AssignedKind::Ingress => insert(&mut all.ingresses, read(raw)),
         AssignedKind::IngressSecret => insert(&mut all.ingress_secrets, read(raw)),
+        AssignedKind::Gateway => {
+            all.gateways.extend(read::<Served>(raw).map(|served| (served.key(), served)));
+        }
         AssignedKind::Node => {
             let Some(object) = read::<Node>(raw) else { return };
             let name = object.metadata.name.clone().unwrap_or_default();
@@ -143,7 +147,7 @@ where
     map.insert(key, object);
 }
 
-fn read<K: Typed>(raw: &RawValue) -> Option<Arc<K>> {
+fn read<K: DeserializeOwned>(raw: &RawValue) -> Option<Arc<K>> {
     serde_json::from_str(raw.get())
         .map(Arc::new)
         .inspect_err(
@@ -165,6 +169,7 @@ fn remove(all: &mut Assignments, this_node: &str, kind: AssignedKind, key: &(Str
         AssignedKind::Namespace => all.system = None,
         AssignedKind::Ingress => drop(all.ingresses.remove(key)),
         AssignedKind::IngressSecret => drop(all.ingress_secrets.remove(key)),
+        AssignedKind::Gateway => drop(all.gateways.remove(key)),
         AssignedKind::Node => {
             let (_, name) = key;
             if name == this_node {

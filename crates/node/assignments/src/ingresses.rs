@@ -1,5 +1,5 @@
-//! The Ingresses in a node's stream. Every node gets those that are served, since its
-//! NetworkPolicies admit the proxies by them. Only a node that serves gets their Secrets.
+//! The Ingresses, Gateways and routes in a node's stream. Every node gets those that are served,
+//! since its NetworkPolicies admit the proxies by them. Only a node that serves gets their Secrets.
 //!
 //! Nothing is kept about what a node has, since there may be thousands of both: a removal is also
 //! sent for what it never had.
@@ -8,11 +8,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::networking::v1::Ingress;
-use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key, gateway_kind};
+use pontoon_controllers::gateway_routes;
 use pontoon_controllers::ingress::{
     changes_classes, has_same_routes, is_secret_used, is_served, may_serve, secrets_of,
 };
 use pontoon_model::resource;
+use pontoon_routes::gateway::Served;
 
 use crate::encode::{ServedFeatures, put_event};
 use crate::{AssignedKind, AssignmentEvent};
@@ -49,10 +51,15 @@ impl IngressFeed {
         if key.is(resource::SECRETS) && self.is_serving && is_secret_used(cache, key) {
             return Vec::from_iter(self.secret(cache, key));
         }
-        if !key.is(resource::INGRESSES) || !self.features.traffic || has_same_routes(change) {
-            return Vec::new();
+        let keys = match key.is(resource::INGRESSES) {
+            _ if !self.features.traffic => Vec::new(),
+            true => Vec::from_iter((!has_same_routes(change)).then(|| key.clone())),
+            false => gateway_routes::dependents(change, cache),
+        };
+        match keys.is_empty() {
+            true => Vec::new(),
+            false => self.with_secrets(cache, change.states(), &Vec::from_iter(&keys)),
         }
-        self.with_secrets(cache, change.states(), [key])
     }
 
     /// The state of all Ingresses and their Secrets.
@@ -62,34 +69,38 @@ impl IngressFeed {
         }
         let serves = may_serve(cache, &self.node);
         let is_new = std::mem::replace(&mut self.is_serving, serves) != serves;
-        let entries = || cache.entries(resource::INGRESSES, None);
-        let mut events = self.with_secrets(
-            cache,
-            entries().map(|(_, entry)| entry),
-            entries().map(|(key, _)| key),
-        );
+        let ingresses = cache.entries(resource::INGRESSES, None).map(|(key, _)| key);
+        let keys = Vec::from_iter(ingresses.chain(gateway_routes::all_keys(cache)));
+        let mut events = self.with_secrets(cache, std::iter::empty(), &keys);
         events.extend(is_new.then_some(AssignmentEvent::ServesIngress(serves)));
         events
     }
 
-    /// The present state of these Ingresses, and of the Secrets that `states` name. Those that are
-    /// needed come first, so that no route is ever without them.
+    /// The present state of these objects, and of the Secrets that they or `earlier` states name.
+    /// Those that are needed come first, so that no route is ever without them.
     fn with_secrets<'a>(
         &self,
-        cache: &Cache,
-        states: impl Iterator<Item = &'a Arc<CachedObject>>,
-        ingresses: impl IntoIterator<Item = &'a Key>,
+        cache: &'a Cache,
+        earlier: impl Iterator<Item = &'a Arc<CachedObject>>,
+        keys: &[&Key],
     ) -> Vec<AssignmentEvent> {
-        let states = states.filter(|_| self.is_serving).filter_map(|state| state.get::<Ingress>());
-        let secrets: BTreeSet<Key> = states.flat_map(|ingress| secrets_of(ingress)).collect();
+        let states = earlier.chain(keys.iter().filter_map(|key| cache.entry(key)));
+        let named = |state: &Arc<CachedObject>| match state.get::<Ingress>() {
+            Some(ingress) => secrets_of(ingress),
+            None => gateway_routes::secrets_of(state),
+        };
+        let secrets: BTreeSet<Key> = states.filter(|_| self.is_serving).flat_map(named).collect();
         let secrets = secrets.iter().filter_map(|key| self.secret(cache, key));
         let (removed, mut events): (Vec<_>, Vec<_>) =
             secrets.partition(|event| matches!(event, AssignmentEvent::Gone { .. }));
-        for key in ingresses {
+        for key in keys {
             let is_ours = |entry: &&Arc<CachedObject>| {
                 entry.get().is_some_and(|one: &Arc<Ingress>| is_served(cache, one))
             };
-            events.extend(self.event(AssignedKind::Ingress, key, cache.entry(key).filter(is_ours)));
+            events.extend(match key.is(resource::INGRESSES) {
+                true => self.event(AssignedKind::Ingress, key, cache.entry(key).filter(is_ours)),
+                false => gateway_event(cache, key),
+            });
         }
         events.extend(removed);
         events
@@ -118,6 +129,19 @@ impl IngressFeed {
             }),
         }
     }
+}
+
+/// The event with a Gateway or a route.
+fn gateway_event(cache: &Cache, key: &Key) -> Option<AssignmentEvent> {
+    let kind = AssignedKind::Gateway;
+    let Some(served) = gateway_routes::served(cache, key) else {
+        let name = Served::qualified_name(gateway_kind(key)?, &key.name);
+        return Some(AssignmentEvent::Gone { kind, namespace: key.namespace.clone(), name });
+    };
+    Some(AssignmentEvent::Put {
+        kind,
+        object: serde_json::value::to_raw_value(&served).ok()?.into(),
+    })
 }
 
 #[cfg(test)]

@@ -95,9 +95,11 @@ pub enum AssignedKind {
     Volume,
     /// The namespace `kube-system`, for the settings, from protocol version 7 on.
     Namespace,
-    /// An Ingress, and a Secret that one names. The same holds for them.
+    /// An Ingress, and a Secret that it or a Gateway names. The same holds for them.
     Ingress,
     IngressSecret,
+    /// A Gateway or a route of Gateway API, as [`Served`](pontoon_routes::gateway::Served).
+    Gateway,
 }
 
 impl AssignedKind {

@@ -204,6 +204,8 @@ pub(crate) struct Download {
     pub lease: Lease,
     pub upload: Option<Rc<UploadState>>,
     pub timeout: Duration,
+    /// When all of it must have arrived.
+    pub end: Option<Instant>,
 }
 
 pub(crate) enum Content {
@@ -232,6 +234,11 @@ impl ResponseBody {
             }
             Content::Proxied(download) => download,
         };
+        let is_late = |download: &Download| download.end.is_some_and(|end| end <= Instant::now());
+        let late = || Poll::Ready(Some(Err(io::Error::other("the route's timeout has passed"))));
+        if is_late(download) {
+            return late();
+        }
         if let Poll::Ready(frame) = Pin::new(&mut download.incoming).poll_frame(cx) {
             self.stall.is_running = false;
             self.exchange.set_sending(true);
@@ -239,7 +246,14 @@ impl ResponseBody {
         }
         self.exchange.set_sending(false);
         let mut deadline = None;
-        while self.stall.is_over(cx, || deadline.unwrap_or(Instant::now() + download.timeout)) {
+        let next = |deadline: Option<Instant>| {
+            let next = deadline.unwrap_or(Instant::now() + download.timeout);
+            download.end.map_or(next, |end| end.min(next))
+        };
+        while self.stall.is_over(cx, || next(deadline)) {
+            if is_late(download) {
+                return late();
+            }
             // A backend that takes more of the request is not silent.
             let taken_at = download.upload.as_ref().and_then(|upload| upload.taken_at.get());
             deadline = taken_at.map(|at| at + download.timeout).filter(|end| *end > Instant::now());

@@ -34,7 +34,8 @@ pub(crate) struct Client {
     pub address: IpAddr,
     /// The same for headers.
     pub address_text: HeaderValue,
-    /// The port of the listener.
+    /// The address that it has connected to, and the port of the listener.
+    pub local_address: IpAddr,
     pub port: u16,
     pub is_tls: bool,
     pub activity: Rc<Activity>,

@@ -21,8 +21,9 @@ use tokio_rustls::TlsAcceptor;
 use crate::client::{Activity, Client};
 use crate::headers::{address_value, is_trusted};
 use crate::prefixed::Prefixed;
+use crate::served::OF_INGRESSES;
 use crate::worker::{LocalExecutor, Worker};
-use crate::{HTTPS_PORT, request, tunnel};
+use crate::{HTTP_PORT, HTTPS_PORT, request, tunnel};
 
 /// The most bytes in the head of a request or response. With HTTP/1, hyper also allows 100 headers.
 pub(crate) const HEAD_BYTES_MAX: usize = 64 << 10;
@@ -33,6 +34,7 @@ const STREAMS_MAX: u32 = 128;
 /// The most bytes of a TLS hello that are read for its name.
 const HELLO_BYTES_MAX: usize = 64 << 10;
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0";
+const TLS_HANDSHAKE: &[u8] = &[22];
 
 /// Serves a connection until it ends. Its large states are boxed, so that a client costs little
 /// until it has said something.
@@ -43,6 +45,7 @@ pub(crate) async fn serve(
     port: u16,
     activity: Rc<Activity>,
 ) -> io::Result<()> {
+    let local_address = stream.local_addr()?.ip().to_canonical();
     let mut stream = Prefixed::new(stream);
     stream.read_ahead().await?;
     let settings = worker.served().table.settings.clone();
@@ -51,9 +54,15 @@ pub(crate) async fn serve(
         address =
             read_proxy_header(&mut stream).await?.map_or(peer, |client| client.to_canonical());
     }
-    let (is_tls, address_text) = (port == HTTPS_PORT, address_value(address));
-    let upgrade = RefCell::default();
-    let client = Rc::new(Client { worker, address, address_text, port, is_tls, activity, upgrade });
+    let is_tls = match port {
+        HTTP_PORT | HTTPS_PORT => port == HTTPS_PORT,
+        // One Gateway may have TLS on a port, and another not. A route says which it takes.
+        _ => stream.starts_with(TLS_HANDSHAKE).await?,
+    };
+    let (address_text, upgrade) = (address_value(address), RefCell::default());
+    let client =
+        Client { worker, address, address_text, local_address, port, is_tls, activity, upgrade };
+    let client = Rc::new(client);
     if is_tls {
         return Box::pin(serve_tls(client, stream)).await;
     }
@@ -108,10 +117,14 @@ fn binary_source(header: &v2::Header<'_>) -> Option<IpAddr> {
 }
 
 async fn serve_tls(client: Rc<Client>, mut stream: Prefixed) -> io::Result<()> {
-    if let Some(route) = passthrough_route(&client.worker, &mut stream).await? {
+    let entrance = (client.worker.served().own_address(client.local_address), client.port);
+    if entrance == OF_INGRESSES
+        && let Some(route) = passthrough_route(&client.worker, &mut stream).await?
+    {
         return Box::pin(tunnel::pass_through(&client, stream, &route)).await;
     }
-    let stream = TlsAcceptor::from(client.worker.shared.server_tls.clone()).accept(stream).await?;
+    let stream =
+        TlsAcceptor::from(client.worker.shared.server_tls(entrance)).accept(stream).await?;
     match stream.get_ref().1.alpn_protocol() {
         Some(b"h2") => Box::pin(serve_http2(client, stream)).await,
         _ => Box::pin(serve_http1(client, stream)).await,

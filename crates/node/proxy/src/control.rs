@@ -21,9 +21,10 @@ use tokio::net::UnixStream;
 
 use crate::Listeners;
 
-/// The most bytes and listeners in a message.
+/// The most bytes in a message.
 const BYTES_MAX: u32 = 256 << 20;
-const LISTENERS_MAX: usize = 64;
+/// The most listeners in a message, and so of a proxy.
+pub const LISTENERS_MAX: usize = 64;
 
 /// What a proxy says first, with its listeners.
 #[derive(Debug, Serialize, Deserialize)]

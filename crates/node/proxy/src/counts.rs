@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use pontoon_metrics::instruments::Durations;
-use pontoon_routes::table::{ANY_HOST, Route, RouteTable, wildcard_of};
+use pontoon_routes::table::{RequestHead, Route, RouteTable};
 use serde::{Deserialize, Serialize};
 
 use crate::access_log::CLIENT_LEFT;
@@ -110,22 +110,23 @@ impl WorkerCounts {
         CountedRequest { counts, index: 0, began: Instant::now(), status: CLIENT_LEFT }
     }
 
-    /// Counts a request for the route that it has found in the table by the name `host`.
+    /// Counts a request for the route that it has found in the table.
     pub(crate) fn set_route(
         &self,
         request: &mut CountedRequest,
         table: &RouteTable,
-        host: &str,
+        head: &RequestHead<'_>,
         route: &Arc<Route>,
     ) {
         let mut routes = self.routes.borrow_mut();
         let counts = routes.entry(Arc::as_ptr(route)).or_insert_with(|| {
-            let has_route = |name: &String| {
-                let routes = table.hosts.get(name).into_iter().flat_map(|host| &host.routes);
-                routes.map(Arc::as_ptr).any(|other| other == Arc::as_ptr(route))
-            };
-            let name = [host.to_owned()].into_iter().chain(wildcard_of(host)).find(has_route);
-            RouteCounts::new(Some((route.clone(), name.unwrap_or_else(|| ANY_HOST.to_owned()))))
+            let mut hosts = table.hosts_for(head.host, head.address);
+            let host =
+                hosts.find(|(_, host)| host.routes.iter().any(|one| Arc::ptr_eq(one, route)));
+            RouteCounts::new(Some((
+                route.clone(),
+                host.map(|(key, _)| key.clone()).unwrap_or_default(),
+            )))
         });
         request.counts = counts.clone();
     }

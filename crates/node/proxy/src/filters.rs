@@ -7,13 +7,14 @@ mod rate_limit;
 use std::net::IpAddr;
 
 use http::header::{
-    ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, SET_COOKIE,
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
+    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, SET_COOKIE,
     STRICT_TRANSPORT_SECURITY, VARY,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use pontoon_routes::path::{RequestPath, encode};
-use pontoon_routes::table::{Cors, Filter, Route};
+use pontoon_routes::table::{Cors, Filter, HTTP_PORT, HTTPS_PORT, HeaderChanges, PathMatch, Route};
 use pontoon_routes::template::{Part, Template};
 
 use crate::headers::Origin;
@@ -29,6 +30,8 @@ pub(crate) struct Routed<'r> {
     pub worker: &'r Worker,
     pub route: &'r Route,
     pub origin: Origin,
+    /// That of the listener.
+    pub port: u16,
     pub method: Method,
     pub authority: &'r HeaderValue,
     pub host: &'r str,
@@ -40,12 +43,13 @@ pub(crate) struct Routed<'r> {
 /// Returns the path and query for the backend, if they are rewritten.
 pub(crate) async fn apply(
     request: &Routed<'_>,
+    filters: impl Iterator<Item = &Filter>,
     headers: &mut HeaderMap,
     added: &mut HeaderMap,
 ) -> Result<Option<String>, Refusal> {
     let (route, shared) = (request.route, &request.worker.shared);
     let mut target = None;
-    for filter in &route.filters {
+    for filter in filters {
         match filter {
             Filter::Closed
             | Filter::AllowClients(_)
@@ -74,6 +78,16 @@ pub(crate) async fn apply(
             }
             Filter::Rewrite(template) => target = Some(request.rewrite(template)?),
             Filter::SetRequestHeader { name, value } => set(headers, name, &request.expand(value)),
+            Filter::RequestHeaders(changes) => change(headers, changes),
+            Filter::Fail { status, reason } => {
+                let status = StatusCode::from_u16(*status);
+                return Err(Refusal::new(
+                    status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
+                    reason.clone(),
+                ));
+            }
+            // They apply once there is a body, or a response.
+            Filter::Mirror { .. } | Filter::ResponseHeaders(_) => {}
         }
     }
     Ok(target)
@@ -113,6 +127,9 @@ fn share_with_origin(
     headers: &HeaderMap,
     added: &mut HeaderMap,
 ) -> Result<(), Refusal> {
+    if !cors.as_nginx {
+        return repeat_for_origin(cors, method, headers, added);
+    }
     let named =
         headers.get(ORIGIN).filter(|origin| origin.to_str().is_ok_and(|text| cors.names(text)));
     let any =
@@ -129,6 +146,53 @@ fn share_with_origin(
     {
         true => Err(Refusal::answer(StatusCode::NO_CONTENT, "")),
         false => Ok(()),
+    }
+}
+
+/// The same for Gateway API. In place of `*`, which browsers refuse together with credentials, the
+/// response has what the request asks for.
+fn repeat_for_origin(
+    cors: &Cors,
+    method: &Method,
+    headers: &HeaderMap,
+    added: &mut HeaderMap,
+) -> Result<(), Refusal> {
+    added.append(VARY, HeaderValue::from_static("Origin"));
+    let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
+    let is_named = origin.to_str().is_ok_and(|it| cors.names(it));
+    if is_named || cors.origins.iter().any(|one| one == "*") {
+        // With `*`, browsers send no cookies, whatever the backend's own headers allow.
+        let is_repeated = is_named
+            || cors.headers.iter().any(|(name, _)| name == "access-control-allow-credentials");
+        let any = || HeaderValue::from_static("*");
+        added.insert(ACCESS_CONTROL_ALLOW_ORIGIN, if is_repeated { origin.clone() } else { any() });
+        cors.headers.iter().for_each(|(name, value)| set(added, name, value));
+        for (allowed, asked) in [
+            (ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_REQUEST_METHOD),
+            (ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_REQUEST_HEADERS),
+        ] {
+            if added.get(&allowed).is_some_and(|value| value == "*") {
+                added.remove(&allowed);
+                added.extend(headers.get(asked).map(|value| (allowed, value.clone())));
+            }
+        }
+    }
+    match method == Method::OPTIONS && headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD) {
+        true => Err(Refusal::answer(StatusCode::NO_CONTENT, "")),
+        false => Ok(()),
+    }
+}
+
+/// Removes, sets and adds headers.
+pub(crate) fn change(headers: &mut HeaderMap, changes: &HeaderChanges) {
+    changes.remove.iter().for_each(|name| drop(headers.remove(name)));
+    changes.set.iter().for_each(|(name, value)| set(headers, name, value));
+    for (name, value) in &changes.add {
+        if let (Ok(name), Ok(value)) =
+            (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_bytes()))
+        {
+            headers.append(name, value);
+        }
     }
 }
 
@@ -190,9 +254,35 @@ impl Routed<'_> {
                 }
                 Part::Method => text += self.method.as_str(),
                 Part::ClientAddress => text += &self.origin.address.to_string(),
+                Part::Port(port) => {
+                    text.extend(self.unusual_port(*port).map(|it| format!(":{it}")))
+                }
+                Part::PathWithPrefix(prefix) => text += &self.path_with_prefix(prefix),
             }
         }
         text
+    }
+
+    /// This port, or else the listener's, unless a URL with the request's scheme omits it. Behind
+    /// another proxy, the scheme need not be that of the listener.
+    fn unusual_port(&self, port: Option<u16>) -> Option<u16> {
+        let usual = if self.origin.is_https { HTTPS_PORT } else { HTTP_PORT };
+        let of_listener = Some(self.port).filter(|port| ![HTTP_PORT, HTTPS_PORT].contains(port));
+        port.or(of_listener).filter(|port| *port != usual)
+    }
+
+    /// The path with another prefix. Its encoded form has the same slashes as the matched one.
+    fn path_with_prefix(&self, prefix: &str) -> String {
+        let segments = match &self.route.path {
+            PathMatch::Prefix(matched) => matched.matches('/').count(),
+            _ => 0,
+        };
+        let path = &*self.path.encoded;
+        match path.match_indices('/').nth(segments) {
+            Some((at, _)) => format!("{prefix}{}", &path[at..]),
+            None if prefix.is_empty() => "/".to_owned(),
+            None => prefix.to_owned(),
+        }
     }
 
     /// The path and query that a template makes. A group can bring dots together, as `/api(.*)` to

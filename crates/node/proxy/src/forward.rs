@@ -167,7 +167,13 @@ pub(crate) async fn send(
         let mut error = match wait(response, &endpoint, options, upload.as_deref()).await? {
             Ok(response) => {
                 let timeout = seconds(options.read_timeout);
-                return Ok(response.map(|incoming| Download { incoming, lease, upload, timeout }));
+                return Ok(response.map(|incoming| Download {
+                    incoming,
+                    lease,
+                    upload,
+                    timeout,
+                    end: None,
+                }));
             }
             Err(error) => error,
         };
@@ -240,7 +246,12 @@ fn frame(request: &mut Request<RequestBody>, protocol: Protocol) -> Result<(), R
 
 fn copy_if_repeatable(request: &Request<RequestBody>) -> Option<Request<RequestBody>> {
     let is_idempotent = request.method().is_idempotent() && request.method() != Method::TRACE;
-    let mut copy = Request::new(is_idempotent.then(|| request.body().try_clone())??);
+    is_idempotent.then(|| copy(request))?
+}
+
+/// A copy of a request, if its whole body is at hand.
+pub(crate) fn copy(request: &Request<RequestBody>) -> Option<Request<RequestBody>> {
+    let mut copy = Request::new(request.body().try_clone()?);
     *copy.method_mut() = request.method().clone();
     *copy.uri_mut() = request.uri().clone();
     *copy.headers_mut() = request.headers().clone();

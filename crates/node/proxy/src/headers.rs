@@ -210,7 +210,7 @@ pub(crate) fn prepare(
     }
     let scheme = HeaderValue::from_static(origin.scheme());
     let port = match (client.port, origin.is_https) {
-        (_, true) => HeaderValue::from_static("443"),
+        (crate::HTTP_PORT | crate::HTTPS_PORT, true) => HeaderValue::from_static("443"),
         (crate::HTTP_PORT, _) => HeaderValue::from_static("80"),
         (port, _) => port.into(),
     };

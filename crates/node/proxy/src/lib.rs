@@ -16,6 +16,7 @@ mod filters;
 mod forward;
 mod handle;
 mod headers;
+mod mirror;
 mod pool;
 mod prefixed;
 mod process;
@@ -28,10 +29,8 @@ mod tunnel;
 mod worker;
 
 pub use access_log::{ACCESS_LOG, ROTATED_ACCESS_LOG};
+pub use control::LISTENERS_MAX;
 pub use counts::{CountKey, Counts, Requests};
 pub use handle::{Listeners, ProxyHandle, ProxyPaths, listen};
+pub use pontoon_routes::table::{HTTP_PORT, HTTPS_PORT};
 pub use process::run_if_proxy;
-
-/// The port without TLS, and that with it.
-pub const HTTP_PORT: u16 = 80;
-pub const HTTPS_PORT: u16 = 443;

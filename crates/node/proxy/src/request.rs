@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONNECTION, EXPECT, SERVER, SET_COOKIE, UPGRADE};
@@ -13,7 +14,11 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, V
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use pontoon_routes::path::RequestPath;
-use pontoon_routes::table::{Found, Protocol, Route, RouteTable, StickyCookie, cookie};
+use pontoon_routes::table::{
+    Filter, Found, HeaderChanges, Protocol, RequestHead, Route, RouteTable, StickyCookie,
+    WeightedBackend, cookie,
+};
+use tokio::time::{Instant, timeout_at};
 
 use crate::access_log::Exchange;
 use crate::body::{self, Content, Download, RequestBody, ResponseBody};
@@ -22,10 +27,28 @@ use crate::counts::CountedRequest;
 use crate::filters::{self, Routed};
 use crate::forward::{self, Attempts, Destination};
 use crate::headers::{self, Origin};
+use crate::mirror;
 use crate::refusal::Refusal;
+use crate::served::{OF_INGRESSES, Served};
 use crate::tunnel::Upgrade;
 
 const CHALLENGES: &str = "/.well-known/acme-challenge/";
+
+/// What filters do to whatever response there is.
+#[derive(Default)]
+struct Additions<'t> {
+    headers: HeaderMap,
+    changes: Vec<&'t HeaderChanges>,
+}
+
+/// Where a request goes.
+struct Choice<'t> {
+    route: &'t Route,
+    backend: Option<&'t WeightedBackend>,
+    /// The value of the client's sticky cookie.
+    cookie: Option<String>,
+    is_grpc: bool,
+}
 
 pub(crate) async fn handle(
     client: Rc<Client>,
@@ -37,9 +60,8 @@ pub(crate) async fn handle(
     let (head, body) = request.into_parts();
     let (version, awaits_continue) = (head.version, head.headers.contains_key(EXPECT));
     let is_head = head.method == Method::HEAD;
-    // Filters add headers to whatever response there is.
-    let (mut body, mut added) = (Some(body), HeaderMap::new());
-    let result = serve(&served.table, head, &mut body, &mut added, &mut exchange, &mut counted);
+    let (mut body, mut added) = (Some(body), Additions::default());
+    let result = serve(&served, head, &mut body, &mut added, &mut exchange, &mut counted);
     let mut response = match result.await {
         Ok(response) => response.map(Content::Proxied),
         Err(mut refusal) => {
@@ -53,8 +75,9 @@ pub(crate) async fn handle(
                 .map(|body| Content::Own(if is_head { Bytes::new() } else { body }))
         }
     };
-    filters::add_to_response(&added, response.headers_mut());
+    filters::add_to_response(&added.headers, response.headers_mut());
     response.headers_mut().entry(SERVER).or_insert(HeaderValue::from_static("pontoon"));
+    added.changes.iter().for_each(|changes| filters::change(response.headers_mut(), changes));
     *response.version_mut() = version;
     if served.is_draining && version == Version::HTTP_2 {
         client.activity.close();
@@ -66,15 +89,15 @@ pub(crate) async fn handle(
     Ok(response.map(|content| ResponseBody::new(content, exchange)))
 }
 
-async fn serve(
-    table: &RouteTable,
+async fn serve<'t>(
+    served: &'t Served,
     mut head: Parts,
     body: &mut Option<Incoming>,
-    added: &mut HeaderMap,
+    added: &mut Additions<'t>,
     exchange: &mut Exchange,
     counted: &mut CountedRequest,
 ) -> Result<Response<Download>, Refusal> {
-    let client = exchange.client.clone();
+    let (client, table) = (exchange.client.clone(), &served.table);
     let origin = Origin::of(&client, &table.settings, &head.headers);
     let address = match client.address_text.to_str() {
         Ok(text) if origin.address == client.address => Cow::from(text),
@@ -87,72 +110,96 @@ async fn serve(
     exchange.note("host", &host);
     let uri = std::mem::take(&mut head.uri);
     let path = RequestPath::parse(uri.path()).ok_or(Refusal::bad_request("the path is invalid"))?;
-    let route = find_route(table, &client, &host, &path, &head.headers)?;
+    let asked = RequestHead {
+        host: &host,
+        address: served.own_address(client.local_address),
+        port: client.port,
+        is_tls: client.is_tls,
+        method: &head.method,
+        query: uri.query(),
+        headers: &head.headers,
+    };
+    let route = find_route(served, &asked, &path)?;
     exchange.note("ingress", &route.source);
-    client.worker.counts.set_route(counted, table, &host, route);
+    client.worker.counts.set_route(counted, table, &asked, route);
 
-    let (upgrade, is_grpc) = (headers::upgrade(&head), headers::is_grpc(&head));
-    let on_upgrade = upgrade.as_ref().and_then(|_| head.extensions.remove::<OnUpgrade>());
-    headers::prepare(
-        &mut head.headers,
-        &client,
-        origin,
-        &authority,
-        route.forwarding.nginx_headers,
-    );
-    let (method, query) = (head.method.clone(), uri.query());
+    let choice = Choice::of(&client, route, &head);
+    added.changes.extend(choice.response_changes());
     let routed = Routed {
         worker: &client.worker,
         route,
         origin,
-        method,
+        port: client.port,
+        method: head.method.clone(),
         authority: &authority,
         host: &host,
         path: &path,
-        query,
+        query: uri.query(),
     };
-    let target = filters::apply(&routed, &mut head.headers, added).await?;
-    let unchanged = uri.path_and_query().filter(|same| {
-        target.is_none()
-            && same.as_str().starts_with(&*path.encoded)
-            && *path.encoded == *uri.path()
-    });
-    head.uri = Uri::from(match unchanged {
-        Some(same) => same.clone(),
-        None => PathAndQuery::try_from(target.unwrap_or_else(|| routed.path_and_query()))
-            .map_err(|_| Refusal::bad_request("the path is invalid"))?,
-    });
+    let upgrade = headers::upgrade(&head);
+    let on_upgrade = upgrade.as_ref().and_then(|_| head.extensions.remove::<OnUpgrade>());
+    let as_nginx = route.forwarding.nginx_headers;
+    headers::prepare(&mut head.headers, &client, origin, &authority, as_nginx);
+    let target =
+        filters::apply(&routed, choice.filters(), &mut head.headers, &mut added.headers).await?;
+    head.uri = backend_uri(&routed, &uri, target)?;
     if let Some(protocol) = upgrade {
         head.headers.insert(UPGRADE, protocol);
         head.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     }
-    let request = Request::from_parts(head, RequestBody::read(body, &route.forwarding).await?);
-    let mut response = pass_on(&client, route, request, is_grpc, counted).await?;
+    let passing = pass_on(&client, &choice, head, body, counted);
+    let mut response = match route.forwarding.time_limit {
+        Some(limit) => Box::pin(within(limit, passing)).await?,
+        None => passing.await?,
+    };
     exchange.endpoint = Some(response.body().lease.endpoint.clone());
     finish(&client, route, &mut response, on_upgrade)?;
     Ok(response)
 }
 
+/// The path and query for the backend. `target` is what filters have made of those in `uri`.
+fn backend_uri(routed: &Routed<'_>, uri: &Uri, target: Option<String>) -> Result<Uri, Refusal> {
+    let path = &*routed.path.encoded;
+    let unchanged = uri
+        .path_and_query()
+        .filter(|same| target.is_none() && same.as_str().starts_with(path) && path == uri.path());
+    Ok(Uri::from(match unchanged {
+        Some(same) => same.clone(),
+        None => PathAndQuery::try_from(target.unwrap_or_else(|| routed.path_and_query()))
+            .map_err(|_| Refusal::bad_request("the path is invalid"))?,
+    }))
+}
+
+/// Limits the time until a response has ended.
+async fn within(
+    limit: Duration,
+    passing: impl Future<Output = Result<Response<Download>, Refusal>>,
+) -> Result<Response<Download>, Refusal> {
+    let end = Instant::now() + limit;
+    let late = |_| Refusal::new(StatusCode::GATEWAY_TIMEOUT, "the route's timeout has passed");
+    let mut response = timeout_at(end, passing).await.map_err(late)??;
+    response.body_mut().end = Some(end);
+    Ok(response)
+}
+
 fn find_route<'t>(
-    table: &'t RouteTable,
-    client: &Client,
-    host: &str,
+    served: &'t Served,
+    request: &RequestHead<'_>,
     path: &RequestPath<'_>,
-    headers: &HeaderMap,
 ) -> Result<&'t Arc<Route>, Refusal> {
-    if let Some(answer) =
-        path.decoded.strip_prefix(CHALLENGES).and_then(|token| answer(table, host, token))
-    {
+    let (table, host) = (&served.table, request.host);
+    let token = path.decoded.strip_prefix(CHALLENGES).filter(|_| request.address.is_none());
+    if let Some(answer) = token.and_then(|token| answer(table, host, token)) {
         return Err(Refusal::answer(StatusCode::OK, answer));
     }
-    let route = match table.find(host, path, headers) {
+    let route = match table.find(request, path) {
         Found::Route(route) => route,
         Found::Nothing => return Err(Refusal::new(StatusCode::NOT_FOUND, "no route matches")),
         Found::Ambiguous => return Err(Refusal::bad_request("the path may be that of two routes")),
     };
     // The client has reused a connection for another name, and must connect again.
-    if client.is_tls
-        && !client.worker.served().passthrough.is_empty()
+    if (request.address, request.port) == OF_INGRESSES
+        && !served.passthrough.is_empty()
         && table
             .host(host, |host| !host.routes.is_empty())
             .is_some_and(|host| host.passthrough.is_some())
@@ -175,23 +222,45 @@ fn answer(table: &RouteTable, host: &str, token: &str) -> Option<String> {
         .then(|| format!("{token}.{thumbprint}"))
 }
 
-/// Sends the request to one of its route's backends.
+impl<'t> Choice<'t> {
+    fn of(client: &Client, route: &'t Route, head: &Parts) -> Self {
+        let sticky = route.forwarding.sticky_cookie.as_deref();
+        let cookie = sticky.and_then(|sticky| cookie(&head.headers, &sticky.name));
+        let backend = cookie.and_then(|cookie| backend_with(client, route, cookie));
+        let backend = backend.or_else(|| choose_backend(route));
+        Self { route, backend, cookie: cookie.map(str::to_owned), is_grpc: headers::is_grpc(head) }
+    }
+
+    /// Those of the route, and then those of the backend.
+    fn filters(&self) -> impl Iterator<Item = &'t Filter> + use<'t> {
+        self.route.filters.iter().chain(self.backend.map_or(&[][..], |backend| &backend.filters))
+    }
+
+    fn response_changes(&self) -> impl Iterator<Item = &'t HeaderChanges> + use<'t> {
+        self.filters().filter_map(|filter| match filter {
+            Filter::ResponseHeaders(changes) => Some(&**changes),
+            _ => None,
+        })
+    }
+}
+
+/// Sends the request to the chosen backend, and to mirrors.
 async fn pass_on(
     client: &Client,
-    route: &Route,
-    request: Request<RequestBody>,
-    is_grpc: bool,
+    choice: &Choice<'_>,
+    head: Parts,
+    body: &mut Option<Incoming>,
     counted: &mut CountedRequest,
 ) -> Result<Response<Download>, Refusal> {
+    let Choice { route, backend, cookie, is_grpc } = choice;
+    let request = Request::from_parts(head, RequestBody::read(body, &route.forwarding).await?);
+    mirror::send(&client.worker, choice.filters(), &request);
     let sticky = route.forwarding.sticky_cookie.as_deref();
-    let cookie =
-        sticky.and_then(|sticky| cookie(request.headers(), &sticky.name)).map(str::to_owned);
-    let destination = cookie.as_deref().and_then(|cookie| backend_with(client, route, cookie));
-    let backend = destination.unwrap_or_else(|| choose_backend(route));
+    let backend = backend.map_or("", |backend| &backend.name);
     counted.set_backend(route, backend);
     let destination = Destination::Backend(backend);
     let attempts = Attempts::new(&client.worker, destination, &route.forwarding, cookie.as_deref());
-    let protocol = if is_grpc { Protocol::H2c } else { Protocol::Http };
+    let protocol = if *is_grpc { Protocol::H2c } else { Protocol::Http };
     let mut response = forward::send(attempts, request, protocol).await?;
     let value = &response.body().lease.endpoint.cookie;
     if let Some(StickyCookie { name, attributes }) =
@@ -204,27 +273,30 @@ async fn pass_on(
 }
 
 /// The backend that has the endpoint of a sticky cookie, so that a session stays with a canary.
-fn backend_with<'r>(client: &Client, route: &'r Route, cookie: &str) -> Option<&'r str> {
+fn backend_with<'r>(
+    client: &Client,
+    route: &'r Route,
+    cookie: &str,
+) -> Option<&'r WeightedBackend> {
     let served = client.worker.served();
-    route.backends.iter().map(|backend| backend.name.as_str()).find(|name| {
-        let upstream = client.worker.pool.backend(name, &served.table);
+    route.backends.iter().find(|backend| {
+        let upstream = client.worker.pool.backend(&backend.name, &served.table);
         upstream.is_some_and(|upstream| upstream.endpoints.iter().any(|one| one.cookie == cookie))
     })
 }
 
 /// A backend by the weights.
-fn choose_backend(route: &Route) -> &str {
+fn choose_backend(route: &Route) -> Option<&WeightedBackend> {
     if let [only] = route.backends.as_slice() {
-        return &only.name;
+        return Some(only);
     }
     let total: u64 = route.backends.iter().map(|backend| u64::from(backend.weight)).sum();
     let mut point = rand::random_range(0..total.max(1));
-    let chosen = route.backends.iter().find(|backend| {
+    route.backends.iter().find(|backend| {
         let is_within = point < backend.weight.into();
         point = point.saturating_sub(backend.weight.into());
         is_within
-    });
-    chosen.map_or("", |backend| &backend.name)
+    })
 }
 
 /// Makes a backend's response that for the client. Only the status 101 opens a tunnel: after any

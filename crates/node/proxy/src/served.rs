@@ -2,11 +2,15 @@
 
 use std::collections::HashSet;
 use std::io;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use imbl::{OrdMap, OrdSet};
-use pontoon_routes::table::{self, ANY_HOST, Certificate, Host, RouteTable, TableUpdate};
+use pontoon_routes::certificate::{CertificateInfo, describe};
+use pontoon_routes::table::{
+    self, ANY_HOST, Certificate, HTTPS_PORT, Host, RouteTable, TableUpdate, split_host_key,
+};
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ServerConfig};
@@ -18,16 +22,38 @@ use crate::counts::SharedCounts;
 use crate::filters::{PasswordChecker, RateLimiter};
 use crate::worker::Accepted;
 
+/// Where a connection has arrived: a Gateway's own address, or else any other, and the port.
+pub(crate) type Entrance = (Option<IpAddr>, u16);
+/// Where Ingresses have TLS.
+pub(crate) const OF_INGRESSES: Entrance = (None, HTTPS_PORT);
+
 /// The state that the daemon sets. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Served {
     /// Its certificates are in `keys`.
     pub table: RouteTable,
-    keys: OrdMap<String, Arc<CertifiedKey>>,
+    keys: OrdMap<String, Arc<LoadedKey>>,
+    /// The keys of the hosts at the own addresses of Gateways, by these.
+    own_hosts: OrdSet<(IpAddr, String)>,
     /// The hosts whose backends terminate TLS.
     pub passthrough: OrdSet<String>,
     pub listeners: Listeners,
     pub is_draining: bool,
+}
+
+impl Served {
+    /// The address, if it is a Gateway's own.
+    pub(crate) fn own_address(&self, address: IpAddr) -> Option<IpAddr> {
+        let next = self.own_hosts.get_next(&(address, String::new()));
+        next.map(|(own, _)| *own).filter(|own| *own == address)
+    }
+}
+
+/// A certificate with its key, and what it says if that can be read.
+#[derive(Debug)]
+struct LoadedKey {
+    key: Arc<CertifiedKey>,
+    info: Option<CertificateInfo>,
 }
 
 /// A worker, as the others see it.
@@ -40,7 +66,9 @@ pub(crate) struct WorkerSlot {
 pub(crate) struct Shared {
     pub served: watch::Sender<Served>,
     pub workers: Vec<WorkerSlot>,
-    pub server_tls: Arc<ServerConfig>,
+    /// That for [`OF_INGRESSES`], and the certificate of names without one.
+    server_tls: Arc<ServerConfig>,
+    default_key: Arc<CertifiedKey>,
     /// For backends with HTTP/1.1, and for those with HTTP/2.
     pub backend_tls: [Arc<ClientConfig>; 2],
     pub rate_limiter: RateLimiter,
@@ -54,7 +82,12 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(workers: Vec<WorkerSlot>, log: LogWriter) -> io::Result<Self> {
         let served = watch::Sender::default();
-        let certificates = Certificates { served: served.subscribe(), default: default_key()? };
+        let default_key = default_key()?;
+        let certificates = Certificates {
+            served: served.subscribe(),
+            default: default_key.clone(),
+            entrance: OF_INGRESSES,
+        };
         let server_tls = server_tls(certificates).map_err(io::Error::other)?;
         // Pods have certificates for their own use, which nothing could verify.
         let backend_tls = |protocol: &[u8]| {
@@ -67,6 +100,7 @@ impl Shared {
             served,
             workers,
             server_tls: Arc::new(server_tls),
+            default_key,
             backend_tls: [backend_tls(b"http/1.1")?, backend_tls(b"h2")?],
             rate_limiter: RateLimiter::default(),
             passwords: PasswordChecker::default(),
@@ -76,13 +110,25 @@ impl Shared {
         })
     }
 
+    /// The configuration of TLS for a new connection.
+    pub(crate) fn server_tls(&self, entrance: Entrance) -> Arc<ServerConfig> {
+        let mut config = self.server_tls.clone();
+        if entrance != OF_INGRESSES {
+            let (served, default) = (self.served.subscribe(), self.default_key.clone());
+            Arc::make_mut(&mut config).cert_resolver =
+                Arc::new(Certificates { served, default, entrance });
+        }
+        config
+    }
+
     /// Changes the table in one step. With `replace` the update is the whole table.
     pub(crate) fn update(&self, update: TableUpdate, replace: bool) {
-        let (mut table, mut keys, mut passthrough) = match replace {
+        let (mut table, mut keys, mut passthrough, mut own_hosts) = match replace {
             true => Default::default(),
             false => {
                 let served = self.served.borrow();
-                (served.table.clone(), served.keys.clone(), served.passthrough.clone())
+                let Served { table, keys, passthrough, own_hosts, .. } = &*served;
+                (table.clone(), keys.clone(), passthrough.clone(), own_hosts.clone())
             }
         };
         table.settings = update.settings;
@@ -91,16 +137,26 @@ impl Shared {
                 true => passthrough.insert(name.clone()),
                 false => passthrough.remove(name),
             };
+            match (split_host_key(name).1, host) {
+                (Some(address), Some(_)) => drop(own_hosts.insert((address, name.clone()))),
+                (Some(address), None) => drop(own_hosts.remove(&(address, name.clone()))),
+                (None, _) => {}
+            }
         }
         table::apply(&mut table.hosts, update.hosts);
         table::apply(&mut table.backends, update.backends);
         // Managers report the certificates that cannot be loaded.
         let load = |(name, certificate): (String, Option<Arc<Certificate>>)| {
-            (name, certificate.and_then(|certificate| certificate.load().ok()).map(Arc::new))
+            let loaded = certificate.and_then(|certificate| {
+                let key = Arc::new(certificate.load().ok()?);
+                Some(LoadedKey { key, info: describe(&certificate).ok() })
+            });
+            (name, loaded.map(Arc::new))
         };
         table::apply(&mut keys, update.certificates.into_iter().map(load).collect());
         self.served.send_modify(|served| {
-            (served.table, served.keys, served.passthrough) = (table, keys, passthrough)
+            (served.table, served.keys) = (table, keys);
+            (served.passthrough, served.own_hosts) = (passthrough, own_hosts);
         });
     }
 
@@ -120,15 +176,29 @@ impl Shared {
 struct Certificates {
     served: watch::Receiver<Served>,
     default: Arc<CertifiedKey>,
+    entrance: Entrance,
 }
 
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let served = self.served.borrow();
-        let key = |host: &Host| served.keys.get(host.certificate.as_ref()?).cloned();
-        let of_name = |name: &str| key(served.table.host(name, |host| key(host).is_some())?);
-        let named = hello.server_name().and_then(|name| of_name(name.trim_end_matches('.')));
-        named.or_else(|| of_name(ANY_HOST)).or_else(|| Some(self.default.clone()))
+        let name = hello.server_name().map_or(ANY_HOST, |name| name.trim_end_matches('.'));
+        let key = |host: &Host| served.keys.get(host.certificate.as_ref()?);
+        let of_ingress = |name: &str| {
+            let host = served.table.host(name, |host| key(host).is_some());
+            key(host.filter(|_| self.entrance == OF_INGRESSES)?)
+        };
+        let of_listener = || {
+            let (address, port) = self.entrance;
+            let (names, is_for_all) = served.table.listener_certificates(name, address, port);
+            let mut keys = names.into_iter().filter_map(|name| served.keys.get(name));
+            let covering =
+                keys.clone().find(|key| key.info.as_ref().is_some_and(|info| info.covers(name)));
+            // A listener for all names does not replace the default certificate of Ingresses.
+            covering.or_else(|| of_ingress(ANY_HOST).filter(|_| is_for_all)).or_else(|| keys.next())
+        };
+        let found = of_ingress(name).or_else(of_listener).or_else(|| of_ingress(ANY_HOST));
+        Some(found.map_or(&self.default, |loaded| &loaded.key).clone())
     }
 }
 

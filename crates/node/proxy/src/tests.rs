@@ -4,6 +4,7 @@ mod abuse;
 mod counting;
 mod filters;
 mod forwarding;
+mod gateways;
 mod protocols;
 
 use std::collections::BTreeSet;
@@ -13,7 +14,9 @@ use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pontoon_routes::ingress::{Compiler, ObjectMap, ServicePort};
+use pontoon_routes::compiler::Compiler;
+use pontoon_routes::gateway::Served;
+use pontoon_routes::ingress::{ObjectMap, ServicePort};
 use pontoon_routes::table::{Backend, ProxySettings, RouteTable};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -22,6 +25,7 @@ use tempfile::TempDir;
 use crate::served::Shared;
 use crate::{HTTP_PORT, HTTPS_PORT, worker};
 
+const OTHER_PORT: u16 = 8_443;
 /// Ends a test that would hang.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -45,6 +49,7 @@ fn ingress(name: &str, prefix: &str, annotations: &[(&str, &str)]) -> Value {
 #[derive(Default)]
 struct Setup {
     ingresses: Vec<Value>,
+    gateways: Vec<Served>,
     secrets: Vec<Value>,
     /// Those of every Service.
     endpoints: Vec<SocketAddr>,
@@ -75,6 +80,7 @@ impl Setup {
         let mut compiler = Compiler::default();
         compiler.update(
             &by_name(&self.ingresses),
+            &self.gateways.iter().map(|one| (one.key(), Arc::new(one.clone()))).collect(),
             &by_name(&self.secrets),
             &BTreeSet::new(),
             backend,
@@ -83,7 +89,7 @@ impl Setup {
         let logs = tempfile::tempdir().unwrap();
         let shared = worker::start(1, logs.path()).unwrap();
         shared.update(table.changes_since(&RouteTable::default()), true);
-        let [http, https] = [HTTP_PORT, HTTPS_PORT].map(|port| {
+        let [http, https, other] = [HTTP_PORT, HTTPS_PORT, OTHER_PORT].map(|port| {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             listener.set_nonblocking(true).unwrap();
             let address = listener.local_addr().unwrap();
@@ -91,7 +97,7 @@ impl Setup {
             shared.served.send_modify(|served| drop(served.listeners.insert(port, socket)));
             address
         });
-        Proxy { shared, http, https, logs }
+        Proxy { shared, http, https, other, logs }
     }
 }
 
@@ -107,6 +113,8 @@ struct Proxy {
     shared: Arc<Shared>,
     http: SocketAddr,
     https: SocketAddr,
+    /// The listener that counts as [`OTHER_PORT`].
+    other: SocketAddr,
     logs: TempDir,
 }
 

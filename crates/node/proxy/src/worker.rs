@@ -43,6 +43,8 @@ pub(crate) struct Worker {
     pub pool: Pool,
     pub log: AccessLog,
     pub counts: WorkerCounts,
+    /// The copies of requests that are under way to mirrors.
+    pub mirrored: Cell<usize>,
     clients: RefCell<HashMap<u64, Connected>>,
     next_id: Cell<u64>,
     /// This worker's part of the limit of connections.
@@ -81,6 +83,7 @@ pub(crate) fn start(count: usize, logs: &Path) -> io::Result<Arc<Shared>> {
             let worker = Worker {
                 log: AccessLog::new(shared.log.clone()),
                 counts: WorkerCounts::new(),
+                mirrored: Cell::new(0),
                 shared,
                 index,
                 served: RefCell::default(),

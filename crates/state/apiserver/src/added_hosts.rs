@@ -1,23 +1,32 @@
-//! Records when an update has added a host to an Ingress. A host belongs to whoever has named it
-//! first, and an old Ingress must not take it from a younger one.
+//! Records when an update has added a host to an Ingress, a Gateway or a route. A host belongs to
+//! whoever has named it first, and an old object must not take it from a younger one.
 
 use std::collections::BTreeSet;
 
 use pontoon_model::names::ANNOTATION_ADDED_HOSTS;
+use pontoon_model::resource::{Admission, Resource};
 use serde_json::Value;
+
+/// Whether the objects of a resource claim hosts of the proxy.
+pub(crate) fn claims_hosts(resource: &Resource) -> bool {
+    resource.admits(Admission::IngressClass)
+        || (resource.group == "gateway.networking.k8s.io"
+            && ["gateways", "httproutes", "grpcroutes"].contains(&resource.plural))
+}
 
 /// Writes the annotation, whatever the client has sent in it.
 pub(crate) fn record(new: &mut Value, old: &Value, now: &str) {
     let before = hosts(old);
     let recorded = old["metadata"]["annotations"][ANNOTATION_ADDED_HOSTS].as_str().unwrap_or("");
     let recorded = recorded.split(',').filter_map(|entry| entry.split_once('='));
-    let entry = |host: &str| match before.contains(host) {
-        true => {
-            recorded.clone().find(|(other, _)| *other == host).map(|(_, at)| format!("{host}={at}"))
-        }
+    let entry = |host: &String| match before.contains(host) {
+        true => recorded
+            .clone()
+            .find(|(other, _)| *other == host.as_str())
+            .map(|(_, at)| format!("{host}={at}")),
         false => Some(format!("{host}={now}")),
     };
-    let text = hosts(new).into_iter().filter_map(entry).collect::<Vec<_>>().join(",");
+    let text = hosts(new).iter().filter_map(entry).collect::<Vec<_>>().join(",");
     if !text.is_empty() {
         new["metadata"]["annotations"][ANNOTATION_ADDED_HOSTS] = text.into();
     } else if let Some(Value::Object(annotations)) = new["metadata"].get_mut("annotations") {
@@ -25,14 +34,23 @@ pub(crate) fn record(new: &mut Value, old: &Value, now: &str) {
     }
 }
 
-/// Those of the rules and of the certificates.
-fn hosts(ingress: &Value) -> BTreeSet<&str> {
+/// Those of an Ingress's rules and certificates, of a Gateway's listeners, or of a route. A class
+/// and a parent count, too, after `@`: a host is claimed only once it is served through them.
+fn hosts(object: &Value) -> BTreeSet<String> {
     fn items(list: &Value) -> impl Iterator<Item = &Value> {
         list.as_array().into_iter().flatten()
     }
-    let of_rules = items(&ingress["spec"]["rules"]).map(|rule| &rule["host"]);
-    let of_tls = items(&ingress["spec"]["tls"]).flat_map(|tls| items(&tls["hosts"]));
-    of_rules.chain(of_tls).filter_map(Value::as_str).filter(|host| !host.is_empty()).collect()
+    let of_rules = items(&object["spec"]["rules"]).map(|rule| &rule["host"]);
+    let of_tls = items(&object["spec"]["tls"]).flat_map(|tls| items(&tls["hosts"]));
+    let of_listeners = items(&object["spec"]["listeners"]).map(|listener| &listener["hostname"]);
+    let all = of_rules.chain(of_tls).chain(of_listeners).chain(items(&object["spec"]["hostnames"]));
+    let hosts = all.filter_map(Value::as_str).filter(|host| !host.is_empty()).map(str::to_owned);
+    let class = object["spec"]["gatewayClassName"].as_str().map(|class| format!("@{class}"));
+    let parents = items(&object["spec"]["parentRefs"]).filter_map(|parent| {
+        let namespace = parent["namespace"].as_str().or(object["metadata"]["namespace"].as_str())?;
+        Some(format!("@{namespace}/{}", parent["name"].as_str()?))
+    });
+    hosts.chain(class).chain(parents).collect()
 }
 
 #[cfg(test)]
@@ -40,6 +58,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_route_gets_a_time_for_a_new_host_and_for_a_new_parent() {
+        let route = |spec| json!({"metadata": {"namespace": "n"}, "spec": spec});
+        let old = route(json!({"hostnames": ["a"], "parentRefs": [{"name": "g"}]}));
+        let parents = json!([{"namespace": "n", "name": "g"}, {"name": "h"}]);
+        let mut new = route(json!({"hostnames": ["a", "b"], "parentRefs": parents}));
+        record(&mut new, &old, "1");
+        assert_eq!(new["metadata"]["annotations"][ANNOTATION_ADDED_HOSTS], "@n/h=1,b=1");
+    }
 
     #[test]
     fn a_client_can_neither_remove_nor_backdate_an_entry() {

@@ -153,7 +153,7 @@ impl Objects {
             return Ok(ObjectWrite::DeleteFinalized(merged));
         }
         let owners = stored.keep_times(owners, &merged);
-        if sub.changes_annotations() && resource.admits(Admission::IngressClass) {
+        if sub.changes_annotations() && added_hosts::claims_hosts(resource) {
             added_hosts::record(&mut merged, old, &jiff::Timestamp::now().to_string());
         }
         let (name, read) = (current.meta.name.as_str(), Read::Linearizable);

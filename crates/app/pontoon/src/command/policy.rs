@@ -24,15 +24,17 @@ pub(super) async fn run(
     output: OutputFormat,
     PolicyCommand::Explain(question): PolicyCommand,
 ) -> anyhow::Result<()> {
+    let listed = client.get("/pontoon/v1/ingress").await?;
     let mut objects = Objects {
         policies: list(client).await?,
         pods: list(client).await?,
         namespaces: list(client).await?,
         nodes: list(client).await?,
         ingresses: list(client).await?,
+        routed: serde_json::from_value(listed["gatewayBackends"].clone()).unwrap_or_default(),
         services: list(client).await?,
     };
-    let served = served_ingresses(client).await?;
+    let served = served_ingresses(&listed);
     let is_served =
         |((namespace, name), _): &(ObjectKey, _)| served.contains(&format!("{namespace}/{name}"));
     objects.ingresses = objects.ingresses.into_iter().filter(is_served).collect();
@@ -56,11 +58,10 @@ pub(super) async fn run(
 }
 
 /// The Ingresses with routes in the nodes' proxies, as `NAMESPACE/NAME`.
-async fn served_ingresses(client: &DaemonClient) -> anyhow::Result<BTreeSet<String>> {
-    let listed = client.get("/pontoon/v1/ingress").await?;
+fn served_ingresses(listed: &Value) -> BTreeSet<String> {
     let hosts = listed["hosts"].as_array().into_iter().flatten();
     let routes = hosts.filter_map(|host| host["routes"].as_array()).flatten();
-    Ok(routes.map(|route| text(&route["ingress"])).collect())
+    routes.map(|route| text(&route["ingress"])).collect()
 }
 
 /// All objects of a kind.
@@ -135,7 +136,9 @@ fn describe(decision: &Decision, namespace: &str, direction: &str) -> Value {
         Decision::NotSelected => format!("allowed, because no {direction} policy selects the pod"),
         Decision::Itself => "allowed, because the pod connects to itself".to_owned(),
         Decision::OwnNode => "allowed, because the client is the pod's node".to_owned(),
-        Decision::Proxy => "allowed, because an Ingress leads the proxy to this port".to_owned(),
+        Decision::Proxy => {
+            "allowed, because an Ingress or a route leads the proxy to this port".to_owned()
+        }
         Decision::Rule { policy, index } => {
             named.push(format!("{namespace}/{policy}"));
             format!("allowed by spec.{direction}[{index}] of {namespace}/{policy}")

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use pontoon_crd::{Definition, ScalePaths};
 use pontoon_model::resource::{CUSTOM_RESOURCE_DEFINITIONS, Resource, ResourceRegistry};
+use pontoon_routes::gateway::objects::{GROUP, Kind};
 
 use super::{Cache, CacheChange};
 use crate::entry::CachedObject;
 use crate::key::Key;
+use crate::relations::Relation;
 
 impl Cache {
     /// Sets the served resources, and removes the objects of the custom kinds that are gone. New
@@ -64,6 +66,30 @@ impl Cache {
         let others = definition.versions.iter().filter(|_| definition.conversion.is_none());
         let mut served = definition.version(stored).into_iter().chain(others).filter(|v| v.served);
         served.find_map(|version| Some((version.name.as_str(), version.scale.as_ref()?)))
+    }
+
+    /// The key of an object of Gateway API; `None` without the definition of its kind.
+    pub fn gateway_key(&self, kind: Kind, namespace: Option<&str>, name: &str) -> Option<Key> {
+        Some(Key::new(self.registry.custom(GROUP, kind.plural())?, namespace, name))
+    }
+
+    /// The objects of a kind of Gateway API, in one namespace or in all.
+    pub fn gateway_entries(
+        &self,
+        kind: Kind,
+        namespace: Option<&str>,
+    ) -> impl Iterator<Item = (&Key, &Arc<CachedObject>)> {
+        let resource = self.registry.custom(GROUP, kind.plural());
+        resource.into_iter().flat_map(move |resource| self.entries(resource, namespace))
+    }
+
+    /// The objects of any kind with this relation.
+    pub fn related_entries<'c>(
+        &'c self,
+        relation: &Relation,
+    ) -> impl Iterator<Item = (&'c Key, &'c Arc<CachedObject>)> + use<'c> {
+        let keys = self.indexes.related.get(relation).into_iter().flatten();
+        keys.filter_map(move |key| Some((key, self.entry(key)?)))
     }
 
     /// The objects that name an owner of this kind which the cache lacks.

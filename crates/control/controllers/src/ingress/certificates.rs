@@ -10,8 +10,9 @@ use pontoon_model::resource;
 use pontoon_routes::ingress::{References, age, assemble};
 
 use super::served::{changes_classes, has_same_routes, secrets_of, served, site};
-use super::{key_of, neighbours};
+use super::{beside_gateways, key_of, neighbours};
 use crate::edit;
+use crate::gateway_routes::oldest_claim;
 
 /// The certificate that a Secret must have.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,7 +41,8 @@ pub fn wanted_certificate(cache: &Cache, secret: &Key) -> Option<WantedCertifica
         let sites = Vec::from_iter(
             served(cache, &Relation::Host(host.clone())).map(|one| site(cache, one)),
         );
-        let host = assemble(host, sites.iter().collect()).map(|assembled| assembled.host);
+        let host = assemble(host, sites.iter().collect(), oldest_claim(cache, host, None))
+            .map(|assembled| assembled.host);
         host.is_some_and(|host| {
             host.answers_challenges && host.certificate.as_ref() == Some(&certificate)
         })
@@ -60,8 +62,10 @@ pub fn certificate_keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
         // A new Ingress takes nothing from the others.
         let others = change.old.iter().flat_map(|_| neighbours(change, cache));
         states.chain(others).collect()
-    } else {
+    } else if change.key.is(resource::INGRESSES) {
         return Vec::new();
+    } else {
+        beside_gateways(change, cache).collect()
     };
     let keys: BTreeSet<Key> =
         ingresses.into_iter().flat_map(|ingress| secrets_of(ingress)).collect();

@@ -16,6 +16,7 @@ use pontoon_routes::ingress::{Site, age_on, assemble};
 use pontoon_routes::table::ANY_HOST;
 
 use super::served::{expected_nodes, proxy_problem, secret, served, site};
+use crate::gateway_routes::oldest_claim;
 use crate::plan::Plan;
 
 /// The most nodes whose problems an Ingress repeats.
@@ -67,7 +68,8 @@ pub(super) fn find(
     problems.sort_by_key(|problem| reason(problem) != "RouteClosed");
     for (host, tls) in &own.references.hosts {
         let rivals = rivals(cache, host, ingress);
-        let assembled = assemble(host, rivals.iter().chain([&own]).collect());
+        let assembled =
+            assemble(host, rivals.iter().chain([&own]).collect(), oldest_claim(cache, host, None));
         let conflicts = assembled.into_iter().flat_map(|assembled| assembled.conflicts);
         problems
             .extend(conflicts.filter(|(site, _)| site.source == own.source).map(|(_, why)| why));

@@ -1,5 +1,6 @@
 //! Which Ingresses are served, by which nodes, and with which Secrets.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Secret};
@@ -14,7 +15,11 @@ use pontoon_model::names::{
 use pontoon_model::object::newest_marked;
 use pontoon_model::resource;
 use pontoon_model::settings::INGRESS;
-use pontoon_routes::ingress::{NGINX_CLASS, References, Site, class_of};
+use pontoon_routes::claim::Claim;
+use pontoon_routes::gateway::CONDITION_PORTS_IN_USE;
+use pontoon_routes::ingress::{NGINX_CLASS, References, Site, claim_of, class_of};
+
+use crate::gateway_routes::{oldest_claim, uses_secret};
 
 /// Whether nodes serve an Ingress. They do if its class has their controller; if it is `nginx`
 /// while no IngressClass has that name; and if it has none, unless the default class is another's.
@@ -72,14 +77,31 @@ pub(super) fn is_up(node: &Node) -> bool {
 
 /// Why a node's proxy does not serve, as the node says.
 pub(crate) fn proxy_problem(node: &Node) -> Option<&str> {
+    problem(node, CONDITION_INGRESS_UNAVAILABLE)
+}
+
+fn problem<'n>(node: &'n Node, condition: &str) -> Option<&'n str> {
     let mut conditions = node.status.as_ref()?.conditions.as_ref()?.iter();
-    let found =
-        conditions.find(|one| one.type_ == CONDITION_INGRESS_UNAVAILABLE && one.status == "True");
-    found?.message.as_deref()
+    conditions.find(|one| one.type_ == condition && one.status == "True")?.message.as_deref()
+}
+
+/// That, and which other ports of Gateways it lacks.
+pub(crate) fn port_problems(node: &Node) -> [Option<&str>; 2] {
+    [proxy_problem(node), problem(node, CONDITION_PORTS_IN_USE)]
+}
+
+/// Why a node's proxy lacks a port. A node names such ports as in `80/tcp`, and none if its proxy
+/// does not run.
+pub(crate) fn port_problem(node: &Node, port: u16) -> Option<&str> {
+    port_problems(node).into_iter().flatten().find(|problem| {
+        let words = problem.split([' ', ':', ',']);
+        let mut ports = words.filter_map(|word| word.strip_suffix("/tcp")).peekable();
+        ports.peek().is_none() || ports.any(|number| number.parse() == Ok(port))
+    })
 }
 
 /// The nodes that should serve now.
-pub(super) fn expected_nodes(cache: &Cache) -> impl Iterator<Item = &Arc<Node>> {
+pub(crate) fn expected_nodes(cache: &Cache) -> impl Iterator<Item = &Arc<Node>> {
     let is_chosen =
         |node: &Node| may_serve(cache, node.metadata.name.as_deref().unwrap_or_default());
     cache.list::<Node>(None).filter(move |node| is_up(node) && is_chosen(node))
@@ -106,12 +128,20 @@ pub(super) fn served<'c>(
     cache.related::<Ingress>(relation).filter(|ingress| is_served(cache, ingress))
 }
 
-/// Whether an Ingress that is served names this Secret.
+/// The claim that owns a host, at the addresses of Ingresses or at a Gateway's own.
+pub(crate) fn owner_of(cache: &Cache, host: &str, address: Option<IpAddr>) -> Option<Claim> {
+    let ingresses = served(cache, &Relation::Host(host.to_owned())).filter(|_| address.is_none());
+    let claims = ingresses.map(|ingress| claim_of(ingress, &References::of(ingress), host));
+    claims.chain(oldest_claim(cache, host, address)).min()
+}
+
+/// Whether an Ingress or a listener that is served names this Secret.
 #[must_use]
 pub fn is_secret_used(cache: &Cache, secret: &Key) -> bool {
     served(cache, &Relation::ServedWith(secret.namespace().to_owned(), secret.name.clone()))
         .next()
         .is_some()
+        || uses_secret(cache, secret)
 }
 
 /// Whether an Ingress has changed only in what this controller writes, or in its labels.

@@ -15,8 +15,9 @@ use pontoon_routes::ingress::{References, ServicePort, Site, assemble};
 use pontoon_routes::table::{ANY_HOST, Certificate};
 use serde::Serialize;
 
-use super::problems;
 use super::served::{is_served, secret, served, site};
+use super::{gateway_summary, problems};
+use crate::gateway_routes::oldest_claim;
 
 #[derive(Debug, Serialize)]
 pub struct HostSummary {
@@ -31,7 +32,7 @@ pub struct HostSummary {
 pub struct RouteSummary {
     /// `*` for a default backend.
     pub path: String,
-    /// As `NAMESPACE/NAME`.
+    /// As `NAMESPACE/NAME`; a route of Gateway API as `NAMESPACE/KIND/NAME`.
     pub ingress: String,
     /// As `SERVICE:PORT`.
     pub backend: String,
@@ -62,10 +63,26 @@ pub fn hosts(cache: &Cache) -> Vec<HostSummary> {
     for site in &sites {
         site.references.hosts.keys().for_each(|host| by_host.entry(host).or_default().push(site));
     }
-    by_host
+    let hosts = by_host
         .into_iter()
-        .filter_map(|(name, sites)| host(cache, name, &sites, problems::written))
-        .collect()
+        .filter_map(|(name, sites)| host(cache, name, &sites, problems::written));
+    let mut hosts = BTreeMap::from_iter(hosts.map(|summary| (summary.host.clone(), summary)));
+    for gateway_summary::Row { host, path, source, backend } in gateway_summary::rows(cache) {
+        let summary = hosts.entry(host).or_insert_with_key(|host| HostSummary {
+            host: host.clone(),
+            routes: Vec::new(),
+            certificate: None,
+            problems: Vec::new(),
+        });
+        let endpoints = ready_endpoints(cache, &ServicePort::of_backend(&backend));
+        let backend = format!("{}:{}", backend.1, backend.2);
+        summary
+            .problems
+            .extend((endpoints == Some(0)).then(|| format!("{backend} has no ready endpoint")));
+        summary.problems.dedup();
+        summary.routes.push(RouteSummary { path, ingress: source, backend, endpoints });
+    }
+    hosts.into_values().collect()
 }
 
 /// The first hosts of one Ingress, without what others add to them and without the problems in its
@@ -92,7 +109,10 @@ pub fn is_admitted(cache: &Cache, namespace: &str, host: &str) -> bool {
     let name = if host == "*" { ANY_HOST } else { host };
     let ingresses = served(cache, &Relation::Host(name.to_owned()));
     let sites = Vec::from_iter(ingresses.map(|ingress| site(cache, ingress)));
-    let Some(assembled) = assemble(name, sites.iter().collect()) else { return false };
+    let Some(assembled) = assemble(name, sites.iter().collect(), oldest_claim(cache, name, None))
+    else {
+        return false;
+    };
     let mut own = sites.iter().filter(|site| site.namespace == namespace);
     own.any(|site| assembled.admitted.contains(&site.source.as_str()))
 }
@@ -111,7 +131,7 @@ fn host(
     sites: &[&Site],
     written: fn(&Ingress) -> Vec<&str>,
 ) -> Option<HostSummary> {
-    let assembled = assemble(name, sites.to_vec())?;
+    let assembled = assemble(name, sites.to_vec(), oldest_claim(cache, name, None))?;
     let certificate = assembled
         .tls
         .and_then(|(site, tls)| certificate(cache, &site.namespace, tls.secret.as_ref()?));

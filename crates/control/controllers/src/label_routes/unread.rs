@@ -50,7 +50,8 @@ fn may_be_traefik(workload: &CachedObject) -> bool {
 fn publishes_http(service: &Service) -> bool {
     let Some(spec) = &service.spec else { return false };
     let is_balanced = spec.type_.as_deref() == Some("LoadBalancer")
-        && service.metadata.name.as_deref() != Some(INGRESS_SERVICE);
+        && service.metadata.name.as_deref() != Some(INGRESS_SERVICE)
+        && !pontoon_routes::gateway::is_of_gateway(service);
     let mut ports = spec.ports.iter().flatten();
     ports.any(|port| port.node_port == Some(HTTP_PORT) || (is_balanced && port.port == HTTP_PORT))
 }

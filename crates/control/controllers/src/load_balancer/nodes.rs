@@ -11,9 +11,10 @@ use pontoon_cache::node_state::is_recorded_lost;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Liveness};
 use pontoon_model::load_balancer::{Grant, LABEL_EXCLUDED, is_of_ingress};
 use pontoon_model::names::{ANNOTATION_SERVES_TRAFFIC, LABEL_SERVICE_NAME};
+use pontoon_routes::gateway::is_of_gateway;
 
 use crate::external_addresses::node_address;
-use crate::ingress::{changes_node_labels, may_serve, proxy_problem};
+use crate::ingress::{changes_node_labels, may_serve, port_problem, port_problems, proxy_problem};
 use crate::node_lifecycle::SERVING_SECONDS;
 use crate::service_backends::selector;
 
@@ -30,6 +31,7 @@ struct Facts<'c> {
     is_excluded: bool,
     is_cordoned: bool,
     has_proxy: bool,
+    port_problems: [Option<&'c str>; 2],
     is_recorded_lost: bool,
     /// `None` while it is ready.
     unready_since: Option<Timestamp>,
@@ -55,6 +57,7 @@ impl<'c> Facts<'c> {
             is_excluded: label(LABEL_EXCLUDED).is_some(),
             is_cordoned: node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true),
             has_proxy: proxy_problem(node).is_none(),
+            port_problems: port_problems(node),
             is_recorded_lost: is_recorded_lost(node),
             unready_since,
         }
@@ -69,6 +72,14 @@ pub(super) fn is_changed(change: &CacheChange) -> bool {
     change.liveness_changed
         || changes_node_labels(change)
         || facts(change.old.as_ref()) != facts(change.new.as_ref())
+}
+
+/// Whether a node's proxy has all the ports of a Gateway's Service.
+fn serves_ports(cache: &Cache, node: &str, service: &Service) -> bool {
+    let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+    let mut ports = ports.filter_map(|port| u16::try_from(port.port).ok());
+    may_serve(cache, node)
+        && cache.node(node).is_some_and(|node| ports.all(|port| port_problem(node, port).is_none()))
 }
 
 /// Whether the Service has `externalTrafficPolicy: Local`.
@@ -138,6 +149,9 @@ impl<'c> Candidates<'c> {
         let mut flaws: Vec<(&'c str, [bool; 3])> = Vec::new();
         for (name, node) in &self.nodes {
             if needs_proxy && !(node.has_proxy && may_serve(self.cache, name)) {
+                continue;
+            }
+            if is_of_gateway(service) && !serves_ports(self.cache, name, service) {
                 continue;
             }
             let is_holder = before.first().is_some_and(|holder| holder == name);

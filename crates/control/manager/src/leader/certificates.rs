@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use pontoon_acme::{Account, Config, Record, Stored};
 use pontoon_apiserver::TRAFFIC_PROTOCOL;
-use pontoon_cache::{CacheChange, Key};
+use pontoon_cache::{CacheChange, Key, gateway_kind};
 use pontoon_controllers::ingress::certificate_keys;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::{INGRESS_CLASSES, INGRESSES, NAMESPACES, NODES, SECRETS};
@@ -128,7 +128,8 @@ fn affected_keys(change: &CacheChange, view: &View) -> Vec<Key> {
         return of_records.chain(itself).collect();
     }
     let is_system = key.is(NAMESPACES) && key.name == NAMESPACE_SYSTEM;
-    if !is_system && !key.is(INGRESSES) && !key.is(INGRESS_CLASSES) {
+    let may_move_hosts = [NAMESPACES, INGRESSES, INGRESS_CLASSES].contains(&key.resource);
+    if !may_move_hosts && gateway_kind(key).is_none() {
         return Vec::new();
     }
     let mut keys = certificate_keys(change, &view.read());

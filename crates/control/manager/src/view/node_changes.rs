@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_cache::node_state::is_recorded_lost;
-use pontoon_cache::{CacheChange, CachedObject};
-use pontoon_controllers::ingress;
+use pontoon_cache::{Cache, CacheChange, CachedObject};
+use pontoon_controllers::{gateway_routes, ingress};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::{self, Resource};
 use tokio::sync::{broadcast, mpsc};
@@ -100,7 +100,7 @@ impl NodeSenders {
     }
 
     /// Passes a change to the nodes that may need it.
-    pub(super) fn send(&self, change: &Arc<CacheChange>) {
+    pub(super) fn send(&self, change: &Arc<CacheChange>, cache: &Cache) {
         let key = &change.key;
         let is_shared = if key.is(resource::PODS) {
             let mut nodes: Vec<&str> = change.states().filter_map(|pod| node_of(pod)).collect();
@@ -116,7 +116,7 @@ impl NodeSenders {
         } else {
             SHARED_RESOURCES.contains(&key.resource)
         };
-        if is_shared {
+        if is_shared || gateway_routes::concerns_nodes(change, cache) {
             if LISTED_FOR_ALL.contains(&key.resource) {
                 self.shared_count.fetch_add(1, Ordering::SeqCst);
             }
@@ -160,7 +160,7 @@ fn concerns_other_nodes(change: &CacheChange) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_cache::{Cache, ClusterSettings};
+    use pontoon_cache::ClusterSettings;
     use pontoon_model::object::Object;
     use serde_json::{Value, json};
 
@@ -179,7 +179,7 @@ mod tests {
             body["metadata"] = json!({"name": name, "namespace": "n", "uid": name});
             let object = Object::from_value(resource, body, self.revision).unwrap();
             let change = self.cache.apply(resource, Some("n"), name, Some(object)).unwrap();
-            self.senders.send(&Arc::new(change.unwrap()));
+            self.senders.send(&Arc::new(change.unwrap()), &self.cache);
         }
 
         fn bind(&mut self, pod: &str, node: &str) {

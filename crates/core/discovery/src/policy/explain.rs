@@ -24,6 +24,8 @@ pub struct Objects {
     pub nodes: ObjectMap<Node>,
     /// The Ingresses that the nodes serve.
     pub ingresses: ObjectMap<Ingress>,
+    /// The backends of the Gateways' routes that they serve.
+    pub routed: Vec<(String, String, u16)>,
     pub services: ObjectMap<Service>,
 }
 
@@ -47,7 +49,7 @@ pub enum Decision {
     Itself,
     /// The client is the server's node.
     OwnNode,
-    /// The client is a node's proxy, and an Ingress names the port.
+    /// The client is a node's proxy, and an Ingress or a route names the port.
     Proxy,
     /// The rule with this index allows it, in the policy with this name.
     Rule { policy: String, index: usize },
@@ -103,7 +105,12 @@ impl Objects {
             self.has_peer(peers, server, connection.client, client)
                 && has_port(ports, connection, Some(server))
         });
-        let backends = ProxyBackends::of(pods::namespace(server), &self.ingresses, &self.services);
+        let backends = ProxyBackends::of(
+            pods::namespace(server),
+            &self.ingresses,
+            self.routed.iter(),
+            &self.services,
+        );
         if decision.allows() {
             decision
         } else if self.node_of(server).is_some_and(|node| has_address(node, connection.client)) {

@@ -4,21 +4,23 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
-use k8s_openapi::api::networking::v1::{Ingress, IngressServiceBackend};
+use k8s_openapi::api::networking::v1::{Ingress, IngressServiceBackend, ServiceBackendPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{Labels, in_namespace, pods};
 use crate::services::{ObjectMap, PortProtocol};
 
-/// The selectors and ports of the Services that the Ingresses of one namespace name.
+/// The selectors and ports of the Services in one namespace that Ingresses and routes name.
 #[derive(Debug, Default)]
 pub struct ProxyBackends<'a>(Vec<(&'a Labels, &'a ServicePort)>);
 
 impl<'a> ProxyBackends<'a> {
-    /// `ingresses` are those that the nodes serve.
-    pub fn of(
+    /// `ingresses` are those that the nodes serve. `routed` are the backends of Gateways' routes:
+    /// the namespace, name and port of a Service.
+    pub fn of<'r>(
         namespace: &str,
         ingresses: &ObjectMap<Ingress>,
+        routed: impl Iterator<Item = &'r (String, String, u16)>,
         services: &'a ObjectMap<Service>,
     ) -> Self {
         let resolve = |backend: &IngressServiceBackend| {
@@ -39,7 +41,12 @@ impl<'a> ProxyBackends<'a> {
             let paths = rules.flat_map(|http| &http.paths);
             paths.map(|path| &path.backend).chain(&spec.default_backend)
         });
-        Self(backends.filter_map(|backend| resolve(backend.service.as_ref()?)).collect())
+        let of_ingresses = backends.filter_map(|backend| resolve(backend.service.as_ref()?));
+        let routed = routed.filter(|(own, ..)| own == namespace).filter_map(|(_, name, port)| {
+            let port = Some(ServiceBackendPort { name: None, number: Some((*port).into()) });
+            resolve(&IngressServiceBackend { name: name.clone(), port })
+        });
+        Self(of_ingresses.chain(routed).collect())
     }
 
     /// The TCP ports of a pod of the namespace.

@@ -126,8 +126,12 @@ impl Cluster {
         let (objects, node) = (&self.objects, own.octets()[2]);
         let received = &self.nodes[usize::from(node - 1)].1;
         let system = objects.namespaces.get(&key("", "kube-system"));
-        let backends =
-            ProxyBackends::of(pods::namespace(pod), &objects.ingresses, &objects.services);
+        let backends = ProxyBackends::of(
+            pods::namespace(pod),
+            &objects.ingresses,
+            objects.routed.iter(),
+            &objects.services,
+        );
         let around = Surroundings {
             dns: gateway(node),
             dns_ports: &[53],

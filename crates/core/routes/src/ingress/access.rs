@@ -63,7 +63,7 @@ pub(super) fn cors(annotations: &mut Annotations<'_>) -> Option<Filter> {
     ];
     let headers = headers.into_iter().filter(|(_, value)| !value.is_empty());
     let headers = headers.map(|(name, value)| (name.to_owned(), value)).collect();
-    let cors = Cors { origins: origins.collect(), headers };
+    let cors = Cors { origins: origins.collect(), headers, as_nginx: true };
     annotations.flag("enable-cors")?.then(|| Filter::Cors(Box::new(cors)))
 }
 

@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use pontoon_model::names::ANNOTATION_SHARE_HOSTS;
-
-use super::hosts::{HostTls, age_on};
+use super::hosts::HostTls;
 use super::site::{Rule, Site, Target};
+use crate::claim::{Claim, Rank};
 use crate::table::{ANY_HOST, Filter, Host, Route, WeightedBackend};
 
 /// A host, and how it came about.
 #[derive(Debug)]
 pub struct Assembled<'s> {
     pub host: Host,
+    pub owner: Claim,
     /// The Ingress whose certificate it has.
     pub tls: Option<(&'s Site, &'s HostTls)>,
     /// The sources of the Ingresses that may have routes here.
@@ -29,27 +29,22 @@ struct Chosen<'s> {
     canary: Option<(&'s Site, &'s Rule)>,
 }
 
-/// The host with this name; `None` without Ingresses.
+/// The host with this name; `None` if nothing claims it. `of_gateways` is the oldest claim of a
+/// listener or a route of Gateway API.
 #[must_use]
-pub fn assemble<'s>(name: &str, mut sites: Vec<&'s Site>) -> Option<Assembled<'s>> {
-    let is_alias = |site: &Site| site.references.aliases.contains_key(name);
-    // A redirect to or from `www` gives way to real routes.
-    sites.sort_by_key(|site| (!site.is_page(), is_alias(site), age_on(&site.ingress, name)));
-    let owner = *sites.first()?;
-    let mut conflicts = Vec::new();
-    if owner.is_page() && name != ANY_HOST {
-        let why =
-            format!("the host {name} belongs to the cluster's page, which shares it with nobody");
-        conflicts.extend(sites.drain(1..).map(|site| (site, why.clone())));
-    }
+pub fn assemble<'s>(
+    name: &str,
+    mut sites: Vec<&'s Site>,
+    of_gateways: Option<Claim>,
+) -> Option<Assembled<'s>> {
+    sites.sort_by_cached_key(|site| site.claim(name));
+    let owner = sites.first().map(|site| site.claim(name)).into_iter().chain(of_gateways).min()?;
+    let (mut conflicts, mut is_page) = (Vec::new(), owner.rank == Rank::Page);
     sites.retain(|site| {
-        let is_admitted = name == ANY_HOST || owner.admits(&site.namespace);
-        let why = format!(
-            "the host {name} belongs to the namespace {}, whose oldest Ingress can share it by the \
-             annotation {ANNOTATION_SHARE_HOSTS}",
-            owner.namespace
-        );
-        conflicts.extend((!is_admitted).then_some((*site, why)));
+        // Only the first can be the page.
+        let is_admitted =
+            std::mem::take(&mut is_page) || name == ANY_HOST || owner.admits(&site.namespace, None);
+        conflicts.extend((!is_admitted).then(|| (*site, owner.refusal(name))));
         is_admitted
     });
     let tls =
@@ -73,9 +68,10 @@ pub fn assemble<'s>(name: &str, mut sites: Vec<&'s Site>) -> Option<Assembled<'s
         }),
         passthrough: passthrough.map(|chosen| Arc::new(chosen.site.route(chosen.rule, true))),
         routes: routes.collect(),
+        ..Host::default()
     };
     let admitted = sites.iter().map(|site| site.source.as_str()).collect();
-    Some(Assembled { host, tls, admitted, conflicts })
+    Some(Assembled { host, owner, tls, admitted, conflicts })
 }
 
 /// The rules of a host in their order, one for each path.
@@ -104,7 +100,8 @@ fn choose<'s>(
                 continue;
             };
             // On a host that nobody owns, a canary could take another namespace's requests.
-            if is_canary && main.canary.is_none() && main.site.admits(&site.namespace) {
+            let is_admitted = || main.site.claim(name).admits(&site.namespace, None);
+            if is_canary && main.canary.is_none() && is_admitted() {
                 // Its requests pass the filters of the main route.
                 let is_weaker = site
                     .options
@@ -143,9 +140,11 @@ fn routes(chosen: &Chosen<'_>, has_tls: bool) -> Vec<Route> {
     };
     let split = |(canary, rest): (u32, u32)| {
         let backends = [(port.to_string(), canary), (backend.name.clone(), rest)].into_iter();
-        backends
-            .filter(|(_, weight)| *weight > 0)
-            .map(|(name, weight)| WeightedBackend { name, weight })
+        backends.filter(|(_, weight)| *weight > 0).map(|(name, weight)| WeightedBackend {
+            name,
+            weight,
+            filters: Vec::new(),
+        })
     };
     let mut routes = Vec::new();
     for (condition, is_for_canary) in &canary.conditions {

@@ -6,10 +6,11 @@ use std::hash::Hasher;
 use fnv::FnvHasher;
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{Ingress, IngressBackend};
-use pontoon_model::names::ANNOTATION_ADDED_HOSTS;
+use pontoon_model::names::{ANNOTATION_SHARE_HOSTS, NAMESPACE_SYSTEM, PAGE_INGRESS};
 
 use super::annotations::nginx_value;
 use super::{NGINX_CLASS, class_of};
+use crate::claim::{Claim, Rank, named_since};
 use crate::table::{ANY_HOST, wildcard_of};
 
 /// The annotations that ask cert-manager for the certificates in the named Secrets.
@@ -148,10 +149,27 @@ pub fn age(ingress: &Ingress) -> (Option<Timestamp>, &str) {
 /// Orders Ingresses by when they have named a host.
 #[must_use]
 pub fn age_on<'i>(ingress: &'i Ingress, host: &str) -> (Option<Timestamp>, &'i str) {
-    let annotations = ingress.metadata.annotations.as_ref();
-    let entries = annotations.and_then(|all| all.get(ANNOTATION_ADDED_HOSTS));
-    let mut entries = entries.into_iter().flat_map(|entries| entries.split(','));
-    let added = entries.find_map(|entry| entry.strip_prefix(host)?.strip_prefix('=')?.parse().ok());
     let (created, uid) = age(ingress);
-    (created.max(added), uid)
+    (named_since(created, ingress.metadata.annotations.as_ref(), host), uid)
+}
+
+/// The claim of an Ingress with these references to one of its hosts.
+#[must_use]
+pub fn claim_of(ingress: &Ingress, references: &References, host: &str) -> Claim {
+    let (meta, (since, uid)) = (&ingress.metadata, age_on(ingress, host));
+    let rank = match (meta.namespace.as_deref(), meta.name.as_deref()) {
+        (Some(NAMESPACE_SYSTEM), Some(PAGE_INGRESS)) => Rank::Page,
+        _ if references.aliases.contains_key(host) => Rank::Alias,
+        _ => Rank::Usual,
+    };
+    let shares = meta.annotations.as_ref().and_then(|all| all.get(ANNOTATION_SHARE_HOSTS));
+    Claim {
+        rank,
+        since,
+        uid: uid.to_owned(),
+        kind: "Ingress",
+        namespace: meta.namespace.clone().unwrap_or_default(),
+        gateway_namespace: None,
+        shares: shares.cloned().unwrap_or_default(),
+    }
 }

@@ -8,10 +8,7 @@ use super::{NGINX_CLASS, class_of};
 use crate::table::{Condition, Filter, Forwarding, Pattern, Protocol, StickyCookie};
 use crate::template::Template;
 
-/// The timeouts in seconds: to connect, and between two reads or writes. The latter is long,
-/// because WebSockets and event streams may be silent; that of ingress-nginx is a minute.
-const CONNECT_TIMEOUT: u32 = 5;
-const IDLE_TIMEOUT: u32 = 3_600;
+/// The defaults of ingress-nginx: the seconds between two reads or writes, and the bytes of a body.
 const NGINX_IDLE_TIMEOUT: u32 = 60;
 const NGINX_MAX_BODY: u64 = 1 << 20;
 
@@ -136,7 +133,8 @@ fn forwarding(annotations: &mut Annotations<'_>, is_nginx: bool) -> Forwarding {
         });
     let max_body =
         annotations.parse("proxy-body-size", size).or(is_nginx.then_some(NGINX_MAX_BODY));
-    let idle_timeout = if is_nginx { NGINX_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
+    let usual = Forwarding::default();
+    let idle_timeout = if is_nginx { NGINX_IDLE_TIMEOUT } else { usual.read_timeout };
     let mut seconds = |name, default| {
         let seconds = |text: &str| text.trim_end_matches('s').parse().ok().filter(|n| *n > 0);
         let parsed =
@@ -146,11 +144,12 @@ fn forwarding(annotations: &mut Annotations<'_>, is_nginx: bool) -> Forwarding {
     Forwarding {
         protocol: protocol.flatten(),
         max_body: max_body.filter(|bytes| *bytes > 0),
-        connect_timeout: seconds("proxy-connect-timeout", CONNECT_TIMEOUT),
+        connect_timeout: seconds("proxy-connect-timeout", usual.connect_timeout),
         read_timeout: seconds("proxy-read-timeout", idle_timeout),
         send_timeout: seconds("proxy-send-timeout", idle_timeout),
         sticky_cookie: sticky_cookie(annotations).map(Box::new),
         nginx_headers: is_nginx,
+        time_limit: None,
     }
 }
 

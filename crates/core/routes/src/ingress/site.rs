@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
-use pontoon_model::names::{ANNOTATION_SHARE_HOSTS, NAMESPACE_SYSTEM, PAGE_INGRESS};
 
 use super::ServicePort;
-use super::annotations::{Annotations, items};
-use super::hosts::{References, auth_secret, has_catch_all};
+use super::annotations::Annotations;
+use super::hosts::{References, auth_secret, claim_of, has_catch_all};
 use super::options::Options;
+use crate::claim::Claim;
 use crate::path::decode;
 use crate::table::{ANY_HOST, Filter, PathMatch, Pattern, Route, WeightedBackend};
 use crate::template::{Part, Template};
@@ -90,18 +90,9 @@ impl Site {
         })
     }
 
-    /// Whether it publishes the page. Another route on its host could act as the page's users.
-    pub(super) fn is_page(&self) -> bool {
-        self.source.split_once('/') == Some((NAMESPACE_SYSTEM, PAGE_INGRESS))
-    }
-
-    /// Whether Ingresses of this namespace may have routes on hosts that this one owns.
-    pub(super) fn admits(&self, namespace: &str) -> bool {
-        let annotations = self.ingress.metadata.annotations.as_ref();
-        let others = annotations.and_then(|all| all.get(ANNOTATION_SHARE_HOSTS));
-        namespace == self.namespace
-            || others
-                .is_some_and(|list| items(list).any(|other| other == "*" || other == namespace))
+    /// Its claim to one of its hosts.
+    pub(super) fn claim(&self, host: &str) -> Claim {
+        claim_of(&self.ingress, &self.references, host)
     }
 
     fn add_rules(&mut self) {
@@ -190,7 +181,11 @@ impl Site {
                 let path = if rule.is_default { "/" } else { &rule.text };
                 let idle = Filter::Rewrite(Template(vec![Part::Text(path.to_owned())]));
                 filters.extend(options.filters.iter().filter(|one| **one != idle).cloned());
-                backends.push(WeightedBackend { name: port.to_string(), weight: 1 });
+                backends.push(WeightedBackend {
+                    name: port.to_string(),
+                    weight: 1,
+                    filters: Vec::new(),
+                });
             }
             Target::Redirect(status, location) if !self.is_closed => {
                 filters.push(Filter::Redirect { status: *status, location: location.clone() });
@@ -199,7 +194,8 @@ impl Site {
         }
         let (source, path, forwarding) =
             (self.source.clone(), rule.path.clone(), options.forwarding.clone());
-        Route { source, path, conditions: Vec::new(), filters, backends, forwarding }
+        let (listener, conditions) = (None, Vec::new());
+        Route { source, listener, path, conditions, filters, backends, forwarding }
     }
 }
 

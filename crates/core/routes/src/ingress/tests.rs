@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, Method};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::networking::v1::Ingress;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::{Compiler, ObjectMap, References, Site, assemble};
+use super::{ObjectMap, References, Site, assemble};
+use crate::compiler::Compiler;
 use crate::path::RequestPath;
-use crate::table::{Backend, Filter, Found, RouteTable, apply};
+use crate::table::{Backend, Filter, Found, HTTP_PORT, RequestHead, RouteTable, apply};
 
 /// An Ingress `NAMESPACE/NAME` with rules such as `example.com Prefix /a web`. Names tell the age.
 fn ingress(source: &str, rules: &[&str], annotations: &[(&str, &str)]) -> Value {
@@ -47,7 +48,8 @@ fn update(compiler: &mut Compiler, ingresses: &[Value]) {
         ((meta.namespace.unwrap(), meta.name.unwrap()), ingress)
     };
     let ingresses: ObjectMap<Ingress> = ingresses.iter().map(typed).map(keyed).collect();
-    compiler.update(&ingresses, &ObjectMap::new(), &BTreeSet::new(), |_| Backend::default());
+    let (gateways, secrets) = (ObjectMap::new(), ObjectMap::new());
+    compiler.update(&ingresses, &gateways, &secrets, &BTreeSet::new(), |_| Backend::default());
 }
 
 fn table(ingresses: &[Value]) -> RouteTable {
@@ -63,7 +65,16 @@ fn outcome_with(table: &RouteTable, url: &str, headers: &[(&'static str, &str)])
         (HeaderName::from_static(name), value.parse().unwrap())
     };
     let headers: HeaderMap = headers.iter().map(header).collect();
-    match table.find(host, &RequestPath::parse(path).unwrap(), &headers) {
+    let request = RequestHead {
+        host,
+        address: None,
+        port: HTTP_PORT,
+        is_tls: false,
+        method: &Method::GET,
+        query: None,
+        headers: &headers,
+    };
+    match table.find(&request, &RequestPath::parse(path).unwrap()) {
         Found::Route(route) if route.filters == [Filter::Closed] => "closed".to_owned(),
         Found::Route(route) if route.backends.is_empty() => "redirect".to_owned(),
         Found::Route(route) => {
@@ -147,7 +158,7 @@ fn a_host_belongs_to_the_namespace_of_its_oldest_ingress() {
     let first = ingress("z/1", &["a Prefix /app first"], &[]);
     check(&table(&[first.clone(), late.clone()]), &[("a/login", "none"), ("b/login", "catch-all")]);
     let sites = [site(&first), site(&late)];
-    let conflicts = assemble("a", sites.iter().collect()).unwrap().conflicts;
+    let conflicts = assemble("a", sites.iter().collect(), None).unwrap().conflicts;
     assert!(
         matches!(&conflicts[..], [(site, why)] if site.source == "b/2" && why.contains("namespace z"))
     );
@@ -223,7 +234,7 @@ fn users_are_read_as_htpasswd_writes_them() {
     let data = [("auth".to_owned(), ByteString(file.into()))].into();
     let secret = Arc::new(Secret { data: Some(data), ..Secret::default() });
     let site = Site::read(&typed(&ingress), |name| (name == "users").then_some(secret));
-    let host = assemble("a", vec![&site]).unwrap().host;
+    let host = assemble("a", vec![&site], None).unwrap().host;
     let [Filter::BasicAuth(auth)] = &host.routes[0].filters[..] else { panic!("{host:?}") };
     assert_eq!(Vec::from_iter(auth.users.values()), ["$apr1$a$b", "$2y$05$x"]);
     assert_eq!(site.problems.len(), 2);

@@ -34,6 +34,28 @@ pub enum Filter {
         name: String,
         value: Template,
     },
+    RequestHeaders(Box<HeaderChanges>),
+    /// Changes the response, also one that the proxy gives itself.
+    ResponseHeaders(Box<HeaderChanges>),
+    /// Sends a backend a copy of `share` in `of` requests, and drops its responses.
+    Mirror {
+        backend: String,
+        share: u32,
+        of: u32,
+    },
+    /// Answers all requests with an error. The reason is for the access log.
+    Fail {
+        status: u16,
+        reason: String,
+    },
+}
+
+/// Changes of headers, in this order.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct HeaderChanges {
+    pub remove: Vec<String>,
+    pub set: Vec<(String, String)>,
+    pub add: Vec<(String, String)>,
 }
 
 /// A token bucket for each client, on each node.
@@ -53,6 +75,9 @@ pub struct Cors {
     pub origins: Vec<String>,
     /// The other headers of responses to these, with their values.
     pub headers: Vec<(String, String)>,
+    /// Whether `*` is sent as it is, and stands for one label in an origin. Otherwise it stands for
+    /// several, and a response repeats what the request has asked for.
+    pub as_nginx: bool,
 }
 
 /// HTTP's basic authentication.
@@ -86,15 +111,21 @@ impl Cors {
     /// Whether an origin is one of those that are named. `*` does not count.
     #[must_use]
     pub fn names(&self, origin: &str) -> bool {
-        self.origins.iter().any(|allowed| match allowed.split_once("://*.") {
-            None => allowed.eq_ignore_ascii_case(origin),
-            Some((scheme, domain)) => {
-                let host = origin.strip_prefix(scheme).and_then(|rest| rest.strip_prefix("://"));
-                host.and_then(|host| host.split_once('.')).is_some_and(|(label, rest)| {
-                    let is_label = label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
-                    is_label && !label.is_empty() && rest.eq_ignore_ascii_case(domain)
-                })
-            }
+        self.origins.iter().any(|allowed| {
+            let Some((scheme, domain)) = allowed.split_once("://*") else {
+                return allowed.eq_ignore_ascii_case(origin);
+            };
+            let host = origin.strip_prefix(scheme).and_then(|rest| rest.strip_prefix("://"));
+            let parts =
+                host.and_then(|it| it.split_at_checked(it.len().checked_sub(domain.len())?));
+            let is_in_labels =
+                |b: u8| b.is_ascii_alphanumeric() || b == b'-' || (b == b'.' && !self.as_nginx);
+            parts.is_some_and(|(labels, rest)| {
+                (domain.starts_with('.') || !self.as_nginx)
+                    && !labels.is_empty()
+                    && labels.bytes().all(is_in_labels)
+                    && rest.eq_ignore_ascii_case(domain)
+            })
         })
     }
 }

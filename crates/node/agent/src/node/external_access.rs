@@ -10,6 +10,7 @@ use pontoon_model::load_balancer::{
 };
 use pontoon_model::names::ANNOTATION_CLIENT_ADDRESS;
 use pontoon_network::ExternalAccess;
+use pontoon_routes::gateway::is_of_gateway;
 
 use crate::assignments::Assignments;
 use crate::config::AgentConfig;
@@ -22,10 +23,16 @@ pub(super) struct AccessScope {
     nodes_in_pool: BTreeSet<Ipv4Addr>,
     /// Whether load balancers must not use this node's ports.
     is_excluded: bool,
+    /// At other ports, a Gateway's address would lead to a program of the host.
+    proxy_ports: Option<Vec<u16>>,
 }
 
 impl AccessScope {
-    pub(super) fn of(config: &AgentConfig, assignments: &Assignments) -> Self {
+    pub(super) fn of(
+        config: &AgentConfig,
+        assignments: &Assignments,
+        proxy_ports: Option<&[u16]>,
+    ) -> Self {
         let internal = [config.cluster_cidr, config.service_cidr];
         let allowed = AllowedAddresses::new(assignments.settings(), internal);
         let has_pool = !allowed.pool.is_empty() || allowed.ingress.is_some();
@@ -36,7 +43,8 @@ impl AccessScope {
         let nodes_in_pool = addresses.filter(|address| allowed.is_of_pool(*address)).collect();
         let labels = assignments.node.as_ref().and_then(|node| node.metadata.labels.as_ref());
         let is_excluded = labels.is_some_and(|all| all.contains_key(LABEL_EXCLUDED));
-        Self { allowed, nodes_in_pool, is_excluded }
+        let proxy_ports = proxy_ports.filter(|_| has_pool).map(<[u16]>::to_vec);
+        Self { allowed, nodes_in_pool, is_excluded, proxy_ports }
     }
 
     /// The Service's address of the pool.
@@ -59,11 +67,15 @@ impl AccessScope {
         let written = service.spec.iter().flat_map(|spec| spec.external_ips.iter().flatten());
         let addresses = written.filter_map(|text| text.parse().ok());
         let is_of_proxy = pool_address.is_some() && pool_address == self.allowed.ingress;
+        let is_held = |held: &Vec<u16>| held.iter().any(|one| i32::from(*one) == port.port);
+        let is_of_listener =
+            is_of_gateway(service) && self.proxy_ports.as_ref().is_none_or(is_held);
         ExternalAccess {
             on_node: !self.is_excluded && grant.is_some_and(|grant| grant.opens(port)),
             pool_address,
             source_ranges: grant.and_then(|_| load_balancer::source_ranges(service)),
-            to_host: is_of_proxy && is_of_ingress(service) && matches!(port.port, 80 | 443),
+            to_host: (is_of_proxy && is_of_ingress(service) && matches!(port.port, 80 | 443))
+                || (pool_address.is_some() && is_of_listener),
             addresses: addresses.filter(|address| self.allowed.is_external(*address)).collect(),
         }
     }
@@ -85,7 +97,8 @@ pub(super) fn keeps_client_address(
     let policy = service.spec.as_ref().and_then(|spec| spec.external_traffic_policy.as_deref());
     let is_default = grant.is_some_and(|grant| !grant.masquerades)
         && policy != Some("Local")
-        && !is_of_ingress(service);
+        && !is_of_ingress(service)
+        && !is_of_gateway(service);
     (is_default && value != Some("false")) || (is_published && value == Some("true"))
 }
 
@@ -112,10 +125,18 @@ mod tests {
             nodes: [("n2".to_owned(), Arc::new(serde_json::from_value(node).unwrap()))].into(),
             ..Assignments::default()
         };
-        AccessScope::of(&AgentConfig::new("n1", [192, 0, 2, 1].into(), "/", "/"), &assignments)
+        AccessScope::of(
+            &AgentConfig::new("n1", [192, 0, 2, 1].into(), "/", "/"),
+            &assignments,
+            Some(&[80]),
+        )
     }
 
     fn access(name: &str, address: &str, external_ips: &Value) -> ExternalAccess {
+        access_at(80, name, address, external_ips)
+    }
+
+    fn access_at(port: i32, name: &str, address: &str, external_ips: &Value) -> ExternalAccess {
         let condition = json!({"type": CONDITION, "status": "True", "reason": "PoolAddress",
             "message": "held by n1", "lastTransitionTime": "2026-11-23T10:00:00Z"});
         let service: Service = serde_json::from_value(json!({
@@ -124,7 +145,7 @@ mod tests {
             "status": {"conditions": [condition], "loadBalancer": {"ingress": [{"ip": address}]}},
         }))
         .unwrap();
-        let port = ServicePort { port: 80, ..ServicePort::default() };
+        let port = ServicePort { port, ..ServicePort::default() };
         scope().access(&service, Grant::of(&service).as_ref(), &port)
     }
 
@@ -140,7 +161,9 @@ mod tests {
     }
 
     #[test]
-    fn only_the_address_of_ingresses_leads_to_the_host() {
+    fn only_the_addresses_of_ingresses_and_gateways_lead_to_the_host() {
+        assert!(!access_at(9100, "pontoon-gateway-1", "192.0.2.9", &json!([])).to_host);
+        assert!(access("pontoon-gateway-1", "192.0.2.9", &json!([])).to_host);
         assert!(access("pontoon-ingress", "198.51.100.1", &json!([])).to_host);
         assert!(!access("pontoon-ingress", "192.0.2.9", &json!([])).to_host);
         assert!(!access("web", "198.51.100.1", &json!([])).to_host);

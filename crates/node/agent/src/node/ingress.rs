@@ -18,10 +18,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::network::NodeNetwork;
+use super::network::{NodeNetwork, ProxyPortSet};
 use crate::assignments::Assignments;
 use crate::problems::{ProblemKind, Problems};
-use ports::ProxyPorts;
+use ports::{PortProblems, ProxyPorts};
 use table::TableSource;
 pub(crate) use traffic::IngressTraffic;
 
@@ -80,13 +80,14 @@ impl ProxyKeeper {
                 let assignments = self.assignments.borrow_and_update().clone();
                 let published = self.published.borrow_and_update().clone();
                 let table = source.update(&assignments, &config);
-                let failure = match proxies
-                    .sync(&self.network, &assignments, table, &published)
-                    .await
-                {
-                    Ok(port_problem) => {
-                        let must_check_ports = port_problem.is_some() || proxies.ports.is_waiting();
-                        self.problems.set(ProblemKind::Ingress, port_problem);
+                let synced = proxies.sync(&self.network, &assignments, table, &published).await;
+                let held: ProxyPortSet = Some(proxies.ports.listeners.keys().copied().collect());
+                let is_new = |old: &mut ProxyPortSet| std::mem::replace(old, held.clone()) != held;
+                self.network.proxy_ports.send_if_modified(is_new);
+                let failure = match synced {
+                    Ok(lacking) => {
+                        let must_check_ports =
+                            lacking.set(&self.problems) || proxies.ports.is_waiting();
                         let count_at = proxies.count_at;
                         tokio::select! {
                             changed = self.assignments.changed() => if changed.is_err() { return } else { continue },
@@ -128,21 +129,21 @@ impl Proxies {
         assignments: &Assignments,
         table: &RouteTable,
         published: &BTreeMap<u16, String>,
-    ) -> io::Result<Option<String>> {
+    ) -> io::Result<PortProblems> {
         if !self.are_found {
             self.find().await?;
         }
         // A proxy that runs may know more than the assignments from the disk.
         let is_running = self.current.is_some() || !self.former.is_empty();
         if !assignments.complete && is_running && !self.has_served {
-            return Ok(None);
+            return Ok(PortProblems::default());
         }
-        let mut problem = None;
+        let mut problem = PortProblems::default();
         if table.hosts.is_empty() {
             self.ports = ProxyPorts::default();
             self.traffic.clear();
         } else {
-            problem = self.ports.update(network, assignments, published).await;
+            problem = self.ports.update(network, assignments, &table.ports, published).await;
         }
         match self.ports.listeners.is_empty() {
             true => self.former.extend(self.current.take()),

@@ -47,7 +47,11 @@ pub(crate) struct NodeNetwork {
     up: watch::Sender<bool>,
     /// Notified at each resync, for the table of the NetworkPolicies.
     pub(super) resynced: Notify,
+    pub(super) proxy_ports: watch::Sender<ProxyPortSet>,
 }
+
+/// The ports at which the proxy listens; `None` until the daemon has looked for it.
+pub(super) type ProxyPortSet = Option<Vec<u16>>;
 
 /// The pods' bridge ports, which are the host's ends of their veth pairs: the address of each pod
 /// by the port's interface index.
@@ -95,6 +99,7 @@ impl NodeNetwork {
             })),
             firewall: HostFirewall::new(config.clone())?,
             watch: NetworkWatch::new(&config.table, devices)?,
+            proxy_ports: watch::Sender::default(),
             config,
             state: Mutex::default(),
             up: watch::Sender::new(false),

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::external_access::AccessScope;
-use super::network::{NodeNetwork, internal_address, own_range, peers, pod_range};
+use super::network::{NodeNetwork, ProxyPortSet, internal_address, own_range, peers, pod_range};
 use super::networks::NodeNetworks;
 use super::pool_holder::{self, HeldAddresses};
 use super::published_ports::{PortOwners, PublishedPorts, port_holders};
@@ -70,6 +70,7 @@ pub(crate) struct ServiceUpdater {
 struct AppliedState {
     /// The assignments from which the DNS zone and the service ports were computed.
     computed_from: Option<Arc<Assignments>>,
+    proxy_ports: ProxyPortSet,
     services: ServiceIndex,
     service_ports: ServicePorts,
     /// The assignments and host ports that were applied completely; `None` after an error.
@@ -130,7 +131,9 @@ impl ServiceUpdater {
         // assignments.
         let mut resync = true;
         let (mut last_resync, mut next_resync) = (Instant::now(), Instant::now());
+        let mut proxy_ports = self.network.proxy_ports.subscribe();
         loop {
+            applied.set_proxy_ports(proxy_ports.borrow_and_update().clone());
             let assignments = self.assignments.borrow_and_update().clone();
             let pod_ports = self.pod_ports.borrow_and_update().clone();
             let needs_update = resync || applied.must_change_for(&assignments, &pod_ports);
@@ -163,6 +166,7 @@ impl ServiceUpdater {
                 () = shutdown.cancelled() => return,
                 changed = self.assignments.changed() => if changed.is_err() { return },
                 changed = self.pod_ports.changed() => if changed.is_err() { return },
+                Ok(()) = proxy_ports.changed() => {}
                 () = tokio::time::sleep(retry), if failed => {}
                 // Brings the next resync forward.
                 () = self.network.changed(), if next_resync > earliest_resync => {
@@ -387,6 +391,7 @@ impl AppliedState {
     fn new(node_name: &str, zone: watch::Sender<Arc<ClusterZone>>) -> Self {
         Self {
             computed_from: None,
+            proxy_ports: None,
             services: ServiceIndex::default(),
             service_ports: ServicePorts::new(node_name),
             applied_from: None,
@@ -416,6 +421,13 @@ impl AppliedState {
         }
     }
 
+    /// Takes note of the proxy's ports. If they are new, the next update computes all again.
+    fn set_proxy_ports(&mut self, ports: ProxyPortSet) {
+        if std::mem::replace(&mut self.proxy_ports, ports) != self.proxy_ports {
+            (self.applied_from, self.computed_from) = (None, None);
+        }
+    }
+
     /// Whether the assignments and host ports differ from the applied ones in a way that affects
     /// DNS or the network. Most changes are pod status updates, which do not affect them.
     fn must_change_for(&self, assignments: &Assignments, pod_ports: &PodPorts) -> bool {
@@ -436,7 +448,8 @@ impl AppliedState {
         let has_same_scope = self.computed_from.as_ref().is_some_and(|old| {
             old.settings() == assignments.settings() && same_nodes(old, assignments)
         });
-        if !has_same_scope && self.service_ports.set_scope(AccessScope::of(config, assignments)) {
+        let scope = || AccessScope::of(config, assignments, self.proxy_ports.as_deref());
+        if !has_same_scope && self.service_ports.set_scope(scope()) {
             changed.extend(assignments.services.keys().cloned());
         }
         if self.service_ports.update(&self.services, &changed) {

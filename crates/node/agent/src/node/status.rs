@@ -13,6 +13,7 @@ use pontoon_model::names::{
     CONDITION_INGRESS_UNAVAILABLE, FIREWALL_BLOCKS_PODS, LABEL_ARCH, LABEL_HOSTNAME, LABEL_OS,
     RESOURCE_VOLUMES,
 };
+use pontoon_routes::gateway::CONDITION_PORTS_IN_USE;
 
 use super::facts::Facts;
 use crate::config::AgentConfig;
@@ -46,6 +47,8 @@ pub(crate) struct ReportedProblems {
     pub ports_problem: Option<String>,
     /// Why the proxy does not serve Ingresses, if so.
     pub ingress_problem: Option<String>,
+    /// Which other ports of Gateways the proxy lacks, if any.
+    pub gateway_problem: Option<String>,
     /// The protections that the kernel does not have, if any.
     pub missing_protections: Option<String>,
     pub memory_pressure: bool,
@@ -73,6 +76,7 @@ impl ReportedProblems {
             dns_problem: problem(ProblemKind::Dns),
             ports_problem: problem(ProblemKind::PublishedPorts),
             ingress_problem: problem(ProblemKind::Ingress),
+            gateway_problem: problem(ProblemKind::GatewayPorts),
             missing_protections: (!missing.is_empty()).then(|| missing.join("; ")),
             memory_pressure: problems.contains_key(&ProblemKind::MemoryPressure),
             disk_pressure: problems.contains_key(&ProblemKind::DiskPressure),
@@ -264,6 +268,8 @@ fn conditions(
         "ProxyUnavailable",
         ingress,
     ));
+    let gateways = health.gateway_problem.as_ref();
+    let all = all.chain(NodeConditionValue::problem(CONDITION_PORTS_IN_USE, "PortInUse", gateways));
     all.map(|condition| condition.at(now, last_reported)).collect()
 }
 

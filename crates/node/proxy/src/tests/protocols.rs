@@ -78,7 +78,10 @@ fn a_websocket_becomes_a_tunnel() {
     assert_eq!(lines, ["first\n", "SECOND\n"]);
 }
 
-async fn connect_tls(address: SocketAddr, name: &str) -> std::io::Result<TlsStream<TcpStream>> {
+pub(super) async fn connect_tls(
+    address: SocketAddr,
+    name: &str,
+) -> std::io::Result<TlsStream<TcpStream>> {
     let mut config = pontoon_dial::tls::client_config(pontoon_dial::tls::Trust::Any).unwrap();
     config.alpn_protocols = vec![b"h2".to_vec()];
     let (name, stream) = (name.to_owned().try_into().unwrap(), TcpStream::connect(address).await?);
@@ -141,7 +144,7 @@ async fn grpc_keeps_http2_and_its_trailers() {
 }
 
 /// An Ingress with a certificate of its own for the host, which is also returned, and its Secret.
-fn secured(name: &str, host: &str) -> (Value, Value, Vec<u8>) {
+pub(super) fn secured(name: &str, host: &str) -> (Value, Value, Vec<u8>) {
     let made = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
     let mut ingress = ingress(name, &format!("{host}/"), &[]);
     ingress["spec"]["tls"] = json!([{"hosts": [host], "secretName": name}]);

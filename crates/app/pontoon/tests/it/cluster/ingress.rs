@@ -3,6 +3,7 @@
 mod client;
 mod conformance;
 mod continuity;
+mod gateways;
 mod hosting;
 
 use serde_json::{Value, json};
@@ -19,6 +20,7 @@ use continuity::{
     a_restart_and_an_upgrade_cost_no_request, fifty_rolling_updates_cost_no_request,
     idle_connections_delay_nobody, route_changes_cost_no_request,
 };
+use gateways::a_gateway_serves_a_route_by_a_grant;
 use hosting::{
     a_label_chooses_the_nodes, a_proxy_runs_only_while_there_are_routes,
     others_keep_the_ports_that_they_have, problems_are_shown_and_closed_routes_refuse,
@@ -31,6 +33,7 @@ const SERVICES: &str = "/api/v1/namespaces/default/services";
 
 scenario!(routing: start_cluster => [
     a_proxy_runs_only_while_there_are_routes,
+    a_gateway_serves_a_route_by_a_grant,
     a_default_backend_gets_all_requests,
     hosts_match_exactly_or_by_one_label,
     paths_match_by_their_type (after hosts_match_exactly_or_by_one_label),

@@ -9,15 +9,21 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 use pontoon_network::TransportProtocol;
-use pontoon_proxy::{HTTP_PORT, HTTPS_PORT, Listeners};
+use pontoon_proxy::{HTTP_PORT, HTTPS_PORT, LISTENERS_MAX, Listeners};
+use pontoon_routes::gateway::NAMESPACE_PORTS_MAX;
+use pontoon_routes::table::GatewayPorts;
 
 use crate::assignments::{Assignments, ObjectMap};
 use crate::node::network::NodeNetwork;
 use crate::node::ports::program_at;
 use crate::node::published_ports::describe;
 use crate::pod::spec::{all_containers, uses_host_network};
+use crate::problems::{ProblemKind, Problems};
 
-const PORTS: [u16; 2] = [HTTP_PORT, HTTPS_PORT];
+/// The ports that the proxy always has. Gateways may add others.
+const USUAL_PORTS: [u16; 2] = [HTTP_PORT, HTTPS_PORT];
+/// The most ports beyond the limits that the node's condition names.
+const EXCESS_NAMED_MAX: usize = 512;
 /// How long the port of a host's program must have been free, so that the program can restart.
 const RESTART_TIME: Duration = Duration::from_secs(10);
 /// How often such a program is looked for.
@@ -26,8 +32,31 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 /// draining proxy or a removed Service, may still be releasing it.
 const RELEASE_TIME: Duration = Duration::from_secs(3);
 
+/// Why the proxy lacks ports, a clause each.
+#[derive(Default)]
+pub(super) struct PortProblems {
+    usual: Vec<String>,
+    /// These must not make the node count as one without a proxy.
+    others: Vec<String>,
+}
+
+impl PortProblems {
+    /// Makes them the node's problems. Returns whether there are any.
+    pub(super) fn set(&self, problems: &Problems) -> bool {
+        let text = |all: &[String]| {
+            (!all.is_empty())
+                .then(|| format!("{}, so the proxy lacks that port", all.join(", and ")))
+        };
+        problems.set(ProblemKind::Ingress, text(&self.usual));
+        problems.set(ProblemKind::GatewayPorts, text(&self.others));
+        !(self.usual.is_empty() && self.others.is_empty())
+    }
+}
+
 #[derive(Default)]
 pub(super) struct ProxyPorts {
+    /// The ports that it should have, the usual ones first.
+    wanted: Vec<u16>,
     pub listeners: Listeners,
     /// The programs of the host that have a port, each with when it was last seen.
     programs: BTreeMap<u16, (String, Instant)>,
@@ -43,16 +72,25 @@ impl ProxyPorts {
         &mut self,
         network: &NodeNetwork,
         assignments: &Assignments,
+        of_gateways: &GatewayPorts,
         published: &BTreeMap<u16, String>,
-    ) -> Option<String> {
-        if !self.pods.0.ptr_eq(&assignments.pods) {
-            let holder = |port: u16| {
-                Some((port, describe(assignments.pods.values().find(|pod| wants(pod, port))?)))
+    ) -> PortProblems {
+        let mut wanted = Vec::from_iter(USUAL_PORTS.iter().chain(&of_gateways.wanted).copied());
+        let beyond = wanted.split_off(wanted.len().min(LISTENERS_MAX));
+        if !self.pods.0.ptr_eq(&assignments.pods) || self.wanted != wanted {
+            let holder = |port: &u16| {
+                Some((*port, describe(assignments.pods.values().find(|pod| wants(pod, *port))?)))
             };
-            self.pods = (assignments.pods.clone(), PORTS.into_iter().filter_map(holder).collect());
+            self.pods = (assignments.pods.clone(), wanted.iter().filter_map(holder).collect());
+            self.wanted.clone_from(&wanted);
         }
-        let mut problems = Vec::new();
-        for port in PORTS {
+        self.listeners.retain(|port, _| wanted.contains(port));
+        self.programs.retain(|port, _| wanted.contains(port));
+        self.failing.retain(|port, _| wanted.contains(port));
+        let mut problems = PortProblems::default();
+        for port in wanted {
+            let is_usual = USUAL_PORTS.contains(&port);
+            let problems = if is_usual { &mut problems.usual } else { &mut problems.others };
             if let Some(holder) = self.pods.1.get(&port).or(published.get(&port)) {
                 self.listeners.remove(&port);
                 self.failing.remove(&port);
@@ -61,8 +99,13 @@ impl ProxyPorts {
                 problems.extend(self.open(network, port).await.err());
             }
         }
-        (!problems.is_empty())
-            .then(|| format!("{}, so the proxy lacks that port", problems.join(", and ")))
+        let excess = beyond.iter().chain(&of_gateways.excess).take(EXCESS_NAMED_MAX);
+        let excess = Vec::from_iter(excess.map(|port| format!("{port}/tcp"))).join(" ");
+        problems.others.extend((!excess.is_empty()).then(|| {
+            let limits = format!("{NAMESPACE_PORTS_MAX} for a namespace or {LISTENERS_MAX} in all");
+            format!("{excess} is beyond the limit of {limits}")
+        }));
+        problems
     }
 
     /// Whether a port that is not reported as taken has yet to be opened.

@@ -8,7 +8,8 @@ use pontoon_model::names::ANNOTATION_ACME_THUMBPRINT;
 use pontoon_model::settings::{
     INGRESS_ACCESS_LOG, INGRESS_PROXY_PROTOCOL, INGRESS_TRUSTED_PROXIES,
 };
-use pontoon_routes::ingress::{Compiler, ServicePort};
+use pontoon_routes::compiler::Compiler;
+use pontoon_routes::ingress::ServicePort;
 use pontoon_routes::table::{Backend, Protocol, ProxySettings, RouteTable};
 
 use crate::assignments::Assignments;
@@ -32,7 +33,7 @@ impl TableSource {
         assignments: &Arc<Assignments>,
         config: &AgentConfig,
     ) -> &RouteTable {
-        if !assignments.serves_ingress || assignments.ingresses.is_empty() {
+        if !assignments.has_routes() {
             *self = Self::default();
             return &self.compiler.table;
         }
@@ -40,6 +41,7 @@ impl TableSource {
         let resolve = |port: &ServicePort| backend(&self.services, port).unwrap_or_default();
         self.compiler.update(
             &assignments.ingresses,
+            &assignments.gateways,
             &assignments.ingress_secrets,
             &changed,
             resolve,

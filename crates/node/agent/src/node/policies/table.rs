@@ -91,6 +91,7 @@ impl TableCompiler {
         let has_same_policies = all.policies.has_same_policies(&last.policies)
             && system_labels(all) == system_labels(last);
         let has_same_backends = same_objects(&all.ingresses, &last.ingresses)
+            && same_objects(&all.gateways, &last.gateways)
             && same_objects(&all.services, &last.services);
         let assigned: BTreeMap<&String, &Arc<Pod>> =
             all.pods.values().filter_map(|pod| Some((pod.metadata.uid.as_ref()?, pod))).collect();
@@ -111,7 +112,8 @@ impl TableCompiler {
                 _ => backends
                     .entry(pod.metadata.namespace.clone().unwrap_or_default())
                     .or_insert_with_key(|name: &String| {
-                        ProxyBackends::of(name, &all.ingresses, &all.services)
+                        let routed = all.gateways.values().flat_map(|route| &route.backends);
+                        ProxyBackends::of(name, &all.ingresses, routed, &all.services)
                     })
                     .ports(&pod),
             };

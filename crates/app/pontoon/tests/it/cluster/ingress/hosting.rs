@@ -9,7 +9,7 @@ use super::client::{connect, get};
 use super::{INGRESSES, NAMES, SERVICES, addresses, delete, proxies, rule, serve, wait_for_status};
 use crate::world::{World, in_network, text, wait_until};
 
-fn wait_for_no_proxy(world: &World, nodes: &[&str]) {
+pub(super) fn wait_for_no_proxy(world: &World, nodes: &[&str]) {
     for node in nodes {
         wait_until(&format!("{node} has no proxy"), || {
             proxies(world, node).is_empty().then_some(())

@@ -1,5 +1,5 @@
-//! Keeps a route table up to date with Ingresses, Secrets and Services. A change costs by the
-//! number of routes on the hosts that it concerns.
+//! Keeps a route table up to date with Ingresses, Gateways and their routes, Secrets and Services.
+//! A change costs by the number of routes on the hosts that it concerns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,15 +9,12 @@ use imbl::ordmap::DiffItem;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::networking::v1::Ingress;
 
-use super::{ServicePort, Site, assemble};
-use crate::table::{Backend, Certificate, RouteTable};
+use crate::gateway::objects::Kind;
+use crate::gateway::{Attached, Served, join, ports};
+use crate::ingress::{ObjectKey, ObjectMap, ServicePort, Site, assemble};
+use crate::table::{ANY_HOST, Backend, Certificate, Host, RouteTable, host_key, split_host_key};
 
-/// Namespace and name.
-pub type ObjectKey = (String, String);
-/// Objects by namespace and name.
-pub type ObjectMap<K> = OrdMap<ObjectKey, Arc<K>>;
-
-/// Ingresses by something that they name.
+/// Objects by something that they name. Those of Gateway API have their kind in their key.
 type Index<K> = BTreeMap<K, BTreeSet<ObjectKey>>;
 
 /// A route table with what it was made of.
@@ -26,8 +23,10 @@ pub struct Compiler {
     /// The table. Its settings are the caller's.
     pub table: RouteTable,
     ingresses: ObjectMap<Ingress>,
+    gateways: ObjectMap<Served>,
     secrets: ObjectMap<Secret>,
     sites: BTreeMap<ObjectKey, Site>,
+    attached: BTreeMap<ObjectKey, Attached>,
     by_host: Index<String>,
     by_secret: Index<ObjectKey>,
     by_backend: Index<ServicePort>,
@@ -46,6 +45,7 @@ impl Compiler {
     pub fn update(
         &mut self,
         ingresses: &ObjectMap<Ingress>,
+        gateways: &ObjectMap<Served>,
         secrets: &ObjectMap<Secret>,
         services: &BTreeSet<ObjectKey>,
         resolve: impl Fn(&ServicePort) -> Backend,
@@ -70,6 +70,7 @@ impl Compiler {
                 self.sites.insert(key, site);
             }
         }
+        self.update_gateways(gateways, &mut outdated);
         for service in services {
             let first =
                 ServicePort { service: service.clone(), port: String::new(), by_cluster_ip: false };
@@ -80,10 +81,59 @@ impl Compiler {
             let backend = self.by_backend.contains_key(&port).then(|| resolve(&port));
             set(&mut self.table.backends, port.to_string(), backend);
         }
-        for name in outdated.hosts {
-            let keys = self.by_host.get(&name).into_iter().flatten();
-            let assembled = assemble(&name, keys.filter_map(|key| self.sites.get(key)).collect());
-            set(&mut self.table.hosts, name, assembled.map(|assembled| assembled.host));
+        for key in outdated.hosts {
+            let host = self.host(&key);
+            set(&mut self.table.hosts, key, host);
+        }
+    }
+
+    fn update_gateways(&mut self, gateways: &ObjectMap<Served>, outdated: &mut Outdated) {
+        let mut has_other_listeners = false;
+        for key in changed_keys(&self.gateways, gateways) {
+            let mut states = self.gateways.get(&key).into_iter().chain(gateways.get(&key));
+            has_other_listeners |= states.any(|served| served.kind == Kind::Gateway);
+            if let Some(old) = self.attached.remove(&key) {
+                self.index_attached(&key, &old, false, outdated);
+            }
+            if let Some(new) = gateways.get(&key).map(Attached::read) {
+                self.index_attached(&key, &new, true, outdated);
+                self.attached.insert(key, new);
+            }
+        }
+        self.gateways = gateways.clone();
+        if has_other_listeners {
+            self.table.ports = Arc::new(ports(gateways.values().map(AsRef::as_ref)));
+        }
+    }
+
+    /// The host with this key; `None` if nothing names it.
+    fn host(&self, key: &str) -> Option<Host> {
+        let ((name, address), keys) = (split_host_key(key), self.by_host.get(key)?);
+        let attached = Vec::from_iter(keys.iter().filter_map(|key| self.attached.get(key)));
+        let claim = attached.iter().filter_map(|one| one.served.claim(name, address)).min();
+        let sites = keys.iter().filter_map(|key| self.sites.get(key)).collect();
+        let (host, owner) = assemble(name, sites, claim).map(|all| (all.host, all.owner)).unzip();
+        let (mut host, owner) = (host.unwrap_or_default(), owner.filter(|_| name != ANY_HOST));
+        join(&mut host, (name, address), owner.as_ref(), attached);
+        Some(host)
+    }
+
+    /// Adds a Gateway or a route to the indexes, or removes it.
+    fn index_attached(
+        &mut self,
+        key: &ObjectKey,
+        attached: &Attached,
+        is_added: bool,
+        outdated: &mut Outdated,
+    ) {
+        for point in &attached.served.points {
+            let host = host_key(&point.host, point.address).into_owned();
+            update_index(&mut self.by_host, host.clone(), key, is_added);
+            outdated.hosts.insert(host);
+        }
+        for port in attached.backends() {
+            update_index(&mut self.by_backend, port.clone(), key, is_added);
+            outdated.backends.insert(port);
         }
     }
 
@@ -103,12 +153,12 @@ impl Compiler {
     }
 }
 
-fn update_index<K: Ord>(index: &mut Index<K>, named: K, ingress: &ObjectKey, is_added: bool) {
+fn update_index<K: Ord>(index: &mut Index<K>, named: K, object: &ObjectKey, is_added: bool) {
     if is_added {
-        index.entry(named).or_default().insert(ingress.clone());
-    } else if let Some(ingresses) = index.get_mut(&named) {
-        ingresses.remove(ingress);
-        if ingresses.is_empty() {
+        index.entry(named).or_default().insert(object.clone());
+    } else if let Some(objects) = index.get_mut(&named) {
+        objects.remove(object);
+        if objects.is_empty() {
             index.remove(&named);
         }
     }
