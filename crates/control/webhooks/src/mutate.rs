@@ -142,7 +142,13 @@ impl Mutation<'_, '_> {
                 evaluated.mutate(index, &input, rules, meter)
             });
             match mutated.await? {
-                Ok(Some(object)) => drop(self.replace(object, version).await?),
+                Ok(Some(object)) => {
+                    // A result that is no object of the kind is a failure of the policy, too.
+                    if let Err(Status { message, .. }) = self.replace(object, version).await {
+                        let why = message.trim_start_matches("Internal error occurred: ");
+                        self.fail(policy, binding, why)?;
+                    }
+                }
                 Ok(None) => {}
                 Err(why) => self.fail(policy, binding, &why)?,
             }

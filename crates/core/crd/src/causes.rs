@@ -182,14 +182,8 @@ impl Shown for &Value {
 }
 
 impl Shown for f64 {
-    /// As by Go's `%v`.
     fn show(&self) -> String {
-        let scientific = format!("{self:e}");
-        let parts = scientific.split_once('e');
-        match parts.and_then(|(digits, exponent)| Some((digits, exponent.parse::<i32>().ok()?))) {
-            Some((digits, exponent @ (..-4 | 6..))) => format!("{digits}e{exponent:+03}"),
-            _ => self.to_string(),
-        }
+        pontoon_go_compat::float::format(*self)
     }
 }
 

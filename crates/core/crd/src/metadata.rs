@@ -2,6 +2,7 @@
 //! `ObjectMeta`, whatever the schema says.
 
 use jiff::Timestamp;
+use pontoon_cel::format::is_date_time;
 use pontoon_model::validate::{FieldPath, name};
 use serde_json::{Map, Value};
 
@@ -11,6 +12,8 @@ use crate::json::{is_empty, list, members, strings, text};
 /// Kubernetes' limit on the annotations of an object.
 const MAX_ANNOTATION_BYTES: u32 = 256 << 10;
 const OWNER_NAMES: [&str; 4] = ["apiVersion", "kind", "name", "uid"];
+const MANAGER_NAMES: [&str; 5] =
+    ["apiVersion", "fieldsType", "manager", "operation", "subresource"];
 const OWNER_FLAGS: [&str; 2] = ["blockOwnerDeletion", "controller"];
 
 /// A field that every resource has is of the wrong type.
@@ -48,9 +51,7 @@ pub(crate) fn judge(name: &str, value: &Value) -> Verdict {
         "name" | "generateName" | "namespace" | "selfLink" | "uid" | "resourceVersion" => {
             (value.is_string(), "must be a string")
         }
-        "creationTimestamp" | "deletionTimestamp" => {
-            (text(value).parse::<Timestamp>().is_ok(), "must be a time in RFC 3339")
-        }
+        "creationTimestamp" | "deletionTimestamp" => (is_time(value), "must be a time in RFC 3339"),
         "deletionGracePeriodSeconds" if value.is_i64() => return Verdict::Keep,
         "generation" | "deletionGracePeriodSeconds" => (value.is_i64(), "must be an integer"),
         "labels" | "annotations" => {
@@ -65,15 +66,28 @@ pub(crate) fn judge(name: &str, value: &Value) -> Verdict {
             let fits = value.is_array() && list(value).iter().all(is_owner);
             (fits, "must be a list of owner references")
         }
-        // An empty list asks to reset them.
-        "managedFields" if value.is_array() => return Verdict::Keep,
-        "managedFields" => (false, "must be a list"),
+        "managedFields" => {
+            let fits = value.is_array() && list(value).iter().all(is_manager);
+            (fits, "must be a list of managed fields entries")
+        }
         _ => return Verdict::Unknown,
     };
     if value.is_null() || (fits && is_empty(value)) {
         return Verdict::Empty;
     }
     if fits { Verdict::Keep } else { Verdict::Malformed(why) }
+}
+
+/// Whether Go reads it as a time. One that it cannot read would break all lists of its clients.
+fn is_time(value: &Value) -> bool {
+    let text = text(value);
+    is_date_time(text) && !text.contains(['t', 'z']) && text.parse::<Timestamp>().is_ok()
+}
+
+fn is_manager(entry: &Value) -> bool {
+    entry.is_object()
+        && MANAGER_NAMES.iter().all(|name| entry[name].is_string() || entry[name].is_null())
+        && (entry["time"].is_null() || is_time(&entry["time"]))
 }
 
 fn is_owner(owner: &Value) -> bool {

@@ -1,7 +1,7 @@
 //! Removes what a schema does not declare, and the nulls that it does not allow.
 
 use pontoon_model::validate::FieldPath;
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
 
 use crate::causes::{MAX_CAUSES, shorten};
 use crate::metadata::{self, BadMetadata, Verdict};
@@ -21,6 +21,24 @@ pub(crate) fn prune(schema: &Schema, value: &mut Value, at: &FieldPath<'_>) -> P
     let mut pruned = Pruned::default();
     pruned.value(Some(schema), false, value, at);
     pruned
+}
+
+/// Go writes `1.0` as `1`, and its clients read nothing else as an integer. Returns whether the
+/// number has changed.
+fn make_integer(number: &mut Number) -> bool {
+    let is_whole = |float: &f64| float.fract() == 0.0 && float.abs() < 2_f64.powi(63);
+    let whole = number.as_f64().filter(|float| number.is_f64() && is_whole(float));
+    whole.map(|whole| *number = (whole as i64).into()).is_some()
+}
+
+/// Writes all whole numbers in a value as pruning does, so that equal values compare as equal.
+pub(crate) fn make_integers(value: &mut Value) {
+    match value {
+        Value::Object(members) => members.values_mut().for_each(make_integers),
+        Value::Array(items) => items.iter_mut().for_each(make_integers),
+        Value::Number(number) => _ = make_integer(number),
+        _ => {}
+    }
 }
 
 impl Pruned {
@@ -45,14 +63,7 @@ impl Pruned {
                     self.value(schema, preserves, item, &at.index(index));
                 }
             }
-            // Go writes `1.0` as `1`, and its clients read nothing else as an integer.
-            Value::Number(number) if number.is_f64() => {
-                let is_whole = |float: &f64| float.fract() == 0.0 && float.abs() < 2_f64.powi(63);
-                if let Some(whole) = number.as_f64().filter(is_whole) {
-                    *number = (whole as i64).into();
-                    self.has_changed = true;
-                }
-            }
+            Value::Number(number) => self.has_changed |= make_integer(number),
             _ => {}
         }
     }

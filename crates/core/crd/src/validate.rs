@@ -11,7 +11,7 @@ mod pairs;
 mod rules;
 mod values;
 
-use std::convert::identity;
+use std::cell::Cell;
 
 use pontoon_cel::{Budget, OBJECT_COST};
 use pontoon_model::validate::FieldPath;
@@ -63,6 +63,7 @@ impl Write<'_> {
 
     fn check_values(&self, cost: u64) -> Result<Causes, Causes> {
         let &Self { schema, scale, new, old, is_status, may_compile } = self;
+        let cost = &Cell::new(cost);
         let mut causes = match (schema.property("status"), new.get("status")) {
             _ if !is_status => values::check(schema, new, old, "", cost, may_compile)?,
             (Some(schema), Some(status)) => values::check(
@@ -90,23 +91,45 @@ impl Write<'_> {
     }
 }
 
-/// Validates the default of a schema, which is at `at` in the CRD. `budget` is for all its rules.
+/// What the validation of all defaults of a CRD may take: as much as that of one object.
+pub(crate) struct DefaultsBudget {
+    checks: Cell<u64>,
+    rules: Budget,
+}
+
+impl DefaultsBudget {
+    pub(crate) fn new() -> Self {
+        Self { checks: Cell::new(OBJECT_COST), rules: Budget::new(OBJECT_COST) }
+    }
+
+    /// Whether the CRD has been refused. No more defaults should be checked then.
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.checks.get() == 0
+    }
+}
+
+/// Validates the default of a schema, which is at `at` in the CRD.
 pub(crate) fn default_value(
     schema: &Schema,
     value: &Value,
     at: &FieldPath<'_>,
-    budget: &Budget,
+    budget: &DefaultsBudget,
 ) -> Causes {
     let mut causes = Causes::default();
     embedded_resources(schema, value, at, &mut causes);
     if causes.is_empty() {
-        let checked = values::check(schema, value, None, &shorten(at), OBJECT_COST, true);
-        causes = checked.unwrap_or_else(identity);
+        match values::check(schema, value, None, &shorten(at), &budget.checks, true) {
+            Ok(found) => causes = found,
+            Err(_) => {
+                let why = format!("the defaults of all versions need {OBJECT_COST} or more checks");
+                causes.forbidden(at, &why);
+            }
+        }
     }
     // It must be valid both if it stays and if it is new.
     for old in [Some(value), None] {
         if causes.is_empty() {
-            let outcome = rules::check(schema, value, old, at, budget, true);
+            let outcome = rules::check(schema, value, old, at, &budget.rules, true);
             causes.append(outcome.errors);
             causes.append(outcome.ratcheted);
         }

@@ -20,9 +20,9 @@ use crate::columns::Columns;
 use crate::defaults;
 use crate::metadata::BadMetadata;
 use crate::openapi::{self, OpenApi};
-use crate::prune::{Pruned, prune};
+use crate::prune::{Pruned, make_integers, prune};
 use crate::scale::ScalePaths;
-use crate::schema::{PRESERVE_UNKNOWN, Schema, VALIDATIONS};
+use crate::schema::{PRESERVE_UNKNOWN, Schema};
 use crate::validate::Write;
 
 /// A version of a custom kind. Until they are used, its schema and its columns are only slices of
@@ -40,7 +40,6 @@ pub struct Version {
     pub selectable_fields: Vec<String>,
     pub(crate) deprecation_warning: Option<String>,
     has_defaults: bool,
-    has_rules: bool,
     schema_json: Bytes,
     columns_json: Bytes,
     schema: OnceLock<Box<Schema>>,
@@ -98,7 +97,6 @@ impl Version {
             selectable_fields: stored.selectable_fields.into_iter().map(name).collect(),
             deprecation_warning: stored.deprecation_warning,
             has_defaults: schema.contains("\"default\""),
-            has_rules: schema.contains(VALIDATIONS),
             schema_json: crd.slice_ref(schema.as_bytes()),
             columns_json: crd.slice_ref(columns.as_bytes()),
             schema: OnceLock::new(),
@@ -127,11 +125,6 @@ impl Version {
         self.has_defaults
     }
 
-    /// False only if the schema has no CEL rules. This does not read the schema.
-    pub fn has_rules(&self) -> bool {
-        self.has_rules
-    }
-
     fn pruned(&self, object: &mut Value) -> Pruned {
         prune(self.schema(), object, &FieldPath::WHOLE)
     }
@@ -152,11 +145,13 @@ impl Version {
         self.pruned(&mut object.clone()).unknown
     }
 
-    /// Checks a configuration for server-side apply, in which nothing is pruned.
+    /// Checks a configuration for server-side apply, in which nothing is pruned, and writes its
+    /// numbers as stored objects have them.
     ///
     /// # Errors
     /// When it has an unknown field.
-    pub fn check_applied(&self, configuration: &Value) -> Result<(), String> {
+    pub fn check_applied(&self, configuration: &mut Value) -> Result<(), String> {
+        make_integers(configuration);
         let unknown = self.unknown_fields(configuration);
         let errors: Vec<String> =
             unknown.iter().map(|path| format!(".{path}: field not declared in schema")).collect();

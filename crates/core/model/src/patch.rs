@@ -4,7 +4,7 @@ mod json;
 mod merge_keys;
 mod strategic;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::resource::Resource;
 
@@ -37,8 +37,35 @@ pub fn merge(object: &mut Value, patch: &Value) -> Result<(), PatchError> {
     if !patch.is_object() {
         return Err(PatchError::Syntax("a merge patch must be a JSON object".to_owned()));
     }
-    json_patch::merge(object, patch);
+    merge_value(object, patch);
     Ok(())
+}
+
+/// Unlike RFC 7386, Kubernetes also drops the null members of objects in lists.
+fn merge_value(value: &mut Value, patch: &Value) {
+    match (value, patch) {
+        (Value::Object(members), Value::Object(changes)) => {
+            for (name, change) in changes {
+                match change {
+                    Value::Null => drop(members.remove(name)),
+                    _ => merge_value(members.entry(name).or_insert(Value::Null), change),
+                }
+            }
+        }
+        (value, patch) => *value = without_null_members(patch),
+    }
+}
+
+fn without_null_members(value: &Value) -> Value {
+    match value {
+        Value::Object(members) => {
+            let kept = members.iter().filter(|(_, member)| !member.is_null());
+            Map::from_iter(kept.map(|(name, member)| (name.clone(), without_null_members(member))))
+                .into()
+        }
+        Value::Array(items) => items.iter().map(without_null_members).collect(),
+        scalar => scalar.clone(),
+    }
 }
 
 /// Applies a strategic merge patch: lists are merged by the kind's merge keys, and `$patch`,

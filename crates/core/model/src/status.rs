@@ -10,6 +10,7 @@ const NAMESPACE_TERMINATING: &str = "NamespaceTerminating";
 /// The cause of an error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusCause {
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
     pub message: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -72,6 +72,12 @@
   patch: {a: {b: null, d: 3}, l: [9]}
   want: {a: {c: 2, d: 3}, l: [9]}
 
+- name: unlike RFC 7386, objects in lists lose their nulls, too
+  how: merge
+  object: {a: 1}
+  patch: {a: {b: null}, l: [null, {c: null, d: [{e: null}]}]}
+  want: {a: {}, l: [null, {d: [{}]}]}
+
 - name: RFC 7386 must be an object
   how: merge
   object: {a: 1}

@@ -288,3 +288,25 @@
   - {do: apply v1/a, with: {spec: {count: 1}}}
   - {do: merge v1/a, with: {spec: {count: 5}}}
   - {do: delete v1/a}
+- name: notations
+  schema:
+    type: object
+    x-kubernetes-preserve-unknown-fields: true
+    properties:
+      set: {type: array, x-kubernetes-list-type: set, items: {type: number}}
+  steps:
+  - {do: apply v1/a, text: '{"apiVersion": "GROUP/v1", "kind": "Widget", "metadata": {"name": "a"}, "spec": {"n": 1.0, "set": [2.0]}}'}
+  - {do: "apply v1/a?fieldManager=other", text: '{"apiVersion": "GROUP/v1", "kind": "Widget", "metadata": {"name": "a"}, "spec": {"n": 1e0, "set": [2.0, 3]}}'}
+  - {do: merge v1/a, with: {spec: {list: [null, {a: null, b: [{c: null}]}]}}}
+  - {do: merge v1/a, with: {metadata: {managedFields: []}}}
+  - {do: update v1/a, with: {metadata: {managedFields: []}}}
+  - {do: update v1/a, with: {metadata: {managedFields: [{}]}}}
+- name: times
+  schema: {type: object, x-kubernetes-embedded-resource: true, x-kubernetes-preserve-unknown-fields: true}
+  steps:
+  - {do: create v1, with: {spec: {apiVersion: v1, kind: A, metadata: {creationTimestamp: "2024-12-31T23:59:60Z"}}}, at: /reason}
+  - {do: create v1, with: {spec: {apiVersion: v1, kind: A, metadata: {creationTimestamp: "2024-12-31 23:59:59Z"}}}, at: /reason}
+  - {do: create v1, with: {spec: {apiVersion: v1, kind: A, metadata: {creationTimestamp: "2024-12-31t23:59:59z"}}}, at: /reason}
+  - {do: create v1, with: {spec: {apiVersion: v1, kind: A, metadata: {managedFields: [{time: a}]}}}, at: /reason}
+  - {do: create v1, with: {spec: {apiVersion: v1, kind: A, metadata: {managedFields: [1]}}}, at: /reason}
+  - {do: create v1, with: {spec: {apiVersion: v1, kind: A, metadata: {creationTimestamp: "2024-12-31T23:59:59Z"}}}}

@@ -59,9 +59,9 @@
 - why: Kubernetes fails at these requests.
   docs: A custom object as protobuf
   lines: ["(protobuf v1) .code: 0, here 415", "(apply v1beta1/a?fieldManager=old) .code: 500, here 409"]
-- why: Clients treat them like absent ones, or do not read them.
-  docs: "`reason` of a policy's cause"
-  lines: ['.details.causes[].reason: none, here ""', '.metadata.managedFields[].time: none, here "chosen"']
+- why: Clients do not read it.
+  docs: "`time` of a manager that has only scaled"
+  lines: ['.metadata.managedFields[].time: none, here "chosen"']
 - why: The status of a built-in kind is checked only for its types.
   docs: An APIService's condition
   lines: ["APIService/v1.local.test step 4 .code: 422, here 200"]

@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use jiff::SignedDuration;
+use pontoon_go_compat::float;
 
 use super::operators::timestamp;
 use super::{Function, copied, cost, global, parsed_text};
@@ -141,7 +142,7 @@ pub(super) fn to_string<'a>(arguments: &[Value<'a>], meter: &Meter) -> Outcome<'
         Value::Bool(value) => value.to_string(),
         Value::Int(value) => value.to_string(),
         Value::Uint(value) => value.to_string(),
-        Value::Double(value) => format_double(*value),
+        Value::Double(value) => float::format(*value),
         Value::Timestamp(time) => time::format_timestamp(*time),
         Value::Duration(nanos) => time::format_duration(*nanos),
         other => match other.as_opaque() {
@@ -151,16 +152,4 @@ pub(super) fn to_string<'a>(arguments: &[Value<'a>], meter: &Meter) -> Outcome<'
         },
     };
     copied(&text, meter)
-}
-
-/// A number as Go's `%g` writes it: `0.5`, `1e+06`, `-Inf`.
-fn format_double(number: f64) -> String {
-    if number.is_infinite() {
-        return if number > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
-    }
-    let scientific = format!("{number:e}");
-    match scientific.split_once('e').map(|(digits, power)| (digits, power.parse::<i32>())) {
-        Some((digits, Ok(power))) if !(-4..6).contains(&power) => format!("{digits}e{power:+03}"),
-        _ => number.to_string(),
-    }
 }

@@ -1,6 +1,6 @@
 //! Checks that the defaults of a structural schema are valid, and that its rules compile.
 
-use pontoon_cel::{Budget, OBJECT_COST, Program};
+use pontoon_cel::Program;
 use pontoon_model::validate::FieldPath;
 use serde_json::{Value, json};
 
@@ -11,15 +11,15 @@ use crate::metadata;
 use crate::prune::prune;
 use crate::rule::Rule;
 use crate::schema::{RESOURCE_FIELDS, Schema, VALIDATIONS};
-use crate::validate::{self, field_path};
+use crate::validate::{self, DefaultsBudget, field_path};
 
 const REASONS: [&str; 4] =
     ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
 /// Like kube-apiserver, this does not look at the defaults of maps' values.
-pub(super) fn check_defaults(root: &Schema, at: &FieldPath<'_>) -> Causes {
+pub(super) fn check_defaults(root: &Schema, at: &FieldPath<'_>, budget: &DefaultsBudget) -> Causes {
     let mut causes = Causes::default();
-    defaults(root, None, at, &Budget::new(OBJECT_COST), &mut causes);
+    defaults(root, None, at, budget, &mut causes);
     causes
 }
 
@@ -30,10 +30,10 @@ fn defaults(
     schema: &Schema,
     enclose: Option<Enclose<'_>>,
     at: &FieldPath<'_>,
-    budget: &Budget,
+    budget: &DefaultsBudget,
     causes: &mut Causes,
 ) {
-    if !schema.contains.defaults || causes.is_full() {
+    if !schema.contains.defaults || causes.is_full() || budget.is_exceeded() {
         return;
     }
     if let Some(default) = &schema.default {
@@ -71,7 +71,7 @@ fn check_default(
     default: &Value,
     enclose: Option<Enclose<'_>>,
     at: &FieldPath<'_>,
-    budget: &Budget,
+    budget: &DefaultsBudget,
     causes: &mut Causes,
 ) {
     if let Some(enclose) = enclose {

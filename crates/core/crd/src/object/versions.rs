@@ -13,7 +13,7 @@ use crate::format::Format;
 use crate::json::{list, members, text};
 use crate::scale;
 use crate::schema::{Kind, Schema};
-use crate::validate::field_path;
+use crate::validate::{DefaultsBudget, field_path};
 
 const VERSIONS: FieldPath<'static> = FieldPath::root("spec.versions");
 const MAX_VERSIONS: u8 = 100;
@@ -46,7 +46,7 @@ pub(super) fn check(json: &Value, causes: &mut Causes) {
     if versions.iter().filter(|version| version["storage"] == true).count() != 1 {
         causes.invalid(VERSIONS, &names, "must have exactly one version marked as storage version");
     }
-    let mut states = PatternStates::default();
+    let (mut states, budget) = (PatternStates::default(), DefaultsBudget::new());
     for (users, at) in parts(versions, "schema", "validation") {
         states.versions = users.len();
         let has_status = users.iter().any(|user| user["subresources"]["status"].is_object());
@@ -56,6 +56,7 @@ pub(super) fn check(json: &Value, causes: &mut Causes) {
             has_status,
             &at.child("openAPIV3Schema"),
             &mut states,
+            &budget,
             causes,
         );
     }
@@ -114,6 +115,7 @@ fn check_schema(
     has_status: bool,
     at: &FieldPath<'_>,
     states: &mut PatternStates,
+    budget: &DefaultsBudget,
     causes: &mut Causes,
 ) {
     if !json.is_object() || states.is_exceeded() || causes.is_full() {
@@ -132,7 +134,7 @@ fn check_schema(
     let compiles = found.is_empty() && faults.causes.is_empty();
     rules::check(&schema, json, compiles, at, states, &mut faults.causes);
     if found.is_empty() && (faults.causes.is_empty() || !schema.contains.rules) {
-        found = rules::check_defaults(&schema, at);
+        found = rules::check_defaults(&schema, at, budget);
     }
     causes.append(found);
     causes.append(faults.causes);

@@ -92,6 +92,24 @@ fn the_patterns_of_all_versions_and_rules_have_one_limit() {
 }
 
 #[test]
+fn the_defaults_of_all_versions_have_one_budget() {
+    // A search pays for its worst case.
+    let text = json!({"type": "string", "pattern": "^a|b{1000}", "default": "a".repeat(15_000)});
+    let causes = |count: usize| {
+        let version = |index| {
+            let schema = json!({"type": "object", "properties": {format!("a{index}"): text}});
+            let schema = json!({"openAPIV3Schema": schema});
+            json!({"name": format!("v{index}"), "storage": index == 1, "schema": schema})
+        };
+        let versions: Value = (1..=count).map(version).collect();
+        validate(&new_crd(&json!({"versions": versions})), None).causes
+    };
+    assert_eq!(causes(2), []);
+    let causes = causes(30);
+    assert!(matches!(&causes[..], [only] if only.message.contains("all versions")), "{causes:?}");
+}
+
+#[test]
 fn a_long_key_or_enum_is_not_repeated_in_each_cause() {
     let allowed: Value = (0..100).map(|index| format!("{index:01000}")).collect();
     let items = [

@@ -181,7 +181,7 @@ impl Server<'_> {
         let mut managed_fields = self.managed_fields.clone();
         let refused = || json!({"refused": true});
         if step.get("apply").is_some() {
-            version.check_applied(&new).map_err(|_| refused())?;
+            version.check_applied(&mut new).map_err(|_| refused())?;
             let empty = json!({});
             let object = old.unwrap_or(&empty);
             let live = LiveObject { object, managed_fields: managed_fields.as_deref() };

@@ -1,5 +1,6 @@
 //! Checks a value against the types and constraints of OpenAPI.
 
+use std::cell::Cell;
 use std::mem;
 
 use pontoon_model::validate::FieldPath;
@@ -15,21 +16,23 @@ const BYTES_PER_STEP: usize = 16;
 const SEARCH_STEPS_PER_STEP: usize = 4;
 
 /// The errors of a value, without those in parts that are as in `old`. `prefix` is its path. This
-/// fails after `cost` steps, each for a value and a schema: junctors multiply them. Unless it
-/// `may_compile`, it also fails at a pattern that is not compiled yet.
+/// takes steps from `budget`, each for a value and a schema: junctors multiply them. It fails when
+/// none are left and, unless it `may_compile`, at a pattern that is not compiled yet.
 pub(super) fn check(
     schema: &Schema,
     new: &Value,
     old: Option<&Value>,
     prefix: &str,
-    cost: u64,
+    budget: &Cell<u64>,
     may_compile: bool,
 ) -> Result<Causes, Causes> {
+    let cost = budget.get();
     let steps_left = usize::try_from(cost).unwrap_or(usize::MAX);
     let run = |old| {
         let mut checker =
             Checker { prefix, causes: Causes::default(), matches: 0, steps_left, may_compile };
         checker.value(schema, new, old, &FieldPath::WHOLE);
+        budget.set(checker.steps_left as u64);
         if checker.steps_left > 0 {
             return Ok(checker.causes);
         }

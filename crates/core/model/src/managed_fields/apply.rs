@@ -15,6 +15,8 @@ use crate::status::StatusCause;
 
 /// The owner of all fields that were set when nobody kept `managedFields`.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
+/// Further conflicts are only counted. One long key can be in the paths of all.
+const MAX_CONFLICT_BYTES: usize = 1 << 20;
 
 /// The live object.
 #[derive(Clone, Copy, Debug)]
@@ -230,22 +232,30 @@ fn describe(entry: &ManagerEntry<'_>) -> String {
 }
 
 fn conflict_error(conflicts: &[ManagerConflict]) -> ApplyError {
-    let mut causes = Vec::new();
-    let mut lines = Vec::new();
+    let (mut causes, mut lines) = (Vec::new(), Vec::new());
+    let (mut count, mut bytes) = (0, 0);
     for ManagerConflict { manager, fields } in conflicts {
         lines.push(format!("conflicts with {manager}:"));
-        for field in fields.paths() {
-            lines.push(format!("- {field}"));
-            causes.push(StatusCause {
-                reason: "FieldManagerConflict".to_owned(),
-                message: format!("conflict with {manager}"),
-                field,
-            });
-        }
+        fields.each_path(&mut |elements| {
+            count += 1;
+            if bytes < MAX_CONFLICT_BYTES {
+                let (field, message) =
+                    (path::display(elements), format!("conflict with {manager}"));
+                bytes += field.len() + message.len();
+                lines.push(format!("- {field}"));
+                causes.push(StatusCause {
+                    reason: "FieldManagerConflict".to_owned(),
+                    message,
+                    field,
+                });
+            }
+        });
     }
     let message = match causes.as_slice() {
-        [only] => format!("Apply failed with 1 conflict: {}: {}", only.message, only.field),
-        _ => format!("Apply failed with {} conflicts: {}", causes.len(), lines.join("\n")),
+        [only] if count == 1 => {
+            format!("Apply failed with 1 conflict: {}: {}", only.message, only.field)
+        }
+        _ => format!("Apply failed with {count} conflicts: {}", lines.join("\n")),
     };
     ApplyError::Conflict { message, causes }
 }

@@ -147,20 +147,18 @@ impl FieldSet {
         self.0.keys().map(String::as_str)
     }
 
-    /// The paths of all fields, as in Kubernetes' messages.
-    pub(super) fn paths(&self) -> Vec<String> {
-        let mut paths = Vec::new();
-        self.collect_paths(&mut Vec::new(), &mut paths);
-        paths
+    /// Calls `visit` with the path elements of each field.
+    pub(super) fn each_path(&self, visit: &mut dyn FnMut(&[&str])) {
+        self.each_path_below(&mut Vec::new(), visit);
     }
 
-    fn collect_paths<'s>(&'s self, parents: &mut Vec<&'s str>, paths: &mut Vec<String>) {
+    fn each_path_below<'s>(&'s self, parents: &mut Vec<&'s str>, visit: &mut dyn FnMut(&[&str])) {
         for (element, node) in &self.0 {
             parents.push(element);
             if node.is_member {
-                paths.push(path::display(parents));
+                visit(parents);
             }
-            node.below.collect_paths(parents, paths);
+            node.below.each_path_below(parents, visit);
             parents.pop();
         }
     }

@@ -87,7 +87,9 @@ impl TestObject {
         let owner = |entry: &entry::ManagerEntry<'_>| {
             let operation = format!("{:?}", entry.operation).to_lowercase();
             let text = format!("{operation} {} {}", entry.manager, entry.subresource);
-            (text.trim_end().to_owned(), entry.fields().paths())
+            let mut paths = Vec::new();
+            entry.fields().each_path(&mut |elements| paths.push(path::display(elements)));
+            (text.trim_end().to_owned(), paths)
         };
         entries.iter().map(owner).collect()
     }
@@ -95,6 +97,18 @@ impl TestObject {
 
 fn writer<'w>(manager: &'w str, subresource: &'w str) -> FieldManager<'w> {
     FieldManager { manager, subresource, now: NOW }
+}
+
+#[test]
+fn a_long_key_is_not_repeated_in_each_conflict() {
+    let with = |value: u8| {
+        let members: Value = (0..1000).map(|index| (format!("{index}"), value)).collect();
+        json!({"k".repeat(100_000): members})
+    };
+    let mut state = TestObject::new(CONFIG_MAPS);
+    state.apply(writer("a", ""), &with(1), false).unwrap();
+    let message = state.apply(writer("b", ""), &with(2), false).unwrap_err().to_string();
+    assert!(message.starts_with("Apply failed with 1000 conflicts") && message.len() < 2 << 20);
 }
 
 fn check(case: &ApplyCase) {

@@ -86,24 +86,11 @@ impl TemplateValue {
 }
 
 impl fmt::Display for TemplateValue {
-    /// Floats are formatted like Go's `%g` with the fewest digits: `1e+07`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let number = match self {
-            TemplateValue::Int(number) => return write!(f, "{number}"),
-            TemplateValue::Text(text) => return f.write_str(text),
-            TemplateValue::Float(number) => *number,
-        };
-        if number.is_infinite() {
-            return f.write_str(if number > 0.0 { "+Inf" } else { "-Inf" });
-        }
-        let scientific = format!("{number:e}");
-        let parts = scientific.split_once('e');
-        match parts.and_then(|(digits, power)| Some((digits, power.parse::<i32>().ok()?))) {
-            Some((digits, power)) if !(-4..6).contains(&power) => {
-                let sign = if power < 0 { '-' } else { '+' };
-                write!(f, "{digits}e{sign}{:02}", power.abs())
-            }
-            _ => write!(f, "{number}"),
+        match self {
+            TemplateValue::Int(number) => write!(f, "{number}"),
+            TemplateValue::Text(text) => f.write_str(text),
+            TemplateValue::Float(number) => f.write_str(&pontoon_go_compat::float::format(*number)),
         }
     }
 }
