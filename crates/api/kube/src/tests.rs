@@ -12,6 +12,7 @@ mod extension_server;
 mod fake_node;
 mod fake_pod;
 mod flow_control;
+mod fuzz;
 mod impersonation;
 mod kubectl;
 mod kubectl_apply;
