@@ -14,12 +14,10 @@ pub(super) fn write_balance(
     backends: &[SocketAddrV4],
     affinity: Option<&SessionAffinity>,
 ) {
+    let Some(first) = backends.first() else { return };
     match (backends, affinity) {
-        ([], _) => {}
         (_, Some(affinity)) => write_affinity(batch, chain, backends, affinity),
-        ([backend], None) => batch.add_rule(chain, |rule| {
-            rule.dnat_to_backend(*backend);
-        }),
+        ([_], None) => {}
         (backends, None) if backends.iter().all(|backend| backend.port() == 0) => {
             let addresses = backends.iter().map(|one| Data::Value(one.ip().octets().to_vec()));
             let map = add_round_robin_map(batch, MapValues::Addresses, addresses);
@@ -39,6 +37,11 @@ pub(super) fn write_balance(
             });
         }
     }
+    // A packet that is in the chain while a transaction replaces it still runs the old rules, but
+    // finds their map empty. Without this rule, its connection would be refused.
+    batch.add_rule(chain, |rule| {
+        rule.dnat_to_backend(*first);
+    });
 }
 
 /// Writes rules for session affinity. A client in a backend's set goes to that backend's chain;

@@ -93,6 +93,7 @@ async fn nft_lists_the_table_correctly() {
         "ip daddr . meta l4proto . th dport vmap @services",
         "ip saddr != 10.244.0.0/16 meta mark set meta mark | 0x00004000",
         "dnat ip to numgen inc mod 2 map { 0 : 10.244.1.2 . 8080, 1 : 10.244.1.3 . 8080 }",
+        "dnat to 10.244.1.2:8080",
         "ip saddr 10.244.0.0/16 ip daddr != 10.244.0.0/16 masquerade",
         "ip saddr . ip daddr @hairpin masquerade fully-random",
         "ip daddr 10.96.0.0/16 goto rejection",
