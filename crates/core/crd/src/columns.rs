@@ -49,9 +49,8 @@ impl Columns {
         [printer::name(object)].into_iter().chain(cells).collect()
     }
 
-    pub(crate) fn values(&self, object: &Value) -> Vec<Value> {
-        let values = self.0.iter().map(|column| column.path.as_ref()?.first(object).cloned());
-        [printer::name(object)].into_iter().chain(values.map(Option::unwrap_or_default)).collect()
+    pub(crate) fn value<'v>(&self, position: usize, object: &'v Value) -> Option<&'v Value> {
+        self.0.get(position.checked_sub(1)?)?.path.as_ref()?.first(object)
     }
 }
 

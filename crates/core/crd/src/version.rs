@@ -229,9 +229,9 @@ impl Version {
         self.columns().cells(object, now)
     }
 
-    /// What an object has at the path of each column, whatever its type; null for nothing.
-    pub fn column_values(&self, object: &Value) -> Vec<Value> {
-        self.columns().values(object)
+    /// What an object has at the path of a column, whatever its type. The name, at 0, has no path.
+    pub fn column_value<'v>(&self, position: usize, object: &'v Value) -> Option<&'v Value> {
+        self.columns().value(position, object)
     }
 
     /// How server-side apply merges the objects. `resource` has the names of this version.

@@ -124,8 +124,7 @@ impl Kinds {
     }
 
     /// [`Access::custom`] for these queries. To ask for each kind in each namespace would take too
-    /// long. So unless a query names the kind, only those count that have objects of it, or in
-    /// which the user sees anything else.
+    /// long. So only those count that have objects of the kind, or that a query names.
     pub(super) fn reach<'q>(
         &self,
         queries: impl Iterator<Item = &'q Query>,
@@ -133,26 +132,35 @@ impl Kinds {
         access: &Access,
         namespaces: &OrdSet<String>,
     ) -> BTreeMap<String, BTreeSet<String>> {
-        let mut reach = BTreeMap::<String, BTreeSet<String>>::new();
+        let mut readers = BTreeMap::<&str, (&Kind, &ServedKind, Vec<&Query>)>::new();
         for query in queries {
             for (kind, served) in self.read_by(query) {
-                let (group, resource) = (&served.definition.group, served.plural());
-                let allows = |namespace: &str| {
-                    let list = Action { verb: "list", group, resource, ..Action::default() };
-                    permissions.allows(&Action { namespace, ..list })
-                };
-                let allowed = reach.entry(served.name.clone()).or_default();
-                if allows("") {
-                    allowed.insert(String::new());
-                } else if served.definition.namespaced {
-                    let is_named = query.of.as_ref().is_some_and(|of| kind_of(of) == served.name);
-                    let all = is_named.then(|| namespaces.iter()).into_iter().flatten();
-                    let asked = kind.objects.keys().chain(access.by_namespace.keys()).chain(all);
-                    allowed.extend(asked.filter(|namespace| allows(namespace)).cloned());
-                }
+                readers.entry(&served.name).or_insert((kind, served, Vec::new())).2.push(query);
             }
         }
-        reach
+        let reach = readers.into_values().map(|(kind, served, queries)| {
+            let (group, resource) = (&served.definition.group, served.plural());
+            let allows = |namespace: &&str| {
+                let list = Action { verb: "list", group, resource, ..Action::default() };
+                permissions.allows(&Action { namespace, ..list })
+            };
+            let mut allowed = BTreeSet::from_iter(Some("").filter(allows));
+            if allowed.is_empty() && served.definition.namespaced {
+                let named = queries.iter().filter_map(|query| query.namespace_of_rows());
+                allowed.extend(kind.objects.keys().map(String::as_str).chain(named).filter(allows));
+            }
+            if allowed.is_empty() && served.definition.namespaced {
+                // A kind without visible objects is still shown if one namespace allows it.
+                let names = |of: &Subject| kind_of(of) == served.name;
+                let is_named = queries.iter().any(|query| query.of.as_ref().is_some_and(names));
+                let is_listed = queries.iter().any(|query| query.list != List::Custom);
+                let all = is_named.then(|| namespaces.iter()).into_iter().flatten();
+                let seen = is_listed.then(|| access.by_namespace.keys()).into_iter().flatten();
+                allowed.extend(seen.chain(all).map(String::as_str).find(allows));
+            }
+            (served.name.clone(), allowed.into_iter().map(str::to_owned).collect())
+        });
+        reach.collect()
     }
 
     fn visible<'k>(

@@ -1,7 +1,7 @@
 //! The rows of the lists `kinds` and `custom`. Objects are read as they are stored, so that no
 //! conversion webhook is needed.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use pontoon_cache::{CachedObject, Key};
 use pontoon_crd::{Definition, Version};
@@ -29,6 +29,7 @@ pub(in crate::live) struct ServedKind {
     pub definition: Arc<Definition>,
     /// The position of the version that the page uses.
     version: usize,
+    columns: OnceLock<Vec<(usize, Column)>>,
 }
 
 impl ServedKind {
@@ -41,7 +42,7 @@ impl ServedKind {
             needs_webhook(a).cmp(&needs_webhook(b)).then(compare_versions(&a.name, &b.name))
         })?;
         let name = format!("{}.{}", definition.accepted_names.kind, definition.group);
-        Some(Self { name, definition, version })
+        Some(Self { name, definition, version, columns: OnceLock::new() })
     }
 
     pub(in crate::live) fn plural(&self) -> &str {
@@ -53,7 +54,11 @@ impl ServedKind {
     }
 
     /// With their positions among those of `kubectl get`. Every row has a name and an age anyway.
-    fn columns(&self) -> Vec<(usize, Column)> {
+    fn columns(&self) -> &[(usize, Column)] {
+        self.columns.get_or_init(|| self.read_columns())
+    }
+
+    fn read_columns(&self) -> Vec<(usize, Column)> {
         let all = self.version().column_definitions();
         let all = all.as_array().into_iter().flatten().map(|column| {
             let text = |field: &str| cut_at(column[field].as_str().unwrap_or_default(), CELL_MAX);
@@ -74,7 +79,7 @@ impl ServedKind {
             short_names: items(&names.short_names),
             namespaced: definition.namespaced,
             objects,
-            columns: columns.map(|(_, column)| column).collect(),
+            columns: columns.map(|(_, column)| column.clone()).collect(),
         }));
         let key = Key::new(CUSTOM_RESOURCE_DEFINITIONS, None, &self.name);
         let status = if definition.is_terminating { "Terminating" } else { "" };
@@ -89,9 +94,9 @@ impl ServedKind {
     pub(in crate::live) fn row_of(&self, entry: &CachedObject) -> Option<Arc<Row>> {
         let (version, meta) = (self.version(), entry.meta());
         let (mut object, _) = entry.object.value_and_managed_fields().ok()?;
-        version.set_defaults(&mut object);
-        let values = version.column_values(&object);
-        let cells = self.columns().into_iter().map(|(at, _)| values.get(at).map(cell));
+        version.prepare_stored(&mut object);
+        let cells = self.columns().iter();
+        let cells = cells.map(|(at, _)| version.column_value(*at, &object).map(cell));
         let conditions = conditions::read(&object["status"]);
         let (status, finding) =
             conditions::verdict(meta, &object["status"], &conditions, version.has_status);
@@ -112,7 +117,13 @@ fn cell(value: &Value) -> Value {
     match value {
         Value::Null | Value::Number(_) => value.clone(),
         Value::String(text) => cut_at(text, CELL_MAX).into(),
-        _ => cut_at(&value.to_string(), CELL_MAX).into(),
+        _ => {
+            // Printing fails when the buffer is full, which is after more characters than a cell's.
+            let mut printed = std::io::Cursor::new([0; 4 * (CELL_MAX + 1)]);
+            serde_json::to_writer(&mut printed, value).ok();
+            let start = &printed.get_ref()[..printed.position() as usize];
+            cut_at(&String::from_utf8_lossy(start), CELL_MAX).into()
+        }
     }
 }
 
@@ -123,4 +134,20 @@ pub(in crate::live) fn owner(meta: &Meta) -> Option<Owner> {
     let is_built_in = resource::ALL.iter().any(|one| one.kind == owner.kind && one.group == group);
     let kind = if is_built_in { owner.kind.clone() } else { format!("{}.{group}", owner.kind) };
     Some(Owner { kind: cut(&kind), name: cut(&owner.name) })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{CELL_MAX, cell, cut_at};
+
+    #[test]
+    fn a_cell_has_the_start_of_its_value() {
+        for value in
+            [json!(true), json!({"a": [1]}), json!(vec![0; 9999]), json!(["🦀".repeat(999)])]
+        {
+            assert_eq!(cell(&value), cut_at(&value.to_string(), CELL_MAX));
+        }
+    }
 }
