@@ -1,6 +1,9 @@
 //! Signs users in at the cluster's OpenID Connect issuer. The page's script keeps the verifier in
 //! its tab, and hands it in together with the code, so no other site can finish a sign-in.
 
+mod places;
+
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +17,8 @@ use pontoon_oidc::{CodeFlow, CurrentProvider, OidcError, OidcSettings, Provider}
 use pontoon_store::Read;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
 
+use self::places::Places;
 use crate::credentials::random;
 use crate::ledger::{Grant, Ledger};
 use crate::respond::unauthorized;
@@ -27,8 +30,6 @@ const REDIRECT_PATH: &str = "/ui/signed-in";
 const SECRET: (&str, &str) = ("pontoon-oidc", "client-secret");
 /// How long a session lasts. The issuer is not asked about its user again.
 const SESSION_SECONDS: u32 = 12 * 3600;
-/// How many codes a manager sends to the issuer at once: anybody can make one up.
-const EXCHANGES_MAX: usize = 16;
 /// How often a manager looks for sessions of former settings.
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -36,7 +37,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 pub struct OidcSignIn {
     objects: Objects,
     provider: CurrentProvider,
-    exchanges: Semaphore,
+    places: Places,
 }
 
 /// What a tab has when the issuer has sent it back.
@@ -58,8 +59,7 @@ impl OidcSignIn {
     /// [`OidcSignIn::run`] must run, too.
     #[must_use]
     pub fn new(objects: Objects) -> Arc<Self> {
-        let exchanges = Semaphore::new(EXCHANGES_MAX);
-        Arc::new(Self { objects, provider: CurrentProvider::default(), exchanges })
+        Arc::new(Self { objects, provider: CurrentProvider::default(), places: Places::new() })
     }
 
     /// Ends the sessions that began with other settings. Never returns.
@@ -93,10 +93,11 @@ impl OidcSignIn {
         sessions: &Sessions,
         Callback { code, state, verifier }: &Callback,
         redirect_uri: &str,
+        client: Option<IpAddr>,
     ) -> Result<Session, Status> {
         let provider = &self.provider().await?.ok_or_else(no_issuer)?;
-        let busy = |_| Status::too_many_requests("too many users are signing in; try again", 1);
-        let _permit = self.exchanges.try_acquire().map_err(busy)?;
+        let busy = || Status::too_many_requests("too many users are signing in; try again", 1);
+        let _place = self.places.take(client).await.ok_or_else(busy)?;
         let secret = self.client_secret().await?;
         let flow = CodeFlow { provider, verifier, redirect_uri };
         let user = flow.finish(code, state, secret.as_deref(), now()).await.map_err(refusal)?;

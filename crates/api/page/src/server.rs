@@ -239,7 +239,9 @@ impl PageServer {
         let usage = "the body must be {\"once\": SECRET}, or have a code, a state and a verifier";
         let session = match serde_json::from_slice(&body).map_err(|_| Status::bad_request(usage))? {
             SignIn::Link { once } => self.sessions.sign_in(&once).await?,
-            SignIn::Issuer(callback) => self.oidc.finish(&self.sessions, &callback, &back).await?,
+            SignIn::Issuer(callback) => {
+                self.oidc.finish(&self.sessions, &callback, &back, connection.address).await?
+            }
         };
         (connection.on_signed_in)();
         let mut response = respond::json(self.describe(&session).to_string());

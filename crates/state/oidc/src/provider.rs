@@ -38,8 +38,8 @@ struct ProviderState {
     known: Option<Arc<Published>>,
     /// When the newest fetch began, and its result.
     fetch: Option<(i64, Fetch)>,
-    /// Whether the last fetch that has ended has failed.
-    is_down: bool,
+    /// When the last fetch that has ended began, if it has failed.
+    failed: Option<i64>,
 }
 
 /// What an issuer has published.
@@ -97,16 +97,16 @@ impl Provider {
         now: i64,
         suffices: impl Fn(&Published) -> bool,
     ) -> Result<Option<Arc<Published>>, OidcError> {
-        let (known, is_down) = {
+        let (known, failed) = {
             let state = self.state();
-            (state.known.clone(), state.is_down)
+            (state.known.clone(), state.failed)
         };
         let known = known.filter(|known| suffices(known));
         if known.as_ref().is_some_and(|known| (now - known.fetched).abs() < KEYS_AGE_MAX) {
             return Ok(known);
         }
         let fetch = self.fetch(now);
-        if known.is_some() && is_down {
+        if known.is_some() && failed.is_some_and(|failed| (now - failed).abs() < KEYS_AGE_MAX) {
             return Ok(known);
         }
         match fetch.await {
@@ -127,7 +127,7 @@ impl Provider {
         let task = tokio::spawn(async move {
             let fetched = Published::fetch(&provider.settings, now).await.map(Arc::new);
             let mut state = provider.state();
-            state.is_down = fetched.is_err();
+            state.failed = fetched.is_err().then_some(now);
             match &fetched {
                 Ok(published) => state.known = Some(Arc::clone(published)),
                 Err(why) => tracing::warn!(why, "failed to fetch the keys of the OIDC issuer"),

@@ -211,8 +211,22 @@ async fn known_keys_stay_while_the_issuer_is_down_and_nobody_waits_for_it() {
     issuer.edit("/keys", |set| *set = Value::Null);
     check(&verdict(&provider, &token, NOW + KEYS_AGE_MAX).await, "oidc:eve");
     let _hanging = issuer.hang().await;
-    let at_once = futures::FutureExt::now_or_never(verdict(&provider, &token, NOW + 86_400));
+    let later = NOW + KEYS_AGE_MAX + FETCH_PAUSE;
+    let at_once = futures::FutureExt::now_or_never(verdict(&provider, &token, later));
     check(&at_once.unwrap(), "oidc:eve");
+}
+
+#[tokio::test]
+async fn a_past_outage_does_not_keep_a_withdrawn_key() {
+    let issuer = FakeIssuer::start().await;
+    let (provider, token) = (provider(&issuer, &[]), issuer.token(&json!({})));
+    check(&verdict(&provider, &token, NOW).await, "oidc:eve");
+    let mut keys = Value::Null;
+    issuer.edit("/keys", |set| keys = set.take());
+    check(&verdict(&provider, &token, NOW + KEYS_AGE_MAX).await, "oidc:eve");
+    keys["keys"][0]["use"] = json!("enc");
+    issuer.edit("/keys", |set| *set = keys);
+    check(&verdict(&provider, &token, NOW + 2 * KEYS_AGE_MAX).await, "!none of");
 }
 
 #[tokio::test]

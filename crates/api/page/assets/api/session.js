@@ -63,14 +63,14 @@ export async function goToIssuer() {
 
 /** Finishes a sign-in that this tab has begun. Any site can lead the browser here, with any words. */
 async function returnFromIssuer() {
-  const { code, state, error, error_description: why } = Object.fromEntries(new URLSearchParams(location.search));
+  const { code, state, error } = Object.fromEntries(new URLSearchParams(location.search));
   const { verifier, from = '/ui/' } = JSON.parse(sessionStorage.getItem(DEPARTURE_NAME) ?? '{}');
   sessionStorage.removeItem(DEPARTURE_NAME);
   history.replaceState(null, '', from);
   dispatchEvent(new PopStateEvent('popstate'));
   try {
     if (!verifier) throw new Error('This tab has not begun a sign-in.');
-    if (error) throw new Error(`The issuer has refused: ${why ?? error}`);
+    if (error) throw new Error(`The issuer has refused: ${error.slice(0, 40)}`);
     accept(await requestJson(PATH, { method: 'POST', json: { code, state, verifier } }), true);
     redraw();
   } catch (refusal) {
