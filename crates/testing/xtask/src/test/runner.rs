@@ -77,7 +77,7 @@ impl<'a> Runner<'a> {
                 TestResult::Skipped(what_and_why) => self.report.skip(what_and_why),
                 TestResult::Failed(name) => failed.push(name),
                 TestResult::Panicked { thread, cause } => {
-                    drop(panics.entry(thread).or_insert(cause))
+                    panics.entry(thread).or_insert(cause);
                 }
                 TestResult::Passed(count) => passed += count,
             }
