@@ -35,5 +35,6 @@ mod released_kinds;
 mod reviews;
 mod roles;
 mod signers;
+mod times;
 mod tokens;
 mod watches;

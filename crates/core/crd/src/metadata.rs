@@ -1,8 +1,7 @@
 //! The metadata of a custom resource, and of those embedded in it: it is cut to the fields of
 //! `ObjectMeta`, whatever the schema says.
 
-use jiff::Timestamp;
-use pontoon_cel::format::is_date_time;
+use pontoon_model::times;
 use pontoon_model::validate::{FieldPath, name};
 use serde_json::{Map, Value};
 
@@ -78,10 +77,8 @@ pub(crate) fn judge(name: &str, value: &Value) -> Verdict {
     if fits { Verdict::Keep } else { Verdict::Malformed(why) }
 }
 
-/// Whether Go reads it as a time. One that it cannot read would break all lists of its clients.
 fn is_time(value: &Value) -> bool {
-    let text = text(value);
-    is_date_time(text) && !text.contains(['t', 'z']) && text.parse::<Timestamp>().is_ok()
+    times::is_readable(text(value))
 }
 
 fn is_manager(entry: &Value) -> bool {

@@ -41,6 +41,7 @@ pub mod task_placeholders;
 pub mod task_record;
 pub mod task_runs;
 pub mod text;
+pub mod times;
 pub mod unsupported;
 pub mod validate;
 pub mod version;

@@ -3,10 +3,10 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{BadValue, FieldPath};
+use crate::times;
 
 /// The type of a value. Its methods recurse as deep as the value is, which the decoders limit.
 pub(crate) enum Shape {
@@ -45,7 +45,7 @@ impl Shape {
             (Self::Integer, _) if value.is_i64() => Ok(()),
             (Self::Int32, _) if value.as_i64().is_some_and(|n| i32::try_from(n).is_ok()) => Ok(()),
             (Self::Bytes, Value::String(text)) if STANDARD.decode(text).is_ok() => Ok(()),
-            (Self::Time, Value::String(text)) if text.parse::<Timestamp>().is_ok() => Ok(()),
+            (Self::Time, Value::String(text)) if times::is_readable(text) => Ok(()),
             (Self::List(shape), Value::Array(items)) => {
                 let mut items = items.iter().enumerate();
                 items.try_for_each(|(i, item)| shape.check(&at.index(i), item, unknown))

@@ -3,7 +3,7 @@
 use pontoon_crd::Findings;
 use pontoon_model::resource::{Admission, Resource};
 use pontoon_model::status::Status;
-use pontoon_model::{defaults, quantity, validate};
+use pontoon_model::{defaults, quantity, times, validate};
 use pontoon_store::FIRST_PROTOCOL;
 use serde_json::{Value, json};
 
@@ -45,6 +45,7 @@ impl Kind for BuiltIn {
         check_kind(self.resource, object)?;
         defaults::remove_nulls(self.resource, object);
         quantity::canonicalize(self.resource, object, None);
+        times::canonicalize(object);
         if validation != FieldValidation::Strict {
             return Ok(Vec::new());
         }
