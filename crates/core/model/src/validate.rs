@@ -179,9 +179,7 @@ pub fn metadata(
 
 /// Validates a client's write to the status of a built-in kind.
 pub fn status(resource: &Resource, new: &Value, old: &Value) -> Result<Vec<FieldError>, WrongType> {
-    let mut errors = ErrorList::default();
-    status::check_quantities(&FieldPath::root("status"), &new["status"], &mut errors);
-    Ok(metadata(resource, new, old)?.into_iter().chain(errors.list).collect())
+    Ok(metadata(resource, new, old)?.into_iter().chain(status::new_errors(new, old)).collect())
 }
 
 /// Validates only the types, for a status that the cluster itself writes.

@@ -3,11 +3,12 @@
 
 use serde_json::Value;
 
-use super::{ErrorList, FieldPath};
+use super::{ErrorList, FieldError, FieldPath};
 use crate::quantity;
+use crate::times::USER_FIELDS;
 
 /// The fields that are a quantity or a map of them, in whichever status they are.
-const QUANTITIES: [&str; 13] = [
+const QUANTITIES: [&str; 14] = [
     "allocatable",
     "allocatedResources",
     "averageValue",
@@ -19,13 +20,26 @@ const QUANTITIES: [&str; 13] = [
     "perPod",
     "quantity",
     "requests",
+    "resources",
     "used",
     "value",
 ];
-/// The fields below which these names mean something else.
-const OTHERS: [&str; 3] = ["data", "parameters", "tolerations"];
 
-pub(super) fn check_quantities(at: &FieldPath<'_>, part: &Value, errors: &mut ErrorList) {
+/// The invalid quantities in a status, unless they are just those that are stored.
+pub(super) fn new_errors(new: &Value, old: &Value) -> Vec<FieldError> {
+    let errors_of = |object: &Value| {
+        let mut errors = ErrorList::default();
+        check_quantities(&FieldPath::root("status"), &object["status"], &mut errors);
+        errors.list
+    };
+    let mut errors = errors_of(new);
+    if !errors.is_empty() && errors == errors_of(old) {
+        errors.clear();
+    }
+    errors
+}
+
+fn check_quantities(at: &FieldPath<'_>, part: &Value, errors: &mut ErrorList) {
     for (index, item) in part.as_array().into_iter().flatten().enumerate() {
         check_quantities(&at.index(index), item, errors);
     }
@@ -36,8 +50,12 @@ pub(super) fn check_quantities(at: &FieldPath<'_>, part: &Value, errors: &mut Er
             (true, Value::Object(amounts)) => {
                 let texts = amounts.iter().filter_map(|(key, one)| Some((key, one.as_str()?)));
                 texts.for_each(|(key, text)| check(&at.key(key), text, errors));
+                // `resources` is a map in one place, and has `limits` and `requests` in others.
+                if name == "resources" {
+                    check_quantities(&at, member, errors);
+                }
             }
-            _ if OTHERS.contains(&name.as_str()) => {}
+            _ if name == "tolerations" || USER_FIELDS.contains(&name.as_str()) => {}
             _ => check_quantities(&at, member, errors),
         }
     }
@@ -46,5 +64,27 @@ pub(super) fn check_quantities(at: &FieldPath<'_>, part: &Value, errors: &mut Er
 fn check(at: &FieldPath<'_>, text: &str, errors: &mut ErrorList) {
     if let Err(error) = quantity::nanos(text) {
         errors.invalid(at, text, &error.to_string());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::new_errors;
+
+    #[test]
+    fn only_new_invalid_quantities_are_errors() {
+        for (status, errors) in [
+            (json!({"claims": [{"resources": {"cpu": "two"}}]}), 1),
+            (json!({"containerStatuses": [{"resources": {"limits": {"cpu": "two"}}}]}), 1),
+            (json!({"metric": {"selector": {"matchLabels": {"capacity": "spot"}}}}), 0),
+            (json!({"disruptedPods": {"limits": "2026-01-02T03:04:05Z"}}), 0),
+            (json!({"attachmentMetadata": {"value": "x"}}), 0),
+        ] {
+            let object = json!({"status": status});
+            assert_eq!(new_errors(&object, &Value::Null).len(), errors, "{status}");
+            assert_eq!(new_errors(&object, &object), []);
+        }
     }
 }
