@@ -64,7 +64,8 @@ impl Mutation<'_, '_> {
             Passed::Allowed(None) => false,
             Passed::Allowed(Some(patch)) => {
                 let patched = apply_webhook_patch(webhook, &request, &patch)?;
-                self.replace(patched, request.resource).await?
+                let patched = self.subject.in_own_version(patched, request.resource).await?;
+                self.replace(patched)?
             }
             Passed::FailedOpen => {
                 self.subject
@@ -143,8 +144,9 @@ impl Mutation<'_, '_> {
             });
             match mutated.await? {
                 Ok(Some(object)) => {
-                    // A result that is no object of the kind is a failure of the policy, too.
-                    if let Err(Status { message, .. }) = self.replace(object, version).await {
+                    let object = self.subject.in_own_version(object, version).await?;
+                    // A result that is not an object of the kind is a failure of the policy, too.
+                    if let Err(Status { message, .. }) = self.replace(object) {
                         let why = message.trim_start_matches("Internal error occurred: ");
                         self.fail(policy, binding, why)?;
                     }
@@ -164,8 +166,8 @@ impl Mutation<'_, '_> {
         Err(mutation_failed(self.subject.attributes(), binding, why))
     }
 
-    async fn replace(&mut self, object: Value, version: &Resource) -> Result<bool, Status> {
-        let has_changed = self.subject.replace(object, version, self.built_in).await?;
+    fn replace(&mut self, object: Value) -> Result<bool, Status> {
+        let has_changed = self.subject.replace(object, self.built_in)?;
         if has_changed {
             self.rounds.note_change();
         }

@@ -140,23 +140,25 @@ impl<'a> Subject<'a> {
         Ok(request)
     }
 
-    /// Replaces the object by a patched one in this version, and returns whether that changed it.
-    pub(crate) async fn replace(
+    /// Converts a patched object in this version to that of the request.
+    pub(crate) async fn in_own_version(
+        &self,
+        object: Value,
+        version: &Resource,
+    ) -> Result<Value, Status> {
+        let own = self.request.resource;
+        if version == own || !self.attributes().has_own_kind() {
+            return Ok(object);
+        }
+        Ok(self.shared.objects.convert_values(own, vec![object]).await?.pop().unwrap_or_default())
+    }
+
+    /// Replaces the object by a patched one, and returns whether that changed it.
+    pub(crate) fn replace(
         &mut self,
         mut object: Value,
-        version: &Resource,
         built_in: &dyn BuiltInMutation,
     ) -> Result<bool, Status> {
-        let own = self.request.resource;
-        if version != own && self.attributes().has_own_kind() {
-            object = self
-                .shared
-                .objects
-                .convert_values(own, vec![object])
-                .await?
-                .pop()
-                .unwrap_or_default();
-        }
         built_in.set_defaults(&mut object)?;
         Ok(self.set(object))
     }
