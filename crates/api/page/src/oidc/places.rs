@@ -11,6 +11,8 @@ use tokio::time::{sleep, timeout};
 
 const PLACES: usize = 16;
 const PLACES_OF_ADDRESS: usize = 4;
+/// With more sign-ins of an address, the next is refused at once. Those that wait hold connections.
+const SIGN_INS_OF_ADDRESS_MAX: usize = 16;
 /// How long a place stays taken at least.
 const HOLD: Duration = Duration::from_secs(1);
 /// How long a sign-in waits for a place.
@@ -32,8 +34,12 @@ impl Places {
 
     /// Waits for a place; `None` if none becomes free in time.
     pub(super) async fn take(&self, client: Option<IpAddr>) -> Option<Place> {
+        let of_address = self.of_address(client);
+        if Arc::strong_count(&of_address) > SIGN_INS_OF_ADDRESS_MAX {
+            return None;
+        }
         let both = async {
-            let own = self.of_address(client).acquire_owned().await.ok()?;
+            let own = of_address.acquire_owned().await.ok()?;
             Some(Arc::new([own, Arc::clone(&self.all).acquire_owned().await.ok()?]))
         };
         let place = timeout(WAIT, both).await.ok()??;
@@ -59,10 +65,11 @@ impl Places {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use futures::future::join_all;
 
-    use super::{IpAddr, PLACES_OF_ADDRESS, Places};
+    use super::{IpAddr, PLACES_OF_ADDRESS, Places, SIGN_INS_OF_ADDRESS_MAX};
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn an_address_that_has_used_its_places_waits_and_others_do_not() {
         let places = Places::new();
         let take = |last: u8| places.take(Some(IpAddr::from([192, 0, 2, last])));
@@ -71,6 +78,8 @@ mod tests {
         }
         assert!(take(1).now_or_never().is_none());
         assert!(take(2).now_or_never().flatten().is_some());
-        assert!(take(1).await.is_some());
+        let all = join_all((0..SIGN_INS_OF_ADDRESS_MAX).map(|_| take(1).map(|one| one.is_some())));
+        let served = all.await.into_iter().filter(|is_served| *is_served).count();
+        assert_eq!(served, SIGN_INS_OF_ADDRESS_MAX - PLACES_OF_ADDRESS);
     }
 }
