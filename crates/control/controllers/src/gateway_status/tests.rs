@@ -99,6 +99,18 @@ fn a_route_says_why_it_is_not_attached_and_keeps_the_parents_of_others() {
 }
 
 #[test]
+fn the_summary_of_hosts_has_a_route_without_a_valid_backend_and_says_why() {
+    let mut world = World::new();
+    world.put("gateways/infra/g", gateway(json!([http("http", "", "All")])));
+    world.put("httproutes/infra/r", route(json!(["a.test"])));
+    let status = world.status("httproutes/infra/r");
+    let why = status["parents"][0]["conditions"][1]["message"].as_str().unwrap();
+    let [host] = &crate::ingress::hosts(&world.cache)[..] else { panic!("there is one host") };
+    assert_eq!((&*host.host, &*host.routes[0].backend), ("a.test", "-"));
+    assert_eq!(host.problems, [format!("{}: {why}", host.routes[0].ingress)]);
+}
+
+#[test]
 fn references_into_other_namespaces_need_a_grant() {
     let mut world = World::new();
     let tls = json!({"certificateRefs": [{"namespace": "shop", "name": "key"}]});

@@ -34,9 +34,9 @@ pub struct RouteSummary {
     pub path: String,
     /// As `NAMESPACE/NAME`; a route of Gateway API as `NAMESPACE/KIND/NAME`.
     pub ingress: String,
-    /// As `SERVICE:PORT`.
+    /// As `SERVICE:PORT`; `-` for a rule of Gateway API without a valid one.
     pub backend: String,
-    /// How many are ready; `None` for an ExternalName.
+    /// How many are ready; `None` for an ExternalName, and without a backend.
     pub endpoints: Option<usize>,
 }
 
@@ -67,19 +67,23 @@ pub fn hosts(cache: &Cache) -> Vec<HostSummary> {
         .into_iter()
         .filter_map(|(name, sites)| host(cache, name, &sites, problems::written));
     let mut hosts = BTreeMap::from_iter(hosts.map(|summary| (summary.host.clone(), summary)));
-    for gateway_summary::Row { host, path, source, backend } in gateway_summary::rows(cache) {
+    for row in gateway_summary::rows(cache) {
+        let gateway_summary::Row { host, path, source, backend, problems } = row;
         let summary = hosts.entry(host).or_insert_with_key(|host| HostSummary {
             host: host.clone(),
             routes: Vec::new(),
             certificate: None,
             problems: Vec::new(),
         });
-        let endpoints = ready_endpoints(cache, &ServicePort::of_backend(&backend));
-        let backend = format!("{}:{}", backend.1, backend.2);
-        summary
-            .problems
-            .extend((endpoints == Some(0)).then(|| format!("{backend} has no ready endpoint")));
-        summary.problems.dedup();
+        let ready = |backend| ready_endpoints(cache, &ServicePort::of_backend(backend));
+        let endpoints = backend.as_ref().and_then(ready);
+        let backend = backend.map_or("-".to_owned(), |(_, name, port)| format!("{name}:{port}"));
+        let idle = (endpoints == Some(0)).then(|| format!("{backend} has no ready endpoint"));
+        for problem in problems.iter().map(|problem| format!("{source}: {problem}")).chain(idle) {
+            if !summary.problems.contains(&problem) {
+                summary.problems.push(problem);
+            }
+        }
         summary.routes.push(RouteSummary { path, ingress: source, backend, endpoints });
     }
     hosts.into_values().collect()
