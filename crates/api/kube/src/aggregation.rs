@@ -151,8 +151,9 @@ impl AggregatedObjects for Aggregator {
             let AggregatedRead { group, segments, parameters } = read;
             let remotes = self.remotes().await.map_err(|status| status.message)?;
             let checked = remotes.preferred(group).map(|remote| remote.checked.clone());
-            let checked =
-                checked.ok_or_else(|| format!("no APIService for {group} is available"))?;
+            let checked = checked.ok_or_else(|| {
+                format!("no APIService for {group} is available; see `kubectl get apiservices`")
+            })?;
             drop(remotes);
             let segments = Vec::from_iter(segments.iter().map(percent::encode));
             let query =

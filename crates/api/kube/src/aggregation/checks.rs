@@ -118,20 +118,29 @@ pub(super) async fn call(
         let (response, _connection) =
             client::send(stream, request).await.map_err(|e| failed(&e))?;
         let code = response.status();
-        if !code.is_success() {
-            return Err(Unavailable { code: Some(code), ..failed(&format!("bad status {code}")) });
-        }
         let body = Limited::new(response.into_body(), MAX_BYTES).collect().boxed().await;
+        if !code.is_success() {
+            let why = body.ok().and_then(|body| message_of(&body.to_bytes())).unwrap_or_default();
+            let failure = failed(&format!("bad status {code}{why}"));
+            return Err(Unavailable { code: Some(code), ..failure });
+        }
         Ok(body.map_err(|e| failed(&e))?.to_bytes())
     };
     let result = timeout(TIMEOUT, getting.boxed()).await;
-    result.unwrap_or_else(|elapsed| Err(failed(&elapsed))).map_err(|mut error| {
+    let late = |_| Err(failed(&format!("no response within {} s", TIMEOUT.as_secs())));
+    result.unwrap_or_else(late).map_err(|mut error| {
         if error.reason == Unavailable::FAILED {
             let url = format!("https://{}:{}{path}", endpoint.host(), endpoint.port);
             error.message = format!("failing or missing response from {url}: {}", error.message);
         }
         error
     })
+}
+
+/// A colon and the start of the message, if the body is a `Status` with one.
+fn message_of(body: &[u8]) -> Option<String> {
+    let status: Value = serde_json::from_slice(body).ok()?;
+    Some(format!(": {:.300}", status["message"].as_str()?))
 }
 
 /// Writes the result of a check, unless the APIService has got another endpoint meanwhile.
@@ -186,4 +195,16 @@ pub(super) async fn set_condition(
         None => conditions.push(new),
     }
     objects.update_status_as(&object).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::message_of;
+
+    #[test]
+    fn a_refusal_has_the_start_of_the_servers_message() {
+        let status = serde_json::json!({"message": "ä".repeat(999)}).to_string();
+        assert_eq!(message_of(status.as_bytes()), Some(format!(": {}", "ä".repeat(300))));
+        assert_eq!(message_of(b"<html>"), None);
+    }
 }

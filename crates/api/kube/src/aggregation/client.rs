@@ -15,10 +15,10 @@ use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
 use serde_json::Value;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::{TlsConnector, rustls};
 
 use super::remote::Endpoint;
 
@@ -100,7 +100,7 @@ impl Client {
                     match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                         Ok(stream) => return Ok(stream),
                         // Without the pod's address, so that the status does not change each time.
-                        Err(error) => Unavailable::failed(error.to_string()),
+                        Err(error) => Unavailable::failed(format!("{error}{}", advice(&error))),
                     }
                 }
                 Err(status) => Unavailable::new("MissingEndpoints", status.message),
@@ -157,6 +157,15 @@ impl Client {
         let key = Arc::new(SingleCertAndKey::from(key));
         *own = Some(Certificate { bundle, issued: SystemTime::now(), key: Arc::clone(&key) });
         Ok(key)
+    }
+}
+
+/// What to do about a failed handshake.
+fn advice(error: &io::Error) -> &'static str {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(_)) => "; check the APIService's caBundle",
+        Some(rustls::Error::InvalidMessage(_)) => "; the Service's port must serve TLS",
+        _ => "",
     }
 }
 

@@ -276,7 +276,7 @@ async fn the_manager_reads_from_the_available_version() {
     let read =
         AggregatedRead { group: "wardle.test", segments: &segments, parameters: &parameters };
     let refusal = cluster.objects.read_aggregated(read).await.unwrap_err();
-    assert_eq!(refusal, "no APIService for wardle.test is available");
+    assert!(refusal.starts_with("no APIService for wardle.test is available"), "{refusal}");
     let (server, _) = serve_wardle(&cluster).await;
     let mut unavailable = server.api_service("wardle.test", "v2");
     unavailable["spec"]["versionPriority"] = json!(300);

@@ -244,11 +244,49 @@ async fn round(
 
 #[cfg(test)]
 mod tests {
-    use pontoon_apiserver::WriteOptions;
-    use serde_json::json;
+    use futures::future::BoxFuture;
+    use pontoon_apiserver::{AggregatedObjects, WriteOptions};
+    use pontoon_model::resource::DEPLOYMENTS;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::leader::hanging_webhook::HangingWebhook;
+
+    /// Responds with the request.
+    struct Adapter;
+
+    impl AggregatedObjects for Adapter {
+        fn delete_in<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<(), Status>> {
+            Box::pin(async { Ok(()) })
+        }
+
+        fn read<'a>(&'a self, read: AggregatedRead<'a>) -> BoxFuture<'a, Result<Value, String>> {
+            Box::pin(async move { Ok(json!([read.group, read.segments.join("/")])) })
+        }
+    }
+
+    #[tokio::test]
+    async fn an_adapter_is_asked_for_an_external_metric() {
+        let (leader, _dir) = crate::leader::testing::leader().await;
+        let adapter: Arc<dyn AggregatedObjects> = Arc::new(Adapter);
+        leader.objects.set_aggregated(Arc::downgrade(&adapter));
+        let template = json!({"metadata": {"labels": {"a": "b"}},
+            "spec": {"containers": [{"name": "c", "image": "i"}]}});
+        let deployment = json!({"selector": {"matchLabels": {"a": "b"}}, "template": template});
+        let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
+        let metric = json!({"type": "External",
+            "external": {"metric": {"name": "queue"}, "target": {"type": "Value", "value": "1"}}});
+        let autoscaler = json!({"scaleTargetRef": target, "maxReplicas": 2, "metrics": [metric]});
+        for (resource, spec) in [(DEPLOYMENTS, deployment), (AUTOSCALERS, autoscaler)] {
+            let (body, options) =
+                (json!({"metadata": {"name": "web"}, "spec": spec}), WriteOptions::default());
+            let created = leader.objects.create(resource, Some("default"), body, &options).await;
+            leader.view.apply_written(created.unwrap());
+        }
+        let answers = ask_adapters(&leader, &Key::new(AUTOSCALERS, Some("default"), "web")).await;
+        let request = json!(["external.metrics.k8s.io", "namespaces/default/queue"]);
+        assert_eq!(answers, MetricAnswers::from([(0, Ok(request))]));
+    }
 
     #[tokio::test]
     async fn an_autoscaler_behind_a_webhook_that_hangs_delays_no_other() {
