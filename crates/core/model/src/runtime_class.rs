@@ -85,7 +85,6 @@ fn set_overhead(spec: &mut JsonObject, wanted: &Value) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::PODS;
 
     fn class() -> Value {
         json!({
@@ -128,7 +127,7 @@ mod tests {
     fn an_update_cannot_change_the_handler() {
         let old = pod("gvisor", json!({}));
         for mut new in [pod("runc", json!({})), json!({"metadata": {}, "spec": {}})] {
-            PODS.strategy.prepare_for_update(&mut new, &old);
+            keep_handler(&mut new, &old);
             assert_eq!(new, old);
         }
     }

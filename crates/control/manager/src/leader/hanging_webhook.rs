@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use pontoon_apiserver::{AdmissionPlugin, AdmissionRequest, Operation};
 use pontoon_model::resource::Resource;
-use pontoon_model::status::Status;
+use pontoon_model::status::{InnerReason, Status};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
@@ -22,6 +22,7 @@ impl HangingWebhook {
 
     /// It denies those writes at once.
     pub(super) fn denying(prefix: &'static str, refusal: Status) -> Self {
+        let refusal = Status { inner_reason: Some(InnerReason::Denied), ..refusal };
         let webhook = Self { refusal, ..Self::for_names(prefix) };
         webhook.end();
         webhook
