@@ -41,7 +41,8 @@ def measure_writes(servers: list[api.ApiServer], rows: Table, group: Cgroup) -> 
         server.client("define")
     for op, verb in OPS.items():
         loads = [server.load(op) for server in servers]
-        ours, theirs, *_ = *api.measure_loads(op, group, *loads), (None, None)
+        ours, *of_peer = api.measure_loads(op, group, *loads)
+        theirs = of_peer[0] if of_peer else (None, None)
         what = f"{verb} a custom object with 6 CEL rules; {joined(api.CLIENTS)} clients"
         rows.add(what, ours[0], "kube-apiserver", theirs[0], True)
         what += ": the servers' CPU time for each"
@@ -85,13 +86,14 @@ def install(server: api.ApiServer, definitions: list[Any]) -> None:
             raise RuntimeError(f"{server.name}: {method} {path}: {text[:400]!r}")
         return True
 
+    cluster: Any = server.cluster
     with contextlib.closing(connection):
         for definition in definitions:
             send("POST", DEFINITIONS_PATH, json.dumps(definition, separators=(",", ":")))
         for spec in (definition["spec"] for definition in definitions):
             version = next(one["name"] for one in spec["versions"] if one["served"])
             path = f"/apis/{spec['group']}/{version}/{spec['names']['plural']}"
-            server.cluster.wait_until(lambda path=path: send("GET", path), f"{path} is served")
+            cluster.wait_until(lambda path=path: send("GET", path), f"{path} is served")
 
 
 def measure_memory(options: argparse.Namespace, rows: Table, group: Cgroup) -> None:
