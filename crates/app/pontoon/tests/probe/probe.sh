@@ -156,7 +156,7 @@ names() {
     busybox awk '!/^#/ && NF { key = $1; $1 = ""; all[key] = all[key] $0 } END { for (key in all) print "hosts " key " =" all[key] }' /etc/hosts
 }
 
-# Kernels put tunnel devices into each namespace; they are down.
+# Kernels put tunnel devices into each namespace; they are down. On the host, `ip` complains about devices that go while it lists them.
 network() {
     busybox ip -o link | busybox awk '/[<,]UP[,>]/ { sub(/[@:].*/, "", $2); print "interface " $2 " = up" }'
     busybox ip -o -4 address | busybox awk '{ all[$2] = all[$2] " " $4 } END { for (name in all) print "address " name " =" all[name] }'
@@ -171,5 +171,5 @@ process
 cgroups
 sysctls
 names
-network
+network 2> /dev/null
 devices
