@@ -217,6 +217,8 @@ async fn stored_objects_get_new_defaults_and_migrate_when_they_are_written() {
         fields: Some(FieldSelector::equal("spec.color", "red")),
         ..Default::default()
     };
+    // The registry learns of a version a moment after the definition is known.
+    fixture.newest_registry().await.unwrap();
     let listed = fixture.list(fixture.widgets_in("v2"), None, &red).await.unwrap();
     assert_eq!(listed.items[0].api_version(), "example.com/v2");
     assert_eq!(fixture.stored_widget("a").await["apiVersion"], "example.com/v1");
