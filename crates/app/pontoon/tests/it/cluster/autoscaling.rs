@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::kubectl::box_archive;
 use crate::harness::{require, scenario};
 use crate::terminal::Background;
-use crate::world::{World, binary, cluster_of_managers, run_with_input, text, wait_until};
+use crate::world::{World, binary, cluster_of_managers, run_with_input, wait_until};
 
 const MANAGERS: [&str; 3] = ["a", "b", "c"];
 
@@ -109,22 +109,27 @@ fn logs_follows_new_and_restarted_pods(world: &World) {
 fn a_deployment_scales_up_and_down_through_a_change_of_leader(world: &World) {
     let autoscale = ["autoscale", "deployment/load", "--max=2", "--cpu-percent=100"];
     world.kubectl("a", &autoscale).expect_ok();
-    let pods = world.wait_for_pods("a", "load", 2);
-    let row = world.kubectl("a", &["get", "hpa", "load"]).expect_ok().out;
-    assert!(row.contains("Deployment/load") && row.contains("%/100%"), "{row}");
+    world.wait_for_pods("a", "load", 2);
+    wait_until("the autoscaler shows the load", || {
+        let row = world.kubectl("a", &["get", "hpa", "load"]).expect_ok().out;
+        (row.contains("Deployment/load") && row.contains("%/100%")).then_some(())
+    });
 
-    let leader = |at: &str| text(&world.json(at, &["status"])["leader"]);
-    let former = leader("a");
+    let leader = |at: &str| {
+        let status = world.json_or_null(at, &["status"]);
+        status["leader"].as_str().filter(|name| *name != "none").map(str::to_owned)
+    };
+    let former = wait_until("a manager leads", || leader("a"));
     let at = MANAGERS.into_iter().find(|name| *name != former).unwrap();
     world.keep_daemon_down(&former);
-    wait_until("another manager leads", || {
-        (![former.as_str(), "none"].contains(&leader(at).as_str())).then_some(())
-    });
+    wait_until("another manager leads", || leader(at).filter(|name| *name != former));
     world.let_daemon_restart(&former);
-    world.wait_for_nodes(at, MANAGERS.len());
-    for (pod, _) in &pods {
-        touch(world, at, pod, "/tmp/idle");
-    }
+    // The node can still count as ready while its daemon is down and runs no commands.
+    wait_until("both pods are idle", || {
+        let pods = world.ready_pods(at, "load");
+        let idle = |pod: &str| world.pontoon(at, &["exec", pod, "--", "touch", "/tmp/idle"]).ok;
+        (pods.len() == 2 && pods.iter().all(|(pod, _)| idle(pod))).then_some(())
+    });
     // The new leader finds the pods idle, but waits for the five minutes' window.
     wait_until("the new leader holds the size", || {
         let status = &world.kubectl_get(at, &["hpa", "load"])["status"];
