@@ -3,6 +3,7 @@
 
 mod first;
 mod protocol_6;
+mod protocol_7;
 mod upgrade;
 
 use std::fs;
@@ -128,7 +129,7 @@ fn wait_for_running_pods(world: &World, namespace: &str, prefix: &str, count: us
     });
 }
 
-/// The Secret and the key that both releases have.
+/// The Secret and the key that all releases have.
 fn secret_and_consul_key(world: &World) {
     let secret = object(world, "/api/v1/namespaces/shop/secrets/login");
     assert_eq!(secret["data"], json!({"password": "czNjcmV0"}), "`s3cret` in base64");

@@ -1,6 +1,7 @@
-//! The data of version 0.2.0, which has protocol 6.
+//! The data of version 0.2.0, which has protocol 6. Later releases have the same objects.
 
 use std::fs;
+use std::ops::Deref;
 use std::os::unix::net::UnixStream;
 
 use serde_json::{Value, json};
@@ -13,13 +14,44 @@ use crate::api::send_request;
 use crate::harness::scenario;
 use crate::world::{WAIT_TIMEOUT, World, binary, pod_in_response, text, wait_until};
 
-const RELEASE: &str = "0.2.0";
-/// The layer of that release's built-in image, which is left out of the archive.
-const BUILT_IN_LAYER: &str = "896d3f7bb9b24e0478419fd554974d01cc019a9fae5de20f42a0d08f69d428ba";
-/// The manifest of the image `note:1`.
-const NOTE_DIGEST: &str = "sha256:46ea5fbf6cd4459ae50adf15ecd5571afd99f532f48c5f08b7995d5ebdfb0ac8";
+const RELEASE: Release = Release {
+    version: "0.2.0",
+    prints: "pontoon 0.1.0\n",
+    built_in_layer: "896d3f7bb9b24e0478419fd554974d01cc019a9fae5de20f42a0d08f69d428ba",
+    note_digest: "sha256:46ea5fbf6cd4459ae50adf15ecd5571afd99f532f48c5f08b7995d5ebdfb0ac8",
+    secrets_key: "2783662dff118b55",
+    secrets: 2,
+};
 
-scenario!(data_directory: open_data_directory => [
+/// What differs between the releases that have this data.
+pub(super) struct Release {
+    pub version: &'static str,
+    /// The output of its `--version`.
+    pub prints: &'static str,
+    /// The layer of its built-in image, which is left out of the archive.
+    pub built_in_layer: &'static str,
+    /// The manifest of the image `note:1`.
+    pub note_digest: &'static str,
+    /// The id of the key that encrypts Secrets, and their number.
+    pub secrets_key: &'static str,
+    pub secrets: usize,
+}
+
+/// A server with the data of a release.
+pub(super) struct Server {
+    world: World,
+    release: &'static Release,
+}
+
+impl Deref for Server {
+    type Target = World;
+
+    fn deref(&self) -> &World {
+        &self.world
+    }
+}
+
+scenario!(data_directory: || open_data_directory(&RELEASE) => [
     secret_and_consul_key,
     secrets_are_encrypted,
     field_manager,
@@ -34,7 +66,7 @@ scenario!(data_directory: open_data_directory => [
     the_store_is_intact_and_writable,
 ]);
 
-scenario!(backup: restore_backup => [
+scenario!(backup: || restore_backup(&RELEASE) => [
     secret_and_consul_key,
     secrets_are_encrypted,
     field_manager,
@@ -47,34 +79,39 @@ scenario!(backup: restore_backup => [
     the_store_is_intact_and_writable,
 ]);
 
-fn open_data_directory() -> Option<World> {
-    original_server(|dir| {
-        unpack(RELEASE, dir);
-        let layer = dir.join("images/layers").join(BUILT_IN_LAYER);
+pub(super) fn open_data_directory(release: &'static Release) -> Option<Server> {
+    let world = original_server(|dir| {
+        unpack(release.version, dir);
+        let layer = dir.join("images/layers").join(release.built_in_layer);
         fs::create_dir_all(layer.join("fs")).unwrap();
-        let record = json!({"diff": format!("sha256:{BUILT_IN_LAYER}"), "size": 0});
+        let record = json!({"diff": format!("sha256:{}", release.built_in_layer), "size": 0});
         fs::write(layer.join("layer.json"), record.to_string()).unwrap();
-    })
+    })?;
+    Some(Server { world, release })
 }
 
 /// Restores the backup with nothing but the key of the Secrets.
-fn restore_backup() -> Option<World> {
-    original_server(|dir| {
+pub(super) fn restore_backup(release: &'static Release) -> Option<Server> {
+    let world = original_server(|dir| {
         let original = tempfile::tempdir().unwrap();
-        unpack(RELEASE, original.path());
-        let backup = data_file(&format!("{RELEASE}.snap"));
+        unpack(release.version, original.path());
+        let backup = data_file(&format!("{}.snap", release.version));
         let mut restore = restore_command(binary(), &backup, NODE, dir);
         run(restore.arg("--secrets-keys").arg(original.path().join("secrets.keys")));
-    })
+    })?;
+    Some(Server { world, release })
 }
 
-fn secrets_are_encrypted(world: &World) {
+pub(super) fn secrets_are_encrypted(Server { world, release }: &Server) {
     let status = world.json(NODE, &["secrets-key", "status"]);
-    assert_eq!(status["current"], "2783662dff118b55", "{status}");
-    assert_eq!((&status["keys"][0]["secrets"], &status["plainSecrets"]), (&json!(2), &json!(0)));
+    assert_eq!(status["current"], release.secrets_key, "{status}");
+    assert_eq!(
+        (&status["keys"][0]["secrets"], &status["plainSecrets"]),
+        (&json!(release.secrets), &json!(0))
+    );
 }
 
-fn field_manager(world: &World) {
+pub(super) fn field_manager(world: &World) {
     let settings = object(world, "/api/v1/namespaces/shop/configmaps/settings");
     assert_eq!(settings["data"], json!({"colour": "blue"}));
     let owner = &settings["metadata"]["managedFields"][0];
@@ -82,7 +119,7 @@ fn field_manager(world: &World) {
     assert_eq!(owner["fieldsV1"], json!({"f:data": {"f:colour": {}}}));
 }
 
-fn cron_job_quota_and_ingress(world: &World) {
+pub(super) fn cron_job_quota_and_ingress(world: &World) {
     let cron_job = object(world, "/apis/batch/v1/namespaces/shop/cronjobs/nightly");
     assert_eq!(cron_job["spec"]["schedule"], "0 3 * * *");
     let quota = object(world, "/api/v1/namespaces/shop/resourcequotas/small");
@@ -93,7 +130,7 @@ fn cron_job_quota_and_ingress(world: &World) {
     assert_eq!(rule["http"]["paths"][0]["backend"]["service"]["name"], "db");
 }
 
-fn service_account_and_user(world: &World) {
+pub(super) fn service_account_and_user(world: &World) {
     object(world, "/api/v1/namespaces/shop/serviceaccounts/robot");
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let binding = object(world, &format!("{rbac}/namespaces/shop/rolebindings/robot"));
@@ -116,7 +153,7 @@ fn service_account_and_user(world: &World) {
     assert_eq!(users["users"][0]["roles"], json!([{"name": "view", "namespace": null}]));
 }
 
-fn stateful_set(world: &World) {
+pub(super) fn stateful_set(world: &World) {
     let set = object(world, "/apis/apps/v1/namespaces/shop/statefulsets/db");
     assert_eq!(set["spec"]["volumeClaimTemplates"][0]["metadata"]["name"], "data");
     let claim = object(world, "/api/v1/namespaces/shop/persistentvolumeclaims/data-db-0");
@@ -126,13 +163,13 @@ fn stateful_set(world: &World) {
     assert_eq!(volume["spec"]["local"]["path"], format!("{}/volumes/{name}/data", super::DATA_DIR));
 }
 
-fn file_in_the_volume(world: &World) {
+pub(super) fn file_in_the_volume(world: &World) {
     wait_for_running_pods(world, "shop", "db-0", 1);
     let archive = world.pontoon(NODE, &["volume", "backup", "data-db-0", "-n", "shop"]).expect_ok();
     assert_eq!(file_in_archive(&archive.out, "table"), "rows\n");
 }
 
-fn docker_network_secret_and_config(world: &World) {
+pub(super) fn docker_network_secret_and_config(world: &World) {
     let network = docker_json(world, "/networks/demo-network");
     assert_eq!(network["Driver"], "overlay");
     assert_eq!(network["IPAM"]["Config"][0]["Subnet"], "192.168.10.0/24");
@@ -140,7 +177,7 @@ fn docker_network_secret_and_config(world: &World) {
     assert_eq!(docker_json(world, "/configs/note")["Spec"]["Data"], "cGxhaW4K", "`plain`");
 }
 
-fn docker_service(world: &World) {
+pub(super) fn docker_service(world: &World) {
     let spec = &docker_json(world, "/services/web")["Spec"];
     assert_eq!(spec["Labels"], json!({"team": "blue"}));
     assert_eq!(spec["Mode"]["Replicated"]["Replicas"], 2);
@@ -160,12 +197,12 @@ fn docker_service(world: &World) {
     assert_eq!(file_in_container(world, &task, "/note"), "plain\n");
 }
 
-fn exited_container(world: &World) {
+pub(super) fn exited_container(Server { world, release }: &Server) {
     let container = docker_json(world, "/containers/done/json");
     let state = &container["State"];
     assert_eq!((&state["Status"], &state["ExitCode"]), (&json!("exited"), &json!(0)));
     let log = docker(world, "/containers/done/logs?stdout=1");
-    assert!(log.ends_with("pontoon 0.1.0\n"), "{log:?}");
+    assert!(log.ends_with(release.prints), "{log:?}");
     assert_eq!(file_in_container(world, "done", "/made"), "loaded\n");
     let mount = &container["Mounts"][0];
     assert_eq!((&mount["Name"], &mount["Destination"]), (&json!("files"), &json!("/f")));
@@ -173,19 +210,19 @@ fn exited_container(world: &World) {
     assert_eq!(file_in_container(world, "done", "/f/a"), "loaded\n");
 }
 
-fn loaded_image(world: &World) {
+pub(super) fn loaded_image(Server { world, release }: &Server) {
     // By then the node has compared its images with the cluster's list.
     wait_for_running_pods(world, "default", "web-", 2);
     let images = world.json(NODE, &["image", "ls"]);
     let note = images["images"].as_array().unwrap().iter().find(|i| i["reference"] == "note:1");
-    assert_eq!(note.map(|image| &image["digest"]), Some(&json!(NOTE_DIGEST)), "{images}");
+    assert_eq!(note.map(|image| &image["digest"]), Some(&json!(release.note_digest)), "{images}");
     let config = json!({"Image": "note:1", "Cmd": ["/note"]}).to_string();
     docker_request(world, "POST", "/containers/create?name=reader", &config);
     assert_eq!(file_in_container(world, "reader", "/note"), "loaded\n");
 }
 
 /// A backup has only the name. No command lists names without an image, but they can be removed.
-fn name_of_the_loaded_image(world: &World) {
+pub(super) fn name_of_the_loaded_image(world: &World) {
     let remove = |name: &str| world.pontoon(NODE, &["image", "rm", name]);
     let error = remove("note:2").expect_error();
     assert!(error.contains("note:2"), "{error}");
@@ -208,13 +245,13 @@ fn docker(world: &World, path: &str) -> String {
 }
 
 #[track_caller]
-fn docker_json(world: &World, path: &str) -> Value {
+pub(super) fn docker_json(world: &World, path: &str) -> Value {
     serde_json::from_str(&docker(world, path)).unwrap()
 }
 
 /// The content of a file, as `docker cp` gets it.
 #[track_caller]
-fn file_in_container(world: &World, container: &str, path: &str) -> String {
+pub(super) fn file_in_container(world: &World, container: &str, path: &str) -> String {
     let archive = docker(world, &format!("/containers/{container}/archive?path={path}"));
     file_in_archive(&archive, path.rsplit('/').next().unwrap())
 }
