@@ -22,6 +22,6 @@ mod users;
 mod volumes;
 
 pub use daemon::{Daemon, JoinOutcome, JoinParameters, NodeStatus};
-pub use member::{Manager, Member, RunningMember};
+pub use member::{ClockFault, Manager, Member, RunningMember};
 pub use nodes::{remove_node, set_role};
 pub use routes::handle;

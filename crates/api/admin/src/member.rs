@@ -44,6 +44,16 @@ pub trait RunningMember: Send + Sync {
 
     /// On a manager, the warnings about nodes that are outside of the cluster by accident.
     fn outsider_warnings(&self) -> BoxFuture<'_, Vec<String>>;
+
+    /// Compares this node's clock with those of other nodes.
+    fn compare_clocks(&self) -> BoxFuture<'_, Option<ClockFault>>;
+}
+
+/// A difference between this node's clock and those of other nodes.
+pub struct ClockFault {
+    pub message: String,
+    /// Whether the difference is so large that no manager may accept this node.
+    pub is_locked_out: bool,
 }
 
 /// The parts that only a manager has.

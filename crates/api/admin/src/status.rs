@@ -14,6 +14,7 @@ use pontoon_store::MemberStatus;
 use serde_json::{Value, json};
 
 use crate::daemon::{Daemon, NodeStatus};
+use crate::member::ClockFault;
 use crate::{ingress, nodes};
 
 /// The status of this node and, on a manager, of the cluster.
@@ -28,6 +29,9 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
         "auditLog": config.audit.path,
     });
     let NodeStatus { membership, member, mut problems, mut warnings } = daemon.status().await;
+    let leap = pontoon_clock::warning();
+    status["clock"] = json!(leap);
+    warnings.extend(leap);
     if let Some(membership) = &membership {
         add_membership(&mut status, membership, config);
     }
@@ -38,6 +42,13 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
         }
         return Ok(status);
     };
+    let (clock, outsiders) =
+        tokio::join!(member.running.compare_clocks(), member.running.outsider_warnings());
+    if let Some(ClockFault { message, is_locked_out }) = clock {
+        status["clock"] = json!(message);
+        // First, because a wrong clock causes other problems.
+        if is_locked_out { &mut problems } else { &mut warnings }.insert(0, message);
+    }
     let readiness = member.running.readiness();
     status["ready"] = json!(readiness.ready);
     status["waitsFor"] = json!(readiness.waits_for);
@@ -69,7 +80,7 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
         warnings.extend(manager.quorum.warning());
         warnings.extend(nodes::pressure_warning(&member, &config.node_name));
         warnings.extend(rotation_warning(&member.membership));
-        warnings.extend(member.running.outsider_warnings().await);
+        warnings.extend(outsiders);
         warnings.extend(ingress::add_certificates(manager, &mut status));
     }
     warnings.extend(member.extend_output(ExtendedCommand::Status, &mut status).await);

@@ -76,6 +76,12 @@ pub(crate) enum LedgerChange {
     Serve { manager: String, address: Option<SocketAddr> },
 }
 
+/// Whether a link or a session with this end and lifetime is valid. One that would outlast its
+/// lifetime is not: a clock that was ahead has dated it.
+fn lasts(end: i64, lifetime: i64, now: i64) -> bool {
+    now < end && end - now <= lifetime + pontoon_cluster::clock::DIFFERENCE_MAX.as_secs()
+}
+
 impl SessionRecord {
     fn new(grant: Grant, settings: Option<String>, now: i64) -> Self {
         let ends = now + i64::from(grant.lifetime.unwrap_or(SESSION_SECONDS));
@@ -116,7 +122,8 @@ impl Ledger {
 
     /// Replaces a link by a session with this id.
     pub(crate) fn use_link(&mut self, once: &str, session: &str, now: i64) -> Result<(), Status> {
-        let link = self.links.remove(&digest(once)).filter(|link| now < link.expires);
+        let link = self.links.remove(&digest(once));
+        let link = link.filter(|link| lasts(link.expires, LINK_SECONDS, now));
         let Link { grant, .. } = link.ok_or_else(used_link)?;
         self.make_room(SESSIONS_MAX - 1, |record| usize::from(record.settings.is_none()));
         self.sessions.insert(session.to_owned(), SessionRecord::new(grant, None, now));
@@ -179,7 +186,8 @@ impl Ledger {
 
     /// The session with this id, unless it has ended.
     pub(crate) fn session(&self, id: &str, now: i64) -> Option<&SessionRecord> {
-        self.sessions.get(id).filter(|record| now < record.ends)
+        let lifetime = |record: &SessionRecord| record.grant.lifetime.unwrap_or(SESSION_SECONDS);
+        self.sessions.get(id).filter(|record| lasts(record.ends, lifetime(record).into(), now))
     }
 
     /// Ends all sessions and links, and drops the key that signs. Returns the number of sessions.
@@ -264,6 +272,13 @@ pub(crate) mod tests {
         assert_eq!(ledger.use_link("the-link", "a", 299), Ok(()));
         assert_eq!(ledger.use_link("the-link", "b", 299), Err(used_link()));
         assert_eq!(ledger.session("a", 300).unwrap().grant.user, "eve");
+    }
+
+    #[test]
+    fn a_session_from_a_clock_that_was_ahead_is_not_valid() {
+        let ledger = with_sessions(&["eve"], None);
+        assert!(ledger.session("eve", -3600).is_some());
+        assert!(ledger.session("eve", -365 * 86_400).is_none());
     }
 
     #[test]

@@ -81,6 +81,8 @@ impl Daemon {
         let docker_symlink =
             config.docker_symlink.then(|| DockerSymlink::create(config.docker_socket()));
         let tasks = TaskTracker::new();
+        let clock = pontoon_clock::start(config.clock_file());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(clock).boxed());
         let lifecycle = Lifecycle::start(config, images, membership, stop.clone(), &tasks).await;
         tasks.spawn(admin::serve(lifecycle.clone(), listener, stop.clone()).boxed());
         tasks.spawn(docker::serve(lifecycle.clone(), docker_listener, stop).boxed());

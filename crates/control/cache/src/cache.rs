@@ -117,6 +117,8 @@ pub struct Cache {
     pub settings: ClusterSettings,
     /// The time zones that were loaded for CronJobs, by name.
     pub time_zones: BTreeMap<String, TimeZoneRules>,
+    /// The time that a recent leap of the leader's clock has skipped, and that may not have passed.
+    pub skipped_time: Option<std::ops::Range<Timestamp>>,
     /// The leader's term, which is part of generated names: a new leader does not know which names
     /// were used, and must generate others.
     pub term: u64,

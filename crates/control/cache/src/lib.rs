@@ -11,6 +11,7 @@ pub mod node_state;
 pub mod pod_state;
 pub mod relations;
 mod settings;
+pub mod time;
 mod used_names;
 
 pub use cache::{Cache, CacheChange, Liveness, TimeZoneRules};

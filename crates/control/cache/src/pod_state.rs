@@ -88,7 +88,7 @@ pub fn available_in(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> Option
     if min_ready_seconds <= 0 {
         return Some(SignedDuration::ZERO);
     }
-    let ready_for = now.duration_since(ready_since(pod)?);
+    let ready_for = crate::time::age(ready_since(pod)?, now);
     let left = SignedDuration::from_secs(i64::from(min_ready_seconds)) - ready_for;
     Some(left.max(SignedDuration::ZERO))
 }

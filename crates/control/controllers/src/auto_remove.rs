@@ -2,7 +2,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::{Cache, CacheChange, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, Key, pod_state, time};
 use pontoon_model::names::ANNOTATION_AUTO_REMOVE;
 use pontoon_model::task_runs;
 
@@ -37,7 +37,7 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let Some(pod) = pod.filter(|pod| must_be_removed(pod)) else { return plan };
     // If no container of the pod has run, no client waits for an exit code.
     let ended = task_runs::ended(pod).pop().and_then(|run| run.end.finished_at);
-    let left = ended.map_or(SignedDuration::ZERO, |time| DELAY - now.duration_since(time.0));
+    let left = ended.map_or(SignedDuration::ZERO, |at| DELAY - time::age(at.0, now));
     if left.is_positive() {
         // The clock of the node may be ahead.
         plan.requeue_in(left.min(DELAY).unsigned_abs());

@@ -14,7 +14,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::ObjectReference;
-use pontoon_cache::{Cache, CacheChange, Key};
+use pontoon_cache::{Cache, CacheChange, Key, time};
 use pontoon_model::cron_schedule::CronSchedule;
 use pontoon_model::object::timestamp;
 use pontoon_model::{names, resource};
@@ -138,7 +138,7 @@ impl<'a> CronRun<'a> {
     fn time_zone(&self, plan: &mut Plan) -> Option<TimeZone> {
         let Some(name) = &self.cron_job.spec.time_zone else { return Some(TimeZone::UTC) };
         if let Some(rules) = self.cache.time_zones.get(name) {
-            let left = RULES_LIFETIME - self.now.duration_since(rules.loaded);
+            let left = RULES_LIFETIME - time::age(rules.loaded, self.now);
             if left > SignedDuration::ZERO {
                 plan.requeue_in(left.unsigned_abs());
                 return Some(rules.zone.clone());

@@ -11,7 +11,7 @@ use k8s_openapi::api::policy::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use pontoon_cache::pod_state::{is_ready, is_terminating};
-use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key, time};
 use pontoon_model::disruption::{self, SYNC_FAILED};
 use pontoon_model::resource::{self, SCALE};
 
@@ -203,6 +203,6 @@ fn time_to_deletion(pod: &Pod, evicted: &Time, now: Timestamp) -> Option<SignedD
     if pod.metadata.creation_timestamp.as_ref().is_some_and(|created| created > evicted) {
         return None;
     }
-    let left = evicted.0.duration_since(now).saturating_add(DELETION_TIMEOUT);
+    let left = DELETION_TIMEOUT - time::age(evicted.0, now);
     (left > SignedDuration::ZERO).then_some(left)
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod, Taint, Toleration};
-use pontoon_cache::{Cache, CacheChange, CachedObject, pod_state};
+use pontoon_cache::{Cache, CacheChange, CachedObject, pod_state, time};
 use pontoon_model::docker::{self, TaskRestartCondition, TaskRestartPolicy};
 use pontoon_model::names::{
     self, ANNOTATION_RESTART, ANNOTATION_WAIT_FOR_NODE, LABEL_HOSTNAME, NAMESPACE_SYSTEM,
@@ -129,7 +129,7 @@ pub(crate) fn eviction_time(now: Timestamp, cache: &Cache, pod: &Pod) -> Option<
                 })
             }
         };
-        after(now, taint, seconds)
+        after(now, cache, taint, seconds)
     };
     no_execute_taints(node).filter_map(time).min()
 }
@@ -139,7 +139,7 @@ pub(crate) fn stranding_time(now: Timestamp, cache: &Cache, pod: &Pod) -> Option
     let node = cache.node(pod_state::node(pod)?)?;
     let taints = no_execute_taints(node).filter(|taint| is_about_liveness(taint));
     let taints = taints.filter(|taint| toleration(pod, taint).is_none());
-    let time = taints.filter_map(|taint| after(now, taint, delay(cache, taint))).min()?;
+    let time = taints.filter_map(|taint| after(now, cache, taint, delay(cache, taint))).min()?;
     (pod_state::is_active(pod) && policy(cache, pod) == Policy::Replace).then_some(time)
 }
 
@@ -184,8 +184,9 @@ fn delay(cache: &Cache, taint: &Taint) -> i64 {
     cache.setting(FAILOVER_DELAY).max(least)
 }
 
-fn after(now: Timestamp, taint: &Taint, seconds: i64) -> Option<Timestamp> {
-    let since = taint.time_added.as_ref().map_or(now, |time| time.0);
+fn after(now: Timestamp, cache: &Cache, taint: &Taint, seconds: i64) -> Option<Timestamp> {
+    let since = taint.time_added.as_ref().map_or(now, |added| added.0);
+    let since = time::without_leap(since, cache.skipped_time.as_ref());
     since.checked_add(SignedDuration::from_secs(seconds)).ok()
 }
 

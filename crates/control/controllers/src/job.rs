@@ -21,7 +21,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
-use pontoon_cache::{Cache, CacheChange, CachedObject, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key, pod_state, time};
 use pontoon_model::completion_indexes::CompletionIndexes;
 use pontoon_model::{names, resource};
 use pontoon_scheduler::requirement::LabelMatcher;
@@ -167,15 +167,16 @@ fn clean_up(pods: &[Arc<Pod>], cache: &Cache, plan: &mut Plan) {
 }
 
 /// When a finished Job expires, if it does.
-fn expires_at(job: &Job) -> Option<Timestamp> {
+fn expires_at(job: &Job, cache: &Cache) -> Option<Timestamp> {
     let ttl = job.spec.as_ref()?.ttl_seconds_after_finished?;
     let ended_at = final_condition(job)?.last_transition_time.as_ref()?.0;
+    let ended_at = time::without_leap(ended_at, cache.skipped_time.as_ref());
     ended_at.checked_add(SignedDuration::from_secs(i64::from(ttl))).ok()
 }
 
 /// Deletes a finished Job when its time has come.
 fn expire(now: Timestamp, key: &Key, job: &Job, cache: &Cache, plan: &mut Plan) {
-    let Some(expires_at) = expires_at(job) else { return };
+    let Some(expires_at) = expires_at(job, cache) else { return };
     let left = expires_at.duration_since(now);
     if left > SignedDuration::ZERO {
         plan.requeue_in(left.unsigned_abs());

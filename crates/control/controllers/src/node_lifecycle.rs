@@ -8,7 +8,7 @@ use pontoon_cache::node_state::{
     AGENT_SILENT, DAEMON_DOWN, LOST, NODE_NOT_READY, READY, can_run_with, current_conditions,
     status_of,
 };
-use pontoon_cache::{Cache, CacheChange, Key, Liveness, pod_state};
+use pontoon_cache::{Cache, CacheChange, Key, Liveness, pod_state, time};
 use pontoon_model::{names, resource};
 use serde_json::json;
 
@@ -115,7 +115,7 @@ pub(crate) fn update_pod(
 fn remaining_serving_time(now: Timestamp, conditions: &[NodeCondition]) -> SignedDuration {
     let ready = conditions.iter().find(|c| c.type_ == READY);
     let since = ready.and_then(|c| c.last_transition_time.as_ref()).map_or(now, |t| t.0);
-    SignedDuration::from_secs(SERVING_SECONDS) - now.duration_since(since)
+    SignedDuration::from_secs(SERVING_SECONDS) - time::age(since, now)
 }
 
 /// The conditions that follow from the liveness: all Unknown for a lost node, and Ready=False
@@ -228,6 +228,7 @@ fn desired_taints(now: Timestamp, node: &Node, conditions: &[NodeCondition]) -> 
     }
     // The `tolerationSeconds` of pods count from this time, which `kubectl taint` does not set.
     for taint in taints.iter_mut().filter(|taint| taint.effect == "NoExecute") {
+        taint.time_added.take_if(|added| time::is_in_future(added.0, now));
         taint.time_added.get_or_insert(Time(now));
     }
     taints

@@ -4,6 +4,7 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use pontoon_backoff::Schedule;
+use pontoon_cache::time;
 use pontoon_model::docker::annotation;
 use pontoon_model::names::ANNOTATION_OUTAGES;
 use serde::{Deserialize, Serialize};
@@ -31,7 +32,7 @@ impl Outages {
 
 fn recent(node: &Node, now: Timestamp) -> u32 {
     let outages = annotation::<Outages>(node.metadata.annotations.as_ref(), ANNOTATION_OUTAGES);
-    outages.filter(|outages| now.duration_since(outages.last) < MEMORY).map_or(0, |o| o.count)
+    outages.filter(|outages| time::age(outages.last, now) < MEMORY).map_or(0, |o| o.count)
 }
 
 /// How long the node must have been ready before pods may move to it.

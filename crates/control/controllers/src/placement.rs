@@ -7,7 +7,7 @@ use std::sync::Arc;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pontoon_cache::{Cache, Key};
+use pontoon_cache::{Cache, Key, time};
 use pontoon_model::names::{
     ANNOTATION_PLACEMENT, LABEL_CONTROLLER_REVISION_HASH, LABEL_DOCKER_SERVICE,
     LABEL_POD_TEMPLATE_HASH,
@@ -95,9 +95,8 @@ fn failing_nodes(now: Timestamp, cache: &Cache, pod: &Pod) -> Vec<String> {
     let labels = pod.metadata.labels.as_ref();
     let label = |name: &str| labels.and_then(|all| all.get(name));
     let template = label(LABEL_POD_TEMPLATE_HASH).or_else(|| label(LABEL_CONTROLLER_REVISION_HASH));
-    let is_recent = |time: Option<Timestamp>| {
-        time.is_some_and(|time| now.duration_since(time) <= FAILURE_PERIOD)
-    };
+    let is_recent =
+        |time: Option<Timestamp>| time.is_some_and(|at| time::age(at, now) <= FAILURE_PERIOD);
     let has_failed = |task: &TaskRecordSpec| {
         matches!(task.end, TaskEnd::Failed | TaskEnd::Rejected)
             && task.template_hash.as_ref() == template

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::{Node, Pod};
-use pontoon_cache::{Cache, CachedObject, Key, pod_state};
+use pontoon_cache::{Cache, CachedObject, Key, pod_state, time};
 use pontoon_model::resource;
 use pontoon_scheduler::{Move, is_movable};
 
@@ -25,7 +25,7 @@ pub fn movable_pods(now: Timestamp, cache: &Cache) -> Option<Vec<Arc<Pod>>> {
             true => outages::settling_time(node, now),
             false => outages::SETTLING_TIME,
         };
-        is_cordoned || since.is_some_and(|since| now.duration_since(since.0) >= settling_time)
+        is_cordoned || since.is_some_and(|since| time::age(since.0, now) >= settling_time)
     };
     if !cache.settings.rebalance || !cache.list::<Node>(None).all(is_settled) {
         return None;

@@ -3,7 +3,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ResourceQuota;
-use pontoon_cache::{Cache, CacheChange, Key};
+use pontoon_cache::{Cache, CacheChange, Key, time};
 use pontoon_model::names::ANNOTATION_QUOTA_COUNTED;
 use pontoon_model::quota::QuotaRules;
 
@@ -24,7 +24,7 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let annotations = quota.metadata.annotations.as_ref();
     let counted = annotations.and_then(|annotations| annotations.get(ANNOTATION_QUOTA_COUNTED));
     let counted: Option<Timestamp> = counted.and_then(|time| time.parse().ok());
-    let is_recent = counted.is_some_and(|time| now.duration_since(time) < COUNT_INTERVAL);
+    let is_recent = counted.is_some_and(|at| time::age(at, now) < COUNT_INTERVAL);
     let hard = quota.spec.as_ref().and_then(|spec| spec.hard.clone()).unwrap_or_default();
     let shown = quota.status.as_ref().and_then(|status| status.hard.clone()).unwrap_or_default();
     if !is_recent || hard != shown || !QuotaRules::of(quota).is_counted() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pontoon_cache::{Key, pod_state};
+use pontoon_cache::{Key, pod_state, time};
 use pontoon_model::docker::{self, UpdateConfig, UpdatePolicy, UpdateState, UpdateStatus};
 use pontoon_model::names::{ANNOTATION_UPDATE, ANNOTATION_UPDATE_STATUS, ANNOTATION_UPDATE_TASK};
 use pontoon_model::{resource, swarm_id, task_runs};
@@ -313,7 +313,7 @@ impl UpdateProgress {
             UpdatedTask::Starting => self.busy += 1,
             UpdatedTask::Failed => self.failed.push(Arc::clone(pod)),
             UpdatedTask::Running(since) => {
-                let left = update.delay() - now.duration_since(since);
+                let left = update.delay() - time::age(since, now);
                 self.busy += usize::from(has_old_pod || left.is_positive());
                 if left.is_positive() {
                     self.pause = Some(self.pause.map_or(left, |earlier| earlier.min(left)));
@@ -327,7 +327,7 @@ impl UpdateProgress {
     /// When to look at the update again without a change: when a pause is over, or the last of the
     /// pods has run for the monitor period. `None` if neither is pending.
     pub(crate) fn next_check(&self, update: &SwarmUpdate, now: Timestamp) -> Option<Duration> {
-        let run = self.last_start.map(|since| now.duration_since(since));
+        let run = self.last_start.map(|since| time::age(since, now));
         let left = run.map(|run| update.monitor() - run).filter(|left| left.is_positive());
         self.pause.or(left).map(SignedDuration::unsigned_abs)
     }

@@ -200,6 +200,13 @@ impl View {
         }
     }
 
+    /// Sets [`Cache::skipped_time`].
+    pub(crate) fn set_skipped_time(&self, skipped: Option<std::ops::Range<jiff::Timestamp>>) {
+        if self.read().skipped_time != skipped {
+            self.write().skipped_time = skipped;
+        }
+    }
+
     /// Pretends that these objects have changed: controllers react only to changes of objects, not
     /// to those of the settings.
     fn repeat_changes(&self, is_affected: impl Fn(&CacheChange) -> bool) {

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use jiff::civil::DateTime;
@@ -47,7 +47,7 @@ impl SnapshotSchedule {
     /// Takes snapshots when they are due. Never returns.
     pub async fn run(self, store: Store, view: Arc<View>, contact: watch::Receiver<bool>) {
         view.wait_until_synced().await;
-        let (started, mut retry_at) = (Timestamp::now(), Timestamp::MIN);
+        let (started, mut retry_at) = (Instant::now(), Instant::now());
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let [interval, retention] =
@@ -58,15 +58,18 @@ impl SnapshotSchedule {
                 continue;
             }
             let last = self.list(now).pop().map(|(time, _)| time).filter(|time| *time <= now);
-            let due = last.map_or(started + interval.min(FIRST_AFTER), |last| last + interval);
+            let is_due = match last {
+                Some(last) => now.duration_since(last) >= interval,
+                None => started.elapsed() >= interval.min(FIRST_AFTER).unsigned_abs(),
+            };
             // Copies of a state that does not change must not replace older ones.
-            if now < due.max(retry_at) || !*contact.borrow() {
+            if !is_due || Instant::now() < retry_at || !*contact.borrow() {
                 continue;
             }
             let result = self.take(&store, now, usize::try_from(retention).unwrap_or(1)).await;
             if let Err(error) = &result {
                 tracing::warn!(%error, "cannot take an automatic snapshot");
-                retry_at = now + interval.min(RETRY_AFTER);
+                retry_at = Instant::now() + interval.min(RETRY_AFTER).unsigned_abs();
             }
             self.failure.send_replace(result.err().map(|error| error.to_string()));
         }

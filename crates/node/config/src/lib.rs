@@ -257,6 +257,12 @@ impl DaemonConfig {
         self.data_dir.join("names.json")
     }
 
+    /// The time at which the daemon last ran, to notice a wrong clock.
+    #[must_use]
+    pub fn clock_file(&self) -> PathBuf {
+        self.data_dir.join("clock.json")
+    }
+
     /// The registrations that come from definition files of this machine.
     #[must_use]
     pub fn definitions_file(&self) -> PathBuf {

@@ -236,12 +236,14 @@ pub struct KeptCopies<'a> {
 /// Decides what a node does with its copies of a claim's volume. `kept` is `None` if this node gets
 /// no scheduled copies. Copies that are not needed any more are still kept for some days from now,
 /// however old they are: the claim may have been deleted by mistake. So those of the empty volume
-/// of a new claim with its name do not replace them.
+/// of a new claim with its name do not replace them. Copies expire by `expiry_time`, which lags
+/// behind `now` while the clock is in doubt.
 #[must_use]
 pub fn review_copies(
     copies: &[VolumeCopy],
     kept: Option<KeptCopies<'_>>,
     now: Timestamp,
+    expiry_time: Timestamp,
 ) -> Vec<CopyChange> {
     let mut newest_first: Vec<&VolumeCopy> = copies.iter().collect();
     newest_first.sort_by_key(|copy| Reverse(copy.recency(now)));
@@ -254,11 +256,11 @@ pub fn review_copies(
         let keep = kept.filter(is_of_schedule).map(|kept| kept.count);
         scheduled += usize::from(keep.is_some());
         let expires = match keep {
-            Some(keep) if scheduled > keep => Some(now),
+            Some(keep) if scheduled > keep => Some(expiry_time),
             Some(_) => None,
             None => Some(copy.expires.unwrap_or(now + UNNEEDED_KEPT)),
         };
-        if expires.is_some_and(|expires| expires <= now) {
+        if expires.is_some_and(|expires| expires <= expiry_time) {
             changes.push(CopyChange::Remove(copy.name.clone()));
         } else if expires != copy.expires {
             changes.push(CopyChange::Describe(VolumeCopy { expires, ..copy.clone() }));
@@ -361,23 +363,25 @@ mod tests {
         let keep = |count| Some(KeptCopies { volume: "first", count });
         let remove = |name: &str| CopyChange::Remove(name.to_owned());
         let expired = [remove("old-backup"), remove("old-former")];
-        assert_eq!(review_copies(&copies, keep(2), now), expired);
+        assert_eq!(review_copies(&copies, keep(2), now, now), expired);
         copies.retain(|copy| !copy.name.starts_with("old-"));
-        assert_eq!(review_copies(&copies, keep(1), now), [remove("old")]);
+        assert_eq!(review_copies(&copies, keep(1), now, now), [remove("old")]);
         // The claim was deleted. The copies stay for a week, although they are older.
         let end = now + SignedDuration::from_hours(7 * 24);
         let expiring = [new, old].map(|copy| VolumeCopy { expires: Some(end), ..copy });
         let described = expiring.clone().map(CopyChange::Describe);
-        assert_eq!(review_copies(&copies, None, now), described);
+        assert_eq!(review_copies(&copies, None, now, now), described);
         let almost = now + SignedDuration::from_hours(7 * 24 - 1);
-        assert!(review_copies(&expiring, None, almost).is_empty());
-        let removed = review_copies(&expiring, None, end);
+        assert!(review_copies(&expiring, None, almost, almost).is_empty());
+        let removed = review_copies(&expiring, None, end, end);
         assert_eq!(removed, [remove("new"), remove("old")]);
+        // The clock has leapt past that week.
+        assert!(review_copies(&expiring, None, end, now).is_empty());
         // It was created again, with a new volume.
         let of_new_volume = Some(KeptCopies { volume: "second", count: 1 });
-        assert_eq!(review_copies(&copies, of_new_volume, now), described);
+        assert_eq!(review_copies(&copies, of_new_volume, now, now), described);
         // It was created again, with its volume.
-        let needed = review_copies(&expiring, keep(2), almost);
+        let needed = review_copies(&expiring, keep(2), almost, almost);
         assert!(needed.iter().all(|change| {
             matches!(change, CopyChange::Describe(copy) if copy.expires.is_none())
         }));
@@ -385,6 +389,6 @@ mod tests {
         // The clock of another leader was wrong.
         let copies =
             [-1000, 2, 1].map(|hours| copy(&hours.to_string(), CopyPurpose::Schedule, hours));
-        assert_eq!(review_copies(&copies, keep(1), now), [remove("2"), remove("-1000")]);
+        assert_eq!(review_copies(&copies, keep(1), now, now), [remove("2"), remove("-1000")]);
     }
 }

@@ -18,6 +18,8 @@ pub struct DoctorOptions {
     pub cluster_ports: ClusterPorts,
     /// Whether the server is a node already, whose daemon has the ports.
     pub is_member: bool,
+    /// What this server's daemon finds wrong with the clock.
+    pub clock_fault: Option<String>,
     /// The cluster to check the connections with.
     pub join: Option<JoinTarget>,
 }
@@ -81,6 +83,14 @@ pub async fn examine(mut options: DoctorOptions) -> Vec<Finding> {
         (role, options.cluster_ports) = (contact.answer.role, contact.answer.cluster_ports);
     }
     let mut findings = host::examine(&options, role).await;
+    match options.clock_fault.take() {
+        Some(fault) => findings.push(Finding::new("clock", Verdict::Warning, fault)),
+        None if options.is_member && options.join.is_none() => {
+            let detail = "has not jumped, and agrees with the managers that answer";
+            findings.push(Finding::new("clock", Verdict::Ok, detail));
+        }
+        None => {}
+    }
     match contact {
         Ok(contact) => findings.extend(cluster::examine(&options, contact).await),
         Err(finding) => findings.push(finding),

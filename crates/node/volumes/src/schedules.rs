@@ -316,7 +316,8 @@ impl Schedules {
                 }
                 // A part of a set must not replace a whole one.
                 let schedule = schedule.filter(|(_, nodes)| is_whole && nodes.contains(node));
-                for change in review_copies(&copies, schedule.map(|(kept, _)| *kept), now) {
+                let kept = schedule.map(|(kept, _)| *kept);
+                for change in review_copies(&copies, kept, now, pontoon_clock::expiry_time()) {
                     let changed = match &change {
                         CopyChange::Remove(_) if self.has_lost_data(&claim, all_stored).await => {
                             continue;

@@ -1,5 +1,5 @@
-//! Renewal of a certificate that expired while its node was off: the node proves that it has the
-//! certificate's key. Possible for a limited time after the expiry.
+//! Renewal of a certificate that expired while its node was off, or is not valid yet: the node
+//! proves that it has the certificate's key. Possible for a limited time after the expiry.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::identity::request::requested_key;
 use crate::membership::Membership;
 use crate::records::ClusterRecords;
 use crate::rpc::{RpcError, client, error_chain};
-use crate::signing::{RenewResponse, sign};
+use crate::signing::{RenewResponse, sign_until};
 
 /// The request of the node.
 #[derive(Serialize, Deserialize)]
@@ -82,23 +82,27 @@ pub async fn handle_request(
     request: &ExpiredCertificateRequest,
     now: i64,
 ) -> Result<RenewResponse, RpcError> {
-    let peer = check(ca_pem, request, now)?;
+    let (peer, end) = check(ca_pem, request, now)?;
     records.authorize_node(&peer).await?;
     let cluster = records.cluster().await?;
     let newest = records.node(&peer.name, pontoon_store::Read::Linearizable).await?;
     let node = newest.filter(|node| node.matches_certificate(&peer));
     let node = node.ok_or_else(|| crate::records::no_such_node(&peer.name))?;
-    let certificate_pem = sign(&cluster, &node, &request.request_pem)?;
-    tracing::info!(node = peer.name, "renewed an expired certificate");
+    // This manager's clock may be behind. If the new certificate ended before the old one, the
+    // right time could find it expired for too long.
+    let end = u64::try_from(end).unwrap_or_default();
+    let certificate_pem = sign_until(&cluster, &node, &request.request_pem, end)?;
+    tracing::info!(node = peer.name, "renewed a certificate that was out of date");
     Ok(RenewResponse { certificate_pem, role: node.role, raft_id: node.raft_id })
 }
 
-/// Authenticates the node: it must have the key of a certificate that expired recently.
+/// Authenticates the node: it must have the key of a certificate that has not expired long ago.
+/// Also returns the end of that certificate's validity.
 fn check(
     ca_pem: &str,
     request: &ExpiredCertificateRequest,
     now: i64,
-) -> Result<CertifiedPeer, RpcError> {
+) -> Result<(CertifiedPeer, i64), RpcError> {
     let invalid = |e: &(dyn std::error::Error + 'static)| {
         RpcError::forbidden(format!("renew an expired certificate: {}", error_chain(e)))
     };
@@ -106,9 +110,9 @@ fn check(
     let leaf = leaf.map_err(|e| invalid(&e))?;
     let (_, certificate) = X509Certificate::from_der(&leaf).map_err(|e| invalid(&e))?;
     let expired_at = certificate.validity().not_after.timestamp();
-    // Everything but the expiry must be right, so verify the certificate as of the last second of
-    // its validity. One that has not expired is verified as of now.
-    verify(ca_pem, &leaf, expired_at.min(now)).map_err(|e| invalid(&*e))?;
+    // Everything but the dates must be right, so verify the certificate as of the last second of
+    // its validity.
+    verify(ca_pem, &leaf, expired_at).map_err(|e| invalid(&*e))?;
     // The request's signature shows that the node has this key.
     let key = requested_key(&request.request_pem).map_err(|e| invalid(&e))?;
     if key.subject_public_key_info() != certificate.public_key().raw {
@@ -126,11 +130,11 @@ fn check(
         let name = &peer.name;
         return Err(RpcError::forbidden(format!(
             "the certificate of node {name} expired more than {EXPIRED_RENEWAL_DAYS} days ago, at {}: \
-             run `pontoon node rm {name} --force` on a manager and `pontoon leave --force` on {name}, then join again",
+             if the clocks are right, run `pontoon node rm {name} --force` on a manager and `pontoon leave --force` on {name}, then join again",
             Timestamp::from_second(expired_at).unwrap_or_default()
         )));
     }
-    Ok(peer)
+    Ok((peer, expired_at))
 }
 
 /// Verifies a client certificate as of a given time, in seconds since the epoch.
@@ -187,7 +191,9 @@ mod tests {
         let leaf = CertificateDer::from_pem_slice(request.certificate_pem.as_bytes()).unwrap();
         let (_, certificate) = X509Certificate::from_der(&leaf).unwrap();
         let now = certificate.validity().not_after.timestamp() + days * DAY;
-        check(&ca.certificate_pem, request, now).map_err(|error| error.message)
+        check(&ca.certificate_pem, request, now)
+            .map(|(peer, _)| peer)
+            .map_err(|error| error.message)
     }
 
     #[test]
@@ -197,13 +203,27 @@ mod tests {
         let certificate_pem = signed(&ca, &join_request, Some(NodeRole::Worker));
         let request_pem = CertificateRequest::with_key(&join_request.key_pem).unwrap().request_pem;
         let request = ExpiredCertificateRequest { certificate_pem, request_pem };
-        // The first two are before the expiry.
-        for days in [-60, -1, 1, EXPIRED_RENEWAL_DAYS - 1] {
+        // The first is before the certificate's validity, and the next two are within it.
+        for days in [-455, -60, -1, 1, EXPIRED_RENEWAL_DAYS - 1] {
             let peer = check_after(&ca, &request, days).unwrap();
             assert_eq!((peer.name.as_str(), peer.node_id), ("n1", Some(7)), "{days}");
         }
         let late = check_after(&ca, &request, EXPIRED_RENEWAL_DAYS + 1).unwrap_err();
         assert!(late.contains("30 days") && late.contains("pontoon leave --force"), "{late}");
+    }
+
+    #[test]
+    fn a_renewal_does_not_end_before_the_certificate_that_it_replaces() {
+        let ca = CertificateAuthority::create("c").unwrap();
+        let request = CertificateRequest::create().unwrap();
+        let end_of = |end: i64| {
+            let pem = ca.sign_until(&request.request_pem, &Subject::Admin, end.unsigned_abs());
+            let der = certificates(&pem.unwrap()).unwrap().remove(0);
+            X509Certificate::from_der(&der).unwrap().1.validity().not_after.timestamp()
+        };
+        let now = Timestamp::now().as_second();
+        assert_eq!(end_of(now + 900 * DAY), now + 900 * DAY);
+        assert!(end_of(now - DAY) > now + 300 * DAY);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 pub mod address;
 pub mod admins;
+pub mod clock;
 pub mod expired_certificate;
 pub mod gossip_keys;
 pub mod identity;

@@ -34,7 +34,18 @@ pub fn sign(
     node: &NodeRecord,
     request_pem: &str,
 ) -> Result<String, RpcError> {
-    let certificate = sign_by(&cluster.ca, cluster, node, request_pem)?;
+    sign_until(cluster, node, request_pem, 0)
+}
+
+/// [`sign`], with a validity that lasts at least until `end`, in seconds since the epoch.
+pub(crate) fn sign_until(
+    cluster: &ClusterRecord,
+    node: &NodeRecord,
+    request_pem: &str,
+    end: u64,
+) -> Result<String, RpcError> {
+    let certificate = cluster.ca.sign_until(request_pem, &subject(cluster, node), end);
+    let certificate = certificate.map_err(|e| RpcError::bad_request(error_chain(&e)))?;
     let former = cluster.former_ca.as_ref();
     Ok(certificate + former.map_or("", |former| &former.cross_signed_pem))
 }
@@ -49,15 +60,18 @@ pub fn sign_by(
     node: &NodeRecord,
     request_pem: &str,
 ) -> Result<String, RpcError> {
+    let signed = ca.sign(request_pem, &subject(cluster, node));
+    signed.map_err(|e| RpcError::bad_request(error_chain(&e)))
+}
+
+fn subject<'a>(cluster: &'a ClusterRecord, node: &'a NodeRecord) -> Subject<'a> {
     let NodeRecord { name, node_id, role, address, .. } = node;
-    let subject = Subject::Node {
+    Subject::Node {
         name,
         node_id: *node_id,
         role: *role,
         address: *address,
         kubernetes_ip: names::api_address(cluster.service_cidr.network()),
         cluster: &cluster.id,
-    };
-    let signed = ca.sign(request_pem, &subject);
-    signed.map_err(|e| RpcError::bad_request(error_chain(&e)))
+    }
 }

@@ -11,7 +11,7 @@ pub(crate) const REAP_AFTER_MS: u64 = 72 * 3_600_000;
 pub(crate) const REAP_INTERVAL_MS: u64 = 600_000;
 /// How far ahead of this node's clock a generation may be. Clocks may be very wrong. The limit only
 /// ensures that a member can always choose a higher generation than a forged one.
-pub(crate) const MAX_AHEAD_MS: u64 = 365 * 24 * 3_600_000;
+pub(crate) const MAX_AHEAD_MS: u64 = 100 * 365 * 24 * 3_600_000;
 /// How often a suspicion is extended at most, while the suspect's kernel accepts connections.
 pub(crate) const MAX_EXTENSIONS: u8 = 4;
 

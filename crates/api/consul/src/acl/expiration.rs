@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use jiff::Timestamp;
 use pontoon_store::{DeleteRange, Range, Read, WatchRequest};
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -35,7 +34,7 @@ impl ConsulServer {
             let response = store.range(range, Read::Linearizable).await?;
             let expirations = response.kvs.iter().filter_map(|kv| parse_acl_expiration(&kv.key));
             let expirations: Vec<(u64, Uuid)> = expirations.collect();
-            let now_ms = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0);
+            let now_ms = u64::try_from(pontoon_clock::expiry_time().as_millisecond()).unwrap_or(0);
             // The keys are sorted by time.
             let expired_count = expirations.partition_point(|(expires_ms, _)| *expires_ms < now_ms);
             if expired_count > 0 {

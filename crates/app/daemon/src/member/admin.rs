@@ -1,7 +1,7 @@
 //! The parts of a member that the admin API uses.
 
 use futures::future::BoxFuture;
-use pontoon_admin::{Manager, Member, RunningMember};
+use pontoon_admin::{ClockFault, Manager, Member, RunningMember};
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::readiness::NodeReadiness;
 use pontoon_rbac::{Identity, MASTERS};
@@ -51,5 +51,9 @@ impl RunningMember for ClusterMember {
 
     fn outsider_warnings(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(ClusterMember::outsider_warnings(self))
+    }
+
+    fn compare_clocks(&self) -> BoxFuture<'_, Option<ClockFault>> {
+        Box::pin(ClusterMember::compare_clocks(self))
     }
 }

@@ -68,7 +68,7 @@ impl ClusterMember {
 
     /// The nodes that gossip does not see alive or that the leader has lost, and the addresses of
     /// their node APIs.
-    fn dead_nodes(&self, manager: &Manager) -> Vec<(String, SocketAddr)> {
+    pub(super) fn dead_nodes(&self, manager: &Manager) -> Vec<(String, SocketAddr)> {
         let gossip_members = self.gossip().members();
         let gossip_members = gossip_members.borrow();
         let cache = manager.view.read();

@@ -203,6 +203,9 @@ impl ManagerService {
         let (parts, body) = request.into_parts();
         match (&parts.method, parts.uri.path()) {
             (&Method::GET, "/v1/ca") => return Ok(json(&self.tls.credentials().ca_pem)),
+            (&Method::GET, pontoon_cluster::clock::PATH) => {
+                return Ok(pontoon_cluster::clock::serve());
+            }
             (&Method::POST, "/v1/join") => return self.join(body, client_address).await,
             (&Method::POST, probe::PATH) => {
                 let (_permit, request) = self.read_unauthenticated(body).await?;

@@ -1,6 +1,6 @@
 //! The node API (port 10250 by default): logs, exec, readiness, volumes and Docker's API for
 //! managers, and image blobs, copies of volumes and the boot ID for other nodes. These need a
-//! node's certificate. Service accounts and users can get its metrics, and nothing else.
+//! node's certificate. Service accounts and users can get its metrics, and anybody its time.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use pontoon_assignments::reboots;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::listen::{self, AnonymousLimits};
-use pontoon_cluster::readiness;
 use pontoon_cluster::rpc::{Body, RpcError, json};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, allow_stalled_reader};
+use pontoon_cluster::{clock, readiness};
 use pontoon_distribution::Images;
 use pontoon_volumes::LocalVolumes;
 use tokio::net::TcpListener;
@@ -62,6 +62,10 @@ async fn handle(
     limits: AnonymousLimits,
     request: Request<Incoming>,
 ) -> Response<Body> {
+    if request.uri().path() == clock::PATH {
+        return clock::serve();
+    }
+
     let forbidden = |message: &str| RpcError::forbidden(message).into_response();
     // An administrator's certificate has no role.
     let node = peer.as_ref().as_ref().and_then(|peer| Some((peer, peer.role?)));

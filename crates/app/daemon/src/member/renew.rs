@@ -1,7 +1,7 @@
 //! Renews the node's certificate automatically: after two thirds of its validity, when the
-//! cluster's CA is rotated, when the node's address changes, and when it expired while the node was
-//! off. On a manager, also renews what API clients need: the certificate in the administrator's
-//! kubeconfig, and during a CA rotation the manager's second server certificate.
+//! cluster's CA is rotated, when the node's address changes, and when it has expired or is not
+//! valid yet. On a manager, also renews what API clients need: the certificate in the
+//! administrator's kubeconfig, and during a CA rotation the manager's second server certificate.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -33,6 +33,7 @@ pub(super) async fn run(member: ClusterMember) {
         member.inner.manager.as_ref().map(|manager| manager.admins().subscribe());
     loop {
         let check = async {
+            let clock_jumped = pontoon_clock::jumped();
             let is_accepted_by_all = renew_if_due(&member).await;
             let delay = if is_accepted_by_all {
                 backoff.reset();
@@ -44,6 +45,7 @@ pub(super) async fn run(member: ClusterMember) {
                 () = tokio::time::sleep(delay) => {}
                 () = changed(&mut admin_certificates) => {}
                 () = member.inner.ca_bundle_changed.notified() => backoff.reset(),
+                () = clock_jumped => backoff.reset(),
             }
         };
         tokio::select! {
@@ -72,8 +74,8 @@ pub(super) async fn renew_for_address(member: &ClusterMember) {
 }
 
 /// Renews the certificate and the kubeconfig if they are due. If that fails, the old ones stay in
-/// use. Returns whether all nodes and API clients accept this node now: its certificate has not
-/// expired and is from the current CA, and clients that trust only the former CA get a certificate
+/// use. Returns whether all nodes and API clients accept this node now: its certificate is
+/// valid and from the current CA, and clients that trust only the former CA get a certificate
 /// from that one.
 async fn renew_if_due(member: &ClusterMember) -> bool {
     let now = Timestamp::now().as_second();
@@ -87,15 +89,15 @@ async fn renew_if_due(member: &ClusterMember) -> bool {
         tracing::debug!(error = error.message, "failed to present a certificate of the former CA");
     }
     let credentials = member.inner.tls.credentials();
-    let has_expired = credentials.has_expired(now);
+    let is_out_of_date = credentials.is_out_of_date(now);
     if credentials.needs_renewal(now)
         || !credentials.is_signed_by_current_ca()
         || !credentials.is_valid_for_any_node()
         || lacks_address(member, &credentials).await
     {
-        // Managers reject ordinary requests with an expired certificate. A manager whose own has
-        // expired signs a new one itself, see `renew`.
-        let renewed = match has_expired && member.inner.manager.is_none() {
+        // Managers reject ordinary requests with a certificate that is out of date. A manager signs
+        // a new one itself then, see `renew`.
+        let renewed = match is_out_of_date && member.inner.manager.is_none() {
             true => expired_certificate::request_renewal(&member.membership()).await,
             false => renew(member).await,
         };
@@ -103,8 +105,8 @@ async fn renew_if_due(member: &ClusterMember) -> bool {
             Ok(renewed) => use_renewed_certificate(member, renewed),
             Err(error) => {
                 tracing::warn!(error = error.message, "failed to renew this node's certificate");
-                if has_expired {
-                    report_expiry(member, &credentials, &error);
+                if is_out_of_date {
+                    report_dates(member, &credentials, &error);
                 }
                 if error.is_removed() {
                     member.handle_removal();
@@ -117,7 +119,7 @@ async fn renew_if_due(member: &ClusterMember) -> bool {
     }
     let credentials = member.inner.tls.credentials();
     former_certificate.is_ok()
-        && !credentials.has_expired(now)
+        && !credentials.is_out_of_date(now)
         && credentials.is_signed_by_current_ca()
 }
 
@@ -139,10 +141,11 @@ async fn lacks_address(member: &ClusterMember, credentials: &NodeCredentials) ->
 fn use_renewed_certificate(member: &ClusterMember, renewed: Membership) {
     // The certificate is for the role in the node's record. If that is another one, the node is
     // about to change its role, which brings its own certificate. Until then this one is only
-    // useful if the current one has expired.
+    // useful if the current one is out of date. So is one from a manager with a wrong clock.
     let has_other_role = renewed.role != member.membership().role;
     let now = Timestamp::now().as_second();
-    if has_other_role && !member.inner.tls.credentials().has_expired(now) {
+    let is_doubtful = has_other_role || renewed.credentials.is_out_of_date(now);
+    if is_doubtful && !member.inner.tls.credentials().is_out_of_date(now) {
         return;
     }
     match member.set_certificate(renewed.credentials) {
@@ -154,12 +157,17 @@ fn use_renewed_certificate(member: &ClusterMember, renewed: Membership) {
     }
 }
 
-/// Reports an expired certificate in `pontoon status`: other nodes reject this one.
-fn report_expiry(member: &ClusterMember, credentials: &NodeCredentials, renewal_error: &RpcError) {
-    let Ok((_, expiry)) = credentials.validity() else { return };
-    let expiry = Timestamp::from_second(expiry).unwrap_or_default();
+/// Reports a certificate that is out of date in `pontoon status`: other nodes reject this one.
+fn report_dates(member: &ClusterMember, credentials: &NodeCredentials, renewal_error: &RpcError) {
+    let Ok(validity) = credentials.validity() else { return };
+    let [start, end] =
+        <[i64; 2]>::from(validity).map(|time| Timestamp::from_second(time).unwrap_or_default());
+    let fault = match Timestamp::now() < start {
+        true => format!("is not valid before {start} (is the clock right?)"),
+        false => format!("expired at {end}"),
+    };
     member.set_problem(Some(format!(
-        "this node's certificate expired at {expiry} and has not been renewed yet: {}",
+        "this node's certificate {fault} and has not been renewed yet: {}",
         renewal_error.message
     )));
 }
@@ -174,9 +182,9 @@ pub(super) async fn renew(member: &ClusterMember) -> Result<Membership, RpcError
     // gone.
     let is_alone = super::other_managers(&membership).is_empty();
     let response: RenewResponse = match &member.inner.manager {
-        // The only manager signs its own certificate. So does one whose certificate has expired,
-        // which the others would reject.
-        Some(manager) if is_alone || membership.credentials.has_expired(now) => {
+        // The only manager signs its own certificate. So does one whose certificate is out of
+        // date, which the others would reject.
+        Some(manager) if is_alone || membership.credentials.is_out_of_date(now) => {
             manager.sign_own_request(&membership, &body.request_pem).await?
         }
         _ => member.inner.client.call(Method::POST, "/v1/renew", &body).await?,

@@ -47,6 +47,7 @@ pub(super) async fn run(
             vxlan: ports.vxlan_port.unwrap_or(defaults.vxlan),
         },
         is_member: status["cluster"].is_string(),
+        clock_fault: status["clock"].as_str().map(str::to_owned),
         join,
     };
     let spinner = output::spinner("checking");

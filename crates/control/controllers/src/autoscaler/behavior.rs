@@ -4,6 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::{
     HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscalerSpec,
 };
+use pontoon_cache::time;
 use pontoon_model::quantity;
 
 /// 100 % in the unit of tolerances.
@@ -95,7 +96,7 @@ impl ScalingHistory {
     }
 
     pub(super) fn record_change(&mut self, now: Timestamp, added: i32) {
-        self.changes.retain(|(at, _)| now.duration_since(*at) < PERIOD_MAX);
+        self.changes.retain(|(at, _)| time::age(*at, now) < PERIOD_MAX);
         self.changes.push((now, added));
         self.size = self.size.map(|size| size.saturating_add(added));
     }
@@ -117,10 +118,10 @@ impl ScalingHistory {
         recommended: i32,
     ) -> i32 {
         let longest = behavior.up.window.max(behavior.down.window);
-        self.recommendations.retain(|(at, _)| now.duration_since(*at) < longest);
+        self.recommendations.retain(|(at, _)| time::age(*at, now) < longest);
         let within = |window: SignedDuration| {
             let all = self.recommendations.iter();
-            all.filter(move |(at, _)| now.duration_since(*at) < window).map(|(_, size)| *size)
+            all.filter(move |(at, _)| time::age(*at, now) < window).map(|(_, size)| *size)
         };
         let least = within(behavior.up.window).fold(recommended, i32::min);
         let most = within(behavior.down.window).fold(recommended, i32::max);
@@ -155,7 +156,7 @@ impl ScalingHistory {
     /// How many replicas the policies allow to add, or with the `sign` -1 to remove.
     fn allowance(&self, now: Timestamp, rules: &ScalingRules, current: i32, sign: i64) -> i32 {
         let allowances = rules.policies.iter().map(|policy| {
-            let is_recent = |at: Timestamp| now.duration_since(at) < seconds(policy.period_seconds);
+            let is_recent = |at: Timestamp| time::age(at, now) < seconds(policy.period_seconds);
             // Of the two mistakes, too many pods hurt less.
             if sign < 0 && self.earlier_change.is_some_and(is_recent) {
                 return 0;

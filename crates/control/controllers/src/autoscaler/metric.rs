@@ -10,7 +10,7 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use pontoon_cache::pod_state;
+use pontoon_cache::{pod_state, time};
 use pontoon_model::quantity;
 
 use super::adapter::{self, MetricAnswers};
@@ -221,7 +221,7 @@ impl Measurement<'_> {
         let changed = ready.and_then(|ready| ready.last_transition_time.as_ref());
         let (Some(started), Some(changed)) = (started, changed) else { return true };
         let is_ready = pod_state::is_ready(pod);
-        if self.now.duration_since(started.0) < CPU_INITIALIZATION {
+        if time::age(started.0, self.now) < CPU_INITIALIZATION {
             let is_early = |sample: &&Sample| sample.at.duration_since(changed.0) < sample.window;
             return !is_ready || samples.iter().any(is_early);
         }

@@ -138,6 +138,17 @@ fn the_status_follows_from_the_jobs() {
 }
 
 #[test]
+fn times_from_a_clock_that_was_ahead_are_replaced() {
+    let ahead = "2027-11-23T09:00:00Z";
+    let mut has_run = cron_job(json!({"schedule": "@hourly"}), "2026-11-23T07:30:00Z");
+    has_run["status"] = json!({"lastScheduleTime": ahead, "lastSuccessfulTime": ahead});
+    for cron_job in [has_run, cron_job(json!({"schedule": "@hourly"}), ahead)] {
+        let (_, status) = settled_plan(cron_job, &[]);
+        assert_eq!(status, json!({"lastScheduleTime": "2026-11-23T10:00:00Z"}));
+    }
+}
+
+#[test]
 fn a_job_that_a_user_has_started_counts_as_a_success() {
     let cron_job = cron_job(json!({"schedule": "@daily"}), "2026-11-23T07:30:00Z");
     let mut by_hand = job("job a Complete");

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
+use pontoon_cache::time;
 
 use super::CronRun;
 use crate::job::{COMPLETE, final_condition};
@@ -23,7 +24,10 @@ impl CronRun<'_> {
             };
             let mut finished: Vec<&Arc<Job>> =
                 self.jobs.iter().filter(is_concerned).copied().collect();
-            finished.sort_by_key(|job| (started_at(job), job.metadata.name.clone()));
+            // A Job from a clock that was ahead counts as the oldest.
+            let is_past = |at: &Timestamp| !time::is_in_future(*at, self.now);
+            finished
+                .sort_by_key(|job| (started_at(job).filter(is_past), job.metadata.name.clone()));
             let surplus = finished.len().saturating_sub(limit);
             finished.iter().take(surplus).for_each(|job| self.delete_job(job, plan));
         }

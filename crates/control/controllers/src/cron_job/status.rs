@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{CronJobStatus, Job};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pontoon_cache::Key;
+use pontoon_cache::{Key, time};
 use pontoon_model::resource;
 
 use super::{CronRun, scheduled_time};
@@ -52,17 +53,24 @@ impl CronRun<'_> {
     }
 
     /// Updates when the schedule last started a Job, and when one last succeeded, be it one that
-    /// a user has started.
+    /// a user has started. Times from a clock that was ahead do not count: the schedule would wait
+    /// for their date, so it goes on from now.
     fn update_times(&self, status: &mut CronJobStatus) {
+        let is_past = |at: &Time| !time::is_in_future(at.0, self.now);
         let scheduled = self.jobs.iter().filter_map(|job| scheduled_time(job)).map(Time);
-        let stored = status.last_schedule_time.take();
-        status.last_schedule_time = scheduled.chain(stored).max();
+        let mut stored = status.last_schedule_time.take();
+        let created = self.cron_job.metadata.creation_timestamp.as_ref();
+        if !stored.as_ref().or(created).is_none_or(is_past) {
+            stored = Timestamp::from_second(self.now.as_second()).ok().map(Time);
+        }
+        status.last_schedule_time = scheduled.filter(is_past).chain(stored).max();
+
         let is_success =
             |job: &&&Arc<Job>| final_condition(job).is_some_and(|end| end.type_ == COMPLETE);
         let successful = self.jobs.iter().filter(is_success);
         let ends = successful.filter_map(|job| job.status.as_ref()?.completion_time.clone());
         let stored = status.last_successful_time.take();
-        status.last_successful_time = ends.chain(stored).max();
+        status.last_successful_time = ends.chain(stored).filter(is_past).max();
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_backoff::Schedule;
-use pontoon_cache::pod_state;
+use pontoon_cache::{pod_state, time};
 
 use super::JobRun;
 use super::index::IndexFailures;
@@ -40,7 +40,7 @@ impl JobRun<'_> {
 
 fn time_left(now: Timestamp, failures: usize, last_failure: Timestamp) -> Option<Duration> {
     let doublings = u32::try_from(failures.saturating_sub(1)).unwrap_or(u32::MAX);
-    let end = last_failure.checked_add(BACKOFF.delay(doublings)).ok()?;
-    let left = end.duration_since(now);
+    let delay = SignedDuration::try_from(BACKOFF.delay(doublings)).ok()?;
+    let left = delay - time::age(last_failure, now);
     (left > SignedDuration::ZERO).then(|| left.unsigned_abs())
 }

@@ -8,6 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use pontoon_cache::node_state::is_recorded_lost;
+use pontoon_cache::time;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Liveness};
 use pontoon_model::load_balancer::{Grant, LABEL_EXCLUDED, is_of_ingress};
 use pontoon_model::names::{ANNOTATION_SERVES_TRAFFIC, LABEL_SERVICE_NAME};
@@ -158,7 +159,7 @@ impl<'c> Candidates<'c> {
             let is_down = self.cache.liveness(name).is_some_and(|one| one != Liveness::Alive);
             // A move would break the connections that a restart of the daemon leaves alone.
             let grace = SignedDuration::from_secs(SERVING_SECONDS);
-            let left = node.unready_since.map(|since| grace - self.now.duration_since(since));
+            let left = node.unready_since.map(|since| grace - time::age(since, self.now));
             let left = left.map(|left| Duration::try_from(left).unwrap_or_default());
             if let Some(left) = left.filter(|left| is_holder && !left.is_zero()) {
                 self.next_expiry = Some(self.next_expiry.map_or(left, |other| other.min(left)));

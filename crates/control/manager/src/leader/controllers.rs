@@ -159,6 +159,7 @@ async fn reconcile(
     key: Key,
 ) -> (Key, (Duration, Result<Option<Duration>, Status>)) {
     let taken = Instant::now();
+    leader.view.set_skipped_time(pontoon_clock::skipped());
     let (planned, planning) = {
         let cache = leader.view.read();
         let began = Instant::now();

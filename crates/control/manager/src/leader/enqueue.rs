@@ -41,9 +41,15 @@ impl Runners {
         let mut interval = tokio::time::interval(RESYNC_INTERVAL);
         // The rest of the current resync. With many pods it takes too long for one step.
         let mut unsynced = Vec::new().into_iter();
+        let mut clock_jumped = Box::pin(pontoon_clock::jumped());
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
+                // Controllers have planned their next turns by the former time.
+                () = &mut clock_jumped => {
+                    clock_jumped.set(pontoon_clock::jumped());
+                    self.resync.notify_one();
+                }
                 _ = interval.tick() => self.resync.notify_one(),
                 () = self.resync.notified(), if unsynced.len() == 0 => {
                     unsynced = view.read().changes().into_iter();

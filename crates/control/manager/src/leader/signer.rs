@@ -97,6 +97,7 @@ impl Signer {
         let is_finished = is_issued || has(DENIED) || has(FAILED);
         let times = conditions.iter().filter_map(|own| Some(own.last_update_time.as_ref()?.0));
         let changed = times.chain(object.meta.creation_timestamp).max().unwrap_or(now);
+        let changed = pontoon_cache::time::without_leap(changed, pontoon_clock::skipped().as_ref());
         if now.duration_since(changed) > if is_finished { KEEP_FINISHED } else { KEEP_PENDING } {
             let options =
                 DeleteOptions { uid: Some(object.meta.uid.clone()), ..Default::default() };

@@ -30,7 +30,10 @@ pub(super) async fn run(mut leader: Leader, stop: CancellationToken) {
                     leader.view.set_token_key(keys.current_id());
                     // Only a rotation leaves former keys.
                     match keys.stored().last_rotation() {
-                        Some(_) => leader.records.drop_expired_token_keys(now).await,
+                        Some(_) => {
+                            let time = pontoon_clock::expiry_time().as_second();
+                            leader.records.drop_expired_token_keys(time).await
+                        }
                         None => Ok(()),
                     }
                 }

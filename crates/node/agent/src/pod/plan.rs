@@ -14,6 +14,9 @@ use super::spec::{
 use super::state::{ContainerRun, ImageState, PodState, SandboxState, TrackedContainer, after};
 use super::sysctls;
 
+/// No back-off lasts longer. An end that is further away is from a clock that was ahead.
+const PAUSE_MAX: SignedDuration = SignedDuration::from_hours(1);
+
 /// How long a failed pull is shown as `ErrImagePull` before it becomes `ImagePullBackOff`.
 pub(crate) const SHOW_PULL_ERROR: std::time::Duration = std::time::Duration::from_secs(2);
 
@@ -89,7 +92,9 @@ pub(crate) fn plan(now: Timestamp, pod: &Pod, state: &PodState) -> PodPlan {
     }
     match state.sandbox {
         SandboxState::Absent => plan.act(PodAction::PrepareSandbox),
-        SandboxState::Failed { retry_at } if retry_at <= now => plan.act(PodAction::PrepareSandbox),
+        SandboxState::Failed { retry_at } if !is_pending(retry_at, now) => {
+            plan.act(PodAction::PrepareSandbox);
+        }
         SandboxState::Failed { retry_at } => plan.wake(retry_at),
         SandboxState::Ready => sync_containers(now, pod, state, &mut plan),
     }
@@ -194,21 +199,29 @@ fn sync_container(
             if container_state.kill_reason.is_some() && !container_state.stopping =>
         {
             match container_state.kill_at {
-                Some(at) if now < at => plan.wake(at),
+                Some(at) if is_pending(at, now) => plan.wake(at),
                 _ => plan.act(PodAction::Stop(name.to_owned())),
             }
         }
         ContainerRun::Running { .. } => {}
-        ContainerRun::Exited(_) => match policy.restart_at(&container_state) {
-            Some(at) if now < at => plan.wake(at),
+        ContainerRun::Exited(exit) => match policy.restart_at(&container_state) {
+            // Docker's restart delays can be of any length.
+            Some(at) if now < at && exit.finished_at.duration_since(now) <= PAUSE_MAX => {
+                plan.wake(at);
+            }
             Some(_) => start(now, name, &container_state, plan),
             None => {}
         },
         ContainerRun::Waiting(wait) => match wait.retry_at {
-            Some(at) if now < at => plan.wake(at),
+            Some(at) if is_pending(at, now) => plan.wake(at),
             _ => start(now, name, &container_state, plan),
         },
     }
+}
+
+/// Whether a pause that ends at this time still lasts.
+pub(crate) fn is_pending(end: Timestamp, now: Timestamp) -> bool {
+    now < end && end.duration_since(now) <= PAUSE_MAX
 }
 
 /// Plans the start of a container, or the pull of its image before.
@@ -217,7 +230,7 @@ fn start(now: Timestamp, name: &str, container_state: &TrackedContainer, plan: &
         ImageState::Unknown => plan.act(PodAction::Pull(name.to_owned())),
         ImageState::Pulling => {}
         ImageState::Ready => plan.act(PodAction::Start(name.to_owned())),
-        ImageState::Failed { retry_at, .. } if *retry_at <= now => {
+        ImageState::Failed { retry_at, .. } if !is_pending(*retry_at, now) => {
             plan.act(PodAction::Pull(name.to_owned()));
         }
         ImageState::Failed { failed_at, retry_at, .. } => {

@@ -37,7 +37,10 @@ impl ImageGc {
         // Images that were loaded from archives cannot be pulled again, so they are kept.
         let images: Vec<_> = store.images().into_iter().filter(|i| i.can_be_pulled()).collect();
         self.record_usage(images.iter().map(|i| (&i.reference, i.layers.as_slice())), &in_use, now);
-        if self.layers_collected_at.is_none_or(|at| now.duration_since(at) >= LAYER_GC_INTERVAL) {
+        if self
+            .layers_collected_at
+            .is_none_or(|at| now.duration_since(at).abs() >= LAYER_GC_INTERVAL)
+        {
             self.layers_collected_at = Some(now);
             store.collect_garbage(layers_to_keep(agent)).await?;
         }
@@ -77,7 +80,7 @@ impl ImageGc {
 
     /// The images that may be removed, least recently used first.
     fn unused(&self, now: Timestamp) -> Vec<ImageReference> {
-        let is_old_enough = |at: Timestamp| now.duration_since(at) >= MIN_AGE;
+        let is_old_enough = |at: Timestamp| now.duration_since(at).abs() >= MIN_AGE;
         let mut unused: Vec<(Timestamp, &ImageReference)> = self
             .last_used
             .iter()

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use http::{Method, StatusCode};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
+use pontoon_cluster::clock;
 use pontoon_cluster::identity::token::JoinToken;
 use pontoon_cluster::rpc::{RpcError, client};
 use pontoon_config::{DEFAULT_ROUND_TRIP_MS, Ports};
@@ -19,9 +20,7 @@ use crate::{fetch_ca, host, resolve};
 /// The headers of IPv4 and UDP.
 const HEADER_BYTES: usize = 28;
 /// From this difference on, logs and the lifetimes of tokens mislead.
-const CLOCK_WARNING_MS: i64 = 2_000;
-/// Certificates are valid from the day before they were signed.
-const CLOCK_FAILURE_MS: i64 = 24 * 3_600_000;
+const CLOCK_WARNING: SignedDuration = SignedDuration::from_secs(2);
 const NODES_AT_ONCE: usize = 64;
 /// How long a datagram may arrive after the manager's response.
 const LATE_DATAGRAMS: Duration = Duration::from_millis(200);
@@ -40,18 +39,26 @@ pub(super) async fn contact(target: &JoinTarget) -> Result<Contact, Finding> {
     let address = resolve::manager(&target.manager).await.map_err(|e| failure(&e))?;
     let ca = fetch_ca(address, &token).await.map_err(|e| failure(&e))?;
     let manager = Manager { address, ca, token };
-    let before = Timestamp::now().as_millisecond();
-    let answer = manager.probe(None, 0).await.map_err(|error| {
-        match error.status == StatusCode::FORBIDDEN {
-            true => Finding::new(
-                "cluster",
-                Verdict::Skipped,
-                "the manager answers, but its version cannot check more",
-            ),
-            false => failure(&error),
-        }
+    let before = Timestamp::now();
+    let answer = manager.probe(None, 0).await;
+    // A clock that is far off makes the manager's certificate invalid.
+    if answer.is_err()
+        && let Some(ahead) = clock::ahead_of(address).await
+        && ahead.abs() >= clock::DIFFERENCE_MAX
+    {
+        return Err(judge_clock(ahead));
+    }
+
+    let answer = answer.map_err(|error| match error.status == StatusCode::FORBIDDEN {
+        true => Finding::new(
+            "cluster",
+            Verdict::Skipped,
+            "the manager answers, but its version cannot check more",
+        ),
+        false => failure(&error),
     })?;
-    let clock = clock(before, answer.time_ms, Timestamp::now().as_millisecond());
+    let time = Timestamp::from_millisecond(answer.time_ms).unwrap_or_default();
+    let clock = judge_clock(clock::difference(before, time, Timestamp::now()));
     Ok(Contact { manager, answer, clock })
 }
 
@@ -104,19 +111,16 @@ impl Manager {
     }
 }
 
-/// Compares the manager's time with this server's before and after the request.
-fn clock(before_ms: i64, manager_ms: i64, after_ms: i64) -> Finding {
-    let ahead = (before_ms - manager_ms).max(0) + (after_ms - manager_ms).min(0);
-    let result = match ahead.abs() {
-        0..CLOCK_WARNING_MS => {
-            return Finding::new("clock", Verdict::Ok, "agrees with the manager's");
-        }
-        CLOCK_WARNING_MS..CLOCK_FAILURE_MS => Verdict::Warning,
-        _ => Verdict::Failed,
-    };
-    let (seconds, side) = (ahead.abs() / 1000, if ahead > 0 { "ahead of" } else { "behind" });
-    let detail =
-        format!("{seconds} s {side} the manager's: run `timedatectl set-ntp true` on both");
+/// The finding for a clock that is this far ahead of the manager's.
+fn judge_clock(ahead: SignedDuration) -> Finding {
+    if ahead.abs() < CLOCK_WARNING {
+        return Finding::new("clock", Verdict::Ok, "agrees with the manager's");
+    }
+
+    let result =
+        if ahead.abs() < clock::DIFFERENCE_MAX { Verdict::Warning } else { Verdict::Failed };
+    let difference = clock::describe(ahead);
+    let detail = format!("{difference} the manager's: run `timedatectl set-ntp true` on both");
     Finding::new("clock", result, detail)
 }
 
@@ -208,13 +212,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_of_the_request_is_no_difference_of_the_clocks() {
-        assert_eq!(clock(0, 9_000, 10_000).result, Verdict::Ok);
-        let behind = clock(0, 70_000, 10_000);
+    fn a_clock_fails_the_check_when_certificates_would() {
+        let judge = |seconds| judge_clock(SignedDuration::from_secs(seconds));
+        assert_eq!(judge(1).result, Verdict::Ok);
+        let behind = judge(-60);
         assert_eq!(behind.result, Verdict::Warning);
-        assert!(behind.detail.starts_with("60 s behind"), "{behind:?}");
-        let ahead = clock(100_000_000, 0, 100_000_001);
-        assert_eq!(ahead.result, Verdict::Failed);
-        assert!(ahead.detail.starts_with("100000 s ahead"), "{ahead:?}");
+        assert!(behind.detail.starts_with("60 s behind the manager's"), "{behind:?}");
+        assert_eq!(judge(100_000).result, Verdict::Failed);
     }
 }

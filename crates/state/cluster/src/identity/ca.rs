@@ -127,6 +127,17 @@ impl CertificateAuthority {
     /// # Errors
     /// When the request is malformed, or this CA cannot be read.
     pub fn sign(&self, request_pem: &str, subject: &Subject<'_>) -> Result<String, CaError> {
+        self.sign_until(request_pem, subject, 0)
+    }
+
+    /// [`CertificateAuthority::sign`], with a validity that lasts at least until `end`, in seconds
+    /// since the epoch.
+    pub(crate) fn sign_until(
+        &self,
+        request_pem: &str,
+        subject: &Subject<'_>,
+        end: u64,
+    ) -> Result<String, CaError> {
         let issuer = self.issuer()?;
         let key = requested_key(request_pem).map_err(CaError::Request)?;
         let sign_error = |source| {
@@ -137,7 +148,10 @@ impl CertificateAuthority {
             };
             CaError::Sign(name, source)
         };
-        let params = subject_params(subject, self.server_name.as_deref()).map_err(sign_error)?;
+        let mut params =
+            subject_params(subject, self.server_name.as_deref()).map_err(sign_error)?;
+        let end = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(end);
+        params.not_after = params.not_after.max(end);
         Ok(params.signed_by(&key, &issuer).map_err(sign_error)?.pem())
     }
 
@@ -182,6 +196,8 @@ fn ca_params(common_name: &str, cluster: &str) -> CertificateParams {
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     set_validity(&mut params, CA_DAYS);
+    // Nothing renews a CA, so clients must accept one that was created with a clock that was ahead.
+    params.not_before = params.not_before.min(rcgen::date_time_ymd(2020, 1, 1));
     params
 }
 

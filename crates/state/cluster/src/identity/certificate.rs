@@ -146,10 +146,11 @@ impl NodeCredentials {
         Ok((validity.not_before.timestamp(), validity.not_after.timestamp()))
     }
 
-    /// Whether the certificate has expired at `now` (seconds since the epoch).
+    /// Whether `now` (seconds since the epoch) is outside the certificate's validity: it has
+    /// expired, or a clock that was ahead has dated it.
     #[must_use]
-    pub fn has_expired(&self, now: i64) -> bool {
-        self.validity().is_ok_and(|(_, not_after)| now > not_after)
+    pub fn is_out_of_date(&self, now: i64) -> bool {
+        self.validity().is_ok_and(|(not_before, not_after)| now < not_before || now > not_after)
     }
 
     /// Whether the certificate is valid for a server with this address. A manager's may lack one:
@@ -174,11 +175,11 @@ impl NodeCredentials {
     }
 
     /// Whether two thirds of the certificate's validity have passed at `now` (seconds since the
-    /// epoch), or it cannot be read.
+    /// epoch), or it is not valid yet, or cannot be read.
     #[must_use]
     pub fn needs_renewal(&self, now: i64) -> bool {
         self.validity().map_or(true, |(not_before, not_after)| {
-            now >= not_before + (not_after - not_before) / 3 * 2
+            now < not_before || now >= not_before + (not_after - not_before) / 3 * 2
         })
     }
 }

@@ -58,7 +58,7 @@ impl ClusterRecords {
             let found = self.get(KEY.into(), Read::Linearizable).await?;
             let (mut certificates, revision): (AdminCertificates, u64) = found.unwrap_or_default();
             change(&mut certificates);
-            certificates.prune(now);
+            certificates.prune(now.min(pontoon_clock::expiry_time().as_second()));
             if self.compare_and_swap(KEY.into(), revision, encode(&certificates)).await? {
                 return Ok(certificates);
             }

@@ -2,11 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::clock::DIFFERENCE_MAX;
 use crate::identity::NodeRole;
 use crate::identity::token::JoinToken;
 
 /// The default TTL in seconds.
 const DEFAULT_TTL_SECONDS: u32 = 24 * 3600;
+/// The end of a former token that does not expire.
+pub(super) const NEVER: i64 = i64::MAX;
 
 /// The lifetimes of the join tokens. Managers of version 0.1.0 drop them when they
 /// write the cluster's record; their tokens never expire.
@@ -64,6 +67,14 @@ impl TokenState {
     /// Whether less than half of the current token's TTL is left, so that it might expire before
     /// the user has used it.
     pub(super) fn needs_renewal(&self, now: i64) -> bool {
-        self.expires.is_some_and(|end| end - now < self.effective_ttl() / 2)
+        let is_short = |end: i64| end - now < self.effective_ttl() / 2;
+        self.expires.is_some_and(|end| is_short(end) || !self.is_valid(end, now))
+    }
+
+    /// Whether a token that ends at `end` is valid. One that would outlast the TTL is not: a clock
+    /// that was ahead has dated it.
+    pub(super) fn is_valid(&self, end: i64, now: i64) -> bool {
+        let longest = self.effective_ttl().saturating_add(DIFFERENCE_MAX.as_secs());
+        now < end && (end == NEVER || end - now <= longest)
     }
 }

@@ -3,7 +3,7 @@
 use pontoon_store::Read;
 use rand::RngExt;
 
-use super::token_times::TokenState;
+use super::token_times::{NEVER, TokenState};
 use super::{CLUSTER_KEY, ClusterRecord, ClusterRecords, encode};
 use crate::identity::NodeRole;
 use crate::identity::certificate::certificates;
@@ -30,11 +30,12 @@ impl ClusterRecord {
     #[must_use]
     pub fn role_of(&self, token: &JoinToken, now: i64) -> Option<NodeRole> {
         [NodeRole::Manager, NodeRole::Worker].into_iter().find(|role| {
-            let TokenState { expires, former, .. } = self.token_times.for_role(*role);
-            let is_former =
-                former.as_ref().is_some_and(|(former, end)| former.same_as(token) && now < *end);
+            let state = self.token_times.for_role(*role);
+            let is_valid = |end: i64| state.is_valid(end, now);
+            let former = state.former.as_ref();
+            let is_former = former.is_some_and(|(old, end)| old.same_as(token) && is_valid(*end));
             let is_current = self.token(*role).same_as(token);
-            is_former || (is_current && expires.is_none_or(|end| now < end))
+            is_former || (is_current && state.expires.is_none_or(is_valid))
         })
     }
 
@@ -57,8 +58,11 @@ impl ClusterRecord {
             TokenRequest::Reuse if !state.needs_renewal(now) => return Ok(false),
             // The current token becomes the former one, unless it has expired.
             TokenRequest::Reuse | TokenRequest::Renew => {
-                let expires = state.expires.unwrap_or(i64::MAX);
-                (state.ttl, (now < expires).then(|| (self.token(role).clone(), expires)))
+                let expires = state.expires.unwrap_or(NEVER);
+                (
+                    state.ttl,
+                    state.is_valid(expires, now).then(|| (self.token(role).clone(), expires)),
+                )
             }
             TokenRequest::Rotate { ttl } => (ttl.or(state.ttl), None),
         };
@@ -169,5 +173,17 @@ pub(super) mod tests {
         assert_eq!(cluster.role_of(&token, NOW), None);
         let token = cluster.worker_token.clone();
         assert_eq!(cluster.role_of(&token, NOW + 24 * HOUR), None, "new tokens expire");
+    }
+
+    #[test]
+    fn a_token_from_a_clock_that_was_ahead_is_replaced() {
+        let (now, year) = (1_800_000_000, 365 * 24 * 3600);
+        let mut cluster = cluster(TokenTimes::new(now + year));
+        let misdated = cluster.worker_token.clone();
+        assert_eq!(cluster.role_of(&misdated, now), None);
+
+        assert!(cluster.renew_token(NodeRole::Worker, TokenRequest::Reuse, now).unwrap());
+        assert_eq!(cluster.role_of(&cluster.worker_token, now), Some(NodeRole::Worker));
+        assert_eq!(cluster.role_of(&misdated, now + year), None);
     }
 }

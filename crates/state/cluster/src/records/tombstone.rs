@@ -83,7 +83,8 @@ impl ClusterRecords {
             for range in dependents {
                 txn = txn.then(range.clone());
             }
-            for expired in self.tombstones_before(now - TOMBSTONE_TTL_SECONDS).await? {
+            let expired_before = pontoon_clock::expiry_time().as_second() - TOMBSTONE_TTL_SECONDS;
+            for expired in self.tombstones_before(expired_before).await? {
                 txn = txn.then(DeleteRange::key(expired));
             }
             if self.store.txn(txn).await.map_err(|e| RpcError::internal(&e))?.succeeded {

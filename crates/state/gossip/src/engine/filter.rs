@@ -40,8 +40,8 @@ impl GossipEngine {
         Some((header, filtered))
     }
 
-    /// Whether the generation of an identity can be from a clock: it is at most a year ahead of
-    /// this node's time of day.
+    /// Whether the generation of an identity can be from a clock: it is at most 100 years ahead
+    /// of this node's time of day.
     pub(super) fn is_plausible(&self, id: &Id) -> bool {
         let is_plausible = self.records.lock().is_plausible(id.generation);
         if !is_plausible {

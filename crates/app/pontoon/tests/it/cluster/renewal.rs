@@ -1,5 +1,5 @@
 //! Automatic renewal of node certificates. A manager signs its own, a worker gets one from a
-//! manager. The tests replace the certificates of stopped nodes by older ones.
+//! manager. The tests replace the certificates of stopped nodes by others.
 
 use std::fs;
 use std::io;
@@ -18,6 +18,8 @@ use crate::world::{World, machines, text, wait_until};
 scenario!(two_nodes: set_up => [
     certificates_that_are_due_are_renewed,
     expired_certificates_are_renewed,
+    certificates_from_a_clock_that_was_ahead_are_renewed,
+    a_leap_of_the_clock_is_named_and_deletes_nothing,
     a_worker_joins_again_long_after_the_expiry,
 ]);
 
@@ -106,6 +108,60 @@ fn expired_certificates_are_renewed(Cluster { world, ca }: &Cluster) {
     }
     world.wait_for_nodes("a", 2);
     switch_off(world);
+}
+
+fn certificates_from_a_clock_that_was_ahead_are_renewed(Cluster { world, ca }: &Cluster) {
+    for machine in ["a", "b"] {
+        let misdated = set_expired_certificate(world, machine, ca, -455);
+        world.start(machine);
+        wait_for_renewal(world, machine, &misdated);
+    }
+    world.wait_for_nodes("a", 2);
+    wait_until("b has no problem", || {
+        let status = world.json_or_null("b", &["status"]);
+        (status["ready"] == true && status["problem"].is_null()).then_some(())
+    });
+    switch_off(world);
+}
+
+/// For a node that last ran a year ago by its own record, the clock is a year ahead.
+fn a_leap_of_the_clock_is_named_and_deletes_nothing(Cluster { world, .. }: &Cluster) {
+    let year_ago = jiff::Timestamp::now() - jiff::SignedDuration::from_hours(365 * 24);
+    let history = world.data_dir("a").join("clock.json");
+    fs::write(&history, json!({"seen": year_ago}).to_string()).unwrap();
+    world.start("a");
+    wait_until("a responds", || world.config_map_names("a"));
+
+    let warning = text(&world.json("a", &["status"])["warning"]);
+    assert!(warning.contains("clock has jumped 365 days ahead"), "{warning}");
+    let findings = world.pontoon("a", &["doctor"]).out;
+    assert!(findings.contains("jumped"), "{findings}");
+
+    // Both Jobs have finished just before the leap. The second is the control.
+    let jobs = "/apis/batch/v1/namespaces/default/jobs";
+    for (name, ttl) in [("kept", 3600), ("expired", 0)] {
+        let pod = json!({"restartPolicy": "Never", "containers": [{"name": "c", "image": "none"}]});
+        let spec = json!({
+            "managedBy": "example.com/queue", "ttlSecondsAfterFinished": ttl,
+            "template": {"spec": pod},
+        });
+        let mut job =
+            world.api_create("a", jobs, &json!({"metadata": {"name": name}, "spec": spec}));
+        let time = format!("{year_ago:.0}");
+        let condition = |kind| json!({"type": kind, "status": "True", "lastTransitionTime": time});
+        let conditions = ["FailureTarget", "Failed"].map(condition);
+        job["status"] = json!({"startTime": time, "conditions": conditions});
+        let response = world.api_request("a", "PUT", &format!("{jobs}/{name}/status"), &job);
+        let (code, body) = response.unwrap();
+        assert_eq!(code, 200, "{body}");
+    }
+    let code =
+        |name| Some(world.api_request("a", "GET", &format!("{jobs}/{name}"), &Value::Null).ok()?.0);
+    wait_until("the control is deleted", || (code("expired")? == 404).then_some(()));
+    assert_eq!(code("kept"), Some(200));
+
+    world.kill("a");
+    fs::remove_file(history).unwrap();
 }
 
 /// After 40 days, b has to leave and join again, as its status recommends.

@@ -134,6 +134,10 @@ impl Certifier {
             Step::SetProblem(problem) => {
                 case.secret.set_problem(leader, problem.as_deref()).await?
             }
+            // The certificate may only seem to have expired.
+            Step::DeleteSecret if pontoon_clock::skipped().is_some() => {
+                return Ok(Some(Duration::from_hours(1)));
+            }
             Step::DeleteSecret => case.secret.delete(leader).await?,
             Step::Store(record) => self.store(case, *record).await?,
             Step::RemoveRecords(index) => self.remove_records(case, index).await?,

@@ -122,6 +122,17 @@ fn a_crashed_container_restarts_at_once_and_then_with_back_off() {
 }
 
 #[test]
+fn a_back_off_from_a_clock_that_was_ahead_has_ended() {
+    let (pod, mut state, year) = (pod_with_policy("Always"), ready(), 365 * 24 * 3600);
+    set_exited(&mut state, "a", 1, year);
+    set_exited(&mut state, "a", 1, year + 1);
+    check(0, &pod, &state, &[pull("a")], None);
+
+    state.sandbox = SandboxState::Failed { retry_at: at(year) };
+    check(0, &pod, &state, &[PodAction::PrepareSandbox], None);
+}
+
+#[test]
 fn the_restart_policy_decides_about_exited_containers() {
     for (policy, code, restarts) in
         [("Always", 0, true), ("OnFailure", 0, false), ("OnFailure", 1, true), ("Never", 1, false)]

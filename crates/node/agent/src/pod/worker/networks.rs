@@ -104,7 +104,7 @@ impl PodWorker {
     pub(super) async fn update_networks(&mut self) -> Option<Timestamp> {
         let due = self.networks.due?;
         let sandbox = self.sandbox.clone()?;
-        if self.shared.now() < due {
+        if crate::pod::plan::is_pending(due, self.shared.now()) {
             return Some(due);
         }
         // The routes of its other interfaces depend on that one.

@@ -85,7 +85,8 @@ impl PodWorker {
             let Some(source) = source else { return };
             let mut failures: u32 = 0;
             loop {
-                tokio::time::sleep(delay).await;
+                // After a jump of the clock, the token may have expired.
+                tokio::time::timeout(delay, pontoon_clock::jumped()).await.ok();
                 match request(source.as_ref(), wanted.clone()).await {
                     Ok(issued) => {
                         (delay, failures) = (renewal_delay(issued.seconds), 0);

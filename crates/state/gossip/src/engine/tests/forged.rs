@@ -196,8 +196,8 @@ fn an_invalid_update_does_not_discard_the_rest_of_the_message() {
 fn a_node_with_a_slow_clock_accepts_others_once_the_clock_is_set() {
     let mut cluster = GossipCluster::joined(2, 24);
     let from = identity(&mut cluster, OBSERVER, OBSERVER);
-    // The clock of node `slow` is 60 years behind that of `b`: a generation is the time of a node's
-    // start, and `MAX_AHEAD_MS` is a year.
+    // The clock of node `slow` is far behind that of `b`: a generation is the time of a node's
+    // start.
     let id = Id { generation: 60 * MAX_AHEAD_MS, name: "b".into(), ..from.clone() };
     let real_time = Duration::from_millis(id.generation);
     let peer = PeerState { id, incarnation: 0, state: SwimState::Alive, age_ms: 0 };

@@ -1,0 +1,86 @@
+//! Finds nodes whose clocks differ from this node's, for `pontoon status` and `pontoon doctor`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use jiff::SignedDuration;
+use pontoon_admin::ClockFault;
+use pontoon_cluster::clock;
+
+use super::ClusterMember;
+
+/// Timeout per node, while a user waits.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// The most nodes that are asked, all at the same time.
+const NODES_MAX: usize = 64;
+/// The smallest difference that is reported.
+const DIFFERENCE_MIN: SignedDuration = SignedDuration::from_secs(10);
+
+impl ClusterMember {
+    /// Compares this node's clock with those of the managers. A manager also asks the nodes that
+    /// are lost, since a wrong clock may be the cause.
+    pub(super) async fn compare_clocks(&self) -> Option<ClockFault> {
+        let membership = self.membership();
+        let managers = super::other_managers(&membership).into_iter();
+        let mut nodes: Vec<_> = managers.map(|manager| (manager.name, manager.address)).collect();
+        let manager_count = nodes.len();
+        if let Ok(manager) = self.manager() {
+            let mut lost = self.dead_nodes(manager);
+            lost.retain(|(name, _)| membership.managers.iter().all(|other| other.name != *name));
+            nodes.extend(lost);
+        }
+
+        let ask = async |(name, address)| {
+            let ahead = tokio::time::timeout(TIMEOUT, clock::ahead_of(address)).await;
+            Some((name, ahead.ok()??))
+        };
+        let answers = join_all(nodes.into_iter().take(NODES_MAX).map(ask)).await;
+        let of_managers: Vec<_> = answers.iter().take(manager_count).flatten().collect();
+        let is_far_off =
+            |(_, ahead): &&(String, SignedDuration)| ahead.abs() >= clock::DIFFERENCE_MAX;
+        let is_locked_out = !of_managers.is_empty() && of_managers.iter().all(is_far_off);
+
+        describe(answers.into_iter().flatten()).map(|message| ClockFault { message, is_locked_out })
+    }
+}
+
+/// Names the nodes whose clocks differ from this node's.
+fn describe(answers: impl Iterator<Item = (String, SignedDuration)>) -> Option<String> {
+    let mut by_difference: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (name, ahead) in answers.filter(|(_, ahead)| ahead.abs() >= DIFFERENCE_MIN) {
+        by_difference.entry(clock::describe(ahead)).or_default().push(name);
+    }
+
+    let part = |(difference, names): (String, Vec<String>)| {
+        format!("{difference} that of {}", names.join(", "))
+    };
+    let parts: Vec<String> = by_difference.into_iter().map(part).collect();
+    (!parts.is_empty()).then(|| {
+        format!(
+            "this node's clock is {}: run `timedatectl set-ntp true` on the node whose clock is wrong",
+            parts.join(", and ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_with_the_same_difference_are_named_together() {
+        let year = 365 * 24 * 3600;
+        let message = |answers: &[(&str, i64)]| {
+            let answer = |(name, ahead): &(&str, i64)| {
+                ((*name).to_owned(), SignedDuration::from_secs(*ahead))
+            };
+            describe(answers.iter().map(answer))
+        };
+        assert_eq!(message(&[("a", 0), ("b", -9)]), None);
+        let message = message(&[("a", year), ("b", year - 1), ("c", -60), ("d", 1)]).unwrap();
+        let expected =
+            "this node's clock is 365 days ahead of that of a, b, and 60 s behind that of c:";
+        assert!(message.starts_with(expected), "{message}");
+    }
+}
