@@ -4,6 +4,7 @@
 //! problems that nodes meet.
 
 pub mod certificate;
+mod challenge;
 pub mod claim;
 pub mod compiler;
 pub mod gateway;

@@ -15,8 +15,8 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use pontoon_routes::path::RequestPath;
 use pontoon_routes::table::{
-    Filter, Found, HeaderChanges, Protocol, RequestHead, Route, RouteTable, StickyCookie,
-    WeightedBackend, cookie,
+    Filter, Found, HeaderChanges, Protocol, RequestHead, Route, StickyCookie, WeightedBackend,
+    cookie,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -31,8 +31,6 @@ use crate::mirror;
 use crate::refusal::Refusal;
 use crate::served::{OF_INGRESSES, Served};
 use crate::tunnel::Upgrade;
-
-const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
 /// What filters do to whatever response there is.
 #[derive(Default)]
@@ -188,8 +186,7 @@ fn find_route<'t>(
     path: &RequestPath<'_>,
 ) -> Result<&'t Arc<Route>, Refusal> {
     let (table, host) = (&served.table, request.host);
-    let token = path.decoded.strip_prefix(CHALLENGES).filter(|_| request.address.is_none());
-    if let Some(answer) = token.and_then(|token| answer(table, host, token)) {
+    if let Some(answer) = table.challenge_answer(request, path) {
         return Err(Refusal::answer(StatusCode::OK, answer));
     }
     let route = match table.find(request, path) {
@@ -210,16 +207,6 @@ fn find_route<'t>(
         ));
     }
     Ok(route)
-}
-
-/// The answer to an HTTP-01 challenge. It needs no state but the account's thumbprint, so that
-/// every node can give it.
-fn answer(table: &RouteTable, host: &str, token: &str) -> Option<String> {
-    let is_base64 = token.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_');
-    let is_ours = table.hosts.get(host)?.answers_challenges;
-    let thumbprint = table.settings.acme_thumbprint.as_ref()?;
-    (is_ours && is_base64 && (16..=256).contains(&token.len()))
-        .then(|| format!("{token}.{thumbprint}"))
 }
 
 impl<'t> Choice<'t> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::hosts::HostTls;
 use super::site::{Rule, Site, Target};
 use crate::claim::{Claim, Rank};
-use crate::table::{ANY_HOST, Filter, Host, Route, WeightedBackend};
+use crate::table::{ANY_HOST, Filter, Forwarding, Host, Route, WeightedBackend};
 
 /// A host, and how it came about.
 #[derive(Debug)]
@@ -130,6 +130,15 @@ fn choose<'s>(
 fn routes(chosen: &Chosen<'_>, has_tls: bool) -> Vec<Route> {
     let has_tls = has_tls || chosen.site.options.is_passthrough;
     let main = chosen.site.route(chosen.rule, has_tls);
+    if let Target::Service(port) = &chosen.rule.target
+        && main.path.is_of_challenge()
+    {
+        // A solver may add its path to an Ingress whose annotations are meant for the site.
+        let backends = vec![WeightedBackend { name: port.to_string(), weight: 1, filters: vec![] }];
+        let (filters, forwarding) = (Vec::new(), Forwarding::default());
+        return vec![Route { filters, backends, forwarding, ..main }];
+    }
+
     let canary =
         chosen.canary.filter(|(site, _)| !site.is_closed && main.filters != [Filter::Closed]);
     let canary =

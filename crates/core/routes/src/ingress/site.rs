@@ -10,6 +10,7 @@ use super::ServicePort;
 use super::annotations::Annotations;
 use super::hosts::{References, auth_secret, claim_of, has_catch_all};
 use super::options::Options;
+use crate::challenge::token_of;
 use crate::claim::Claim;
 use crate::path::decode;
 use crate::table::{ANY_HOST, Filter, PathMatch, Pattern, Route, WeightedBackend};
@@ -133,6 +134,8 @@ impl Site {
         let mut target = self.target(&rule.backend);
         let path = match rule.path_type.as_str() {
             "Exact" => PathMatch::Exact(decode(&text)),
+            // Before 1.18, cert-manager leaves the type of its paths to the controller.
+            _ if token_of(&text).is_some() => PathMatch::Exact(text.clone()),
             // It matches every path in either way.
             _ if text == "/" => prefix(&text),
             _ if self.options.has_regex_paths => {

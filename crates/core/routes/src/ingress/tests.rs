@@ -360,6 +360,77 @@ fn any_ingress_of_a_secret_can_ask_for_its_certificate() {
     }
 }
 
+const TOKEN: &str = "0123456789-abcdefghij_ABCDEFGHIJ";
+
+fn challenge_request<'r>(host: &'r str, headers: &'r HeaderMap) -> RequestHead<'r> {
+    let (address, port, method) = (None, HTTP_PORT, &Method::GET);
+    RequestHead { host, address, port, is_tls: false, method, query: None, headers }
+}
+
+#[test]
+fn a_solver_wins_over_the_answer_of_the_cluster() {
+    let path = |token: &str| format!("/.well-known/acme-challenge/{token}");
+    let mut shop = ingress("n/1", &["a Prefix / web"], &[("cert-manager.io/issuer", "ca")]);
+    shop["spec"]["tls"] = json!([{"hosts": ["a"], "secretName": "key"}]);
+    // The host is not the second one's.
+    for (source, is_solved) in [("n/2", true), ("other/2", false)] {
+        let solver = ingress(source, &[&format!("a Exact {} solver", path(TOKEN))], &[]);
+        let mut table = table(&[shop.clone(), solver]);
+        Arc::make_mut(&mut table.settings).acme_thumbprint = Some("print".to_owned());
+        let answer = |token: &str| {
+            let (path, headers) = (path(token), HeaderMap::new());
+            let request = challenge_request("a", &headers);
+            table.challenge_answer(&request, &RequestPath::parse(&path).unwrap())
+        };
+
+        assert_eq!(answer(TOKEN).is_none(), is_solved);
+        assert_eq!(answer("another-token-of-the-ca").unwrap(), "another-token-of-the-ca.print");
+        assert_eq!(answer("short"), None);
+    }
+}
+
+#[test]
+fn no_annotation_of_a_site_stands_between_the_ca_and_a_solver() {
+    let path = format!("/.well-known/acme-challenge/{TOKEN}");
+    let obstacles = [
+        ("force-ssl-redirect", "true"),
+        ("whitelist-source-range", "10.0.0.0/8"),
+        ("auth-url", "http://sso.test/check"),
+        ("rewrite-target", "/app"),
+        ("permanent-redirect", "https://b.test"),
+        ("pontoon.io/closed", "for repairs"),
+    ];
+    for (obstacle, kind) in obstacles.iter().zip(["Exact", "ImplementationSpecific"].iter().cycle())
+    {
+        let rule = format!("a {kind} {path} solver");
+        let rules = [rule.as_str(), "a Prefix / web"];
+        let table = table(&[ingress("n/1", &rules, &[*obstacle, ("backend-protocol", "GRPC")])]);
+        let route = |path: &str| {
+            let headers = HeaderMap::new();
+            let request = challenge_request("a", &headers);
+            let found = table.find(&request, &RequestPath::parse(path).unwrap());
+            let Found::Route(route) = found else { panic!("{found:?}") };
+            Arc::clone(route)
+        };
+
+        let solver = route(&path);
+        assert_eq!(solver.backends[0].name, "n/solver:80");
+        assert!(solver.filters.is_empty() && solver.forwarding.protocol.is_none(), "{obstacle:?}");
+        assert!(!route(&format!("{path}/more")).filters.is_empty(), "{obstacle:?}");
+    }
+}
+
+#[test]
+fn a_name_keeps_the_routes_of_its_wildcard_beside_a_solver() {
+    let path = format!("/.well-known/acme-challenge/{TOKEN}");
+    let table = table(&[
+        ingress("n/1", &["*.test Prefix / web"], &[]),
+        ingress("n/2", &[&format!("a.test Exact {path} solver")], &[]),
+    ]);
+    let url = format!("a.test{path}");
+    check(&table, &[("a.test/", "web"), (url.as_str(), "solver")]);
+}
+
 #[test]
 fn the_page_shares_its_host_with_nobody() {
     let shared = [("pontoon.io/share-hosts", "*")];

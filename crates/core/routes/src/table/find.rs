@@ -178,8 +178,9 @@ impl Host {
         self.routes.iter().any(takes) || self.listeners.iter().any(|it| (it.port, true) == entrance)
     }
 
+    /// A solver's does not count, or the name would lose the routes of its wildcard meanwhile.
     fn has_ingresses(&self) -> bool {
-        self.routes.iter().any(|route| route.listener.is_none())
+        self.routes.iter().any(|route| route.listener.is_none() && !route.path.is_of_challenge())
     }
 }
 
