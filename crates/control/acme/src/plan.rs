@@ -27,6 +27,8 @@ const SUSPECT_AGE_SHARE: u32 = 9;
 /// It has no time, since that would change in all waiting Secrets with each order.
 const WAITS_FOR_BUDGET: &str = "the order waits for its turn: this namespace or the cluster has \
                                 used its share of the orders that the CA allows in 3 hours";
+const AWAITS_CERT_MANAGER: &str = "Pontoon no longer renews this certificate, and cert-manager has \
+                                   not replaced it yet; see `kubectl describe certificates`";
 /// The most hosts whose obstacles are named.
 const OBSTACLES_MAX: usize = 3;
 
@@ -56,6 +58,8 @@ pub enum SecretState {
         /// False for one of cert-manager that Pontoon has not written to yet.
         is_labelled: bool,
     },
+    /// One that an installed cert-manager has written, and that still has Pontoon's marks.
+    Replaced,
 }
 
 /// When to ask the CA again for the renewal window of a certificate. It is not stored, so that an
@@ -72,6 +76,8 @@ pub struct Situation {
     pub now: Timestamp,
     /// The hosts that Ingresses want in the Secret, sorted; `None` if none wants it.
     pub hosts: Option<Vec<String>>,
+    /// Whether cert-manager is asked to fill the Secret. Then `hosts` is `None`.
+    pub is_left_to_cert_manager: bool,
     pub secret: SecretState,
     pub record: Record,
     /// `None` until a CA's terms are accepted.
@@ -90,6 +96,8 @@ pub enum Step {
     SelfSign(Option<String>),
     SetProblem(Option<String>),
     DeleteSecret,
+    /// Remove Pontoon's label and annotations from the Secret.
+    Release,
     /// Store this record, or delete it if it is empty.
     Store(Box<Record>),
     /// Remove the TXT records of the leftover with this index.
@@ -156,7 +164,7 @@ impl Situation {
     pub fn certificate(&self) -> Option<&Certificate> {
         match &self.secret {
             SecretState::Managed { certificate, .. } => certificate.as_ref(),
-            SecretState::Missing | SecretState::Foreign => None,
+            SecretState::Missing | SecretState::Foreign | SecretState::Replaced => None,
         }
     }
 
@@ -246,6 +254,9 @@ impl Situation {
 
     /// What the Secret itself needs, if anything.
     fn secret_step(&self, due: Option<&Request>) -> Option<Step> {
+        if let Some(step) = self.handover_step() {
+            return Some(step);
+        }
         let Some(hosts) = self.wanted_hosts() else {
             // A CA's certificate stays: the Ingress may come back, and the CA limits orders.
             let is_ours = matches!(self.secret, SecretState::Managed { is_labelled: true, .. });
@@ -267,6 +278,20 @@ impl Situation {
         let is_current =
             matches!(&self.secret, SecretState::Managed { problem: old, .. } if *old == problem);
         (!is_current).then_some(Step::SetProblem(problem))
+    }
+
+    /// What a Secret needs that passes to cert-manager. A CA's certificate serves until then. Any
+    /// other is deleted as unwanted: cert-manager might keep it, or stop at its key.
+    fn handover_step(&self) -> Option<Step> {
+        match &self.secret {
+            SecretState::Replaced => Some(Step::Release),
+            SecretState::Managed { problem, .. } if self.is_left_to_cert_manager => {
+                let is_news = problem.as_deref() != Some(AWAITS_CERT_MANAGER);
+                let step = Step::SetProblem(Some(AWAITS_CERT_MANAGER.to_owned()));
+                (is_news && self.valid_ca_certificate().is_some()).then_some(step)
+            }
+            _ => None,
+        }
     }
 
     /// Why the Secret lacks a certificate from the CA for some host, or gets no new one.

@@ -8,6 +8,7 @@ mod entry;
 mod gateway;
 mod key;
 pub mod node_state;
+pub mod operators;
 pub mod pod_state;
 pub mod relations;
 mod settings;

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use crate::entry::CachedObject;
 use crate::gateway::GatewayObject;
+use crate::operators::secret_of_certificate;
 
 /// A value by which the cache finds objects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +21,8 @@ pub enum Relation {
     Host(String),
     /// Ingresses and Gateways that name the Secret with this namespace and name.
     ServedWith(String, String),
+    /// Certificates of cert-manager that name the Secret with this namespace and name.
+    IssuedInto(String, String),
     /// Ingresses and routes that lead to the Service with this namespace and name.
     RoutesTo(String, String),
     /// Routes with a parent of this namespace and name.
@@ -79,6 +82,9 @@ pub(crate) fn of(entry: &CachedObject) -> Vec<Relation> {
     }
     if let Some(object) = entry.gateway() {
         return of_gateway(object, &namespace());
+    }
+    if let Some(secret) = secret_of_certificate(entry) {
+        return vec![Relation::IssuedInto(namespace(), secret)];
     }
     let Some(volume) = entry.get::<PersistentVolume>() else {
         return of_ingress(entry);

@@ -13,19 +13,22 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::networking::v1::Ingress;
+use pontoon_cache::operators::CERT_MANAGER;
 use pontoon_cache::relations::{Relation, has_foreign_status};
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_model::load_balancer::{INGRESS_SERVICE, status_addresses};
 use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, NAMESPACE_SYSTEM};
 use pontoon_model::resource;
-use pontoon_routes::ingress::References;
+use pontoon_routes::ingress::{References, names_issuer};
 use serde_json::json;
 
 use crate::edit;
 use crate::external_addresses::node_address;
 use crate::gateway_routes::contested_hosts;
 use crate::plan::{EventType, PatchedPart, Plan};
-pub use certificates::{WantedCertificate, certificate_keys, wanted_certificate};
+pub use certificates::{
+    WantedCertificate, certificate_keys, is_left_to_cert_manager, wanted_certificate,
+};
 pub use served::{
     changes_classes, changes_node_labels, has_same_routes, is_secret_used, is_served, may_serve,
     secrets_of, serving_nodes,
@@ -57,7 +60,7 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     let (namespace, name) = (change.key.namespace(), change.key.name.as_str());
     let is_of_proxy = change.key.is(resource::SERVICES)
         && (namespace, name) == (NAMESPACE_SYSTEM, INGRESS_SERVICE);
-    if changes_classes(change) || is_of_proxy {
+    if changes_classes(change) || is_of_proxy || CERT_MANAGER.is_changed_by(change) {
         return cache.entries(resource::INGRESSES, None).map(|(key, _)| key.clone()).collect();
     }
     if changes_nodes(change) {
@@ -67,13 +70,26 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
         let is_used = change.key.is(resource::SERVICES) || change.key.is(resource::SECRETS);
         let mut keys = if is_used { users_of(cache, &change.key) } else { Vec::new() };
         keys.extend(beside_gateways(change, cache).map(|ingress| key_of(ingress)));
+        let issued = certificates::secrets_of_certificate(change);
+        keys.extend(issued.flat_map(|secret| users_of(cache, &secret)));
         return keys;
     }
     // A new Ingress is the youngest, and takes nothing from the others on its hosts.
     let may_be_affected =
         |other: &&Arc<Ingress>| change.old.is_some() || !problems::written(other).is_empty();
     let neighbours = neighbours(change, cache).filter(may_be_affected).map(|other| key_of(other));
-    neighbours.chain([change.key.clone()]).collect()
+    let sharers = sharers_of_issued_secrets(change, cache);
+    neighbours.chain(sharers).chain([change.key.clone()]).collect()
+}
+
+/// The Ingresses with a Secret that a changed one asks cert-manager for, or no longer does.
+fn sharers_of_issued_secrets(change: &CacheChange, cache: &Cache) -> Vec<Key> {
+    if !CERT_MANAGER.is_in_charge(cache) || has_same_routes(change) {
+        return Vec::new();
+    }
+    let states = change.states().filter_map(|state| state.get::<Ingress>());
+    let secrets = states.filter(|ingress| names_issuer(ingress)).flat_map(|one| secrets_of(one));
+    secrets.flat_map(|secret| users_of(cache, &secret)).collect()
 }
 
 fn key_of(ingress: &Ingress) -> Key {

@@ -47,6 +47,14 @@ pub const SNAPSHOT_RETENTION: Setting = Setting {
     range: (1, 1_000),
 };
 
+/// Whether an installed cert-manager gets the certificates that name it.
+pub const DEFER_TO_CERT_MANAGER: Setting =
+    flag("defer-to-cert-manager", "leave its Secrets to an installed cert-manager", "true");
+
+/// Whether an installed MetalLB gets the load balancers without a class.
+pub const DEFER_TO_METALLB: Setting =
+    flag("defer-to-metallb", "leave new load balancers to an installed MetalLB", "true");
+
 /// Whether nodes serve Ingresses.
 pub const INGRESS: Setting = flag("ingress", "serve Ingresses on ports 80 and 443", "true");
 
@@ -78,9 +86,12 @@ pub const LOAD_BALANCER: Setting =
 pub const LOAD_BALANCER_POOL: Setting =
     addresses("load-balancer-pool", "their addresses; empty: those of the nodes", Unit::Ipv4Ranges);
 
-/// The addresses that Services may have in `externalIPs`.
-pub const EXTERNAL_IP_RANGES: Setting =
-    addresses("external-ip-ranges", "addresses allowed in externalIPs", Unit::Ipv4Ranges);
+/// The addresses that Services may have in `externalIPs`, or from another controller.
+pub const EXTERNAL_IP_RANGES: Setting = addresses(
+    "external-ip-ranges",
+    "addresses of externalIPs and other controllers",
+    Unit::Ipv4Ranges,
+);
 
 /// The issuer whose ID tokens name users.
 pub const OIDC_ISSUER_URL: Setting =
@@ -119,7 +130,9 @@ pub const OIDC_SCOPES: Setting =
     text("oidc-scopes", "scopes that the page asks for", Unit::Text, "email,profile");
 
 /// All settings.
-pub const ALL: [Setting; 22] = [
+pub const ALL: [Setting; 24] = [
+    DEFER_TO_CERT_MANAGER,
+    DEFER_TO_METALLB,
     EXTERNAL_IP_RANGES,
     FAILOVER_DELAY,
     FAILOVER_GRACE_PERIOD,

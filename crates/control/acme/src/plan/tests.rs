@@ -48,6 +48,7 @@ impl Model {
         let situation = Situation {
             now: start(),
             hosts: Some(names(hosts)),
+            is_left_to_cert_manager: false,
             secret: SecretState::Missing,
             record: Record::default(),
             config: None,
@@ -107,6 +108,7 @@ impl Model {
                 self.write(None, None);
                 self.situation.secret = SecretState::Missing;
             }
+            Step::Release => self.situation.secret = SecretState::Foreign,
             Step::Store(record) => self.situation.record = *record,
             Step::RemoveRecords(index) => {
                 self.removed_records += 1;
@@ -398,6 +400,34 @@ fn only_cert_managers_secrets_are_taken_over() {
     (model.situation.secret, model.situation.hosts) = (secret, None);
     model.run(DAY * 100);
     assert!(model.situation.certificate().is_some());
+}
+
+#[test]
+fn a_cas_certificate_serves_until_cert_manager_replaces_it() {
+    let mut model = Model::new(&[BLOG]);
+    model.settle();
+    (model.situation.hosts, model.situation.is_left_to_cert_manager) = (None, true);
+    model.run(DAY * 80);
+    assert_eq!((model.orders.len(), model.problem()), (1, Some(AWAITS_CERT_MANAGER)));
+
+    model.situation.secret = SecretState::Replaced;
+    model.settle();
+    assert!(matches!(model.situation.secret, SecretState::Foreign));
+    assert!(model.situation.record.is_empty());
+}
+
+#[test]
+fn a_placeholder_and_its_order_make_room_for_cert_manager() {
+    let mut model = Model::new(&[BLOG]);
+    while model.situation.record.order.is_none() {
+        model.execute(plan(&model.situation));
+    }
+    assert!(model.certificate().is_self_signed);
+
+    (model.situation.hosts, model.situation.is_left_to_cert_manager) = (None, true);
+    model.settle();
+    assert!(matches!(model.situation.secret, SecretState::Missing));
+    assert!(model.situation.record.is_empty());
 }
 
 #[test]

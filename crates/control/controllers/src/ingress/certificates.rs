@@ -1,13 +1,17 @@
-//! The certificates that Ingresses want the cluster to order.
+//! The certificates that Ingresses want the cluster to order, and those that are cert-manager's.
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::networking::v1::Ingress;
+use pontoon_cache::operators::{CERT_MANAGER, secret_of_certificate};
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_model::resource;
-use pontoon_routes::ingress::{References, age, assemble};
+use pontoon_routes::ingress::{References, age, assemble, names_issuer};
 
 use super::served::{changes_classes, has_same_routes, secrets_of, served, site};
 use super::{beside_gateways, key_of, neighbours};
@@ -21,12 +25,19 @@ pub struct WantedCertificate {
     pub hosts: Vec<String>,
     /// The oldest Ingress that wants it, for events.
     pub ingress: ObjectReference,
+    /// Whether cert-manager may be about to make a Certificate for the Secret. With a default
+    /// issuer, it acts on `kubernetes.io/tls-acme`, too.
+    pub is_contested: bool,
 }
 
 /// The certificate that served Ingresses want in a Secret. It has only hosts that are served with
 /// this Secret, so that no namespace gets the key for another's host, except by a wildcard.
 #[must_use]
 pub fn wanted_certificate(cache: &Cache, secret: &Key) -> Option<WantedCertificate> {
+    if is_left_to_cert_manager(cache, secret) {
+        return None;
+    }
+
     let relation = Relation::ServedWith(secret.namespace().to_owned(), secret.name.clone());
     let mut hosts = BTreeSet::new();
     for ingress in served(cache, &relation) {
@@ -49,10 +60,39 @@ pub fn wanted_certificate(cache: &Cache, secret: &Key) -> Option<WantedCertifica
     });
     let oldest = served(cache, &relation).min_by_key(|ingress| age(ingress))?;
     let ingress = edit::object_reference(cache, &key_of(oldest));
-    (!hosts.is_empty()).then(|| WantedCertificate { hosts: hosts.into_iter().collect(), ingress })
+    let is_contested = CERT_MANAGER.is_in_charge(cache)
+        && served(cache, &relation).any(|ingress| names_secret(ingress, &secret.name));
+    let hosts = Vec::from_iter(hosts);
+    (!hosts.is_empty()).then_some(WantedCertificate { hosts, ingress, is_contested })
 }
 
-/// The Secrets whose [`wanted_certificate`] a change may alter.
+/// Whether cert-manager is installed, and a Certificate or an Ingress of any class asks it to fill
+/// a Secret.
+#[must_use]
+pub fn is_left_to_cert_manager(cache: &Cache, secret: &Key) -> bool {
+    let (namespace, name) = (secret.namespace(), &secret.name);
+    let mut certificates =
+        cache.related_entries(&Relation::IssuedInto(namespace.to_owned(), name.clone()));
+    let mut ingresses =
+        cache.related::<Ingress>(&Relation::ServedWith(namespace.to_owned(), name.clone()));
+    CERT_MANAGER.is_in_charge(cache)
+        && (certificates.next().is_some()
+            || ingresses.any(|ingress| names_issuer(ingress) && names_secret(ingress, name)))
+}
+
+/// Whether an Ingress has a Secret as a `secretName`.
+pub(super) fn names_secret(ingress: &Ingress, name: &str) -> bool {
+    let mut entries = ingress.spec.iter().flat_map(|spec| spec.tls.iter().flatten());
+    entries.any(|entry| entry.secret_name.as_deref() == Some(name))
+}
+
+/// The Secrets that a changed Certificate of cert-manager names or has named.
+pub(super) fn secrets_of_certificate(change: &CacheChange) -> impl Iterator<Item = Key> {
+    let names = change.states().filter_map(|state| secret_of_certificate(state));
+    names.map(|name| Key::new(resource::SECRETS, change.key.namespace.as_deref(), &name))
+}
+
+/// The Secrets whose [`wanted_certificate`] a change may alter, unless cert-manager comes or goes.
 #[must_use]
 pub fn certificate_keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     let ingresses: Vec<_> = if changes_classes(change) {
@@ -67,7 +107,7 @@ pub fn certificate_keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     } else {
         beside_gateways(change, cache).collect()
     };
-    let keys: BTreeSet<Key> =
-        ingresses.into_iter().flat_map(|ingress| secrets_of(ingress)).collect();
+    let keys = ingresses.into_iter().flat_map(|ingress| secrets_of(ingress));
+    let keys: BTreeSet<Key> = keys.chain(secrets_of_certificate(change)).collect();
     keys.into_iter().collect()
 }

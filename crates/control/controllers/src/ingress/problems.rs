@@ -6,15 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Secret, Service};
 use k8s_openapi::api::networking::v1::Ingress;
-use pontoon_cache::Cache;
 use pontoon_cache::relations::Relation;
+use pontoon_cache::{Cache, Key};
 use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, LABEL_INGRESS};
+use pontoon_model::resource::SECRETS;
 use pontoon_routes::certificate::inspect;
-use pontoon_routes::ingress::{Site, age_on, assemble};
+use pontoon_routes::ingress::{HostTls, Site, age_on, assemble};
 use pontoon_routes::table::ANY_HOST;
 
+use super::certificates::{is_left_to_cert_manager, names_secret};
 use super::served::{expected_nodes, proxy_problem, secret, served, site};
 use crate::gateway_routes::oldest_claim;
 use crate::plan::Plan;
@@ -23,6 +25,14 @@ use crate::plan::Plan;
 const NODES_MAX: usize = 3;
 /// Longer problems are cut.
 const PROBLEM_BYTES_MAX: usize = 500;
+/// How long cert-manager may take for the certificate of a new host before that is a problem.
+const ISSUING_TIME: Duration = Duration::from_mins(2);
+/// The names of the Services that cert-manager creates for its challenges begin with this.
+const SOLVER_SERVICES: &str = "cm-acme-http-solver-";
+const MISSING: &str =
+    "is missing; create the Secret, or omit secretName to get a certificate automatically";
+const NOT_ISSUED: &str = "is missing; see `kubectl describe certificates`, or, if only \
+    cert-manager's definitions are left, run `pontoon settings set defer-to-cert-manager=false`";
 
 /// The problems in an Ingress's annotation.
 pub(super) fn written(ingress: &Ingress) -> Vec<&str> {
@@ -73,14 +83,9 @@ pub(super) fn find(
         let conflicts = assembled.into_iter().flat_map(|assembled| assembled.conflicts);
         problems
             .extend(conflicts.filter(|(site, _)| site.source == own.source).map(|(_, why)| why));
-        // The leader reports on the certificates that it orders.
-        let is_named = |name: &&String| ingress_names_secret(ingress, name);
-        let unmanaged =
-            tls.as_ref().filter(|tls| !tls.is_managed).and_then(|tls| tls.secret.as_ref());
-        if let Some(name) = unmanaged.filter(is_named) {
-            let fault = check_certificate(now, cache, (&own.namespace, name), host, plan).err();
-            problems.extend(fault.map(|why| format!("the certificate in the Secret {name} {why}")));
-        }
+        problems.extend(
+            tls.as_ref().and_then(|tls| of_certificate(now, cache, &own, (host, tls), plan)),
+        );
     }
     for port in own.backends() {
         let (namespace, name) = &port.service;
@@ -88,6 +93,8 @@ pub(super) fn find(
             service.spec.as_ref().is_some_and(|spec| spec.external_name.is_some())
         };
         problems.extend(match cache.get::<Service>(Some(namespace), name) {
+            // Such a Service comes and goes a moment apart from its route.
+            None if name.starts_with(SOLVER_SERVICES) => None,
             None => Some(format!("the Service {name} does not exist")),
             Some(service) if port.find(service).is_some() => None,
             Some(service) if is_external(service) && port.port.parse::<u16>().is_ok() => None,
@@ -103,9 +110,35 @@ fn line(text: &str) -> String {
     text[..text.floor_char_boundary(PROBLEM_BYTES_MAX)].replace(char::is_control, " ")
 }
 
-fn ingress_names_secret(ingress: &Ingress, name: &str) -> bool {
-    let mut entries = ingress.spec.iter().flat_map(|spec| spec.tls.iter().flatten());
-    entries.any(|entry| entry.secret_name.as_deref() == Some(name))
+/// What is wrong with the certificate of a host. The leader reports on those that it orders.
+fn of_certificate(
+    now: Timestamp,
+    cache: &Cache,
+    site: &Site,
+    (host, tls): (&str, &HostTls),
+    plan: &mut Plan,
+) -> Option<String> {
+    let name = tls.secret.as_ref()?;
+    let key = Key::new(SECRETS, Some(&site.namespace), name);
+    let is_issued = is_left_to_cert_manager(cache, &key);
+    if !is_issued && (tls.is_managed || !names_secret(&site.ingress, name)) {
+        return None;
+    }
+
+    let why = match secret(cache, &site.namespace, name) {
+        Some(secret) => check_certificate(now, &secret, host, plan).err()?,
+        None if is_issued => {
+            let waited = age_on(&site.ingress, host).0.map(|since| now.duration_since(since));
+            let waited = waited.and_then(|waited| Duration::try_from(waited).ok());
+            if let Some(waited) = waited.filter(|waited| *waited < ISSUING_TIME) {
+                plan.requeue_in(ISSUING_TIME - waited);
+                return None;
+            }
+            NOT_ISSUED.to_owned()
+        }
+        None => MISSING.to_owned(),
+    };
+    Some(format!("the certificate in the Secret {name} {why}"))
 }
 
 /// The other Ingresses on a host that can take something from this one: the oldest, and those with
@@ -130,15 +163,11 @@ fn rivals(cache: &Cache, host: &str, ingress: &Ingress) -> Vec<Site> {
 
 fn check_certificate(
     now: Timestamp,
-    cache: &Cache,
-    (namespace, name): (&str, &str),
+    secret: &Secret,
     host: &str,
     plan: &mut Plan,
 ) -> Result<(), String> {
-    let secret = secret(cache, namespace, name).ok_or(
-        "is missing; create the Secret, or omit secretName to get a certificate automatically",
-    )?;
-    let info = inspect(&secret).map_err(|why| format!("is unusable: {why}"))?;
+    let info = inspect(secret).map_err(|why| format!("is unusable: {why}"))?;
     let left = Duration::try_from(info.not_after.duration_since(now));
     let left = left.map_err(|_| format!("expired on {}", info.not_after.strftime("%F")))?;
     // Further off, the periodic resync is soon enough.

@@ -13,10 +13,11 @@ use std::time::Duration;
 use futures::FutureExt;
 use pontoon_acme::{Account, Config, Record, Stored};
 use pontoon_apiserver::TRAFFIC_PROTOCOL;
-use pontoon_cache::{CacheChange, Key, gateway_kind};
+use pontoon_cache::operators::CERT_MANAGER;
+use pontoon_cache::{CacheChange, Key};
 use pontoon_controllers::ingress::certificate_keys;
 use pontoon_model::names::NAMESPACE_SYSTEM;
-use pontoon_model::resource::{INGRESS_CLASSES, INGRESSES, NAMESPACES, NODES, SECRETS};
+use pontoon_model::resource::{INGRESS_CLASSES, INGRESSES, NAMESPACES, SECRETS};
 use pontoon_model::status::Status;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::task::JoinSet;
@@ -48,7 +49,8 @@ async fn reconcile_all(leader: Leader) {
         tokio::time::sleep(PROTOCOL_INTERVAL).await;
     }
     let view = Arc::clone(&leader.view);
-    view.wait_until_listed(&[SECRETS, INGRESSES, INGRESS_CLASSES, NAMESPACES, NODES]).await;
+    // Custom kinds count, too: Gateways own hosts, and cert-manager's Certificates own Secrets.
+    view.wait_until_listed(&[]).await;
     let certifier = Arc::new(Certifier::new(leader));
     let (mut changes, mut queue) = (view.subscribe(), ReconcileQueue::default());
     // A task a key. They take turns at the store and at the CA.
@@ -94,8 +96,12 @@ fn account_key() -> Key {
     Key::new(NAMESPACES, None, NAMESPACE_SYSTEM)
 }
 
-/// Whether the configuration or an account has changed, on which all certificates depend.
+/// Whether the configuration or an account has changed, or cert-manager has come or gone. All
+/// certificates depend on these.
 fn is_setup(change: &CacheChange) -> bool {
+    if CERT_MANAGER.is_changed_by(change) {
+        return true;
+    }
     change.key.is(SECRETS)
         && change.key.namespace() == NAMESPACE_SYSTEM
         && change.states().any(|secret| {
@@ -129,7 +135,7 @@ fn affected_keys(change: &CacheChange, view: &View) -> Vec<Key> {
     }
     let is_system = key.is(NAMESPACES) && key.name == NAMESPACE_SYSTEM;
     let may_move_hosts = [NAMESPACES, INGRESSES, INGRESS_CLASSES].contains(&key.resource);
-    if !may_move_hosts && gateway_kind(key).is_none() {
+    if !may_move_hosts && !key.resource.is_custom {
         return Vec::new();
     }
     let mut keys = certificate_keys(change, &view.read());

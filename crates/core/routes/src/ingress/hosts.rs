@@ -24,7 +24,8 @@ const NAME_MAX: usize = 253;
 pub struct HostTls {
     /// The Secret, in the namespace of the Ingress. `None` for the proxy's default certificate.
     pub secret: Option<String>,
-    /// Whether the cluster orders a certificate with this very name for the Secret.
+    /// Whether the cluster orders a certificate with this very name for the Secret, unless the
+    /// leader leaves that Secret to cert-manager.
     pub is_managed: bool,
 }
 
@@ -84,12 +85,17 @@ pub(super) fn has_catch_all(ingress: &Ingress) -> bool {
     })
 }
 
+/// Whether an Ingress names an issuer of cert-manager.
+#[must_use]
+pub fn names_issuer(ingress: &Ingress) -> bool {
+    let annotations = ingress.metadata.annotations.as_ref();
+    annotations.is_some_and(|all| ISSUERS.iter().any(|name| all.contains_key(*name)))
+}
+
 /// The hosts in `spec.tls`. An entry without hosts is for those of the rules.
 fn certified_hosts(ingress: &Ingress, rule_hosts: &BTreeSet<&str>) -> BTreeMap<String, HostTls> {
-    let annotations = ingress.metadata.annotations.iter().flatten();
-    let wants_issuer = annotations.into_iter().any(|(name, value)| {
-        ISSUERS.contains(&name.as_str()) || (name == TLS_ACME && value == "true")
-    });
+    let tls_acme = ingress.metadata.annotations.as_ref().and_then(|all| all.get(TLS_ACME));
+    let wants_issuer = names_issuer(ingress) || tls_acme.is_some_and(|value| value == "true");
     let mut entries =
         Vec::from_iter(ingress.spec.iter().flat_map(|spec| spec.tls.iter().flatten()));
     entries.sort_by_key(|entry| entry.hosts.as_ref().is_none_or(Vec::is_empty));

@@ -1,5 +1,6 @@
 //! Sites get their certificates by themselves, from pebble, and curl verifies them.
 
+mod cert_manager;
 mod gate;
 mod servers;
 
@@ -8,6 +9,7 @@ use std::net::IpAddr;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
+use self::cert_manager::an_installed_cert_manager_keeps_its_secrets_and_challenges;
 use self::gate::Gate;
 use self::servers::{DNS_PORT, PEBBLE_PORT, SECRET, Servers, curl};
 use crate::harness::scenario;
@@ -24,6 +26,7 @@ scenario!(http: set_up => [
     one_line_gives_https_through_every_node (after sites_are_self_signed_until_the_terms_are_accepted),
     a_failed_validation_is_shown_and_retried (after sites_are_self_signed_until_the_terms_are_accepted),
     only_secrets_of_pontoon_and_cert_manager_are_written (after sites_are_self_signed_until_the_terms_are_accepted),
+    an_installed_cert_manager_keeps_its_secrets_and_challenges (after sites_are_self_signed_until_the_terms_are_accepted),
     an_order_outlives_a_leader_at_each_step (after sites_are_self_signed_until_the_terms_are_accepted),
     a_namespace_gets_only_its_share_of_orders (after sites_are_self_signed_until_the_terms_are_accepted),
 ]);

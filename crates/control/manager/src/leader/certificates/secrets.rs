@@ -51,12 +51,22 @@ impl Slot {
         decode(self.entry.as_ref()?)
     }
 
-    /// What it was to a certificate when it was read.
-    pub(super) fn certificate(&self) -> SecretState {
+    /// What it was to a certificate when it was read. What cert-manager has written is taken over
+    /// only once cert-manager is gone.
+    pub(super) fn certificate(&self, has_cert_manager: bool) -> SecretState {
         let Some(entry) = &self.entry else { return SecretState::Missing };
         let meta = entry.meta();
         let is_labelled = meta.labels.get(LABEL_MANAGED_CERTIFICATE).is_some_and(|v| v == "true");
-        let is_ours = is_labelled || meta.annotations.contains_key(ANNOTATION_CERT_MANAGER);
+        let is_of_cert_manager = meta.annotations.contains_key(ANNOTATION_CERT_MANAGER);
+        if is_of_cert_manager && has_cert_manager {
+            let has_problem = meta.annotations.contains_key(ANNOTATION_CERTIFICATE_PROBLEM);
+            return match is_labelled || has_problem {
+                true => SecretState::Replaced,
+                false => SecretState::Foreign,
+            };
+        }
+
+        let is_ours = is_labelled || is_of_cert_manager;
         if !is_ours || !is_tls(entry) || meta.is_terminating() {
             return SecretState::Foreign;
         }
@@ -113,6 +123,14 @@ impl Slot {
         problem: Option<&str>,
     ) -> Result<(), Status> {
         self.write(leader, with_problem(problem)).await
+    }
+
+    /// Removes what Pontoon has added to the metadata.
+    pub(super) async fn release(&mut self, leader: &Leader) -> Result<(), Status> {
+        let mut secret = with_problem(None);
+        secret["metadata"]["labels"][LABEL_MANAGED_CERTIFICATE] = Value::Null;
+        secret["metadata"]["annotations"][ANNOTATION_ISSUED] = Value::Null;
+        self.write(leader, secret).await
     }
 
     pub(super) async fn delete(&mut self, leader: &Leader) -> Result<(), Status> {

@@ -12,10 +12,12 @@ use pontoon_acme::{
     SecretState, Situation, Step, new_certificate_key, plan, self_signed, wait_for_answers,
 };
 use pontoon_cache::Key;
+use pontoon_cache::operators::CERT_MANAGER;
 use pontoon_controllers::EventType;
-use pontoon_controllers::ingress::{serving_nodes, wanted_certificate};
+use pontoon_controllers::ingress::{is_left_to_cert_manager, serving_nodes, wanted_certificate};
 use pontoon_model::status::Status;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use super::notices::Notices;
 use super::secrets::{Slot, inspect_chain};
@@ -33,6 +35,8 @@ const HTTP_PORT: u16 = 80;
 const RENEWAL_CHECK_RETRY: Duration = Duration::from_hours(1);
 /// A write leads to the next step at once, as any change does. This is for a step without one.
 const AFTER_STEP: Duration = Duration::from_secs(1);
+/// How long cert-manager may take to make a Certificate for an Ingress.
+const CERT_MANAGER_HEAD_START: Duration = Duration::from_secs(20);
 /// How often a lasting problem is reported: a little more often than events expire.
 const WARNING_INTERVAL: Duration = Duration::from_mins(55);
 
@@ -43,12 +47,16 @@ pub(super) struct Certifier {
     local_turns: Semaphore,
     remote_turns: Semaphore,
     renewal_checks: Mutex<HashMap<Key, RenewalCheck>>,
+    /// Since when Secrets are missing that cert-manager may claim.
+    contested: Mutex<HashMap<Key, Instant>>,
 }
 
 /// One certificate, as it was read for a step.
 struct Case {
     situation: Situation,
     ingress: Option<ObjectReference>,
+    /// Whether the Secret is missing, and cert-manager may be about to claim it.
+    is_contested: bool,
     secret: Slot,
     record: Slot,
     /// `None` if the CA has no limit of orders.
@@ -63,6 +71,7 @@ impl Certifier {
             local_turns: Semaphore::new(LOCAL_STEPS_MAX),
             remote_turns: Semaphore::new(REMOTE_STEPS_MAX),
             renewal_checks: Mutex::default(),
+            contested: Mutex::default(),
         }
     }
 
@@ -70,6 +79,10 @@ impl Certifier {
     pub(super) async fn reconcile(&self, key: &Key) -> Result<Option<Duration>, Status> {
         let mut turn = self.local_turns.acquire().await;
         let mut case = self.read(key);
+        if let Some(pause) = self.head_start(&case) {
+            return Ok(Some(pause));
+        }
+
         let mut step = plan(&case.situation);
         self.warn_of_state(&case);
         if is_remote(&step) {
@@ -94,6 +107,17 @@ impl Certifier {
         outcome
     }
 
+    /// How much longer cert-manager has to claim a Secret before the cluster creates it.
+    fn head_start(&self, case: &Case) -> Option<Duration> {
+        let mut contested = self.contested.lock().unwrap_or_else(PoisonError::into_inner);
+        if !case.is_contested {
+            contested.remove(&case.secret.key);
+            return None;
+        }
+        let since = contested.entry(case.secret.key.clone()).or_insert_with(Instant::now);
+        CERT_MANAGER_HEAD_START.checked_sub(since.elapsed())
+    }
+
     fn read(&self, key: &Key) -> Case {
         let cache = self.leader.view.read();
         let wanted = wanted_certificate(&cache, key);
@@ -103,7 +127,12 @@ impl Certifier {
         let account = config.as_ref().map(|config| Slot::of_system(&cache, &config.account_name()));
         let limited = config.as_ref().filter(|config| config.orders_max().is_some());
         let budget = limited.map(|config| Slot::of_system(&cache, &config.budget_name()));
+        let has_cert_manager = CERT_MANAGER.is_in_charge(&cache);
+        let is_left_to_cert_manager = is_left_to_cert_manager(&cache, key);
         drop(cache);
+        let state = secret.certificate(has_cert_manager);
+        let is_contested = matches!(state, SecretState::Missing)
+            && wanted.as_ref().is_some_and(|wanted| wanted.is_contested);
         let (hosts, ingress) = wanted.map(|wanted| (wanted.hosts, wanted.ingress)).unzip();
         if hosts.is_none() {
             self.renewal_checks().remove(key);
@@ -113,14 +142,15 @@ impl Certifier {
         let situation = Situation {
             now: Timestamp::now(),
             hosts,
-            secret: secret.certificate(),
+            is_left_to_cert_manager,
+            secret: state,
             record: Record { namespace, secret: name, ..record.state().unwrap_or_default() },
             config,
             account: account.and_then(|account| account.state()),
             renewal_check: self.renewal_checks().get(key).cloned(),
             budget: budget.as_ref().and_then(Slot::state).unwrap_or_default(),
         };
-        Case { situation, ingress, secret, record, budget }
+        Case { situation, ingress, is_contested, secret, record, budget }
     }
 
     async fn execute(&self, case: &mut Case, step: Step) -> Result<Option<Duration>, Status> {
@@ -139,6 +169,7 @@ impl Certifier {
                 return Ok(Some(Duration::from_hours(1)));
             }
             Step::DeleteSecret => case.secret.delete(leader).await?,
+            Step::Release => case.secret.release(leader).await?,
             Step::Store(record) => self.store(case, *record).await?,
             Step::RemoveRecords(index) => self.remove_records(case, index).await?,
             Step::Begin(order) => return self.begin(case, *order).await,
