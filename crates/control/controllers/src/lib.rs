@@ -213,6 +213,7 @@ pub const ALL: &[Controller] = &[
             resource::ENDPOINT_SLICES,
             resource::NODES,
             resource::NAMESPACES,
+            resource::CUSTOM_RESOURCE_DEFINITIONS,
         ],
         keys: load_balancer::keys,
         reconcile: load_balancer::reconcile,

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use pontoon_cache::operators::METALLB;
 use pontoon_cache::relations::{self, Relation};
 use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_model::load_balancer::{
@@ -28,6 +29,10 @@ use crate::plan::{EventType, Plan};
 use nodes::Candidates;
 use pool::Pool;
 use ports::NodePorts;
+
+const LEFT_TO_METALLB: &str = "MetalLB is installed and assigns the address, which nodes serve if \
+    it is in the setting external-ip-ranges; to get one without MetalLB, run `pontoon settings set \
+    defer-to-metallb=false`";
 
 /// Why a Service stays pending.
 #[derive(Debug)]
@@ -54,7 +59,7 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
             names.filter_map(|name| cache.get::<Service>(key.namespace.as_deref(), name));
         services.any(|service| is_served(service) && nodes::is_local(service))
     } else {
-        key.name == NAMESPACE_SYSTEM
+        key.name == NAMESPACE_SYSTEM || METALLB.is_changed_by(change)
     };
     is_relevant.then(|| Key::new(resource::SERVICES, None, "")).into_iter().collect()
 }
@@ -69,6 +74,11 @@ pub(crate) fn reconcile(now: Timestamp, _key: &Key, cache: &Cache) -> Plan {
     let (mut served, switched_off): (Vec<&Service>, Vec<_>) = related(Relation::Balanced)
         .partition(|service| is_on || (is_of_ingress(service) && allowed.ingress.is_some()));
     served.sort_by_key(|service| age(service));
+    let has_metallb = METALLB.is_in_charge(cache);
+    for service in served.extract_if(.., |service| has_metallb && is_unclaimed(service)) {
+        let refusal = Refusal { reason: "LeftToMetalLB", message: LEFT_TO_METALLB.to_owned() };
+        report(&mut plan, now, cache, service, Err(refusal));
+    }
     let others: Vec<&Service> = related(Relation::Exposed).collect();
     for service in switched_off {
         write_status(&mut plan, service, Some(&[]), None);
@@ -97,6 +107,13 @@ pub(crate) fn reconcile(now: Timestamp, _key: &Key, cache: &Cache) -> Plan {
     }
     ingress_service::keep(&mut plan, cache, allowed.ingress);
     plan
+}
+
+/// Whether a Service has neither a class nor an address. One with an address keeps it until MetalLB
+/// replaces or removes it: MetalLB may serve only a class of its own.
+fn is_unclaimed(service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(|spec| spec.load_balancer_class.is_none())
+        && status_addresses(service).next().is_none()
 }
 
 /// Whether the Service needs an address of its own.
@@ -153,6 +170,9 @@ fn report(plan: &mut Plan, now: Timestamp, cache: &Cache, service: &Service, dec
     }
     let has_new_text = old.is_none_or(|old| old.message != message);
     let event = match &decision {
+        Err(_) if message == LEFT_TO_METALLB => {
+            has_new_text.then_some((EventType::Normal, message))
+        }
         Err(_) => has_new_text.then_some((EventType::Warning, message)),
         Ok((_, Grant { placement: Placement::Nodes { .. }, .. })) => {
             has_new_text.then_some((EventType::Normal, message))

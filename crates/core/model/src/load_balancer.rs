@@ -158,6 +158,16 @@ pub fn status_addresses(service: &Service) -> impl Iterator<Item = Ipv4Addr> {
     points.filter_map(|point| point.ip.as_deref()?.parse().ok())
 }
 
+/// The addresses that another controller, such as MetalLB, has given a load balancer, and whose
+/// packets reach the nodes unchanged.
+pub fn foreign_addresses(service: &Service) -> impl Iterator<Item = Ipv4Addr> {
+    let status = service.status.as_ref().filter(|_| Grant::of(service).is_none());
+    let points = status.and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+    let direct =
+        points.into_iter().flatten().filter(|point| point.ip_mode.as_deref() != Some("Proxy"));
+    direct.take(EXTERNAL_IPS_MAX).filter_map(|point| point.ip.as_deref()?.parse().ok())
+}
+
 /// The source ranges as they are written in the field, or else in the annotation.
 #[must_use]
 pub fn written_source_ranges(service: &Service) -> Vec<&str> {

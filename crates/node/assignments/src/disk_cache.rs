@@ -87,7 +87,10 @@ impl CachedAssignments {
         let service = |service: &Arc<Service>| Service {
             metadata: object_name(&service.metadata),
             spec: service.spec.clone(),
-            status: service.status.clone().filter(|_| load_balancer::is_served(service)),
+            status: service.status.clone().filter(|_| {
+                load_balancer::is_served(service)
+                    || load_balancer::foreign_addresses(service).next().is_some()
+            }),
         };
         let slice = |slice: &Arc<EndpointSlice>| EndpointSlice {
             metadata: ObjectMeta {

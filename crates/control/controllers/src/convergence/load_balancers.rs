@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::Service;
 use pontoon_cache::{Key, Liveness};
 use pontoon_model::load_balancer::{
-    ANNOTATION_NODE_ADDRESSES, Grant, INGRESS_SERVICE, LABEL_EXCLUDED, condition, status_addresses,
+    ANNOTATION_NODE_ADDRESSES, CLASS, Grant, INGRESS_SERVICE, LABEL_EXCLUDED, condition,
+    status_addresses,
 };
 use pontoon_model::names::{ANNOTATION_ANY_PORT, ANNOTATION_SERVES_TRAFFIC, LABEL_INGRESS};
 use pontoon_model::resource;
@@ -191,6 +192,35 @@ fn services_of_other_controllers_are_left_alone() {
     create(&mut world, "ours", json!({}));
     assert_eq!(["web", "ours"].map(|name| state(&world, name)), ["192.0.2.9", "192.0.2.10"]);
     assert_eq!(condition(&read(&world, "web")), None);
+}
+
+#[test]
+fn metallb_gets_the_services_without_a_class_and_an_address() {
+    let mut world = cluster(0);
+    set(&mut world, "load-balancer-pool", "192.0.2.10-192.0.2.19");
+    create(&mut world, "earlier", json!({}));
+    let spec = json!({
+        "group": "metallb.io",
+        "scope": "Namespaced",
+        "names": {"plural": "ipaddresspools", "kind": "IPAddressPool"},
+        "versions": [{"name": "v1beta1", "served": true, "storage": true}],
+    });
+    let definition = json!({"metadata": {"name": "ipaddresspools.metallb.io"}, "spec": spec});
+    world.create(resource::CUSTOM_RESOURCE_DEFINITIONS, None, definition);
+    world.settle(1);
+
+    create(&mut world, "later", json!({}));
+    create(&mut world, "class", json!({"spec": {"loadBalancerClass": CLASS}}));
+    assert_eq!(["earlier", "class"].map(|name| state(&world, name)), ["192.0.2.10", "192.0.2.11"]);
+    assert_pending(&world, "later", "MetalLB is installed");
+
+    // MetalLB removes an address that is not in its pools, even if it has none to give.
+    world.report(&service_key("earlier"), json!({"loadBalancer": {"ingress": null}}));
+    world.settle(1);
+    assert_pending(&world, "earlier", "MetalLB is installed");
+
+    set(&mut world, "defer-to-metallb", "false");
+    assert_eq!(["earlier", "later"].map(|name| state(&world, name)), ["192.0.2.10", "192.0.2.12"]);
 }
 
 #[test]

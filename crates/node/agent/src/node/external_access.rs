@@ -70,10 +70,14 @@ impl AccessScope {
         let is_held = |held: &Vec<u16>| held.iter().any(|one| i32::from(*one) == port.port);
         let is_of_listener =
             is_of_gateway(service) && self.proxy_ports.as_ref().is_none_or(is_held);
+        let foreign = load_balancer::foreign_addresses(service);
+        let foreign_addresses = Vec::from_iter(foreign.filter(|ip| self.allowed.is_external(*ip)));
+        let is_balanced = grant.is_some() || !foreign_addresses.is_empty();
         ExternalAccess {
             on_node: !self.is_excluded && grant.is_some_and(|grant| grant.opens(port)),
             pool_address,
-            source_ranges: grant.and_then(|_| load_balancer::source_ranges(service)),
+            foreign_addresses,
+            source_ranges: load_balancer::source_ranges(service).filter(|_| is_balanced),
             to_host: (is_of_proxy && is_of_ingress(service) && matches!(port.port, 80 | 443))
                 || (pool_address.is_some() && is_of_listener),
             addresses: addresses.filter(|address| self.allowed.is_external(*address)).collect(),
@@ -158,6 +162,27 @@ mod tests {
         }
         let external_ips = json!(["192.0.2.200", "192.0.2.9", "203.0.113.1"]);
         assert_eq!(access("web", "", &external_ips).addresses, [Ipv4Addr::new(192, 0, 2, 200)]);
+    }
+
+    #[test]
+    fn another_controllers_address_is_served_if_the_setting_names_it() {
+        let points = json!([
+            {"ip": "192.0.2.200"},
+            {"ip": "192.0.2.201", "ipMode": "Proxy"},
+            {"ip": "192.0.2.9"},
+            {"ip": "203.0.113.1"},
+        ]);
+        let service = json!({
+            "metadata": {},
+            "spec": {"type": "LoadBalancer", "loadBalancerSourceRanges": ["198.51.100.0/24"]},
+            "status": {"loadBalancer": {"ingress": points}},
+        });
+        let service = serde_json::from_value(service).unwrap();
+
+        let access = scope().access(&service, None, &ServicePort::default());
+        assert_eq!(access.foreign_addresses, [Ipv4Addr::new(192, 0, 2, 200)]);
+        assert_eq!(access.source_ranges, Some(vec!["198.51.100.0/24".parse().unwrap()]));
+        assert_eq!((access.pool_address, access.on_node), (None, false));
     }
 
     #[test]

@@ -92,6 +92,8 @@ pub struct ExternalAccess {
     pub on_node: bool,
     /// The load balancer's own address. Its ports without a service are refused.
     pub pool_address: Option<Ipv4Addr>,
+    /// The load balancer's addresses that another program announces.
+    pub foreign_addresses: Vec<Ipv4Addr>,
     /// The clients of the load balancer; `None`: all. The packets of others are dropped.
     pub source_ranges: Option<Vec<Ipv4Net>>,
     /// Whether a program on the node with `pool_address` gets its connections, and no backend.

@@ -24,6 +24,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 scenario!(three_nodes: start_cluster => [
     the_nodes_are_the_addresses_of_a_load_balancer,
     external_ips_need_a_setting,
+    nodes_serve_the_address_of_another_controller,
     an_address_of_the_pool_has_only_its_own_ports_and_clients,
     the_address_of_ingresses_leads_to_its_holder,
     a_restart_of_the_holder_breaks_no_connection,
@@ -83,6 +84,30 @@ fn external_ips_need_a_setting(world: &World) {
     set(world, "external-ip-ranges=");
     wait_until_refused((address, 82).into());
     delete(world, "external");
+}
+
+fn nodes_serve_the_address_of_another_controller(world: &World) {
+    // The packets for a node's own address reach it as those for one that MetalLB announces.
+    let at = SocketAddr::from((world.address("b"), 80));
+    let class = "example.com/other";
+    create(world, "announced", 80, json!({ "loadBalancerClass": class }));
+    let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": at.ip()}]}}}).to_string();
+    let patch = ["patch", "service", "announced", "--subresource=status", "--type=merge", "-p"];
+    world.kubectl("a", &[&patch[..], &[&status]].concat()).expect_ok();
+    wait_until_refused(at);
+
+    set(world, &format!("external-ip-ranges={}", at.ip()));
+    wait_until("it responds", || get(at).ok());
+    let spec = json!({"loadBalancerClass": class, "loadBalancerSourceRanges": ["198.51.100.0/24"]});
+    change(world, "announced", &spec);
+    wait_until("the client is dropped", || {
+        let error = TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).err()?;
+        (error.kind() == ErrorKind::TimedOut).then_some(())
+    });
+
+    set(world, "external-ip-ranges=");
+    wait_until_refused(at);
+    delete(world, "announced");
 }
 
 fn an_address_of_the_pool_has_only_its_own_ports_and_clients(world: &World) {

@@ -35,7 +35,9 @@ impl Part {
         let pool_address = access.pool_address.filter(|_| !access.to_host);
         let balancer = pool_address.map(|address| at(Some(address), port));
         let balancer = balancer.or_else(|| access.on_node.then(|| at(None, port)));
-        if for_all.is_empty() && balancer.is_none() {
+        let foreign = access.foreign_addresses.iter().map(|address| at(Some(*address), port));
+        let balanced: Vec<Frontend> = balancer.into_iter().chain(foreign).collect();
+        if for_all.is_empty() && balanced.is_empty() {
             return;
         }
         let chain = self.external_chain(key, service, chain_of_all);
@@ -43,9 +45,9 @@ impl Part {
             self.add_frontend(frontend, service, chain.clone());
         }
         // If it has the number of the node port, it replaces that.
-        if let Some(frontend) = balancer {
+        for frontend in balanced {
             let admission = |next| self.admission_chain(key, service, Some(next));
-            let chain = chain.and_then(admission);
+            let chain = chain.clone().and_then(admission);
             self.add_frontend(frontend, service, chain);
         }
     }
