@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
+use pontoon_container::json_log::LogAttributes;
 use pontoon_discovery::dns::OtherDomain;
 
+use crate::logs::LoggedRun;
 use crate::volume::nfs::HostResolver;
 use crate::volume::tokens::TokenSource;
 
@@ -63,6 +65,8 @@ pub struct AgentConfig {
     pub resolver: Option<Arc<dyn HostResolver>>,
     /// Issues the tokens of service accounts in the pods' volumes.
     pub tokens: Option<Arc<dyn TokenSource>>,
+    /// Chooses the attributes in the log of one of Docker's containers.
+    pub log_attributes: fn(&LoggedRun<'_>) -> LogAttributes,
     /// The port of the node API, for the node's status.
     pub api_port: u16,
     /// The maximum number of pods, for the node's status.
@@ -122,6 +126,7 @@ impl AgentConfig {
             other_domain: None,
             resolver: None,
             tokens: None,
+            log_attributes: |_| LogAttributes::new(),
             api_port: 10_250,
             max_pods: 110,
             pod_pids_limit: Some(4096),

@@ -13,12 +13,18 @@ use pontoon_model::names::{
     ANNOTATION_CONTAINER, DOCKER_CONTAINERS_DIRECTORY, LABEL_DOCKER_CONTAINER, NAMESPACE_DEFAULT,
 };
 
+use crate::docker_root::{DockerRoot, or_missing};
 use crate::images::{LocalImage, local_image};
 use crate::mount_points;
 
 const IMAGE: &str = "image.json";
 /// The file with the name of the pod that is the current run.
 const POD: &str = "pod";
+/// The file with the container's `--cgroup-parent`.
+const CGROUP_PARENT: &str = "cgroup-parent";
+/// The directory of a log that version 0.3 or earlier has written, and its newest file.
+const OLD_LOGS: &str = "log";
+const OLD_LOG: &str = "0.log";
 /// The length of a container's ID in hexadecimal digits.
 const ID_LENGTH: usize = 64;
 
@@ -69,7 +75,58 @@ impl ContainerDirectory {
     /// The log of all runs.
     #[must_use]
     pub fn log(&self) -> PathBuf {
-        self.0.join("log/0.log")
+        let old = self.0.join(OLD_LOGS);
+        if old.exists() { old.join(OLD_LOG) } else { self.json_log() }
+    }
+
+    fn json_log(&self) -> PathBuf {
+        self.root().log(self.id().unwrap_or_default())
+    }
+
+    fn root(&self) -> DockerRoot {
+        DockerRoot::new(self.0.ancestors().nth(2).unwrap_or(&self.0))
+    }
+
+    /// Makes the files of an earlier version's log the rotated files of the log in JSON. Nothing
+    /// may write to them. After an interruption, the next call continues.
+    pub(crate) fn move_old_log(&self) -> io::Result<()> {
+        let (old, new) = (self.0.join(OLD_LOGS), self.json_log());
+        if !old.exists() {
+            return Ok(());
+        }
+
+        for entry in fs::read_dir(&old)? {
+            let entry = entry?;
+            let number = match entry.file_name().to_str().and_then(|n| n.strip_prefix(OLD_LOG)) {
+                Some("") => Some(0),
+                suffix => suffix.and_then(|suffix| suffix.strip_prefix('.')?.parse::<u16>().ok()),
+            };
+            if let Some(number) = number.map(u32::from) {
+                fs::rename(entry.path(), new.with_added_extension((number + 1).to_string()))?;
+            }
+        }
+        fs::remove_dir_all(old)
+    }
+
+    /// Removes what the container has in Docker's root directory.
+    ///
+    /// # Errors
+    /// If something cannot be removed.
+    pub fn remove_log(&self) -> io::Result<()> {
+        self.id().map_or(Ok(()), |id| self.root().remove_container(id))
+    }
+
+    /// Stores [`pontoon_container::SandboxSpec::cgroup_parent`] for the next run.
+    ///
+    /// # Errors
+    /// If the directory is missing or cannot be written.
+    pub fn set_cgroup_parent(&self, parent: &str) -> io::Result<()> {
+        let path = self.0.join(CGROUP_PARENT);
+        if parent.is_empty() { or_missing(fs::remove_file(path)) } else { fs::write(path, parent) }
+    }
+
+    pub(crate) fn cgroup_parent(&self) -> Option<String> {
+        fs::read_to_string(self.0.join(CGROUP_PARENT)).ok()
     }
 
     /// Stores the container's image, which stays the same if the image's name refers to another one
@@ -156,9 +213,11 @@ pub(crate) fn layers(data_dir: &Path) -> io::Result<HashSet<PathBuf>> {
 
 #[cfg(test)]
 mod tests {
+    use futures::StreamExt;
     use serde_json::json;
 
     use super::*;
+    use crate::{LogOptions, read_log};
 
     fn pod(name: &str, id: &str) -> Pod {
         let settings = json!({"id": id}).to_string();
@@ -188,6 +247,36 @@ mod tests {
         for wrong in ["", "../../etc", &"0A".repeat(32), &"0a".repeat(31)] {
             assert_eq!(of_pod("web-1", wrong), None, "{wrong}");
         }
+    }
+
+    #[tokio::test]
+    async fn the_log_of_an_earlier_version_is_continued_in_json() {
+        let dir = tempfile::tempdir().unwrap();
+        let (id, root) = ("0a".repeat(32), DockerRoot::new(dir.path()));
+        let directory = ContainerDirectory::new(dir.path(), &id).unwrap();
+        fs::create_dir_all(directory.path().join("log")).unwrap();
+        fs::write(directory.path().join("log/0.log.1"), "t stdout F one\n").unwrap();
+        fs::write(directory.path().join("log/0.log"), "t stdout F two\n").unwrap();
+        let read = async |tail| {
+            let options = LogOptions { tail, ..LogOptions::default() };
+            let pieces = read_log(directory.log(), options, || false);
+            pieces
+                .map(|piece| String::from_utf8(piece.unwrap().into()).unwrap())
+                .collect::<String>()
+                .await
+        };
+        assert_eq!(read(None).await, "one\ntwo\n");
+
+        fs::create_dir_all(root.container(&id)).unwrap();
+        directory.move_old_log().unwrap();
+        let long = "x".repeat(16 << 10);
+        let entries = ["a P b\n", &long, "end\n"];
+        let entries =
+            entries.map(|log| json!({"log": log, "stream": "stdout", "time": "t"}).to_string());
+        fs::write(root.log(&id), entries.join("\n") + "\n").unwrap();
+        assert_eq!(read(None).await, format!("one\ntwo\na P b\n{long}end\n"));
+        assert_eq!(read(Some(1)).await, format!("{long}end\n"));
+        assert_eq!(read(Some(3)).await, format!("two\na P b\n{long}end\n"));
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub mod api;
 mod assignments;
 mod config;
 mod container;
+mod docker_root;
 mod files;
 mod images;
 mod ipam;
@@ -37,6 +38,7 @@ pub use assignments::{Assignments, ObjectKey, ObjectMap, is_ready, old_and_new};
 pub use config::{AgentConfig, lease_file};
 pub use container::docker::{container_hostname, docker_container_id};
 pub use container::template::TaskPlaceholders;
+pub use docker_root::DockerRoot;
 pub use files::{
     ChangeKind, ChangedFile, ContainerFiles, ExtractOptions, FileArchive, FileStat, file_changes,
     layer_size,
@@ -44,7 +46,7 @@ pub use files::{
 pub use images::ImageSource;
 pub use kept::ContainerDirectory;
 pub use local::{Bridge, BridgeEndpoint, LocalNetworking, follow_mirror};
-pub use logs::{LogOptions, read_log};
+pub use logs::{LogOptions, LoggedRun, read_log};
 pub use node::facts::{Facts, boot_id};
 pub use pontoon_container::{
     AttachStdin, AttachedStreams, ContainerError, ContainerInfo, ContainerUsage, ExecExit,

@@ -1,5 +1,5 @@
-//! Reads container logs, which are rotated files in CRI's format, for `kubectl logs` and
-//! termination messages.
+//! Reads container logs, which are rotated files in CRI's format or in Docker's, for
+//! `kubectl logs` and termination messages.
 
 mod entry;
 mod read;
@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 
 pub(crate) use read::{LogSource, stream};
 
@@ -37,6 +38,18 @@ pub struct LogOptions {
     pub entries: bool,
 }
 
+/// A run of one of Docker's containers, as far as the attributes in its log depend on it.
+#[derive(Debug)]
+pub struct LoggedRun<'a> {
+    pub pod: &'a Pod,
+    /// The number of restarts before this run.
+    pub restarts: u32,
+    /// The node's ID in Docker; empty without a cluster.
+    pub node_id: &'a str,
+    pub image_id: &'a str,
+    pub env: &'a [(String, String)],
+}
+
 /// Reads a log, which is followed as long as `is_running` returns true. Dropping the stream stops
 /// reading.
 pub fn read_log(
@@ -52,7 +65,8 @@ pub(crate) fn tail_for_message(path: &Path) -> String {
     let Ok(file) = std::fs::File::open(path) else { return String::new() };
     let Ok(tail) = read::tail_offset(&file, MESSAGE_LINES) else { return String::new() };
     let bytes = read::read_from(&file, tail.offset).unwrap_or_default();
-    let entries = bytes.split(|&b| b == b'\n').filter_map(entry::ContainerLogEntry::parse);
+    let lines: Vec<_> = bytes.split(|&b| b == b'\n').map(entry::in_cri_format).collect();
+    let entries = lines.iter().filter_map(|line| entry::ContainerLogEntry::parse(line));
     let mut text = Vec::new();
     entries.for_each(|entry| entry.write_text(&mut text));
     let start = text.len().saturating_sub(MESSAGE_BYTES);

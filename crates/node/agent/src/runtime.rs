@@ -49,6 +49,10 @@ pub(crate) trait SandboxHandle: Send + Sync + 'static {
     fn rootfs_path(&self, container: &str) -> PathBuf;
     /// Whether a container's processes are frozen, so that nothing can run in it.
     fn is_frozen(&self, container: &str) -> bool;
+    /// Whether it can write logs in JSON. A sandbox of an earlier version cannot.
+    fn writes_json_logs(&self) -> bool {
+        true
+    }
     /// Creates a container without starting it.
     fn create(&self, spec: ContainerSpec) -> BoxFuture<'_, Result<ContainerInfo>>;
     fn start<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<ContainerInfo>>;
@@ -132,6 +136,10 @@ impl SandboxHandle for Sandbox {
 
     fn is_frozen(&self, container: &str) -> bool {
         Self::is_frozen(self, container)
+    }
+
+    fn writes_json_logs(&self) -> bool {
+        Self::writes_json_logs(self)
     }
 
     fn create(&self, spec: ContainerSpec) -> BoxFuture<'_, Result<ContainerInfo>> {

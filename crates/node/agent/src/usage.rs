@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use pontoon_container::CounterReader;
+use pontoon_container::{CounterReader, SandboxRuntime};
 use pontoon_metrics::ring::Ring;
 use pontoon_metrics::usage::{History, NODE_SERIES, NodeUsage};
 
@@ -34,8 +34,8 @@ pub(crate) struct Samples {
 
 /// One round of sampling.
 pub(crate) struct Round<'a> {
-    /// The cgroup above those of all pods.
-    pub cgroup_parent: &'a str,
+    /// Knows the cgroups.
+    pub runtime: &'a SandboxRuntime,
     pub node_address: Ipv4Addr,
     /// Whether everything is read, or only what has no rates yet.
     pub is_full: bool,
@@ -70,7 +70,7 @@ impl Samples {
     }
 
     fn update_node(&mut self, round: &Round<'_>) {
-        let Some(counters) = self.reader.node(round.cgroup_parent) else { return };
+        let Some(counters) = self.reader.node(round.runtime.cgroup_parent()) else { return };
         Meter::update(&mut self.node, Reading::now(counters, network::of_node(round.node_address)));
         if let Some(node) = self.node_usage() {
             self.history.push(node.usage.at_ms / 1000, node.point());

@@ -12,7 +12,7 @@ use flate2::write::GzEncoder;
 use flate2::{Compression, GzBuilder};
 use rustix::fs::{Mode, OFlags};
 
-/// The first bytes of gzip's format. A plain log begins with a year.
+/// The first bytes of gzip's format. A plain log begins with a year or a brace.
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// The compressed copy of a log's newest file. It grows with that file: to compress a whole file at

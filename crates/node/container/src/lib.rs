@@ -14,6 +14,7 @@ pub mod error;
 pub mod exec;
 pub mod host;
 pub mod info;
+pub mod json_log;
 mod kernel;
 pub mod lease;
 pub mod loop_device;

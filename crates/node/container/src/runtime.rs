@@ -1,6 +1,7 @@
 //! The daemon's entry point: creates sandboxes, connects to their shims, and publishes their
 //! events.
 
+mod cgroups;
 mod cleanup;
 mod container;
 mod pause;
@@ -99,10 +100,9 @@ impl SandboxRuntime {
     pub async fn create_sandbox(&self, spec: SandboxSpec) -> Result<Sandbox> {
         check_id(&spec.id)?;
         self.remove_leftover(&spec.id).await?;
-        let config = self.shim_config(spec);
-        let id = config.spec.id.clone();
-        create_new_dir(&config.run_dir, &id)?;
-        match self.start_shim(&config).await {
+        let id = spec.id.clone();
+        create_new_dir(&self.run_dir(&id), &id)?;
+        match self.start_shim(spec).await {
             Ok(sandbox) => Ok(sandbox),
             Err(error) => {
                 // `clean_up` logs its own error and records the leftover.
@@ -112,7 +112,9 @@ impl SandboxRuntime {
         }
     }
 
-    async fn start_shim(&self, config: &ShimConfig) -> Result<Sandbox> {
+    async fn start_shim(&self, spec: SandboxSpec) -> Result<Sandbox> {
+        self.create_below_parent(&spec)?;
+        let config = &self.shim_config(spec);
         create_dir(&config.state_dir)?;
         self.inner.spawner.spawn(config).await?;
         self.connect(&config.spec.id, RESPONSE_TIMEOUT).await
@@ -167,10 +169,6 @@ impl SandboxRuntime {
     /// layers.
     pub fn state_dir(&self, id: &str) -> PathBuf {
         self.inner.config.state_dir.join("sandboxes").join(id)
-    }
-
-    fn cgroup(&self, id: &str) -> String {
-        format!("{}/{id}", self.inner.config.cgroup_parent.trim_matches('/'))
     }
 }
 

@@ -16,9 +16,9 @@ use crate::exec::{
 };
 use crate::info::{ContainerInfo, Stats};
 use crate::protocol::{
-    ATTACH_REVISION, DOCKER_REVISION, JOIN_REVISION, LAYER_REVISION, LIMITS_REVISION,
-    OPTIONS_REVISION, PROPAGATION_REVISION, SWAP_REVISION, SandboxInfo, ShimRequest, ShimResponse,
-    StreamSet,
+    ATTACH_REVISION, DOCKER_REVISION, JOIN_REVISION, JSON_LOG_REVISION, LAYER_REVISION,
+    LIMITS_REVISION, OPTIONS_REVISION, PROPAGATION_REVISION, SWAP_REVISION, SandboxInfo,
+    ShimRequest, ShimResponse, StreamSet,
 };
 use crate::runtime::SandboxRuntime;
 use crate::spec::{ContainerSpec, ExecSpec, ResourceLimits, SwapLimit, check_id};
@@ -85,9 +85,18 @@ impl Sandbox {
         self.inner.runtime.is_frozen(&self.inner.id, container)
     }
 
+    /// Whether the shim is new enough for [`ContainerSpec::json_log`].
+    pub fn writes_json_logs(&self) -> bool {
+        self.inner.info.revision >= JSON_LOG_REVISION
+    }
+
     /// Creates a container without starting its program. A failure leaves nothing behind.
     pub async fn create(&self, spec: ContainerSpec) -> Result<ContainerInfo> {
         check_id(&spec.id)?;
+        spec.cgroup_name.as_deref().map(check_id).transpose()?;
+        if spec.json_log.is_some() {
+            self.require(JSON_LOG_REVISION, "write logs in JSON")?;
+        }
         if spec.join_pid_namespace_of.is_some() {
             self.require(JOIN_REVISION, "share the processes of one container with another")?;
         }

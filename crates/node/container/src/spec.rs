@@ -21,9 +21,27 @@ pub(crate) fn check_id(id: &str) -> Result<(), ContainerError> {
     if is_valid { Ok(()) } else { Err(ContainerError::InvalidId(id.to_owned())) }
 }
 
+/// Brings the path of a cgroup into the form `a/b`. `None` if it is longer than 255 bytes, or a
+/// part is not 1 to 128 of `a-z A-Z 0-9 _ . -` or begins with a dot.
+#[must_use]
+pub fn cgroup_path(path: &str) -> Option<String> {
+    let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
+    let is_valid = path.len() <= 255 && parts.iter().all(|part| check_id(part).is_ok());
+    is_valid.then(|| parts.join("/"))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::check_id;
+    use super::{cgroup_path, check_id};
+
+    #[test]
+    fn cgroup_paths_stay_below_their_parent() {
+        assert_eq!(cgroup_path("/docker//buildx/").unwrap(), "docker/buildx");
+        assert_eq!(cgroup_path("/").unwrap(), "");
+        for bad in ["..", "a/../../b", "a\nb", &"a/".repeat(128)] {
+            assert_eq!(cgroup_path(bad), None, "{bad}");
+        }
+    }
 
     #[test]
     fn ids_are_safe_file_names() {

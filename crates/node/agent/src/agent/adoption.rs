@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::Agent;
+use crate::docker_root::DockerRoot;
 use crate::local::key_of;
 use crate::pod::membership::NetworkPod;
 use crate::pod::record::PodRecord;
@@ -27,6 +28,10 @@ impl Agent {
         shared: &Arc<WorkerContext>,
         shutdown: &CancellationToken,
     ) {
+        if let Err(error) = DockerRoot::new(&self.inner.config.data_dir).remove_leftovers() {
+            warn!(%error, "cannot remove the logs of containers that are gone");
+        }
+
         let records = PodRecord::read_all(&self.inner.config.data_dir);
         let mut records: HashMap<String, (PodId, PodRecord)> =
             records.into_iter().map(|(id, record)| (id.uid.clone(), (id, record))).collect();

@@ -9,10 +9,11 @@ use futures::future::BoxFuture;
 use pontoon_backoff::Schedule;
 use pontoon_proxy::ProxyPaths;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::{Agent, AgentError, CHECK_INTERVAL};
 use crate::config::lease_file;
+use crate::docker_root::DockerRoot;
 use crate::local::{leave_cluster, outlives_cluster};
 use crate::mount_points;
 use crate::node::policies::stored;
@@ -70,6 +71,8 @@ impl Agent {
                 let error = error.filter(|e| e.kind() != std::io::ErrorKind::NotFound);
                 note_failure(&directory.display().to_string(), error.map(|e| e.to_string()));
             }
+            let removed = DockerRoot::new(&inner.config.data_dir).remove_leftovers();
+            note_failure("the logs of tasks", removed.err().map(|e| e.to_string()));
             let unmounted = unmount_unused(&inner.config.data_dir, &inner.config.run_dir);
             note_failure("volumes in memory", unmounted.err().map(|e| e.to_string()));
             let lease = lease_file(&inner.config.run_dir);
@@ -131,8 +134,8 @@ impl Agent {
         others.map(|entry| entry.path()).collect()
     }
 
-    /// Retries the removal of dead sandboxes that could not be removed completely, until
-    /// `shutdown`.
+    /// Retries the removal of dead sandboxes that could not be removed completely, and removes the
+    /// directories of tasks that are gone, until `shutdown`.
     pub(super) async fn remove_leftovers(self, shutdown: CancellationToken) {
         let runtime = &self.inner.runtime;
         let mut backoff = LEFTOVERS_BACKOFF.start_at(1);
@@ -151,6 +154,12 @@ impl Agent {
                 () = shutdown.cancelled() => return,
             }
             runtime.remove_leftovers().await;
+
+            let root = DockerRoot::new(&self.inner.config.data_dir);
+            let removed = tokio::task::spawn_blocking(move || root.remove_forgotten_tasks()).await;
+            if let Ok(Err(error)) = removed {
+                debug!(%error, "cannot remove the directory of a task");
+            }
         }
     }
 }

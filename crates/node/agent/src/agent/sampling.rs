@@ -101,8 +101,8 @@ impl Agent {
         if is_full || samples.node.is_none() {
             samples.facts = self.facts();
         }
-        let cgroup_parent = self.inner.runtime.cgroup_parent();
-        let round = Round { cgroup_parent, node_address: self.config().node_address, is_full };
+        let runtime = &self.inner.runtime;
+        let round = Round { runtime, node_address: self.config().node_address, is_full };
         samples.update(&round, &self.pod_snapshots());
         samples.cost += thread_cpu_time().saturating_sub(before);
         let node = samples.node_usage();

@@ -2,6 +2,15 @@
 //! in `2026-11-23T05:30:08.123456789Z stdout F hello`. A long line is written as several entries,
 //! all but the last one partial.
 
+use std::borrow::Cow;
+
+use pontoon_container::json_log;
+
+/// An entry of a log file, which is converted if it is in Docker's format.
+pub(super) fn in_cri_format(entry: &[u8]) -> Cow<'_, [u8]> {
+    json_log::to_cri(entry).map_or(Cow::Borrowed(entry), Cow::Owned)
+}
+
 /// A log entry.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ContainerLogEntry<'a> {

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use pontoon_container::compressed_log;
 use tokio::sync::mpsc;
 
 use super::LogOptions;
-use super::entry::ContainerLogEntry;
+use super::entry::{ContainerLogEntry, in_cri_format};
 
 /// The maximum number of files that are read; the runtime keeps fewer.
 const MAX_FILES: u32 = 100;
@@ -21,6 +22,8 @@ const MAX_FILES: u32 = 100;
 const BLOCK: usize = 64 * 1024;
 /// The maximum length of an entry's time, stream and tag.
 const ENTRY_HEAD: usize = 64;
+/// The length at which the runtime splits a line.
+const PART: u64 = 16 * 1024;
 /// The maximum number of bytes that are buffered until an entry ends.
 const MAX_LINE: usize = 1024 * 1024;
 /// The polling interval when following. It doubles while nothing is written.
@@ -29,7 +32,7 @@ const BACKOFF: Schedule = Schedule::new(Duration::from_millis(20), Duration::fro
 /// A log to read.
 pub(crate) struct LogSource {
     /// The newest file, such as `0.log`. The rotated files are `0.log.1` and so on; the highest
-    /// number is the oldest.
+    /// number is the oldest. It may be a link to the newest file.
     pub path: PathBuf,
     /// Whether the container is still running.
     pub is_running: Box<dyn Fn() -> bool + Send + Sync>,
@@ -37,9 +40,13 @@ pub(crate) struct LogSource {
 
 /// Streams the selected part of a log; reading stops when the stream is dropped.
 pub(crate) fn stream(
-    source: LogSource,
+    mut source: LogSource,
     options: LogOptions,
 ) -> impl Stream<Item = io::Result<Bytes>> {
+    if let Ok(target) = std::fs::read_link(&source.path) {
+        source.path = target;
+    }
+
     let (pieces, receiver) = mpsc::channel(16);
     let reading = async move {
         let mut reader = LogFilter::new(&options);
@@ -192,6 +199,7 @@ impl LogFilter {
         let entries = std::mem::replace(&mut self.incomplete_entry, next_entry);
         let mut text = Vec::with_capacity(entries.len());
         for line in entries.split(|&b| b == b'\n') {
+            let line = &*in_cri_format(line);
             let Some(entry) = ContainerLogEntry::parse(line) else { continue };
             match self.since {
                 Some(since) if !entry.is_at_or_after(since) => continue,
@@ -339,7 +347,8 @@ pub(super) fn tail_offset(file: &File, max_lines: u64) -> io::Result<Tail> {
             |at: u64| at == 0 || at > start && bytes[(at - start) as usize - 1] == b'\n';
         for at in (start..=end.min(length - 1)).rev().filter(|at| begins_entry(*at)) {
             // If this entry ends a line, the next one begins one.
-            if next_entry < length && ends_line(&bytes[(at - start) as usize..]) {
+            let head = &bytes[(at - start) as usize..];
+            if next_entry < length && ends_line(head, file, at..next_entry)? {
                 lines += 1;
                 if lines == max_lines {
                     return Ok(Tail { offset: next_entry, lines });
@@ -353,9 +362,21 @@ pub(super) fn tail_offset(file: &File, max_lines: u64) -> io::Result<Tail> {
     Ok(Tail { offset: 0, lines: lines + u64::from(length > 0) })
 }
 
-/// Whether an entry ends a line, from its tag.
-fn ends_line(entry: &[u8]) -> bool {
-    entry.splitn(4, |&b| b == b' ').nth(2) != Some(b"P")
+/// Whether the entry that has these bytes of the file ends a line. `head` is its beginning.
+fn ends_line(head: &[u8], file: &File, entry: Range<u64>) -> io::Result<bool> {
+    let is_full = |entry: &[u8]| entry.splitn(4, |&b| b == b' ').nth(2) != Some(b"P");
+    if !head.starts_with(b"{") {
+        return Ok(is_full(head));
+    }
+
+    // JSON has no tag. A short entry ends its line, or the output of its run.
+    let length = entry.end - entry.start;
+    if !(PART..=MAX_LINE as u64).contains(&length) {
+        return Ok(true);
+    }
+    let mut bytes = vec![0; length as usize];
+    file.read_exact_at(&mut bytes, entry.start)?;
+    Ok(is_full(&in_cri_format(&bytes)))
 }
 
 /// Reads the file from this offset on, at most its last megabyte.

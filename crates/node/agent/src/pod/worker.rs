@@ -6,6 +6,7 @@ mod admit;
 mod adopt;
 mod attach_first;
 mod container_spec;
+mod docker_files;
 mod endpoints;
 mod event_recorder;
 mod health;

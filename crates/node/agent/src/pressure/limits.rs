@@ -9,9 +9,10 @@ use pontoon_model::quantity::bytes;
 
 use super::usage::{self, DiskUsage};
 use crate::agent::Agent;
+use crate::docker_root::DockerRoot;
 use crate::kept::ContainerDirectory;
 use crate::pod::record::parse_container_id;
-use crate::pod::spec::{all_containers, spec};
+use crate::pod::spec::{all_containers, containers, spec};
 use crate::pod::state::PodFailure;
 use crate::volume::PodDirs;
 
@@ -84,7 +85,17 @@ fn dirs(agent: &Agent, uid: &str) -> PodDirs {
 /// writable layers.
 pub(super) fn pod_paths(agent: &Agent, uid: &str, pod: &Pod) -> Vec<PathBuf> {
     let mut paths = vec![dirs(agent, uid).data, agent.writable_layers(uid)];
-    paths.extend(kept_path(&agent.config().data_dir, pod));
+    let (data_dir, root) = (&agent.config().data_dir, DockerRoot::new(&agent.config().data_dir));
+    paths.extend(kept_path(data_dir, pod));
+    paths.extend(
+        ContainerDirectory::of_pod(data_dir, pod).and_then(|kept| Some(root.container(kept.id()?))),
+    );
+
+    // A task's pod has only links to its logs.
+    let first = containers(pod).first().map(|container| dirs(agent, uid).log(&container.name, 0));
+    let logs = first.iter().filter_map(|log| std::fs::read_dir(log.parent()?).ok()).flatten();
+    let targets = logs.flatten().filter_map(|log| std::fs::read_link(log.path()).ok());
+    paths.extend(targets.filter_map(|log| log.parent().map(Path::to_owned)));
     paths
 }
 

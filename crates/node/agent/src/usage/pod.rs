@@ -57,7 +57,7 @@ impl PodSamples {
         let uid = snapshot.pod.metadata.uid.as_deref().unwrap_or_default();
         Self {
             pod: snapshot.pod.clone(),
-            cgroup: format!("/{}/{uid}", round.cgroup_parent.trim_matches('/')),
+            cgroup: format!("/{}", round.runtime.cgroup(uid)),
             started: snapshot.status.start_time.as_ref().map_or_else(Timestamp::now, |time| time.0),
             meter: None,
             network: Ring::default(),
@@ -111,7 +111,12 @@ impl PodSamples {
             });
             let container = &mut self.containers[index];
             if round.reads(container.run.as_ref().map(|run| &run.meter)) {
-                container.read(reader, &self.cgroup, id, status_of(&snapshot.status, name));
+                let uid = self.pod.metadata.uid.as_deref().unwrap_or_default();
+                let cgroup = match &container.run {
+                    Some(run) => run.cgroup.clone(),
+                    None => format!("/{}", round.runtime.container_cgroup(uid, id)),
+                };
+                container.read(reader, cgroup, id, status_of(&snapshot.status, name));
             }
         }
     }
@@ -165,15 +170,14 @@ impl PodSamples {
 }
 
 impl ContainerSamples {
-    /// Reads the counters of the run with this id, whose cgroup is below that of the pod.
+    /// Reads the counters of the run with this cgroup and id.
     fn read(
         &mut self,
         reader: &CounterReader,
-        pod: &str,
+        cgroup: String,
         id: &str,
         status: Option<&ContainerStatus>,
     ) {
-        let cgroup = format!("{pod}/{id}");
         let Some(counters) = reader.cgroup(&cgroup) else {
             self.run = None;
             return;

@@ -81,6 +81,11 @@ impl Cgroup {
         Self { hierarchies, name }
     }
 
+    /// Whether this is the last part of its path.
+    pub(crate) fn is_named(&self, name: &str) -> bool {
+        self.name.rsplit('/').next() == Some(name)
+    }
+
     fn dir(&self, hierarchy: &Hierarchy) -> PathBuf {
         hierarchy.mount.join(&self.name)
     }

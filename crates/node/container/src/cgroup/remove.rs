@@ -25,6 +25,20 @@ impl Hierarchies {
         result
     }
 
+    /// Whether any hierarchy has this cgroup.
+    pub(crate) fn has(&self, group: &str) -> bool {
+        self.0.iter().any(|hierarchy| hierarchy.mount.join(group).is_dir())
+    }
+
+    /// Removes a cgroup unless it is in use. Returns whether it is gone.
+    pub(crate) fn remove_unused(&self, group: &str) -> bool {
+        // The first hierarchy has all sandboxes.
+        self.0
+            .iter()
+            .map(|one| one.mount.join(group))
+            .all(|dir| fs::remove_dir(&dir).is_ok() || !dir.is_dir())
+    }
+
     /// Removes a cgroup and its parents, up to the first that is not empty.
     pub(crate) fn remove_empty(&self, group: &str) {
         for hierarchy in &self.0 {
@@ -55,6 +69,8 @@ fn kill_and_remove(dir: &Path) -> io::Result<()> {
 fn remove_tree(dir: &Path) -> io::Result<()> {
     match fs::remove_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        // A part of the path is one of the kernel's files, such as `cgroup.procs`.
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => return Ok(()),
         Err(_) => {}
         Ok(()) => return Ok(()),
     }

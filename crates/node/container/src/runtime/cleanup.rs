@@ -107,11 +107,17 @@ impl SandboxRuntime {
 
     async fn try_clean_up(&self, id: &str) -> Result<()> {
         let (cgroup, dirs) = (self.cgroup(id), [self.run_dir(id), self.state_dir(id)]);
+        let runtime = self.clone();
         let removal = tokio::task::spawn_blocking(move || {
             let all = hierarchies()?.with_optional();
-            all.and_then(|all| all.kill_and_remove(&cgroup)).map_err(|source| {
-                ContainerError::File { action: "remove cgroup", path: cgroup.into(), source }
-            })?;
+            let all = all.and_then(|all| all.kill_and_remove(&cgroup).map(|()| all)).map_err(
+                |source| ContainerError::File {
+                    action: "remove cgroup",
+                    path: cgroup.into(),
+                    source,
+                },
+            )?;
+            runtime.remove_unused_parents(&all)?;
             dirs.iter().try_for_each(|dir| remove_directory(dir))
         });
         match removal.await {

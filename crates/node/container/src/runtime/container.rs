@@ -51,10 +51,6 @@ impl SandboxRuntime {
     pub fn sandbox_usage(&self, sandbox: &str) -> Result<crate::Stats> {
         Ok(Cgroup::existing(hierarchies()?, self.cgroup(sandbox)).stats())
     }
-
-    fn container_cgroup(&self, sandbox: &str, container: &str) -> String {
-        format!("{}/{container}", self.cgroup(sandbox))
-    }
 }
 
 fn cgroup_error(action: &'static str, name: &str, source: std::io::Error) -> ContainerError {

@@ -1,5 +1,6 @@
 //! A container's log file in the CRI format, with a size limit and rotation. A line is
 //! `2026-11-23T05:30:08.123456789Z stdout F text`, where `F` is a full line and `P` a part of one.
+//! Docker's containers have [another format](crate::json_log).
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -8,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::log_error;
 use crate::compressed_log::CompressedCopy;
+use crate::json_log::{self, LogAttributes};
 use crate::spec::LogConfig;
 
 /// Longer lines are split into parts; the last one is tagged `F`. An unterminated last line is
@@ -32,6 +34,25 @@ impl OutputStream {
     }
 }
 
+/// Appends an entry to `text`: in JSON with these attributes, or else in the format of CRI.
+/// `output` includes its line break, unless it is a part of a line.
+fn append_entry(
+    text: &mut Vec<u8>,
+    json: Option<&LogAttributes>,
+    time: &str,
+    stream: OutputStream,
+    output: &[u8],
+) {
+    if let Some(attributes) = json {
+        return json_log::append(text, time, stream.name(), attributes, output);
+    }
+
+    let (tag, line) = output.strip_suffix(b"\n").map_or((" P ", output), |line| (" F ", line));
+    for piece in [time.as_bytes(), b" ", stream.name().as_bytes(), tag.as_bytes(), line, b"\n"] {
+        text.extend_from_slice(piece);
+    }
+}
+
 /// The log of a container. On a full disk output is lost, but the container is never blocked.
 #[derive(Debug)]
 pub(super) struct ContainerLog {
@@ -39,6 +60,8 @@ pub(super) struct ContainerLog {
     path: Option<PathBuf>,
     file: Option<File>,
     size: u64,
+    /// Set for a log in JSON.
+    json: Option<LogAttributes>,
     /// Whether rotated files are compressed.
     compresses: bool,
     /// Replaces the file when it is rotated. A file that an earlier run has begun stays plain.
@@ -50,12 +73,17 @@ pub(super) struct ContainerLog {
 }
 
 impl ContainerLog {
-    pub(super) fn open(config: &LogConfig, compresses: bool) -> io::Result<Self> {
+    pub(super) fn open(
+        config: &LogConfig,
+        json: Option<LogAttributes>,
+        compresses: bool,
+    ) -> io::Result<Self> {
         let or_default = |value: u64, default| if value == 0 { default } else { value };
         let mut log = Self {
             path: config.path.clone(),
             file: None,
             size: 0,
+            json,
             compresses,
             copy: None,
             max_bytes: or_default(config.max_bytes, DEFAULT_MAX_BYTES),
@@ -89,24 +117,18 @@ impl ContainerLog {
         if self.path.is_none() {
             return;
         }
-        let prefix = format!("{} {} ", LogTimestamp(now), stream.name());
-        let mut text = Vec::with_capacity(bytes.len() + prefix.len() * 2);
+        let time = LogTimestamp(now).to_string();
+        let mut text = Vec::with_capacity(bytes.len() + time.len() * 4);
         let pending = &mut self.pending[stream as usize];
         while !bytes.is_empty() {
             let capacity = MAX_LINE - pending.len();
             let end = bytes.iter().take(capacity).position(|byte| *byte == b'\n');
-            let (part, rest, tag) = match end {
-                Some(end) => (&bytes[..end], &bytes[end + 1..], "F "),
-                None if bytes.len() >= capacity => (&bytes[..capacity], &bytes[capacity..], "P "),
-                None => {
-                    pending.extend_from_slice(bytes);
-                    break;
-                }
-            };
-            for piece in [prefix.as_bytes(), tag.as_bytes(), pending, part, b"\n"] {
-                text.extend_from_slice(piece);
+            let (part, rest) = bytes.split_at(end.map_or(capacity.min(bytes.len()), |end| end + 1));
+            pending.extend_from_slice(part);
+            if end.is_some() || pending.len() == MAX_LINE {
+                append_entry(&mut text, self.json.as_ref(), &time, stream, pending);
+                pending.clear();
             }
-            pending.clear();
             bytes = rest;
         }
         self.write(&text);
@@ -116,8 +138,9 @@ impl ContainerLog {
     pub(super) fn end_stream(&mut self, stream: OutputStream, now: SystemTime) {
         let rest = std::mem::take(&mut self.pending[stream as usize]);
         if !rest.is_empty() {
-            let start = format!("{} {} P ", LogTimestamp(now), stream.name());
-            self.write(&[start.as_bytes(), &rest, b"\n"].concat());
+            let (time, mut text) = (LogTimestamp(now).to_string(), Vec::new());
+            append_entry(&mut text, self.json.as_ref(), &time, stream, &rest);
+            self.write(&text);
         }
     }
 
@@ -148,6 +171,8 @@ impl ContainerLog {
             PathBuf::from(name)
         };
         let oldest = self.max_files.saturating_sub(1);
+        // A log that has changed its format begins with one file too many.
+        let _usually_missing = std::fs::remove_file(numbered(self.max_files));
         let result = if oldest == 0 {
             std::fs::remove_file(&path)
         } else {
@@ -218,7 +243,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("new/0.log");
         let config = LogConfig { path: Some(path.clone()), max_bytes, max_files };
-        let mut log = ContainerLog::open(&config, false).unwrap();
+        let mut log = ContainerLog::open(&config, None, false).unwrap();
         for chunk in chunks {
             log.append(OutputStream::Stdout, chunk, TIME);
         }
@@ -271,7 +296,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.log");
         let config = LogConfig { path: Some(path.clone()), max_bytes: 1000, max_files: 2 };
-        let mut log = ContainerLog::open(&config, true).unwrap();
+        let mut log = ContainerLog::open(&config, None, true).unwrap();
         log.append(OutputStream::Stdout, "old\n".repeat(100).as_bytes(), TIME);
         let plain = std::fs::read_to_string(&path).unwrap();
         log.append(OutputStream::Stdout, b"new\n", TIME);

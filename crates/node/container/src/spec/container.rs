@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::{DockerOptions, ResourceLimits};
+use crate::json_log::LogAttributes;
 
 /// The specification of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +75,11 @@ pub struct ContainerSpec {
     pub docker: Option<DockerOptions>,
     /// Confine it by [`crate::apparmor::PROFILE`], if the kernel has that.
     pub apparmor: bool,
+    /// Writes the log [in JSON](crate::json_log), with these attributes in each entry.
+    pub json_log: Option<LogAttributes>,
+    /// The name of its cgroup, in the form of an id. Without one, or if another container of the
+    /// sandbox has that name, it is `id`.
+    pub cgroup_name: Option<String>,
 }
 
 impl ContainerSpec {

@@ -31,6 +31,10 @@ pub struct SandboxSpec {
     /// The file with the end of the [lease](crate::lease) on the containers. They are killed when
     /// it ends, and none can be created or started until it is renewed.
     pub lease: Option<PathBuf>,
+    /// The cgroups between the runtime's and the sandbox's, such as `docker/buildx`; usually empty.
+    /// Sandboxes can share them. See [`crate::spec::cgroup_path`].
+    #[serde(default)]
+    pub cgroup_parent: String,
 }
 
 /// Cgroup limits. `None` means no limit (or the kernel's default).

@@ -21,6 +21,7 @@ use crate::config::lease_file;
 use crate::container::docker_hosts;
 use crate::container::etc_files::{hosts, resolv_conf};
 use crate::container::{ConfigError, limits};
+use crate::kept::ContainerDirectory;
 use crate::pod::host_ports::PodPort;
 use crate::pod::plan::is_terminal;
 use crate::pod::spec::{docker_settings, hostname, is_docker_container, spec, uses_host_network};
@@ -334,6 +335,7 @@ impl PodWorker {
         sysctls.retain(|name, _| {
             shared_network.is_none() || !name.starts_with("net.") || is_set(spec, name)
         });
+        let kept = ContainerDirectory::of_pod(&self.shared.config.data_dir, &self.pod);
         Ok(SandboxSpec {
             id: self.id.uid.clone(),
             // Without a hostname, the sandbox has the node's hostname.
@@ -346,6 +348,7 @@ impl PodWorker {
             labels,
             cgroup: limits::pod_limits(&self.pod, self.shared.config.pod_pids_limit)?,
             lease: self.has_lease().then(|| lease_file(&self.shared.config.run_dir)),
+            cgroup_parent: kept.and_then(|kept| kept.cgroup_parent()).unwrap_or_default(),
         })
     }
 

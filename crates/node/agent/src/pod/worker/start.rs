@@ -145,8 +145,11 @@ impl PodWorker {
             // It can be another one in each run.
             self.write_names()?;
         }
-        let PreparedContainer { spec, sub_paths, must_not_be_root, filled_volumes } =
+        let PreparedContainer { mut spec, sub_paths, must_not_be_root, filled_volumes } =
             self.prepare_container(name)?;
+        if spec.docker.is_some() && sandbox.writes_json_logs() {
+            self.use_docker_root(name, &mut spec)?;
+        }
         // The pod's tmpfs volumes were mounted when the sandbox was created.
         let tmpfs_mounts = Vec::new();
         mount_in(sandbox.pid(), tmpfs_mounts, sub_paths).await?;

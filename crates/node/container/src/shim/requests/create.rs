@@ -10,6 +10,7 @@ use crate::capability;
 use crate::cgroup::Cgroup;
 use crate::error::Refusal;
 use crate::info::{ContainerInfo, ContainerPhase};
+use crate::protocol::CGROUP_NAME_FILE;
 use crate::seccomp;
 use crate::shim::attached::AttachedClients;
 use crate::shim::cgroupfs::CgroupView;
@@ -33,7 +34,7 @@ use crate::spec::{ContainerSpec, Mount, PidNamespace, SeccompProfile, User};
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 impl ShimContainers {
-    pub(super) fn create(&mut self, spec: ContainerSpec) -> Result<ContainerInfo, Refusal> {
+    pub(super) fn create(&mut self, mut spec: ContainerSpec) -> Result<ContainerInfo, Refusal> {
         if self.by_id.contains_key(&spec.id) {
             return Err(Refusal::ContainerExists(spec.id));
         }
@@ -48,7 +49,9 @@ impl ShimContainers {
         };
         // Removes the remains of an interrupted attempt.
         dirs.remove()?;
-        let cgroup = format!("{}/{}", config.cgroup, spec.id);
+        // An earlier run may still have the name, and would take this one along when it is deleted.
+        spec.cgroup_name.take_if(|name| self.by_id.values().any(|one| one.group.is_named(name)));
+        let cgroup = format!("{}/{}", config.cgroup, spec.cgroup_name.as_ref().unwrap_or(&spec.id));
         let group = Cgroup::create_for(&self.sandbox.hierarchies, &cgroup, spec.docker.as_ref())?;
         match self.try_create(spec, &dirs, &group) {
             Ok(container) => {
@@ -76,10 +79,14 @@ impl ShimContainers {
     ) -> Result<ShimContainer, Refusal> {
         let devices = limit(group, &spec)?;
         let (root, volumes) = prepare_files(&spec, dirs)?;
+        if let Some(name) = &spec.cgroup_name {
+            std::fs::write(dirs.run.join(CGROUP_NAME_FILE), name)
+                .map_err(|e| system_error("write the name of the cgroup", e))?;
+        }
         let (account, added_groups) = account(&spec, &root)?;
         let privileges = self.privileges(&spec)?;
         let compresses = spec.docker.as_ref().is_some_and(|docker| docker.compress_log);
-        let log = ContainerLog::open(&spec.log, compresses)
+        let log = ContainerLog::open(&spec.log, spec.json_log.take(), compresses)
             .map_err(|e| system_error("open the log", e))?;
         self.set_hostname(spec.hostname.take())?;
         if let Some(name) = spec.docker.as_ref().map(|docker| &docker.domain_name)
