@@ -8,8 +8,10 @@ use serde_json::{Value, json};
 pub const API_VERSION: &str = "1.51";
 /// The oldest supported version.
 pub const API_VERSION_MIN: &str = "1.24";
+/// The first release of Docker with [`API_VERSION`].
+const DOCKER_VERSION: &str = "28.3.0";
 /// The version of this binary.
-pub const ENGINE_VERSION: &str = env!("CARGO_PKG_VERSION");
+pub const PONTOON_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The drivers of logs, networks and volumes.
 pub const PLUGINS: [(&str, &[&str]); 3] = [
@@ -17,6 +19,12 @@ pub const PLUGINS: [(&str, &[&str]); 3] = [
     ("Network", &["bridge", "host", "null", "overlay"]),
     ("Volume", &["local"]),
 ];
+
+/// The engine's version on a node with this version of Pontoon. Installers compare it with
+/// Docker's, and ignore what follows a plus sign, as in Debian's `26.1.5+dfsg1`.
+pub fn engine_version(pontoon: &str) -> String {
+    format!("{DOCKER_VERSION}+pontoon-{pontoon}")
+}
 
 /// The architecture as in Go and in images.
 pub fn image_architecture() -> &'static str {

@@ -18,6 +18,8 @@ use crate::respond;
 
 /// How long a client may take to accept its upgraded connection.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long input is discarded after the end of the output.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The buffer of a raw stream in the body of a response.
 const PIPE_BYTES: usize = 64 << 10;
 /// The length of a frame's header: its kind, three zeros, and the length of its data.
@@ -123,9 +125,15 @@ impl RawOutput {
         self.writer.flush().await
     }
 
-    /// Ends the output. The client may still send.
-    pub async fn finish(mut self) -> io::Result<()> {
-        self.writer.shutdown().await
+    /// Ends the output, and discards `input` until the client has closed the connection. To close
+    /// it with unread input would reset it, and lose output that is still on its way.
+    pub async fn finish(mut self, mut input: impl AsyncRead + Unpin) {
+        if self.writer.shutdown().await.is_ok() {
+            let mut sink = tokio::io::sink();
+            drop(
+                tokio::time::timeout(LINGER_TIMEOUT, tokio::io::copy(&mut input, &mut sink)).await,
+            );
+        }
     }
 }
 

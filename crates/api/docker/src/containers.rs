@@ -15,6 +15,7 @@ mod inspect;
 mod join;
 mod links;
 mod list;
+mod log_attributes;
 mod logs;
 mod mirror;
 mod mounts;
@@ -57,6 +58,7 @@ pub(crate) use find::{find, node_of};
 pub(crate) use follow::follow;
 pub(crate) use found::{FoundContainer, running_key};
 pub(crate) use join::{find_for_network, join, leave};
+pub use log_attributes::log_attributes;
 pub(crate) use mirror::{MIRROR_ANNOTATIONS, mirror_of};
 pub(crate) use mounts::{ANONYMOUS, check_volume_name};
 pub(crate) use run_state::exec_failure;
@@ -167,10 +169,22 @@ async fn act(
 ) -> DockerResult<Response<Body>> {
     // The futures of the actions are large. Box them, so that this future stays small.
     match action {
-        "archive" => Box::pin(archive::archive(server, call, found, id)).await,
+        "archive" => {
+            let response = Box::pin(archive::archive(server, call, found, id)).await?;
+            match call.method {
+                Method::GET => record_event(server, found, "archive-path", &[]),
+                Method::PUT => record_event(server, found, "extract-to-dir", &[]),
+                _ => {}
+            }
+            Ok(response)
+        }
         "attach" => Box::pin(attach::attach(server, call, found)).await,
         "changes" => archive::changes(found).await,
-        "export" => Box::pin(archive::export(server, found)).await,
+        "export" => {
+            let response = Box::pin(archive::export(server, found)).await?;
+            record_event(server, found, "export", &[]);
+            Ok(response)
+        }
         "json" => Box::pin(inspect::inspect(server, call, found)).await,
         "logs" => Box::pin(logs::of_container(server, call, found)).await,
         "stats" => stats::stats(server, call, found, name(found)).await,
@@ -178,7 +192,9 @@ async fn act(
         "top" => {
             let agent = server.host.agent().await?;
             let processes = agent.processes(&running_key(found)?).map_err(access_error)?;
-            respond::json(&top::processes(&processes, call.parameter("ps_args"))?)
+            let processes = top::processes(&processes, call.parameter("ps_args"))?;
+            record_event(server, found, "top", &[]);
+            respond::json(&processes)
         }
         "update" | "rename" => {
             let FoundContainer::Own(container) = found else { return Err(not_own(found)) };
@@ -233,7 +249,6 @@ async fn change(
                 let message = format!("Cannot kill container: {wanted}: {}", error.message);
                 DockerError { message, ..error }
             })?;
-            record_event(server, found, "kill", &[("signal", &signal.to_string())]);
             Ok(true)
         }
         "pause" | "unpause" => {
@@ -257,18 +272,14 @@ async fn stop_or_restart(
         FoundContainer::Own(container) => container,
         // The pod's controller or restart policy starts the container again.
         FoundContainer::Other(_) => {
-            let agent = server.host.agent().await?;
             let signal = signal.unwrap_or_else(|| stop_signal(found));
-            stop::stop_other(&agent, found, grace, signal).await?;
-            record_event(server, found, "stop", &[]);
+            stop::stop_other(server, found, grace, signal).await?;
             return Ok(true);
         }
     };
     if !restarts {
         let was_running = stop::stop(server, container, grace, signal).await?;
-        if was_running {
-            record_event(server, found, "stop", &[]);
-        } else {
+        if !was_running {
             // It may be waiting for a manager, to be started again.
             container.change_if(|record| !std::mem::replace(&mut record.run.stopped_by_user, true));
         }

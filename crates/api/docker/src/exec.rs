@@ -169,19 +169,22 @@ async fn start(
     }
     let keys = request.tty.then(|| request.keys()).transpose()?;
     let wanted = WantedStreams { stdout: request.attach_stdout, stderr: request.attach_stderr };
+    let server = server.clone();
     Ok(hijack(call, format, move |connection| async move {
-        let RawConnection { input, mut output } = connection;
+        let RawConnection { mut input, mut output } = connection;
         let is_over = exec.ended_for(OUTPUT_TIMEOUT);
         let has_left = tokio::select! {
             () = copy_output(&mut output, &mut outputs, wanted, is_over) => false,
-            () = copy_input(input, stdin, keys) => true,
+            () = copy_input(&mut input, stdin, keys) => true,
         };
         let finishing = async {
-            if !has_left {
+            if has_left {
+                record_event(&server, &exec.container, "exec_detach", &[("execID", &exec.id)]);
+            } else {
                 // Clients ask for the exit code as soon as their connection ends.
                 exec.ended_for(Duration::ZERO).await;
             }
-            drop(output.finish().await);
+            output.finish(input).await;
         };
         tokio::join!(discard_output(&mut outputs), finishing);
     }))
@@ -190,9 +193,9 @@ async fn start(
 /// Sends the client the reason why its program did not run, as the program's output.
 fn tell(call: &mut DockerCall, format: StreamFormat, why: String) -> Response<Body> {
     hijack(call, format, move |connection| async move {
-        let mut output = connection.output;
+        let RawConnection { input, mut output } = connection;
         if output.send(FrameKind::Stdout, format!("{why}\r\n").as_bytes()).await.is_ok() {
-            drop(output.finish().await);
+            output.finish(input).await;
         }
     })
 }

@@ -18,6 +18,7 @@ use pontoon_cluster::tls::{ALPN_HTTP1, Tls, allow_stalled_reader};
 use pontoon_dialect::ManagerContext;
 use pontoon_docker_types::error::DockerError;
 use pontoon_http::client::{self, ResponseConnection};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, split};
 
 use crate::server::DockerServer;
 
@@ -88,7 +89,7 @@ fn prepare(request: &mut Request<Body>) -> Result<Option<OnUpgrade>, DockerError
     Ok(upgrade)
 }
 
-/// Connects the client with the node that has accepted its upgrade, until either side closes.
+/// Connects the client with the node that has accepted its upgrade, until the node's output ends.
 fn connect(
     client: OnUpgrade,
     response: Response<Incoming>,
@@ -102,8 +103,7 @@ fn connect(
         let copied = async {
             let node = hyper::upgrade::on(response).await.map_err(io::Error::other)?;
             let client = client.await.map_err(io::Error::other)?;
-            let (mut node, mut client) = (TokioIo::new(node), TokioIo::new(client));
-            tokio::io::copy_bidirectional(&mut client, &mut node).await
+            relay(TokioIo::new(client), TokioIo::new(node)).await
         };
         if let Err(error) = copied.await {
             tracing::debug!(%error, "a forwarded connection of a Docker client ended");
@@ -111,6 +111,25 @@ fn connect(
     };
     tokio::spawn(copying.boxed());
     answer
+}
+
+/// Copies in both directions. A node that takes no more input may still have output.
+async fn relay(
+    client: impl AsyncRead + AsyncWrite,
+    node: impl AsyncRead + AsyncWrite,
+) -> io::Result<()> {
+    let ((mut input, mut to_client), (mut output, mut to_node)) = (split(client), split(node));
+    let sending = async {
+        drop(copy(&mut input, &mut to_node).await);
+        drop(to_node.shutdown().await);
+        std::future::pending().await
+    };
+
+    tokio::select! {
+        copied = copy(&mut output, &mut to_client) => drop(copied?),
+        () = sending => {}
+    }
+    to_client.shutdown().await
 }
 
 /// The response of the other node, as it arrives.
@@ -131,4 +150,24 @@ fn chunks(
         let chunk = data.next().await?;
         Some((chunk.map(Frame::data).map_err(io::Error::other), (data, connection)))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn output_arrives_although_the_node_takes_no_more_input() {
+        let ((mut client, to_client), (mut node, to_node)) = (duplex(16), duplex(1024));
+        node.write_all(&[1; 1024]).await.unwrap();
+        drop(node);
+        client.write_all(b"unread").await.unwrap();
+
+        let mut output = Vec::new();
+        let (relayed, read) =
+            tokio::join!(relay(to_client, to_node), client.read_to_end(&mut output));
+        assert_eq!((relayed.is_ok(), read.unwrap()), (true, 1024));
+    }
 }

@@ -23,6 +23,7 @@ mod tests;
 mod volumes;
 
 pub use agent::{NodeAgent, SharedAgent};
+pub use containers::log_attributes;
 pub use host::{
     DockerHost, ImageArchive, ImageHost, NewImages, OwnNetworkRequest, PodHost, PodIdentity,
 };

@@ -31,11 +31,13 @@ use serde_json::{Map, Value, json};
 
 use crate::host::OwnNetworkRequest;
 use crate::server::DockerServer;
+use crate::system::record_prune;
 pub(crate) use addresses::member_address;
 pub(crate) use endpoint::{EndpointBody, format_mac};
 pub(crate) use known::{KnownNetwork, find, uses_pod_network};
 pub(crate) use members::endpoint_id;
 pub(crate) use of_workers::handle_network_request;
+pub(crate) use view::driver;
 
 /// The pauses before a network that a container has just left is deleted again. The attempts end
 /// when the pauses reach their maximum.
@@ -155,7 +157,7 @@ async fn delete_network(server: &DockerServer, network: &KnownNetwork) -> Docker
         }
     }
     if network.is_local {
-        let attributes = [("name", network.name.as_str()), ("type", view::driver(network))];
+        let attributes = [("name", network.name.as_str()), ("type", driver(network))];
         connect::record(server, "destroy", &network.id, &attributes);
     }
     Ok(())
@@ -225,6 +227,7 @@ async fn prune(server: &DockerServer, call: &DockerCall) -> DockerResult<Respons
             Err(error) => tracing::info!(network = network.name, %error, "cannot prune a network"),
         }
     }
+    record_prune(server, "network", 0);
     let deleted = if deleted.is_empty() { Value::Null } else { json!(deleted) };
     respond::json(&json!({"NetworksDeleted": deleted}))
 }

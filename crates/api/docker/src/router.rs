@@ -52,13 +52,7 @@ impl DockerServer {
     /// Keeps the records of this node's containers up to date, and adds their events to the log,
     /// until the agent stops.
     pub fn follow_containers(&self, agent: SharedAgent) -> BoxFuture<'static, ()> {
-        let events =
-            system::follow_containers(self.events.clone(), agent.clone(), self.host.clone());
-        let runs = containers::follow(self.clone(), agent);
-        Box::pin(async move {
-            // In this order, so that a container dies before it is removed.
-            tokio::join!(biased; events, runs);
-        })
+        Box::pin(containers::follow(self.clone(), agent))
     }
 
     /// Handles a request of a client. Errors become responses.

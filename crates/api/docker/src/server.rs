@@ -17,6 +17,7 @@ use crate::containers::ContainerTable;
 use crate::exec::ExecSessions;
 use crate::host::DockerHost;
 use crate::networks::bridge_table::BridgeTable;
+use crate::system::StoppingContainers;
 
 /// How long a request waits for an agent that is starting.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,6 +37,7 @@ pub struct DockerServer {
     pub(crate) execs: Arc<ExecSessions>,
     /// The newest events.
     pub(crate) events: Arc<EventLog>,
+    pub(crate) stopping: StoppingContainers,
     /// Whether the daemon has started the containers that it starts again.
     pub(crate) has_restarted: Arc<AtomicBool>,
 }
@@ -51,6 +53,7 @@ impl DockerServer {
             containers,
             execs: Arc::default(),
             events: Arc::default(),
+            stopping: StoppingContainers::default(),
             has_restarted: Arc::default(),
         }
     }

@@ -7,6 +7,8 @@ mod disk_usage;
 mod events;
 mod host_events;
 mod info;
+mod run_events;
+mod stopping;
 
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, PRAGMA};
 use http::{HeaderName, HeaderValue, Method, Response};
@@ -14,22 +16,23 @@ use pontoon_agent::Facts;
 use pontoon_docker_swarm::{SwarmMembership, SwarmState};
 use pontoon_docker_types::call::{Body, DockerCall, Routed};
 use pontoon_docker_types::engine::{
-    API_VERSION, API_VERSION_MIN, ENGINE_VERSION, image_architecture,
+    API_VERSION, API_VERSION_MIN, PONTOON_VERSION, engine_version, image_architecture,
 };
 use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::respond;
 use serde_json::json;
 
 use crate::server::DockerServer;
-pub(crate) use events::moment;
-pub(crate) use host_events::follow_containers;
+pub(crate) use events::{moment, record_prune};
+pub(crate) use host_events::ContainerEvents;
+pub(crate) use stopping::StoppingContainers;
 
 pub(crate) async fn route(server: &DockerServer, call: &mut DockerCall) -> Routed {
     let segments = call.segments.clone();
     let path: Vec<&str> = segments.iter().map(String::as_str).collect();
     match (&call.method, path.as_slice()) {
         (&Method::GET | &Method::HEAD, ["_ping"]) => Some(Ok(ping(server))),
-        (&Method::GET, ["version"]) => Some(engine_version()),
+        (&Method::GET, ["version"]) => Some(version()),
         (&Method::GET, ["info"]) => Some(info::info(server).await),
         (&Method::GET, ["events"]) => Some(events::stream(server, call)),
         (&Method::GET, ["system", "df"]) => Some(disk_usage::disk_usage(server, call).await),
@@ -61,9 +64,10 @@ fn swarm_header(membership: &SwarmMembership) -> &'static str {
     }
 }
 
-fn engine_version() -> DockerResult<Response<Body>> {
+fn version() -> DockerResult<Response<Body>> {
     let kernel = Facts::kernel_release();
     let architecture = image_architecture();
+    let version = engine_version(PONTOON_VERSION);
     let details = json!({
         "ApiVersion": API_VERSION,
         "Arch": architecture,
@@ -78,8 +82,11 @@ fn engine_version() -> DockerResult<Response<Body>> {
     respond::json(&json!({
         "Platform": {"Name": "Pontoon"},
         // Some programs take an engine without a component of this name for Podman.
-        "Components": [{"Name": "Engine", "Version": ENGINE_VERSION, "Details": details}],
-        "Version": ENGINE_VERSION,
+        "Components": [
+            {"Name": "Engine", "Version": version, "Details": details},
+            {"Name": "Pontoon", "Version": PONTOON_VERSION, "Details": {}},
+        ],
+        "Version": version,
         "ApiVersion": API_VERSION,
         "MinAPIVersion": API_VERSION_MIN,
         "GitCommit": "",

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use http::{Method, Response, StatusCode};
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent::{NamedVolume, NamedVolumes};
+use pontoon_agent::{DockerRoot, NamedVolume, NamedVolumes};
 use pontoon_docker_types::call::{ApiVersion, Body, DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
 use pontoon_docker_types::events::DockerEvent;
@@ -21,6 +21,7 @@ use crate::containers::{
     ANONYMOUS, ContainerVolumes, check_pods_known, check_volume_name, container_volumes,
 };
 use crate::server::DockerServer;
+use crate::system::record_prune;
 
 /// How long the removal of a volume waits for pods that are ending, and how often it looks.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,7 +54,7 @@ pub(crate) async fn route(server: &DockerServer, call: &mut DockerCall) -> Route
         (&Method::POST, ["volumes", "create"]) => create(server, call).await,
         (&Method::POST, ["volumes", "prune"]) => prune(server, call).await,
         (&Method::GET, ["volumes", name]) => {
-            get(server, name).await.and_then(|volume| respond::json(&view(&volume)))
+            get(server, name).await.and_then(|volume| respond::json(&view(&root(server), &volume)))
         }
         (&Method::DELETE, ["volumes", name]) => remove(server, name, call.flag("force")).await,
         (&Method::PUT, ["volumes", _]) => Err(DockerError::unsupported(
@@ -156,13 +157,17 @@ fn shown_ids(users: Vec<String>, pods: Vec<Pod>) -> Vec<String> {
     users.into_iter().flat_map(ids).collect()
 }
 
-fn view(volume: &NamedVolume) -> Value {
+fn root(server: &DockerServer) -> DockerRoot {
+    DockerRoot::new(&server.host.data_dir())
+}
+
+fn view(root: &DockerRoot, volume: &NamedVolume) -> Value {
     let or_null = |map: &Labels| if map.is_empty() { Value::Null } else { json!(map) };
     json!({
         "CreatedAt": volume.created_at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
         "Driver": DRIVER,
         "Labels": or_null(&volume.labels),
-        "Mountpoint": volume.path.display().to_string(),
+        "Mountpoint": root.volume(&volume.name).display().to_string(),
         "Name": volume.name,
         "Options": or_null(&volume.options),
         "Scope": "local",
@@ -174,6 +179,7 @@ async fn list(server: &DockerServer, call: &DockerCall) -> DockerResult<Response
     let users = VolumeUsers::new(server).await;
     // Only `/system/df` sends this parameter.
     let with_usage = call.flag("usage");
+    let root = root(server);
     let volumes = with_volumes(server, move |volumes| {
         let mut views = Vec::new();
         for volume in volumes.list()? {
@@ -186,7 +192,7 @@ async fn list(server: &DockerServer, call: &DockerCall) -> DockerResult<Response
             if !is_wanted {
                 continue;
             }
-            let mut view = view(&volume);
+            let mut view = view(&root, &volume);
             if with_usage {
                 view["UsageData"] = json!({"Size": volume.size(), "RefCount": count});
             }
@@ -219,7 +225,7 @@ async fn create(server: &DockerServer, call: &mut DockerCall) -> DockerResult<Re
     if is_new {
         record_event(server, "create", &volume.name);
     }
-    respond::json_with(StatusCode::CREATED, &view(&volume))
+    respond::json_with(StatusCode::CREATED, &view(&root(server), &volume))
 }
 
 /// Checks a request for a volume. The errors have Docker's messages.
@@ -301,10 +307,11 @@ async fn prune(server: &DockerServer, call: &DockerCall) -> DockerResult<Respons
     for name in &removed {
         record_event(server, "destroy", name);
     }
+    record_prune(server, "volume", bytes);
     respond::json(&json!({"VolumesDeleted": removed, "SpaceReclaimed": bytes}))
 }
 
-fn record_event(server: &DockerServer, action: &str, name: &str) {
+pub(crate) fn record_event(server: &DockerServer, action: &str, name: &str) {
     let attributes = BTreeMap::from([("driver".to_owned(), DRIVER.to_owned())]);
     server.events.record(DockerEvent::local("volume", action, name, attributes));
 }

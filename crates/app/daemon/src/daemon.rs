@@ -3,13 +3,14 @@
 
 mod error;
 mod process_setup;
+mod socket_group;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
 use futures::FutureExt;
-use pontoon_agent::RemovalScope;
+use pontoon_agent::{DockerRoot, RemovalScope};
 use pontoon_api_docker::DockerSymlink;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::tls::provider;
@@ -78,6 +79,16 @@ impl Daemon {
         // Open the socket before anything is started: without it the daemon cannot be controlled.
         let listener = listen(config.socket())?;
         let docker_listener = listen(config.docker_socket())?;
+        socket_group::apply(&config).map_err(|source| DaemonStartError::File {
+            action: "set the group of",
+            path: config.docker_socket(),
+            source,
+        })?;
+        let root = DockerRoot::new(&config.data_dir);
+        if let Err(error) = root.create() {
+            let path = root.path();
+            tracing::warn!(path = %path.display(), %error, "cannot link Docker's volumes there");
+        }
         let docker_symlink =
             config.docker_symlink.then(|| DockerSymlink::create(config.docker_socket()));
         let tasks = TaskTracker::new();

@@ -117,6 +117,9 @@ pub struct DaemonConfig {
     pub docker_pod_network: bool,
     /// Whether Docker's usual socket, `/var/run/docker.sock`, is a link to this node's.
     pub docker_symlink: bool,
+    /// The name or number of the group that can use Docker's socket, or `none`. The default is
+    /// `docker`, if the host has that group.
+    pub docker_group: Option<String>,
     /// Whether this node, as the leading manager, moves pods to nodes that have joined or returned.
     pub rebalance: bool,
     /// Whether the labels of Pod Security on namespaces have an effect.
@@ -368,6 +371,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         apparmor: true,
         docker_pod_network: false,
         docker_symlink: false,
+        docker_group: None,
         rebalance: true,
         pod_security: true,
         shutdown_grace_period: Duration::from_secs(DEFAULT_SHUTDOWN_GRACE_SECONDS.into()),

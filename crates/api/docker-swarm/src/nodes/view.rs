@@ -67,7 +67,7 @@ fn description(node: &Node, name: &str, membership: &SwarmMembership) -> Value {
             "MemoryBytes": resource("memory").and_then(bytes).unwrap_or(0),
         },
         "Engine": {
-            "EngineVersion": runtime.strip_prefix("pontoon://").unwrap_or(runtime),
+            "EngineVersion": runtime.strip_prefix("pontoon://").map_or_else(|| runtime.to_owned(), engine::engine_version),
             "Plugins": engine::plugins(),
         },
         "TLSInfo": tls_info(membership),

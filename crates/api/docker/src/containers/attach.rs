@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use http::Response;
-use pontoon_agent::{AttachStdin, AttachedStreams, ExecInput, ExecOutput, LogOptions};
+use pontoon_agent::{AttachStdin, AttachedStreams, ExecOutput, LogOptions};
 use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::stream::{FrameKind, RawConnection, RawOutput, StreamFormat, hijack};
@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use super::detach::DetachKeys;
 use super::found::{FoundContainer, running_key};
 use super::logs::{self, LogFile, LogSelection, has_terminal};
+use super::record_event;
 use super::stop::access_error;
 use super::table::DockerContainer;
 use crate::server::DockerServer;
@@ -60,6 +61,9 @@ pub(super) async fn attach(
         if call.flag("stream") { source(server, found, stdin).await? } else { AttachSource::None };
     let format = StreamFormat::of_terminal(has_terminal);
     let keys = has_terminal.then_some(keys);
+    record_event(server, found, "attach", &[]);
+
+    let (server, found) = (server.clone(), found.clone());
     Ok(hijack(call, format, move |mut connection| async move {
         if let Some(log) = log
             && !send_log(log, wanted, format, &mut connection.output).await
@@ -72,10 +76,17 @@ pub(super) async fn attach(
                 let Some(streams) = at_start(streams, &container, exit_count).await else { return };
                 streams
             }
-            AttachSource::None => return drop(connection.output.finish().await),
+            AttachSource::None => return connection.output.finish(connection.input).await,
         };
         let AttachedStreams { stdin, stdout, stderr, .. } = streams;
-        connect(connection, stdin, [stdout, stderr], wanted, keys).await;
+        let RawConnection { mut input, mut output } = connection;
+        let mut outputs = [stdout, stderr];
+        tokio::select! {
+            () = copy_output(&mut output, &mut outputs, wanted, std::future::pending()) => {}
+            () = copy_input(&mut input, stdin, keys) => record_event(&server, &found, "detach", &[]),
+        }
+        drop(outputs);
+        output.finish(input).await;
     }))
 }
 
@@ -151,24 +162,6 @@ async fn send_log(
         }
     }
     true
-}
-
-/// Connects a client with the streams of a container until the container closes its output, or the
-/// client detaches.
-async fn connect(
-    connection: RawConnection,
-    stdin: Option<ExecInput>,
-    mut outputs: [Option<ExecOutput>; 2],
-    wanted: WantedStreams,
-    keys: Option<DetachKeys>,
-) {
-    let RawConnection { input, mut output } = connection;
-    tokio::select! {
-        () = copy_output(&mut output, &mut outputs, wanted, std::future::pending()) => {
-            drop(output.finish().await);
-        }
-        () = copy_input(input, stdin, keys) => {}
-    }
 }
 
 /// Copies the client's input to the container. Returns only if the client has typed the detach

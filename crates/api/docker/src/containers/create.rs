@@ -23,9 +23,9 @@ use super::record::{ContainerRecord, DockerRun};
 use super::request::{ContainerConfig, ContainerRequest, ContainerResources, HostConfig};
 use super::table::DockerContainer;
 use super::{connections, names, options, record_event, remove};
-use crate::images;
 use crate::server::DockerServer;
 use crate::system::cgroups;
+use crate::{images, volumes};
 
 /// Docker's least limit of memory.
 const MEMORY_MIN: i64 = 6 << 20;
@@ -63,6 +63,8 @@ pub(super) async fn create(
         true => options::discard_those_of_v1(&mut Arc::make_mut(&mut record.request).host),
         false => Vec::new(),
     };
+    let parent = record.request.host().cgroup_parent;
+    warnings.extend(cgroups::parent_warning(&server.host.cgroup_parent(), &parent));
     if record.request.config().labels.contains_key(LABEL_ROUTES) {
         warnings.push(format!(
             "The label {LABEL_ROUTES} has no effect on a container; give it to a service, with \
@@ -182,13 +184,18 @@ fn check_resources(resources: &ContainerResources) -> DockerResult<()> {
 }
 
 /// Creates the named volumes that do not exist yet. Blocks.
-fn create_volumes(named: &NamedVolumes, mounts: &[TaskMount]) -> io::Result<()> {
+fn create_volumes(server: &DockerServer, mounts: &[TaskMount]) -> io::Result<()> {
+    let named = NamedVolumes::new(&server.host.data_dir());
     for mount in mounts.iter().filter(|mount| mount.r#type == "volume") {
         let options = &mount.volume_options;
+        let is_new = matches!(named.get(&mount.source), Ok(None));
         let created = named.ensure(&mount.source, &options.driver_config.options, &options.labels);
         created.map_err(|error| {
             io::Error::new(error.kind(), format!("create the volume {}: {error}", mount.source))
         })?;
+        if is_new {
+            volumes::record_event(server, "create", &mount.source);
+        }
     }
     Ok(())
 }
@@ -207,9 +214,9 @@ async fn add(
     record.name = name.unwrap_or_else(|| names::random(id, attempt));
     loop {
         let (image, mounts) = (Arc::clone(&image), record.mounts.clone());
-        let named = NamedVolumes::new(&server.host.data_dir());
+        let own = server.clone();
         let prepare = move |directory: &ContainerDirectory| {
-            create_volumes(&named, &mounts)?;
+            create_volumes(&own, &mounts)?;
             directory.set_image(&image)
         };
         match server.containers.add(id.to_owned(), record.clone(), prepare).await {

@@ -23,6 +23,7 @@ use super::table::DockerContainer;
 use crate::agent::SharedAgent;
 use crate::networks::bridges;
 use crate::server::DockerServer;
+use crate::system::ContainerEvents;
 
 /// First and longest pause before an agent or a manager is asked again.
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(50), Duration::from_secs(10));
@@ -38,6 +39,7 @@ pub(crate) async fn follow(server: DockerServer, agent: SharedAgent) {
     while !agent.has_adopted() {
         tokio::time::sleep(backoff.next_delay()).await;
     }
+    let mut events = ContainerEvents::new(server.clone(), agent.clone());
     // First, since the workers wait for them.
     bridges::restore(&server, &agent).await;
     let deadline = Instant::now() + RECOVERY_TIMEOUT;
@@ -49,7 +51,14 @@ pub(crate) async fn follow(server: DockerServer, agent: SharedAgent) {
     let _following = Following::begin(&server);
     let _restarts = AbortOnDropHandle::new(tokio::spawn(restart_all(server.clone()).boxed()));
     loop {
-        match reports.recv().await {
+        let report = reports.recv().await;
+        // Before the records change, so that a container dies before it is removed or restarted.
+        match &report {
+            Ok(report) => events.record(report).await,
+            Err(RecvError::Lagged(_)) => events.catch_up(),
+            Err(RecvError::Closed) => {}
+        }
+        match report {
             Ok(Report::PodStatus { namespace, name, uid, status }) => {
                 if let Some(container) = server.containers.of_pod(&namespace, &name) {
                     observe(&server, &container, &uid, &status);

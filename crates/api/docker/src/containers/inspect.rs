@@ -1,7 +1,7 @@
 //! `GET /containers/{id}/json`.
 
 use http::Response;
-use pontoon_agent::apparmor;
+use pontoon_agent::{DockerRoot, apparmor};
 use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::{engine, respond};
@@ -16,6 +16,9 @@ use crate::server::DockerServer;
 
 /// The digits of an id that name the network namespace.
 const SANDBOX_DIGITS: usize = 12;
+/// The fields with the paths that a container's files in `/etc` have on the host.
+const ETC_FILES: [(&str, &str); 3] =
+    [("HostnamePath", "hostname"), ("HostsPath", "hosts"), ("ResolvConfPath", "resolv.conf")];
 
 pub(super) async fn inspect(
     server: &DockerServer,
@@ -29,6 +32,14 @@ pub(super) async fn inspect(
     };
     let mut answer = describe(&view, pid, server.execs.of_container(&view.id));
     answer["GraphDriver"] = graph_driver(found);
+    let directory = DockerRoot::new(&server.host.data_dir()).container(&view.id);
+    for (field, name) in ETC_FILES.into_iter().filter(|(_, name)| directory.join(name).exists()) {
+        answer[field] = json!(directory.join(name).display().to_string());
+    }
+    // A task's pod has only a link to its log.
+    if let Ok(log) = std::fs::read_link(answer["LogPath"].as_str().unwrap_or_default()) {
+        answer["LogPath"] = json!(log.display().to_string());
+    }
     if call.flag("size") {
         let written = sizes::of_view(server, &view).await;
         answer["SizeRw"] = json!(written);

@@ -5,6 +5,7 @@ use std::fs;
 use std::ops::RangeInclusive;
 use std::sync::LazyLock;
 
+use pontoon_container::spec::cgroup_path;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::spec::LogDriver;
 use pontoon_model::docker::{CpuQuota, RunOptions};
@@ -94,6 +95,9 @@ pub(super) fn check(config: &ContainerConfig, host: &HostConfig) -> DockerResult
             .then(|| format!("invalid cgroup namespace mode: {cgroupns}")),
         (config.domainname.len() > 64 || config.domainname.contains(char::is_whitespace))
             .then(|| "a domain name has at most 64 bytes, and no spaces".to_owned()),
+        cgroup_path(&host.cgroup_parent).is_none().then(|| {
+            "invalid cgroup parent: use at most 255 of a-z, A-Z, 0-9, _, ., - and /, and begin no part with a dot".to_owned()
+        }),
         rule.map(|rule| format!("invalid device cgroup rule format: '{rule}'")),
         swappiness
             .map(|value| format!("Invalid value: {value}, valid memory swappiness range is 0-100")),

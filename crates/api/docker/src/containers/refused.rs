@@ -11,7 +11,6 @@ const NO_REAL_TIME: &str = "containers cannot use real-time scheduling";
 
 const OPTIONS: &[RefusedOption] = &[
     refuse(&[HOST, "Cgroup"], Refused::Any, "each container has its own cgroup"),
-    refuse(&[HOST, "CgroupParent"], Refused::Any, "each container has its own cgroup"),
     refuse(&[HOST, "BlkioWeight"], Refused::Any, NO_DISK_LIMITS),
     refuse(&[HOST, "BlkioWeightDevice"], Refused::Any, NO_DISK_LIMITS),
     refuse(&[HOST, "BlkioDeviceReadBps"], Refused::Any, NO_DISK_LIMITS),

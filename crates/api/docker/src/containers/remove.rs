@@ -7,16 +7,18 @@ use http::StatusCode;
 use pontoon_agent::NamedVolumes;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::filters::Filters;
+use pontoon_model::signal::SIGKILL;
 use serde_json::{Value, json};
 
 use super::found::FoundContainer;
 use super::mounts::{ANONYMOUS, volumes_of};
-use super::stop::stop;
+use super::stop::end;
 use super::table::DockerContainer;
 use super::users::check_pods_known;
 use super::{record_event, sizes};
 use crate::host::PodIdentity;
 use crate::server::DockerServer;
+use crate::system::record_prune;
 
 const PRUNE_FILTERS: &[&str] = &["label", "label!", "until"];
 
@@ -57,7 +59,7 @@ pub(super) async fn remove(
                 container.id
             )));
         }
-        stop(server, container, Some(0), None).await?;
+        end(server, container, None, Some(SIGKILL)).await?;
     }
     forget(server, container, volumes);
     Ok(())
@@ -106,14 +108,15 @@ async fn remove_unnamed(
     let named = NamedVolumes::new(&server.host.data_dir());
     let used: Vec<String> =
         server.containers.all().iter().flat_map(|other| volumes_of(other)).collect();
+    let server = server.clone();
     let remove = move || -> std::io::Result<()> {
         for name in volumes.iter().filter(|name| !used.contains(name)) {
             let volume = named.get(name)?;
             let volume = volume.filter(|volume| volume.labels.contains_key(ANONYMOUS));
             let Some(volume) = volume else { continue };
             let users = agent.as_ref().map(|agent| agent.volume_users(&volume.path)).transpose()?;
-            if users.unwrap_or_default().iter().all(|user| *user == pod) {
-                named.remove(name)?;
+            if users.unwrap_or_default().iter().all(|user| *user == pod) && named.remove(name)? {
+                crate::volumes::record_event(&server, "destroy", name);
             }
         }
         Ok(())
@@ -143,6 +146,7 @@ pub(super) async fn prune(server: &DockerServer, filters: Option<&str>) -> Docke
             Err(error) => return Err(error),
         }
     }
+    record_prune(server, "container", bytes);
     let removed = if removed.is_empty() { Value::Null } else { json!(removed) };
     Ok(json!({"ContainersDeleted": removed, "SpaceReclaimed": bytes}))
 }

@@ -94,6 +94,7 @@ pub(crate) struct HostConfig {
     #[serde(rename = "UTSMode")]
     pub uts_mode: String,
     pub cgroupns_mode: String,
+    pub cgroup_parent: String,
     pub cpuset_cpus: String,
     pub cpuset_mems: String,
     pub memory_swappiness: Option<i64>,
@@ -329,8 +330,8 @@ mod tests {
         assert_eq!(request.host["RestartPolicy"], json!({"Name": "always"}));
         assert!(request.endpoints.contains_key("Back"));
         let refused =
-            ContainerRequest::new(json!({"image": "a", "hostConfig": {"cgroupParent": "b"}}));
-        assert!(refused.unwrap_err().message.contains("CgroupParent"));
+            ContainerRequest::new(json!({"image": "a", "hostConfig": {"volumeDriver": "b"}}));
+        assert!(refused.unwrap_err().message.contains("VolumeDriver"));
     }
 
     #[test]

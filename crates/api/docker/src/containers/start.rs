@@ -100,7 +100,8 @@ async fn begin(server: &DockerServer, container: &Arc<DockerContainer>) -> Docke
     }
     let [name, uid] =
         [&pod.metadata.name, &pod.metadata.uid].map(|text| text.clone().unwrap_or_default());
-    container.directory.set_pod(&name).map_err(|error| {
+    let written = container.directory.set_cgroup_parent(&record.request.host().cgroup_parent);
+    written.and_then(|()| container.directory.set_pod(&name)).map_err(|error| {
         DockerError::internal(format!("cannot write the container's directory: {error}"))
     })?;
     let run_pod = RunPod { name, uid };

@@ -13,6 +13,7 @@ use tokio::sync::broadcast::error::RecvError;
 use super::found::{FoundContainer, key_of_run, running_key};
 use super::pod::restart;
 use super::record::{ContainerRecord, RunPhase};
+use super::record_event;
 use super::request::RestartBody;
 use super::table::DockerContainer;
 use crate::agent::SharedAgent;
@@ -24,11 +25,30 @@ const GRACE: u32 = 10;
 const UNLIMITED_GRACE: u32 = 1_000_000;
 /// How long a container may take to end after it was killed.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many seconds after the grace period the agent sends SIGKILL, in case this daemon has not.
+const AGENT_DELAY: u64 = 2;
 
 /// Stops a container of `docker run`. `grace` is the number of seconds until SIGKILL, see
 /// [`grace_seconds`]. `signal` replaces the container's stop signal. Returns whether it was
 /// running.
 pub(super) async fn stop(
+    server: &DockerServer,
+    container: &Arc<DockerContainer>,
+    grace: Option<i64>,
+    signal: Option<i32>,
+) -> DockerResult<bool> {
+    server.stopping.insert(&container.id);
+    let ended = end(server, container, grace, signal).await;
+
+    // The exit of its program has recorded the event, unless it was waiting for a restart.
+    if server.stopping.remove(&container.id) && matches!(ended, Ok(true)) {
+        record_event(server, &FoundContainer::Own(Arc::clone(container)), "stop", &[]);
+    }
+    ended
+}
+
+/// Like [`stop`], but without the event `stop`.
+pub(super) async fn end(
     server: &DockerServer,
     container: &Arc<DockerContainer>,
     grace: Option<i64>,
@@ -40,18 +60,25 @@ pub(super) async fn stop(
     let grace = grace_seconds(grace.or(config.stop_timeout));
     let own_signal = signal_number(&config.stop_signal).unwrap_or(SIGTERM);
     let signal = signal.unwrap_or(own_signal);
-    // Without a grace period, the program gets SIGKILL whatever its own signal is.
-    let (signal, grace) = if signal == SIGKILL { (own_signal, 0) } else { (signal, grace) };
+    let grace = if signal == SIGKILL { 0 } else { grace };
     let restarts = container.read(|record| record.request.host().restart_policy.name != "no");
     let is_running = run.phase == RunPhase::Running;
     container.change(|record| record.run.stopped_by_user = true);
+
     let (agent, key) = (server.agent().await?, key_of_run(&run));
+    let found = FoundContainer::Own(Arc::clone(container));
+    if is_running {
+        record_kill(server, &found, signal);
+    }
     // A frozen program could not react to the signal.
     if let Some(key) = key.as_ref().filter(|key| agent.is_frozen(key)) {
         agent.set_frozen(key, false).await.map_err(access_error)?;
+        record_event(server, &found, "unpause", &[]);
     }
-    if let Some(key) = key.as_ref().filter(|_| is_running && (!restarts || signal != own_signal)) {
-        // The agent would send the container's own signal.
+
+    // The agent would send the container's own signal.
+    let has_other_signal = ![own_signal, SIGKILL].contains(&signal);
+    if let Some(key) = key.as_ref().filter(|_| is_running && (!restarts || has_other_signal)) {
         let policy = text(&restart(&RestartBody::default()));
         agent.change_local_pod(
             &pod.name,
@@ -60,17 +87,28 @@ pub(super) async fn stop(
                 annotations.insert(ANNOTATION_RESTART.to_owned(), policy);
             }),
         );
-        end_program(&agent, key, grace, signal).await?;
+        end_program(server, &found, key, grace, signal).await?;
         agent.delete_local_pod(&pod.name, Duration::ZERO);
         return wait_for_end(container, KILL_TIMEOUT).await.map(|()| true);
     }
-    agent.delete_local_pod(&pod.name, Duration::from_secs(grace.max(1).into()));
-    if let Some(key) = key.filter(|_| grace == 0) {
+
+    agent.delete_local_pod(&pod.name, Duration::from_secs(u64::from(grace) + AGENT_DELAY));
+    if grace > 0 && wait_for_end(container, Duration::from_secs(grace.into())).await.is_ok() {
+        return Ok(true);
+    }
+    if is_running && signal != SIGKILL {
+        record_kill(server, &found, SIGKILL);
+    }
+    if let Some(key) = key {
         // It may have ended already.
         drop(agent.signal_container(&key, SIGKILL).await);
     }
-    let timeout = Duration::from_secs(grace.into()) + KILL_TIMEOUT;
-    wait_for_end(container, timeout).await.map(|()| true)
+    wait_for_end(container, KILL_TIMEOUT).await.map(|()| true)
+}
+
+/// Records a signal before it is sent: watchers tell a stop from a crash by a `kill` before `die`.
+fn record_kill(server: &DockerServer, found: &FoundContainer, signal: i32) {
+    record_event(server, found, "kill", &[("signal", &signal.to_string())]);
 }
 
 /// The requested grace period in seconds. A negative one is unlimited.
@@ -79,17 +117,23 @@ pub(super) fn grace_seconds(wanted: Option<i64>) -> u32 {
 }
 
 /// Sends the program of a container this signal and, after the grace period, SIGKILL. Without a
-/// grace period it gets only SIGKILL, so that the exit code is always the same.
+/// grace period it gets only SIGKILL, so that the exit code is always the same. The caller has
+/// recorded the first signal.
 async fn end_program(
-    agent: &SharedAgent,
+    server: &DockerServer,
+    found: &FoundContainer,
     key: &ContainerKey,
     grace: u32,
     signal: i32,
 ) -> DockerResult<()> {
+    let agent = server.host.agent().await?;
     let mut ended = Box::pin(end_of_run(agent.clone(), key.clone()));
     let signals = [(signal, grace), (SIGKILL, 0)].into_iter().skip(usize::from(grace == 0));
-    for (signal, seconds) in signals {
-        match agent.signal_container(key, signal).await {
+    for (next, seconds) in signals {
+        if next != signal {
+            record_kill(server, found, next);
+        }
+        match agent.signal_container(key, next).await {
             Err(AccessError::NotRunning { .. }) => return Ok(()),
             sent => sent.map_err(access_error)?,
         }
@@ -126,10 +170,11 @@ pub(super) async fn kill(
         && container.read(is_kept_alive)
     {
         if signal == SIGKILL {
-            return stop(server, container, Some(0), None).await.map(drop);
+            return end(server, container, None, Some(SIGKILL)).await.map(drop);
         }
         if let Some(pod) = container.read(|record| record.run.pod.clone()) {
             container.change(|record| record.run.stopped_by_user = true);
+            record_kill(server, found, signal);
             let grace = Duration::from_secs(UNLIMITED_GRACE.into());
             server.agent().await?.delete_local_pod(&pod.name, grace);
             return Ok(());
@@ -137,8 +182,10 @@ pub(super) async fn kill(
     }
     let key = running_key(found)?;
     let agent = server.host.agent().await?;
+    record_kill(server, found, signal);
     if signal == SIGKILL && agent.is_frozen(&key) {
         agent.set_frozen(&key, false).await.map_err(access_error)?;
+        record_event(server, found, "unpause", &[]);
     }
     agent.signal_container(&key, signal).await.map_err(access_error)?;
     match found {
@@ -163,7 +210,7 @@ pub(super) async fn set_paused(
         _ => {
             agent.set_frozen(&key, is_paused).await.map_err(access_error)?;
             let action = if is_paused { "pause" } else { "unpause" };
-            super::record_event(server, found, action, &[]);
+            record_event(server, found, action, &[]);
             Ok(())
         }
     }
@@ -171,12 +218,15 @@ pub(super) async fn set_paused(
 
 /// Stops a container of another pod. Its restart policy, or its controller, may start it again.
 pub(super) async fn stop_other(
-    agent: &SharedAgent,
+    server: &DockerServer,
     found: &FoundContainer,
     grace: Option<i64>,
     stop_signal: i32,
 ) -> DockerResult<()> {
-    end_program(agent, &running_key(found)?, grace_seconds(grace), stop_signal).await
+    let key = running_key(found)?;
+    server.stopping.insert(found.id());
+    record_kill(server, found, stop_signal);
+    end_program(server, found, &key, grace_seconds(grace), stop_signal).await
 }
 
 /// Waits until the present run of a container has ended.

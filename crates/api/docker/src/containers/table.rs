@@ -119,7 +119,8 @@ impl DockerContainer {
     /// Removes the record and all files. Blocks.
     fn remove_files(&self) -> io::Result<()> {
         let _guard = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        remove_directory(self.directory.path())
+        remove_directory(self.directory.path())?;
+        self.directory.remove_log()
     }
 }
 

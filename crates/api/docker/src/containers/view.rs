@@ -8,8 +8,8 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Node, Pod};
 use pontoon_agent::{
-    BridgeEndpoint, ContainerHealth, ContainerKey, LocalNetworking, NamedVolumes, TaskPlaceholders,
-    container_hostname,
+    BridgeEndpoint, ContainerHealth, ContainerKey, DockerRoot, LocalNetworking, NamedVolumes,
+    TaskPlaceholders, container_hostname,
 };
 use pontoon_docker_types::id;
 use pontoon_docker_types::local::LocalContainer;
@@ -65,6 +65,7 @@ pub(super) struct ContainerViewer {
     /// The pods of `docker run`, by name.
     runs: BTreeMap<String, Arc<Pod>>,
     volumes: NamedVolumes,
+    root: DockerRoot,
     node: String,
     /// The Swarm id of the node.
     node_id: String,
@@ -95,7 +96,8 @@ impl ContainerViewer {
         let volumes = NamedVolumes::new(&server.host.data_dir());
         let node_id = server.host.swarm_membership().node_id();
         let bridges = server.bridges.clone();
-        Self { agent, runs, volumes, node, node_id, range, networks, bridges }
+        let root = DockerRoot::new(&server.host.data_dir());
+        Self { agent, runs, volumes, root, node, node_id, range, networks, bridges }
     }
 
     /// All containers of the node, the newest first.
@@ -159,7 +161,9 @@ impl ContainerViewer {
     fn mount(&self, mount: &TaskMount) -> Value {
         mounts::view(mount, |name| {
             let volume = self.volumes.get(name).ok().flatten();
-            volume.map(|volume| volume.path.display().to_string()).unwrap_or_default()
+            volume
+                .map(|volume| self.root.volume(&volume.name).display().to_string())
+                .unwrap_or_default()
         })
     }
 
@@ -408,6 +412,7 @@ mod tests {
             agent: None,
             runs: BTreeMap::new(),
             volumes: NamedVolumes::new(dir),
+            root: DockerRoot::new(dir),
             node: "n1".to_owned(),
             node_id: "node1".to_owned(),
             range: None,

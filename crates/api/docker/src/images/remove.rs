@@ -12,6 +12,7 @@ use super::names::{self, NamedImage};
 use super::{check_own_platform, check_wanted_platforms, created, find, known_ids, record_event};
 use crate::containers::{ImageUser, check_pods_known, image_users};
 use crate::server::DockerServer;
+use crate::system::record_prune;
 
 const FILTERS: &[&str] = &["dangling", "label", "label!", "until"];
 /// The digits of an id that users see.
@@ -159,6 +160,7 @@ pub(super) async fn prune(
             bytes += remove_names(server, &named.image, &names, &mut deleted).await?;
         }
     }
+    record_prune(server, "image", bytes);
     let deleted = if deleted.is_empty() { Value::Null } else { json!(deleted) };
     respond::json(&json!({"ImagesDeleted": deleted, "SpaceReclaimed": bytes}))
 }

@@ -32,9 +32,13 @@ pub(super) async fn connect(
     let network = find(server, wanted).await?;
     check_network(&network)?;
     let (id, known) = (container.id.clone(), network.clone());
+    // Otherwise its next start has the event.
+    let is_active = container.read(|record| record.run.is_active());
     let (own, endpoint) = (server.clone(), body.endpoint_config);
     complete(async move { join(&own, &container, &known, endpoint).await }).await?;
-    record_member(server, "connect", &network, &id);
+    if is_active {
+        record_member(server, "connect", &network, &id);
+    }
     Ok(respond::empty(StatusCode::OK))
 }
 

@@ -52,7 +52,7 @@ pub(super) fn describe(network: &KnownNetwork, version: ApiVersion) -> Value {
     view
 }
 
-pub(super) fn driver(network: &KnownNetwork) -> &str {
+pub(crate) fn driver(network: &KnownNetwork) -> &str {
     let of_object = || network.spec.driver.as_deref().unwrap_or(DRIVER_OVERLAY);
     network.builtin.map_or_else(of_object, |builtin| builtin.driver)
 }

@@ -6,6 +6,7 @@
 //! the client's socket, and so also for the streams of other nodes.
 
 use std::io::{self, IoSlice};
+use std::net::Shutdown;
 use std::os::fd::{AsFd, OwnedFd};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -110,6 +111,18 @@ pub(super) struct HeadFirst {
 impl HeadFirst {
     pub(super) fn new(socket: UnixStream, notice: StreamNotice) -> Self {
         Self { socket, notice, reading: None, close_check: None }
+    }
+}
+
+impl Drop for HeadFirst {
+    /// Discards unread input. Otherwise the client would read a reset where its output ends.
+    fn drop(&mut self) {
+        let Ok(socket) = self.socket.as_fd().try_clone_to_owned() else { return };
+        let mut socket = std::os::unix::net::UnixStream::from(socket);
+        // After this no more input arrives, so the copy ends with what the kernel has buffered.
+        if socket.shutdown(Shutdown::Read).is_ok() {
+            drop(io::copy(&mut socket, &mut io::sink()));
+        }
     }
 }
 
@@ -259,6 +272,18 @@ mod tests {
                 assert_eq!(read_once(&mut client).await, b"ping");
             }
         }
+    }
+
+    #[tokio::test]
+    async fn unread_input_does_not_reset_the_connection() {
+        let (mut client, mut connection) = answered("/containers/a/start", 200);
+        client.write_all(b"unread").await.unwrap();
+        connection.write_all(b"output").await.unwrap();
+        drop(connection);
+
+        let mut received = Vec::new();
+        client.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, b"output");
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::LazyLock;
 
+use pontoon_container::spec::cgroup_path;
 use serde_json::{Value, json};
 
 /// The limits of this machine, as fields of `/info`.
@@ -16,6 +17,21 @@ pub(crate) fn is_unified() -> bool {
     static IS_UNIFIED: LazyLock<bool> =
         LazyLock::new(|| Path::new("/sys/fs/cgroup/cgroup.controllers").exists());
     *IS_UNIFIED
+}
+
+/// The warning for a `--cgroup-parent` that the host has, too: its limits may be what the user is
+/// after. `own` is the cgroup above those of all pods.
+pub(crate) fn parent_warning(own: &str, parent: &str) -> Option<String> {
+    let parent = cgroup_path(parent).filter(|parent| !parent.is_empty())?;
+    let exists = |root: &&str| Path::new(root).join(&parent).is_dir();
+    ["/sys/fs/cgroup", "/sys/fs/cgroup/memory", "/sys/fs/cgroup/cpu"].iter().any(exists).then(
+        || {
+            let own = own.trim_matches('/');
+            format!(
+                "The cgroup parent is /{own}/{parent}, so the limits of /{parent} do not apply."
+            )
+        },
+    )
 }
 
 /// `controllers` is the content of `/proc/cgroups`, which only counts for cgroups v1.

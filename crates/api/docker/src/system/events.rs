@@ -112,6 +112,12 @@ fn matches(event: &DockerEvent, filters: &Filters) -> bool {
         && KINDS.iter().all(|kind| filters.any(kind, |wanted| *kind == event.kind && is_object(wanted)))
 }
 
+/// Records that the unused objects of a kind were removed, which has freed so many bytes.
+pub(crate) fn record_prune(server: &DockerServer, kind: &'static str, bytes: u64) {
+    let attributes = [("reclaimed".to_owned(), bytes.to_string())].into();
+    server.events.record(DockerEvent::local(kind, "prune", "", attributes));
+}
+
 /// The name of an image without its tag or digest.
 pub(super) fn without_tag(image: &str) -> &str {
     let name = image.split_once('@').map_or(image, |(name, _)| name);

@@ -2,58 +2,77 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodStatus};
 use pontoon_agent::{NodeEvent, Report};
-use pontoon_docker_types::events::{DockerEvent, EventLog};
+use pontoon_docker_types::events::DockerEvent;
 use pontoon_docker_types::local::{self, LocalContainer, is_docker_container};
-use tokio::sync::broadcast::error::RecvError;
+use pontoon_model::task_runs::{REASON_NOT_STARTED, REASON_REJECTED};
 
 use super::events::without_tag;
+use super::run_events::RunEvents;
+use super::stopping::StoppingContainers;
 use crate::agent::SharedAgent;
-use crate::host::DockerHost;
+use crate::server::DockerServer;
 
-/// The pause before an agent that has just started is asked again for its pods.
-const START_PAUSE: Duration = Duration::from_millis(50);
-
-/// Records what happens to the containers of this node until its agent stops.
-pub(crate) async fn follow_containers(
-    events: Arc<EventLog>,
+/// Records what an agent reports about the containers of this node.
+pub(crate) struct ContainerEvents {
+    server: DockerServer,
     agent: SharedAgent,
-    host: Arc<dyn DockerHost>,
-) {
-    let mut reports = agent.watch_reports();
-    // What exists already is not an event. Until then, the agent may not know pods that run.
-    while !agent.has_adopted() {
-        tokio::time::sleep(START_PAUSE).await;
+    observer: ContainerObserver,
+}
+
+impl ContainerEvents {
+    /// What exists already is not an event, so the agent must have adopted its pods.
+    pub(crate) fn new(server: DockerServer, agent: SharedAgent) -> Self {
+        let mut observer = ContainerObserver::default();
+        observer.runs.node_name = server.host.node_name();
+        observer.runs.node_id = server.host.swarm_membership().node_id();
+        drop(observer.compare(agent.pods()));
+        observer.stopping = server.stopping.clone();
+        Self { server, agent, observer }
     }
-    let node_id = host.swarm_membership().node_id();
-    let mut observer = ContainerObserver { node_id, ..ContainerObserver::default() };
-    drop(observer.compare(agent.pods()));
-    loop {
-        let report = reports.recv().await;
+
+    pub(crate) async fn record(&mut self, report: &Report) {
+        let Self { server, agent, observer } = self;
         // A node that has just joined does not know its id yet.
-        if observer.node_id.is_empty() {
-            observer.node_id = host.swarm_membership().node_id();
+        if observer.runs.node_id.is_empty() {
+            observer.runs.node_id = server.host.swarm_membership().node_id();
         }
+
         let found = match report {
-            Ok(Report::PodStatus { uid, status, .. }) => {
-                observer.observe_status(&uid, *status, || agent.pod(&uid))
+            Report::PodStatus { uid, status, .. } => {
+                let pod = agent.pod(uid);
+                if let Some(pod) = &pod {
+                    observer.runs.learn_networks(server, pod).await;
+                }
+                observer.observe_status(uid, status, pod)
             }
-            Ok(Report::PodRemoved { uid, .. }) => observer.remove(&uid),
-            Ok(Report::Event(event)) => {
-                let health = observer.health_changed(&event);
+            Report::PodRemoved { uid, .. } => observer.remove(uid),
+            Report::Event(event) if event.reason == "Killing" => {
+                // The request of that user has recorded its signals.
+                let is_stopped_by_user = |container: &&LocalContainer| {
+                    let own = server.containers.get(&container.id);
+                    own.is_some_and(|own| own.read(|record| record.run.stopped_by_user))
+                };
+                let container = observer.running(event).filter(|one| !is_stopped_by_user(one));
+                container.and_then(|container| observer.killed(container)).into_iter().collect()
+            }
+            Report::Event(event) => {
+                let health = observer.health_changed(event);
                 health.or_else(|| pulled(&event.message)).into_iter().collect()
             }
-            Ok(_) => continue,
-            Err(RecvError::Lagged(lost)) => {
-                tracing::debug!(lost, "too many reports: some are missing in Docker's events");
-                observer.compare(agent.pods())
-            }
-            Err(RecvError::Closed) => return,
+            _ => Vec::new(),
         };
-        found.into_iter().for_each(|event| events.record(event));
+        found.into_iter().for_each(|event| server.events.record(event));
+    }
+
+    /// Records what has changed while reports were lost.
+    pub(crate) fn catch_up(&mut self) {
+        tracing::debug!("too many reports: some are missing in Docker's events");
+        for event in self.observer.compare(self.agent.pods()) {
+            self.server.events.record(event);
+        }
     }
 }
 
@@ -67,8 +86,8 @@ fn pulled(message: &str) -> Option<DockerEvent> {
 /// The last known state of this node's containers, with which new statuses are compared.
 #[derive(Default)]
 struct ContainerObserver {
-    /// The node's Swarm id.
-    node_id: String,
+    runs: RunEvents,
+    stopping: StoppingContainers,
     /// By uid.
     pods: BTreeMap<String, KnownPod>,
 }
@@ -92,19 +111,19 @@ impl ContainerObserver {
     }
 
     /// Compares the newest status of a pod with the last known one, and returns the events since
-    /// then. `find` returns the pod if it is on this node.
+    /// then. `pod` is missing if it has left this node meanwhile.
     fn observe_status(
         &mut self,
         uid: &str,
-        status: PodStatus,
-        find: impl FnOnce() -> Option<Arc<Pod>>,
+        status: &PodStatus,
+        pod: Option<Arc<Pod>>,
     ) -> Vec<DockerEvent> {
         let known = self.pods.get(uid).map(|known| known.pod.clone());
-        let Some(pod) = known.or_else(find) else { return Vec::new() };
+        let Some(pod) = pod.or(known) else { return Vec::new() };
         let mut statuses =
             status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
         if statuses.any(has_run) {
-            return self.observe(Pod { status: Some(status), ..Pod::clone(&pod) });
+            return self.observe(Pod { status: Some(status.clone()), ..Pod::clone(&pod) });
         }
         // A starting pod reports several times before one of its containers runs. Remember the pod:
         // if that container exits soon, the pod may be gone before the report is read.
@@ -116,7 +135,7 @@ impl ContainerObserver {
     fn observe(&mut self, pod: Pod) -> Vec<DockerEvent> {
         let Some(uid) = pod.metadata.uid.clone() else { return Vec::new() };
         let pod = Arc::new(pod);
-        let mut containers = local::containers(&pod, &self.node_id);
+        let mut containers = local::containers(&pod, &self.runs.node_id);
         // Until its image is there, a container does not exist.
         containers.retain(|container| container.status().is_some_and(has_run));
         let known = self.pods.get(&uid).map(|known| known.containers.as_slice());
@@ -124,7 +143,7 @@ impl ContainerObserver {
         let mut events = Vec::new();
         for container in &containers {
             let before = known.iter().find(|before| before.container == container.container);
-            events.extend(changes(before, container));
+            events.extend(self.changes(before, container));
         }
         // Containers of `docker run` exist before and after their pods.
         if is_docker_container(&pod) {
@@ -137,6 +156,9 @@ impl ContainerObserver {
     /// Forgets a pod that is not on the node any more.
     fn remove(&mut self, uid: &str) -> Vec<DockerEvent> {
         let containers = self.pods.remove(uid).map(|known| known.containers).unwrap_or_default();
+        for container in containers.iter().filter(|one| !is_docker_container(&one.pod)) {
+            self.stopping.remove(&container.id);
+        }
         let others = containers.iter().filter(|container| !is_docker_container(&container.pod));
         others.map(|container| event(container, "destroy", &[])).collect()
     }
@@ -153,45 +175,86 @@ impl ContainerObserver {
             is_health.then(|| event(container, &format!("health_status: {health}"), &[]))
         })
     }
-}
 
-/// The events of a container since `before`.
-fn changes(before: Option<&LocalContainer>, now: &LocalContainer) -> Vec<DockerEvent> {
-    let (old, Some(new)) = (before.and_then(LocalContainer::status), now.status()) else {
-        return Vec::new();
-    };
-    let mut events = Vec::new();
-    let is_same_run = old.is_some_and(|old| old.restart_count == new.restart_count);
-    // The exit of the previous run. The status of the new run has replaced its own.
-    if let (Some(before), Some(old)) = (before, old.filter(|_| !is_same_run))
-        && terminated(old).is_none()
-        && let Some(end) = new.last_state.as_ref().and_then(|state| state.terminated.as_ref())
-    {
-        events.extend(ended(before, end));
+    /// The running container that a Kubernetes event is about.
+    fn running(&self, report: &NodeEvent) -> Option<&LocalContainer> {
+        let pod = self.pods.get(report.regarding.uid.as_ref()?)?;
+        // Such as `spec.containers{web}`.
+        let (_, name) = report.regarding.field_path.as_ref()?.strip_suffix('}')?.split_once('{')?;
+        let container = pod.containers.iter().find(|container| container.container == name)?;
+        container.status()?.state.as_ref()?.running.is_some().then_some(container)
     }
-    if before.is_none_or(|before| before.id != now.id) {
-        if let Some(before) = before {
-            events.push(event(before, "destroy", &[]));
+
+    /// The event for a container that the agent begins to stop, as in an update of its service.
+    fn killed(&self, container: &LocalContainer) -> Option<DockerEvent> {
+        let signal = self.runs.stop_signal(container).to_string();
+        self.stopping
+            .insert(&container.id)
+            .then(|| event(container, "kill", &[("signal", &signal)]))
+    }
+
+    /// The events of a container since `before`.
+    fn changes(&self, before: Option<&LocalContainer>, now: &LocalContainer) -> Vec<DockerEvent> {
+        let (old, Some(new)) = (before.and_then(LocalContainer::status), now.status()) else {
+            return Vec::new();
+        };
+        let mut events = Vec::new();
+        let is_same_run = old.is_some_and(|old| old.restart_count == new.restart_count);
+
+        // The exit of the previous run. The status of the new run has replaced its own.
+        if let (Some(before), Some(old)) = (before, old.filter(|_| !is_same_run))
+            && has_started(old)
+            && exit(old).is_none()
+            && let Some(end) = new.last_state.as_ref().and_then(|state| state.terminated.as_ref())
+        {
+            events.extend(self.ended(before, end));
         }
-        events.push(event(now, "create", &[]));
-    }
-    let had_started = is_same_run && old.is_some_and(has_started);
-    if has_started(new) && !had_started {
-        events.push(event(now, "start", &[]));
-    }
-    let had_ended = is_same_run && old.is_some_and(|old| terminated(old).is_some());
-    if let Some(end) = terminated(new).filter(|_| !had_ended) {
-        events.extend(ended(now, end));
-    }
-    events
-}
+        if before.is_none_or(|before| before.id != now.id) {
+            if let Some(before) = before {
+                events.push(event(before, "destroy", &[]));
+            }
+            events.push(event(now, "create", &[]));
+        }
 
-/// The events of a container that has exited.
-fn ended(container: &LocalContainer, end: &ContainerStateTerminated) -> Vec<DockerEvent> {
-    let is_out_of_memory = end.reason.as_deref() == Some("OOMKilled");
-    let killed = is_out_of_memory.then(|| event(container, "oom", &[]));
-    let exit_code = end.exit_code.to_string();
-    killed.into_iter().chain([event(container, "die", &[("exitCode", &exit_code)])]).collect()
+        let reason = exit(new).and_then(|end| end.reason.as_deref());
+        let had_started = is_same_run && old.is_some_and(has_started);
+        if has_started(new) && !had_started && reason != Some(REASON_REJECTED) {
+            events.extend(self.runs.set_up(now));
+            events.extend((reason != Some(REASON_NOT_STARTED)).then(|| event(now, "start", &[])));
+        }
+
+        let had_ended = is_same_run && old.is_some_and(|old| exit(old).is_some());
+        // It may be waiting for the image of its next run already.
+        let waits_after_exit = had_started && !has_started(new);
+        let last = new.last_state.as_ref().filter(|_| waits_after_exit);
+        let end = exit(new).or_else(|| last?.terminated.as_ref());
+        if let Some(end) = end.filter(|_| !had_ended) {
+            events.extend(self.ended(now, end));
+        }
+        events
+    }
+
+    /// The events of a container that has exited, in the order of dockerd.
+    fn ended(
+        &self,
+        container: &LocalContainer,
+        end: &ContainerStateTerminated,
+    ) -> Vec<DockerEvent> {
+        let mut events = match end.reason.as_deref() {
+            Some(REASON_REJECTED) => return Vec::new(),
+            Some(REASON_NOT_STARTED) => return self.runs.torn_down(container),
+            Some("OOMKilled") => vec![event(container, "oom", &[])],
+            _ => Vec::new(),
+        };
+        events.extend(self.runs.torn_down(container));
+        events.extend(self.stopping.remove(&container.id).then(|| event(container, "stop", &[])));
+
+        let times = end.started_at.as_ref().zip(end.finished_at.as_ref());
+        let seconds = times.map_or(0, |(start, end)| end.0.duration_since(start.0).as_secs());
+        let (code, seconds) = (end.exit_code.to_string(), seconds.max(0).to_string());
+        events.push(event(container, "die", &[("exitCode", &code), ("execDuration", &seconds)]));
+        events
+    }
 }
 
 /// An event about a container. Its labels are attributes, too.
@@ -208,12 +271,17 @@ fn has_run(status: &ContainerStatus) -> bool {
 }
 
 fn has_started(status: &ContainerStatus) -> bool {
-    let state = status.state.as_ref();
-    state.is_some_and(|state| state.running.is_some() || state.terminated.is_some())
+    exit(status).is_some() || status.state.as_ref().is_some_and(|state| state.running.is_some())
 }
 
-fn terminated(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
-    status.state.as_ref()?.terminated.as_ref()
+/// The end of the run that the status counts. While a container waits for its restart, that is its
+/// last state.
+fn exit(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    let state = status.state.as_ref()?;
+    let reason = state.waiting.as_ref().and_then(|waiting| waiting.reason.as_deref());
+    let state =
+        if reason == Some("CrashLoopBackOff") { status.last_state.as_ref()? } else { state };
+    state.terminated.as_ref()
 }
 
 #[cfg(test)]
@@ -255,6 +323,7 @@ mod tests {
         let waiting = json!({"waiting": {"reason": "ContainerCreating"}});
         let running = json!({"running": {"startedAt": "2024-01-01T00:00:00Z"}});
         let failed = json!({"terminated": {"exitCode": 3, "reason": "OOMKilled"}});
+        let backs_off = json!({"waiting": {"reason": "CrashLoopBackOff"}});
         let none = json!({});
         // The pod is found only at its first report.
         let mut on_node = Some(Arc::new(pod(0, &waiting, &none)));
@@ -265,8 +334,12 @@ mod tests {
             // It has ended and was started again before the next report.
             (pod(1, &running, &failed), &["oom", "die", "destroy", "create", "start"]),
             (pod(1, &failed, &none), &["oom", "die"]),
+            (pod(1, &backs_off, &failed), &[]),
+            (pod(2, &running, &failed), &["destroy", "create", "start"]),
+            // The event does not wait for the restart.
+            (pod(2, &backs_off, &failed), &["oom", "die"]),
         ] {
-            let events = observer.observe_status(UID, pod.status.unwrap(), || on_node.take());
+            let events = observer.observe_status(UID, &pod.status.unwrap(), on_node.take());
             let actions: Vec<&str> = events.iter().map(|event| event.action.as_str()).collect();
             assert_eq!(actions, expected);
             let die = events.iter().find(|event| event.action == "die");

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use http::Response;
 use jiff::Timestamp;
-use pontoon_agent::Facts;
+use pontoon_agent::{DockerRoot, Facts};
 use pontoon_docker_swarm::SwarmMembership;
 use pontoon_docker_types::call::Body;
-use pontoon_docker_types::engine::{ENGINE_VERSION, PLUGINS};
+use pontoon_docker_types::engine::{PLUGINS, PONTOON_VERSION, engine_version};
 use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::{id, respond};
 use pontoon_image::{RegistryConfig, RegistryMirror, builtin};
@@ -57,8 +57,8 @@ fn engine(server: &DockerServer, facts: &Facts) -> Value {
     json!({
         "ID": id::hex(&digest[..16]),
         "Name": host.node_name(),
-        "ServerVersion": ENGINE_VERSION,
-        "DockerRootDir": host.data_dir().display().to_string(),
+        "ServerVersion": engine_version(PONTOON_VERSION),
+        "DockerRootDir": DockerRoot::new(&host.data_dir()).path().display().to_string(),
         "Driver": "overlayfs",
         "DriverStatus": [],
         "Plugins": {

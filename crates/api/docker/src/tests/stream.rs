@@ -39,7 +39,7 @@ async fn shout(request: Request<Incoming>) -> Response<Body> {
         connection.output.send(FrameKind::Stdout, b"got ").await.unwrap();
         let input = input.to_uppercase();
         connection.output.send(FrameKind::Stderr, input.as_bytes()).await.unwrap();
-        connection.output.finish().await.unwrap();
+        connection.output.finish(connection.input).await;
     })
 }
 

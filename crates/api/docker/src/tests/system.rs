@@ -19,6 +19,10 @@ async fn the_engine_answers_as_dockerd_does() {
     let version = node.get("/v1.41/version").await;
     assert_like(&recorded("version").response, &version, &["BuildTime"]);
     assert_eq!([&version["MinAPIVersion"], &version["ApiVersion"]], ["1.24", "1.51"]);
+    let own = env!("CARGO_PKG_VERSION");
+    assert_eq!(version["Version"], format!("28.3.0+pontoon-{own}"));
+    assert_eq!(version["Components"][1]["Version"], own);
+    assert_eq!(node.get("/info").await["ServerVersion"], version["Version"]);
     // Newer engines do not have the limit of kernel memory any more.
     let mut exceptions = vec!["KernelMemory", "KernelMemoryTCP"];
     let info = node.get("/v1.41/info").await;

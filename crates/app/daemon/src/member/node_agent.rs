@@ -53,6 +53,7 @@ pub(super) fn create_agent(
     agent.evicts_for_inodes = config.eviction.for_inodes;
     agent.other_domain = dns_domain;
     agent.tokens = tokens;
+    agent.log_attributes = pontoon_api_docker::log_attributes;
     agent.resolver = Some(Arc::new(HostNames));
     Agent::new(agent, runtime, images.store.clone(), Arc::new(images.clone()), network, reports)
         .map_err(|e| RpcError::internal(&e))

@@ -75,6 +75,10 @@ pub(crate) struct DaemonOptions {
     /// Link /var/run/docker.sock to this node's Docker API, unless Docker has a socket there
     #[arg(long, env = "PONTOON_DOCKER_SYMLINK", hide_env_values = true)]
     pub docker_symlink: bool,
+    /// Group that can use Docker's socket, and so act as root: a name, a number, or `none`. By
+    /// default it is `docker`, if that group exists
+    #[arg(long, value_name = "GROUP", env = "PONTOON_DOCKER_GROUP", hide_env_values = true)]
+    pub docker_group: Option<String>,
     /// Leave running pods where they are when a node joins or returns; set it on all managers
     #[arg(long, env = "PONTOON_NO_REBALANCE", hide_env_values = true)]
     pub no_rebalance: bool,

@@ -103,6 +103,7 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
         apparmor: !options.no_apparmor,
         docker_pod_network: options.docker_pod_network,
         docker_symlink: options.docker_symlink,
+        docker_group: options.docker_group,
         rebalance: !options.no_rebalance,
         pod_security: !options.no_pod_security,
         shutdown_grace_period: Duration::from_secs(options.shutdown_grace_period.into()),

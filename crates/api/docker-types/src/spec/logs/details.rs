@@ -27,6 +27,13 @@ pub(super) fn check(name: &str, value: &str) -> DockerResult<()> {
 impl LogDriver {
     /// The details of a container, which is in the form of `docker inspect`: `NAME=VALUE,…`.
     pub fn details(&self, container: &Value) -> String {
+        let encode =
+            |(name, value): (String, String)| [&*name, &*value].map(percent::encode).join("=");
+        self.attributes(container).into_iter().map(encode).collect::<Vec<_>>().join(",")
+    }
+
+    /// The same by name, as in the entries of a log file.
+    pub fn attributes(&self, container: &Value) -> BTreeMap<String, String> {
         let option = |name: &str| self.options.get(name).filter(|value| !value.is_empty());
         let labels = container["Config"]["Labels"].as_object().into_iter().flatten();
         let labels = labels.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?)));
@@ -43,8 +50,7 @@ impl LogDriver {
             }));
         }
         details.extend(tag.as_deref().map(|tag| ("tag", tag)));
-        let encode = |(name, value): (&str, &str)| [name, value].map(percent::encode).join("=");
-        details.into_iter().map(encode).collect::<Vec<_>>().join(",")
+        details.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 }
 
