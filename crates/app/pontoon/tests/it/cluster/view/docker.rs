@@ -1,6 +1,8 @@
 //! A container of `docker run` sees what it sees under dockerd, with the same arguments.
 //! `tests/probe/record-docker` records dockerd's answers.
 
+mod host;
+mod life;
 mod running;
 
 use std::fs;
@@ -27,14 +29,19 @@ const CASES: usize = 40;
 const USES: usize = 3;
 
 scenario!(one_node: start_pontoon => [
+    life::containers_live_as_under_dockerd,
     containers_see_what_they_see_under_dockerd,
     running::an_update_changes_only_what_it_names,
     running::commands_join_the_container,
     running::tasks_see_what_containers_see,
     running::logs_follow_their_options,
+    running::unread_input_is_no_failure,
+    host::tasks_have_the_files_and_events_of_containers,
+    host::containers_share_their_cgroup_parent,
+    host::a_group_can_use_the_socket,
 ]);
 
-scenario!(dockerd: start_dockerd => [is_recorded], if std::env::var_os(PACKAGES_VARIABLE).is_some());
+scenario!(dockerd: start_dockerd => [life::lives_are_recorded, is_recorded], if std::env::var_os(PACKAGES_VARIABLE).is_some());
 
 /// An engine in the machine a, with the image `probe:1`, the network `back`, and files to mount.
 struct Engine {

@@ -1,15 +1,18 @@
 //! What the probe's single run cannot show: updates, commands in a container, tasks and logs.
 
 use std::fs;
+use std::process::Command;
 
 use super::{Engine, View};
-use crate::world::wait_until;
+use crate::cluster::kubectl::clients::{DEADLINE, with_deadline};
+use crate::harness::require;
+use crate::world::{run, wait_until};
 
-const SLEEP: &str = "probe:1 busybox sleep 600";
+pub(super) const SLEEP: &str = "probe:1 busybox sleep 600";
 
 impl Engine {
     #[track_caller]
-    fn output(&self, line: &str) -> String {
+    pub(super) fn output(&self, line: &str) -> String {
         self.docker(line).expect_ok().out.trim().to_owned()
     }
 
@@ -110,4 +113,18 @@ pub(super) fn logs_follow_their_options(engine: &Engine) {
     let log = engine.output("inspect --format {{.LogPath}} packed");
     assert_eq!(fs::read(format!("{log}.1")).unwrap()[..2], [0x1f, 0x8b], "the format of gzip");
     engine.output("rm silent packed");
+}
+
+pub(super) fn unread_input_is_no_failure(engine: &Engine) {
+    engine.output(&format!("run --detach --name reader {SLEEP}"));
+    let docker =
+        format!("{} --host unix://{}", require("docker").display(), engine.socket.display());
+
+    for arguments in ["run --rm -i probe:1", "exec -i reader"].repeat(4) {
+        let mut shell = Command::new("sh");
+        shell.arg("-c").arg(format!("seq 1000000 | {docker} {arguments} busybox head -n 1"));
+        let result = run(with_deadline(&shell, DEADLINE)).expect_ok();
+        assert_eq!((result.out.trim(), result.err.trim()), ("1", ""), "{arguments}");
+    }
+    engine.output("rm --force reader");
 }
