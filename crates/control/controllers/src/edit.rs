@@ -104,7 +104,7 @@ pub(crate) fn controller_reference(key: &Key, uid: &str) -> OwnerReference {
 }
 
 /// The reference to an object in events.
-pub(crate) fn object_reference(cache: &Cache, key: &Key) -> ObjectReference {
+pub fn object_reference(cache: &Cache, key: &Key) -> ObjectReference {
     let entry = cache.entry(key);
     ObjectReference {
         api_version: Some(key.resource.api_version().to_string()),

@@ -67,6 +67,7 @@ use jiff::Timestamp;
 use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_model::resource::{self, Resource};
 
+pub use edit::object_reference;
 pub use plan::{Absent, EventType, ObjectPatch, PatchedPart, Plan, PlanAction, Propagation};
 pub use replica_set::failure::report_replica_failure;
 

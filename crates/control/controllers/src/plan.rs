@@ -149,6 +149,37 @@ impl PlanAction {
         Self::Delete { key, uid, grace_seconds: None, propagation, only_if_absent: Vec::new() }
     }
 
+    /// The reason and the message of the Event that reports a failure of this action; `None` for
+    /// actions that write nothing.
+    pub fn describe_failure(&self, error: &str) -> Option<(&'static str, String)> {
+        let name = |key: &Key| format!("{} {}", key.resource.singular, key.name);
+        let (reason, attempt) = match self {
+            Self::Create { resource, .. } => {
+                ("FailedCreate", format!("creating {}", resource.singular))
+            }
+            Self::Update { key, .. }
+            | Self::Patch { key, .. }
+            | Self::IssueToken { key, .. }
+            | Self::CountQuota { key } => ("FailedUpdate", format!("updating {}", name(key))),
+            Self::PatchTogether(patches) => {
+                let names = Vec::from_iter(patches.iter().map(|patch| name(&patch.key)));
+                ("FailedUpdate", format!("updating {}", names.join(" and ")))
+            }
+            Self::Delete { key, .. } | Self::DeleteFenced { key, .. } | Self::Evict { key, .. } => {
+                ("FailedDelete", format!("deleting {}", name(key)))
+            }
+            Self::DeleteAll { namespace } => {
+                ("FailedDelete", format!("deleting the objects in {namespace}"))
+            }
+            Self::CheckAbsent(_)
+            | Self::CheckUnchanged { .. }
+            | Self::CheckNoObjects { .. }
+            | Self::LoadTimeZone { .. }
+            | Self::Event { .. } => return None,
+        };
+        Some((reason, format!("Error {attempt}: {error}")))
+    }
+
     /// The patch, to be applied together with other patches; `None` for other actions.
     pub(crate) fn into_patch(self) -> Option<ObjectPatch> {
         match self {
@@ -267,19 +298,15 @@ impl Plan {
         index
     }
 
-    /// The Event that reports a failed creation or deletion, or an unknown time zone. Other
-    /// failures, such as conflicts of patches, are not reported, nor are those of a plan without a
-    /// subject.
+    /// The Event that reports a failed creation or deletion, or an unknown time zone, each time,
+    /// as Kubernetes does. Of other failures, and in plans without a subject, the runtime reports
+    /// only refusals.
     pub fn failure(&self, action: &PlanAction, error: &str) -> Option<PlanAction> {
         let regarding = self.subject.clone()?;
         let (reason, message) = match action {
-            PlanAction::Create { resource, .. } => {
-                ("FailedCreate", format!("Error creating {}: {error}", resource.singular))
+            PlanAction::Create { .. } | PlanAction::Delete { .. } | PlanAction::Evict { .. } => {
+                action.describe_failure(error)?
             }
-            PlanAction::Delete { key, .. } | PlanAction::Evict { key, .. } => (
-                "FailedDelete",
-                format!("Error deleting {} {}: {error}", key.resource.singular, key.name),
-            ),
             PlanAction::LoadTimeZone { name } => {
                 ("UnknownTimeZone", format!("invalid timeZone: {name:?}: {error}"))
             }

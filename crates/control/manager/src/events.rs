@@ -1,7 +1,8 @@
 //! Records Kubernetes events. Repeated events increase the count of one object, as in client-go.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::{FutureExt, join_all};
@@ -32,11 +33,34 @@ const BATCH_DELAY_MAX: Duration = Duration::from_millis(250);
 /// How old normal events become before they are written, unless their batch has a warning: when
 /// many pods start at once, the writes of their events would delay them.
 const NORMAL_EVENT_AGE: Duration = Duration::from_secs(1);
+/// The period in which an object gets one throttled event of a component, and the most such events
+/// of all objects in a period.
+const THROTTLE_PERIOD: Duration = Duration::from_secs(60);
+const THROTTLED_MAX: usize = 1000;
 
 /// Writes events in the background, on a best-effort basis: a failed write is only logged.
 pub struct Recorder {
     queue: mpsc::Sender<QueuedEvent>,
+    throttle: Mutex<Throttle>,
     _writer: AbortOnDropHandle<()>,
+}
+
+/// Limits the events about failures that are retried again and again.
+#[derive(Default)]
+struct Throttle {
+    period_end: Option<Instant>,
+    /// The components and objects that had an event in this period.
+    recorded: HashSet<(&'static str, [Option<String>; 4])>,
+}
+
+impl Throttle {
+    fn admits(&mut self, now: Instant, component: &'static str, object: &ObjectReference) -> bool {
+        if self.period_end.is_none_or(|end| end <= now) {
+            *self = Self { period_end: Some(now + THROTTLE_PERIOD), recorded: HashSet::new() };
+        }
+        let object = [&object.kind, &object.namespace, &object.name, &object.uid].map(Clone::clone);
+        self.recorded.len() < THROTTLED_MAX && self.recorded.insert((component, object))
+    }
 }
 
 /// The content of an event.
@@ -89,7 +113,15 @@ impl Recorder {
         let serial = u64::try_from(Timestamp::now().as_nanosecond()).unwrap_or_default();
         let writer = EventWriter { objects, written: HashMap::new(), serial };
         let writer = AbortOnDropHandle::new(tokio::spawn(writer.run(events).boxed()));
-        Self { queue, _writer: writer }
+        Self { queue, throttle: Mutex::default(), _writer: writer }
+    }
+
+    /// Queues an event, unless its component has just recorded one about the object in this way.
+    pub(crate) fn record_throttled(&self, regarding: ObjectReference, details: EventDetails) {
+        let mut throttle = self.throttle.lock().unwrap_or_else(PoisonError::into_inner);
+        if throttle.admits(Instant::now(), details.component, &regarding) {
+            self.record(regarding, details);
+        }
     }
 
     /// Queues an event. If the queue is full, the event is dropped.
@@ -279,6 +311,19 @@ mod tests {
     use pontoon_store::StoreConfig;
 
     use super::*;
+
+    #[test]
+    fn the_throttle_limits_each_object_and_all_together() {
+        let (mut throttle, start) = (Throttle::default(), Instant::now());
+        let mut admits = |now, number: usize| {
+            let object = ObjectReference { name: Some(number.to_string()), ..Default::default() };
+            throttle.admits(now, "test", &object)
+        };
+        assert!(admits(start, 0) && !admits(start, 0));
+        assert!((1..THROTTLED_MAX).all(|number| admits(start, number)));
+        assert!(!admits(start, THROTTLED_MAX));
+        assert!(admits(start + THROTTLE_PERIOD, 0));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_full_batch_of_normal_events_waits_unless_it_has_a_warning() {

@@ -1,6 +1,7 @@
 //! The controller runtime. Each controller has a task with a work queue: it reconciles a key
 //! against the watch cache, and executes the resulting plan. Failed keys are retried with backoff.
 
+mod refusals;
 mod users;
 mod workers;
 
@@ -205,6 +206,8 @@ pub(super) async fn execute(
                     if let Some(event) = plan.failure(&plan.actions[index], &status.message) {
                         record(leader, controller, &event);
                         reported = Some(event);
+                    } else {
+                        refusals::report(leader, controller, key, &plan.actions[index], &status);
                     }
                     failure = Some(status);
                 }
