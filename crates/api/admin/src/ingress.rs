@@ -9,12 +9,15 @@ use pontoon_controllers::label_routes::with_unread_traefik_labels;
 use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
+use crate::listeners;
 use crate::member::Manager;
 
 /// Lists the hosts.
 pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
-    let manager = daemon.member().await?.manager?;
-    let hosts = ingress::hosts(&manager.view.read());
+    let member = daemon.member().await?;
+    let manager = member.manager()?;
+    let mut hosts = ingress::hosts(&manager.view.read());
+    listeners::add_problems(&member, &mut hosts).await;
     let unserved = ingress::unserved(&manager.view.read());
     let gateway_backends = pontoon_controllers::gateway_routes::backends(&manager.view.read());
     let unread = with_unread_traefik_labels(&manager.view.read());

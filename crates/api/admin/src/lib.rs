@@ -12,6 +12,7 @@ mod encryption;
 mod images;
 mod ingress;
 mod lines;
+mod listeners;
 mod member;
 mod nodes;
 mod routes;

@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use crate::daemon::Daemon;
 use crate::{
-    ca, certificates, cluster, encryption, images, ingress, nodes, status, store, upgrade, users,
-    volumes,
+    ca, certificates, cluster, encryption, images, ingress, listeners, nodes, status, store,
+    upgrade, users, volumes,
 };
 
 /// The path prefix of Pontoon's own requests.
@@ -149,7 +149,7 @@ async fn route(
     }
 }
 
-/// Handles the requests for images and volumes, and refuses unknown ones.
+/// Handles the requests for images, pods' ports and volumes, and refuses unknown ones.
 async fn route_images(
     daemon: &Arc<dyn Daemon>,
     segments: &[&str],
@@ -167,6 +167,9 @@ async fn route_images(
         }
         (&Method::POST, ["images", "tag"]) => images::tag(daemon, query).await.map(|v| json(&v)),
         (&Method::POST, ["images", "pull"]) => images::pull(daemon, query, body).await,
+        (&Method::GET, ["nodes", node, "pods", uid, "ports", port]) => {
+            listeners::check_port(&daemon.member().await?, node, uid, port).await.map(|v| json(&v))
+        }
         (_, ["volumes", rest @ ..]) => volumes::serve(daemon, parts, rest, query, body).await,
         (method, _) => Err(RpcError::not_found(format!(
             "{method} {}: this daemon ({}) does not know this request; is the command of another version?",

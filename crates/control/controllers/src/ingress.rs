@@ -2,6 +2,7 @@
 //! problems. Also tells the rest of a manager which Ingresses and Secrets nodes need, and which
 //! certificates the cluster must have.
 
+mod backends;
 mod certificates;
 mod gateway_summary;
 mod problems;
@@ -26,9 +27,11 @@ use crate::edit;
 use crate::external_addresses::node_address;
 use crate::gateway_routes::contested_hosts;
 use crate::plan::{EventType, PatchedPart, Plan};
+pub use backends::BackendPod;
 pub use certificates::{
     WantedCertificate, certificate_keys, is_left_to_cert_manager, wanted_certificate,
 };
+pub use problems::{closed_route_on, closes_all_routes};
 pub use served::{
     changes_classes, changes_node_labels, has_same_routes, is_secret_used, is_served, may_serve,
     secrets_of, serving_nodes,

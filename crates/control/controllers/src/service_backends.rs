@@ -205,7 +205,7 @@ pub(crate) fn backend_at(
 
 /// The port of the pod for a port of the Service; `None` if the Service refers to it by a name that
 /// no container port has.
-fn backend_port(port: &ServicePort, pod: &Pod) -> Option<BackendPort> {
+pub(crate) fn backend_port(port: &ServicePort, pod: &Pod) -> Option<BackendPort> {
     let protocol = port.protocol.clone().unwrap_or_else(|| "TCP".to_owned());
     let number = match &port.target_port {
         None | Some(IntOrString::Int(0)) => port.port,

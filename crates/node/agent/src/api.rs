@@ -2,6 +2,7 @@
 //! caller authenticates and authorizes the client.
 
 mod command;
+mod listeners;
 mod metrics;
 mod port_forward;
 mod query;
@@ -48,6 +49,7 @@ pub async fn handle<B>(agent: &Agent, request: Request<B>) -> Response<Body> {
     match parts.as_slice() {
         ["healthz"] => text(StatusCode::OK, "ok"),
         ["pods"] => pods(agent),
+        ["listeners"] => listeners::list(agent).await,
         ["metrics"] => metrics::kubelet(agent).await,
         ["metrics", "cadvisor"] => metrics::cadvisor(agent).await,
         ["metrics", "resource"] => metrics::resource(agent).await,

@@ -30,7 +30,7 @@ pub use attachment::{Attached, Attachment, MachineLink};
 pub use error::NetworkError;
 pub use firewall::{BlockedTraffic, Firewall, RequiredTraffic};
 pub use links::is_link_down;
-pub use listeners::{Listener, PROXY_UID};
+pub use listeners::{Listener, PROXY_UID, tcp_listeners};
 pub use metrics::write_metrics;
 pub use name_server::{EMBEDDED_DNS, NameServerSockets};
 pub use netns::Netns;

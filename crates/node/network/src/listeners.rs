@@ -1,8 +1,8 @@
 //! Lists listening sockets by `sock_diag`.
 
-use crate::Result;
 use crate::netlink::{NetlinkFamily, NetlinkMessage, NetlinkSocket, attributes, ne_u32};
 use crate::nft::TransportProtocol;
+use crate::{Netns, Result};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -53,6 +53,24 @@ pub(crate) fn list(protocol: TransportProtocol, port: Option<u16>) -> Result<Vec
     }
     // Not every kernel filters by port.
     listening.retain(|one| port.is_none_or(|port| port == one.port));
+    Ok(listening)
+}
+
+/// The TCP listeners of a namespace. Blocking.
+///
+/// # Errors
+/// Also if the kernel lacks `tcp_diag`, so an empty list means that nothing listens.
+pub fn tcp_listeners(netns: &Netns) -> Result<Vec<Listener>> {
+    let protocol = TransportProtocol::Tcp;
+    let mut socket = netns.run(|| NetlinkSocket::open(NetlinkFamily::SockDiag))??;
+    let mut listening = Vec::new();
+    for family in [libc::AF_INET, libc::AF_INET6] {
+        let request = request(family as u8, protocol.number(), TCP_LISTEN, None);
+        match socket.dump(request, |response| parse(response.payload, protocol)) {
+            Err(error) if error.is_missing() && family == libc::AF_INET6 => {}
+            listeners => listening.extend(listeners?),
+        }
+    }
     Ok(listening)
 }
 

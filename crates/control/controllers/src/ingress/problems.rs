@@ -33,6 +33,22 @@ const MISSING: &str =
     "is missing; create the Secret, or omit secretName to get a certificate automatically";
 const NOT_ISSUED: &str = "is missing; see `kubectl describe certificates`, or, if only \
     cert-manager's definitions are left, run `pontoon settings set defer-to-cert-manager=false`";
+/// How the problem of an Ingress begins whose routes all answer 503.
+const ALL_CLOSED: &str = "the routes are closed";
+
+/// Whether a problem in an Ingress's annotation closes all its routes.
+#[must_use]
+pub fn closes_all_routes(problem: &str) -> bool {
+    problem.starts_with(ALL_CLOSED)
+}
+
+/// Why the proxy answers 503 on some route that an Ingress of the namespace has on a host.
+#[must_use]
+pub fn closed_route_on<'c>(cache: &'c Cache, namespace: &str, host: &str) -> Option<&'c str> {
+    let ingresses = served(cache, &Relation::Host(host.to_owned()));
+    let own = ingresses.filter(|ingress| ingress.metadata.namespace.as_deref() == Some(namespace));
+    own.flat_map(|ingress| written(ingress)).find(|problem| reason(problem) == "RouteClosed")
+}
 
 /// The problems in an Ingress's annotation.
 pub(super) fn written(ingress: &Ingress) -> Vec<&str> {
@@ -49,7 +65,7 @@ pub(super) fn written_of_nodes(ingress: &Ingress) -> impl Iterator<Item = &str> 
 /// The reason of a problem's event.
 pub(super) fn reason(problem: &str) -> &'static str {
     [
-        ("the routes are closed", "RouteClosed"),
+        (ALL_CLOSED, "RouteClosed"),
         ("the path ", "RouteClosed"),
         ("a backend is closed", "RouteClosed"),
         ("the host ", "HostConflict"),

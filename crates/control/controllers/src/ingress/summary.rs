@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Endpoints, Service};
+use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::Cache;
 use pontoon_cache::relations::Relation;
@@ -15,6 +15,7 @@ use pontoon_routes::ingress::{References, ServicePort, Site, assemble};
 use pontoon_routes::table::{ANY_HOST, Certificate};
 use serde::Serialize;
 
+use super::backends::{BackendPod, idle_problem, ready_endpoints, sample_pods};
 use super::served::{is_served, secret, served, site};
 use super::{gateway_summary, problems};
 use crate::gateway_routes::oldest_claim;
@@ -38,6 +39,9 @@ pub struct RouteSummary {
     pub backend: String,
     /// How many are ready; `None` for an ExternalName, and without a backend.
     pub endpoints: Option<usize>,
+    /// Some of the pods.
+    #[serde(skip)]
+    pub pods: Vec<BackendPod>,
 }
 
 #[derive(Debug, Serialize)]
@@ -75,16 +79,17 @@ pub fn hosts(cache: &Cache) -> Vec<HostSummary> {
             certificate: None,
             problems: Vec::new(),
         });
-        let ready = |backend| ready_endpoints(cache, &ServicePort::of_backend(backend));
-        let endpoints = backend.as_ref().and_then(ready);
+        let port = backend.as_ref().map(ServicePort::of_backend);
+        let endpoints = port.as_ref().and_then(|port| ready_endpoints(cache, port));
+        let pods = port.as_ref().map(|port| sample_pods(cache, port)).unwrap_or_default();
         let backend = backend.map_or("-".to_owned(), |(_, name, port)| format!("{name}:{port}"));
-        let idle = (endpoints == Some(0)).then(|| format!("{backend} has no ready endpoint"));
+        let idle = port.filter(|_| endpoints == Some(0)).map(|port| idle_problem(cache, &port));
         for problem in problems.iter().map(|problem| format!("{source}: {problem}")).chain(idle) {
             if !summary.problems.contains(&problem) {
                 summary.problems.push(problem);
             }
         }
-        summary.routes.push(RouteSummary { path, ingress: source, backend, endpoints });
+        summary.routes.push(RouteSummary { path, ingress: source, backend, endpoints, pods });
     }
     hosts.into_values().collect()
 }
@@ -152,15 +157,13 @@ fn host(
             let (backend, endpoints) =
                 (format!("{}:{}", port.service.1, port.port), ready_endpoints(cache, port));
             let is_known = cache.get::<Service>(Some(&port.service.0), &port.service.1).is_some();
-            problems.extend(
-                (endpoints == Some(0) && is_known)
-                    .then(|| format!("{backend} has no ready endpoint")),
-            );
+            problems.extend((endpoints == Some(0) && is_known).then(|| idle_problem(cache, port)));
             routes.push(RouteSummary {
                 path: path.to_owned(),
                 ingress: site.source.clone(),
                 backend,
                 endpoints,
+                pods: sample_pods(cache, port),
             });
         }
     }
@@ -168,26 +171,6 @@ fn host(
     problems.dedup();
     let host = if name == ANY_HOST { "*" } else { name }.to_owned();
     Some(HostSummary { host, routes, certificate, problems })
-}
-
-fn ready_endpoints(cache: &Cache, port: &ServicePort) -> Option<usize> {
-    let (namespace, name) = (Some(port.service.0.as_str()), &port.service.1);
-    let Some(service) = cache.get::<Service>(namespace, name) else { return Some(0) };
-    service.spec.as_ref()?.external_name.is_none().then(|| {
-        let port_name = port.find(service).map(|port| port.name.as_deref().unwrap_or_default());
-        let subsets = cache
-            .get::<Endpoints>(namespace, name)
-            .into_iter()
-            .flat_map(|all| all.subsets.iter().flatten());
-        let with_port = subsets.filter(|subset| {
-            subset
-                .ports
-                .iter()
-                .flatten()
-                .any(|one| Some(one.name.as_deref().unwrap_or_default()) == port_name)
-        });
-        with_port.map(|subset| subset.addresses.as_ref().map_or(0, Vec::len)).sum()
-    })
 }
 
 fn certificate(cache: &Cache, namespace: &str, name: &str) -> Option<CertificateSummary> {

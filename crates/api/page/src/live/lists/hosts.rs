@@ -91,7 +91,11 @@ fn findings(
         let finding = |state| Finding::new(state, Show::Yaml, sentence(problem));
         let is_why = is_down && problem.starts_with("the Service ");
         let failing = is_why.then(|| finding(State::Failing).read_from(ENDPOINTS));
-        failing.into_iter().chain([finding(State::Warning)])
+        let own = match ingress::closes_all_routes(problem) {
+            true => finding(State::Failing).remark("closed"),
+            false => finding(State::Warning),
+        };
+        failing.into_iter().chain([own])
     }));
     if let Some(route) = summary.routes.iter().find(|route| route.endpoints == Some(0)) {
         let state = settled(if is_down { State::Failing } else { State::Warning });
@@ -113,12 +117,13 @@ fn findings(
 
 fn of_requests(context: &Context, key: &Key, host: &str) -> Option<Finding> {
     let errors = context.host_errors.get(&(key.clone(), host.to_owned()))?;
-    let cause = format!(
-        "{}% of the requests get a server error (5xx): check the app's log, and that it listens on \
-         the route's port",
-        errors.percent
-    );
-    Some(Finding::new(State::Failing, Show::Pods, cause).remark("errors").since(Some(errors.since)))
+    // Requests are counted by host, so the closed route may be one of another Ingress.
+    let (show, why) = match ingress::closed_route_on(context.cache, key.namespace(), host) {
+        Some(closed) => (Show::Yaml, format!("on this host, {closed}")),
+        None => (Show::Pods, "check the app's log, and that it listens on the route's port".into()),
+    };
+    let cause = format!("{}% of the requests get a server error (5xx): {why}", errors.percent);
+    Some(Finding::new(State::Failing, show, cause).remark("errors").since(Some(errors.since)))
 }
 
 /// Whether a certificate is self-signed because no CA was meant to be asked.

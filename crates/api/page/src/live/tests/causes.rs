@@ -1,7 +1,9 @@
 //! The sentence of each row that is not fine.
 
 use pontoon_acme::{PROBLEM_ACME_IS_OFF, PROBLEM_PRIVATE_NAME};
-use pontoon_model::names::ANNOTATION_CERTIFICATE_PROBLEM;
+use pontoon_cache::Key;
+use pontoon_model::names::{ANNOTATION_CERTIFICATE_PROBLEM, ANNOTATION_INGRESS_PROBLEMS};
+use pontoon_model::resource::INGRESSES;
 use serde_json::{Value, json};
 
 use super::Cluster;
@@ -11,6 +13,7 @@ use super::objects::{
     unschedulable, waiting, waiting_claim, warning, with, with_conditions, with_tls, without_image,
     workload,
 };
+use crate::live::host_errors::Errors;
 
 const NO_CPU: &str = "0/3 nodes are available: 3 Insufficient cpu.";
 
@@ -288,6 +291,34 @@ fn hosts_name_their_causes() {
             ),
         ],
     );
+}
+
+#[test]
+fn a_closed_route_is_the_cause_with_and_without_requests() {
+    let problems = json!({ANNOTATION_INGRESS_PROBLEMS: "the routes are closed: Back at noon"});
+    let closed = ingress("closed", "cart.example", "cart");
+    let closed = with(closed, json!({"metadata": {"annotations": problems}}));
+    let open = ingress("open", "cart.example", "cart");
+    let mut cluster = Cluster::of([closed, open, service("cart", "cart"), endpoints("cart")]);
+    let rows = |cluster: &Cluster| cluster.show(json!({"list": "hosts"}), &["state", "cause"]);
+    let cause = "failing | The routes are closed: Back at noon";
+    assert_eq!(rows(&cluster), [cause, "fine"]);
+
+    let errors = ["closed", "open"].map(|name| {
+        let key = Key::new(INGRESSES, Some("shop"), name);
+        ((key, "cart.example".to_owned()), Errors { percent: 100, since: 0 })
+    });
+    cluster.index.note_host_errors(&errors.into());
+    cluster.settle();
+    let of_neighbour = "failing | 100% of the requests get a server error (5xx): on this host, the \
+                        routes are closed: Back at noon";
+    assert_eq!(rows(&cluster), [cause, of_neighbour]);
+
+    let maintenance =
+        json!({"metadata": {"annotations": {"ingress.pontoon.io/maintenance": "true"}}});
+    cluster.put(with(ingress("closed", "cart.example", "cart"), maintenance));
+    cluster.settle();
+    assert!(rows(&cluster)[0].ends_with("on this host, maintenance is on"));
 }
 
 #[test]

@@ -1,0 +1,149 @@
+//! The endpoints of a route's backend, and why it has none.
+
+use k8s_openapi::api::core::v1::{EndpointAddress, Endpoints, Service};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use pontoon_cache::Cache;
+use pontoon_routes::ingress::ServicePort;
+
+use crate::service_backends::{backend_port, selector};
+
+/// The most pods of one backend that [`sample_pods`] returns.
+const SAMPLE_MAX: usize = 3;
+
+/// A pod of a backend, with the port that gets the requests.
+#[derive(Debug, PartialEq, Eq)]
+pub struct BackendPod {
+    pub name: String,
+    pub uid: String,
+    pub node: String,
+    pub port: u16,
+}
+
+/// The ready or the unready addresses of a Service's port, each with its target port.
+fn addresses<'c>(
+    cache: &'c Cache,
+    service: &'c Service,
+    port: &ServicePort,
+    are_ready: bool,
+) -> impl Iterator<Item = (&'c EndpointAddress, i32)> + use<'c> {
+    let name = port.find(service).map(|port| port.name.as_deref().unwrap_or_default());
+    let endpoints = cache.get::<Endpoints>(Some(&port.service.0), &port.service.1);
+    let subsets = endpoints.into_iter().flat_map(|all| all.subsets.iter().flatten());
+    let with_port = subsets.filter_map(move |subset| {
+        let mut ports = subset.ports.iter().flatten();
+        let target = ports.find(|one| Some(one.name.as_deref().unwrap_or_default()) == name)?;
+        let addresses = if are_ready { &subset.addresses } else { &subset.not_ready_addresses };
+        Some(addresses.iter().flatten().map(move |address| (address, target.port)))
+    });
+    with_port.flatten()
+}
+
+fn service_of<'c>(cache: &'c Cache, port: &ServicePort) -> Option<&'c Service> {
+    cache.get::<Service>(Some(&port.service.0), &port.service.1).map(AsRef::as_ref)
+}
+
+/// The number of ready endpoints; `None` for an ExternalName.
+pub(super) fn ready_endpoints(cache: &Cache, port: &ServicePort) -> Option<usize> {
+    let Some(service) = service_of(cache, port) else { return Some(0) };
+    let is_external = service.spec.as_ref()?.external_name.is_some();
+    (!is_external).then(|| addresses(cache, service, port, true).count())
+}
+
+/// Some of the ready pods or, without any, of the others: a probe of the wrong port fails, too.
+/// Only their nodes know whether a program listens on the port.
+pub(super) fn sample_pods(cache: &Cache, port: &ServicePort) -> Vec<BackendPod> {
+    let Some(service) = service_of(cache, port) else { return Vec::new() };
+    let has_ready = addresses(cache, service, port, true).next().is_some();
+    let pods = addresses(cache, service, port, has_ready).filter_map(|(address, port)| {
+        let pod = address.target_ref.as_ref()?;
+        Some(BackendPod {
+            name: pod.name.clone()?,
+            uid: pod.uid.clone()?,
+            node: address.node_name.clone()?,
+            port: u16::try_from(port).ok()?,
+        })
+    });
+    pods.take(SAMPLE_MAX).collect()
+}
+
+/// The problem of a backend without a ready endpoint, with the cause if that is in its Service.
+pub(super) fn idle_problem(cache: &Cache, port: &ServicePort) -> String {
+    let cause = idle_cause(cache, port).map(|cause| format!(": {cause}")).unwrap_or_default();
+    format!("{}:{} has no ready endpoint{cause}", port.service.1, port.port)
+}
+
+fn idle_cause(cache: &Cache, port: &ServicePort) -> Option<String> {
+    let service = service_of(cache, port)?;
+    let selector = selector(service)?;
+    let mut pods = cache.pods_labelled(&port.service.0, selector).peekable();
+    if pods.peek().is_none() {
+        let labels = Vec::from_iter(selector.iter().map(|(name, value)| format!("{name}={value}")));
+        return Some(format!("its selector {} matches no pod", labels.join(",")));
+    }
+
+    let port = port.find(service)?;
+    let Some(IntOrString::String(name)) = &port.target_port else { return None };
+    let is_unknown = pods.all(|pod| backend_port(port, pod).is_none());
+    is_unknown.then(|| format!("its targetPort is {name}, and no pod has a port of that name"))
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_cache::ClusterSettings;
+    use pontoon_model::object::Object;
+    use pontoon_model::resource::{ENDPOINTS, PODS, Resource, SERVICES};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn put(cache: &mut Cache, resource: &'static Resource, mut body: Value) {
+        body["metadata"] =
+            json!({"name": "web", "namespace": "shop", "uid": "u", "labels": {"app": "web"}});
+        let object = Object::from_value(resource, body, 1).unwrap();
+        cache.apply(resource, Some("shop"), "web", Some(object)).unwrap();
+    }
+
+    /// The pod `web`, whose port 8080 is named `http`, and a Service with the port 80.
+    fn backend(app: &str, target: Value) -> (Cache, ServicePort) {
+        let mut cache = Cache::new(ClusterSettings::default());
+        let container = json!({"name": "c", "ports": [{"name": "http", "containerPort": 8080}]});
+        put(&mut cache, PODS, json!({"spec": {"containers": [container]}}));
+        let spec = json!({"selector": {"app": app}, "ports": [{"port": 80, "targetPort": target}]});
+        put(&mut cache, SERVICES, json!({"spec": spec}));
+        (cache, ServicePort::of_backend(&("shop".to_owned(), "web".to_owned(), 80)))
+    }
+
+    #[test]
+    fn a_mistake_in_the_service_is_named() {
+        for (app, target, cause) in [
+            ("wbe", json!(8080), ": its selector app=wbe matches no pod"),
+            ("web", json!("htp"), ": its targetPort is htp, and no pod has a port of that name"),
+            ("web", json!("http"), ""),
+            ("web", json!(3000), ""),
+        ] {
+            let (cache, port) = backend(app, target);
+            assert_eq!(idle_problem(&cache, &port), format!("web:80 has no ready endpoint{cause}"));
+        }
+    }
+
+    #[test]
+    fn pods_come_with_their_target_port() {
+        let (mut cache, port) = backend("web", json!(3000));
+        let of_pod =
+            json!({"ip": "10.244.0.2", "nodeName": "a", "targetRef": {"name": "web", "uid": "u"}});
+        let subset = json!({"addresses": [{"ip": "192.0.2.1"}, of_pod], "ports": [{"port": 3000}]});
+        put(&mut cache, ENDPOINTS, json!({"subsets": [subset]}));
+
+        let [name, uid, node] = ["web", "u", "a"].map(str::to_owned);
+        assert_eq!(sample_pods(&cache, &port), [BackendPod { name, uid, node, port: 3000 }]);
+        assert_eq!(ready_endpoints(&cache, &port), Some(2));
+
+        let (mut cache, port) = backend("web", json!(3000));
+        let subset = json!({"notReadyAddresses": [of_pod], "ports": [{"port": 3000}]});
+        put(&mut cache, ENDPOINTS, json!({"subsets": [subset]}));
+        assert_eq!(
+            (sample_pods(&cache, &port).len(), ready_endpoints(&cache, &port)),
+            (1, Some(0))
+        );
+    }
+}
