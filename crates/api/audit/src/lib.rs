@@ -201,6 +201,12 @@ impl AuditedClient {
         }
         let object = String::from_utf8_lossy(&object[..object.len().min(OBJECT_MAX)]);
         let address = self.address.map(|address| address.to_string());
+        // Reads of the cluster's keys, and connections to containers, are logged like writes.
+        let message = match verb {
+            "get" => "read",
+            "connect" => "connect",
+            _ => "write",
+        };
         tracing::info!(
             target: TARGET,
             api = self.api,
@@ -211,7 +217,7 @@ impl AuditedClient {
             verb,
             object = &*object,
             code,
-            "write"
+            "{message}"
         );
     }
 }

@@ -6,6 +6,7 @@ mod cli;
 mod client;
 mod command;
 mod hello;
+mod logging;
 mod output;
 mod terminal;
 

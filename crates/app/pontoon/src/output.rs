@@ -12,8 +12,10 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 use serde_json::Value;
+use tracing::Level;
 
 use crate::cli::OutputFormat;
+use crate::logging;
 use escape::{Layout, escape};
 
 /// Standard output, with its own error for a broken pipe, as in `pontoon node ls | head -1`. That
@@ -318,6 +320,8 @@ pub(crate) fn print_error(error: &anyhow::Error) {
     // Ignore a closed standard error.
     let result = if err.is_terminal() {
         writeln!(err, "\x1b[31merror:\x1b[0m {text}")
+    } else if logging::is_journal() {
+        writeln!(err, "<{}>error: {text}", logging::priority(Level::ERROR))
     } else {
         writeln!(err, "error: {text}")
     };

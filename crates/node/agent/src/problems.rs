@@ -99,6 +99,17 @@ impl Problems {
         });
     }
 
+    /// Sets a problem that every node has for a moment, so the log does not warn of it.
+    pub(crate) fn set_expected(&self, kind: ProblemKind, problem: &str) {
+        self.0.send_if_modified(|all| {
+            let is_new = all.insert(kind, problem.to_owned()).as_deref() != Some(problem);
+            if is_new {
+                info!(subsystem = ?kind, "{problem}");
+            }
+            is_new
+        });
+    }
+
     /// All current problems.
     pub(crate) fn all(&self) -> ProblemMap {
         self.0.borrow().clone()

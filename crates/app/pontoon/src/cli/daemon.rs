@@ -92,7 +92,7 @@ pub(crate) struct DaemonOptions {
     pub shutdown_grace_period: u32,
     #[command(flatten)]
     pub eviction: EvictionFlags,
-    /// Log format [default: text with `up` and on a terminal, otherwise json]
+    /// Log format [default: journal under systemd, text with `up` and on a terminal, otherwise json]
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
     #[command(flatten)]
@@ -170,6 +170,8 @@ pub(crate) enum LogFormat {
     Text,
     /// JSON lines
     Json,
+    /// Readable lines with priorities for systemd's journal
+    Journal,
 }
 
 /// Registry options of the daemon.

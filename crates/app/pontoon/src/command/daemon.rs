@@ -1,7 +1,6 @@
 //! `pontoon daemon` and `pontoon up`.
 
 use std::future::Future;
-use std::io::{IsTerminal, Write};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -19,14 +18,11 @@ use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use tracing_subscriber::filter::{LevelFilter, Targets};
-use tracing_subscriber::layer::SubscriberExt as _;
-use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{Layer as _, fmt};
 
 use super::cluster;
-use crate::cli::{self, AuditLevelName, EtcdPort, Global, LogFormat};
+use crate::cli::{self, AuditLevelName, EtcdPort, Global};
 use crate::client::DaemonClient;
+use crate::logging;
 use crate::output::text;
 
 /// `pontoon daemon`: runs the daemon until a signal stops it.
@@ -49,9 +45,8 @@ async fn run_with(
     on_ready: Option<BoxFuture<'static, anyhow::Result<()>>>,
 ) -> anyhow::Result<()> {
     // `pontoon up` is mostly started by hand.
-    let prefers_text = std::io::stderr().is_terminal() || on_ready.is_some();
-    let default_format = if prefers_text { LogFormat::Text } else { LogFormat::Json };
-    log_to_stderr(options.log_format.unwrap_or(default_format));
+    let format = options.log_format.unwrap_or_else(|| logging::default_format(on_ready.is_some()));
+    logging::start(format, !matches!(options.audit.audit_level, AuditLevelName::None));
     let config = config(global, options)?;
     let stop = CancellationToken::new();
     let mut signals = tokio::task::JoinSet::new();
@@ -263,25 +258,4 @@ fn stop_on_signal(stop: CancellationToken) -> anyhow::Result<impl Future<Output 
         }
         stop.cancel();
     })
-}
-
-/// Sets up logging to standard error. `PONTOON_LOG` is the filter, as in `PONTOON_LOG=debug` or
-/// `PONTOON_LOG=info,pontoon_store=trace`.
-fn log_to_stderr(format: LogFormat) {
-    let from_environment = std::env::var("PONTOON_LOG").ok().and_then(|text| text.parse().ok());
-    let default_targets = || {
-        Targets::new().with_default(LevelFilter::INFO).with_target("openraft", LevelFilter::ERROR)
-    };
-    let targets: Targets = from_environment.unwrap_or_else(default_targets);
-    let lines = fmt::layer().with_writer(std::io::stderr);
-    let lines = match format {
-        LogFormat::Text => {
-            lines.with_ansi(std::io::stderr().is_terminal()).with_target(false).boxed()
-        }
-        LogFormat::Json => lines.json().flatten_event(true).boxed(),
-    };
-    if let Err(error) = tracing_subscriber::registry().with(lines).with(targets).try_init() {
-        // This fails for a second daemon in one process, which uses the first one's log.
-        drop(writeln!(std::io::stderr(), "log: {error}"));
-    }
 }

@@ -47,6 +47,9 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// The shortest interval between two resyncs that notifications trigger: some notifications are
 /// about this node's own changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
+const NO_POD_RANGE: &str =
+    "the node waits for its pod range, which it gets from a manager after joining";
+
 /// The task that keeps network devices, service table and DNS zone up to date.
 pub(crate) struct ServiceUpdater {
     pub config: AgentConfig,
@@ -205,10 +208,7 @@ impl ServiceUpdater {
         let problem = match error {
             Some(error) => Some(format!("cannot set up the node's network: {error}")),
             None if self.network.gateway().is_some() || !self.config.in_cluster => None,
-            None => Some(
-                "the node waits for its pod range, which it gets from a manager after joining"
-                    .to_owned(),
-            ),
+            None => return self.problems.set_expected(ProblemKind::Network, NO_POD_RANGE),
         };
         self.problems.set(ProblemKind::Network, problem);
     }
