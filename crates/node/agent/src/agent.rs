@@ -116,6 +116,8 @@ struct AgentInner {
     pods: Mutex<HashMap<String, PodHandle>>,
     /// Whether `pods` includes the pods of an earlier daemon.
     adopted: AtomicBool,
+    /// How many pods of an earlier daemon have no sandbox, until the assignments have come.
+    stopped_pods: AtomicUsize,
     /// How many requests to stop the pods are in force. No pod is started while there is one.
     shutdowns: AtomicUsize,
 }
@@ -167,6 +169,7 @@ impl Agent {
                 sampler: sampling::Sampler::default(),
                 pods: Mutex::default(),
                 adopted: AtomicBool::new(false),
+                stopped_pods: AtomicUsize::new(0),
                 shutdowns: AtomicUsize::new(0),
             }),
         })
@@ -243,6 +246,7 @@ impl Agent {
             }
             if (newest.complete || !self.inner.config.in_cluster) && !has_removed_stale_pods {
                 self.remove_stale_pods(&newest, &shared, shutdown);
+                self.inner.stopped_pods.store(0, Ordering::Relaxed);
                 has_removed_stale_pods = true;
             }
             tokio::select! {

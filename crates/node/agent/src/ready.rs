@@ -13,11 +13,12 @@ impl Agent {
         problems.filter(|(kind, _)| !kind.is_warning()).map(|(_, text)| text).collect()
     }
 
-    /// The protections that the machine's kernel does not have, and pressure, one sentence
-    /// each.
+    /// The protections that the machine's kernel does not have, pressure, and pods that wait for a
+    /// manager, one sentence each.
     pub fn warnings(&self) -> Vec<String> {
         let problems = self.problems_by_kind().into_iter();
-        problems.filter(|(kind, _)| kind.is_warning()).map(|(_, text)| text).collect()
+        let warnings = problems.filter(|(kind, _)| kind.is_warning()).map(|(_, text)| text);
+        warnings.chain(self.stopped_pods_warning()).collect()
     }
 
     /// The node's problems and the pods that are not ready, one sentence each.
@@ -35,11 +36,13 @@ impl Agent {
         if !self.has_adopted() {
             reasons.push("the running pods are still being recovered".to_owned());
         }
+        let recovering = self.recovering_pods();
+        reasons.extend(recovering.iter().map(|pod| describe(pod, "is still being recovered")));
         reasons.extend(
             self.pod_snapshots()
                 .iter()
                 .filter(|snapshot| !is_settled(snapshot))
-                .map(|snapshot| not_ready_message(&snapshot.pod)),
+                .map(|snapshot| describe(&snapshot.pod, "is not ready")),
         );
         reasons
     }
@@ -54,8 +57,8 @@ fn is_settled(snapshot: &PodSnapshot) -> bool {
         || conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
-fn not_ready_message(pod: &Pod) -> String {
+fn describe(pod: &Pod, state: &str) -> String {
     let (namespace, name) = (&pod.metadata.namespace, &pod.metadata.name);
     let text = |part: &Option<String>| part.clone().unwrap_or_default();
-    format!("pod {}/{} is not ready", text(namespace), text(name))
+    format!("pod {}/{} {state}", text(namespace), text(name))
 }

@@ -52,6 +52,17 @@ impl WorkerContext {
         (self.clock)()
     }
 
+    /// Publishes the host ports of a pod; none withdraws them.
+    pub(crate) fn set_ports(&self, uid: &str, ports: Vec<PodPort>) {
+        self.pod_ports.send_if_modified(|all| {
+            if ports.is_empty() {
+                all.remove(uid).is_some()
+            } else {
+                all.insert(uid.to_owned(), ports.clone()).as_ref() != Some(&ports)
+            }
+        });
+    }
+
     /// What the environment, volumes and downward API of `pod` can refer to.
     pub(crate) fn context<'a>(
         &'a self,

@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use k8s_openapi::api::core::v1::Pod;
 use pontoon_container::Sandbox;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -11,11 +13,15 @@ use tracing::warn;
 use super::Agent;
 use crate::docker_root::DockerRoot;
 use crate::local::key_of;
+use crate::pod::host_ports::host_ports;
 use crate::pod::membership::NetworkPod;
+use crate::pod::plan::is_terminal;
 use crate::pod::record::PodRecord;
 use crate::pod::spec::{PodId, is_docker_container, uses_host_network};
 use crate::pod::update::PodUpdate;
-use crate::pod::worker::{LABEL_ADDRESS, LABEL_UID, PodWorker, RecoveredPod, has_no_network};
+use crate::pod::worker::{
+    LABEL_ADDRESS, LABEL_UID, PodHandle, PodWorker, RecoveredPod, has_no_network,
+};
 use crate::runtime::SandboxHandle;
 use crate::shared::WorkerContext;
 
@@ -80,8 +86,9 @@ impl Agent {
             }
             let update = PodUpdate::assigned(&record.pod, &shared.assignments.borrow());
             let recovered = RecoveredPod { state: record.state, sandbox };
-            let handle =
+            let mut handle =
                 PodWorker::spawn(id, update, Some(recovered), shared.clone(), shutdown.clone());
+            handle.recorded = Some(record.pod);
             self.lock().insert(uid, handle);
         }
         for sandbox in unknown {
@@ -96,6 +103,11 @@ impl Agent {
                 self.inner.network.adopt(&uid, address);
             }
         }
+        let is_stopped = |PodRecord { pod, state }: &PodRecord| {
+            !is_docker_container(pod) && !is_terminal(pod, state)
+        };
+        let stopped = records.values().filter(|(_, record)| is_stopped(record)).count();
+        self.inner.stopped_pods.store(stopped, Ordering::Relaxed);
         // A run ends with its sandbox. The restart policy of its container may begin another.
         for (id, record) in records.into_values().filter(|(_, one)| is_docker_container(&one.pod)) {
             let (uid, update) = (id.uid.clone(), PodUpdate::unassigned(&record.pod));
@@ -105,8 +117,28 @@ impl Agent {
         }
     }
 
-    /// Reserves the address of a recovered pod, and announces its networks: before any worker
-    /// writes the restrictions, and before the keeper compares the networks with the kernel.
+    /// The pods whose sandboxes have outlived the last daemon, and whose workers have not told yet
+    /// what runs there. Each has the status in its record.
+    pub(crate) fn recovering_pods(&self) -> Vec<Arc<Pod>> {
+        self.lock().values().filter_map(PodHandle::recovering).collect()
+    }
+
+    /// Says how many pods have ended with the machine, while no manager has sent the assignments.
+    pub(crate) fn stopped_pods_warning(&self) -> Option<String> {
+        let pods = match self.inner.stopped_pods.load(Ordering::Relaxed) {
+            0 => return None,
+            1 => "1 pod of this node stays".to_owned(),
+            count => format!("{count} pods of this node stay"),
+        };
+        Some(format!(
+            "{pods} stopped until the node reaches managers with a quorum, because only they have \
+             the pods' Secrets and know what runs elsewhere by now"
+        ))
+    }
+
+    /// Reserves the address of a recovered pod, and announces its networks and host ports: before
+    /// any worker writes the restrictions, and before the keeper compares the networks with the
+    /// kernel. The pod's own worker may wait for its shim or its volumes for minutes.
     fn adopt_networks(
         &self,
         uid: &str,
@@ -116,6 +148,7 @@ impl Agent {
     ) {
         if let Some(address) = address {
             self.inner.network.adopt(uid, address);
+            shared.set_ports(uid, host_ports(&record.pod, address));
         }
         let pod = NetworkPod::of(&record.pod, address, &mut record.state.interfaces);
         shared.networks.join(uid, pod);

@@ -6,19 +6,23 @@ use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::broadcast;
 
 use super::Agent;
-use crate::pod::worker::PodSnapshot;
+use crate::pod::worker::{PodHandle, PodSnapshot};
 use crate::probe::health::ContainerHealth;
 use crate::report::Report;
 
 impl Agent {
-    /// The pods on this node with their newest status.
+    /// The pods on this node with their newest status, which may be that of the last daemon.
     #[must_use]
     pub fn pods(&self) -> Vec<Pod> {
         let with_status = |snapshot: PodSnapshot| Pod {
             status: Some(snapshot.status),
             ..(*snapshot.pod).clone()
         };
-        self.pod_snapshots().into_iter().map(with_status).collect()
+        let pod = |handle: &PodHandle| match handle.recovering() {
+            Some(recorded) => Some(Arc::unwrap_or_clone(recorded)),
+            None => handle.snapshot().map(with_status),
+        };
+        self.lock().values().filter_map(pod).collect()
     }
 
     /// The pod with this uid as it was assigned. Its status may be outdated.

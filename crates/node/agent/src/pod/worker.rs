@@ -100,6 +100,8 @@ pub(crate) struct PodHandle {
     pub id: PodId,
     pub updates: watch::Sender<PodUpdate>,
     pub pod_events: mpsc::UnboundedSender<PodEvent>,
+    /// The pod in its record, if its sandbox has outlived the last daemon.
+    pub recorded: Option<Arc<Pod>>,
     snapshot: Arc<Mutex<Option<PodSnapshot>>>,
     task: AbortOnDropHandle<()>,
 }
@@ -108,6 +110,12 @@ impl PodHandle {
     /// The newest snapshot; `None` until the worker has published one.
     pub(crate) fn snapshot(&self) -> Option<PodSnapshot> {
         self.snapshot.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The recorded pod, until the worker has a snapshot. A silent shim delays that.
+    pub(crate) fn recovering(&self) -> Option<Arc<Pod>> {
+        let snapshot = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+        self.recorded.clone().filter(|_| snapshot.is_none() && !self.is_finished())
     }
 
     /// Whether this pod is being stopped, and `newer` must wait for its end: both have the same
@@ -272,7 +280,7 @@ impl PodWorker {
             }
         };
         let task = AbortOnDropHandle::new(tokio::spawn(run.instrument(span).boxed()));
-        PodHandle { id, updates, pod_events, snapshot, task }
+        PodHandle { id, updates, pod_events, recorded: None, snapshot, task }
     }
 
     /// The worker's main loop.

@@ -125,11 +125,17 @@ fn no_pod_starts_after_a_reboot(Cluster { world, .. }: &Cluster) {
         (links.contains("pontoon-vx") && has_tables).then_some(())
     });
     assert!(!has_pod_processes(world), "no pod runs");
+    let explains = || {
+        let warning = world.json_or_null("b", &["status"])["warning"].to_string();
+        warning.contains("of this node stay stopped until the node reaches managers")
+    };
+    wait_until("the status says why", || explains().then_some(()));
     world.start("a");
     // Until b reaches it again, the manager shows the state from before.
     wait_until("pods run again", || has_pod_processes(world).then_some(()));
     world.wait_for_nodes("a", 2);
     world.wait_for_pods("a", "hello", 4);
+    assert!(!explains());
 }
 
 fn leaving_deletes_the_saved_names(Cluster { world, .. }: &Cluster) {

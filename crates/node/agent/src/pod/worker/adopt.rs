@@ -63,6 +63,8 @@ impl PodWorker {
     /// Records that all containers were lost, as after a power failure. As with a restarted
     /// kubelet, this resets the restart back-off.
     fn mark_sandbox_lost(&mut self) {
+        // The agent has published the ports in the record.
+        self.publish_ports();
         if self.state.containers.is_empty() {
             return;
         }

@@ -356,14 +356,7 @@ impl PodWorker {
     pub(super) fn publish_ports(&self) {
         let is_ready = self.state.sandbox == SandboxState::Ready && self.sandbox.is_some();
         let ports = if is_ready { self.host_ports() } else { Vec::new() };
-        let uid = self.id.uid.clone();
-        self.shared.pod_ports.send_if_modified(|all| {
-            if ports.is_empty() {
-                all.remove(&uid).is_some()
-            } else {
-                all.insert(uid, ports.clone()).as_ref() != Some(&ports)
-            }
-        });
+        self.shared.set_ports(&self.id.uid, ports);
     }
 
     /// Fails if a container of `docker run` wants a port that a Service has on all nodes: it would

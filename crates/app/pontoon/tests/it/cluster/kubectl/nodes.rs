@@ -34,6 +34,7 @@ scenario!(two_nodes: set_up => [
     a_taint_evicts_pods,
     selectors_and_requests_restrict_nodes,
     a_host_port_belongs_to_one_pod,
+    a_host_port_stays_open_while_its_shim_is_silent,
     a_pod_waits_for_a_used_host_port,
     read_only_cgroups_make_a_node_unready,
     a_strict_firewall_makes_a_node_unready,
@@ -297,6 +298,40 @@ fn a_host_port_belongs_to_one_pod(kubectl: &Kubectl) {
         kubectl.world.responding_pod("a", "neighbour", "http://monitor/").map(drop)
     });
     kubectl.run("delete service monitor");
+}
+
+/// A daemon that starts gives up waiting for a shim after some seconds, and adopts its pod later.
+fn a_host_port_stays_open_while_its_shim_is_silent(kubectl: &Kubectl) {
+    let world = &kubectl.world;
+    let serve = |name: &str, port: u16| {
+        kubectl.apply(&pod_on_b(name, &format!("{{containerPort: 8080, hostPort: {port}}}")));
+        let url = format!("http://{}:{port}/", world.address("b"));
+        let binary = crate::world::binary().to_str().unwrap();
+        let answers = move || world.run_inside("a", &[binary, "hello", "get", &url]).ok;
+        wait_until("the host port reaches the pod", || answers().then_some(()));
+        answers
+    };
+    let answers = serve("silent", 18082);
+    kubectl.run("wait --for=condition=Ready pod/silent --timeout=60s");
+    let program = world.run_inside("b", &["pgrep", "--newest", "-x", "-f", "/pontoon hello"]).out;
+    let status = world.run_inside("b", &["cat", &format!("/proc/{}/status", program.trim())]).out;
+    let shim = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap().trim();
+
+    world.run_inside("b", &["kill", "-STOP", shim]).expect_ok();
+    world.kill_daemon("b");
+    wait_until("the node waits for the pod", || {
+        let waits_for = world.json_or_null("b", &["status"])["waitsFor"].to_string();
+        waits_for.contains("pod default/silent is still being recovered").then_some(())
+    });
+    // The port of a new pod shows that this daemon has written its rules.
+    drop(serve("later", 18083));
+    let (has_answered, pods) = (answers(), kubectl.run("get --raw /api/v1/nodes/b/proxy/pods"));
+    world.run_inside("b", &["kill", "-CONT", shim]).expect_ok();
+    assert!(has_answered, "the host port is closed");
+    assert_contains(&pods, "\"name\":\"silent\"");
+
+    world.wait_for_adoption("a", [&"silent".to_owned()]);
+    kubectl.run("delete pod silent later");
 }
 
 /// A pod waits for a host port that a program of the host uses.
