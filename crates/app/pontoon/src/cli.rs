@@ -64,7 +64,7 @@ pub(crate) use top::{Top, TopOrder, TopSubject};
 pub(crate) use user::{NewUserOptions, UserCommand};
 pub(crate) use volume::VolumeCommand;
 pub(crate) use workload::{
-    DEMO_IMAGE, Exec, Logs, NamespaceOptions, PortMapping, RunOptions, ServiceCommand,
+    DEMO_IMAGE, Exec, Logs, NamespaceOptions, PortMapping, RunOptions, ServiceCommand, WaitOptions,
 };
 
 /// Joins independent Linux servers into one machine that runs containers.
@@ -318,7 +318,7 @@ pub(crate) enum CliCommand {
     Volume(VolumeCommand),
     /// Run an application: creates a Deployment, and a Service if it has a port
     #[command(
-        after_help = "Examples:\n  pontoon run hello --image pontoon.local/hello --replicas 6 --port 80:8080\n  pontoon run hello --publish 80:8080        opens port 80 on every node\n  pontoon run hello --port 8080 --host hello.example.com\n\n`kubectl scale deployment hello --replicas 9` changes the number of pods; `pontoon service rm hello` removes the application."
+        after_help = "Examples:\n  pontoon run hello --image pontoon.local/hello --replicas 6 --port 80:8080\n  pontoon run hello --publish 80:8080        opens port 80 on every node\n  pontoon run hello --port 8080 --host hello.example.com\n\n`kubectl scale deployment hello --replicas 9` changes the number of pods, and `kubectl set image deployment/hello hello=IMAGE` the image; `pontoon service rm hello` removes the application."
     )]
     Run(RunOptions),
     /// Run the services of Compose files, as `docker stack deploy` does

@@ -4,6 +4,7 @@ mod acl;
 mod acme;
 mod application;
 mod application_ingress;
+mod application_wait;
 mod audit;
 mod ca;
 mod cert;

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::values::{host_name, label, number, ports, published_ports, replicas};
+use super::values::{host_name, label, number, ports, published_ports, replicas, seconds};
 
 /// The image of the demo application, which every node has.
 pub(crate) const DEMO_IMAGE: &str = "pontoon.local/hello";
@@ -58,9 +58,32 @@ pub(crate) struct RunOptions {
     /// Namespace
     #[arg(long, short, default_value = "default")]
     pub namespace: String,
+    #[command(flatten)]
+    pub waiting: WaitOptions,
     /// The program's arguments
     #[arg(last = true)]
     pub args: Vec<String>,
+}
+
+/// Whether and how long `run` waits until the application works.
+#[derive(Args, Default)]
+pub(crate) struct WaitOptions {
+    /// Wait until the application and its site work, and fail with the cause if they do not; the
+    /// default on a terminal
+    #[arg(long)]
+    pub wait: bool,
+    /// Return as soon as a container has started; the default elsewhere
+    #[arg(long, conflicts_with_all = ["wait", "wait_timeout"])]
+    pub no_wait: bool,
+    /// Wait, and give an application that starts slowly this long
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    pub wait_timeout: Option<u32>,
+}
+
+impl WaitOptions {
+    pub(crate) fn waits(&self, is_on_terminal: bool) -> bool {
+        !self.no_wait && (self.wait || self.wait_timeout.is_some() || is_on_terminal)
+    }
 }
 
 /// Commands on services.

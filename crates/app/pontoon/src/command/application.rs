@@ -1,6 +1,7 @@
 //! `pontoon run` and `pontoon service rm`: creates and removes a Deployment with its Service and
 //! Ingress.
 
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail, ensure};
@@ -10,6 +11,7 @@ use pontoon_model::names::{ANNOTATION_ANY_PORT, ANNOTATION_CLIENT_ADDRESS};
 use pontoon_model::validate::name::{LABEL_MAX, dns_label, dns_label_1035};
 use serde_json::{Value, json};
 
+use super::application_wait::{self, Failure};
 use super::{application_ingress, pod_problem};
 use crate::cli::{OutputFormat, PortMapping, RunOptions};
 use crate::client::{DaemonClient, already_exists, is_not_found};
@@ -31,10 +33,11 @@ const CHECKS_MAX_BUILT_IN: usize = 40;
 const CHECKS_PER_EVENT_LOOKUP: usize = 40;
 
 /// Creates a Deployment, a Service if there is a port, and an Ingress if there are hosts, and waits
-/// until a pod runs. If one is refused or the image cannot be pulled, all are removed again.
+/// until a pod runs or, on a terminal, until all of them work. If one is refused or the image
+/// cannot be pulled, all are removed again.
 ///
 /// # Errors
-/// When the name is invalid, the server rejects one of them, or the image cannot be pulled.
+/// When the name is invalid, the server rejects one of them, or the application does not work.
 pub(super) async fn run(
     client: &DaemonClient,
     output: OutputFormat,
@@ -42,10 +45,14 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     check_name(&options)?;
     let namespace = encode(&options.namespace);
-    let deployment = client
-        .post(&format!("/apis/apps/v1/namespaces/{namespace}/deployments"), &deployment(&options))
-        .await
-        .map_err(|error| if already_exists(&error) { exists(&options) } else { error })?;
+    let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
+    let deployment = match client.post(&path, &deployment(&options)).await {
+        Err(error) if already_exists(&error) => {
+            let existing = client.get(&format!("{path}/{}", options.name)).await;
+            return Err(exists(&options, &existing.unwrap_or_default()));
+        }
+        created => created?,
+    };
     let mut created = json!({ "deployment": deployment });
     let replicas = if options.replicas == 1 { "replica" } else { "replicas" };
     let mut description = format!(
@@ -79,15 +86,43 @@ pub(super) async fn run(
             created["urls"] = json!(urls);
         }
     }
-    match wait_for_startup(client, &options).await? {
-        ApplicationStartup::Running => {}
-        ApplicationStartup::Waiting(reason) => created["warning"] = json!(reason),
-        ApplicationStartup::ImagePullFailed(reason) => {
+
+    match wait(client, &options, &created).await {
+        Ok(None) => {}
+        Ok(Some(warning)) => created["warning"] = json!(warning),
+        Err(Failure::Image(reason)) => {
             undo(client, &options, &created).await?;
             bail!("{} was not started: {reason}", options.name);
         }
+        Err(Failure::Other(cause)) => {
+            let (name, option) = (&options.name, namespace_option(&options));
+            bail!(
+                "{name} does not work: {cause}\nThe cluster keeps trying; `pontoon service rm \
+                 {name}{option}` removes {name}."
+            );
+        }
     }
     output::print_result(output, &created, &format!("created {description}"))
+}
+
+/// Waits for the objects in `created` as the options ask. Returns a warning, if there is one.
+async fn wait(
+    client: &DaemonClient,
+    options: &RunOptions,
+    created: &Value,
+) -> Result<Option<String>, Failure> {
+    if options.waiting.waits(std::io::stdout().is_terminal()) {
+        return application_wait::until_it_works(client, options, created).await;
+    }
+    match wait_for_startup(client, options).await {
+        ApplicationStartup::Running if options.host.is_empty() => Ok(None),
+        ApplicationStartup::Running => {
+            let ingress = application_ingress::get(client, options).await.unwrap_or_default();
+            Ok(application_ingress::problems(&ingress).of_routes)
+        }
+        ApplicationStartup::Waiting(reason) => Ok(Some(reason)),
+        ApplicationStartup::ImagePullFailed(reason) => Err(Failure::Image(reason)),
+    }
 }
 
 /// Removes the objects that `created` has.
@@ -115,8 +150,18 @@ fn check_name(options: &RunOptions) -> anyhow::Result<()> {
 }
 
 /// The error for a name that another Deployment has.
-fn exists(options: &RunOptions) -> anyhow::Error {
+fn exists(options: &RunOptions, existing: &Value) -> anyhow::Error {
     let (name, option) = (&options.name, namespace_option(options));
+    let container = &existing["spec"]["template"]["spec"]["containers"][0];
+    if let Some(old) = container["image"].as_str().filter(|old| *old != options.image) {
+        let (container, new) = (output::text(&container["name"]), &options.image);
+        return anyhow!(
+            "deployment {name:?} already exists, with the image {old}; `kubectl set image \
+             deployment/{name}{option} {container}={new}` changes the image, `pontoon service rm \
+             {name}{option}` removes the application"
+        );
+    }
+
     let replicas = options.replicas;
     anyhow!(
         "deployment {name:?} already exists; `kubectl scale deployment {name}{option} --replicas {replicas}` changes the \
@@ -154,12 +199,9 @@ enum ApplicationStartup {
 }
 
 /// Waits until a pod runs or has a problem.
-async fn wait_for_startup(
-    client: &DaemonClient,
-    options: &RunOptions,
-) -> anyhow::Result<ApplicationStartup> {
+async fn wait_for_startup(client: &DaemonClient, options: &RunOptions) -> ApplicationStartup {
     if options.replicas == 0 {
-        return Ok(ApplicationStartup::Running);
+        return ApplicationStartup::Running;
     }
     let selector = encode(&format!("app={}", options.name));
     let path =
@@ -177,31 +219,31 @@ async fn wait_for_startup(
         let Ok(pods) = client.get(&path).await else { continue };
         let pods: Vec<&Value> = pods["items"].as_array().into_iter().flatten().collect();
         if pods.iter().any(|pod| has_started(pod)) {
-            return Ok(ApplicationStartup::Running);
+            return ApplicationStartup::Running;
         }
         if let Some(pod) = pods.iter().find(|pod| pod_problem::has_image_error(pod)) {
-            return Ok(ApplicationStartup::ImagePullFailed(
+            return ApplicationStartup::ImagePullFailed(
                 pod_problem::reason(pod).unwrap_or_default(),
-            ));
+            );
         }
         // If each pod has a problem, waiting longer does not help.
         let reasons: Vec<String> = pods.iter().filter_map(|pod| pod_problem::reason(pod)).collect();
         if !pods.is_empty() && reasons.len() == pods.len() {
-            return Ok(ApplicationStartup::Waiting(format!("no pod runs yet: {}", reasons[0])));
+            return ApplicationStartup::Waiting(format!("no pod runs yet: {}", reasons[0]));
         }
         if check % CHECKS_PER_EVENT_LOOKUP == 0
             && let Some(pod) = pods.first()
             && let Some(reason) = pod_problem::look_up_reason(client, pod).await
         {
-            return Ok(ApplicationStartup::Waiting(format!("no pod runs yet: {reason}")));
+            return ApplicationStartup::Waiting(format!("no pod runs yet: {reason}"));
         }
     }
     match is_built_in {
         // Without a pull and without a problem, it is about to run.
-        true => Ok(ApplicationStartup::Running),
-        false => Ok(ApplicationStartup::Waiting(
+        true => ApplicationStartup::Running,
+        false => ApplicationStartup::Waiting(
             "no pod runs yet; `pontoon ps` shows the state of the pods".to_owned(),
-        )),
+        ),
     }
 }
 
@@ -344,7 +386,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::cli::{Cli, CliCommand};
+    use crate::cli::{Cli, CliCommand, WaitOptions};
 
     #[test]
     fn variables_of_the_user_are_not_overridden() {
@@ -358,6 +400,7 @@ mod tests {
             host: Vec::new(),
             env: vec![("POD_NAME".to_owned(), "mine".to_owned())],
             namespace: "default".to_owned(),
+            waiting: WaitOptions::default(),
             args: Vec::new(),
         };
         let manifest = deployment(&options);
@@ -375,6 +418,28 @@ mod tests {
             CliCommand::Run(options) => options,
             _ => panic!("another command"),
         }
+    }
+
+    #[test]
+    fn options_override_whether_a_terminal_waits() {
+        for (words, expected) in [
+            ("a", [false, true]),
+            ("a --wait", [true, true]),
+            ("a --wait-timeout 5", [true, true]),
+            ("a --no-wait", [false, false]),
+        ] {
+            let waiting = options(words).waiting;
+            assert_eq!([false, true].map(|on_terminal| waiting.waits(on_terminal)), expected);
+        }
+    }
+
+    #[test]
+    fn another_image_gets_the_command_that_changes_it() {
+        let existing = deployment(&options("web --image web:1"));
+        let error = |words| exists(&options(words), &existing).to_string();
+        let command = "`kubectl set image deployment/web -n shop web=web:2`";
+        assert!(error("web --image web:2 -n shop").contains(command));
+        assert!(error("web --image web:1").contains("`kubectl scale "));
     }
 
     #[test]

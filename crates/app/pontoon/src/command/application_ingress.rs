@@ -3,7 +3,7 @@
 use anyhow::anyhow;
 use http::Method;
 use pontoon_http::percent::encode;
-use pontoon_model::names::INGRESS_CLASS;
+use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, INGRESS_CLASS};
 use serde_json::{Value, json};
 
 use crate::cli::RunOptions;
@@ -30,6 +30,28 @@ pub(super) async fn create(
         ),
         false => error.context(format!("{name} was not started")),
     })
+}
+
+/// The Ingress as it is now.
+pub(super) async fn get(client: &DaemonClient, options: &RunOptions) -> anyhow::Result<Value> {
+    client.get(&format!("{}/{}", collection(&options.namespace), options.name)).await
+}
+
+/// The first problems that the controller has written into an Ingress.
+pub(super) struct IngressProblems {
+    /// Holds on all nodes, as when another application has the host.
+    pub of_routes: Option<String>,
+    /// Other nodes may serve the site in spite of it.
+    pub of_node: Option<String>,
+}
+
+pub(super) fn problems(ingress: &Value) -> IngressProblems {
+    let all = ingress["metadata"]["annotations"][ANNOTATION_INGRESS_PROBLEMS].as_str();
+    let first = |is_of_node: bool| {
+        let mut lines = all.unwrap_or_default().lines();
+        lines.find(|line| line.starts_with("node ") == is_of_node).map(str::to_owned)
+    };
+    IngressProblems { of_routes: first(false), of_node: first(true) }
 }
 
 /// Removes the Ingress of an application, but no other with its name. Returns whether it had one.

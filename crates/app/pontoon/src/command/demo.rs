@@ -146,6 +146,8 @@ async fn deploy(client: &DaemonClient) -> anyhow::Result<()> {
         publish: Vec::new(),
         env: Vec::new(),
         namespace: "default".to_owned(),
+        // The demo shows the progress itself.
+        waiting: cli::WaitOptions { no_wait: true, ..cli::WaitOptions::default() },
         args: Vec::new(),
     };
     application::run(client, OutputFormat::Table, options).await?;

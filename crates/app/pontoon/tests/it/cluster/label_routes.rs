@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::kubectl::split_words;
 use crate::harness::{require, scenario};
+use crate::terminal::{Size, Terminal};
 use crate::world::{CommandOutput, World, cluster_of_managers, run, text, wait_until};
 
 const INGRESSES: &str = "/apis/networking.k8s.io/v1/namespaces/default/ingresses";
@@ -17,6 +18,8 @@ scenario!(one_node: set_up => [
     a_label_comes_and_goes_without_new_tasks,
     x_ports_end_with_their_stack,
     run_creates_and_removes_its_own_ingress,
+    run_waits_and_names_the_cause,
+    a_wrong_port_of_a_label_is_a_problem,
     traefiks_labels_open_and_close_routes,
 ]);
 
@@ -146,6 +149,44 @@ fn run_creates_and_removes_its_own_ingress(world: &World) {
     pontoon(world, "service rm site").expect_ok();
     assert_eq!(hosts(world), ["other.test"]);
     world.api_request("a", "DELETE", &format!("{INGRESSES}/site"), &Value::Null).unwrap();
+}
+
+fn run_waits_and_names_the_cause(world: &World) {
+    pontoon(world, "run blog --wait --port 8080 --host blog.test").expect_ok();
+    assert_eq!(answer(world, "https://blog.test/"), "200 /");
+    let error = pontoon(world, "run blog --image blog:2").expect_error();
+    assert!(error.contains("`kubectl set image deployment/blog blog=blog:2`"), "{error}");
+
+    let crash = "-- get not-a-url";
+    for (line, cause) in [
+        ("other --wait --port 8080 --host blog.test", "the older Ingress default/blog has"),
+        ("wrong --wait-timeout 3 --port 80", "does not listen on port 80, but on 8080"),
+        (&format!("crash --wait {crash}"), "exited with code 1, after printing:\n    error: "),
+    ] {
+        let error = pontoon(world, &format!("run {line}")).expect_error();
+        assert!(error.contains(cause), "{error}");
+    }
+
+    // Without an option, only a terminal waits.
+    pontoon(world, &format!("run script {crash}")).expect_ok();
+    let mut command = Command::new(crate::world::binary());
+    command.arg("--run-dir").arg(world.run_dir("a")).args(["run", "typed"]).args(crash.split(' '));
+    let terminal = Terminal::spawn(&command, Size { columns: 80, rows: 24 });
+    terminal.wait_for("typed does not work: its program exited with code 1");
+    assert_eq!(terminal.exit_code(), Some(1));
+    pontoon(world, "service rm other blog wrong crash script typed").expect_ok();
+}
+
+fn a_wrong_port_of_a_label_is_a_problem(world: &World) {
+    let label = "pontoon.io/ingress=wrong.test:3000,right.test:8080";
+    docker(world, &format!("service create -d --name port --label {label} pontoon.local/hello"));
+    let listed = wait_until("the list names the port", || {
+        let listed = pontoon(world, "ingress ls").expect_ok().out;
+        listed.contains("does not listen on port 3000, but on 8080").then_some(listed)
+    });
+    assert!(listed.contains("\nwrong.test: ") && !listed.contains("\nright.test: "), "{listed}");
+    docker(world, "service rm port");
+    wait_until_nothing_is_left(world);
 }
 
 const TRAEFIK_STACK: &str = "services:
