@@ -8,7 +8,7 @@ use k8s_openapi::api::apps::v1::{
     ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet,
 };
 use k8s_openapi::api::batch::v1::{CronJob, Job};
-use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
 use pontoon_cache::{Cache, CachedObject};
 use pontoon_docker_types::id;
 use pontoon_docker_types::names::{Labels, shown_labels, shown_name};
@@ -88,13 +88,19 @@ pub(crate) fn of_service(cache: &Cache, service: &Arc<TaskService>) -> Vec<Task>
     let current = CurrentTemplate::of(cache, &service.workload);
     let task = |pod: Arc<Pod>| {
         let run = task_runs::present(&pod);
+        let (node, mut status) = (node_of(&pod), state::of_pod(&pod, service.is_job));
+        if service.is_global
+            && let Some(node) = node.as_ref().and_then(|name| cache.get::<Node>(None, name))
+        {
+            status.follow_node(&pod, node);
+        }
         Some(Task {
             id: task_id(pod.metadata.uid.as_deref()?, run)?,
             run,
             service: Arc::clone(service),
             slot: slot(&pod, service).unwrap_or(0),
-            node: node_of(&pod),
-            status: state::of_pod(&pod, service.is_job),
+            node,
+            status,
             is_current: current.has_made(&pod),
             source: TaskSource::Pod(pod),
         })

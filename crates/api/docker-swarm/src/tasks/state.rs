@@ -2,11 +2,13 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{
-    ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus, Pod,
-    PodCondition,
+    ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus, Node,
+    Pod, PodCondition,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pontoon_cache::node_state::NODE_NOT_READY;
+use pontoon_cache::node_state::{
+    NODE_NOT_READY, READY, current_conditions, is_recorded_down, is_recorded_lost,
+};
 use pontoon_model::task_record::{TaskEnd, TaskRecordSpec};
 use pontoon_model::task_runs;
 
@@ -153,6 +155,21 @@ fn of_end(end: TaskEnd) -> TaskState {
 }
 
 impl TaskStatus {
+    /// Shows the task of a global service as shut down while its node is down. Unlike those of
+    /// other services, its pod is never deleted for that.
+    pub(crate) fn follow_node(&mut self, pod: &Pod, node: &Node) {
+        // While only the daemon is down, as during an upgrade, pods serve for a while.
+        let is_serving = condition(pod, READY).is_some_and(|ready| ready.status == "True");
+        let is_down = is_recorded_lost(node) || (is_recorded_down(node) && !is_serving);
+        if !is_down || self.state >= TaskState::Complete {
+            return;
+        }
+
+        (self.state, self.desired) = (TaskState::Shutdown, DesiredState::Shutdown);
+        let ready = current_conditions(node).into_iter().find(|one| one.type_ == READY);
+        self.change(ready.and_then(|ready| ready.last_transition_time).as_ref());
+    }
+
     /// Sets the time of the last change, if it is known.
     fn change(&mut self, time: Option<&Time>) {
         self.since = time.map(|time| time.0).or(self.since);
@@ -307,6 +324,36 @@ mod tests {
         ] {
             let conditions = if conditions.is_array() { conditions.clone() } else { json!([]) };
             check(with(state, last.clone(), conditions), is_job, expected);
+        }
+    }
+
+    #[test]
+    fn a_global_task_is_shut_down_while_its_node_is_down() {
+        use pontoon_cache::node_state::{DAEMON_DOWN, LOST};
+
+        let (running, done) = (json!({"running": {}}), json!({"terminated": {"exitCode": 0}}));
+        let (up, down) = (("running", "running"), ("shutdown", "shutdown"));
+        // The node's `Ready` with its reason, the pod's `Ready`, and the container's state.
+        for (of_node, reason, of_pod, state, expected) in [
+            ("True", "NodeAnswers", "True", &running, up),
+            ("Unknown", LOST, "True", &running, down),
+            ("Unknown", LOST, "False", &json!({"waiting": {}}), down),
+            ("Unknown", LOST, "False", &done, ("complete", "shutdown")),
+            ("False", DAEMON_DOWN, "True", &running, up),
+            ("False", DAEMON_DOWN, "False", &running, down),
+        ] {
+            let conditions = json!([{"type": READY, "status": of_node, "reason": reason}]);
+            let node = json!({"metadata": {}, "status": {"conditions": conditions}});
+            let status = json!({
+                "containerStatuses": [container(state.clone(), json!({}))],
+                "conditions": [{"type": READY, "status": of_pod}],
+            });
+            let pod: Pod = serde_json::from_value(pod(Some("n"), status)).unwrap();
+
+            let mut status = super::of_pod(&pod, false);
+            status.follow_node(&pod, &serde_json::from_value(node).unwrap());
+            let found = (status.state.words().0, status.desired.name());
+            assert_eq!(found, expected, "{reason} {of_pod} {state}");
         }
     }
 
