@@ -4,7 +4,7 @@ mod details;
 
 use std::collections::BTreeMap;
 
-use pontoon_go_compat::size::{format_decimal, parse_decimal};
+use pontoon_go_compat::size::{format_decimal, parse_binary, parse_decimal};
 
 use super::bare::without_prefix;
 use super::draft::{TemplateDraft, TemplateSource};
@@ -15,6 +15,11 @@ const NONE: &str = "none";
 const COMPRESS: &str = "compress";
 const SIZE: &str = "max-size";
 const FILES: &str = "max-file";
+/// Both modes are the same here: the shim drops the lines that it cannot write, and buffers no more
+/// than one line.
+const MODE: &str = "mode";
+const NON_BLOCKING: &str = "non-blocking";
+const BUFFER: &str = "max-buffer-size";
 
 impl LogDriver {
     /// Checks the driver of a container, and its options.
@@ -56,13 +61,29 @@ pub(super) fn write(driver: &LogDriver, draft: &mut TemplateDraft) -> DockerResu
                 settings.log_files = Some(files.ok_or_else(wrong)?);
             }
             COMPRESS => settings.log_compress = truth(value).ok_or_else(wrong)?,
+            MODE | BUFFER => {
+                let mode = driver.options.get(MODE).map_or("", String::as_str);
+                if name == BUFFER && mode != NON_BLOCKING {
+                    return Err(invalid(format!(
+                        "LogDriver: {BUFFER} option is only supported with '{MODE}={NON_BLOCKING}'"
+                    )));
+                }
+                let is_valid = match name.as_str() {
+                    MODE => ["", "blocking", NON_BLOCKING].contains(&mode),
+                    _ => parse_binary(value).is_some(),
+                };
+                if !is_valid {
+                    return Err(wrong());
+                }
+                settings.log_details.insert(name.clone(), value.clone());
+            }
             name if details::OPTIONS.contains(&name) => {
                 details::check(name, value)?;
                 settings.log_details.insert(name.to_owned(), value.clone());
             }
             _ => {
                 return Err(DockerError::unsupported(format!(
-                    "LogDriver: the option {name} is not supported; use {SIZE}, {FILES}, {COMPRESS}, {}",
+                    "LogDriver: the option {name} is not supported; use {SIZE}, {FILES}, {COMPRESS}, {MODE}, {BUFFER}, {}",
                     details::OPTIONS.join(", ")
                 )));
             }
@@ -107,7 +128,15 @@ mod tests {
             ("json-file", "compress", "yes", Some("invalid compress")),
             ("json-file", "tag", "{{.Nonsense}}", Some("{{.Nonsense}} is not supported")),
             ("json-file", "env-regex", "(", Some("invalid env-regex")),
-            ("json-file", "mode", "non-blocking", Some("the option mode is not supported")),
+            ("json-file", "mode", "non-blocking", None),
+            ("json-file", "mode", "fast", Some("invalid mode")),
+            ("json-file", "max-buffer-size", "4m", Some("only supported with 'mode=non-blocking'")),
+            (
+                "json-file",
+                "syslog-address",
+                "x",
+                Some("the option syslog-address is not supported"),
+            ),
             ("asdf", "tag", "x", Some("plugin \"asdf\" not found")),
         ] {
             let options = BTreeMap::from([(option.to_owned(), value.to_owned())]);
