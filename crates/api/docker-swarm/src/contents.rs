@@ -8,17 +8,19 @@ use jiff::Timestamp;
 use pontoon_apiserver::{WriteOptions, WrittenPart};
 use pontoon_cache::{Cache, CachedObject};
 use pontoon_docker_types::call::{Body, DockerCall, Routed};
-use pontoon_docker_types::contents::{ContentBody, content, new_object, set_content};
+use pontoon_docker_types::contents::{
+    ContentBody, check_template, content, new_object, set_content,
+};
 use pontoon_docker_types::error::{DockerError, DockerResult, invalid};
 use pontoon_docker_types::filters::Filters;
 use pontoon_docker_types::lookup::{self, LookupCandidate};
 use pontoon_docker_types::names::{Labels, set_annotation, set_labels, shown_labels, shown_name};
 use pontoon_docker_types::spec::{self, ReferenceKind};
 use pontoon_docker_types::{engine, id, respond};
-use pontoon_model::names::{ANNOTATION_DOCKER_UPDATED, NAMESPACE_DEFAULT};
+use pontoon_model::names::{ANNOTATION_DOCKER_UPDATED, ANNOTATION_TEMPLATING, NAMESPACE_DEFAULT};
 use pontoon_model::object::Object;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::deletion::delete;
 use crate::host::ClusterAccess;
@@ -66,6 +68,8 @@ struct ContentSpecView {
     /// In base64; not for secrets.
     #[serde(skip_serializing_if = "Option::is_none")]
     data: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    templating: Option<Value>,
 }
 
 impl ContentView {
@@ -86,6 +90,10 @@ impl ContentView {
                 name: shown_name(meta),
                 labels: shown_labels(meta),
                 data: (kind == ReferenceKind::Config).then_some(data),
+                templating: meta
+                    .annotations
+                    .get(ANNOTATION_TEMPLATING)
+                    .map(|name| json!({"Name": name})),
             },
         }))
     }
@@ -208,13 +216,17 @@ async fn update(
     {
         return Err(version::out_of_sequence());
     }
-    if body.name != shown_name(&newest.meta) {
+    let templating = newest.meta.annotations.get(ANNOTATION_TEMPLATING).map(String::as_str);
+    // Clients that change only the labels may leave the driver out.
+    let has_other_driver = body.templating().is_some_and(|driver| Some(driver) != templating);
+    if body.name != shown_name(&newest.meta) || has_other_driver {
         return Err(invalid("only updates to Labels are allowed"));
     }
     body.check_supported(kind)?;
     set_labels(&mut after, &body.labels.clone().unwrap_or_default());
     if let Some(content) = body.content(kind)?.filter(|content| *content != present) {
         set_content(kind, &mut after, &content);
+        check_template(kind, &after)?;
     }
     // As in Swarm, each update is a new version.
     set_annotation(&mut after, ANNOTATION_DOCKER_UPDATED, Some(Timestamp::now().to_string()));

@@ -3,11 +3,13 @@
 use base64::engine::general_purpose::STANDARD;
 use base64::{DecodeError, Engine};
 use pontoon_go_compat::json as go_json;
+use pontoon_model::names::ANNOTATION_TEMPLATING;
+use pontoon_model::task_templates;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::error::{DockerError, DockerResult, invalid};
-use crate::names::{Labels, new_metadata};
+use crate::names::{Labels, new_metadata, set_annotation};
 use crate::spec::{CONTENT_KEY, ReferenceKind};
 
 /// The longest name.
@@ -59,17 +61,22 @@ pub struct ContentBody {
 impl ContentBody {
     pub fn check_supported(&self, kind: ReferenceKind) -> DockerResult<()> {
         let name = kind.name();
-        if self.templating.as_ref().is_some_and(is_named) {
+        if let Some(other) = self.templating().filter(|driver| *driver != task_templates::DRIVER) {
             return Err(DockerError::unsupported(format!(
-                "the option Templating is not supported: write the {name} without placeholders"
+                "the driver {other:?} in the option Templating is not supported: use golang"
             )));
         }
-        if self.driver.as_ref().is_some_and(is_named) {
+        if driver_name(self.driver.as_ref()).is_some() {
             return Err(DockerError::unsupported(format!(
                 "the option Driver is not supported: the cluster stores each {name} itself"
             )));
         }
         Ok(())
+    }
+
+    /// The template driver, if the content is a template.
+    pub fn templating(&self) -> Option<&str> {
+        driver_name(self.templating.as_ref())
     }
 
     /// The content in canonical base64; `None` without one.
@@ -91,9 +98,21 @@ impl ContentBody {
     }
 }
 
-/// Whether a driver is set.
-fn is_named(driver: &Value) -> bool {
-    go_json::member(driver, "Name").and_then(Value::as_str).is_some_and(|name| !name.is_empty())
+fn driver_name(driver: Option<&Value>) -> Option<&str> {
+    go_json::member(driver?, "Name")?.as_str().filter(|name| !name.is_empty())
+}
+
+/// Checks the content of an object that is a template.
+///
+/// # Errors
+/// 501 that names the first action that is not supported.
+pub fn check_template(kind: ReferenceKind, object: &Value) -> DockerResult<()> {
+    if object["metadata"]["annotations"][ANNOTATION_TEMPLATING].is_null() {
+        return Ok(());
+    }
+    let template = content(kind, object).and_then(|content| STANDARD.decode(content).ok());
+    task_templates::check(&template.unwrap_or_default())
+        .map_err(|why| DockerError::unsupported(format!("Templating: {why}")))
 }
 
 fn bytes_max(kind: ReferenceKind) -> usize {
@@ -142,6 +161,8 @@ pub fn new_object(kind: ReferenceKind, body: &ContentBody) -> DockerResult<Value
         object["type"] = json!("Opaque");
     }
     set_content(kind, &mut object, &content);
+    set_annotation(&mut object, ANNOTATION_TEMPLATING, body.templating().map(str::to_owned));
+    check_template(kind, &object)?;
     Ok(object)
 }
 

@@ -126,7 +126,7 @@ mod tests {
         }});
         let requests = CreateRequests { services: vec![service], ..CreateRequests::default() };
         assert!(manifests(&requests).unwrap_err().message.contains("LogDriver"));
-        let config = json!({"Name": "a", "Data": "aGk=", "Templating": {"Name": "golang"}});
+        let config = json!({"Name": "a", "Data": "aGk=", "Templating": {"Name": "jinja"}});
         let requests = CreateRequests { configs: vec![config], ..CreateRequests::default() };
         assert!(manifests(&requests).unwrap_err().message.contains("Templating"));
     }

@@ -52,7 +52,7 @@ pub use defaults::{forget_returned_defaults, insert_defaults};
 pub use difference::apply_difference;
 use draft::{TemplateDraft, TemplateSource};
 use endpoint::ServiceOwner;
-pub use endpoint::{INGRESS, host_ports, published_ports};
+pub use endpoint::{INGRESS, published_ports, task_host_ports};
 pub(crate) use files::CONTENT_KEY;
 use own_labels::OwnLabels;
 pub use own_labels::{LABEL_DEVICES, LABEL_PRIVILEGED, LABEL_SCHEDULE};

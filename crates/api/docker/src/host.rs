@@ -41,6 +41,9 @@ pub trait DockerHost: SwarmHost + ImageHost + PodHost {
     /// cluster.
     fn has_pod_network_default(&self) -> bool;
 
+    /// Whether containers publish their ports on IPv6, too.
+    fn has_ipv6_ports(&self) -> bool;
+
     /// See [`crate::NodeAgent::used_subnets`].
     fn used_subnets(&self) -> HostFuture<'_, BTreeMap<Ipv4Net, Option<String>>>;
 

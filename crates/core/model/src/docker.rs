@@ -95,9 +95,20 @@ pub struct ContainerSettings {
     /// Whether the pod has no network, not even the cluster's.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_network: bool,
+    /// The ports that the node publishes under numbers of its choice.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub any_host_ports: Vec<TargetPort>,
     /// Whether the container is removed with its files as soon as it has ended.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub auto_remove: bool,
+}
+
+/// A port of a container.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TargetPort {
+    pub port: u16,
+    /// `TCP` or `UDP`.
+    pub protocol: String,
 }
 
 /// A health check, as in Docker's API. Zero means the default.

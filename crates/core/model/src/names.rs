@@ -261,6 +261,10 @@ pub const ANNOTATION_DOCKER_UPDATED: &str = "pontoon.io/docker-updated";
 pub const LABEL_DOCKER_SERVICE: &str = "pontoon.io/docker-service";
 /// The uid of the workload that is a pod's Swarm service: nodes know only the pod.
 pub const ANNOTATION_SERVICE_UID: &str = "pontoon.io/docker-service-uid";
+/// `golang` on a Secret or ConfigMap that is a [template](crate::task_templates) for Docker's tasks.
+pub const ANNOTATION_TEMPLATING: &str = "pontoon.io/docker-templating";
+/// The condition of a task's pod that lists the [ports that its node has added](crate::task_ports).
+pub const CONDITION_HOST_PORTS: &str = "pontoon.io/HostPorts";
 /// The stack of a service, network, secret or config.
 pub const LABEL_DOCKER_STACK: &str = "com.docker.stack.namespace";
 /// `true` on a pod that `docker run` has created: label.

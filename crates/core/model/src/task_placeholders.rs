@@ -47,7 +47,7 @@ impl PlaceholderValues<'_> {
         Ok(expanded + rest)
     }
 
-    fn value(&self, field: &str) -> Result<String, PlaceholderError> {
+    pub(crate) fn value(&self, field: &str) -> Result<String, PlaceholderError> {
         let (meta, invalid) = (self.pod, PlaceholderError::Invalid);
         let service = || {
             let label = meta.labels.as_ref().and_then(|labels| labels.get(LABEL_DOCKER_SERVICE));

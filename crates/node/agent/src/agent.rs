@@ -298,6 +298,7 @@ impl Agent {
             pod_ports: watch::Sender::default(),
             ledger: watch::Sender::default(),
             waiting_clients: inner.waiting_clients.clone(),
+            find_container: self.container_finder(),
             clock: Box::new(Timestamp::now),
             node_cpu_millis: i64::try_from(facts.cpus).unwrap_or(1).saturating_mul(1000),
             node_memory_bytes: i64::try_from(facts.memory_bytes).unwrap_or(i64::MAX),
@@ -358,6 +359,7 @@ impl Agent {
         tasks.spawn(services.run(shutdown.clone()).boxed());
         tasks.spawn(self.clone().report_node_status(shutdown.clone()).boxed());
         tasks.spawn(self.clone().remove_leftovers(shutdown.clone()).boxed());
+        tasks.spawn(self.clone().sweep_ended_tasks(shared.clone(), shutdown.clone()).boxed());
         tasks.spawn(crate::pressure::run(self.clone(), shutdown.clone()).boxed());
         tasks.spawn(self.clone().forward_events(events, shutdown.clone()).boxed());
         let (report_queue, reports) = (self.inner.report_queue.clone(), self.inner.reports.clone());

@@ -84,6 +84,8 @@ pub struct AgentConfig {
     /// Whether containers can write to the volumes of ConfigMaps, Secrets, the downward API and
     /// projected sources. They get copies then, which are not updated.
     pub writable_config_volumes: bool,
+    /// Whether the host ports of Docker's tasks are also published on IPv6.
+    pub ipv6_ports: bool,
     /// Whether containers get the AppArmor profile.
     pub apparmor: bool,
     /// For how long the node keeps reporting pressure after a resource was low.
@@ -134,6 +136,7 @@ impl AgentConfig {
             allow_metadata: false,
             allow_spoofing: false,
             writable_config_volumes: false,
+            ipv6_ports: false,
             apparmor: false,
             pressure_transition_period: std::time::Duration::ZERO,
             evicts_for_memory: true,

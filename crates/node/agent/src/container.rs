@@ -8,6 +8,7 @@ pub(crate) mod environment;
 pub(crate) mod etc_files;
 pub(crate) mod exec_limits;
 pub(crate) mod expand;
+pub(crate) mod file_templates;
 pub(crate) mod limits;
 pub(crate) mod program;
 pub(crate) mod security;

@@ -9,6 +9,7 @@ mod assignments;
 mod config;
 mod container;
 mod docker_root;
+mod ended_tasks;
 mod files;
 mod images;
 mod ipam;
@@ -39,6 +40,7 @@ pub use config::{AgentConfig, lease_file};
 pub use container::docker::{container_hostname, docker_container_id};
 pub use container::template::TaskPlaceholders;
 pub use docker_root::DockerRoot;
+pub use ended_tasks::{EndedTaskLog, EndedTasks};
 pub use files::{
     ChangeKind, ChangedFile, ContainerFiles, ExtractOptions, FileArchive, FileStat, file_changes,
     layer_size,
@@ -48,6 +50,7 @@ pub use kept::ContainerDirectory;
 pub use local::{Bridge, BridgeEndpoint, LocalNetworking, follow_mirror};
 pub use logs::{LogOptions, LoggedRun, read_log};
 pub use node::facts::{Facts, boot_id};
+pub use pod::relay::has_ipv6;
 pub use pontoon_container::{
     AttachStdin, AttachedStreams, ContainerError, ContainerInfo, ContainerUsage, ExecExit,
     ExecInput, ExecOutput, ExecSession, ExecSpec, Mount, MountKind, Refusal, Resizer, Rootfs,

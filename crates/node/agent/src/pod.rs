@@ -10,6 +10,7 @@ pub(crate) mod plan;
 pub(crate) mod pull_secrets;
 pub(crate) mod qos;
 pub(crate) mod record;
+pub(crate) mod relay;
 pub(crate) mod restart;
 pub(crate) mod spec;
 pub(crate) mod state;

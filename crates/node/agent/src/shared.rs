@@ -18,10 +18,15 @@ use crate::pod::host_ports::PodPort;
 use crate::pod::worker::WaitingClients;
 use crate::pod_network::{PodMembership, PodNetwork};
 use crate::report::ReportQueue;
-use crate::runtime::ContainerRuntime;
+use crate::runtime::{ContainerRuntime, SandboxHandle};
 
 /// The host ports of all pods by the pods' uids.
 pub(crate) type PodPorts = BTreeMap<String, Vec<PodPort>>;
+
+/// A container that runs, and its id in the sandbox.
+pub(crate) type RunningContainer = (Arc<dyn SandboxHandle>, String);
+/// Finds a running container of the node by its full ID in Docker.
+pub(crate) type FindContainer = Box<dyn Fn(&str) -> Option<RunningContainer> + Send + Sync>;
 
 /// The shared dependencies of the pod workers.
 pub(crate) struct WorkerContext {
@@ -39,6 +44,8 @@ pub(crate) struct WorkerContext {
     pub ledger: watch::Sender<Ledger>,
     /// The clients of `docker run`.
     pub waiting_clients: Arc<WaitingClients>,
+    /// For the containers of `docker run` that share the processes of another one.
+    pub find_container: FindContainer,
     pub clock: Box<dyn Fn() -> Timestamp + Send + Sync>,
     /// The node's capacity in millicores and bytes.
     pub node_cpu_millis: i64,

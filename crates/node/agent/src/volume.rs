@@ -1,6 +1,7 @@
 //! The volume manager: sets up a pod's volumes before its sandbox is created, updates their files,
 //! and computes the containers' mounts.
 
+pub(crate) mod anonymous;
 pub(crate) mod atomic_writer;
 pub(crate) mod directories;
 pub(crate) mod disk_check;

@@ -115,6 +115,8 @@ pub struct DaemonConfig {
     pub apparmor: bool,
     /// Whether containers of `docker run` are in the pod network by default.
     pub docker_pod_network: bool,
+    /// Whether Docker's containers and tasks publish their host ports on IPv6, too.
+    pub ipv6_ports: bool,
     /// Whether Docker's usual socket, `/var/run/docker.sock`, is a link to this node's.
     pub docker_symlink: bool,
     /// The name or number of the group that can use Docker's socket, or `none`. The default is
@@ -370,6 +372,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         writable_config_volumes: false,
         apparmor: true,
         docker_pod_network: false,
+        ipv6_ports: true,
         docker_symlink: false,
         docker_group: None,
         rebalance: true,

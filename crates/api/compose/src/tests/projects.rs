@@ -238,13 +238,13 @@ fn refusals_name_file_line_and_field() {
         ("x-ports: [a_b:1]", "6: services.web.x-ports[0]: \"a_b\" is not a DNS name"),
         ("x-ports: [127.0.0.1:1:1@host]", "6: services.web.x-ports[0]: the port would be open"),
         ("x-ports: [10.0.0.0/8:1:1@host]", "6: services.web.x-ports[0]: the port would be open"),
-        ("x-ports: [80@host]", "6: services.web.x-ports[0]: EndpointSpec: port 80 has the mode"),
         ("x-ports:\n    - a.test:1\n    - a.test:2", "8: services.web.x-ports[1]: the label"),
         ("labels:\n      pontoon.io/ingress: a.test:1", "7: services.web.labels.pontoon.io/ingr"),
     ] {
         let error = load(end).unwrap_err();
         assert!(error.starts_with(&format!("/srv/My Shop/compose.yaml:{expected}")), "{error}");
     }
+    load("x-ports: [80@host]").expect("the node chooses a host port");
     let unused = load("user: me\nsecrets: {a: {file: /empty}, b: {file: /none}}").unwrap();
     assert_eq!((unused.notices.len(), unused.secrets.len()), (2, 0));
 }

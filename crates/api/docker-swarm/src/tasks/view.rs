@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_cache::Cache;
-use pontoon_docker_types::spec::{self, DockerTaskSpec, PublishedPort, host_ports, is_default};
+use pontoon_docker_types::spec::{self, DockerTaskSpec, is_default, task_host_ports};
 use pontoon_docker_types::{engine, id};
 use pontoon_model::names::ANNOTATION_ATTACHMENTS;
 use pontoon_model::networks::NetworkAttachment;
@@ -127,7 +127,7 @@ pub(super) fn container_id(task: &Task) -> String {
 /// The ports that are published only on the task's node.
 fn port_status(task: &Task) -> Value {
     let TaskSource::Pod(pod) = &task.source else { return json!({}) };
-    let ports: Vec<PublishedPort> = pod.spec.as_ref().map(host_ports).unwrap_or_default();
+    let ports = task_host_ports(pod);
     if ports.is_empty() { json!({}) } else { json!({"Ports": ports}) }
 }
 

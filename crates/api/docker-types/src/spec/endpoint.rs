@@ -1,14 +1,17 @@
 //! How a service is reached: its virtual IP or DNS round robin, and its published ports. They are
-//! stored in the Service, and ports of the mode `host` in the container's ports.
+//! stored in the Service, and ports of the mode `host` in the container's ports or, without a
+//! published port, in its settings.
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{ContainerPort, PodSpec, Service, ServicePort};
+use k8s_openapi::api::core::v1::{ContainerPort, Pod, Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use pontoon_model::docker::TargetPort;
 use pontoon_model::names::{
     ANNOTATION_ANY_PORT, ANNOTATION_CLIENT_ADDRESS, ANNOTATION_DOCKER_NAME, ANNOTATION_NETWORKS,
     LABEL_DOCKER_SERVICE,
 };
+use pontoon_model::task_ports::{self, CHOSEN_MAX};
 use pontoon_model::validate;
 use serde_json::{Value, json};
 
@@ -89,13 +92,17 @@ pub(super) fn write_host_ports(spec: &EndpointSpec, draft: &mut TemplateDraft) -
     for port in spec.ports.iter().filter(|port| port.publish_mode == HOST) {
         let PublishedPort { target_port, published_port, .. } = *port;
         if published_port == 0 {
-            return Err(DockerError::unsupported(format!(
-                "EndpointSpec: port {target_port} has the mode host and no published port; choose one, or use the mode ingress"
-            )));
+            let protocol = protocol(port)?.to_owned();
+            draft.settings.any_host_ports.push(TargetPort { port: target_port, protocol });
+            continue;
         }
         ports.push(json!({
             "containerPort": target_port, "hostPort": published_port, "protocol": protocol(port)?,
         }));
+    }
+    if draft.settings.any_host_ports.len() > CHOSEN_MAX {
+        let why = format!("at most {CHOSEN_MAX} ports of the mode host can lack a published port");
+        return Err(invalid(format!("EndpointSpec: {why}")));
     }
     put(&mut draft.container, "ports", ports);
     Ok(())
@@ -109,7 +116,14 @@ pub(super) fn read(source: &TemplateSource<'_>, service: Option<&Service>) -> En
     for port in ports.iter_mut().filter(|port| port.name.starts_with(ANY_PREFIX)) {
         port.published_port = 0;
     }
-    ports.extend(host_ports(source.pod));
+    ports.extend(source.container.ports.iter().flatten().filter_map(host_port));
+    ports.extend(source.settings.any_host_ports.iter().map(|target| PublishedPort {
+        name: String::new(),
+        protocol: target.protocol.to_ascii_lowercase(),
+        target_port: target.port,
+        published_port: 0,
+        publish_mode: HOST.to_owned(),
+    }));
     for port in &mut ports {
         if port.name == generated_name(port) {
             port.name.clear();
@@ -118,21 +132,24 @@ pub(super) fn read(source: &TemplateSource<'_>, service: Option<&Service>) -> En
     EndpointSpec { mode: if is_headless { MODE_DNSRR } else { MODE_VIP }.to_owned(), ports }
 }
 
-/// Reads the ports of the mode `host` from a pod's first container.
-pub fn host_ports(pod: &PodSpec) -> Vec<PublishedPort> {
-    let ports =
-        pod.containers.iter().take(1).flat_map(|container| container.ports.iter().flatten());
-    let published = |port: &ContainerPort| {
-        let published_port = port.host_port.filter(|number| *number != 0)?;
-        Some(PublishedPort {
-            name: String::new(),
-            protocol: port.protocol.as_deref().unwrap_or("TCP").to_ascii_lowercase(),
-            target_port: u16::try_from(port.container_port).ok()?,
-            published_port: u16::try_from(published_port).ok()?,
-            publish_mode: HOST.to_owned(),
-        })
-    };
-    ports.filter_map(published).collect()
+/// The ports of the mode `host` of a task, with the numbers that its node has chosen.
+pub fn task_host_ports(pod: &Pod) -> Vec<PublishedPort> {
+    let container = pod.spec.as_ref().and_then(|spec| spec.containers.first());
+    let stated = container.into_iter().flat_map(|container| container.ports.iter().flatten());
+    let added = task_ports::added(pod);
+    let chosen = added.iter().filter(|port| !task_ports::is_ipv6(port));
+    stated.chain(chosen).filter_map(host_port).collect()
+}
+
+fn host_port(port: &ContainerPort) -> Option<PublishedPort> {
+    let published_port = port.host_port.filter(|number| *number != 0)?;
+    Some(PublishedPort {
+        name: String::new(),
+        protocol: port.protocol.as_deref().unwrap_or("TCP").to_ascii_lowercase(),
+        target_port: u16::try_from(port.container_port).ok()?,
+        published_port: u16::try_from(published_port).ok()?,
+        publish_mode: HOST.to_owned(),
+    })
 }
 
 /// The ports of a Service that are open on all nodes, with their real numbers and names.

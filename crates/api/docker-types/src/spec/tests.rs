@@ -163,7 +163,8 @@ const OPTIONS: &[(&str, &[&str])] = &[
         "EndpointSpec",
         &[
             r#"{"Mode": "dnsrr", "Ports":
-                [{"Protocol": "udp", "TargetPort": 53, "PublishedPort": 5353, "PublishMode": "host"}]}"#,
+                [{"Protocol": "udp", "TargetPort": 53, "PublishedPort": 5353, "PublishMode": "host"},
+                {"Protocol": "tcp", "TargetPort": 80, "PublishMode": "host"}]}"#,
             r#"{"Mode": "vip", "Ports": [
                 {"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 8080, "PublishMode": "ingress"},
                 {"Protocol": "udp", "TargetPort": 80, "PublishedPort": 8080, "PublishMode": "ingress"},
@@ -325,7 +326,6 @@ fn wrong_values_are_refused_by_name() {
         ("EndpointSpec.Mode", r#""nonsense""#, "endpoint mode"),
         ("EndpointSpec.Ports", r#"[{"TargetPort": 80, "Protocol": "sctp"}]"#, "sctp"),
         ("EndpointSpec.Ports", r#"[{"PublishedPort": 80}]"#, "target port"),
-        ("EndpointSpec.Ports", r#"[{"TargetPort": 80, "PublishMode": "host"}]"#, "mode host"),
         ("UpdateConfig.FailureAction", r#""nonsense""#, "failure action"),
         ("RollbackConfig.FailureAction", r#""rollback""#, "failure action"),
         ("Labels", r#"{"pontoon.nonsense": "1"}"#, "pontoon.nonsense"),

@@ -28,7 +28,7 @@ use crate::networks::{EndpointBody, find as find_network, member_address, uses_p
 use crate::server::DockerServer;
 
 /// The prefix of the network mode that names another container.
-const CONTAINER_MODE: &str = "container:";
+pub(super) const CONTAINER_MODE: &str = "container:";
 /// The digits of an ID that are a name of the container.
 const ID_DIGITS: usize = 12;
 
@@ -304,9 +304,11 @@ pub(super) fn check(server: &DockerServer, request: &mut ContainerRequest) -> Do
         && !request.endpoints.is_empty()
         && !named.any(|name| is_default(name, node));
     // The other container may get another name.
-    let other = host.network_mode.strip_prefix(CONTAINER_MODE);
-    if let Some(other) = other.and_then(|other| server.containers.get(other)) {
-        request.host["NetworkMode"] = json!(format!("{CONTAINER_MODE}{}", other.id));
+    for (option, mode) in [("NetworkMode", &host.network_mode), ("PidMode", &host.pid_mode)] {
+        let other = mode.strip_prefix(CONTAINER_MODE);
+        if let Some(other) = other.and_then(|other| server.containers.get(other)) {
+            request.host[option] = json!(format!("{CONTAINER_MODE}{}", other.id));
+        }
     }
     if host.network_mode.starts_with(CONTAINER_MODE) {
         let conflicts = [

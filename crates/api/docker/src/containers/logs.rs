@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use http::Response;
 use jiff::Timestamp;
-use pontoon_agent::{ContainerKey, LogOptions, read_log};
+use pontoon_agent::{ContainerKey, EndedTaskLog, EndedTasks, LogOptions, read_log};
 use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::id;
@@ -60,7 +60,8 @@ impl LogFile {
         }
     }
 
-    /// The log of the run before the present one of a pod's container, which had an id of its own.
+    /// The log of an earlier run of a pod's container, which had an id of its own: of the run
+    /// before the present one, or of a task in the history of its service.
     pub(super) async fn of_previous_run(server: &DockerServer, wanted: &str) -> Option<Self> {
         let agent = server.host.agent().await.ok()?;
         for container in others(server).await {
@@ -78,7 +79,11 @@ impl LogFile {
                 });
             }
         }
-        None
+
+        let (ended, wanted) = (EndedTasks::new(&server.host.data_dir()), wanted.to_owned());
+        let log = tokio::task::spawn_blocking(move || ended.log(&wanted)).await.ok()??;
+        let EndedTaskLog { path, has_terminal } = log;
+        Some(Self { path, has_terminal, details: String::new(), is_running: Box::new(|| false) })
     }
 }
 

@@ -6,6 +6,7 @@ use pontoon_model::names::{
     ANNOTATION_AUTO_REMOVE, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS, ANNOTATION_DOCKER_NAME,
     ANNOTATION_ISOLATED, ANNOTATION_NETWORKS, ANNOTATION_RESTART, LABEL_DOCKER_CONTAINER,
 };
+use pontoon_model::task_ports::is_ipv6;
 
 /// The annotations that a node may give to a mirror.
 pub(crate) const MIRROR_ANNOTATIONS: [&str; 7] = [
@@ -40,6 +41,11 @@ pub(crate) fn mirror_of(pod: &Pod) -> Pod {
         service_account_name: None,
         ..spec
     });
+    // Objects have no ports on IPv6.
+    for container in spec.iter_mut().flat_map(|spec| &mut spec.containers) {
+        container.ports.iter_mut().for_each(|ports| ports.retain(|port| !is_ipv6(port)));
+        container.ports.take_if(|ports| ports.is_empty());
+    }
     // After a downgrade, a node would run the mirror as a second container on the same volumes. A
     // volume that cannot exist keeps it from that.
     let path = "/dev/null/a-mirror-does-not-run".to_owned();

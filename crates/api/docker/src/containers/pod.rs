@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use pontoon_agent::apparmor;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::id;
 use pontoon_docker_types::names::object_name;
@@ -12,13 +13,16 @@ use pontoon_docker_types::spec::{
     BareContainer, ContainerPrivileges, DnsSettings, DockerContainerSpec, ResourceAmounts,
     SecurityMode, TaskResources, bare_pod,
 };
-use pontoon_model::docker::{TaskRestartCondition, TaskRestartPolicy};
+use pontoon_model::docker::{RunOptions, TaskRestartCondition, TaskRestartPolicy};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::PODS;
 use pontoon_model::status::Status;
+use pontoon_model::task_ports::is_ipv6;
 use pontoon_model::validate;
+use serde_json::json;
 
-use super::connections::{Connections, Namespace};
+use super::connections::{CONTAINER_MODE, Connections, Namespace};
+use super::find::find;
 use super::links::{self, Linked};
 use super::options::{DEFAULT_PERIOD, run_options};
 use super::record::ContainerRecord;
@@ -67,8 +71,16 @@ pub(super) async fn next_pod(
             agent.has_pod(namespace, name)
         };
         let pods = || agent.pods().into_iter().filter(is_present).collect();
-        server.containers.starting_ports.choose(id, &config, &host, pods)?
+        server.containers.starting_ports.choose(
+            id,
+            &config,
+            &host,
+            server.host.has_ipv6_ports(),
+            pods,
+        )?
     };
+    let (ipv6_ports, ports): (Vec<_>, Vec<_>) = ports.into_iter().partition(is_ipv6);
+    let processes_of = process_owner(server, &host).await?;
     let mut container =
         container(record, &config, &host, host_gateway(server, connections, &host).await?)?;
     container.hosts.extend(linked.hosts);
@@ -85,17 +97,36 @@ pub(super) async fn next_pod(
         no_network: !host_network && !connections.in_pod_network,
         host_network,
         has_cluster_names: uses_pod_network(server),
-        host_pid: is_host(&host.pid_mode, "PidMode")?,
+        host_pid: processes_of.is_empty() && is_host(&host.pid_mode, "PidMode")?,
         host_ipc: is_host(&host.ipc_mode, "IpcMode")?,
         privileged: host.privileged,
         devices: host.devices.clone(),
-        options: run_options(&config, &host),
-        ports,
+        options: RunOptions { processes_of, ..run_options(&config, &host) },
+        ports: ports.iter().map(|port| json!(port)).collect(),
         stdin_once: config.stdin_once,
         shm_size: u64::try_from(host.shm_size).ok().filter(|size| *size > 0),
         auto_remove: host.auto_remove,
     };
-    with_defaults(bare_pod(&bare)?, server.host.node_name())
+    let mut pod = with_defaults(bare_pod(&bare)?, server.host.node_name())?;
+    add_ports(&mut pod, ipv6_ports);
+    Ok(pod)
+}
+
+/// Adds the ports that the validation of objects refuses, and that only a local pod can have.
+fn add_ports(pod: &mut Pod, ports: Vec<ContainerPort>) {
+    let container = pod.spec.as_mut().and_then(|spec| spec.containers.first_mut());
+    if let Some(container) = container.filter(|_| !ports.is_empty()) {
+        container.ports.get_or_insert_default().extend(ports);
+    }
+}
+
+/// The ID of the container in `--pid container:NAME`; empty for other modes.
+async fn process_owner(server: &DockerServer, host: &HostConfig) -> DockerResult<String> {
+    match host.pid_mode.strip_prefix(CONTAINER_MODE) {
+        Some("") => Err(DockerError::bad_request("invalid PID mode: container:")),
+        Some(name) => Ok(find(server, name).await?.id().to_owned()),
+        None => Ok(String::new()),
+    }
 }
 
 /// Does for a local pod what the API server does for others: sets its identity and its defaults,
@@ -170,7 +201,7 @@ fn container(
         dir: config.working_dir.clone(),
         user: config.user.clone(),
         groups: host.group_add.clone(),
-        privileges: privileges(&host.security_opt)?,
+        privileges: privileges(&host.security_opt, host.privileged)?,
         init: host.init,
         stop_signal: config.stop_signal.clone(),
         tty: config.tty,
@@ -204,7 +235,7 @@ fn host_line(entry: &str, gateway: Option<IpAddr>) -> DockerResult<String> {
 }
 
 /// Parses `--security-opt`.
-fn privileges(options: &[String]) -> DockerResult<ContainerPrivileges> {
+fn privileges(options: &[String], is_privileged: bool) -> DockerResult<ContainerPrivileges> {
     let mut privileges = ContainerPrivileges::default();
     for option in options {
         let (name, value) = option.split_once(['=', ':']).unwrap_or((option, ""));
@@ -216,11 +247,20 @@ fn privileges(options: &[String]) -> DockerResult<ContainerPrivileges> {
             ("apparmor", "unconfined") => {
                 privileges.app_armor = SecurityMode { mode: "disabled".to_owned() };
             }
+            ("apparmor", "docker-default" | apparmor::PROFILE) if is_privileged => {
+                return Err(DockerError::unsupported(format!(
+                    "the security option {option:?} is not supported with --privileged"
+                )));
+            }
+            // The node's profile stands in for Docker's.
+            ("apparmor", "docker-default" | apparmor::PROFILE) => {
+                privileges.app_armor = SecurityMode::default();
+            }
             ("no-new-privileges", "false") | ("seccomp", "builtin") | ("label", "disable") => {}
             _ => {
                 let shown: String = option.chars().take(60).collect();
                 return Err(DockerError::unsupported(format!(
-                    "the security option {shown:?} is not supported; use no-new-privileges, seccomp=unconfined or apparmor=unconfined"
+                    "the security option {shown:?} is not supported; use no-new-privileges, seccomp=unconfined, apparmor=docker-default or apparmor=unconfined"
                 )));
             }
         }
@@ -296,9 +336,12 @@ mod tests {
         assert_eq!(host_line("me:host-gateway", gateway).unwrap(), "192.0.2.1 me");
         assert!(host_line("db", gateway).is_err() && host_line("me:host-gateway", None).is_err());
         let options = ["no-new-privileges", "seccomp=unconfined"].map(str::to_owned);
-        let parsed = privileges(&options).unwrap();
+        let parsed = privileges(&options, false).unwrap();
         assert!(parsed.no_new_privileges && parsed.seccomp.mode == "unconfined");
-        let error = privileges(&["seccomp={\"x\": 1}".to_owned()]).unwrap_err();
+        let error = privileges(&["seccomp={\"x\": 1}".to_owned()], false).unwrap_err();
         assert!(error.message.contains("seccomp="), "{}", error.message);
+        let default = ["apparmor=docker-default".to_owned()];
+        assert_eq!(privileges(&default, false).unwrap().app_armor.mode, "");
+        assert!(privileges(&default, true).unwrap_err().message.contains("--privileged"));
     }
 }

@@ -1,18 +1,19 @@
 //! The published ports of a container: `--publish` and `--publish-all`.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::RangeInclusive;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
 use pontoon_docker_types::local::has_ended;
+use pontoon_model::task_ports::{self, is_ipv6};
 use serde_json::{Map, Value, json};
 
 use super::request::{ContainerConfig, HostConfig, PortBinding};
 
-/// The most ports of a container.
+/// The most ports of a container in each address family.
 const PORTS_MAX: usize = 4096;
 const ANY: &str = "0.0.0.0";
 
@@ -20,8 +21,8 @@ const ANY: &str = "0.0.0.0";
 type PrivatePort = (u16, &'static str);
 
 /// The host ports in use, each with the addresses that it is bound to. The unspecified address
-/// stands for all.
-type AllocatedPorts = BTreeMap<PrivatePort, Vec<Ipv4Addr>>;
+/// stands for all of its family.
+type AllocatedPorts = BTreeMap<PrivatePort, Vec<IpAddr>>;
 
 /// The host ports of containers that are starting, by container id. The agent does not know their
 /// pods yet, and other containers may start at the same time.
@@ -40,8 +41,9 @@ impl StartingPorts {
         container: &str,
         config: &ContainerConfig,
         host: &HostConfig,
+        has_ipv6: bool,
         pods: impl FnOnce() -> Vec<Pod>,
-    ) -> DockerResult<Vec<Value>> {
+    ) -> DockerResult<Vec<ContainerPort>> {
         let mut starting = self.lock();
         // List the pods while the lock is held, so that no port is missed: the agent knows a pod
         // before the ports of the starting container are released.
@@ -49,7 +51,7 @@ impl StartingPorts {
         for (port, addresses) in starting.values().flatten() {
             taken.entry(*port).or_default().extend(addresses);
         }
-        let (ports, own) = ports(config, host, &taken)?;
+        let (ports, own) = ports(config, host, has_ipv6, &taken)?;
         starting.insert(container.to_owned(), own);
         Ok(ports)
     }
@@ -78,14 +80,15 @@ impl Drop for StartingPortsGuard<'_> {
 fn ports(
     config: &ContainerConfig,
     host: &HostConfig,
+    has_ipv6: bool,
     taken: &AllocatedPorts,
-) -> DockerResult<(Vec<Value>, AllocatedPorts)> {
+) -> DockerResult<(Vec<ContainerPort>, AllocatedPorts)> {
     let mut own = AllocatedPorts::new();
     let mut ports = Vec::new();
     for (private, bindings) in &host.port_bindings {
         for port in parse(private)? {
-            for binding in bindings {
-                ports.push(publish(port, binding, taken, &mut own)?);
+            for binding in bindings.iter().filter(|one| has_ipv6 || !is_twin(one, bindings)) {
+                ports.extend(publish(port, binding, has_ipv6, taken, &mut own)?);
             }
         }
     }
@@ -93,16 +96,48 @@ fn ports(
         for private in config.exposed_ports.keys() {
             if host.port_bindings.get(private).is_none_or(Vec::is_empty) {
                 for port in parse(private)? {
-                    ports.push(publish(port, &PortBinding::default(), taken, &mut own)?);
+                    ports.extend(publish(
+                        port,
+                        &PortBinding::default(),
+                        has_ipv6,
+                        taken,
+                        &mut own,
+                    )?);
                 }
             }
         }
     }
-    if ports.len() > PORTS_MAX {
+    let on_ipv6 = ports.iter().filter(|port| is_ipv6(port)).count();
+    if on_ipv6.max(ports.len() - on_ipv6) > PORTS_MAX {
         let why = format!("a container can have {PORTS_MAX} published ports at most");
         return Err(DockerError::bad_request(why));
     }
     Ok((ports, own))
+}
+
+/// Whether a binding to `::` only repeats one to all IPv4 addresses.
+fn is_twin(binding: &PortBinding, all: &[PortBinding]) -> bool {
+    let is_on_ipv4 = |other: &PortBinding| {
+        ["", ANY].contains(&other.host_ip.as_str()) && other.host_port == binding.host_port
+    };
+    binding.host_ip == "::" && all.iter().any(is_on_ipv4)
+}
+
+/// The addresses that the host address of a binding stands for.
+fn addresses(host_ip: &str, has_ipv6: bool) -> DockerResult<Vec<IpAddr>> {
+    let invalid =
+        |why: &str| DockerError::bad_request(format!("the host address {host_ip:?} {why}"));
+    match (host_ip, has_ipv6) {
+        ("", true) => Ok(vec![Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()]),
+        ("" | "::", false) => Ok(vec![Ipv4Addr::UNSPECIFIED.into()]),
+        _ => match host_ip.parse().map(|address: IpAddr| address.to_canonical()) {
+            Err(_) => Err(invalid("is not an IP address")),
+            Ok(IpAddr::V6(_)) if !has_ipv6 => {
+                Err(invalid("needs IPv6: the node has none, or its daemon has --no-ipv6-ports"))
+            }
+            Ok(address) => Ok(vec![address]),
+        },
+    }
 }
 
 /// Parses `80`, `80/udp` or `8000-8010/tcp`.
@@ -127,38 +162,37 @@ fn range(text: &str) -> Option<RangeInclusive<u16>> {
     (first > 0 && first <= last).then_some(first..=last)
 }
 
-/// Publishes a port: returns it with a host port, which is added to `own`.
+/// Publishes a port: returns it for each address family, with a host port, which is added to `own`.
 fn publish(
     (private, protocol): PrivatePort,
     binding: &PortBinding,
+    has_ipv6: bool,
     taken: &AllocatedPorts,
     own: &mut AllocatedPorts,
-) -> DockerResult<Value> {
-    let ip = match binding.host_ip.as_str() {
-        // Nodes publish ports at their IPv4 addresses.
-        "" | "::" => Ipv4Addr::UNSPECIFIED,
-        text => text.parse().map_err(|_| {
-            DockerError::bad_request(format!("the host address {text:?} is not an IPv4 address"))
-        })?,
+) -> DockerResult<Vec<ContainerPort>> {
+    let addresses = addresses(&binding.host_ip, has_ipv6)?;
+    let conflict = |port: u16| {
+        let others = [taken, &*own].into_iter().filter_map(|all| all.get(&(port, protocol)));
+        let mut others = others.flatten();
+        others.find_map(|other| addresses.iter().find(|ip| overlap(**ip, *other)).copied())
     };
-    let is_taken = |port: u16| {
-        let addresses = [taken, &*own].into_iter().filter_map(|all| all.get(&(port, protocol)));
-        addresses
-            .flatten()
-            .any(|other| *other == ip || other.is_unspecified() || ip.is_unspecified())
+    let is_free = |port: &u16| {
+        conflict(*port).is_none() && addresses.iter().all(|ip| can_bind(*ip, *port, protocol))
     };
     let public = match binding.host_port.as_str() {
-        "" | "0" => free_port(ip, protocol, &is_taken),
+        "" | "0" => {
+            (0..PORTS_MAX).filter_map(|_| unused_port(addresses[0], protocol)).find(is_free)
+        }
         text => {
             let invalid = || DockerError::bad_request(format!("invalid host port {text:?}"));
             let mut numbers = range(text).ok_or_else(invalid)?;
             let first = *numbers.start();
             let is_single = first == *numbers.end();
-            if is_single && is_taken(first) {
-                let why = format!("Bind for {ip}:{first} failed: port is already allocated");
+            if let Some(ip) = conflict(first).filter(|_| is_single) {
+                let address = SocketAddr::new(ip, first);
+                let why = format!("Bind for {address} failed: port is already allocated");
                 return Err(DockerError::internal(why).because(ErrorReason::PortAllocated));
             }
-            let is_free = |port: &u16| !is_taken(*port) && can_bind(ip, *port, protocol);
             // The agent says which program uses a single port.
             if is_single { Some(first) } else { numbers.find(is_free) }
         }
@@ -166,31 +200,34 @@ fn publish(
     let public = public.ok_or_else(|| {
         DockerError::internal(format!("all ports of {} are allocated", binding.host_port))
     })?;
-    own.entry((public, protocol)).or_default().push(ip);
-    let mut port = json!({
-        "containerPort": private, "hostPort": public, "protocol": protocol.to_ascii_uppercase(),
-    });
-    if !ip.is_unspecified() {
-        port["hostIP"] = json!(ip);
-    }
-    Ok(port)
+
+    own.entry((public, protocol)).or_default().extend(&addresses);
+    let port = |ip: &IpAddr| ContainerPort {
+        container_port: private.into(),
+        host_ip: (*ip != Ipv4Addr::UNSPECIFIED).then(|| ip.to_string()),
+        host_port: Some(public.into()),
+        name: None,
+        protocol: Some(protocol.to_ascii_uppercase()),
+    };
+    Ok(addresses.iter().map(port).collect())
 }
 
-/// Asks the kernel for an unused port.
-fn free_port(ip: Ipv4Addr, protocol: &str, is_taken: &dyn Fn(u16) -> bool) -> Option<u16> {
-    let any = (IpAddr::from(ip), 0);
-    // The kernel does not know the ports of other containers, which nftables redirects.
-    (0..PORTS_MAX).find_map(|_| {
-        let address = match protocol {
-            "udp" => UdpSocket::bind(any).and_then(|socket| socket.local_addr()),
-            _ => TcpListener::bind(any).and_then(|socket| socket.local_addr()),
-        };
-        let port = address.ok()?.port();
-        (!is_taken(port)).then_some(port)
-    })
+/// Whether a port cannot be bound to both addresses.
+fn overlap(a: IpAddr, b: IpAddr) -> bool {
+    a.is_ipv4() == b.is_ipv4() && (a == b || a.is_unspecified() || b.is_unspecified())
 }
 
-fn can_bind(ip: Ipv4Addr, port: u16, protocol: &str) -> bool {
+/// Asks the kernel for an unused port. It does not know the ports of other containers, which
+/// nftables redirects.
+fn unused_port(ip: IpAddr, protocol: &str) -> Option<u16> {
+    let address = match protocol {
+        "udp" => UdpSocket::bind((ip, 0)).and_then(|socket| socket.local_addr()),
+        _ => TcpListener::bind((ip, 0)).and_then(|socket| socket.local_addr()),
+    };
+    Some(address.ok()?.port())
+}
+
+fn can_bind(ip: IpAddr, port: u16, protocol: &str) -> bool {
     match protocol {
         "udp" => UdpSocket::bind((ip, port)).is_ok(),
         _ => TcpListener::bind((ip, port)).is_ok(),
@@ -198,10 +235,10 @@ fn can_bind(ip: Ipv4Addr, port: u16, protocol: &str) -> bool {
 }
 
 /// The published ports of a pod.
-fn published(pod: &Pod) -> impl Iterator<Item = (&ContainerPort, String, u16)> {
+fn published(pod: &Pod) -> impl Iterator<Item = (ContainerPort, String, u16)> {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let ports = containers.flat_map(|container| container.ports.iter().flatten());
-    ports.filter_map(|port| {
+    ports.cloned().chain(task_ports::added(pod)).filter_map(|port| {
         let public = u16::try_from(port.host_port?).ok().filter(|port| *port != 0)?;
         let protocol = port.protocol.as_deref().unwrap_or("TCP").to_ascii_lowercase();
         Some((port, protocol, public))
@@ -214,7 +251,7 @@ fn taken<'p>(pods: impl Iterator<Item = &'p Pod>) -> AllocatedPorts {
     for (port, name, public) in pods.filter(|pod| !has_ended(pod)).flat_map(published) {
         let address = port.host_ip.as_ref().and_then(|address| address.parse().ok());
         let addresses = taken.entry((public, protocol(&name))).or_default();
-        addresses.push(address.unwrap_or(Ipv4Addr::UNSPECIFIED));
+        addresses.push(address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()));
     }
     taken
 }
@@ -271,10 +308,15 @@ mod tests {
 
     /// The ports of a container with this host configuration.
     fn ports_of(host: Value) -> DockerResult<Vec<Value>> {
+        ports_on(host, false)
+    }
+
+    fn ports_on(host: Value, has_ipv6: bool) -> DockerResult<Vec<Value>> {
         let config = json!({"ExposedPorts": {"53/udp": {}, "80/tcp": {}}});
         let config: ContainerConfig = serde_json::from_value(config).unwrap();
         let host = serde_json::from_value(host).unwrap();
-        ports(&config, &host, &AllocatedPorts::new()).map(|(ports, _)| ports)
+        let (ports, _) = ports(&config, &host, has_ipv6, &AllocatedPorts::new())?;
+        Ok(ports.iter().map(|port| json!(port)).collect())
     }
 
     #[test]
@@ -318,14 +360,42 @@ mod tests {
     }
 
     #[test]
+    fn each_address_family_has_its_own_ports() {
+        let no_ipv6 = "the node has none, or its daemon has --no-ipv6-ports";
+        for (wanted, has_ipv6, expected) in [
+            (&[""][..], true, "0.0.0.0 ::"),
+            (&["0.0.0.0"], true, "0.0.0.0"),
+            (&["::"], true, "::"),
+            (&["0.0.0.0", "::"], true, "0.0.0.0 ::"),
+            (&["0.0.0.0", "0:0::1"], true, "0.0.0.0 ::1"),
+            (&["::ffff:127.0.0.1"], true, "127.0.0.1"),
+            (&["", "::1"], true, "Bind for [::1]:8080 failed: port is already allocated"),
+            (&[""], false, "0.0.0.0"),
+            (&["::"], false, "0.0.0.0"),
+            (&["::", "0.0.0.0"], false, "0.0.0.0"),
+            (&["::1"], false, no_ipv6),
+        ] {
+            let binding = |address: &&str| json!({"HostIp": address, "HostPort": "8080"});
+            let bindings: Vec<Value> = wanted.iter().map(binding).collect();
+            match ports_on(json!({"PortBindings": {"80/tcp": bindings}}), has_ipv6) {
+                Ok(ports) => {
+                    let found = ports.iter().map(|port| port["hostIP"].as_str().unwrap_or(ANY));
+                    assert_eq!(Vec::from_iter(found).join(" "), expected, "{wanted:?}");
+                }
+                Err(error) => assert!(error.message.ends_with(expected), "{wanted:?}: {error}"),
+            }
+        }
+    }
+
+    #[test]
     fn containers_that_start_at_once_get_different_ports() {
         let starting = StartingPorts::default();
         let choose = |container: &str| {
             let bindings = json!({"80/tcp": [{"HostPort": "18090-18099"}]});
             let host = serde_json::from_value(json!({"PortBindings": bindings})).unwrap();
             let config = ContainerConfig::default();
-            let ports = starting.choose(container, &config, &host, Vec::new).unwrap();
-            ports[0]["hostPort"].clone()
+            let ports = starting.choose(container, &config, &host, false, Vec::new).unwrap();
+            ports[0].host_port
         };
         let first = {
             let _guard = starting.guard("a");

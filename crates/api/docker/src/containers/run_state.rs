@@ -156,6 +156,12 @@ pub(super) fn start_error(id: &str, name: &str, why: &str) -> DockerError {
     }
     let port = why.split_once("host port ").and_then(|(_, rest)| rest.split_once('/'));
     if let Some((port, rest)) = port {
+        if port.starts_with('[') {
+            let why = rest.split_once(": ").map_or(rest, |(_, why)| why);
+            return DockerError::internal(format!(
+                "driver failed programming external connectivity on endpoint {name} ({id}): Bind for {port} failed: {why}"
+            ));
+        }
         let by = rest.split_once("in use by ").map_or("another program", |(_, program)| program);
         return DockerError::internal(format!(
             "driver failed programming external connectivity on endpoint {name} ({id}): Bind for 0.0.0.0:{port} failed: port is already allocated by {by}"

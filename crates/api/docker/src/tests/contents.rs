@@ -71,13 +71,13 @@ async fn wrong_contents_are_refused_as_dockerd_does() {
     let invalid = |why: &str| format!("rpc error: code = InvalidArgument desc = {why}");
     let size = "secret data must be larger than 0 and less than 512000 bytes";
     let taken = "rpc error: code = AlreadyExists desc = secret page already exists";
-    let templating = json!({"Name": "x", "Data": "aGk=", "Templating": {"Name": "golang"}});
+    let templating = json!({"Name": "x", "Data": "e3tpZn19", "Templating": {"Name": "golang"}});
     for (body, status, message) in [
         (json!({"Name": "page", "Data": "aGk="}), 409, taken.to_owned()),
         (json!({"Data": "aGk="}), 400, invalid("name must be provided")),
         (json!({"Name": "x"}), 400, invalid(size)),
         (json!({"Name": "x", "Data": "%%"}), 400, "illegal base64 data at input byte 0".to_owned()),
-        (templating, 501, "Templating".to_owned()),
+        (templating, 501, "Templating: the action {{if}} is not supported".to_owned()),
     ] {
         let (found, text) = node.refusal(Method::POST, "/secrets/create", &body).await;
         assert!(found == status && text.contains(&message), "{found} {text}");
@@ -103,7 +103,7 @@ async fn objects_of_kubernetes_alone_are_not_shown() {
 async fn drivers_are_refused_in_any_case() {
     let node = manager().await;
     for (option, name) in [("Templating", "Name"), ("templating", "name"), ("DRIVER", "NAME")] {
-        let body = json!({"name": "page", "data": "aGk=", option: {name: "golang"}});
+        let body = json!({"name": "page", "data": "aGk=", option: {name: "jinja"}});
         assert_eq!(node.refusal(Method::POST, "/configs/create", &body).await.0, 501, "{body}");
     }
 }

@@ -261,6 +261,10 @@ impl DockerHost for FakeHost {
         String::new()
     }
 
+    fn has_ipv6_ports(&self) -> bool {
+        true
+    }
+
     fn has_pod_network_default(&self) -> bool {
         self.has_pod_network_default.load(std::sync::atomic::Ordering::Relaxed)
     }

@@ -113,6 +113,10 @@ impl DockerHost for DockerNode {
         self.lifecycle.config.docker_pod_network
     }
 
+    fn has_ipv6_ports(&self) -> bool {
+        self.lifecycle.config.ipv6_ports && pontoon_agent::has_ipv6()
+    }
+
     fn used_subnets(&self) -> HostFuture<'_, BTreeMap<Ipv4Net, Option<String>>> {
         Box::pin(
             async move { self.agent().await?.used_subnets().await.map_err(DockerError::internal) },

@@ -47,6 +47,7 @@ pub(super) fn create_agent(
     agent.allow_metadata = config.allow_metadata;
     agent.allow_spoofing = config.allow_spoofing;
     agent.writable_config_volumes = config.writable_config_volumes;
+    agent.ipv6_ports = config.ipv6_ports;
     agent.apparmor = config.apparmor && pontoon_container::apparmor::is_enabled();
     agent.pressure_transition_period = config.eviction.transition_period;
     agent.evicts_for_memory = config.eviction.for_memory;

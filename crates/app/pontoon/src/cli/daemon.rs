@@ -72,6 +72,9 @@ pub(crate) struct DaemonOptions {
     /// and keep new bridge networks in the cluster
     #[arg(long, env = "PONTOON_DOCKER_POD_NETWORK", hide_env_values = true)]
     pub docker_pod_network: bool,
+    /// Publish the host ports of Docker's containers and tasks only on IPv4
+    #[arg(long, env = "PONTOON_NO_IPV6_PORTS", hide_env_values = true)]
+    pub no_ipv6_ports: bool,
     /// Link /var/run/docker.sock to this node's Docker API, unless Docker has a socket there
     #[arg(long, env = "PONTOON_DOCKER_SYMLINK", hide_env_values = true)]
     pub docker_symlink: bool,

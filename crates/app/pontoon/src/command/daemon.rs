@@ -97,6 +97,7 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
         writable_config_volumes: options.writable_config_volumes,
         apparmor: !options.no_apparmor,
         docker_pod_network: options.docker_pod_network,
+        ipv6_ports: !options.no_ipv6_ports,
         docker_symlink: options.docker_symlink,
         docker_group: options.docker_group,
         rebalance: !options.no_rebalance,

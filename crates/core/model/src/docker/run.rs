@@ -28,6 +28,9 @@ pub struct RunOptions {
     /// The NIS domain name.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub domain_name: String,
+    /// The ID of the container whose processes it shares.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub processes_of: String,
     /// Whether it has the host's UTS namespace.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub host_uts: bool,

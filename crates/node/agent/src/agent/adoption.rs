@@ -11,9 +11,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::Agent;
-use crate::docker_root::DockerRoot;
 use crate::local::key_of;
-use crate::pod::host_ports::host_ports;
+use crate::pod::host_ports::all_host_ports;
 use crate::pod::membership::NetworkPod;
 use crate::pod::plan::is_terminal;
 use crate::pod::record::PodRecord;
@@ -34,10 +33,6 @@ impl Agent {
         shared: &Arc<WorkerContext>,
         shutdown: &CancellationToken,
     ) {
-        if let Err(error) = DockerRoot::new(&self.inner.config.data_dir).remove_leftovers() {
-            warn!(%error, "cannot remove the logs of containers that are gone");
-        }
-
         let records = PodRecord::read_all(&self.inner.config.data_dir);
         let mut records: HashMap<String, (PodId, PodRecord)> =
             records.into_iter().map(|(id, record)| (id.uid.clone(), (id, record))).collect();
@@ -97,17 +92,29 @@ impl Agent {
                 warn!(%error, "cannot remove a sandbox without a pod record");
             }
         }
+        self.adopt_dead(records, shared, shutdown);
+    }
+
+    /// Takes over the records of the pods that have no sandbox any more, by their uids.
+    fn adopt_dead(
+        &self,
+        records: HashMap<String, (PodId, PodRecord)>,
+        shared: &Arc<WorkerContext>,
+        shutdown: &CancellationToken,
+    ) {
         // A dead sandbox that could not be removed completely may still use its pod's address.
         for uid in self.inner.runtime.leftovers().into_keys() {
             if let Some(address) = records.get(&uid).and_then(|(_, record)| record.state.ip) {
                 self.inner.network.adopt(&uid, address);
             }
         }
+
         let is_stopped = |PodRecord { pod, state }: &PodRecord| {
             !is_docker_container(pod) && !is_terminal(pod, state)
         };
         let stopped = records.values().filter(|(_, record)| is_stopped(record)).count();
         self.inner.stopped_pods.store(stopped, Ordering::Relaxed);
+
         // A run ends with its sandbox. The restart policy of its container may begin another.
         for (id, record) in records.into_values().filter(|(_, one)| is_docker_container(&one.pod)) {
             let (uid, update) = (id.uid.clone(), PodUpdate::unassigned(&record.pod));
@@ -148,7 +155,7 @@ impl Agent {
     ) {
         if let Some(address) = address {
             self.inner.network.adopt(uid, address);
-            shared.set_ports(uid, host_ports(&record.pod, address));
+            shared.set_ports(uid, all_host_ports(&record.pod, &record.state.added_ports, address));
         }
         let pod = NetworkPod::of(&record.pod, address, &mut record.state.interfaces);
         shared.networks.join(uid, pod);

@@ -7,12 +7,14 @@ use std::sync::Arc;
 use pontoon_container::{
     AttachStdin, AttachedStreams, ContainerInfo, ContainerUsage, ExecSession, ExecSpec, WindowSize,
 };
+use pontoon_model::task_id::container_id;
 use tokio::sync::oneshot;
 
 use super::Agent;
 use crate::access::AccessError;
-use crate::pod::worker::PodHandle;
-use crate::runtime::SandboxHandle;
+use crate::pod::spec::{self, docker_settings, is_docker_container};
+use crate::pod::worker::{PodHandle, PodSnapshot};
+use crate::shared::{FindContainer, RunningContainer};
 use crate::volume::PodDirs;
 use crate::volume::persistent::users;
 
@@ -25,10 +27,27 @@ pub struct ContainerKey {
     pub container: String,
 }
 
-/// A container that runs, and its id in the sandbox.
-type RunningContainer = (Arc<dyn SandboxHandle>, String);
-
 impl Agent {
+    /// See [`FindContainer`].
+    pub(super) fn container_finder(&self) -> FindContainer {
+        // The agent owns the workers that call this.
+        let inner = Arc::downgrade(&self.inner);
+        Box::new(move |wanted| {
+            let snapshots = Self { inner: inner.upgrade()? }.pod_snapshots();
+            snapshots.into_iter().find_map(|PodSnapshot { pod, sandbox, containers, .. }| {
+                let uid = pod.metadata.uid.as_deref()?;
+                let own_id = docker_settings(&pod).filter(|_| is_docker_container(&pod));
+                let own_id = own_id.and_then(|settings| settings.id);
+                let (_, found) = containers.into_iter().find(|(name, container)| {
+                    let is_main = || spec::containers(&pod).iter().any(|main| main.name == *name);
+                    let id = own_id.clone().filter(|_| is_main());
+                    id.unwrap_or_else(|| container_id(uid, name, container.restarts)) == wanted
+                })?;
+                sandbox.zip(found.running_id)
+            })
+        })
+    }
+
     fn running_container(&self, key: &ContainerKey) -> Result<RunningContainer, AccessError> {
         let snapshot = self.lock().get(&key.pod).and_then(PodHandle::snapshot);
         let running = snapshot.and_then(|snapshot| {

@@ -14,11 +14,13 @@ use tracing::{debug, info, warn};
 use super::{Agent, AgentError, CHECK_INTERVAL};
 use crate::config::lease_file;
 use crate::docker_root::DockerRoot;
+use crate::ended_tasks::{self, EndedTasks};
 use crate::local::{leave_cluster, outlives_cluster};
 use crate::mount_points;
 use crate::node::policies::stored;
 use crate::pod::record::PodRecord;
 use crate::problems::ProblemKind;
+use crate::shared::WorkerContext;
 use crate::volume::docker::unmount_unused;
 use crate::volume::host_mounts::remove_tree;
 
@@ -125,13 +127,26 @@ impl Agent {
     fn unused_directories(&self, spared: &HashSet<String>) -> Vec<PathBuf> {
         let (data_dir, run_dir) = (&self.inner.config.data_dir, &self.inner.config.run_dir);
         let of_pods = [data_dir.join("pods"), run_dir.join("pods")];
+        let of_tasks = data_dir.join(ended_tasks::DIRECTORY);
         if spared.is_empty() {
-            return of_pods.into_iter().chain([data_dir.join(mount_points::DIRECTORY)]).collect();
+            let others = [data_dir.join(mount_points::DIRECTORY), of_tasks];
+            return of_pods.into_iter().chain(others).collect();
         }
         let entries = of_pods.iter().flat_map(std::fs::read_dir).flatten().flatten();
         let others =
             entries.filter(|entry| !spared.contains(&*entry.file_name().to_string_lossy()));
-        others.map(|entry| entry.path()).collect()
+        others.map(|entry| entry.path()).chain([of_tasks]).collect()
+    }
+
+    /// Removes the logs of ended tasks when their time has come, until `shutdown`.
+    pub(super) async fn sweep_ended_tasks(
+        self,
+        shared: Arc<WorkerContext>,
+        shutdown: CancellationToken,
+    ) {
+        let is_disk_full = || self.problems_by_kind().contains_key(&ProblemKind::DiskPressure);
+        let ended = EndedTasks::new(&shared.config.data_dir);
+        shutdown.run_until_cancelled(ended.sweep(shared.assignments.clone(), is_disk_full)).await;
     }
 
     /// Retries the removal of dead sandboxes that could not be removed completely, and removes the

@@ -23,6 +23,31 @@ pub struct TaskPlaceholders<'a> {
 }
 
 impl<'a> TaskPlaceholders<'a> {
+    pub(super) fn of(context: &PodContext<'a>, restarts: u32) -> Self {
+        let uid = context.assignments.node.as_ref().and_then(|node| node.metadata.uid.as_deref());
+        let node_id = uid.and_then(swarm_id::from_uid);
+        Self { pod: context.pod, restarts, node_name: context.node_name, node_id }
+    }
+
+    pub(super) fn values(&self) -> PlaceholderValues<'_> {
+        PlaceholderValues {
+            pod: &self.pod.metadata,
+            restarts: self.restarts,
+            node_name: self.node_name,
+            node_id: self.node_id.as_deref(),
+            architecture: std::env::consts::ARCH,
+        }
+    }
+
+    pub(super) fn config_error(&self, error: PlaceholderError) -> ConfigError {
+        match error {
+            PlaceholderError::NoNodeId => {
+                ConfigError::NoObject { kind: "node", name: self.node_name.to_owned() }
+            }
+            PlaceholderError::Invalid(why) => ConfigError::Docker(why),
+        }
+    }
+
     /// The pod with the values in place of its placeholders. If one is invalid, the container does
     /// not start, and the pod is returned as it is.
     #[must_use]
@@ -37,29 +62,15 @@ pub(crate) fn fill_in<'a>(
     context: &PodContext<'a>,
     restarts: u32,
 ) -> Result<Cow<'a, Pod>, ConfigError> {
-    let uid = context.assignments.node.as_ref().and_then(|node| node.metadata.uid.as_deref());
-    let (pod, node_name) = (context.pod, context.node_name);
-    let node_id = uid.and_then(swarm_id::from_uid);
-    replace_all(&TaskPlaceholders { pod, restarts, node_name, node_id })
+    replace_all(&TaskPlaceholders::of(context, restarts))
 }
 
 fn replace_all<'a>(context: &TaskPlaceholders<'a>) -> Result<Cow<'a, Pod>, ConfigError> {
     let settings = docker_settings(context.pod).filter(|settings| settings.templates);
     let Some(mut settings) = settings else { return Ok(Cow::Borrowed(context.pod)) };
-    let values = PlaceholderValues {
-        pod: &context.pod.metadata,
-        restarts: context.restarts,
-        node_name: context.node_name,
-        node_id: context.node_id.as_deref(),
-        architecture: std::env::consts::ARCH,
-    };
+    let values = context.values();
     let replace = |text: &mut String| -> Result<(), ConfigError> {
-        *text = values.expand(text).map_err(|error| match error {
-            PlaceholderError::NoNodeId => {
-                ConfigError::NoObject { kind: "node", name: context.node_name.to_owned() }
-            }
-            PlaceholderError::Invalid(why) => ConfigError::Docker(why),
-        })?;
+        *text = values.expand(text).map_err(|error| context.config_error(error))?;
         Ok(())
     };
     let mut pod = context.pod.clone();

@@ -24,6 +24,12 @@ pub(crate) fn host_ports(pod: &Pod, pod_ip: Ipv4Addr) -> Vec<PodPort> {
     ports.filter_map(|port| host_port(port, pod_ip)).collect()
 }
 
+/// The same, and the ports that the node has added to those of a task.
+pub(crate) fn all_host_ports(pod: &Pod, added: &[ContainerPort], pod_ip: Ipv4Addr) -> Vec<PodPort> {
+    let added = added.iter().filter_map(|port| host_port(port, pod_ip));
+    host_ports(pod, pod_ip).into_iter().chain(added).collect()
+}
+
 /// The host port of a container's port, if it has one. Also `None` if the host IP is invalid: the
 /// port must not be published on all addresses then.
 fn host_port(port: &ContainerPort, pod_ip: Ipv4Addr) -> Option<PodPort> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use pontoon_model::docker::{ContainerSettings, annotation};
-use pontoon_model::names::{ANNOTATION_CONTAINER, LABEL_DOCKER_CONTAINER};
+use pontoon_model::names::{ANNOTATION_CONTAINER, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE};
 use pontoon_model::to_container;
 use pontoon_model::validate::MAX_GRACE_SECONDS;
 
@@ -123,6 +123,11 @@ pub(crate) fn docker_settings(pod: &Pod) -> Option<ContainerSettings> {
 /// Whether the pod is a run of a container of `docker run`.
 pub(crate) fn is_docker_container(pod: &Pod) -> bool {
     pod.metadata.labels.as_ref().is_some_and(|all| all.contains_key(LABEL_DOCKER_CONTAINER))
+}
+
+/// Whether the pod belongs to a Docker service, so that each run of its container is a task.
+pub(crate) fn is_task(pod: &Pod) -> bool {
+    pod.metadata.labels.as_ref().is_some_and(|all| all.contains_key(LABEL_DOCKER_SERVICE))
 }
 
 pub(crate) fn uses_host_network(pod: &Pod) -> bool {

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::ContainerPort;
 use pontoon_backoff::Schedule;
 use pontoon_model::task_runs::REASON_UNHEALTHY;
 use serde::{Deserialize, Serialize};
@@ -272,6 +273,9 @@ pub(crate) struct PodState {
     /// The images of containers by their names, and those of volumes.
     #[serde(default)]
     pub images: BTreeMap<String, LocalImage>,
+    /// The host ports of a task that are not in its spec; see [`pontoon_model::task_ports`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub added_ports: Vec<ContainerPort>,
     /// Whether the node has neither admitted nor rejected the pod yet.
     #[serde(skip)]
     pub awaits_admission: bool,

@@ -10,6 +10,8 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_go_compat::duration::GoDuration;
+use pontoon_model::names::CONDITION_HOST_PORTS;
+use pontoon_model::task_ports;
 use pontoon_model::to_container;
 
 use super::plan::{SHOW_PULL_ERROR, is_init_complete, is_initialized, is_terminal};
@@ -355,9 +357,14 @@ fn conditions(
         let (reason, message) = (text(reason), text(message));
         (*condition, PodConditionValue { reason, message, ..bare_condition(true) })
     });
+    let ports = (!state.added_ports.is_empty()).then(|| {
+        let message = Some(task_ports::message(&state.added_ports));
+        (CONDITION_HOST_PORTS, PodConditionValue { message, ..bare_condition(true) })
+    });
     let mut all: Vec<PodCondition> = own_conditions
         .into_iter()
         .chain(resize)
+        .chain(ports)
         .map(|(kind, PodConditionValue { is_true, reason, message })| {
             let status = if is_true { "True" } else { "False" }.to_owned();
             let unchanged = reported.iter().find(|c| c.type_ == kind && c.status == status);
@@ -378,7 +385,8 @@ fn conditions(
     let others = pod.status.as_ref().map(conditions_of).unwrap_or_default();
     let own_types: Vec<String> = all.iter().map(|condition| condition.type_.clone()).collect();
     let is_own = |type_: &String| {
-        own_types.contains(type_) || [RESIZE_PENDING, RESIZE_IN_PROGRESS].contains(&type_.as_str())
+        own_types.contains(type_)
+            || [RESIZE_PENDING, RESIZE_IN_PROGRESS, CONDITION_HOST_PORTS].contains(&type_.as_str())
     };
     all.extend(others.into_iter().filter(|condition| !is_own(&condition.type_)));
     all

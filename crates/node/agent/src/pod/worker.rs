@@ -2,6 +2,7 @@
 //! reports the status, and waits for the next update, event or timeout. All decisions are in
 //! `plan`.
 
+mod added_ports;
 mod admit;
 mod adopt;
 mod attach_first;
@@ -14,6 +15,7 @@ mod hidden_files;
 mod hostname;
 mod image_volumes;
 mod networks;
+mod next_task;
 mod pod_events;
 mod probes;
 mod resize;
@@ -200,6 +202,8 @@ pub(crate) struct PodWorker {
     saved_record: Option<PodRecord>,
     recent_warnings: RecentWarnings,
     networks: PodNetworks,
+    /// The relays of its host ports on IPv6.
+    relays: added_ports::Relays,
     /// Connects a new sandbox to the pod network. No program may start before that.
     attaching: Option<AbortOnDropHandle<Result<(), PodNetworkError>>>,
     /// For [`PodHandle::snapshot`].
@@ -259,6 +263,7 @@ impl PodWorker {
             saved_record: None,
             recent_warnings: RecentWarnings::default(),
             networks: PodNetworks::default(),
+            relays: BTreeMap::new(),
             attaching: None,
             snapshot: snapshot.clone(),
             resize: None,
@@ -337,6 +342,7 @@ impl PodWorker {
             self.end_cancelled_shutdown();
             let admission_at = self.admit();
             let (resize_at, networks_at) = (self.resize().await, self.update_networks().await);
+            self.sync_relays();
             let plan = plan(self.shared.now(), &self.pod, &self.state);
             self.report_status();
             // The record need not be current while there are actions. But the exits of containers
@@ -511,6 +517,7 @@ impl PodWorker {
     async fn finish(&mut self) {
         self.remove_leftovers().await;
         self.disconnect().await;
+        self.keep_last_logs();
         for directory in [&self.dirs.run, &self.dirs.data] {
             match remove_tree(directory) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

@@ -1,5 +1,5 @@
 //! The volumes of Docker's services and containers: named volumes stay on the node, and anonymous
-//! volumes are deleted with the pod. With the options of the driver `local`, a volume can be a
+//! volumes belong to their task. With the options of the driver `local`, a volume can be a
 //! tmpfs, a bind mount or an NFS share.
 //!
 //! The pod's directory has a symbolic link to each named volume, as to the volumes of claims. A

@@ -80,6 +80,8 @@ pub struct ContainerSpec {
     /// The name of its cgroup, in the form of an id. Without one, or if another container of the
     /// sandbox has that name, it is `id`.
     pub cgroup_name: Option<String>,
+    /// Like `join_pid_namespace_of`, for a container of another sandbox: its first process.
+    pub join_pid_namespace_at: Option<u32>,
 }
 
 impl ContainerSpec {

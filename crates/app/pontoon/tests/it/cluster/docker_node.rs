@@ -17,6 +17,8 @@ const SERVE: &str = r##"sh -c 'busybox mkdir -p /tmp/cgi-bin; cd /tmp; echo serv
 
 scenario!(a_node_of_its_own: set_up => [
     bridges_are_on_the_host,
+    ports_are_published_on_ipv6,
+    containers_share_processes,
     containers_have_dockers_names,
     networks_are_isolated,
     containers_share_and_link,
@@ -126,6 +128,46 @@ fn bridges_are_on_the_host(world: &World) {
         assert_eq!(output(world, "network inspect --format '{{len .Containers}}' brief"), "0");
         output(world, "network rm brief");
     }
+}
+
+fn ports_are_published_on_ipv6(world: &World) {
+    let bindings = |container: &str| {
+        let template = r#"range index .NetworkSettings.Ports "80/tcp"}}{{.HostIp}} {{end"#;
+        inspect(world, container, template)
+    };
+    let is_served = |address: &str, port| get_from_host(world, address, port, "/") == "served";
+    assert_eq!(bindings("web"), "0.0.0.0 ::");
+    assert!(is_served("[::1]", 8080));
+
+    for (options, shown, on_ipv4, on_ipv6) in [
+        ("-p 0.0.0.0:8098:80 -p [::]:8098:80", "0.0.0.0 ::", true, true),
+        ("-p [::1]:8098:80", "::1", false, true),
+        ("-p 0.0.0.0:8098:80", "0.0.0.0", true, false),
+    ] {
+        output(world, &format!("run --detach --name six {options} box:1 {SERVE}"));
+        assert_eq!(bindings("six"), shown);
+        let first = if on_ipv4 { "127.0.0.1" } else { "[::1]" };
+        wait_until("the container serves", || is_served(first, 8098).then_some(()));
+        let served = (is_served("127.0.0.1", 8098), is_served("[::1]", 8098));
+        assert_eq!(served, (on_ipv4, on_ipv6), "{options}");
+        output(world, "rm --force six");
+    }
+    let taken = docker(world, "run --rm -p [::1]:8080:80 box:1 true").expect_error();
+    assert!(taken.contains("Bind for [::1]:8080 failed: port is already allocated"), "{taken}");
+
+    world.kill_daemon("b");
+    wait_until("the next daemon relays", || is_served("[::1]", 8080).then_some(()));
+}
+
+fn containers_share_processes(world: &World) {
+    let processes = |options: &str| script(world, options, "busybox ps").expect_ok().out;
+    assert!(!processes("--security-opt apparmor=docker-default").contains("httpd"));
+    assert!(processes("--pid container:web").contains("httpd"));
+
+    output(world, "create --name idle box:1 true");
+    let refused = script(world, "--pid container:idle", "true").expect_error();
+    assert!(refused.contains("is not running"), "{refused}");
+    output(world, "rm idle");
 }
 
 fn containers_have_dockers_names(world: &World) {

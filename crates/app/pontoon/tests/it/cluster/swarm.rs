@@ -8,6 +8,7 @@ mod peers;
 mod requests;
 mod stacks;
 mod streams;
+mod tasks;
 mod traefik;
 mod web_image;
 
@@ -42,6 +43,8 @@ scenario!(three_nodes: set_up => [
     peers::peers_find_each_other_and_follow_their_label,
     stacks::removed_stacks_leave_no_networks (after stacks::published_stacks_run),
     a_deployment_is_scaled,
+    tasks::each_task_starts_empty_and_keeps_its_log,
+    tasks::nodes_choose_host_ports,
     traefik::a_service_is_found_by_its_labels,
     updates_lose_no_request,
     nodes_are_drained_and_paused,
@@ -367,6 +370,7 @@ fn nodes_are_drained_and_paused(swarm: &Swarm) {
 /// request only if its task is lost meanwhile.
 fn tasks_answer_after_nodes_are_lost(swarm: &Swarm) {
     swarm.scale_web(6);
+    tasks::start_global(swarm);
     swarm.under_load(|load| {
         load.be_patient();
         swarm.world.kill("c");
@@ -374,6 +378,7 @@ fn tasks_answer_after_nodes_are_lost(swarm: &Swarm) {
         swarm.wait_for_output("node ls --format '{{.Hostname}} {{.Status}}'", |out| {
             out.contains("c Down")
         });
+        tasks::check_global_without_c(swarm);
         swarm.world.kill("b");
         let missing_quorum = "2 managers, 1 reachable; 2 are needed for a quorum";
         wait_until("the manager knows that the quorum is lost", || {

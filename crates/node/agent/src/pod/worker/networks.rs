@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{PodEventType, PodWorker};
 use crate::local::{LocalNetworking, gateway_endpoint};
 use crate::pod::host_ports::PodPort;
-use crate::pod::host_ports::host_ports;
+use crate::pod::host_ports::all_host_ports;
 use crate::pod::membership::NetworkPod;
 use crate::pod::state::{SandboxState, after};
 use crate::pod_network::PodNetworkError;
@@ -142,10 +142,15 @@ impl PodWorker {
 
     /// The pod's host ports, which lead to its address in the pod network or in a bridge network.
     pub(super) fn host_ports(&self) -> Vec<PodPort> {
+        let Some(address) = self.port_target() else { return Vec::new() };
+        all_host_ports(&self.pod, &self.state.added_ports, address)
+    }
+
+    /// The address to which the pod's host ports lead.
+    pub(super) fn port_target(&self) -> Option<Ipv4Addr> {
         let on_bridge =
             || Some(gateway_endpoint(&LocalNetworking::of(&self.pod)?.bridges)?.address);
-        let target = self.state.ip.or_else(on_bridge);
-        target.map(|address| host_ports(&self.pod, address)).unwrap_or_default()
+        self.state.ip.or_else(on_bridge)
     }
 
     /// Makes `hosts` and `resolv.conf` those of the pod whose network namespace this one shares: a

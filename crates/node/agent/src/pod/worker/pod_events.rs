@@ -42,6 +42,8 @@ pub(crate) enum PodEvent {
     Exited { container_id: String, exit: ProgramExit },
     /// The sandbox's shim has died, and with it all containers.
     SandboxDied,
+    /// A host port on IPv6 is not served, for this reason.
+    NotRelayed(String),
     /// Events were lost: the state must be compared with the sandbox.
     Resync,
     /// The image of a container is present or was pulled, or the pull failed.
@@ -82,6 +84,10 @@ impl PodWorker {
         match pod_event {
             PodEvent::Exited { container_id, exit } => self.handle_exit(&container_id, &exit),
             PodEvent::SandboxDied => self.sandbox_died().await,
+            PodEvent::NotRelayed(why) => {
+                warn!("host port {why}");
+                self.record_event(PodEventType::Warning, "PortInUse", format!("host port {why}"));
+            }
             PodEvent::Resync => self.resync().await,
             PodEvent::Pulled { container, took, result } => self.pulled(&container, took, result),
             PodEvent::VolumePulled { volume, image, result } => {

@@ -20,7 +20,7 @@ use crate::assignments::Assignments;
 use crate::config::lease_file;
 use crate::container::docker_hosts;
 use crate::container::etc_files::{hosts, resolv_conf};
-use crate::container::{ConfigError, limits};
+use crate::container::{ConfigError, file_templates, limits};
 use crate::kept::ContainerDirectory;
 use crate::pod::host_ports::PodPort;
 use crate::pod::plan::is_terminal;
@@ -129,10 +129,14 @@ impl PodWorker {
             false => None,
         };
         self.state.holds_address = has_address;
+        self.state.added_ports.clear();
         let ports = self.host_ports();
         self.check_services(&ports)?;
         self.shared.pod_network.check_ports(&ports).await?;
+        let _reserved = self.add_ports()?;
+        self.check_ipv6_ports().await?;
         self.announce_networks();
+        self.set_volumes_aside().await?;
         self.prepare_volumes().await?;
         self.own_claimed_volumes().await?;
         self.write_etc_files()?;
@@ -226,7 +230,9 @@ impl PodWorker {
         // of the first run.
         let (shared, pod) = (self.shared.clone(), self.filled_in(0)?);
         let (dirs, ip) = (self.dirs.clone(), self.state.ip);
-        let assignments = shared.assignments.borrow().clone();
+        let (assignments, run) = (shared.assignments.borrow().clone(), self.present_run());
+        let assignments =
+            file_templates::expand(&shared.context(&self.pod, ip, &assignments), run)?;
         let work = move || {
             let context = shared.context(&pod, ip, &assignments);
             volume::prepare(&context, &dirs, &tokens, shared.config.writable_config_volumes)

@@ -3,7 +3,6 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,6 +77,10 @@ impl PodWorker {
         // The start of another container has found that the sandbox cannot be used.
         if self.state.sandbox != SandboxState::Ready {
             return;
+        }
+        if self.needs_new_sandbox(name) {
+            // The next plan starts the container there.
+            return self.renew_sandbox().await;
         }
         self.remove_last_run(name).await;
         self.begin_run(name);
@@ -161,6 +164,7 @@ impl PodWorker {
             }
         }
         let new_volumes = find_new(filled_volumes).await?;
+        spec.join_pid_namespace_at = self.process_owner(name).await?;
         let id = spec.id.clone();
         let created = sandbox.create(spec).await.map_err(ContainerStartError::Create)?;
         if must_not_be_root && created.uid == 0 {
@@ -182,6 +186,25 @@ impl PodWorker {
         Ok((sandbox, id))
     }
 
+    /// The first process of the container that `docker run --pid container:` has named.
+    async fn process_owner(&self, name: &str) -> Result<Option<u32>, ConfigError> {
+        let settings = self.kept(name).and_then(|_| docker_settings(&self.pod));
+        let owner = settings.map(|settings| settings.run.processes_of).unwrap_or_default();
+        if owner.is_empty() {
+            return Ok(None);
+        }
+
+        let not_running = || {
+            ConfigError::Docker(format!(
+                "failed to join PID namespace: container {owner} is not running"
+            ))
+        };
+        let (sandbox, id) = (self.shared.find_container)(&owner).ok_or_else(not_running)?;
+        let mut containers = sandbox.list().await.unwrap_or_default().into_iter();
+        let pid = containers.find(|info| info.id == id).and_then(|info| info.pid);
+        pid.map(Some).ok_or_else(not_running)
+    }
+
     /// Creates the file for the termination message, and removes old logs.
     fn prepare_files(&self, name: &str) -> io::Result<()> {
         let message = self.dirs.termination_message(name);
@@ -193,7 +216,8 @@ impl PodWorker {
         let log = self.dirs.log(name, 0);
         let directory = log.parent().unwrap_or(&log);
         fs::create_dir_all(directory)?;
-        remove_old_logs(directory, self.state.container(name).restarts)
+        // `kubectl logs --previous` reads the log of the last run.
+        self.retire_logs(name, self.state.container(name).restarts.saturating_sub(1))
     }
 
     /// Deletes the container of the previous run, which was kept for its files and exit status.
@@ -248,18 +272,4 @@ impl PodWorker {
         };
         self.record_exit(name, exit);
     }
-}
-
-/// Removes all logs but those of the current and the previous run. Their names, such as `3.log` and
-/// `3.log.1`, begin with the number of restarts before the run.
-fn remove_old_logs(directory: &Path, restarts: u32) -> io::Result<()> {
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        let run = name.to_str().and_then(|name| name.split('.').next()?.parse::<u32>().ok());
-        if run.is_some_and(|run| run.saturating_add(1) < restarts) {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use rustix::fs::Mode;
+use rustix::process::Pid;
 
 use super::ShimContainers;
 use crate::capability;
@@ -103,6 +104,7 @@ impl ShimContainers {
             cwd: spec.cwd.clone(),
             tty: spec.tty,
             shares_pid_namespace: spec.join_pid_namespace_of.is_some()
+                || spec.join_pid_namespace_at.is_some()
                 || self.effective_pid_namespace(&spec) != PidNamespace::Own,
             dirs: dirs.clone(),
             group: group.clone(),
@@ -239,7 +241,12 @@ impl ShimContainers {
         spec: &ContainerSpec,
     ) -> Result<(TargetPidNamespace, ProcMount), Refusal> {
         if let Some(id) = &spec.join_pid_namespace_of {
-            return self.joined_pid_namespace(id);
+            let container = self.get(id)?;
+            container.require(ContainerPhase::Running, "joined")?;
+            return joined_pid_namespace(container.pid);
+        }
+        if let Some(pid) = spec.join_pid_namespace_at {
+            return joined_pid_namespace(i32::try_from(pid).ok().and_then(Pid::from_raw));
         }
         Ok(match self.effective_pid_namespace(spec) {
             PidNamespace::Own => (TargetPidNamespace::New, ProcMount::New),
@@ -256,19 +263,14 @@ impl ShimContainers {
             }
         })
     }
+}
 
-    /// The pid namespace of another container, with its procfs.
-    fn joined_pid_namespace(
-        &mut self,
-        id: &str,
-    ) -> Result<(TargetPidNamespace, ProcMount), Refusal> {
-        let container = self.get(id)?;
-        container.require(ContainerPhase::Running, "joined")?;
-        let join_error = |reason| system_error("join the other container", reason);
-        let pid = container.pid.ok_or_else(|| join_error("it has just exited".to_owned()))?;
-        let proc = join::clone_proc(pid).map_err(|e| join_error(e.to_string()))?;
-        Ok((TargetPidNamespace::OfProcess(pid), ProcMount::Joined(proc)))
-    }
+/// The pid namespace of the container with this first process, with its procfs.
+fn joined_pid_namespace(pid: Option<Pid>) -> Result<(TargetPidNamespace, ProcMount), Refusal> {
+    let join_error = |reason| system_error("join the other container", reason);
+    let pid = pid.ok_or_else(|| join_error("it has just exited".to_owned()))?;
+    let proc = join::clone_proc(pid).map_err(|e| join_error(e.to_string()))?;
+    Ok((TargetPidNamespace::OfProcess(pid), ProcMount::Joined(proc)))
 }
 
 /// Sets the limits of a container's cgroup. Returns the host's devices that it can use.

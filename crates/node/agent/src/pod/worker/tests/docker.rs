@@ -203,3 +203,75 @@ async fn a_container_that_never_ran_makes_room_for_the_next_one() {
     let _handle = fixture.restart_daemon("u-1", &pod);
     fixture.until_called("delete web.1").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_new_task_gets_a_new_sandbox_and_new_anonymous_volumes() {
+    for (label, volume, is_new_sandbox, is_empty) in [
+        (LABEL_DOCKER_SERVICE, "", true, true),
+        (LABEL_DOCKER_SERVICE, "named", true, false),
+        ("app", "", false, false),
+    ] {
+        let mut fixture = WorkerFixture::new();
+        let settings = json!({"volumes": {"mount-0": {"name": volume, "noCopy": true}}});
+        let handle = fixture.start(&task(label, settings, json!({}), json!({"emptyDir": {}})));
+        fixture.until_started("web.0").await;
+        let mounts = fixture.runtime.spec("web.0").mounts;
+        let mount = mounts.into_iter().find(|mount| mount.target == "/data").unwrap();
+        let MountKind::Bind { source } = mount.kind else { panic!("{mount:?}") };
+        std::fs::write(source.join("lock"), "").unwrap();
+
+        fixture.exit(&handle, "web.0", 1);
+        fixture.until_started("web.1").await;
+        let sandboxes = fixture.calls().iter().filter(|call| *call == "sandbox u-1").count();
+        assert_eq!(sandboxes, 1 + usize::from(is_new_sandbox), "{label} {volume}");
+        assert_eq!(source.join("lock").exists(), !is_empty, "{label} {volume}");
+        let kept = fixture.pod_directory("u-1").join("ended-volumes/0/mount-0/lock");
+        assert_eq!(kept.exists(), is_empty, "{label} {volume}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_logs_and_volumes_of_tasks_stay_for_the_length_of_the_history() {
+    let mut fixture = WorkerFixture::new();
+    let settings = json!({"volumes": {"mount-0": {"noCopy": true}}});
+    let mut pod = task(LABEL_DOCKER_SERVICE, settings, json!({}), json!({"emptyDir": {}}));
+    let handle = fixture.start(&pod);
+    for run in 0..8 {
+        let id = format!("web.{run}");
+        fixture.until_started(&id).await;
+        std::fs::write(fixture.runtime.spec(&id).log.path.unwrap(), "text").unwrap();
+        if run < 7 {
+            fixture.exit(&handle, &id, 1);
+        }
+    }
+    let ended = crate::EndedTasks::new(&fixture.shared.config.data_dir);
+    let runs = |is_kept: &dyn Fn(u32) -> bool| Vec::from_iter((0..8).filter(|run| is_kept(*run)));
+    let has_log = |run| ended.log(&docker_container_id("u-1", "web", run)).is_some();
+    let volumes = fixture.pod_directory("u-1").join("ended-volumes");
+    assert_eq!(runs(&|run| volumes.join(run.to_string()).exists()), [3, 4, 5, 6]);
+    assert_eq!(runs(&has_log), [2, 3, 4, 5], "the pod has the last two");
+
+    pod.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+    fixture.update(&handle, &pod);
+    fixture.until_removed().await;
+    assert_eq!(runs(&has_log), [4, 5, 6, 7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_chosen_host_port_is_reported_and_outlives_the_daemon() {
+    let mut fixture = WorkerFixture::new();
+    let settings = json!({"anyHostPorts": [{"port": 53, "protocol": "UDP"}]});
+    let pod = task(LABEL_DOCKER_SERVICE, settings, json!({}), json!({"emptyDir": {}}));
+    let handle = fixture.start(&pod);
+    let status = fixture.until_status(|status| status.phase.as_deref() == Some("Running")).await;
+    let reported = pontoon_model::task_ports::added(&Pod { status: Some(status), ..pod.clone() });
+    let published = fixture.shared.pod_ports.borrow()["u-1"].clone();
+    assert_eq!((reported.len(), published.len(), published[0].pod_port), (1, 1, 53));
+    assert_eq!(reported[0].host_port, Some(published[0].host_port.into()));
+
+    drop(handle);
+    fixture.shared.pod_ports.send_modify(BTreeMap::clear);
+    let _handle = fixture.restart_daemon("u-1", &pod);
+    let mut ports = fixture.shared.pod_ports.subscribe();
+    assert_eq!(ports.wait_for(|all| !all.is_empty()).await.unwrap()["u-1"], published);
+}

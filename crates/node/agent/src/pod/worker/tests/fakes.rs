@@ -394,6 +394,7 @@ impl WorkerFixture {
             pod_ports: watch::Sender::default(),
             ledger: watch::Sender::default(),
             waiting_clients: Arc::default(),
+            find_container: Box::new(|_| None),
             clock: Box::new(clock),
             node_cpu_millis: 1000,
             node_memory_bytes: 1 << 30,
