@@ -66,6 +66,14 @@ pub const INGRESS_ACCESS_LOG: Setting =
 pub const INGRESS_ADDRESS: Setting =
     addresses("ingress-address", "address of the pool for Ingresses", Unit::Address);
 
+/// Whether an ExternalName may lead the proxy to what its namespace does not own.
+pub const INGRESS_CROSS_NAMESPACE: Setting =
+    flag("ingress-cross-namespace", "let ExternalNames lead to other namespaces", "false");
+
+/// Whether backends get the normal form of a path, and not the client's.
+pub const INGRESS_NORMALIZE_PATHS: Setting =
+    flag("ingress-normalize-paths", "forward paths without // and dot segments", "false");
+
 /// Whether the trusted proxies may begin their connections with the PROXY protocol.
 pub const INGRESS_PROXY_PROTOCOL: Setting =
     flag("ingress-proxy-protocol", "read the PROXY protocol from trusted proxies", "false");
@@ -130,7 +138,7 @@ pub const OIDC_SCOPES: Setting =
     text("oidc-scopes", "scopes that the page asks for", Unit::Text, "email,profile");
 
 /// All settings.
-pub const ALL: [Setting; 24] = [
+pub const ALL: [Setting; 26] = [
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
     EXTERNAL_IP_RANGES,
@@ -139,6 +147,8 @@ pub const ALL: [Setting; 24] = [
     INGRESS,
     INGRESS_ACCESS_LOG,
     INGRESS_ADDRESS,
+    INGRESS_CROSS_NAMESPACE,
+    INGRESS_NORMALIZE_PATHS,
     INGRESS_PROXY_PROTOCOL,
     INGRESS_TRAEFIK_LABELS,
     INGRESS_TRUSTED_PROXIES,

@@ -1,5 +1,7 @@
-//! The path of a request. It is normalized once, and that same path is matched, authorized and
-//! forwarded, so that proxy and backend cannot disagree on what a request is for.
+//! The path of a request. Routes match its normal form, and the backend gets it as it was sent.
+//!
+//! Servers differ in how they read a path such as `/a/..%2Fb` or `//a;v=1/b`. So this module lists
+//! all readings, and a request passes only if they lead to the same route.
 
 use std::borrow::Cow;
 
@@ -20,21 +22,28 @@ const UNSAFE: &AsciiSet = &CONTROLS
     .add(b'|')
     .add(b'}');
 
-/// A path without dot segments and repeated slashes.
+/// The most readings of a path, and the most bytes in all of them.
+const READINGS_MAX: usize = 256;
+const READINGS_BYTES_MAX: usize = 512 << 10;
+
+/// A path as the client has sent it, and as the proxy and backends may read it.
 #[derive(Debug, PartialEq, Eq)]
 pub struct RequestPath<'p> {
-    /// What the backend gets: encoded as the client has encoded it.
+    /// What the backend gets, unless the route rewrites it.
+    pub sent: Cow<'p, str>,
+    /// The normal form: without dot segments and repeated slashes, but encoded as by the client.
     pub encoded: Cow<'p, str>,
-    /// What routes match. Only `%2F`, `%25` and bytes that are not UTF-8 stay encoded.
+    /// What routes match: the same, but only `%2F`, `%25` and bytes that are not UTF-8 stay encoded.
     pub decoded: Cow<'p, str>,
-    /// What it is to servers that take `%2F` or `\` for a slash, or drop `;parameters`, as Tomcat
-    /// does. Empty for most paths.
-    pub lenient: Vec<String>,
+    /// What else `sent` may be to a backend, in the form of `decoded`. Empty for most paths.
+    pub readings: Vec<String>,
+    /// Whether any backend may find the segment `.` or `..` in it.
+    pub has_dots: bool,
 }
 
 impl<'p> RequestPath<'p> {
-    /// Normalizes a path. `None` if it is not absolute, has a NUL, or has a dot segment that only
-    /// some servers see, as in `/a/..%2Fb` and `/a/..;/b`.
+    /// Reads a path. `None` if it is not absolute, has a NUL, may lead above the root, or has too
+    /// many readings.
     #[must_use]
     pub fn parse(path: &'p str) -> Option<Self> {
         if !path.starts_with('/') {
@@ -43,17 +52,129 @@ impl<'p> RequestPath<'p> {
         let is_plain = !path.bytes().any(|b| matches!(b, b'%' | b'\\' | b';'))
             && !path.as_bytes().windows(2).any(|pair| pair == b"//" || pair == b"/.");
         if is_plain {
-            return Some(Self { encoded: path.into(), decoded: path.into(), lenient: Vec::new() });
+            let (sent, encoded, decoded) = (path.into(), path.into(), path.into());
+            return Some(Self { sent, encoded, decoded, readings: Vec::new(), has_dots: false });
         }
-        let encoded = without_dot_segments(path);
-        let decoded = decode(&encoded);
-        let lenient = lenient_forms(&decoded);
-        let has_dots = |path: &String| path.split('/').any(|part| matches!(part, "." | ".."));
-        if decoded.contains('\0') || lenient.iter().any(has_dots) {
+        if path.contains("%00") {
             return None;
         }
-        Some(Self { encoded: encoded.into(), decoded: decoded.into(), lenient })
+
+        let forms = all_forms(path)?;
+        let has_dots = forms.iter().any(|form| has_dot_segment(form));
+        let encoded = without_dot_segments(path);
+        let decoded = decode(&encoded);
+        let others = forms.iter().filter(|form| **form != encoded).map(|form| decode(form));
+        let mut readings = Vec::from_iter(others.filter(|reading| *reading != decoded));
+        readings.sort();
+        readings.dedup();
+        let (sent, encoded, decoded) = (path.into(), encoded.into(), decoded.into());
+        Some(Self { sent, encoded, decoded, readings, has_dots })
     }
+
+    /// Reads a path as if the client had sent its normal form. `None` also if that has a dot
+    /// segment which only some servers see, as in `/a/..%2Fb` and `/a/..;/b`.
+    #[must_use]
+    pub fn parse_normalized(path: &'p str) -> Option<Self> {
+        if !path.starts_with('/') {
+            return None;
+        }
+        let normal = without_dot_segments(path);
+        let parsed = RequestPath::parse(&normal).filter(|parsed| !parsed.has_dots)?;
+        let (decoded, readings) = (parsed.decoded.into_owned().into(), parsed.readings);
+        let (sent, encoded) = (normal.clone().into(), normal.into());
+        Some(Self { sent, encoded, decoded, readings, has_dots: false })
+    }
+
+    /// Whether the client has sent the normal form.
+    #[must_use]
+    pub fn is_normal(&self) -> bool {
+        self.sent == self.encoded
+    }
+}
+
+/// What some servers do to a path, beside resolving its dots. `None` if it changes nothing.
+const STEPS: [fn(&str) -> Option<String>; 5] = [
+    |path| replace(path, &[("%2F", "/"), ("%2f", "/")]),
+    |path| {
+        let dots = [("%2E", "."), ("%2e", ".")];
+        replace(
+            path,
+            &[dots, [("%5C", "\\"), ("%5c", "\\")], [("%3B", ";"), ("%3b", ";")]].concat(),
+        )
+    },
+    |path| replace(path, &[("\\", "/")]),
+    without_parameters,
+    with_single_slashes,
+];
+
+/// The path, and all that any of the steps make of it in any order.
+fn all_forms(path: &str) -> Option<Vec<String>> {
+    let (mut forms, mut done) = (vec![path.to_owned()], 0);
+    while let Some(form) = forms.get(done) {
+        let mut next = Vec::from_iter(STEPS.iter().filter_map(|step| step(form)));
+        if has_dot_segment(form) {
+            let (resolved, leaves_root) = resolve_dots(form);
+            next.push((!leaves_root).then_some(resolved)?);
+        }
+        for form in next {
+            if !forms.contains(&form) {
+                forms.push(form);
+            }
+        }
+        if forms.len() > READINGS_MAX || forms.len() * path.len() > READINGS_BYTES_MAX {
+            return None;
+        }
+        done += 1;
+    }
+
+    // A parser of URLs takes `//a/b` for the path `/b` of the host `a`.
+    let after_host = |form: &String| {
+        let rest = form.strip_prefix("//")?.trim_start_matches('/');
+        let path = rest.find('/').map_or("/", |at| &rest[at..]);
+        Some([path.to_owned(), resolve_dots(path).0])
+    };
+    let of_urls = Vec::from_iter(forms.iter().filter_map(after_host).flatten());
+    forms.extend(of_urls);
+    Some(forms)
+}
+
+fn replace(path: &str, pairs: &[(&str, &str)]) -> Option<String> {
+    let found = pairs.iter().filter(|(old, _)| path.contains(old));
+    found.fold(None, |done: Option<String>, (old, new)| {
+        Some(done.as_deref().unwrap_or(path).replace(old, new))
+    })
+}
+
+/// Drops each `;parameter`, as Tomcat does.
+fn without_parameters(path: &str) -> Option<String> {
+    let names = path.split('/').map(|segment| segment.split(';').next().unwrap_or_default());
+    path.contains(';').then(|| Vec::from_iter(names).join("/"))
+}
+
+fn with_single_slashes(path: &str) -> Option<String> {
+    let mut last = '\0';
+    let is_kept = |next: &char| std::mem::replace(&mut last, *next) != '/' || *next != '/';
+    path.contains("//").then(|| path.chars().filter(is_kept).collect())
+}
+
+fn has_dot_segment(path: &str) -> bool {
+    path.split('/').any(|segment| matches!(segment, "." | ".."))
+}
+
+/// Resolves `.` and `..` as RFC 3986 does, which keeps empty segments. Also returns whether one
+/// leads above the root.
+fn resolve_dots(path: &str) -> (String, bool) {
+    let (mut kept, mut leaves_root, mut is_directory) = (Vec::new(), false, false);
+    for segment in path.split('/').skip(1) {
+        is_directory = matches!(segment, "." | "..");
+        if segment == ".." {
+            leaves_root |= kept.pop().is_none();
+        } else if !is_directory {
+            kept.push(segment);
+        }
+    }
+    kept.extend(is_directory.then_some(""));
+    (format!("/{}", kept.join("/")), leaves_root)
 }
 
 /// Resolves `.` and `..`, encoded or not, and merges slashes.
@@ -95,24 +216,6 @@ pub fn encode(decoded: &str) -> Cow<'_, str> {
     utf8_percent_encode(decoded, UNSAFE).into()
 }
 
-fn lenient_forms(decoded: &str) -> Vec<String> {
-    let with_slashes = |path: &str| path.replace("%2F", "/").replace('\\', "/");
-    let without_parameters = |path: &str| {
-        let names = path.split('/').map(|segment| segment.split(';').next().unwrap_or_default());
-        names.collect::<Vec<_>>().join("/")
-    };
-    let (slashed, bare) = (with_slashes(decoded), without_parameters(decoded));
-    let mut forms = vec![without_parameters(&slashed), with_slashes(&bare), slashed, bare];
-    for form in &mut forms {
-        let mut last = '\0';
-        form.retain(|next| std::mem::replace(&mut last, next) != '/' || next != '/');
-    }
-    forms.sort();
-    forms.dedup();
-    forms.retain(|form| form != decoded);
-    forms
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -126,7 +229,6 @@ mod tests {
             ("/a/b.txt", "/a/b.txt", "/a/b.txt"),
             ("/a/./b/../c", "/a/c", "/a/c"),
             ("/a/%2e%2E/b", "/b", "/b"),
-            ("/../../a", "/a", "/a"),
             ("//a///b//", "/a/b/", "/a/b/"),
             ("/a/..", "/", "/"),
             ("/a/b/.", "/a/b/", "/a/b/"),
@@ -140,9 +242,45 @@ mod tests {
     }
 
     #[test]
-    fn hidden_dot_segments_are_refused() {
-        for path in ["*", "a", "/a/..%2fb", "/a/..;/b", "/a/..\\b", "/a%5c%2e%2e%5cb", "/a%00"] {
+    fn no_path_leads_above_the_root() {
+        for path in ["*", "a", "/a%00", "/../a", "/%2e%2e/a", "/a/..%2f..", "/..;/b", "/..\\b"] {
             assert_eq!(RequestPath::parse(path), None, "{path}");
+        }
+    }
+
+    #[test]
+    fn the_readings_of_other_servers_are_known() {
+        for (path, reading) in [
+            ("/a/../b", "/a/../b"),
+            ("/a//../b", "/a/b"),
+            ("/a/../b/%2e%2e/c", "/b/../c"),
+            ("/a/..%2fb", "/b"),
+            ("/a/..;v/b", "/b"),
+            ("/a/..%3Bv/b", "/b"),
+            ("/a\\..\\b", "/b"),
+            ("/a%5c%2e%2e%5cb", "/b"),
+            ("/a/../b%2Fc", "/b/c"),
+            ("//a/b", "/b"),
+            ("/\\a/b", "/b"),
+        ] {
+            let readings = RequestPath::parse(path).unwrap().readings;
+            assert!(readings.iter().any(|one| one == reading), "{path}: {readings:?}");
+        }
+        assert!(RequestPath::parse("/a%20b/.c%2E").unwrap().readings.is_empty());
+    }
+
+    #[test]
+    fn the_readings_have_a_limit() {
+        let path = |bytes| format!("/a//b;c/./d%2Fe\\f/{}", "g".repeat(bytes));
+        assert!(RequestPath::parse(&path(4_000)).is_some());
+        assert!(RequestPath::parse(&path(60_000)).is_none());
+    }
+
+    #[test]
+    fn a_normalized_path_has_no_hidden_dot_segments() {
+        assert_eq!(RequestPath::parse_normalized("/../a//./b").unwrap().sent, "/a/b");
+        for path in ["*", "/a/..%2fb", "/a/..;/b", "/a/..\\b", "/a%5c%2e%2e%5cb", "/a%00"] {
+            assert_eq!(RequestPath::parse_normalized(path), None, "{path}");
         }
     }
 
@@ -150,7 +288,7 @@ mod tests {
         #[test]
         fn a_normal_path_stays_as_it_is(path in "(/|\\.|a|;|%|%2e|%2F|%5c|%25|%ff|ü){0,12}") {
             let path = format!("/{path}");
-            let Some(first) = RequestPath::parse(&path) else { return Ok(()) };
+            let Some(first) = RequestPath::parse_normalized(&path) else { return Ok(()) };
             prop_assert_eq!(&RequestPath::parse(&first.encoded).unwrap(), &first);
             prop_assert_eq!(&decode(&encode(&first.decoded)), &first.decoded);
             let everything = percent_decode_str(&first.encoded).decode_utf8_lossy();

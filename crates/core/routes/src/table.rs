@@ -2,6 +2,7 @@
 //! has routes, and a route has matches, filters and weighted backends. The daemon sends it to the
 //! proxy as differences.
 
+mod borders;
 mod filter;
 mod find;
 
@@ -16,6 +17,7 @@ use imbl::ordmap::DiffItem;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+pub use borders::{Borders, Tenant};
 pub use filter::{BasicAuth, Cors, ExternalAuth, Filter, HeaderChanges, RateLimit};
 pub use find::{Condition, Found, PathMatch, Pattern, RequestHead, cookie, covers, wildcard_of};
 
@@ -44,6 +46,7 @@ pub struct RouteTable {
     pub settings: Arc<ProxySettings>,
     /// By [`host_key`]. A name is `example.com`, `*.example.com` or [`ANY_HOST`].
     pub hosts: OrdMap<String, Arc<Host>>,
+    /// By `TENANT/NAME`.
     pub backends: OrdMap<String, Arc<Backend>>,
     pub certificates: OrdMap<String, Arc<Certificate>>,
     /// The daemon opens them, so they are not sent.
@@ -66,6 +69,8 @@ pub struct ProxySettings {
     /// Whether these may also begin a connection with the PROXY protocol.
     pub proxy_protocol: bool,
     pub access_log: bool,
+    /// Whether backends get the normal form of a path, and not the client's.
+    pub normalizes_paths: bool,
     /// That of the ACME account, with which every node answers HTTP-01 challenges.
     pub acme_thumbprint: Option<String>,
     /// The node's address in the pod network. It has the DNS server, and connections to pods come
@@ -77,6 +82,7 @@ pub struct ProxySettings {
     pub service_range: Option<IpNet>,
     /// The addresses of lost nodes and of their pods, which cannot close their connections.
     pub unreachable: Vec<IpNet>,
+    pub borders: Borders,
 }
 
 /// A virtual host.

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Instant;
 
-use http::request::Parts;
+use http::{Method, Uri};
 use jiff::Timestamp;
 
 use crate::client::Client;
@@ -153,9 +153,9 @@ impl Exchange {
     }
 
     /// Adds the request's line. The query is left out, since it often has credentials.
-    pub(crate) fn note_request(&mut self, head: &Parts) {
-        self.note("method", head.method.as_str());
-        self.note("path", head.uri.path());
+    pub(crate) fn note_request(&mut self, method: &Method, uri: &Uri) {
+        self.note("method", method.as_str());
+        self.note("path", uri.path());
     }
 
     /// Says whether the backend has the next move, and not the client.

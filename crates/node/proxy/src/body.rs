@@ -15,6 +15,7 @@ use pontoon_routes::table::Forwarding;
 use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 
 use crate::access_log::Exchange;
+use crate::http2;
 use crate::pool::Lease;
 use crate::refusal::Refusal;
 
@@ -55,6 +56,38 @@ impl Stall {
     }
 }
 
+/// A request's body as it arrives.
+pub(crate) enum ClientBody {
+    Http1(Incoming),
+    Http2(http2::Received),
+}
+
+impl Body for ClientBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+        match self.get_mut() {
+            Self::Http1(body) => Pin::new(body).poll_frame(cx).map_err(io::Error::other),
+            Self::Http2(body) => body.poll_frame(cx).map_err(io::Error::other),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Http1(body) => body.is_end_stream(),
+            Self::Http2(body) => body.stream.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Http1(body) => body.size_hint(),
+            Self::Http2(body) => body.left.map(SizeHint::with_exact).unwrap_or_default(),
+        }
+    }
+}
+
 /// How an upload goes, for the request that waits for its response.
 pub(crate) struct UploadState {
     /// When the backend last took a part of it; `None` while it waits for the client.
@@ -66,7 +99,7 @@ pub(crate) struct UploadState {
 
 /// The part of a request's body that has yet to arrive.
 struct Upload {
-    incoming: Incoming,
+    incoming: ClientBody,
     state: Rc<UploadState>,
     /// How many more bytes it may have.
     allowed: u64,
@@ -85,7 +118,7 @@ pub(crate) struct RequestBody {
 impl RequestBody {
     /// Reads a small body, and prepares the others to stream.
     pub(crate) async fn read(
-        body: &mut Option<Incoming>,
+        body: &mut Option<ClientBody>,
         options: &Forwarding,
     ) -> Result<Self, Refusal> {
         let length = body.as_ref().map_or(Some(0), |body| body.size_hint().exact());
@@ -134,7 +167,7 @@ impl RequestBody {
 }
 
 /// Reads and drops the body of a refused request.
-pub(crate) fn discard(mut body: Incoming) {
+pub(crate) fn discard(mut body: ClientBody) {
     if !body.is_end_stream() {
         tokio::task::spawn_local(timeout(LINGER, async move {
             while let Some(Ok(_)) = body.frame().await {}

@@ -9,7 +9,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Buf;
-use hyper::server::conn::{http1, http2};
+use futures::TryFutureExt;
+use http::{Request, StatusCode};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use pontoon_routes::table::Route;
@@ -18,19 +21,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
+use crate::body::ClientBody;
 use crate::client::{Activity, Client};
+use crate::edge::{Edge, Requests};
 use crate::headers::{address_value, is_trusted};
+use crate::limits::{BUFFER_BYTES, HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::prefixed::Prefixed;
 use crate::served::OF_INGRESSES;
-use crate::worker::{LocalExecutor, Worker};
-use crate::{HTTP_PORT, HTTPS_PORT, request, tunnel};
+use crate::worker::Worker;
+use crate::{HTTP_PORT, HTTPS_PORT, http2, interim, request, tunnel};
 
-/// The most bytes in the head of a request or response. With HTTP/1, hyper also allows 100 headers.
-pub(crate) const HEAD_BYTES_MAX: usize = 64 << 10;
-/// The most bytes of a body that a connection or stream holds in each direction.
-pub(crate) const BUFFER_BYTES: usize = 128 << 10;
-/// The most concurrent requests on a connection with HTTP/2.
-const STREAMS_MAX: u32 = 128;
 /// The most bytes of a TLS hello that are read for its name.
 const HELLO_BYTES_MAX: usize = 64 << 10;
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0";
@@ -67,7 +67,7 @@ pub(crate) async fn serve(
         return Box::pin(serve_tls(client, stream)).await;
     }
     match stream.starts_with(HTTP2_PREFACE).await? {
-        true => Box::pin(serve_http2(client, stream)).await,
+        true => Box::pin(http2::serve(client, stream)).await,
         false => Box::pin(serve_http1(client, stream)).await,
     }
 }
@@ -126,7 +126,7 @@ async fn serve_tls(client: Rc<Client>, mut stream: Prefixed) -> io::Result<()> {
     let stream =
         TlsAcceptor::from(client.worker.shared.server_tls(entrance)).accept(stream).await?;
     match stream.get_ref().1.alpn_protocol() {
-        Some(b"h2") => Box::pin(serve_http2(client, stream)).await,
+        Some(b"h2") => Box::pin(http2::serve(client, stream)).await,
         _ => Box::pin(serve_http1(client, stream)).await,
     }
 }
@@ -163,11 +163,25 @@ async fn serve_http1(
     client: Rc<Client>,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> io::Result<()> {
-    let service = service_fn(|request| request::handle(client.clone(), request));
+    let (requests, outlet) = Requests::new();
+    let service = service_fn(|request: Request<Incoming>| {
+        let (client, outlet) = (client.clone(), &outlet);
+        let mut request = request.map(ClientBody::Http1);
+        let interim = interim::Responses::to(&mut request);
+        let handling = request::handle(client, request);
+        interim.pass_while(handling, move |response| outlet.send(&response)).inspect_ok(
+            move |response| {
+                if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                    outlet.begin_tunnel();
+                }
+            },
+        )
+    });
     let mut builder = http1::Builder::new();
     builder.max_buf_size(BUFFER_BYTES).max_header_size(HEAD_BYTES_MAX).title_case_headers(true);
-    let mut connection =
-        pin!(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
+    builder.max_headers(HEADERS_MAX).preserve_header_case(true);
+    let stream = TokioIo::new(Edge::new(stream, requests));
+    let mut connection = pin!(builder.serve_connection(stream, service).with_upgrades());
     let serving = poll_fn(|cx| {
         if client.activity.poll_close(cx) {
             connection.as_mut().graceful_shutdown();
@@ -180,24 +194,4 @@ async fn serve_http1(
         (Ok(()), Some(upgrade)) => Box::pin(upgrade.run(&client)).await,
         (result, _) => result.map_err(io::Error::other),
     }
-}
-
-async fn serve_http2(
-    client: Rc<Client>,
-    stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
-) -> io::Result<()> {
-    let activity = client.activity.clone();
-    // Each stream's task is moved several times before it runs, which a box makes cheap.
-    let service = service_fn(move |request| Box::pin(request::handle(client.clone(), request)));
-    let mut builder = http2::Builder::new(LocalExecutor);
-    builder.max_concurrent_streams(STREAMS_MAX).max_send_buf_size(BUFFER_BYTES);
-    builder.max_header_list_size(HEAD_BYTES_MAX as u32);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
-    let serving = poll_fn(|cx| {
-        if activity.poll_close(cx) {
-            connection.as_mut().graceful_shutdown();
-        }
-        connection.as_mut().poll(cx)
-    });
-    serving.await.map_err(io::Error::other)
 }

@@ -46,6 +46,8 @@ pub(crate) enum Order {
     Exit,
     /// Answers with the [`Counts`](crate::Counts) since the last such order.
     Count,
+    /// Is confirmed only when all workers run.
+    Check,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -4,6 +4,8 @@ mod external_auth;
 mod passwords;
 mod rate_limit;
 
+use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::net::IpAddr;
 
 use http::header::{
@@ -13,8 +15,10 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use pontoon_routes::path::{RequestPath, encode};
-use pontoon_routes::table::{Cors, Filter, HTTP_PORT, HTTPS_PORT, HeaderChanges, PathMatch, Route};
+use pontoon_routes::path::{RequestPath, decode, encode};
+use pontoon_routes::table::{
+    Cors, ExternalAuth, Filter, HTTP_PORT, HTTPS_PORT, HeaderChanges, PathMatch, Route,
+};
 use pontoon_routes::template::{Part, Template};
 
 use crate::headers::Origin;
@@ -37,6 +41,8 @@ pub(crate) struct Routed<'r> {
     pub host: &'r str,
     pub path: &'r RequestPath<'r>,
     pub query: Option<&'r str>,
+    /// The same for the backend: see [`crate::target`].
+    pub sent_query: Option<&'r str>,
 }
 
 /// Applies the filters to the request's headers, and adds those for the response to `added`.
@@ -74,6 +80,9 @@ pub(crate) async fn apply(
                 Box::pin(shared.passwords.check(auth, request.origin.address, headers)).await?
             }
             Filter::ExternalAuth(auth) => {
+                if !request.path.is_normal() || request.path.has_dots {
+                    Box::pin(ask_about_normal_form(auth, request, headers, added)).await?;
+                }
                 Box::pin(external_auth::ask(auth, request, headers, added)).await?
             }
             Filter::Rewrite(template) => target = Some(request.rewrite(template)?),
@@ -91,6 +100,20 @@ pub(crate) async fn apply(
         }
     }
     Ok(target)
+}
+
+/// The server may have rules for paths, which the proxy does not know. So it must admit both the
+/// normal form and the original, of which the backend may act on either.
+async fn ask_about_normal_form(
+    auth: &ExternalAuth,
+    request: &Routed<'_>,
+    headers: &HeaderMap,
+    added: &mut HeaderMap,
+) -> Result<(), Refusal> {
+    let path = RequestPath::parse_normalized(&request.path.sent);
+    let path = path.ok_or(Refusal::bad_request("auth-url may read the path in another way"))?;
+    let normal = Routed { path: &path, method: request.method.clone(), ..*request };
+    external_auth::ask(auth, &normal, &mut headers.clone(), added).await
 }
 
 /// Applies the filters that need only the client's address, for a connection without requests.
@@ -217,20 +240,34 @@ pub(crate) fn add_to_response(added: &HeaderMap, headers: &mut HeaderMap) {
 impl Routed<'_> {
     pub(crate) fn path_and_query(&self) -> String {
         match self.query {
-            Some(query) => format!("{}?{query}", self.path.encoded),
-            None => self.path.encoded.to_string(),
+            Some(query) => format!("{}?{query}", self.path.sent),
+            None => self.path.sent.to_string(),
         }
+    }
+
+    /// The encoded path of which a rewrite takes parts. It has no dot segments, and repeated
+    /// slashes only in the part that the route leaves open. nginx merges those, too.
+    fn rewritable_path(&self) -> &str {
+        let path = self.path;
+        let keeps_slashes = !(path.is_normal() || path.has_dots)
+            && !self.route.forwarding.nginx_headers
+            && self.route.path.matches(&decode(&path.sent));
+        if keeps_slashes { &path.sent } else { &path.encoded }
     }
 
     /// A template's text with the values of this request.
     fn expand(&self, template: &Template) -> String {
+        let decoded = OnceCell::new();
         let (mut text, mut groups) = (String::new(), None);
         for part in &template.0 {
             match part {
                 Part::Text(fixed) => text += fixed,
                 Part::Group(number) => {
-                    let groups =
-                        groups.get_or_insert_with(|| self.route.path.captures(&self.path.decoded));
+                    let path = decoded.get_or_init(|| match self.path.is_normal() {
+                        true => Cow::from(&*self.path.decoded),
+                        false => decode(self.rewritable_path()).into(),
+                    });
+                    let groups = groups.get_or_insert_with(|| self.route.path.captures(path));
                     let group = groups.as_ref().and_then(|groups| groups.get(usize::from(*number)));
                     let group =
                         String::from_utf8_lossy(group.map_or(b"", |group| group.as_bytes()));
@@ -248,6 +285,10 @@ impl Routed<'_> {
                 Part::Path => text += &self.path.encoded,
                 Part::Query => text += self.query.unwrap_or_default(),
                 Part::QueryMark => text.extend(self.query.map(|_| '?')),
+                // A location that begins with two slashes would name a host.
+                Part::PathAndQuery if text.is_empty() => {
+                    text = format!("/{}", self.path_and_query().trim_start_matches('/'))
+                }
                 Part::PathAndQuery => text += &self.path_and_query(),
                 Part::EscapedPathAndQuery => {
                     text.extend(utf8_percent_encode(&self.path_and_query(), NON_ALPHANUMERIC))
@@ -277,7 +318,7 @@ impl Routed<'_> {
             PathMatch::Prefix(matched) => matched.matches('/').count(),
             _ => 0,
         };
-        let path = &*self.path.encoded;
+        let path = self.rewritable_path();
         match path.match_indices('/').nth(segments) {
             Some((at, _)) => format!("{prefix}{}", &path[at..]),
             None if prefix.is_empty() => "/".to_owned(),
@@ -293,11 +334,12 @@ impl Routed<'_> {
             .split_once('?')
             .map_or((&*expanded, None), |(path, query)| (path, Some(query)));
         let path = format!("/{}", path.trim_start_matches('/'));
-        let has_dots = pontoon_routes::path::decode(&path).split('/').any(|part| part == "..");
-        let parsed = RequestPath::parse(&path).filter(|_| !has_dots);
-        let path = parsed.ok_or(Refusal::bad_request("the rewritten path is invalid"))?.encoded;
+        let has_dots = decode(&path).split('/').any(|part| part == "..");
+        let parsed = RequestPath::parse_normalized(&path).filter(|_| !has_dots);
+        let normal = parsed.ok_or(Refusal::bad_request("the rewritten path is invalid"))?.encoded;
+        let path = if self.rewritable_path().contains("//") { Cow::from(&*path) } else { normal };
         // As in nginx, a template that ends in `?` drops the request's query.
-        let queries = [own_query, self.query.filter(|_| !expanded.ends_with('?'))];
+        let queries = [own_query, self.sent_query.filter(|_| !expanded.ends_with('?'))];
         let query = queries
             .into_iter()
             .flatten()

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::body::{Download, RequestBody, UploadState, seconds};
 use crate::pool::{Endpoint, Upstream};
 use crate::refusal::Refusal;
+use crate::target;
 use crate::worker::Worker;
 
 /// The time to connect while there are other endpoints to try. That of a dead node does not refuse.
@@ -96,9 +97,21 @@ impl<'a> Attempts<'a> {
             Destination::Server(name, port) => resolve(name, port).await?,
         };
         let protocol = self.options.protocol.or(upstream.backend.protocol);
-        match &upstream.backend.external {
-            Some((name, port)) => Ok((resolve(name, *port).await?, protocol)),
-            None => Ok((upstream, protocol)),
+        let (Some((name, port)), Destination::Backend(backend)) =
+            (&upstream.backend.external, self.destination)
+        else {
+            return Ok((upstream, protocol));
+        };
+
+        let (found, tenant) = (resolve(name, *port).await?, backend.split('/').next());
+        let (settings, tenant) = (&served.table.settings, tenant.unwrap_or_default());
+        match found.endpoints.iter().find(|one| !one.may_be_published(tenant, settings)) {
+            Some(foreign) => Err(Refusal::bad_gateway(format!(
+                "{name} leads to {}, which is in the cluster, but is no Service of the namespace \
+                 {tenant}; see the setting ingress-cross-namespace",
+                foreign.text
+            ))),
+            None => Ok((found, protocol)),
         }
     }
 
@@ -236,9 +249,8 @@ fn frame(request: &mut Request<RequestBody>, protocol: Protocol) -> Result<(), R
     }
     let host = headers.remove(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let scheme = if protocol == Protocol::H2 { Scheme::HTTPS } else { Scheme::HTTP };
-    let uri = host.map(|host| {
-        Uri::builder().scheme(scheme).authority(host).path_and_query(path(request.uri()))
-    });
+    let path = path(target::percent_encoded(request.uri()).as_ref().unwrap_or(request.uri()));
+    let uri = host.map(|host| Uri::builder().scheme(scheme).authority(host).path_and_query(path));
     let uri = uri.and_then(|uri| uri.build().ok());
     *request.uri_mut() = uri.ok_or(Refusal::bad_request("the request has no host"))?;
     Ok(())
@@ -255,6 +267,8 @@ pub(crate) fn copy(request: &Request<RequestBody>) -> Option<Request<RequestBody
     *copy.method_mut() = request.method().clone();
     *copy.uri_mut() = request.uri().clone();
     *copy.headers_mut() = request.headers().clone();
+    // They have the case of the headers' names.
+    *copy.extensions_mut() = request.extensions().clone();
     Some(copy)
 }
 

@@ -15,18 +15,16 @@ use std::time::Duration;
 use pontoon_network::PROXY_UID;
 use pontoon_routes::table::RouteTable;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Pid;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::process::Command;
-use tokio::time::timeout;
 
 use crate::control::{self, Hello, Order};
 use crate::counts::Counts;
 use crate::process::NAME;
+use crate::watchdog;
 
-/// How long a proxy may take to answer.
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// The kernel lowers it to `net.core.somaxconn`.
 const BACKLOG: i32 = 65_535;
 /// After this time without a packet, the kernel checks that a client is still there.
@@ -58,7 +56,7 @@ impl ProxyPaths {
         for mut proxy in ProxyHandle::find(self).await? {
             let no_listeners = Listeners::new();
             control::send(&mut proxy.stream, &Order::Exit, &no_listeners).await?;
-            timeout(TIMEOUT, proxy.closed()).await?;
+            watchdog::wait(proxy.pid, proxy.closed()).await?;
         }
         let results = [&self.sockets, &self.logs].map(fs::remove_dir_all);
         let errors = results.into_iter().filter_map(Result::err);
@@ -98,6 +96,8 @@ pub fn listen(port: u16) -> io::Result<OwnedFd> {
 #[derive(Debug)]
 pub struct ProxyHandle {
     stream: UnixStream,
+    /// While the connection is open, no other process can have it.
+    pid: Option<Pid>,
     hello: Hello,
     /// The proxy's listeners.
     pub listeners: Listeners,
@@ -120,11 +120,8 @@ impl ProxyHandle {
             match Self::connect(&path).await {
                 Ok(proxy) => found.push(proxy),
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => {
-                    // It hangs, and has the ports. Its socket shows that the id is still its own.
-                    let id = path.file_stem().and_then(|id| id.to_str()?.parse().ok());
-                    if let Some(pid) = id.filter(|id| *id > 1).and_then(Pid::from_raw) {
-                        kill_process(pid, Signal::KILL)?;
-                    }
+                    // A process that is frozen, or waits for a disk, does not end at once.
+                    drop(fs::remove_file(path));
                     return Err(error);
                 }
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
@@ -169,8 +166,10 @@ impl ProxyHandle {
 
     async fn connect(socket: &Path) -> io::Result<Self> {
         let mut stream = UnixStream::connect(socket).await?;
-        let (hello, listeners) = timeout(TIMEOUT, control::receive(&mut stream)).await??;
-        Ok(Self { stream, hello, listeners, table: None })
+        let id = socket.file_stem().and_then(|id| id.to_str()?.parse().ok());
+        let pid = id.filter(|id| *id > 1).and_then(Pid::from_raw);
+        let (hello, listeners) = watchdog::wait(pid, control::receive(&mut stream)).await??;
+        Ok(Self { stream, pid, hello, listeners, table: None })
     }
 
     /// Whether the proxy accepts connections, and has not been told to end.
@@ -212,7 +211,15 @@ impl ProxyHandle {
             control::send(&mut self.stream, &Order::Count, &Listeners::new()).await?;
             control::receive(&mut self.stream).await.map(|(counts, _)| counts)
         };
-        timeout(TIMEOUT, exchange).await?
+        watchdog::wait(self.pid, exchange).await?
+    }
+
+    /// Checks that a proxy of this binary serves requests.
+    ///
+    /// # Errors
+    /// When the proxy has ended, or hangs and is killed. Drop the handle then.
+    pub async fn check(&mut self) -> io::Result<()> {
+        self.order(&Order::Check, &Listeners::new()).await
     }
 
     /// Makes the proxy stop accepting, and exit after its last connection.
@@ -234,7 +241,7 @@ impl ProxyHandle {
             control::send(&mut self.stream, order, listeners).await?;
             control::receive::<()>(&mut self.stream).await.map(drop)
         };
-        timeout(TIMEOUT, exchange).await?
+        watchdog::wait(self.pid, exchange).await?
     }
 }
 

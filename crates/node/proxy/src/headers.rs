@@ -3,20 +3,21 @@
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 
-use http::header::{
-    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE,
-};
+use http::header::{CONNECTION, CONTENT_TYPE, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 use pontoon_routes::table::ProxySettings;
 
 use crate::client::Client;
+use crate::hop_by_hop::{list, remove_hop_by_hop};
 use crate::refusal::Refusal;
 
 static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 static FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 static FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+static ORIGINAL_FOR: HeaderName = HeaderName::from_static("x-original-forwarded-for");
+static ORIGINAL_HOST: HeaderName = HeaderName::from_static("x-original-forwarded-host");
 static REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// The client of a request, as far as trusted proxies tell.
@@ -58,15 +59,6 @@ pub(crate) fn is_trusted(settings: &ProxySettings, peer: IpAddr) -> bool {
 
 pub(crate) fn address_value(address: IpAddr) -> HeaderValue {
     HeaderValue::try_from(address.to_string()).expect("an address is a header's value")
-}
-
-/// The items of a header that is a list. A value that is not text counts as one invalid item.
-fn list<'h>(
-    headers: &'h HeaderMap,
-    name: &HeaderName,
-) -> impl DoubleEndedIterator<Item = &'h str> + use<'h> {
-    let values = headers.get_all(name).into_iter().map(|value| value.to_str().unwrap_or("?"));
-    values.flat_map(|value| value.split(',')).map(str::trim)
 }
 
 /// The host and port that a request is for. Refuses a request that two servers could read in
@@ -134,50 +126,13 @@ pub(crate) fn is_grpc(head: &Parts) -> bool {
     head.version == Version::HTTP_2 && head.headers.get(CONTENT_TYPE).is_some_and(is_grpc)
 }
 
-/// Removes the headers that are about one connection, and those that `is_unwanted` names.
-pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
-    let is_hop_by_hop = |name: &str| {
-        matches!(
-            name,
-            "connection"
-                | "keep-alive"
-                | "proxy-connection"
-                | "te"
-                | "transfer-encoding"
-                | "upgrade"
-                | "http2-settings"
-        )
-    };
-    // Most messages have one such header, or none.
-    let (mut first, mut others) = (None, Vec::new());
-    for name in
-        headers.keys().filter(|name| is_hop_by_hop(name.as_str()) || is_unwanted(name.as_str()))
-    {
-        others.extend(first.replace(name.clone()));
-    }
-    let Some(first) = first else { return };
-    let is_usual =
-        |item: &str| item.eq_ignore_ascii_case("keep-alive") || item.eq_ignore_ascii_case("close");
-    others.extend(
-        list(headers, &CONNECTION)
-            .filter(|item| !is_usual(item))
-            .flat_map(str::parse::<HeaderName>),
-    );
-    if headers.contains_key(TRANSFER_ENCODING) {
-        others.push(CONTENT_LENGTH);
-    }
-    for name in others.iter().chain([&first]) {
-        headers.remove(name);
-    }
-}
-
 /// Whether applications believe a header because they take it for a proxy's. CGI and its heirs read
 /// `_` as `-`.
 fn is_forwarding(name: &str) -> bool {
     if name.contains('_') {
         return is_forwarding(&name.replace('_', "-"));
     }
-    name.starts_with("x-forwarded-")
+    ["x-forwarded-", "x-original-forwarded-", "ssl-client-"].iter().any(|one| name.starts_with(one))
         || matches!(
             name,
             "forwarded" | "x-real-ip" | "x-original-url" | "x-rewrite-url" | "x-scheme"
@@ -193,6 +148,7 @@ pub(crate) fn prepare(
     as_nginx: bool,
 ) {
     let takes_trailers = list(headers, &TE).any(|item| item == "trailers");
+    let originals = as_nginx.then(|| originals(headers));
     remove_hop_by_hop(headers, |name| {
         // Programs would read `Proxy` from the variable HTTP_PROXY. The proxy answers `Expect`.
         matches!(name, "proxy" | "expect" | "proxy-authorization")
@@ -223,7 +179,13 @@ pub(crate) fn prepare(
     headers.insert(&REAL_IP, real);
     headers.entry(&FORWARDED_HOST).or_insert_with(|| authority.clone());
     headers.entry(&FORWARDED_PORT).or_insert(port);
-    if as_nginx {
+    if let Some(originals) = originals {
+        for (name, value) in originals {
+            match value {
+                Some(value) => headers.insert(name, value),
+                None => headers.remove(name),
+            };
+        }
         let id = || HeaderValue::try_from(format!("{:032x}", rand::random::<u128>()));
         headers.entry("x-request-id").or_insert_with(|| id().expect("digits are a header's value"));
         headers.insert("x-forwarded-scheme", scheme.clone());
@@ -232,10 +194,21 @@ pub(crate) fn prepare(
     headers.insert(&FORWARDED_PROTO, scheme);
 }
 
+/// The headers in which ingress-nginx repeats what the client has claimed, with their values.
+fn originals(headers: &HeaderMap) -> [(&'static HeaderName, Option<HeaderValue>); 2] {
+    [(&ORIGINAL_FOR, &FORWARDED_FOR), (&ORIGINAL_HOST, &FORWARDED_HOST)].map(|(original, name)| {
+        (original, headers.contains_key(name).then(|| joined(headers, name, b", ")).flatten())
+    })
+}
+
+fn joined(headers: &HeaderMap, name: &HeaderName, separator: &[u8]) -> Option<HeaderValue> {
+    let values: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
+    HeaderValue::try_from(values.join(separator)).ok()
+}
+
 /// Makes one header of all with this name.
 fn join(headers: &mut HeaderMap, name: &HeaderName, separator: &[u8]) {
-    let values: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
-    if let Ok(joined) = HeaderValue::try_from(values.join(separator)) {
+    if let Some(joined) = joined(headers, name, separator) {
         headers.insert(name, joined);
     }
 }

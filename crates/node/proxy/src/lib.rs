@@ -4,7 +4,7 @@
 //! Each core has a thread with a runtime, its clients and its connections to backends (`worker`),
 //! so that a request never changes its thread. A connection (`connection`) has requests
 //! (`request`), which pass their route's filters (`filters`) and go to an endpoint (`forward`,
-//! `pool`).
+//! `pool`). What nginx accepts and the HTTP libraries do not is mended on its way to them (`edge`).
 
 mod access_log;
 mod body;
@@ -12,10 +12,13 @@ mod client;
 mod connection;
 mod control;
 mod counts;
+mod edge;
 mod filters;
 mod forward;
 mod handle;
 mod headers;
+mod http2;
+mod interim;
 mod mirror;
 mod pool;
 mod prefixed;
@@ -23,9 +26,11 @@ mod process;
 mod refusal;
 mod request;
 mod served;
+mod target;
 #[cfg(test)]
 mod tests;
 mod tunnel;
+mod watchdog;
 mod worker;
 
 pub use access_log::{ACCESS_LOG, ROTATED_ACCESS_LOG};

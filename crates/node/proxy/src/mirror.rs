@@ -32,7 +32,9 @@ pub(crate) fn send<'f>(
         {
             continue;
         }
-        let Some(copy) = forward::copy(request) else { return };
+        let Some(mut copy) = forward::copy(request) else { return };
+        // They would pass its interim responses to the client.
+        copy.extensions_mut().clear();
         let (worker, backend) = (worker.clone(), backend.clone());
         worker.mirrored.update(|count| count + 1);
         tokio::task::spawn_local(async move {

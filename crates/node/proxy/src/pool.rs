@@ -1,10 +1,10 @@
 //! A worker's endpoints, with their health and their idle connections. These belong to the endpoint
 //! and not to a route, so they outlive changes of the table.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,8 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use crate::body::RequestBody;
-use crate::connection::{BUFFER_BYTES, HEAD_BYTES_MAX};
+use crate::edge::{Edge, Exchanges, NextRequest};
+use crate::limits::{BUFFER_BYTES, HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::prefixed::Prefixed;
 use crate::served::Shared;
 
@@ -74,12 +75,14 @@ pub(crate) struct Endpoint {
     idle: RefCell<Vec<(Sender, Protocol, u8)>>,
     /// Since when connections fail, and until when it is avoided.
     failing: Cell<Option<(Instant, Instant)>>,
+    /// Whether the address is one of this node.
+    is_local: OnceCell<bool>,
     /// Notified when its node is lost.
     pub lost: Rc<Notify>,
 }
 
 enum Sender {
-    Http1(http1::SendRequest<RequestBody>),
+    Http1(http1::SendRequest<RequestBody>, NextRequest),
     /// Each request holds a reference, and so does the list of idle connections.
     Http2(Rc<http2::SendRequest<RequestBody>>),
 }
@@ -100,7 +103,10 @@ impl Lease {
         request: Request<RequestBody>,
     ) -> Option<impl Future<Output = Sent> + use<>> {
         Some(match self.sender.as_mut()? {
-            Sender::Http1(sender) => Either::Left(sender.try_send_request(request)),
+            Sender::Http1(sender, next) => {
+                next.announce();
+                Either::Left(sender.try_send_request(request))
+            }
             Sender::Http2(shared) => Either::Right((**shared).clone().try_send_request(request)),
         })
     }
@@ -108,7 +114,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if let Some(sender @ Sender::Http1(_)) = self.sender.take() {
+        if let Some(sender @ Sender::Http1(..)) = self.sender.take() {
             self.endpoint.idle.borrow_mut().push((sender, self.protocol, 0));
         }
     }
@@ -218,6 +224,16 @@ fn is_pod(settings: &ProxySettings, address: IpAddr) -> bool {
     settings.pod_range.is_some_and(|range| range.contains(&address))
 }
 
+/// Whether this node has an address: only then can it be the source of a route to itself. No packet
+/// is sent.
+fn is_local(address: IpAddr) -> bool {
+    // With `ip_nonlocal_bind`, IPv6 takes any source, but by itself it chooses the destination.
+    let source = if address.is_ipv4() { address } else { Ipv6Addr::UNSPECIFIED.into() };
+    let chosen = UdpSocket::bind((source, 0))
+        .and_then(|socket| socket.connect((address, 1)).and_then(|()| socket.local_addr()));
+    chosen.is_ok_and(|chosen| chosen.ip() == address)
+}
+
 impl Upstream {
     /// The endpoint with this cookie, or the next in turn; one that is avoided only for lack of
     /// others.
@@ -247,8 +263,14 @@ impl Endpoint {
         let text = address.to_string();
         let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
         let cookie = digest.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
-        let (idle, failing, lost) = Default::default();
-        Rc::new(Self { address, name, text, cookie, idle, failing, lost })
+        let (idle, failing, is_local, lost) = Default::default();
+        Rc::new(Self { address, name, text, cookie, idle, failing, is_local, lost })
+    }
+
+    /// Whether a tenant's DNS name may lead here.
+    pub(crate) fn may_be_published(&self, tenant: &str, settings: &ProxySettings) -> bool {
+        let is_local = self.is_local.get_or_init(|| is_local(self.address.ip().to_canonical()));
+        settings.may_publish(tenant, self.address, *is_local)
     }
 
     fn is_avoided(&self) -> bool {
@@ -272,13 +294,13 @@ impl Endpoint {
         let mut idle = self.idle.borrow_mut();
         // Some servers close each connection after its response.
         while idle
-            .pop_if(|(sender, ..)| matches!(sender, Sender::Http1(one) if one.is_closed()))
+            .pop_if(|(sender, ..)| matches!(sender, Sender::Http1(one, _) if one.is_closed()))
             .is_some()
         {}
         let is_free = |(sender, of, _): &(Sender, Protocol, u8)| {
             *of == protocol
                 && match sender {
-                    Sender::Http1(sender) => sender.is_ready(),
+                    Sender::Http1(sender, _) => sender.is_ready(),
                     Sender::Http2(shared) => {
                         !shared.is_closed() && Rc::strong_count(shared) <= STREAMS_MAX
                     }
@@ -347,22 +369,30 @@ impl Endpoint {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         is_http2: bool,
     ) -> io::Result<Sender> {
-        let (stream, executor) = (TokioIo::new(stream), UntilLost(self.lost.clone()));
+        let executor = UntilLost(self.lost.clone());
         if is_http2 {
             let mut builder = http2::Builder::new(executor.clone());
             builder.max_send_buf_size(BUFFER_BYTES).max_header_list_size(HEAD_BYTES_MAX as u32);
             // A slow client must not use up the window that it shares with others.
             builder.initial_stream_window_size(2 * BUFFER_BYTES as u32);
             builder.initial_connection_window_size((2 * BUFFER_BYTES * (STREAMS_MAX + 1)) as u32);
-            let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
+            let handshake = builder.handshake(TokioIo::new(stream));
+            let (sender, connection) = handshake.await.map_err(io::Error::other)?;
             executor.execute(connection);
             return Ok(Sender::Http2(Rc::new(sender)));
         }
         let mut builder = http1::Builder::new();
         builder.max_buf_size(BUFFER_BYTES).max_header_size(HEAD_BYTES_MAX).title_case_headers(true);
+        builder.max_headers(HEADERS_MAX).preserve_header_case(true).writev(true);
+        // The client gets each header in its correct form, or not at all.
+        builder.allow_spaces_after_header_name_in_responses(true);
+        builder.allow_obsolete_multiline_headers_in_responses(true);
+        builder.ignore_invalid_headers_in_responses(true);
+        let (exchanges, next) = Exchanges::new();
+        let stream = TokioIo::new(Edge::new(stream, exchanges));
         let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
         executor.execute(connection.with_upgrades());
-        Ok(Sender::Http1(sender))
+        Ok(Sender::Http1(sender, next))
     }
 }
 
@@ -380,5 +410,16 @@ impl<F: Future + 'static> Executor<F> for UntilLost {
                 () = lost.notified() => {}
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_addresses_of_the_node_are_known() {
+        assert!(is_local([127, 0, 0, 2].into()));
+        assert!(!is_local([203, 0, 113, 1].into()));
     }
 }

@@ -111,9 +111,17 @@ async fn obey(mut daemon: UnixStream, binary: String, shared: Arc<Shared>) -> io
                 control::send(&mut daemon, &counts, &Listeners::new()).await?;
                 continue;
             }
+            (Order::Check, _) => workers_run(&shared).await,
             (Order::Exit, _) => std::process::exit(0),
         }
         control::send(&mut daemon, &(), &Listeners::new()).await?;
+    }
+}
+
+/// Returns when no worker has missed a sweep.
+async fn workers_run(shared: &Shared) {
+    while shared.workers.iter().any(|one| one.swept_at().elapsed() > 2 * worker::SWEEP_INTERVAL) {
+        tokio::time::sleep(PAUSE).await;
     }
 }
 

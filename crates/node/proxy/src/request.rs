@@ -11,7 +11,6 @@ use http::header::{CONNECTION, EXPECT, SERVER, SET_COOKIE, UPGRADE};
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
-use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use pontoon_routes::path::RequestPath;
 use pontoon_routes::table::{
@@ -21,7 +20,7 @@ use pontoon_routes::table::{
 use tokio::time::{Instant, timeout_at};
 
 use crate::access_log::Exchange;
-use crate::body::{self, Content, Download, RequestBody, ResponseBody};
+use crate::body::{self, ClientBody, Content, Download, RequestBody, ResponseBody};
 use crate::client::Client;
 use crate::counts::CountedRequest;
 use crate::filters::{self, Routed};
@@ -30,6 +29,7 @@ use crate::headers::{self, Origin};
 use crate::mirror;
 use crate::refusal::Refusal;
 use crate::served::{OF_INGRESSES, Served};
+use crate::target;
 use crate::tunnel::Upgrade;
 
 /// What filters do to whatever response there is.
@@ -50,7 +50,7 @@ struct Choice<'t> {
 
 pub(crate) async fn handle(
     client: Rc<Client>,
-    request: Request<Incoming>,
+    request: Request<ClientBody>,
 ) -> Result<Response<ResponseBody>, Infallible> {
     let served = client.worker.served();
     let mut exchange = Exchange::begin(client.clone(), served.table.settings.access_log);
@@ -67,7 +67,7 @@ pub(crate) async fn handle(
                 body::discard(body);
             }
             exchange.error = std::mem::take(&mut refusal.reason);
-            // With HTTP/2, hyper would send the body.
+            // With HTTP/2, the body would be sent.
             refusal
                 .into_response()
                 .map(|body| Content::Own(if is_head { Bytes::new() } else { body }))
@@ -90,7 +90,7 @@ pub(crate) async fn handle(
 async fn serve<'t>(
     served: &'t Served,
     mut head: Parts,
-    body: &mut Option<Incoming>,
+    body: &mut Option<ClientBody>,
     added: &mut Additions<'t>,
     exchange: &mut Exchange,
     counted: &mut CountedRequest,
@@ -102,12 +102,14 @@ async fn serve<'t>(
         _ => origin.address.to_string().into(),
     };
     exchange.note("client", &address);
-    exchange.note_request(&head);
+    let plain_uri = target::percent_encoded(&head.uri);
+    exchange.note_request(&head.method, plain_uri.as_ref().unwrap_or(&head.uri));
     let authority = headers::authority(&head)?;
     let host = headers::host_name(&authority).ok_or(Refusal::bad_request("the host is invalid"))?;
     exchange.note("host", &host);
-    let uri = std::mem::take(&mut head.uri);
-    let path = RequestPath::parse(uri.path()).ok_or(Refusal::bad_request("the path is invalid"))?;
+    let sent_uri = std::mem::take(&mut head.uri);
+    let uri = plain_uri.as_ref().unwrap_or(&sent_uri);
+    let path = read_path(table, uri)?;
     let asked = RequestHead {
         host: &host,
         address: served.own_address(client.local_address),
@@ -133,6 +135,7 @@ async fn serve<'t>(
         host: &host,
         path: &path,
         query: uri.query(),
+        sent_query: sent_uri.query(),
     };
     let upgrade = headers::upgrade(&head);
     let on_upgrade = upgrade.as_ref().and_then(|_| head.extensions.remove::<OnUpgrade>());
@@ -140,7 +143,7 @@ async fn serve<'t>(
     headers::prepare(&mut head.headers, &client, origin, &authority, as_nginx);
     let target =
         filters::apply(&routed, choice.filters(), &mut head.headers, &mut added.headers).await?;
-    head.uri = backend_uri(&routed, &uri, target)?;
+    head.uri = backend_uri(&routed, uri, &sent_uri, target)?;
     if let Some(protocol) = upgrade {
         head.headers.insert(UPGRADE, protocol);
         head.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
@@ -155,12 +158,24 @@ async fn serve<'t>(
     Ok(response)
 }
 
-/// The path and query for the backend. `target` is what filters have made of those in `uri`.
-fn backend_uri(routed: &Routed<'_>, uri: &Uri, target: Option<String>) -> Result<Uri, Refusal> {
-    let path = &*routed.path.encoded;
-    let unchanged = uri
-        .path_and_query()
-        .filter(|same| target.is_none() && same.as_str().starts_with(path) && path == uri.path());
+fn read_path<'u>(table: &RouteTable, uri: &'u Uri) -> Result<RequestPath<'u>, Refusal> {
+    let path = match table.settings.normalizes_paths {
+        true => RequestPath::parse_normalized(uri.path()),
+        false => RequestPath::parse(uri.path()),
+    };
+    path.ok_or(Refusal::bad_request("the path is invalid"))
+}
+
+/// The path and query for the backend: those that were `sent`, unless the path of `uri` was
+/// normalized, or filters have made a `target` of it.
+fn backend_uri(
+    routed: &Routed<'_>,
+    uri: &Uri,
+    sent: &Uri,
+    target: Option<String>,
+) -> Result<Uri, Refusal> {
+    let is_same = target.is_none() && routed.path.sent == uri.path();
+    let unchanged = sent.path_and_query().filter(|same| is_same && same.as_str().starts_with('/'));
     Ok(Uri::from(match unchanged {
         Some(same) => same.clone(),
         None => PathAndQuery::try_from(target.unwrap_or_else(|| routed.path_and_query()))
@@ -236,7 +251,7 @@ async fn pass_on(
     client: &Client,
     choice: &Choice<'_>,
     head: Parts,
-    body: &mut Option<Incoming>,
+    body: &mut Option<ClientBody>,
     counted: &mut CountedRequest,
 ) -> Result<Response<Download>, Refusal> {
     let Choice { route, backend, cookie, is_grpc } = choice;

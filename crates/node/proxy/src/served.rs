@@ -4,7 +4,8 @@ use std::collections::HashSet;
 use std::io;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use imbl::{OrdMap, OrdSet};
 use pontoon_routes::certificate::{CertificateInfo, describe};
@@ -61,6 +62,14 @@ pub(crate) struct WorkerSlot {
     pub connections: AtomicUsize,
     /// Takes connections that another worker has accepted.
     pub inbox: mpsc::UnboundedSender<Accepted>,
+    /// Shows that it does not hang.
+    pub swept_at: Mutex<Instant>,
+}
+
+impl WorkerSlot {
+    pub(crate) fn swept_at(&self) -> MutexGuard<'_, Instant> {
+        self.swept_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 pub(crate) struct Shared {

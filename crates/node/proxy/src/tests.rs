@@ -2,9 +2,11 @@
 
 mod abuse;
 mod counting;
+mod edges;
 mod filters;
 mod forwarding;
 mod gateways;
+mod nginx;
 mod protocols;
 
 use std::collections::BTreeSet;
@@ -53,6 +55,8 @@ struct Setup {
     secrets: Vec<Value>,
     /// Those of every Service.
     endpoints: Vec<SocketAddr>,
+    /// The name and the port, if every Service is an ExternalName.
+    external: Option<(String, u16)>,
     settings: ProxySettings,
 }
 
@@ -75,8 +79,11 @@ impl Setup {
     }
 
     fn start(self) -> Proxy {
-        let backend =
-            |_: &ServicePort| Backend { endpoints: self.endpoints.clone(), ..Backend::default() };
+        let backend = |_: &ServicePort| Backend {
+            endpoints: self.endpoints.clone(),
+            external: self.external.clone(),
+            ..Backend::default()
+        };
         let mut compiler = Compiler::default();
         compiler.update(
             &by_name(&self.ingresses),

@@ -8,9 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, getrlimit};
 use tokio::net::{TcpListener, TcpStream};
@@ -71,7 +71,10 @@ impl Drop for Registration {
 pub(crate) fn start(count: usize, logs: &Path) -> io::Result<Arc<Shared>> {
     let (slots, inboxes): (Vec<_>, Vec<_>) = (0..count)
         .map(|_| mpsc::unbounded_channel())
-        .map(|(inbox, receiver)| (WorkerSlot { connections: AtomicUsize::new(0), inbox }, receiver))
+        .map(|(inbox, receiver)| {
+            let (connections, swept_at) = (AtomicUsize::new(0), Mutex::new(Instant::now()));
+            (WorkerSlot { connections, inbox, swept_at }, receiver)
+        })
         .unzip();
     let shared = Arc::new(Shared::new(slots, LogWriter::start(logs)?)?);
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
@@ -220,6 +223,7 @@ impl Worker {
     }
 
     fn sweep(&self) {
+        *self.slot().swept_at() = Instant::now();
         let is_draining = self.served.borrow().is_draining;
         for client in self.clients.borrow().values() {
             if client.activity.tick(is_draining) {
@@ -246,16 +250,6 @@ fn largest_beyond<T>(limit: usize, items: impl Iterator<Item = (usize, T)>) -> V
         total > limit
     });
     beyond.map(|(_, item)| item).collect()
-}
-
-/// Runs hyper's tasks on the current worker.
-#[derive(Clone, Copy)]
-pub(crate) struct LocalExecutor;
-
-impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
-    fn execute(&self, future: F) {
-        spawn_local(future);
-    }
 }
 
 #[cfg(test)]

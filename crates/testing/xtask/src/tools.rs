@@ -61,7 +61,7 @@ pub(crate) fn set_up(workspace: &Workspace, report: &Report) -> Result<Tools> {
     attempt("system packages", system::install_missing());
     attempt("Consul and Docker 20.10", debian::unpack_debian11(workspace, &bin));
     attempt(
-        "busybox, docker-registry, etcd, knot, pebble, promtool, protoc, sshd",
+        "busybox, docker-registry, etcd, knot, nginx, pebble, promtool, protoc, sshd",
         debian::unpack_debian12(workspace, &bin),
     );
     attempt("the images of the examples", debian::make_images(workspace));

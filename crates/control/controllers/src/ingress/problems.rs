@@ -10,8 +10,9 @@ use k8s_openapi::api::core::v1::{Secret, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, Key};
-use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, LABEL_INGRESS};
+use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, CLUSTER_DOMAIN, LABEL_INGRESS};
 use pontoon_model::resource::SECRETS;
+use pontoon_model::settings::INGRESS_CROSS_NAMESPACE;
 use pontoon_routes::certificate::inspect;
 use pontoon_routes::ingress::{HostTls, Site, age_on, assemble};
 use pontoon_routes::table::ANY_HOST;
@@ -46,8 +47,12 @@ pub fn closes_all_routes(problem: &str) -> bool {
 #[must_use]
 pub fn closed_route_on<'c>(cache: &'c Cache, namespace: &str, host: &str) -> Option<&'c str> {
     let ingresses = served(cache, &Relation::Host(host.to_owned()));
-    let own = ingresses.filter(|ingress| ingress.metadata.namespace.as_deref() == Some(namespace));
-    own.flat_map(|ingress| written(ingress)).find(|problem| reason(problem) == "RouteClosed")
+    let mut own =
+        ingresses.filter(|ingress| ingress.metadata.namespace.as_deref() == Some(namespace));
+    own.find_map(|ingress| {
+        let closed = written(ingress).into_iter().find(|problem| reason(problem) == "RouteClosed");
+        closed.or_else(|| site(cache, ingress).is_in_maintenance().then_some("maintenance is on"))
+    })
 }
 
 /// The problems in an Ingress's annotation.
@@ -116,10 +121,26 @@ pub(super) fn find(
             Some(service) if is_external(service) && port.port.parse::<u16>().is_ok() => None,
             Some(_) => Some(format!("the Service {name} has no TCP port {}", port.port)),
         });
+        problems.extend(crossing(cache, namespace, name));
     }
     problems.extend(of_nodes(cache));
     let mut seen = BTreeSet::new();
     problems.iter().map(|text| line(text)).filter(|line| seen.insert(line.clone())).collect()
+}
+
+/// The problem of an ExternalName whose name tells that it leads to another namespace. The proxy
+/// judges by the address, and so also refuses other names.
+fn crossing(cache: &Cache, namespace: &str, name: &str) -> Option<String> {
+    let spec = cache.get::<Service>(Some(namespace), name)?.spec.as_ref()?;
+    let target = spec.external_name.as_deref()?.trim_end_matches('.');
+    let other = target.strip_suffix(CLUSTER_DOMAIN)?.strip_suffix(".svc.")?.rsplit('.').next()?;
+    (other != namespace && !INGRESS_CROSS_NAMESPACE.is_on(cache.setting_annotations())).then(|| {
+        format!(
+            "the Service {name} leads to the namespace {other}, so its requests are refused; \
+             create the Ingress there, or see the setting {}",
+            INGRESS_CROSS_NAMESPACE.name
+        )
+    })
 }
 
 fn line(text: &str) -> String {

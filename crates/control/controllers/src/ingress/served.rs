@@ -14,7 +14,7 @@ use pontoon_model::names::{
 };
 use pontoon_model::object::newest_marked;
 use pontoon_model::resource;
-use pontoon_model::settings::INGRESS;
+use pontoon_model::settings::{INGRESS, INGRESS_CROSS_NAMESPACE};
 use pontoon_routes::claim::Claim;
 use pontoon_routes::gateway::CONDITION_PORTS_IN_USE;
 use pontoon_routes::ingress::{NGINX_CLASS, References, Site, claim_of, class_of};
@@ -44,7 +44,8 @@ pub fn is_served(cache: &Cache, ingress: &Ingress) -> bool {
 #[must_use]
 pub fn changes_classes(change: &CacheChange) -> bool {
     let is_on = |state: &Option<Arc<CachedObject>>| {
-        INGRESS.is_on(state.as_ref().map(|entry| &entry.meta().annotations))
+        let annotations = state.as_ref().map(|entry| &entry.meta().annotations);
+        [INGRESS, INGRESS_CROSS_NAMESPACE].map(|setting| setting.is_on(annotations))
     };
     let is_system = change.key.is(resource::NAMESPACES) && change.key.name == NAMESPACE_SYSTEM;
     change.key.is(resource::INGRESS_CLASSES)

@@ -105,9 +105,12 @@ fn redirect(change: &UrlChange) -> Result<Filter, String> {
         Some(other) => return Err(format!("the scheme {other} is not supported")),
     };
     let host = change.hostname.as_deref().map_or(Ok(Part::Host), host)?;
-    let path = change.path.as_ref().map_or(Ok(Part::Path), path)?;
+    let target = match &change.path {
+        Some(change) => vec![path(change)?, Part::QueryMark, Part::Query],
+        None => vec![Part::PathAndQuery],
+    };
     let separator = Part::Text("://".to_owned());
-    let location = vec![scheme, separator, host, port, path, Part::QueryMark, Part::Query];
+    let location = [vec![scheme, separator, host, port], target].concat();
     Ok(Filter::Redirect { status, location: Template(location) })
 }
 

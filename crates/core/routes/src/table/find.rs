@@ -98,7 +98,9 @@ impl PartialEq for Pattern {
 }
 
 impl PathMatch {
-    fn matches(&self, path: &str) -> bool {
+    /// Whether it has this path.
+    #[must_use]
+    pub fn matches(&self, path: &str) -> bool {
         match self {
             Self::Exact(exact) => path == exact,
             Self::Prefix(prefix) => path
@@ -308,9 +310,14 @@ impl RouteTable {
     pub fn find(&self, request: &RequestHead<'_>, path: &RequestPath<'_>) -> Found<'_> {
         let route_of = |path: &str| self.route_of(request, path);
         let Some(route) = route_of(&path.decoded) else { return Found::Nothing };
-        let is_other =
-            |other: &Arc<Route>| other.filters != route.filters || other.backends != route.backends;
-        match path.lenient.iter().filter_map(|path| route_of(path)).any(is_other) {
+        // With such segments, a reading that has no route may be what the owner has not published.
+        let needs_route = path.has_dots || !path.is_normal();
+        let is_other = |reading: &String| {
+            route_of(reading).map_or(needs_route, |other| {
+                other.filters != route.filters || other.backends != route.backends
+            })
+        };
+        match path.readings.iter().any(is_other) {
             true => Found::Ambiguous,
             false => Found::Route(route),
         }

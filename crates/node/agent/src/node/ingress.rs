@@ -1,5 +1,6 @@
 //! Keeps the node's proxy running while there are routes, and its table up to date.
 
+mod borders;
 mod ports;
 mod table;
 mod traffic;
@@ -29,6 +30,8 @@ pub(crate) use traffic::IngressTraffic;
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(50), Duration::from_secs(5));
 /// How often a port that another has is checked.
 const PORT_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the proxy must show that it works.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The task that keeps the proxy.
 pub(crate) struct ProxyKeeper {
@@ -56,6 +59,8 @@ struct Proxies {
     traffic: IngressTraffic,
     /// When the current one is asked for its metrics.
     count_at: Instant,
+    /// When it is asked whether it works.
+    check_at: Instant,
 }
 
 impl ProxyKeeper {
@@ -71,6 +76,7 @@ impl ProxyKeeper {
             has_served: false,
             traffic: self.traffic.clone(),
             count_at: Instant::now(),
+            check_at: Instant::now(),
         };
         let _series = self.traffic.register();
         let mut source = TableSource::default();
@@ -88,12 +94,13 @@ impl ProxyKeeper {
                     Ok(lacking) => {
                         let must_check_ports =
                             lacking.set(&self.problems) || proxies.ports.is_waiting();
-                        let count_at = proxies.count_at;
+                        let (count_at, check_at) = (proxies.count_at, proxies.check_at);
                         tokio::select! {
                             changed = self.assignments.changed() => if changed.is_err() { return } else { continue },
                             Ok(()) = self.published.changed() => continue,
                             () = tokio::time::sleep(PORT_INTERVAL), if must_check_ports => continue,
                             () = tokio::time::sleep_until(count_at), if proxies.has_counts() => continue,
+                            () = tokio::time::sleep_until(check_at), if proxies.current.is_some() => continue,
                             () = proxies.ended() => io::Error::other("it has ended"),
                         }
                     }
@@ -132,6 +139,10 @@ impl Proxies {
     ) -> io::Result<PortProblems> {
         if !self.are_found {
             self.find().await?;
+        }
+        if let Some(proxy) = self.current.as_mut().filter(|_| self.check_at <= Instant::now()) {
+            proxy.check().await?;
+            self.check_at = Instant::now() + CHECK_INTERVAL;
         }
         // A proxy that runs may know more than the assignments from the disk.
         let is_running = self.current.is_some() || !self.former.is_empty();

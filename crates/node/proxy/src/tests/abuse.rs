@@ -1,5 +1,7 @@
 //! Requests that are made to pass a route's rules, or to use up the proxy.
 
+use pontoon_routes::table::{ProxySettings, Tenant};
+
 use super::{Setup, echo, eventually, ingress, server};
 
 const HIDDEN: &str = "GET /admin HTTP/1.1\r\nHost: a.test\r\n\r\n";
@@ -83,13 +85,23 @@ fn no_spelling_of_a_path_passes_its_rules() {
         "/../admin",
         "/a/%00/../../admin",
         "http://a.test/admin",
+        "/admin/../a",
+        "/admin/%2e%2e/a",
+        "/a/../admin/%2e%2e/b",
+        "/admin//../a",
+        "//a/admin",
+        "/\\a/admin",
+        "/a%2F..%2Fadmin",
+        "/</../admin",
+        "/admin?<",
     ] {
         let status = proxy.get(path, "").status();
         assert!([400, 403].contains(&status), "{path}: {status}");
     }
     assert!(paths.lock().unwrap().is_empty());
     for (sent, got) in [
-        ("/admin/../a//b?c=/../d", "/a/b?c=/../d"),
+        ("/a/../b//c/./d?e=/../admin", "/a/../b//c/./d?e=/../admin"),
+        ("/files/a/..%2Fb", "/files/a/..%2Fb"),
         ("/api/projects/a%2Fb", "/api/projects/a%2Fb"),
         ("/administer", "/administer"),
     ] {
@@ -98,13 +110,56 @@ fn no_spelling_of_a_path_passes_its_rules() {
 }
 
 #[test]
+fn no_spelling_of_a_path_leaves_what_is_published() {
+    let (backend, paths) = echo();
+    let proxy = Setup::new(backend, &[ingress("a", "a.test/public", &[])]).start();
+    for path in ["/admin/../public", "/public/..%2Fadmin", "/public/..;/admin", "//public/admin"] {
+        assert_eq!(proxy.get(path, "").status(), 400, "{path}");
+    }
+    assert!(paths.lock().unwrap().is_empty());
+    assert_eq!(proxy.get("/public//a/../b", "").echoed().word(1), "/public//a/../b");
+}
+
+#[test]
+fn a_setting_normalizes_the_paths_for_backends() {
+    let mut setup = guarded(echo().0);
+    setup.settings.normalizes_paths = true;
+    let proxy = setup.start();
+    assert_eq!(proxy.get("/admin/../a//b?c=/../d", "").echoed().word(1), "/a/b?c=/../d");
+    assert_eq!(["//admin", "/a/..%2Fb"].map(|path| proxy.get(path, "").status()), [403, 400]);
+}
+
+#[test]
+fn an_external_name_leads_to_no_other_tenant() {
+    let (backend, paths) = echo();
+    let status = |name: &str, change: &dyn Fn(&mut ProxySettings)| {
+        let mut setup = Setup::plain(backend, &[]);
+        setup.external = Some((name.to_owned(), backend.port()));
+        change(&mut setup.settings);
+        setup.start().get("/", "").status()
+    };
+    let owned_by = |tenant: &'static str| {
+        move |settings: &mut ProxySettings| {
+            let own = Tenant { addresses: [backend.ip()].into(), ..Tenant::default() };
+            settings.borders.tenants.insert(tenant.to_owned(), own);
+        }
+    };
+    for name in ["127.0.0.1", "::ffff:127.0.0.1"] {
+        assert_eq!(status(name, &owned_by("other")), 502);
+    }
+    assert!(paths.lock().unwrap().is_empty());
+    assert_eq!(status("127.0.0.1", &owned_by("default")), 200);
+    assert_eq!(status("127.0.0.1", &|settings| settings.borders.are_open = true), 200);
+}
+
+#[test]
 fn heads_have_a_limit() {
     let proxy = Setup::plain(echo().0, &[]).start();
     let cookie = |bytes| format!("Cookie: {}\r\n", "a".repeat(bytes));
     assert_eq!(proxy.get("/", &cookie(60_000)).status(), 200);
     assert_eq!(proxy.get("/", &cookie(70_000)).status(), 431);
-    assert_eq!(proxy.get("/", &"A: b\r\n".repeat(90)).status(), 200);
-    assert_eq!(proxy.get("/", &"A: b\r\n".repeat(110)).status(), 431);
+    assert_eq!(proxy.get("/", &"A: b\r\n".repeat(490)).status(), 200);
+    assert_eq!(proxy.get("/", &"A: b\r\n".repeat(510)).status(), 431);
     assert!([414, 431].contains(&proxy.get(&"/a".repeat(35_000), "").status()));
 }
 

@@ -22,10 +22,42 @@ fn a_rewrite_keeps_captures_as_text() {
 }
 
 #[test]
+fn a_rewrite_keeps_slashes_and_brings_no_dots() {
+    let mut site = ingress("a", "a.test/app(.*)", &[("rewrite-target", "/public/$1")]);
+    let proxy = Setup::new(echo().0, &[site.clone()]).start();
+    for (sent, got) in [("/appa//b?c=<", "/public/a//b?c=<"), ("/appa/b/../c", "/public/a/c")] {
+        assert_eq!(proxy.get(sent, "").echoed().word(1), got);
+    }
+    for path in ["/app../a", "/app..%2Fa", "/app..//a", "/app..;/a", "/app/../../a", "//app"] {
+        assert_eq!(proxy.get(path, "").status(), 400, "{path}");
+    }
+
+    site["spec"]["ingressClassName"] = json!("nginx");
+    let proxy = Setup::new(echo().0, &[site]).start();
+    assert_eq!(proxy.get("/appa//b", "").echoed().word(1), "/public/a/b");
+}
+
+#[test]
+fn the_server_that_decides_must_admit_both_forms_of_a_path() {
+    let judge = server(|mut peer| {
+        while let Some(request) = peer.read() {
+            let is_public = request.headers("x-original-uri")[0].starts_with("/public/");
+            peer.respond(if is_public { 200 } else { 403 }, "", "");
+        }
+    });
+    let proxy = Setup::plain(echo().0, &[("auth-url", &format!("http://{judge}/"))]).start();
+    let paths = ["/public/../admin", "/admin/../public/a", "/public/..%2Fadmin"];
+    assert_eq!(paths.map(|path| proxy.get(path, "").status()), [403, 403, 400]);
+    assert_eq!(proxy.get("/public/a//b", "").echoed().word(1), "/public/a//b");
+}
+
+#[test]
 fn redirects_name_their_location() {
     for (annotation, path, status, location) in [
         (("force-ssl-redirect", "true"), "/a?b", 308, "https://a.test/a?b"),
         (("permanent-redirect", "https://b.test$request_uri"), "/a?b", 301, "https://b.test/a?b"),
+        (("force-ssl-redirect", "true"), "/a//b?<", 308, "https://a.test/a//b?%3C"),
+        (("permanent-redirect", "$request_uri/"), "//b.test", 301, "/b.test/"),
         (("app-root", "/app"), "/", 302, "/app"),
     ] {
         let response = Setup::plain(echo().0, &[annotation]).start().get(path, "");

@@ -46,6 +46,24 @@ fn only_trusted_proxies_name_the_client() {
 }
 
 #[test]
+fn only_trusted_proxies_vouch_for_a_certificate() {
+    let sent = "SSL-Client-Verify: SUCCESS\r\nssl_client_cert: a\r\n\
+        X-Original-Forwarded-For: 192.0.2.1\r\nX-Forwarded-For: 192.0.2.2\r\n";
+    for (class, trusted, verify, original) in [
+        ("pontoon", "127.0.0.2", &[][..], &[][..]),
+        ("nginx", "127.0.0.2", &[], &["192.0.2.2"]),
+        ("pontoon", "127.0.0.1", &["SUCCESS"], &["192.0.2.1"]),
+    ] {
+        let mut setup = Setup::plain(echo().0, &[]).trusting(trusted, trusted);
+        setup.ingresses[0]["spec"]["ingressClassName"] = class.into();
+        let got = setup.start().get("/", sent).echoed();
+        assert_eq!(got.headers("ssl-client-verify"), verify);
+        assert_eq!(got.headers("x-original-forwarded-for"), original);
+        assert!(got.headers("ssl_client_cert").is_empty());
+    }
+}
+
+#[test]
 fn only_trusted_proxies_speak_the_proxy_protocol() {
     let text = b"PROXY TCP4 192.0.2.7 192.0.2.8 1000 80\r\n";
     let binary = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x07\xc0\0\x02\x08\x03\xe8\0\x50";
@@ -145,7 +163,7 @@ fn the_access_log_is_json_without_queries() {
     let read = || std::fs::read_to_string(proxy.logs.path().join(ACCESS_LOG)).ok();
     let line = eventually(|| read().filter(|text| text.ends_with('\n')));
     let entry: Value = serde_json::from_str(&line).unwrap();
-    assert_eq!((&entry["host"], &entry["path"]), (&"a.test".into(), &"/a\"b".into()));
+    assert_eq!((&entry["host"], &entry["path"]), (&"a.test".into(), &"/a%22b".into()));
     assert_eq!((&entry["status"], &entry["ingress"]), (&200.into(), &"default/a".into()));
     assert!(!line.contains("secret"));
 }

@@ -67,6 +67,8 @@ fn a_prefix_is_replaced_and_the_rest_keeps_its_encoding() {
         ("/x/", "/%61/b%2Fc?q", "/x/b%2Fc?q"),
         ("/x", "/a/", "/x/"),
         ("/x", "/a", "/x"),
+        ("/x", "/a/b//c", "/x/b//c"),
+        ("/x", "/a/b/../c", "/x/c"),
         ("/", "/a", "/"),
         ("", "/a/b", "/b"),
     ] {

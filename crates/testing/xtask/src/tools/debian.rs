@@ -9,7 +9,7 @@ use super::{link, wrap};
 use crate::command::{self, CommandExt, quote};
 use crate::workspace::Workspace;
 
-const DEBIAN12_PACKAGES: [&str; 22] = [
+const DEBIAN12_PACKAGES: [&str; 24] = [
     "busybox-static",
     "docker-registry",
     "etcd-client",
@@ -25,6 +25,9 @@ const DEBIAN12_PACKAGES: [&str; 22] = [
     "openssh-server",
     "libssl3",
     "libwrap0",
+    // The peer of the proxy, which also needs libssl3.
+    "nginx",
+    "libpcre2-8-0",
     // An ACME server, and a DNS server with those of its libraries that a system may lack.
     "pebble",
     "knot",
@@ -47,7 +50,8 @@ const PLAIN_PROGRAMS: [&str; 7] = [
     "usr/bin/pebble-challtestsrv",
     "usr/bin/promtool",
 ];
-const PROGRAMS_WITH_LIBRARIES: [&str; 3] = ["usr/bin/protoc", "usr/sbin/knotd", "usr/sbin/sshd"];
+const PROGRAMS_WITH_LIBRARIES: [&str; 4] =
+    ["usr/bin/protoc", "usr/sbin/knotd", "usr/sbin/nginx", "usr/sbin/sshd"];
 
 /// Gets Consul 1.8.7, and the last Docker engine that can keep its networks in Consul.
 pub(super) fn unpack_debian11(workspace: &Workspace, bin: &Path) -> Result<()> {

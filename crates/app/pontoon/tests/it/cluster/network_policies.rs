@@ -203,28 +203,62 @@ fn proxies_reach_only_the_ports_that_an_ingress_names(pods: &Pods) {
     let gateway = pods.members[1].gateway().to_string();
     assert_eq!(pods.explain(&gateway, "x/p", "8080")["allowed"], true);
     assert_eq!(pods.explain(&gateway, "x/p", "9000")["allowed"], false);
-    // Another namespace's Ingress opens no other port, not even at the pod's own node.
-    let external = json!({"type": "ExternalName", "externalName": format!("{}.x.pod.cluster.local", server.to_string().replace('.', "-"))});
-    world.api_create(
-        "a",
-        "/api/v1/namespaces/y/services",
-        &json!({"metadata": {"name": "detour"}, "spec": external}),
-    );
-    let detours = path.replace("/x/", "/y/");
-    for (port, status) in [(8080, 200), (9000, 504)] {
-        let host = format!("port-{port}.test");
-        let backend = json!({"service": {"name": "detour", "port": {"number": port}}});
-        let paths = json!([{"path": "/", "pathType": "Prefix", "backend": backend}]);
-        let meta = json!({"name": host, "annotations": {"nginx.ingress.kubernetes.io/proxy-connect-timeout": "1"}});
-        world.api_create("a", &detours, &json!({"metadata": meta, "spec": {"rules": [{"host": host, "http": {"paths": paths}}]}}));
-        wait_until(&format!("{host} answers {status}"), || {
-            let stream = TcpStream::connect((world.address("a"), 80)).ok()?;
-            (send_request(stream, &host, "GET", "/", "").ok()?.0 == status).then_some(())
-        });
-    }
-    for path in [path, &detours] {
+    external_names_stay_in_their_namespace(pods);
+    for path in [path, &path.replace("/x/", "/y/")] {
         assert_eq!(world.api_request("a", "DELETE", path, &Value::Null).unwrap().0, 200);
     }
+}
+
+/// Needs the Ingress that leads to port 8080 of the pod `x/p`.
+fn external_names_stay_in_their_namespace(pods: &Pods) {
+    let (world, server) = (&pods.world, pods.members[0].address);
+    let publish = |namespace: &str, name: &str, target: &str, port: u16| {
+        let spec = json!({"type": "ExternalName", "externalName": target});
+        let services = format!("/api/v1/namespaces/{namespace}/services");
+        world.api_create("a", &services, &json!({"metadata": {"name": name}, "spec": spec}));
+        let backend = json!({"service": {"name": name, "port": {"number": port}}});
+        let paths = json!([{"path": "/", "pathType": "Prefix", "backend": backend}]);
+        let rules = json!([{"host": format!("{name}.test"), "http": {"paths": paths}}]);
+        let timeout = json!({"nginx.ingress.kubernetes.io/proxy-connect-timeout": "1"});
+        let meta = json!({"name": name, "annotations": timeout});
+        let ingresses = format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/ingresses");
+        world.api_create("a", &ingresses, &json!({"metadata": meta, "spec": {"rules": rules}}));
+    };
+    let wait_for = |name: &str, status: u16| {
+        wait_until(&format!("{name}.test answers {status}"), || {
+            let stream = TcpStream::connect((world.address("a"), 80)).ok()?;
+            let response = send_request(stream, &format!("{name}.test"), "GET", "/", "").ok()?;
+            (response.0 == status).then_some(())
+        });
+    };
+    let of_pod = format!("{}.x.pod.cluster.local", server.to_string().replace('.', "-"));
+    let detours = [
+        ("by-name", "p.x.svc.cluster.local".to_owned(), 80),
+        ("by-chain", "by-name.y.svc.cluster.local".to_owned(), 80),
+        ("by-pod", of_pod.clone(), 8080),
+        ("by-node", world.address("b").to_string(), 80),
+    ];
+
+    publish("x", "own", "p.x.svc.cluster.local", 80);
+    wait_for("own", 200);
+    for (name, target, port) in &detours {
+        publish("y", name, target, *port);
+        wait_for(name, 502);
+    }
+    wait_until("the Ingress names its problem", || {
+        let ingress =
+            world.api_get("a", "/apis/networking.k8s.io/v1/namespaces/y/ingresses/by-name")?;
+        ingress["metadata"].to_string().contains("leads to the namespace x").then_some(())
+    });
+
+    world.pontoon("a", &["settings", "set", "ingress-cross-namespace=true"]).expect_ok();
+    ["by-name", "by-chain", "by-pod"].iter().for_each(|name| wait_for(name, 200));
+    // The request comes back to a proxy, again and again.
+    wait_for("by-node", 508);
+    // It opens no other port, not even at the pod's own node.
+    publish("y", "other-port", &of_pod, 9000);
+    wait_for("other-port", 504);
+    world.pontoon("a", &["settings", "unset", "ingress-cross-namespace"]).expect_ok();
 }
 
 /// Pods that connect as soon as they start. The server accepts all of them by their label, but

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use pontoon_discovery::services::{PortProtocol, ServiceIndex};
 use pontoon_model::names::ANNOTATION_ACME_THUMBPRINT;
 use pontoon_model::settings::{
-    INGRESS_ACCESS_LOG, INGRESS_PROXY_PROTOCOL, INGRESS_TRUSTED_PROXIES,
+    INGRESS_ACCESS_LOG, INGRESS_NORMALIZE_PATHS, INGRESS_PROXY_PROTOCOL, INGRESS_TRUSTED_PROXIES,
 };
 use pontoon_routes::compiler::Compiler;
 use pontoon_routes::ingress::ServicePort;
-use pontoon_routes::table::{Backend, Protocol, ProxySettings, RouteTable};
+use pontoon_routes::table::{Backend, Borders, Protocol, ProxySettings, RouteTable};
 
+use super::borders;
 use crate::assignments::Assignments;
 use crate::config::AgentConfig;
 use crate::node::network::own_range;
@@ -37,6 +38,9 @@ impl TableSource {
             *self = Self::default();
             return &self.compiler.table;
         }
+        if self.settings_from.as_ref().is_some_and(|old| Arc::ptr_eq(old, assignments)) {
+            return &self.compiler.table;
+        }
         let changed = self.services.update(&assignments.services, &assignments.slices);
         let resolve = |port: &ServicePort| backend(&self.services, port).unwrap_or_default();
         self.compiler.update(
@@ -49,25 +53,29 @@ impl TableSource {
         let is_current = self.settings_from.as_ref().is_some_and(|old| {
             same_nodes(old, assignments) && old.settings() == assignments.settings()
         });
-        if !is_current {
-            self.compiler.table.settings = Arc::new(settings(assignments, config));
+        let table = &mut self.compiler.table;
+        let borders = borders::of(assignments, &table.backends);
+        if !is_current || borders != table.settings.borders {
+            table.settings = Arc::new(settings(assignments, config, borders));
         }
         self.settings_from = Some(assignments.clone());
         &self.compiler.table
     }
 }
 
-fn settings(assignments: &Assignments, config: &AgentConfig) -> ProxySettings {
+fn settings(assignments: &Assignments, config: &AgentConfig, borders: Borders) -> ProxySettings {
     let (all, node) = (assignments.settings(), &config.node_name);
     ProxySettings {
         trusted_proxies: INGRESS_TRUSTED_PROXIES.ranges(all),
         proxy_protocol: INGRESS_PROXY_PROTOCOL.is_on(all),
         access_log: INGRESS_ACCESS_LOG.is_on(all),
+        normalizes_paths: INGRESS_NORMALIZE_PATHS.is_on(all),
         acme_thumbprint: all.and_then(|all| all.get(ANNOTATION_ACME_THUMBPRINT)).cloned(),
         gateway: own_range(assignments, node).and_then(|range| range.hosts().next()),
         pod_range: Some(config.cluster_cidr.into()),
         service_range: Some(config.service_cidr.into()),
         unreachable: lost_ranges(assignments, node).into_iter().map(Into::into).collect(),
+        borders,
     }
 }
 

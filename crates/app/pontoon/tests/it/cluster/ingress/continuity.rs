@@ -103,6 +103,16 @@ pub(super) fn a_restart_and_an_upgrade_cost_no_request(world: &World) {
     assert_eq!(get(world.address("c"), SITE).unwrap().status, 200);
 }
 
+/// A client that comes meanwhile waits in the listener's queue.
+pub(super) fn a_hung_proxy_is_replaced(world: &World) {
+    let hung = proxies(world, "b");
+    world.run_inside("b", &["sh", "-c", &format!("kill -STOP {}", hung[0])]).expect_ok();
+    assert_eq!(get(world.address("b"), SITE).unwrap().status, 200);
+    wait_until("only a new proxy runs", || {
+        Some(proxies(world, "b")).filter(|now| now.len() == 1 && *now != hung)
+    });
+}
+
 pub(super) fn idle_connections_delay_nobody(world: &World) {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();

@@ -1,0 +1,108 @@
+//! The edge of a connection with HTTP/1 to a backend. It puts the client's bytes back into request
+//! lines, and mends status lines.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::{Mender, Step, first_line};
+use crate::limits::HEAD_BYTES_MAX;
+use crate::target;
+
+const PROTOCOL: &[u8] = b"HTTP/";
+
+pub(crate) struct Exchanges {
+    state: State,
+    next: NextRequest,
+}
+
+/// What the backend sends next.
+#[derive(Clone, Copy, PartialEq)]
+enum State {
+    StatusLine,
+    /// A header of an interim response, or its end.
+    InterimHeader,
+    /// The rest of the final response.
+    Rest,
+}
+
+/// Tells the edge where a request begins.
+#[derive(Clone, Default)]
+pub(crate) struct NextRequest(Arc<AtomicBool>);
+
+impl NextRequest {
+    /// Says that the next write begins with a request line. That holds whenever hyper is ready for
+    /// a request.
+    pub(crate) fn announce(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Exchanges {
+    pub(crate) fn new() -> (Self, NextRequest) {
+        let next = NextRequest::default();
+        (Self { state: State::Rest, next: next.clone() }, next)
+    }
+}
+
+impl Mender for Exchanges {
+    fn read(&mut self, bytes: &[u8]) -> Step {
+        let may_be_head = match self.state {
+            State::StatusLine => bytes.starts_with(PROTOCOL) || PROTOCOL.starts_with(bytes),
+            State::InterimHeader => true,
+            State::Rest => false,
+        };
+        let Some((line, length)) = may_be_head.then(|| first_line(bytes)).flatten() else {
+            if may_be_head && bytes.len() < HEAD_BYTES_MAX {
+                return Step::Wait;
+            }
+            self.state = State::Rest;
+            return Step::Pass(bytes.len());
+        };
+
+        if self.state == State::InterimHeader {
+            self.state = if line.is_empty() { State::StatusLine } else { State::InterimHeader };
+            return Step::Pass(length);
+        }
+        self.state = State::Rest;
+        let Some((version, status, reason)) = split_status_line(line) else {
+            return Step::Pass(length);
+        };
+        if status[0] == b'1' && status != b"101" {
+            self.state = State::InterimHeader;
+        }
+
+        let is_text = |byte: &u8| !byte.is_ascii_control() || *byte == b'\t';
+        let is_usual = matches!(version, b"HTTP/1.0" | b"HTTP/1.1")
+            && line.len() == version.len() + 1 + status.len() + reason.len()
+            && reason.first().is_none_or(|first| *first == b' ')
+            && reason.iter().all(is_text);
+        if is_usual {
+            return Step::Pass(length);
+        }
+        let version: &[u8] = if version < &b"HTTP/1.1"[..] { b"HTTP/1.0 " } else { b"HTTP/1.1 " };
+        let reason = Vec::from_iter(reason.trim_ascii().iter().copied().filter(is_text));
+        Step::Replace(length, [version, status, b" ", &reason, b"\r\n"].concat())
+    }
+
+    fn write(&mut self, bytes: Option<&[u8]>, before: &mut Vec<u8>) -> usize {
+        let Some(head) = bytes.filter(|_| self.next.0.load(Ordering::Relaxed)) else { return 0 };
+        self.next.0.store(false, Ordering::Relaxed);
+        self.state = State::StatusLine;
+
+        let Some((line, _)) = first_line(head) else { return 0 };
+        let Some(restored) = target::restore(line) else { return 0 };
+        before.extend(restored.iter().chain(&head[line.len()..]));
+        head.len()
+    }
+}
+
+/// The version, the three digits of the status, and what follows them.
+fn split_status_line(line: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+    let (version, rest) = line.split_at(line.iter().position(|byte| *byte == b' ')?);
+    let (status, reason) = rest.trim_ascii_start().split_at_checked(3)?;
+    let is_number = |byte: &u8| byte.is_ascii_digit() || *byte == b'.';
+    let is_valid = version.strip_prefix(PROTOCOL)?.iter().all(is_number)
+        && status.iter().all(u8::is_ascii_digit)
+        && !reason.first().is_some_and(u8::is_ascii_digit);
+    is_valid.then_some((version, status, reason))
+}
