@@ -4,8 +4,10 @@
 mod access;
 mod annotations;
 mod assemble;
+mod header_edits;
 mod hosts;
 mod options;
+pub mod own;
 mod site;
 #[cfg(test)]
 mod tests;
@@ -42,7 +44,7 @@ pub fn class_of(ingress: &Ingress) -> Option<&str> {
 pub struct ServicePort {
     /// The namespace and the name.
     pub service: ObjectKey,
-    /// The port's number or name.
+    /// The port's number or name; empty for the first.
     pub port: String,
     /// Whether requests go to the cluster IP, and not to the endpoints.
     pub by_cluster_ip: bool,
@@ -71,8 +73,9 @@ impl ServicePort {
     ) -> Option<&'s k8s_openapi::api::core::v1::ServicePort> {
         let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
         ports.find(|port| {
-            let is_named =
-                port.name.as_ref() == Some(&self.port) || self.port.parse() == Ok(port.port);
+            let is_named = self.port.is_empty()
+                || port.name.as_ref() == Some(&self.port)
+                || self.port.parse() == Ok(port.port);
             is_named && port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP")
         })
     }

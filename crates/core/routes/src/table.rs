@@ -5,6 +5,7 @@
 mod borders;
 mod filter;
 mod find;
+mod response;
 
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -18,8 +19,14 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 pub use borders::{Borders, Tenant};
-pub use filter::{BasicAuth, Cors, ExternalAuth, Filter, HeaderChanges, RateLimit};
+pub use filter::{
+    AnswerRelay, BasicAuth, Cors, ExternalAuth, Filter, HeaderChanges, RateLimit, RedirectTarget,
+    UrlRedirect,
+};
 pub use find::{Condition, Found, PathMatch, Pattern, RequestHead, cookie, covers, wildcard_of};
+pub use response::{
+    Compression, EditMode, Encoding, ErrorPages, ErrorSource, HeaderEdit, HeaderSource, Maintenance,
+};
 
 /// The name of the host that has the requests for all others.
 pub const ANY_HOST: &str = "";

@@ -15,6 +15,7 @@ use pontoon_routes::table::Forwarding;
 use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 
 use crate::access_log::Exchange;
+use crate::compression::Encoder;
 use crate::http2;
 use crate::pool::Lease;
 use crate::refusal::Refusal;
@@ -246,17 +247,40 @@ pub(crate) enum Content {
     Proxied(Download),
 }
 
+impl Content {
+    /// The number of bytes, if it is known.
+    pub(crate) fn length(&self) -> Option<u64> {
+        match self {
+            Self::Own(bytes) => Some(bytes.len() as u64),
+            Self::Proxied(download) => download.incoming.size_hint().exact(),
+        }
+    }
+}
+
 /// A response body. The request is logged when it is dropped.
 pub(crate) struct ResponseBody {
     content: Content,
+    encoder: Option<Box<Encoder>>,
     stall: Stall,
     exchange: Exchange,
 }
 
 impl ResponseBody {
-    pub(crate) fn new(content: Content, mut exchange: Exchange) -> Self {
+    pub(crate) fn new(
+        content: Content,
+        encoder: Option<Box<Encoder>>,
+        mut exchange: Exchange,
+    ) -> Self {
         exchange.set_sending(true);
-        Self { content, stall: Stall::default(), exchange }
+        Self { content, encoder, stall: Stall::default(), exchange }
+    }
+
+    fn poll_encoded(&mut self, cx: &mut Context<'_>) -> Polled {
+        let Some(mut encoder) = self.encoder.take() else { return self.poll_content(cx) };
+        let frame = encoder.poll(|| self.poll_content(cx));
+        self.encoder = Some(encoder);
+        self.exchange.set_sending(frame.is_ready());
+        frame
     }
 
     fn poll_content(&mut self, cx: &mut Context<'_>) -> Polled {
@@ -304,7 +328,7 @@ impl Body for ResponseBody {
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
-        let frame = ready!(self.poll_content(cx));
+        let frame = ready!(self.poll_encoded(cx));
         match &frame {
             Some(Ok(frame)) => self.exchange.count(frame.data_ref().map_or(0, Bytes::len)),
             Some(Err(error)) => self.exchange.error = error.to_string().into(),
@@ -314,6 +338,9 @@ impl Body for ResponseBody {
     }
 
     fn is_end_stream(&self) -> bool {
+        if let Some(encoder) = &self.encoder {
+            return encoder.has_ended();
+        }
         match &self.content {
             Content::Own(bytes) => bytes.is_empty(),
             Content::Proxied(download) => download.incoming.is_end_stream(),
@@ -321,9 +348,7 @@ impl Body for ResponseBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        match &self.content {
-            Content::Own(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Content::Proxied(download) => download.incoming.size_hint(),
-        }
+        let length = self.content.length().filter(|_| self.encoder.is_none());
+        length.map(SizeHint::with_exact).unwrap_or_default()
     }
 }

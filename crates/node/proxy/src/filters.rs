@@ -1,8 +1,12 @@
 //! Applies the filters of a route to a request.
 
+mod edits;
+mod error_pages;
 mod external_auth;
+mod finishing;
 mod passwords;
 mod rate_limit;
+mod redirects;
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -10,7 +14,7 @@ use std::net::IpAddr;
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, SET_COOKIE,
+    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, RETRY_AFTER, SET_COOKIE,
     STRICT_TRANSPORT_SECURITY, VARY,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
@@ -26,6 +30,8 @@ use crate::refusal::Refusal;
 use crate::served::Shared;
 use crate::worker::Worker;
 
+pub(crate) use error_pages::fallback;
+pub(crate) use finishing::Finishing;
 pub(crate) use passwords::PasswordChecker;
 pub(crate) use rate_limit::RateLimiter;
 
@@ -60,6 +66,7 @@ pub(crate) async fn apply(
             Filter::Closed
             | Filter::AllowClients(_)
             | Filter::DenyClients(_)
+            | Filter::Maintenance(_)
             | Filter::RateLimit(_) => {
                 admit(filter, route, request.origin.address, shared)?;
             }
@@ -75,6 +82,7 @@ pub(crate) async fn apply(
             Filter::Redirect { status, location } => {
                 return Err(Refusal::redirect(*status, request.expand(location)));
             }
+            Filter::RedirectUrl(redirect) => redirects::apply(redirect, request)?,
             Filter::Cors(cors) => share_with_origin(cors, &request.method, headers, added)?,
             Filter::BasicAuth(auth) => {
                 Box::pin(shared.passwords.check(auth, request.origin.address, headers)).await?
@@ -88,6 +96,7 @@ pub(crate) async fn apply(
             Filter::Rewrite(template) => target = Some(request.rewrite(template)?),
             Filter::SetRequestHeader { name, value } => set(headers, name, &request.expand(value)),
             Filter::RequestHeaders(changes) => change(headers, changes),
+            Filter::EditRequest(edit) => edits::edit_request(edit, request, headers),
             Filter::Fail { status, reason } => {
                 let status = StatusCode::from_u16(*status);
                 return Err(Refusal::new(
@@ -96,7 +105,12 @@ pub(crate) async fn apply(
                 ));
             }
             // They apply once there is a body, or a response.
-            Filter::Mirror { .. } | Filter::ResponseHeaders(_) => {}
+            Filter::Mirror { .. }
+            | Filter::Fallback(_)
+            | Filter::ResponseHeaders(_)
+            | Filter::EditResponse(_)
+            | Filter::ErrorPages(_)
+            | Filter::Compress(_) => {}
         }
     }
     Ok(target)
@@ -136,7 +150,13 @@ fn admit(filter: &Filter, route: &Route, client: IpAddr, shared: &Shared) -> Res
         Filter::RateLimit(limit) if !shared.rate_limiter.admits(&route.source, client, *limit) => {
             let status =
                 StatusCode::from_u16(limit.status).unwrap_or(StatusCode::TOO_MANY_REQUESTS);
-            (status, "the client exceeds the rate limit")
+            let seconds = limit.interval.as_secs() + u64::from(limit.interval.subsec_nanos() > 0);
+            let refusal = Refusal::new(status, "the client exceeds the rate limit");
+            return Err(refusal.with_header(RETRY_AFTER, seconds.into()));
+        }
+        Filter::Maintenance(page) if page.refuses(client) => {
+            let page = Refusal::page(StatusCode::SERVICE_UNAVAILABLE, page.html.clone());
+            return Err(page.because("the site is in maintenance"));
         }
         _ => return Ok(()),
     };
@@ -249,10 +269,15 @@ impl Routed<'_> {
     /// slashes only in the part that the route leaves open. nginx merges those, too.
     fn rewritable_path(&self) -> &str {
         let path = self.path;
-        let keeps_slashes = !(path.is_normal() || path.has_dots)
-            && !self.route.forwarding.nginx_headers
-            && self.route.path.matches(&decode(&path.sent));
+        let is_merged = path.is_normal() || path.has_dots || self.route.forwarding.nginx_headers;
+        let keeps_slashes = !is_merged && self.route.path.matches(&decode(&path.sent));
         if keeps_slashes { &path.sent } else { &path.encoded }
+    }
+
+    /// The URL that the client has asked for.
+    fn url(&self) -> String {
+        let authority = self.authority.to_str().unwrap_or_default();
+        format!("{}://{authority}{}", self.origin.scheme(), self.path_and_query())
     }
 
     /// A template's text with the values of this request.

@@ -9,6 +9,7 @@
 mod access_log;
 mod body;
 mod client;
+mod compression;
 mod connection;
 mod control;
 mod counts;
@@ -17,8 +18,10 @@ mod filters;
 mod forward;
 mod handle;
 mod headers;
+mod hop_by_hop;
 mod http2;
 mod interim;
+mod limits;
 mod mirror;
 mod pool;
 mod prefixed;

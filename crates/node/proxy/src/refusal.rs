@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, LOCATION};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, LOCATION};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 
 /// Why a request does not reach a backend, or gets no response from it.
@@ -41,6 +41,17 @@ impl Refusal {
         Self { body: Some(body.into()), ..Self::new(status, "") }
     }
 
+    /// A page that no cache keeps.
+    pub(crate) fn page(status: StatusCode, html: String) -> Self {
+        Self::answer(status, html)
+            .with_header(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"))
+            .with_header(CACHE_CONTROL, HeaderValue::from_static("no-store"))
+    }
+
+    pub(crate) fn because(self, reason: &'static str) -> Self {
+        Self { reason: reason.into(), ..self }
+    }
+
     pub(crate) fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.push((name, value));
         self
@@ -50,11 +61,11 @@ impl Refusal {
         let mut response =
             Response::new(self.body.unwrap_or_else(|| format!("{}\n", self.status).into()));
         *response.status_mut() = self.status;
+        response.headers_mut().extend(self.headers);
         if !response.body().is_empty() {
             let text = HeaderValue::from_static("text/plain; charset=utf-8");
-            response.headers_mut().insert(CONTENT_TYPE, text);
+            response.headers_mut().entry(CONTENT_TYPE).or_insert(text);
         }
-        response.headers_mut().extend(self.headers);
         response
     }
 }

@@ -14,8 +14,8 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, V
 use hyper::upgrade::OnUpgrade;
 use pontoon_routes::path::RequestPath;
 use pontoon_routes::table::{
-    Filter, Found, HeaderChanges, Protocol, RequestHead, Route, StickyCookie, WeightedBackend,
-    cookie,
+    Filter, Found, HeaderChanges, Protocol, RequestHead, Route, RouteTable, StickyCookie,
+    WeightedBackend, cookie,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -26,6 +26,7 @@ use crate::counts::CountedRequest;
 use crate::filters::{self, Routed};
 use crate::forward::{self, Attempts, Destination};
 use crate::headers::{self, Origin};
+use crate::hop_by_hop::remove_hop_by_hop;
 use crate::mirror;
 use crate::refusal::Refusal;
 use crate::served::{OF_INGRESSES, Served};
@@ -37,6 +38,7 @@ use crate::tunnel::Upgrade;
 struct Additions<'t> {
     headers: HeaderMap,
     changes: Vec<&'t HeaderChanges>,
+    finishing: filters::Finishing<'t>,
 }
 
 /// Where a request goes.
@@ -73,9 +75,11 @@ pub(crate) async fn handle(
                 .map(|body| Content::Own(if is_head { Bytes::new() } else { body }))
         }
     };
+    added.finishing.replace_error(&client.worker, &mut response).await;
     filters::add_to_response(&added.headers, response.headers_mut());
     response.headers_mut().entry(SERVER).or_insert(HeaderValue::from_static("pontoon"));
     added.changes.iter().for_each(|changes| filters::change(response.headers_mut(), changes));
+    let encoder = added.finishing.finish(&mut response);
     *response.version_mut() = version;
     if served.is_draining && version == Version::HTTP_2 {
         client.activity.close();
@@ -84,7 +88,7 @@ pub(crate) async fn handle(
     }
     exchange.status = response.status().as_u16();
     counted.status = exchange.status;
-    Ok(response.map(|content| ResponseBody::new(content, exchange)))
+    Ok(response.map(|content| ResponseBody::new(content, encoder, exchange)))
 }
 
 async fn serve<'t>(
@@ -141,6 +145,7 @@ async fn serve<'t>(
     let on_upgrade = upgrade.as_ref().and_then(|_| head.extensions.remove::<OnUpgrade>());
     let as_nginx = route.forwarding.nginx_headers;
     headers::prepare(&mut head.headers, &client, origin, &authority, as_nginx);
+    added.finishing = filters::Finishing::of(route, &routed, &head.headers);
     let target =
         filters::apply(&routed, choice.filters(), &mut head.headers, &mut added.headers).await?;
     head.uri = backend_uri(&routed, uri, &sent_uri, target)?;
@@ -260,6 +265,7 @@ async fn pass_on(
     let sticky = route.forwarding.sticky_cookie.as_deref();
     let backend = backend.map_or("", |backend| &backend.name);
     counted.set_backend(route, backend);
+    let backend = filters::fallback(&client.worker, route, backend).unwrap_or(backend);
     let destination = Destination::Backend(backend);
     let attempts = Attempts::new(&client.worker, destination, &route.forwarding, cookie.as_deref());
     let protocol = if *is_grpc { Protocol::H2c } else { Protocol::Http };
@@ -310,7 +316,7 @@ fn finish(
     on_upgrade: Option<OnUpgrade>,
 ) -> Result<(), Refusal> {
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        headers::remove_hop_by_hop(response.headers_mut(), |_| false);
+        remove_hop_by_hop(response.headers_mut(), |_| false);
         return Ok(());
     }
     let on_upgrade =

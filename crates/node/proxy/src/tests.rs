@@ -1,6 +1,7 @@
 //! The proxy between real sockets: the harness, with a client and a backend that show the bytes.
 
 mod abuse;
+mod compression;
 mod counting;
 mod edges;
 mod filters;
@@ -8,6 +9,7 @@ mod forwarding;
 mod gateways;
 mod nginx;
 mod protocols;
+mod sites;
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -35,7 +37,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 fn ingress(name: &str, prefix: &str, annotations: &[(&str, &str)]) -> Value {
     let (host, path) = prefix.split_at(prefix.find('/').unwrap());
     let annotation = |(name, value): &(&str, &str)| {
-        (format!("nginx.ingress.kubernetes.io/{name}"), json!(value))
+        let prefix = if name.contains('/') { "" } else { "nginx.ingress.kubernetes.io/" };
+        (format!("{prefix}{name}"), json!(value))
     };
     let annotations: serde_json::Map<_, _> = annotations.iter().map(annotation).collect();
     let backend = json!({"service": {"name": "web", "port": {"number": 80}}});

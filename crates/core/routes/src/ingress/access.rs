@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use http::Method;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Secret;
 
 use super::annotations::{Annotations, items, token};
+use super::header_edits::parse_auth_snippet;
 use super::hosts::auth_secret;
 use crate::table::{BasicAuth, Cors, ExternalAuth, Filter, RateLimit};
 use crate::template::{Part, Template};
@@ -30,7 +32,7 @@ pub(super) fn client_filters(annotations: &mut Annotations<'_>) -> Vec<Filter> {
     denied.into_iter().chain(allowed).collect()
 }
 
-fn networks(text: &str) -> Result<Vec<IpNet>, String> {
+pub(super) fn networks(text: &str) -> Result<Vec<IpNet>, String> {
     let network = |item: &str| {
         let parsed = item.parse().or_else(|_| item.parse::<IpAddr>().map(IpNet::from));
         parsed.map_err(|_| format!("{item:?} is neither an address nor a range such as 10.0.0.0/8"))
@@ -41,12 +43,12 @@ fn networks(text: &str) -> Result<Vec<IpNet>, String> {
 /// The limits of requests. `status` is that of refusals.
 pub(super) fn rate_limits(annotations: &mut Annotations<'_>, status: u16) -> Vec<Filter> {
     let factor = annotations.number::<u32>("limit-burst-multiplier").unwrap_or(5).max(1);
-    let limit = |(name, periods): (&'static str, u32)| {
+    let limit = |(name, seconds): (&'static str, u64)| {
         let rate = annotations.number::<u32>(name).filter(|rate| *rate > 0)?;
-        let (per_minute, burst) = (rate.saturating_mul(periods), rate.saturating_mul(factor));
-        Some(Filter::RateLimit(RateLimit { per_minute, burst, status }))
+        let (interval, burst) = (Duration::from_secs(seconds) / rate, rate.saturating_mul(factor));
+        Some(Filter::RateLimit(RateLimit { interval, burst, status }))
     };
-    [("limit-rps", 60), ("limit-rpm", 1)].into_iter().filter_map(limit).collect()
+    [("limit-rps", 1), ("limit-rpm", 60)].into_iter().filter_map(limit).collect()
 }
 
 pub(super) fn cors(annotations: &mut Annotations<'_>) -> Option<Filter> {
@@ -92,17 +94,28 @@ pub(super) fn basic_auth(
         }));
         is_usable
     });
-    Some(Filter::BasicAuth(Box::new(BasicAuth { realm, users })))
+    Some(Filter::BasicAuth(Box::new(BasicAuth {
+        realm,
+        users,
+        user_header: None,
+        keeps_header: false,
+    })))
 }
 
 /// The users in an htpasswd file, or in a Secret with a key for each.
-fn users(secret: &Secret, is_map: bool) -> Result<BTreeMap<String, String>, &'static str> {
+pub(super) fn users(
+    secret: &Secret,
+    is_map: bool,
+) -> Result<BTreeMap<String, String>, &'static str> {
     let data = secret.data.iter().flatten();
     let mut data = data.map(|(key, value)| (key, String::from_utf8_lossy(&value.0)));
     if is_map {
         return Ok(data.map(|(user, hash)| (user.clone(), hash.trim().to_owned())).collect());
     }
-    let (_, file) = data.find(|(key, _)| *key == "auth").ok_or("lacks the key `auth`")?;
+    // A secret of Docker has one key, whose name its user does not choose.
+    let has_one_key = secret.data.as_ref().is_some_and(|data| data.len() == 1);
+    let file = data.find(|(key, _)| *key == "auth" || has_one_key);
+    let (_, file) = file.ok_or("lacks the key `auth`")?;
     let lines = file.trim_start_matches('\u{feff}').lines().filter(|line| !line.starts_with('#'));
     let user = |line: &str| {
         let mut fields = line.trim().split(':').map(str::to_owned);
@@ -112,7 +125,7 @@ fn users(secret: &Secret, is_map: bool) -> Result<BTreeMap<String, String>, &'st
     Ok(lines.rev().filter_map(user).collect())
 }
 
-fn is_supported(hash: &str) -> bool {
+pub(super) fn is_supported(hash: &str) -> bool {
     let work = hash.split('$').nth(2).unwrap_or_default();
     let is_within = |number: &str, most| number.parse::<u32>().is_ok_and(|number| number <= most);
     HASHES.iter().any(|prefix| hash.starts_with(prefix))
@@ -124,6 +137,7 @@ fn is_supported(hash: &str) -> bool {
 pub(super) fn external_auth(
     annotations: &mut Annotations<'_>,
     has_any_host: bool,
+    is_nginx: bool,
 ) -> Option<Filter> {
     let method = annotations.parse("auth-method", |text| {
         text.parse::<Method>().map(|_| text.to_ascii_uppercase()).map_err(|error| error.to_string())
@@ -140,18 +154,25 @@ pub(super) fn external_auth(
     let redirect = annotations.parse("auth-request-redirect", Template::parse);
     let response_headers =
         annotations.parse("auth-response-headers", |text| items(text).map(token).collect());
+    let edits = annotations.parse("auth-snippet", |text| parse_auth_snippet(text, is_nginx));
     let url = annotations.parse("auth-url", |url| auth_url(url, has_any_host))?;
     Some(Filter::ExternalAuth(Box::new(ExternalAuth {
         url,
-        method: method.unwrap_or("GET".to_owned()),
+        backend: None,
+        method: Some(method.unwrap_or("GET".to_owned())),
         sign_in,
         redirect: redirect.unwrap_or(Template(vec![Part::PathAndQuery])),
+        request_headers: None,
+        edits: edits.unwrap_or_default(),
         response_headers: response_headers.unwrap_or_default(),
+        response_header_pattern: None,
+        cookies: None,
+        relay: None,
     })))
 }
 
 /// Parses the URL of the server that decides. Clients must have no say in which server that is.
-fn auth_url(url: &str, has_any_host: bool) -> Result<Template, String> {
+pub(super) fn auth_url(url: &str, has_any_host: bool) -> Result<Template, String> {
     let rest = ["http://", "https://"].iter().find_map(|scheme| url.strip_prefix(scheme));
     let rest = rest.ok_or("the URL must begin with http:// or https://")?;
     let server = rest.split(['/', '?']).next().unwrap_or_default();

@@ -7,6 +7,8 @@ use http::{HeaderName, HeaderValue};
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_model::names::ANNOTATION_CLOSED;
 
+use super::own::names::PREFIX;
+
 const NGINX: &str = "nginx.ingress.kubernetes.io/";
 /// Parts of the prefixes that ingress controllers give their annotations.
 const CONTROLLERS: [&str; 9] =
@@ -109,11 +111,7 @@ impl<'i> Annotations<'i> {
     }
 
     pub(super) fn flag(&mut self, name: &'static str) -> Option<bool> {
-        self.parse(name, |text| match text.to_ascii_lowercase().as_str() {
-            "true" | "t" | "1" => Ok(true),
-            "false" | "f" | "0" => Ok(false),
-            _ => Err("write true or false".to_owned()),
-        })
+        self.parse(name, flag)
     }
 
     pub(super) fn number<T: FromStr>(&mut self, name: &'static str) -> Option<T> {
@@ -146,6 +144,7 @@ impl<'i> Annotations<'i> {
             if key == ANNOTATION_CLOSED {
                 self.close(value.split_whitespace().collect::<Vec<_>>().join(" "));
             } else if !CONTROLLERS.iter().any(|controller| prefix.contains(controller))
+                || key.starts_with(PREFIX)
                 || (is_nginx && (self.read.contains(name) || TUNING.contains(&name)))
                 || (name == "router.entrypoints" && value.split(',').all(is_usual))
             {
@@ -166,6 +165,28 @@ fn may_restrict(name: &str) -> bool {
     !name.starts_with("cors-")
         && !HARMLESS.contains(&name.as_str())
         && RESTRICTING.iter().any(|part| name.contains(part))
+}
+
+pub(super) fn flag(text: &str) -> Result<bool, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "t" | "1" => Ok(true),
+        "false" | "f" | "0" => Ok(false),
+        _ => Err("write true or false".to_owned()),
+    }
+}
+
+/// Parses a size such as `8m`.
+pub(super) fn size(text: &str) -> Result<u64, String> {
+    let digits = text.trim_end_matches(char::is_alphabetic);
+    let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
+        "" => Some(0),
+        "k" => Some(10),
+        "m" => Some(20),
+        "g" => Some(30),
+        _ => None,
+    };
+    let bytes = digits.parse::<u64>().ok().zip(shift).and_then(|(n, by)| n.checked_mul(1 << by));
+    bytes.ok_or("write a size such as 8m, or 0 for any".to_owned())
 }
 
 /// The items of a list with commas.

@@ -9,7 +9,7 @@ use k8s_openapi::api::networking::v1::{Ingress, IngressBackend};
 use pontoon_model::names::{ANNOTATION_SHARE_HOSTS, NAMESPACE_SYSTEM, PAGE_INGRESS};
 
 use super::annotations::nginx_value;
-use super::{NGINX_CLASS, class_of};
+use super::{NGINX_CLASS, class_of, own};
 use crate::claim::{Claim, Rank, named_since};
 use crate::table::{ANY_HOST, wildcard_of};
 
@@ -71,7 +71,10 @@ impl References {
         let paths = rules.iter().flat_map(|rule| &rule.http).flat_map(|http| &http.paths);
         let backends = paths.map(|path| &path.backend).chain(&spec.default_backend);
         let service = |backend: &IngressBackend| Some(backend.service.as_ref()?.name.clone());
-        let services = backends.filter_map(service).collect();
+        let services = backends.filter_map(service);
+        let services =
+            services.chain(own::services(ingress).into_iter().map(|port| port.service.1));
+        let services = services.collect();
         Self { hosts, secrets: secrets.collect(), services, aliases }
     }
 }
@@ -135,7 +138,8 @@ fn secret_name(host: &str) -> String {
 
 /// The Secret with the users of basic authentication, if the Ingress names one.
 pub(super) fn auth_secret(ingress: &Ingress) -> Option<Result<&str, String>> {
-    let value = nginx_value(ingress, "auth-secret")?;
+    let value = nginx_value(ingress, "auth-secret")
+        .or_else(|| own::value(ingress, own::names::BASIC_AUTH_SECRET))?;
     Some(match value.split_once('/') {
         None => Ok(value),
         Some((namespace, name)) if ingress.metadata.namespace.as_deref() == Some(namespace) => {

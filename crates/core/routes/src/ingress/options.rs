@@ -1,11 +1,17 @@
 //! What the annotations of an Ingress say about all its routes.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::Secret;
 
-use super::access;
-use super::annotations::{Annotations, token};
-use super::{NGINX_CLASS, class_of};
-use crate::table::{Condition, Filter, Forwarding, Pattern, Protocol, StickyCookie};
+use super::annotations::{Annotations, items, size, token};
+use super::header_edits::parse_snippet;
+use super::own::{self, OwnFilters, Surroundings};
+use super::{NGINX_CLASS, ServicePort, access, class_of};
+use crate::table::{
+    Condition, ErrorPages, ErrorSource, Filter, Forwarding, Pattern, Protocol, StickyCookie,
+};
 use crate::template::Template;
 
 /// The defaults of ingress-nginx: the seconds between two reads or writes, and the bytes of a body.
@@ -29,6 +35,8 @@ pub(super) struct Options {
     /// Where requests for `/` are redirected.
     pub(super) app_root: Option<Template>,
     pub(super) canary: Option<Canary>,
+    /// The Services that the filters ask.
+    pub(super) services: Vec<ServicePort>,
 }
 
 /// Which requests of another Ingress's routes this one's backends get.
@@ -49,18 +57,25 @@ impl Options {
     ) -> Self {
         let is_nginx = class_of(annotations.ingress) == Some(NGINX_CLASS);
         let mut filters = Vec::from_iter(is_nginx.then_some(Filter::StrictTransportSecurity));
+        let is_passthrough = annotations.flag("ssl-passthrough").unwrap_or(false);
+        let own = own_filters(annotations, secret, has_any_host, is_passthrough);
+        filters.extend(own.early);
+        filters.extend(error_pages(annotations));
         filters.extend(redirect(annotations, "permanent-redirect", "permanent-redirect-code", 301));
         filters.extend(redirect(annotations, "temporal-redirect", "temporal-redirect-code", 302));
         filters.extend(access::rate_limits(annotations, if is_nginx { 503 } else { 429 }));
         // Browsers send no credentials with a preflight request.
         filters.extend(access::cors(annotations));
         let basic_auth = access::basic_auth(annotations, secret);
-        let external_auth = access::external_auth(annotations, has_any_host);
-        let is_passthrough = annotations.flag("ssl-passthrough").unwrap_or(false);
-        if is_passthrough && (basic_auth.is_some() || external_auth.is_some()) {
+        let external_auth = access::external_auth(annotations, has_any_host, is_nginx);
+        let auth = Vec::from_iter(basic_auth.into_iter().chain(external_auth).chain(own.auth));
+        if is_passthrough && !auth.is_empty() {
             annotations.close("with ssl-passthrough the proxy cannot authenticate requests");
         }
-        filters.extend(basic_auth.into_iter().chain(external_auth));
+        filters.extend([own.before_auth, auth, own.after_auth].into_iter().flatten());
+        let snippet =
+            annotations.parse("configuration-snippet", |text| parse_snippet(text, is_nginx));
+        filters.extend(snippet.into_iter().flatten());
         for (annotation, name) in
             [("upstream-vhost", "host"), ("x-forwarded-prefix", "x-forwarded-prefix")]
         {
@@ -75,7 +90,7 @@ impl Options {
         annotations.flag("from-to-www-redirect");
         Self {
             is_nginx,
-            client_filters: access::client_filters(annotations),
+            client_filters: [access::client_filters(annotations), own.clients].concat(),
             redirects_to_https: (is_forced || is_off).then_some(is_forced),
             filters,
             forwarding: forwarding(annotations, is_nginx),
@@ -85,6 +100,7 @@ impl Options {
             is_passthrough,
             app_root: annotations.parse("app-root", Template::parse),
             canary: canary(annotations),
+            services: own::services(annotations.ingress),
         }
     }
 
@@ -93,6 +109,53 @@ impl Options {
         let is_auth = |one: &&Filter| matches!(one, Filter::BasicAuth(_) | Filter::ExternalAuth(_));
         self.client_filters.iter().chain(self.filters.iter().filter(is_auth))
     }
+}
+
+/// Reads Pontoon's own options, and reports their faults.
+fn own_filters(
+    annotations: &mut Annotations<'_>,
+    secret: Option<&Secret>,
+    has_any_host: bool,
+    is_passthrough: bool,
+) -> OwnFilters {
+    let meta = &annotations.ingress.metadata;
+    let namespace = meta.namespace.as_deref().unwrap_or_default();
+    let around = Surroundings { namespace, secret, has_any_host };
+    let own = OwnFilters::read(meta.annotations.as_ref().unwrap_or(&BTreeMap::new()), &around);
+    for fault in &own.faults {
+        match fault.closes {
+            true => annotations.close(&fault.text),
+            false => annotations.problems.push(fault.text.clone()),
+        }
+    }
+
+    let has_basic_auth = own.auth.iter().any(|filter| matches!(filter, Filter::BasicAuth(_)));
+    if has_basic_auth && annotations.text("auth-secret").is_some() {
+        annotations.close("a request has only one password; remove auth-secret and auth-type");
+    }
+    let mut filters = own.early.iter().chain(&own.before_auth).chain(&own.after_auth);
+    if is_passthrough && filters.any(|filter| !matches!(filter, Filter::RateLimit(_))) {
+        let why = "with ssl-passthrough the proxy cannot change requests or responses";
+        annotations.problems.push(why.to_owned());
+    }
+    own
+}
+
+/// The filters of `custom-http-errors` and `default-backend`.
+fn error_pages(annotations: &mut Annotations<'_>) -> Vec<Filter> {
+    let statuses = annotations.parse("custom-http-errors", |text| {
+        let status = |item: &str| item.parse::<u16>().ok().filter(|n| (300..=599).contains(n));
+        let statuses = items(text).map(|item| status(item).map(|status| (status..=status, None)));
+        statuses.collect::<Option<_>>().ok_or("write statuses such as 404,503".to_owned())
+    });
+    let backend =
+        annotations.text("default-backend").and(own::default_backend(annotations.ingress));
+    let backend = backend.map(|port| port.to_string());
+
+    let source = backend.clone().map_or(ErrorSource::Plain, ErrorSource::NginxBackend);
+    let pages =
+        statuses.map(|statuses| Filter::ErrorPages(Arc::new(ErrorPages { statuses, source })));
+    pages.into_iter().chain(backend.map(Filter::Fallback)).collect()
 }
 
 fn redirect(
@@ -151,20 +214,6 @@ fn forwarding(annotations: &mut Annotations<'_>, is_nginx: bool) -> Forwarding {
         nginx_headers: is_nginx,
         time_limit: None,
     }
-}
-
-/// Parses a size such as `8m`.
-fn size(text: &str) -> Result<u64, String> {
-    let digits = text.trim_end_matches(char::is_alphabetic);
-    let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
-        "" => Some(0),
-        "k" => Some(10),
-        "m" => Some(20),
-        "g" => Some(30),
-        _ => None,
-    };
-    let bytes = digits.parse::<u64>().ok().zip(shift).and_then(|(n, by)| n.checked_mul(1 << by));
-    bytes.ok_or("write a size such as 8m, or 0 for any".to_owned())
 }
 
 fn sticky_cookie(annotations: &mut Annotations<'_>) -> Option<StickyCookie> {

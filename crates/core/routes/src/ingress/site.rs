@@ -75,12 +75,13 @@ impl Site {
         site
     }
 
-    /// The ports to which its routes lead.
+    /// The ports to which its routes lead, and those that their filters ask.
     pub fn backends(&self) -> impl Iterator<Item = &ServicePort> {
-        self.rules.values().flatten().filter_map(|rule| match &rule.target {
+        let of_rules = self.rules.values().flatten().filter_map(|rule| match &rule.target {
             Target::Service(port) => Some(port),
             _ => None,
-        })
+        });
+        of_rules.chain(&self.options.services)
     }
 
     /// The paths of a host as the Ingress has them, `*` for the default backend, with their ports.
@@ -89,6 +90,12 @@ impl Site {
             Target::Service(port) => Some((rule.text.as_str(), port)),
             _ => None,
         })
+    }
+
+    /// Whether visitors get the maintenance page.
+    #[must_use]
+    pub fn is_in_maintenance(&self) -> bool {
+        self.options.filters.iter().any(|filter| matches!(filter, Filter::Maintenance(_)))
     }
 
     /// Its claim to one of its hosts.

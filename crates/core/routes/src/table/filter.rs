@@ -1,10 +1,14 @@
 //! The filters of routes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::find::Pattern;
+use super::response::{Compression, ErrorPages, HeaderEdit, Maintenance};
 use crate::template::Template;
 
 /// A step that changes a request or its response, or answers the request.
@@ -24,6 +28,8 @@ pub enum Filter {
         status: u16,
         location: Template,
     },
+    RedirectUrl(Box<UrlRedirect>),
+    Maintenance(Arc<Maintenance>),
     RateLimit(RateLimit),
     Cors(Box<Cors>),
     BasicAuth(Box<BasicAuth>),
@@ -37,6 +43,13 @@ pub enum Filter {
     RequestHeaders(Box<HeaderChanges>),
     /// Changes the response, also one that the proxy gives itself.
     ResponseHeaders(Box<HeaderChanges>),
+    EditRequest(Box<HeaderEdit>),
+    /// This and the next two apply to all responses of the route, wherever they stand.
+    EditResponse(Box<HeaderEdit>),
+    ErrorPages(Arc<ErrorPages>),
+    Compress(Arc<Compression>),
+    /// The backend that gets the requests while the route's own has no endpoints.
+    Fallback(String),
     /// Sends a backend a copy of `share` in `of` requests, and drops its responses.
     Mirror {
         backend: String,
@@ -58,11 +71,29 @@ pub struct HeaderChanges {
     pub add: Vec<(String, String)>,
 }
 
+/// A redirect that may depend on the request's URL.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UrlRedirect {
+    pub target: RedirectTarget,
+    pub status_of_get: u16,
+    /// That for all other methods.
+    pub status: u16,
+}
+
+/// Where a redirect leads. A request for that very URL goes on.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum RedirectTarget {
+    Always(Template),
+    /// The whole URL, with what the pattern matches replaced.
+    Replace(Pattern, String),
+}
+
 /// A token bucket for each client, on each node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RateLimit {
-    pub per_minute: u32,
-    /// How many requests may come at once.
+    /// The time in which a client earns one request.
+    pub interval: Duration,
+    /// How many requests may come at once, after the first.
     pub burst: u32,
     /// The status of refusals.
     pub status: u16,
@@ -86,6 +117,10 @@ pub struct BasicAuth {
     pub realm: String,
     /// The hashes of the users' passwords, as in an htpasswd file.
     pub users: BTreeMap<String, String>,
+    /// The header in which the backend gets the user's name.
+    pub user_header: Option<String>,
+    /// Whether the backend gets `Authorization`, and so the password.
+    pub keeps_header: bool,
 }
 
 impl std::fmt::Debug for BasicAuth {
@@ -98,13 +133,34 @@ impl std::fmt::Debug for BasicAuth {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ExternalAuth {
     pub url: Template,
-    pub method: String,
+    /// The key of the table's backends that is the server. Without one, DNS finds the server.
+    pub backend: Option<String>,
+    /// Without one, that of the request.
+    pub method: Option<String>,
     /// Where clients go after the status 401.
     pub sign_in: Option<Template>,
     /// The value of `X-Auth-Request-Redirect`.
     pub redirect: Template,
+    /// The only headers of the client that the server gets; `None` for all.
+    pub request_headers: Option<Vec<String>>,
+    /// The last changes to the request for the server.
+    pub edits: Vec<HeaderEdit>,
     /// The headers that the backend gets from that server, and never from the client.
     pub response_headers: Vec<String>,
+    pub response_header_pattern: Option<Pattern>,
+    /// The server's cookies that an admitted client gets; `None` for all.
+    pub cookies: Option<Vec<String>>,
+    /// Without it, as in nginx, a client learns only of the statuses 401 and 403.
+    pub relay: Option<AnswerRelay>,
+}
+
+/// How a refused client gets the answer of the auth server, as with Traefik and Caddy.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AnswerRelay {
+    /// In bytes.
+    pub max_body: u64,
+    /// Whether a relative `Location` leads to the site, and not to the server.
+    pub keeps_location: bool,
 }
 
 impl Cors {

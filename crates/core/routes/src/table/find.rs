@@ -71,6 +71,19 @@ impl TryFrom<String> for Pattern {
 }
 
 impl Pattern {
+    /// Whether the expression matches a part of the text.
+    #[must_use]
+    pub fn is_match(&self, text: &str) -> bool {
+        self.0.is_match(text.as_bytes())
+    }
+
+    /// Replaces the first `most` matches. `${1}` in the replacement is a group.
+    #[must_use]
+    pub fn replace(&self, text: &str, most: usize, replacement: &str) -> String {
+        String::from_utf8_lossy(&self.0.replacen(text.as_bytes(), most, replacement.as_bytes()))
+            .into_owned()
+    }
+
     /// Compiles an expression to at most so many bytes.
     pub(crate) fn within(text: &str, bytes: usize) -> Result<Self, String> {
         // As in nginx, classes such as `\w` are of ASCII. Those of Unicode are large.

@@ -14,6 +14,7 @@ use ring::{digest, hmac};
 use sha_crypt::{PasswordVerifier, ShaCrypt};
 use tokio::sync::Semaphore;
 
+use super::edits::{is_same_name, remove_spellings};
 use crate::client::subscriber;
 use crate::refusal::Refusal;
 
@@ -48,17 +49,24 @@ impl Default for PasswordChecker {
 }
 
 impl PasswordChecker {
-    /// Admits a request with the password of a user. As with nginx, the backend gets no password.
+    /// Admits a request with the password of a user.
     pub(crate) async fn check(
         &self,
         auth: &BasicAuth,
         client: IpAddr,
         headers: &mut HeaderMap,
     ) -> Result<(), Refusal> {
-        if let Some((user, password)) = headers.remove(AUTHORIZATION).as_ref().and_then(credentials)
+        if let Some((user, password)) = headers.get(AUTHORIZATION).and_then(credentials)
             && let Some(hash) = auth.users.get(&user)
             && self.is_right(client, hash, password).await?
         {
+            if !auth.keeps_header {
+                headers.remove(AUTHORIZATION);
+            }
+            if let Some(header) = &auth.user_header {
+                remove_spellings(headers, |name| is_same_name(name, header));
+                super::set(headers, header, &user);
+            }
             return Ok(());
         }
         let challenge =

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use pontoon_routes::table::RateLimit;
 
@@ -33,7 +33,7 @@ impl RateLimiter {
     }
 
     fn admits_at(&self, now: Instant, key: u64, limit: RateLimit) -> bool {
-        let interval = Duration::from_secs(60) / limit.per_minute.max(1);
+        let interval = limit.interval;
         let [newer, older] = &mut *self.generations.lock().unwrap_or_else(PoisonError::into_inner);
         if newer.len() >= CLIENTS_MAX {
             *older = std::mem::take(newer);
@@ -50,12 +50,14 @@ impl RateLimiter {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
     fn a_burst_passes_and_then_the_rate() {
         let (limiter, start) = (RateLimiter::default(), Instant::now());
-        let limit = RateLimit { per_minute: 120, burst: 5, status: 429 };
+        let limit = RateLimit { interval: Duration::from_millis(500), burst: 5, status: 429 };
         let admitted = |key, seconds| {
             let now = start + Duration::from_secs(seconds);
             (0..100).filter(|_| limiter.admits_at(now, key, limit)).count()
