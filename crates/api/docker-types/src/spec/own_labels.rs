@@ -5,6 +5,7 @@ use pontoon_model::autoscale_label::{AutoscaleLabel, LABEL_AUTOSCALE, UsageTarge
 use pontoon_model::cron_schedule::CronSchedule;
 use pontoon_model::docker::DeviceMapping;
 use pontoon_model::ingress_label::{self, LABEL_ROUTES};
+use pontoon_routes::ingress::own::{self as site_options, names as option_names};
 
 use super::service::{DockerServiceSpec, ServiceMode};
 use crate::error::{DockerError, DockerResult, invalid};
@@ -91,6 +92,11 @@ impl OwnLabels {
                 }
             }
         }
+        // Older managers know no guards, and would publish the site without them. Among the
+        // ordinary labels they don't find its routes.
+        if option_names::GUARDS.iter().any(|guard| labels.contains_key(*guard)) {
+            labels.extend(own.routes.take().map(|routes| (LABEL_ROUTES.to_owned(), routes)));
+        }
         if own.time_zone.is_some() && own.schedule.is_none() {
             return Err(invalid(format!("the label {TIME_ZONE} needs {LABEL_SCHEDULE}")));
         }
@@ -114,11 +120,16 @@ impl OwnLabels {
     }
 }
 
-/// Refuses the label with routes where it would have no effect.
+/// Refuses the labels of a site where they would have no effect, and malformed options.
 pub(super) fn check_place_of_routes(spec: &DockerServiceSpec) -> DockerResult<()> {
-    if spec.task_template.container_spec.labels.contains_key(LABEL_ROUTES) {
+    if let Some(fault) = site_options::faults(&spec.labels).first() {
+        return Err(invalid(format!("the label {}", fault.text)));
+    }
+    let is_of_site =
+        |name: &&String| *name == LABEL_ROUTES || name.starts_with(option_names::PREFIX);
+    if let Some(name) = spec.task_template.container_spec.labels.keys().find(is_of_site) {
         return Err(invalid(format!(
-            "{LABEL_ROUTES} must be a label of the service, not of its containers: use `--label`, \
+            "{name} must be a label of the service, not of its containers: use `--label`, \
              or `deploy.labels` in a Compose file"
         )));
     }
@@ -231,6 +242,30 @@ mod tests {
         assert_eq!(rest, labels(&[("tier", "front")]));
         own.add_to(&mut rest);
         assert_eq!(rest, all);
+    }
+
+    #[test]
+    fn the_routes_of_a_guarded_site_are_hidden_from_older_managers() {
+        let all = labels(&[(LABEL_ROUTES, "a.test:80"), (option_names::ALLOWLIST, "192.0.2.1")]);
+        let mut rest = all.clone();
+        assert_eq!(OwnLabels::take(&mut rest).unwrap().routes, None);
+        assert_eq!(rest, all);
+    }
+
+    #[test]
+    fn options_of_sites_are_checked() {
+        let mut spec = DockerServiceSpec {
+            labels: labels(&[(option_names::RATE_LIMIT, "often")]),
+            ..DockerServiceSpec::default()
+        };
+        assert!(
+            check_place_of_routes(&spec).unwrap_err().message.contains("rate-limit is invalid")
+        );
+
+        spec.labels = labels(&[(option_names::RATE_LIMIT, "5/s")]);
+        check_place_of_routes(&spec).unwrap();
+        spec.task_template.container_spec.labels = std::mem::take(&mut spec.labels);
+        assert!(check_place_of_routes(&spec).unwrap_err().message.contains("`deploy.labels`"));
     }
 
     #[test]

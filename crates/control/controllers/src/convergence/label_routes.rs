@@ -8,6 +8,7 @@ use pontoon_model::names::{
 use pontoon_model::resource::{self, DEPLOYMENTS, INGRESSES, Resource, SERVICES};
 use pontoon_model::settings::INGRESS_TRAEFIK_LABELS;
 use pontoon_model::validate::name::dns_label_1035;
+use pontoon_routes::ingress::own::{names, service_in};
 use serde_json::{Value, json};
 
 use super::{SEEDS, count, deploy, deployment, deployment_key, image_patch};
@@ -175,5 +176,68 @@ fn traefiks_labels_get_a_hint_while_nothing_reads_them() {
         remedy(&mut world);
         world.settle(30);
         assert!(with_unread_traefik_labels(&world.cache).is_empty(), "{index}");
+    }
+}
+
+/// The annotations of the only Ingress.
+fn site_options(world: &SimulatedWorld) -> Value {
+    let [(_, ingress)] = &from_labels(world, INGRESSES)[..] else { panic!("one Ingress") };
+    ingress["metadata"]["annotations"].clone()
+}
+
+#[test]
+fn options_follow_their_labels() {
+    let mut world = SimulatedWorld::with_nodes(0, 1);
+    deploy(&mut world, "web", 0);
+    let web = deployment_key("web");
+    let labels = json!({LABEL_ROUTES: "a.test:80", names::ALLOWLIST: "192.0.2.1"}).to_string();
+    annotate(&mut world, &web, ANNOTATION_DOCKER_LABELS, Some(&labels));
+    annotate(&mut world, &web, names::MAINTENANCE, Some("true"));
+    assert_eq!(site_options(&world)[names::MAINTENANCE], "true");
+
+    annotate(&mut world, &web, names::MAINTENANCE, None);
+    let options = site_options(&world);
+    assert!(options[names::MAINTENANCE].is_null() && options[names::ALLOWLIST] == "192.0.2.1");
+
+    annotate(&mut world, &web, "ingress.pontoon.io/pasword", Some("x"));
+    assert!(site_options(&world)[ANNOTATION_CLOSED].as_str().unwrap().contains("pasword"));
+}
+
+#[test]
+fn a_site_follows_the_service_that_defines_and_serves_its_middleware() {
+    let site = json!({
+        "traefik.enable": "true",
+        "traefik.http.routers.web.rule": "Host(`a.test`)",
+        "traefik.http.routers.web.middlewares": "sso@swarm",
+        "traefik.http.services.web.loadbalancer.server.port": "80",
+    });
+    let login = json!({
+        "traefik.enable": "true",
+        "traefik.http.middlewares.sso.forwardauth.address": "http://login:9091/verify",
+    });
+    for seed in 0..SEEDS {
+        let mut world = SimulatedWorld::with_nodes(seed, 1);
+        world.create(resource::NAMESPACES, None, namespace(NAMESPACE_SYSTEM));
+        let system = Key::new(resource::NAMESPACES, None, NAMESPACE_SYSTEM);
+        annotate(&mut world, &system, &INGRESS_TRAEFIK_LABELS.annotation(), Some("true"));
+        let add = |world: &mut SimulatedWorld, name: &str, labels: &Value| {
+            deploy(world, name, 0);
+            let labels = labels.to_string();
+            annotate(world, &deployment_key(name), ANNOTATION_DOCKER_LABELS, Some(&labels));
+        };
+        add(&mut world, "web", &site);
+        assert!(site_options(&world)[ANNOTATION_CLOSED].is_string());
+
+        add(&mut world, "login", &login);
+        let options = site_options(&world);
+        let (name, port) = service_in(options[names::FORWARD_AUTH].as_str().unwrap()).unwrap();
+        let service = &world.api.objects[&Key::new(SERVICES, Some("default"), name)];
+        assert_eq!((&service["spec"]["selector"], port), (&json!({"app": "login"}), 9091));
+        assert!(options[ANNOTATION_CLOSED].is_null());
+
+        world.delete(&deployment_key("login"), Propagation::Background);
+        world.settle(30);
+        assert!(site_options(&world)[ANNOTATION_CLOSED].is_string());
+        assert_eq!(from_labels(&world, SERVICES).len(), 1);
     }
 }

@@ -10,16 +10,20 @@ use pontoon_model::names::{
     ANNOTATION_ADDED_HOSTS, ANNOTATION_INGRESS_PROBLEMS, INGRESS_CLASS, LABEL_FROM_LABELS,
 };
 use pontoon_model::resource::{INGRESSES, Resource, SERVICES};
+use pontoon_routes::ingress::own::{self, names};
 use serde_json::{Value, json};
 
 use super::Labels;
-use super::site::{RESTRICTIONS, Site, SiteOptions, Sites, restricts};
+use super::site::{Link, Site, SiteOptions, Sites, restrictions, restricts};
 use crate::edit;
 use crate::generated_name::{SUFFIX_LENGTH, hash_text, join};
 use crate::plan::{EventType, PatchedPart, Plan, PlanAction};
 
 /// The names of the annotations that come from labels, with commas. Only these are ever removed.
 const ANNOTATION_WRITTEN: &str = "pontoon.io/annotations-from-labels";
+/// The same for Pontoon's own options. A leader of an older version must not remove a password
+/// whose label it does not know.
+const ANNOTATION_OPTIONS_WRITTEN: &str = "pontoon.io/options-from-labels";
 /// The most problems that are reported for a workload.
 const PROBLEMS_MAX: usize = 10;
 
@@ -32,10 +36,10 @@ pub(super) struct RouteObjects<'a> {
 }
 
 impl RouteObjects<'_> {
-    /// Plans the first of these steps that is not done: the Service, the Ingresses that restrict
+    /// Plans the first of these steps that is not done: the Services, the Ingresses that restrict
     /// access, the other ones, and the deletions. So `/` is never open before `/admin` is closed.
     /// Each write makes the controller run again.
-    pub(super) fn plan(&self, wanted: &Sites) -> Plan {
+    pub(super) fn plan(&self, mut wanted: Sites) -> Plan {
         let regarding = edit::object_reference(self.cache, self.key);
         let mut plan = Plan { subject: Some(Box::new(regarding.clone())), ..Plan::none() };
         let mut kept = BTreeSet::new();
@@ -54,6 +58,16 @@ impl RouteObjects<'_> {
                 return plan;
             }
             kept.insert(service.clone());
+        }
+        for link in &wanted.links {
+            let key = self.choose_key(SERVICES, &format!("{}:{}", link.name, link.port), &kept);
+            let spec = headless_spec(&[link.port.into()].into(), &link.selector);
+            if let Some(write) = self.write(&key, spec, &SiteOptions::new()) {
+                plan.push(write);
+                return plan;
+            }
+            wanted.sites.iter_mut().for_each(|site| rename_service(site, link, &key.name));
+            kept.insert(key);
         }
         let mut open = Vec::new();
         for site in &wanted.sites {
@@ -76,7 +90,7 @@ impl RouteObjects<'_> {
         let (mut open, mut restricting) = (Vec::new(), Vec::new());
         for (key, entry) in self.owned().filter(|(key, _)| !kept.contains(*key)) {
             let meta = entry.meta();
-            let restricts = RESTRICTIONS.iter().any(|name| meta.annotations.contains_key(*name));
+            let restricts = restrictions().any(|name| meta.annotations.contains_key(name));
             let step = if restricts { &mut restricting } else { &mut open };
             if !meta.is_terminating() {
                 step.push(PlanAction::delete(key.clone(), meta.uid.clone()));
@@ -118,17 +132,7 @@ impl RouteObjects<'_> {
         let paths = rules.filter_map(|rule| rule.http.as_ref()).flat_map(|http| &http.paths);
         let used = paths.filter_map(|path| path.backend.service.as_ref()?.port.as_ref()?.number);
         let wanted = sites.iter().flat_map(|site| &site.routes).map(|route| i32::from(route.port));
-        let numbers: BTreeSet<i32> = wanted.chain(used).collect();
-        let port = |number: &i32| {
-            let name = format!("tcp-{number}");
-            json!({"name": name, "port": number, "protocol": "TCP", "targetPort": number})
-        };
-        let mut spec = json!({"clusterIP": "None"});
-        if !numbers.is_empty() {
-            spec["ports"] = numbers.iter().map(port).collect();
-            spec["selector"] = json!(self.selector);
-        }
-        spec
+        headless_spec(&wanted.chain(used).collect(), &self.selector)
     }
 
     /// The annotations that others have added to the Ingresses from which this one takes routes.
@@ -156,9 +160,12 @@ impl RouteObjects<'_> {
     /// Creates or patches an object; `None` if it is as it should be.
     fn write(&self, key: &Key, spec: Value, options: &SiteOptions) -> Option<PlanAction> {
         let mut annotations = json!(options);
-        if !options.is_empty() {
-            let names: Vec<&str> = options.keys().copied().collect();
-            annotations[ANNOTATION_WRITTEN] = json!(names.join(","));
+        let (own, others): (Vec<&str>, Vec<&str>) =
+            options.keys().partition(|name| name.starts_with(names::PREFIX));
+        for (list, names) in [(ANNOTATION_OPTIONS_WRITTEN, own), (ANNOTATION_WRITTEN, others)] {
+            if !names.is_empty() {
+                annotations[list] = json!(names.join(","));
+            }
         }
         let mut body = json!({"metadata": {"annotations": annotations}, "spec": spec});
         for (name, value) in self.inherited(key, &body["spec"]) {
@@ -179,6 +186,29 @@ impl RouteObjects<'_> {
     }
 }
 
+fn headless_spec(ports: &BTreeSet<i32>, selector: &Labels) -> Value {
+    let port = |number: &i32| {
+        let name = format!("tcp-{number}");
+        json!({"name": name, "port": number, "protocol": "TCP", "targetPort": number})
+    };
+    let mut spec = json!({"clusterIP": "None"});
+    if !ports.is_empty() {
+        spec["ports"] = ports.iter().map(port).collect();
+        spec["selector"] = json!(selector);
+    }
+    spec
+}
+
+/// Makes the URLs with the name of a link lead to its Service.
+fn rename_service(site: &mut Site, link: &Link, service: &str) {
+    for (_, url) in site.options.iter_mut().filter(|(name, _)| names::WITH_SERVICES.contains(name))
+    {
+        if own::service_in(url) == Some((link.name.as_str(), link.port)) {
+            *url = url.replacen(&format!("://{}", link.name), &format!("://{service}"), 1);
+        }
+    }
+}
+
 /// The hosts and paths in the spec of an Ingress.
 fn routes(spec: &Value) -> BTreeSet<String> {
     let rules = spec["rules"].as_array().into_iter().flatten();
@@ -192,9 +222,10 @@ fn routes(spec: &Value) -> BTreeSet<String> {
 /// The fields of an object that come from labels.
 fn written_part(entry: &CachedObject) -> Value {
     let all = &entry.meta().annotations;
-    let names = all.get(ANNOTATION_WRITTEN).into_iter().flat_map(|names| names.split(','));
+    let lists = [ANNOTATION_WRITTEN, ANNOTATION_OPTIONS_WRITTEN];
+    let names = lists.iter().filter_map(|list| all.get(*list)).flat_map(|names| names.split(','));
     let annotations: BTreeMap<_, _> =
-        names.chain([ANNOTATION_WRITTEN]).filter_map(|name| all.get_key_value(name)).collect();
+        names.chain(lists).filter_map(|name| all.get_key_value(name)).collect();
     let spec = match entry.get::<Service>() {
         Some(service) => {
             let mut spec = json!(service.spec);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use pontoon_model::ingress_label::Scheme;
 use pontoon_model::names::ANNOTATION_CLOSED;
+use pontoon_routes::ingress::own::names::GUARDS;
 
 pub(super) const AFFINITY: &str = "nginx.ingress.kubernetes.io/affinity";
 pub(super) const BACKEND_PROTOCOL: &str = "nginx.ingress.kubernetes.io/backend-protocol";
@@ -15,7 +16,9 @@ pub(super) const SSL_REDIRECT: &str = "nginx.ingress.kubernetes.io/ssl-redirect"
 pub(super) const USE_REGEX: &str = "nginx.ingress.kubernetes.io/use-regex";
 
 /// The annotations that make routes refuse some clients, or all.
-pub(super) const RESTRICTIONS: [&str; 2] = [ANNOTATION_CLOSED, SOURCE_RANGES];
+pub(super) fn restrictions() -> impl Iterator<Item = &'static str> {
+    [ANNOTATION_CLOSED, SOURCE_RANGES].into_iter().chain(GUARDS)
+}
 
 /// Annotations of an Ingress.
 pub(super) type SiteOptions = BTreeMap<&'static str, String>;
@@ -24,8 +27,19 @@ pub(super) type SiteOptions = BTreeMap<&'static str, String>;
 #[derive(Debug, Default)]
 pub(super) struct Sites {
     pub sites: Vec<Site>,
+    pub links: Vec<Link>,
     /// Labels without an effect, a sentence for each.
     pub problems: Vec<String>,
+}
+
+/// A port of another Docker service, which a URL in the options names. It gets a Service, since
+/// the proxy knows no names of Docker's networks.
+#[derive(Debug)]
+pub(super) struct Link {
+    /// The host in the URL.
+    pub name: String,
+    pub port: u16,
+    pub selector: BTreeMap<String, String>,
 }
 
 /// Routes with the same options.
@@ -60,7 +74,7 @@ impl Site {
     }
 }
 
-/// Whether the options have one of [`RESTRICTIONS`].
+/// Whether the options have one of the [`restrictions`].
 pub(super) fn restricts(options: &SiteOptions) -> bool {
-    RESTRICTIONS.iter().any(|name| options.contains_key(name))
+    restrictions().any(|name| options.contains_key(name))
 }

@@ -4,8 +4,11 @@
 //! Traefik has separate routers for HTTP and HTTPS, but the path of an Ingress serves both. So all
 //! routers with the same host and path become one route.
 
+mod headers;
+mod middleware;
 mod router;
 mod rule;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -13,13 +16,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_model::ingress_label::{ROUTES_MAX, Scheme, quoted};
 use pontoon_model::names::ANNOTATION_CLOSED;
+use pontoon_routes::ingress::own::names::REDIRECT;
 
 use super::Labels;
 use super::site::{
     FORCE_SSL_REDIRECT, REWRITE_TARGET, Site, SiteOptions, SiteRoute, Sites, USE_REGEX, restricts,
 };
-use router::{PathEdit, Router, TraefikLabels, is_true};
+use middleware::{PathEdit, is_true};
+use router::{Router, TraefikLabels};
 use rule::{RuleMatch, RulePath};
+pub(super) use shared::complete;
 
 pub(super) const PREFIX: &str = "traefik.";
 
@@ -68,7 +74,7 @@ pub(super) fn sites(labels: &Labels) -> Sites {
     }
     if candidates.len() > ROUTES_MAX {
         let why = format!("Traefik's labels have no effect: they have over {ROUTES_MAX} routes");
-        return Sites { sites: Vec::new(), problems: vec![why] };
+        return Sites { problems: vec![why], ..Sites::default() };
     }
     remove_redirects(&mut candidates);
     close_outranked(&mut candidates);
@@ -86,6 +92,9 @@ fn closed(router: &str, why: &str) -> SiteOptions {
 
 fn candidates_of<'l>(router: &Router<'l>) -> Vec<Candidate<'l>> {
     let is_plain = router.scheme == Scheme::Http;
+    let leads_to_https = router.options.get(REDIRECT).is_some_and(|rules| {
+        rules.trim_start_matches('^').starts_with("http:") && rules.contains(" https://")
+    });
     // What another alternative matches anyway needs no check of an unknown condition.
     let is_needed = |one: &&RuleMatch| {
         let covers = |other: &RuleMatch| {
@@ -115,7 +124,8 @@ fn candidates_of<'l>(router: &Router<'l>) -> Vec<Candidate<'l>> {
             scheme: router.scheme,
             port: router.port,
             options,
-            may_redirect: is_plain && (router.redirects || router.bad_middleware.is_some()),
+            may_redirect: is_plain
+                && (router.redirects || router.bad_middleware.is_some() || leads_to_https),
             may_outrank: one.unsupported.is_some() || router.has_priority,
         }
     };

@@ -6,7 +6,8 @@ use pontoon_model::ingress_label::LABEL_ROUTES;
 use pontoon_model::load_balancer::INGRESS_SERVICE;
 use pontoon_model::settings::{INGRESS, INGRESS_TRAEFIK_LABELS};
 
-use super::{WORKLOADS, names_traefik, traefik, traefik_labels};
+use super::traefik;
+use super::workload::{WORKLOADS, names_traefik, own_labels, traefik_labels};
 use crate::edit;
 
 /// What to tell their users.
@@ -30,7 +31,7 @@ pub fn with_unread_traefik_labels(cache: &Cache) -> Vec<ObjectReference> {
         return Vec::new();
     }
     let unread = labelled.filter(|(_, workload)| {
-        !workload.meta().annotations.contains_key(LABEL_ROUTES)
+        !own_labels(workload).contains_key(LABEL_ROUTES)
             && traefik::is_enabled(&traefik_labels(workload))
     });
     unread.map(|(key, _)| edit::object_reference(cache, key)).collect()

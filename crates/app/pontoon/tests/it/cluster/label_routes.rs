@@ -21,6 +21,7 @@ scenario!(one_node: set_up => [
     run_waits_and_names_the_cause,
     a_wrong_port_of_a_label_is_a_problem,
     traefiks_labels_open_and_close_routes,
+    labels_protect_and_tune_a_site,
 ]);
 
 fn set_up() -> Option<World> {
@@ -54,13 +55,18 @@ fn wait_for_hosts(world: &World, expected: &[&str]) {
     wait_until(&format!("the hosts are {expected:?}"), || (hosts(world) == expected).then_some(()));
 }
 
-/// The status of the response to a URL, and for 200 the path that the pod has seen.
-fn answer(world: &World, url: &str) -> String {
+/// What curl prints.
+fn curl(world: &World, arguments: &[&str]) -> String {
     let mut curl = Command::new(require("curl"));
     curl.args(["--silent", "--insecure", "--noproxy", "*", "--max-time", "10"]);
     curl.args(["--connect-to", &format!("::{}:", world.address("a"))]);
-    curl.args(["--write-out", "|%{http_code}", url]);
-    let response = run(curl).out;
+    curl.args(arguments);
+    run(curl).out
+}
+
+/// The status of the response to a URL, and for 200 the path that the pod has seen.
+fn answer(world: &World, url: &str) -> String {
+    let response = curl(world, &["--write-out", "|%{http_code}", url]);
     let (body, status) = response.rsplit_once('|').unwrap_or_default();
     let body: Value = serde_json::from_str(body).unwrap_or_default();
     body["path"].as_str().map_or(status.to_owned(), |path| format!("{status} {path}"))
@@ -157,17 +163,20 @@ fn run_waits_and_names_the_cause(world: &World) {
     let error = pontoon(world, "run blog --image blog:2").expect_error();
     assert!(error.contains("`kubectl set image deployment/blog blog=blog:2`"), "{error}");
 
-    let crash = "-- get not-a-url";
     for (line, cause) in [
         ("other --wait --port 8080 --host blog.test", "the older Ingress default/blog has"),
-        ("wrong --wait-timeout 3 --port 80", "does not listen on port 80, but on 8080"),
-        (&format!("crash --wait {crash}"), "exited with code 1, after printing:\n    error: "),
+        ("wrong --wait --port 80", "does not listen on port 80, but on 8080"),
+        (
+            "crash --wait -- get http://127.0.0.1:1/",
+            "exited with code 1, after printing:\n    error: ",
+        ),
     ] {
         let error = pontoon(world, &format!("run {line}")).expect_error();
         assert!(error.contains(cause), "{error}");
     }
 
     // Without an option, only a terminal waits.
+    let crash = "-- get http://127.0.0.1:1/";
     pontoon(world, &format!("run script {crash}")).expect_ok();
     let mut command = Command::new(crate::world::binary());
     command.arg("--run-dir").arg(world.run_dir("a")).args(["run", "typed"]).args(crash.split(' '));
@@ -184,7 +193,8 @@ fn a_wrong_port_of_a_label_is_a_problem(world: &World) {
         let listed = pontoon(world, "ingress ls").expect_ok().out;
         listed.contains("does not listen on port 3000, but on 8080").then_some(listed)
     });
-    assert!(listed.contains("\nwrong.test: ") && !listed.contains("\nright.test: "), "{listed}");
+    let mut problems = listed.lines().filter(|line| line.contains("does not listen"));
+    assert!(problems.all(|line| line.starts_with("wrong.test: ")), "{listed}");
     docker(world, "service rm port");
     wait_until_nothing_is_left(world);
 }
@@ -250,4 +260,64 @@ fn traefiks_labels_open_and_close_routes(world: &World) {
     pontoon(world, "settings unset ingress-traefik-labels").expect_ok();
     wait_for_hosts(world, &[]);
     docker(world, "stack rm old");
+}
+
+/// `login` admits every request. Only the proxy enters the network.
+const TUNED_STACK: &str = "services:
+  web:
+    image: pontoon.local/hello
+    deploy:
+      labels:
+        pontoon.io/ingress: tuned.test:8080
+        ingress.pontoon.io/basic-auth: ann:$$apr1$$saltsalt$$Sc9gzqsLIvcjoTFi00qPP/
+        ingress.pontoon.io/compress: gzip
+        ingress.pontoon.io/compress-min-size: '1'
+        ingress.pontoon.io/error-service: http://login:8080/{status}.html
+        ingress.pontoon.io/error-statuses: '401'
+        traefik.enable: 'true'
+        traefik.http.services.web.loadbalancer.server.port: '8080'
+        traefik.http.routers.sso.rule: Host(`sso.test`)
+        traefik.http.routers.sso.tls: 'true'
+        traefik.http.routers.sso.middlewares: sso@swarm,hsts
+        traefik.http.middlewares.hsts.headers.stsSeconds: '60'
+  login:
+    image: pontoon.local/hello
+    deploy:
+      labels:
+        traefik.enable: 'true'
+        traefik.http.middlewares.sso.forwardauth.address: http://login:8080/verify
+        traefik.http.middlewares.sso.forwardauth.authResponseHeaders: Content-Type
+networks:
+  default: {internal: true}";
+
+fn labels_protect_and_tune_a_site(world: &World) {
+    let file = world.machine_dir("a").join("tuned.yaml");
+    fs::write(&file, TUNED_STACK).unwrap();
+    pontoon(world, "settings set ingress-traefik-labels=true").expect_ok();
+    pontoon(world, &format!("compose -p tuned -f {} up", file.display())).expect_ok();
+    wait_for_answers(world, &[("https://tuned.test/", "401 /401.html")]);
+
+    let user = "ann:a long, long pässword";
+    let response = wait_until("the auth server admits the user", || {
+        let response =
+            curl(world, &["--include", "--compressed", "--user", user, "https://sso.test/"]);
+        response.contains(r#""content-type":"application/json""#).then(|| response.to_lowercase())
+    });
+    for header in ["content-encoding: gzip", "strict-transport-security: max-age=60"] {
+        assert!(response.contains(header), "{response}");
+    }
+
+    let update = "service update --detach --label-add ingress.pontoon.io";
+    let refused = world.docker("a", &split_words(&format!("{update}/maintenanse=true tuned_web")));
+    assert!(refused.expect_error().contains("is unknown"));
+    docker(world, &format!("{update}/maintenance=true tuned_web"));
+    wait_until("visitors get the page", || {
+        curl(world, &["https://tuned.test/"]).contains("Down for maintenance").then_some(())
+    });
+    docker(world, "service update --detach --label-rm ingress.pontoon.io/maintenance tuned_web");
+    wait_for_answers(world, &[("https://tuned.test/", "401 /401.html")]);
+
+    pontoon(world, "settings unset ingress-traefik-labels").expect_ok();
+    docker(world, "stack rm tuned");
+    wait_for_hosts(world, &[]);
 }

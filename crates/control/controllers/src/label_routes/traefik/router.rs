@@ -1,25 +1,19 @@
 //! Reads Traefik's labels into routers, each with what its service and middlewares do.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
-use ipnet::IpNet;
-use pontoon_model::ingress_label::{Scheme, is_plain_path, port_number, quoted};
+use pontoon_model::ingress_label::{Scheme, port_number, quoted};
 
 use super::PREFIX;
+use super::middleware::{
+    self, LIST_MAX, Options, PathEdit, is_false, is_skipped, is_true, list, local_name,
+};
 use super::rule::{self, RuleMatch};
 use crate::label_routes::Labels;
-use crate::label_routes::site::{
-    AFFINITY, BACKEND_PROTOCOL, COOKIE_NAME, SOURCE_RANGES, SiteOptions, restricts,
-};
+use crate::label_routes::site::{AFFINITY, BACKEND_PROTOCOL, COOKIE_NAME, SiteOptions, restricts};
 
 /// The middleware in Dokploy's own configuration file.
 const DOKPLOY_REDIRECT: &str = "redirect-to-https@file";
-/// The most middlewares of a router, and the most values in the option of one.
-const LIST_MAX: usize = 100;
-
-/// The options of a router, service or middleware, with their names in lower case.
-type Options<'l> = BTreeMap<String, &'l str>;
 
 /// The labels of a Docker service, by section and name.
 #[derive(Default)]
@@ -27,13 +21,6 @@ pub(super) struct TraefikLabels<'l> {
     pub routers: BTreeMap<&'l str, Options<'l>>,
     services: BTreeMap<&'l str, Options<'l>>,
     middlewares: BTreeMap<&'l str, Options<'l>>,
-}
-
-/// A change of the path.
-pub(super) enum PathEdit<'l> {
-    /// Removes the first of these prefixes that the path has.
-    Strip(Vec<&'l str>),
-    Add(&'l str),
 }
 
 /// A router with its service and middlewares.
@@ -80,7 +67,7 @@ impl<'l> TraefikLabels<'l> {
         let (all, is_served) = match section {
             "routers" if option.starts_with("observability.") => return false,
             "routers" => (&mut self.routers, !option.starts_with("tls.domains")),
-            "middlewares" => (&mut self.middlewares, !is_harmless(&option)),
+            "middlewares" => (&mut self.middlewares, !is_skipped(&option)),
             "services" => {
                 let is_served = match option.strip_prefix("loadbalancer.").unwrap_or_default() {
                     "server.port" | "server.scheme" | "sticky.cookie" | "sticky.cookie.name" => {
@@ -113,10 +100,7 @@ impl<'l> TraefikLabels<'l> {
             problem: None,
         };
         let middlewares = list(options.get("middlewares").copied().unwrap_or_default());
-        router.bad_middleware = match middlewares.len() > LIST_MAX {
-            true => Some(format!("it has more than {LIST_MAX} middlewares")),
-            false => middlewares.iter().find_map(|name| self.apply(name, &mut router).err()),
-        };
+        router.bad_middleware = self.apply(middlewares, &mut router).err();
         let served = read_scheme(options, &mut router)
             .and_then(|()| check_options(options))
             .and_then(|()| self.read_service(options.get("service").copied(), &mut router));
@@ -153,41 +137,27 @@ impl<'l> TraefikLabels<'l> {
         Ok(())
     }
 
-    /// Adds what a middleware does to a router.
-    fn apply(&self, name: &str, router: &mut Router<'l>) -> Result<(), String> {
-        if name == DOKPLOY_REDIRECT {
-            router.redirects = true;
-            return Ok(());
-        }
-        let wrong = |why: &str| format!("the middleware {} {why}", quoted(name));
-        let options = self.middlewares.get(local_name(name));
-        let options = options.ok_or_else(|| wrong("is not among the labels of this service"))?;
-        let mut effects = usize::from(options.keys().any(|option| is_harmless(option)));
-        for (option, value) in options.iter().filter(|(option, _)| !is_harmless(option)) {
-            let values = list(value);
-            let are = |is_valid: fn(&str) -> bool| {
-                (1..=LIST_MAX).contains(&values.len()) && values.iter().all(|v| is_valid(v))
-            };
-            match option.as_str() {
-                "redirectscheme.permanent" | "stripprefix.forceslash" => continue,
-                "redirectscheme.port" if *value == "443" => continue,
-                "redirectscheme.scheme" if *value == "https" => router.redirects = true,
-                "addprefix.prefix" if is_plain_path(value) => {
-                    router.edits.push(PathEdit::Add(value))
-                }
-                "stripprefix.prefixes" if are(is_plain_path) => {
-                    router.edits.push(PathEdit::Strip(values));
-                }
-                "ipallowlist.sourcerange" | "ipwhitelist.sourcerange" if are(is_range) => {
-                    if router.options.insert(SOURCE_RANGES, values.join(",")).is_some() {
-                        return Err(wrong("is a second list of addresses; join them"));
-                    }
-                }
-                _ => return Err(wrong(&format!("is not supported with {}", quoted(option)))),
+    /// Adds what the middlewares do to a router, with those of chains in their place.
+    fn apply(&self, mut names: Vec<&'l str>, router: &mut Router<'l>) -> Result<(), String> {
+        names.reverse();
+        for _ in 0..LIST_MAX {
+            let Some(name) = names.pop() else { break };
+            if name == DOKPLOY_REDIRECT {
+                router.redirects = true;
+                continue;
             }
-            effects += 1;
+            let wrong = |why: String| format!("the middleware {} {why}", quoted(name));
+            let options = self.middlewares.get(local_name(name));
+            let options =
+                options.ok_or_else(|| wrong("has no single definition in labels".into()))?;
+
+            let effect = middleware::translate(options).map_err(wrong)?;
+            middleware::join(&mut router.options, effect.options).map_err(wrong)?;
+            router.edits.extend(effect.edit);
+            router.redirects |= effect.redirects_to_https;
+            names.extend(effect.members.into_iter().rev());
         }
-        if effects == 1 { Ok(()) } else { Err(wrong("must do exactly one thing")) }
+        names.is_empty().then_some(()).ok_or(format!("it has more than {LIST_MAX} middlewares"))
     }
 }
 
@@ -227,31 +197,4 @@ fn check_options(options: &Options<'_>) -> Result<(), String> {
         Some(name) => Err(format!("the option {} is not supported", quoted(name))),
         None => Ok(()),
     }
-}
-
-/// Whether this is an option of a middleware that is not served, and keeps no client out.
-fn is_harmless(option: &str) -> bool {
-    matches!(option.split('.').next(), Some("compress" | "buffering"))
-}
-
-/// A name without the provider that reads labels.
-fn local_name(name: &str) -> &str {
-    name.strip_suffix("@swarm").or_else(|| name.strip_suffix("@docker")).unwrap_or(name)
-}
-
-fn list(value: &str) -> Vec<&str> {
-    value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
-}
-
-fn is_range(text: &str) -> bool {
-    text.parse::<IpNet>().is_ok() || text.parse::<IpAddr>().is_ok()
-}
-
-/// Reads a flag as Go does.
-pub(super) fn is_true(value: &str) -> bool {
-    ["true", "t", "1"].iter().any(|word| value.eq_ignore_ascii_case(word))
-}
-
-fn is_false(value: &str) -> bool {
-    ["false", "f", "0"].iter().any(|word| value.eq_ignore_ascii_case(word))
 }

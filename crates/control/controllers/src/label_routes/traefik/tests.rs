@@ -36,7 +36,9 @@ fn shown(all: &Sites) -> Vec<String> {
         };
         let options = site.options.iter().filter(|o| ![SSL_REDIRECT, USE_REGEX].contains(o.0));
         let options: String = options
-            .map(|(name, value)| format!(" {}={value}", name.split_once('/').unwrap().1))
+            .map(|(name, value)| {
+                format!(" {}={}", name.split_once('/').unwrap().1, value.replace('\n', " | "))
+            })
             .collect();
         lines.push(format!("{place} {scheme} {}{options}", route.port));
     }
@@ -52,7 +54,11 @@ fn cases() {
         let (expected, given): (Vec<&str>, Vec<&str>) = lines.partition(|l| l.starts_with("=> "));
         let mut expected: Vec<&str> = expected.iter().map(|line| &line[3..]).collect();
         expected.sort_unstable();
-        assert_eq!(shown(&sites(&labels(given))), expected, "{case}");
+        let (other, given): (Vec<&str>, _) =
+            given.into_iter().partition(|l| l.starts_with("other "));
+        let other =
+            |_: &str| vec![("other".to_owned(), labels(other.iter().map(|line| &line[6..])))];
+        assert_eq!(shown(&sites(&complete("own", labels(given), &other))), expected, "{case}");
     }
 }
 
