@@ -7,7 +7,9 @@ mod local_pods;
 mod node_status;
 mod observe;
 pub(crate) mod pause;
-pub(crate) mod removal;
+pub(crate) mod protection;
+mod protection;
+mod removal;
 mod sampling;
 mod shutdown;
 
@@ -360,6 +362,7 @@ impl Agent {
         tasks.spawn(self.clone().report_node_status(shutdown.clone()).boxed());
         tasks.spawn(self.clone().remove_leftovers(shutdown.clone()).boxed());
         tasks.spawn(self.clone().sweep_ended_tasks(shared.clone(), shutdown.clone()).boxed());
+        tasks.spawn(self.clone().protect_host(shutdown.clone()).boxed());
         tasks.spawn(crate::pressure::run(self.clone(), shutdown.clone()).boxed());
         tasks.spawn(self.clone().forward_events(events, shutdown.clone()).boxed());
         let (report_queue, reports) = (self.inner.report_queue.clone(), self.inner.reports.clone());

@@ -5,9 +5,7 @@
 //! hierarchies; `Cgroup` is one cgroup, a directory in each of them.
 //!
 //! On a machine with v1, `tests/lifecycle` covers pure v2 in a mount namespace, but without limits.
-//! To test limits on v2, boot a virtual machine. `tests/lifecycle` is its own shim and payload, so
-//! the machine needs only a kernel, a static shell that mounts `/proc`, `/sys`, `/dev` and a
-//! cgroup2, and this one file on a tmpfs.
+//! The scenarios of `cargo xtask lab` test those.
 
 mod check;
 mod counters;
@@ -19,6 +17,8 @@ mod group;
 mod parent;
 mod pause;
 mod remove;
+mod reserve;
+mod service;
 mod usage;
 
 pub use counters::{BlockIo, CounterReader, Counters, MemoryUse, Throttling};

@@ -5,6 +5,7 @@ mod cgroups;
 mod cleanup;
 mod container;
 mod pause;
+mod protection;
 mod recovery;
 mod spawn;
 
@@ -129,6 +130,14 @@ impl SandboxRuntime {
             cleanup::remove_empty(dir)?;
         }
         if let Ok(all) = hierarchies()?.with_optional() {
+            if !config.run_dir.join("sandboxes").exists() {
+                let parent = config.cgroup_parent.trim_matches('/');
+                all.remove_shims(parent).map_err(|source| ContainerError::File {
+                    action: "end the shims in cgroup",
+                    path: parent.into(),
+                    source,
+                })?;
+            }
             all.remove_empty(&config.cgroup_parent);
         }
         Ok(())

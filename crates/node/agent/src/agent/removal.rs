@@ -49,13 +49,14 @@ impl Agent {
                 failures.extend(error.map(|error| format!("{step}: {error}")));
             };
             let spared = self.remove_sandboxes(scope, &mut note_failure).await;
-            let released = inner.runtime.release().await;
-            note_failure("the runtime's directories", released.err().map(|e| e.to_string()));
             let removed = inner.service_rules.remove().await;
             note_failure("the nftables table", removed.err().map(|e| e.to_string()));
             let removed =
                 ProxyPaths::new(&inner.config.data_dir, &inner.config.run_dir).remove().await;
             note_failure("the proxy", removed.err().map(|e| e.to_string()));
+            // After the proxy, which is in a cgroup of the runtime.
+            let released = inner.runtime.release().await;
+            note_failure("the runtime's directories", released.err().map(|e| e.to_string()));
             let removed = inner.policy_guard.remove().await;
             note_failure("the tables of NetworkPolicies", removed.err().map(|e| e.to_string()));
             let removed = stored::remove(&stored::path(&inner.config.run_dir));
@@ -152,6 +153,11 @@ impl Agent {
     /// Retries the removal of dead sandboxes that could not be removed completely, and removes the
     /// directories of tasks that are gone, until `shutdown`.
     pub(super) async fn remove_leftovers(self, shutdown: CancellationToken) {
+        let root = DockerRoot::new(&self.inner.config.data_dir);
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || root.remove_leftovers()).await {
+            warn!(%error, "cannot remove the logs of containers that are gone");
+        }
+
         let runtime = &self.inner.runtime;
         let mut backoff = LEFTOVERS_BACKOFF.start_at(1);
         loop {

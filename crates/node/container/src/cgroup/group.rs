@@ -342,12 +342,13 @@ impl Cgroup {
         self.path(controller, file).map_or_else(String::new, |path| read(&path))
     }
 
-    /// The memory that the cgroup can use, in bytes. `None` means no limit.
+    /// The memory that the cgroup can use, in bytes. `None` means no limit, or one that only keeps
+    /// the host's reserve.
     pub(super) fn memory_limit(&self) -> Option<u64> {
         let file = if self.is_v2("memory") { "memory.max" } else { "memory.limit_in_bytes" };
         let limit = self.read_file("memory", file).trim().parse().ok();
         // Without a limit, v1 has a number close to the maximum, and v2 `max`.
-        limit.filter(|limit| (1..=1_u64 << 62).contains(limit))
+        limit.filter(|limit| (1..=1_u64 << 62).contains(limit) && !self.has_reserve_limit())
     }
 
     /// Kills the remaining processes and removes the cgroup.
