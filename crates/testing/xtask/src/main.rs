@@ -1,6 +1,7 @@
 //! Tasks for those who work on Pontoon: `cargo xtask --help`.
 
 mod command;
+mod lab;
 mod lint;
 mod notices;
 mod report;
@@ -31,6 +32,12 @@ enum Task {
         /// Print the variables with which `cargo test` finds it: eval "$(cargo xtask setup --env)"
         #[arg(long)]
         env: bool,
+    },
+    /// Run scenarios on Debian 13 servers in virtual machines, or boot those for work by hand
+    #[command(disable_help_flag = true)]
+    Lab {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        args: Vec<String>,
     },
     /// Check formatting, lints, types and licences
     Lint {
@@ -66,6 +73,7 @@ fn run(task: Task) -> Result<()> {
                 print!("{}", tools.shell_exports());
             }
         }
+        Task::Lab { args } => return lab::run(&workspace, &args),
         Task::Lint { checks } => lint::run(&workspace, &report, &checks)?,
         Task::Notices { check } => return notices::run(&workspace.root, check),
     }

@@ -80,6 +80,15 @@ pub(crate) fn set_up(workspace: &Workspace, report: &Report) -> Result<Tools> {
     Ok(Tools { bin, variables: variables.collect() })
 }
 
+/// Gets what the lab's scenarios need: pebble, and the images of nginx and PostgreSQL.
+pub(crate) fn set_up_lab(workspace: &Workspace) -> Result<()> {
+    let bin = workspace.tools("bin");
+    fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;
+    system::install_missing()?;
+    debian::unpack_debian12(workspace, &bin)?;
+    debian::make_images(workspace)
+}
+
 fn install_browser_driver(workspace: &Workspace, bin: &Path) -> Result<()> {
     let node = npm::NODE.install(workspace)?;
     npm::BROWSER.install(workspace, &node)?;

@@ -1,0 +1,162 @@
+"""Scenarios with three servers: the README's steps, and an upgrade of all."""
+
+import contextlib
+import itertools
+import json
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+from installs import BROKEN_BINARY
+from machines import HOST, Server, run, until
+from servers import SHARE, Lab, Skipped, check, check_equal, say
+from workloads import (
+    PAGE,
+    check_rows,
+    container_ids,
+    fetch,
+    load_nginx,
+    ready,
+    repeated,
+    run_database,
+    run_site,
+    site_answers,
+    writes,
+)
+
+BLOG = "blog.example.com"
+CURL = ["curl", "--silent", "--show-error", "--fail", "--noproxy", "*", "--max-time", "60"]
+
+
+@contextlib.contextmanager
+def certificate_authority(lab: Lab, server: Server) -> Iterator[Path]:
+    """Runs pebble, and a name server in which every name leads to the server. Yields the root."""
+    certificate, key = SHARE / "pebble.pem", "pebble.key"
+    run(
+        *("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"),
+        *("-nodes", "-subj", "/CN=pebble", "-addext", f"subjectAltName=IP:{HOST}"),
+        *("-addext", "basicConstraints=CA:FALSE", "-keyout", key, "-out", certificate),
+    )
+    settings = {"listenAddress": f"{HOST}:14000", "managementListenAddress": f"{HOST}:15000"}
+    files = {"certificate": str(certificate), "privateKey": key}
+    Path("pebble.json").write_text(json.dumps({"pebble": {**settings, **files, "httpPort": 80}}))
+
+    names = [str(lab.tool("bin/pebble-challtestsrv")), f"-defaultIPv4={server.address}"]
+    names += [f"-dns01={HOST}:53", f"-management={HOST}:8055"]
+    names += ["-defaultIPv6=", "-http01=", "-https01=", "-tlsalpn01="]
+    pebble = [str(lab.tool("bin/pebble")), "-config", "pebble.json", "-dnsserver", f"{HOST}:53"]
+    environment = {"PATH": os.environ["PATH"], "PEBBLE_VA_NOSLEEP": "1"}
+    with contextlib.ExitStack() as stack:
+        log = stack.enter_context(open("pebble.log", "w"))
+        for command in (names, pebble):
+            process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
+            stack.enter_context(process)
+            stack.callback(process.kill)
+
+        url = f"https://{HOST}:15000/roots/0"
+        root = Path("pebble-root.pem")
+        root.write_text(until("pebble answers", lambda: run(*CURL, "--cacert", certificate, url)))
+        yield root
+
+
+def join(first: Server, server: Server, role: str, binary: str = "/lab/pontoon") -> None:
+    token = first.sh(f"pontoon join-token --quiet {role}")
+    server.sh(f"{binary} install --join {token}@{first.address}:2377")
+    say(f"{server.name} has joined as a {role}")
+
+
+def wait_for_nodes(first: Server) -> None:
+    until("all nodes are ready", lambda: first.sh("pontoon node ls").count(" Ready ") == 3)
+
+
+def readme(lab: Lab) -> None:
+    """The README's steps 1 to 4: install, a site with HTTPS, two more servers, and a look."""
+    first = lab.bare(1)[0]
+    first.sh("/lab/pontoon install")
+    load_nginx(lab, first)
+    say("1. installed")
+
+    with certificate_authority(lab, first) as root:
+        authority = f"--server https://{HOST}:14000/dir --ca-file /lab/pebble.pem"
+        first.sh(f"pontoon acme enable --accept-terms {authority}")
+        first.sh(f"pontoon run blog --image nginx --replicas 3 --port 80 --host {BLOG}")
+
+        def serves(server: Server) -> None:
+            at = ["--cacert", str(root), "--resolve", f"{BLOG}:443:{server.address}"]
+            page = until(f"{server.name} serves", lambda: run(*CURL, *at, f"https://{BLOG}/"))
+            check_equal("the page", page, PAGE)
+
+        serves(first)
+        say("2. the site has a certificate")
+
+    servers = lab.up(3)
+    for server in servers[1:]:
+        join(first, server, "manager")
+    wait_for_nodes(first)
+    for server in servers:
+        serves(server)
+    until(
+        "the pods have spread",
+        lambda: len({pod["spec"]["nodeName"] for pod in ready(first, "blog", 3)}) == 3,
+    )
+    say("3. each server serves the site, and has one of its pods")
+
+    check(f"https://{first.address}:6444" in first.sh("pontoon ui"), "no link to the page")
+    check("<html" in run(*CURL, "--insecure", f"https://{first.address}:6444/ui/"), "no page")
+    until("`ps` has the pods", lambda: first.sh("pontoon ps").count("blog") == 3)
+    until("`top` has the servers", lambda: first.sh("pontoon top").count("server") == 3)
+    until("`logs` has nginx's", lambda: "start worker" in first.sh("pontoon logs blog"))
+    say("4. the page, `ps`, `top` and `logs` answer")
+
+
+def binary_sizes(servers: list[Server]) -> list[str]:
+    """The size of each daemon's binary. Two builds can have the same version."""
+    size = "stat -L -c %s /proc/$(systemctl show --value --property MainPID pontoon)/exe"
+    return [server.sh(size) for server in servers]
+
+
+def upgrade(lab: Lab) -> None:
+    """Three servers upgrade from --previous and roll back, while a site and a database serve."""
+    if not (SHARE / "previous").exists():
+        raise Skipped("name the binary of the last release in --previous")
+    old, new = (str((SHARE / name).stat().st_size) for name in ("previous", "pontoon"))
+    check(old != new, "the previous binary is the same as this one")
+
+    servers = lab.bare(3)
+    first = servers[0]
+    first.sh("/lab/previous install")
+    join(first, servers[1], "manager", "/lab/previous")
+    join(first, servers[2], "worker", "/lab/previous")
+    wait_for_nodes(first)
+    run_site(lab, first, replicas=3)
+    run_database(lab, first)
+    for server in servers:
+        site_answers(server)
+    before = container_ids(first, "site", "database")
+
+    def check_cluster(binary: str) -> None:
+        check_equal("the daemons' binaries", binary_sizes(servers), [binary] * 3)
+        check_equal("the containers", container_ids(first, "site", "database"), before)
+
+    turns = itertools.cycle(servers)
+    with repeated(lambda: fetch(next(turns), 80)) as visits, writes(lab, servers[2]) as written:
+        with repeated(lambda: binary_sizes(servers).count(new)) as counts:
+            first.sh("pontoon upgrade /lab/pontoon --all")
+        check_cluster(new)
+        check({1, 2} <= set(counts.results), f"not one after the other: {counts.results}")
+        say("the servers were upgraded one after the other")
+
+        (SHARE / "broken").write_text(BROKEN_BINARY)
+        error = first.refusal("pontoon upgrade /lab/broken --all")
+        check("0 of 3 nodes are" in error, f"the broken upgrade has failed otherwise:\n{error}")
+        check_cluster(new)
+        say("a broken upgrade was rolled back on the first server, and has reached no other")
+
+        first.sh("pontoon upgrade --rollback --all")
+        check_cluster(old)
+        say("all servers were rolled back")
+
+    check_equal("failed requests", visits.errors + written.errors, [])
+    check_rows(lab, first, written)
+    say(f"all {len(visits.results)} requests and {len(written.results)} writes have succeeded")

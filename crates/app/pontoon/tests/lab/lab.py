@@ -1,0 +1,207 @@
+"""Runs Pontoon on Debian 13 servers under QEMU, on a network without a way out.
+
+`cargo xtask lab` builds the binary and calls this. It needs root.
+"""
+
+import argparse
+import contextlib
+import fcntl
+import os
+import signal
+import subprocess
+import sys
+import time
+import traceback
+from collections.abc import Callable
+from pathlib import Path
+
+import clusters
+import installs
+import neighbours
+import resources
+import runtime
+import storage
+from machines import Failure, create_network, has_kvm, run
+from servers import SHARE, Lab, Skipped, say
+
+#: In the order in which they run, which lets most of them keep the last one's installation.
+SCENARIOS: dict[str, Callable[[Lab], None]] = {
+    scenario.__name__.replace("_", "-"): scenario
+    for scenario in [
+        runtime.runtime,
+        neighbours.kernel,
+        resources.limits,
+        resources.huge_pages,
+        resources.processes,
+        neighbours.flush,
+        neighbours.ufw,
+        neighbours.firewalld,
+        resources.memory,
+        storage.database,
+        neighbours.docker,
+        installs.service,
+        installs.uninstall,
+        installs.rollback,
+        installs.own_unit,
+        installs.package,
+        storage.volumes,
+        clusters.readme,
+        clusters.upgrade,
+    ]
+}
+USAGE = """
+  cargo xtask lab [SCENARIO...]     runs scenarios, by default all
+  cargo xtask lab up [COUNT]        boots 1 to 3 servers, which have the binary as /lab/pontoon
+  cargo xtask lab ssh N [COMMAND]   a shell or a command on server N, at 192.0.2.N
+  cargo xtask lab net COMMAND       a command on their network, at 192.0.2.254
+  cargo xtask lab cut N             cuts the power of a server; `up` boots its disk again
+  cargo xtask lab down              cuts all servers, and removes their disks"""
+#: Set once this program is in the lab's network namespace.
+INSIDE = "PONTOON_LAB_NETWORK"
+
+
+def parse_arguments() -> argparse.Namespace:
+    scenarios = "\n".join(f"  {name:<12}{scenario.__doc__}" for name, scenario in SCENARIOS.items())
+    parser = argparse.ArgumentParser(
+        prog="cargo xtask lab",
+        usage=USAGE,
+        epilog=f"scenarios:\n{scenarios}",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("--program", type=Path, help="the binary to try, instead of a new build")
+    parser.add_argument("--previous", type=Path, help="the binary of the last release")
+    parser.add_argument(
+        "--namespaces", action="store_true", help="boot on this computer's kernel, which is fast"
+    )
+    parser.add_argument("--tools", type=Path, required=True, help=argparse.SUPPRESS)
+    parser.add_argument("--dir", type=Path, help="for the image and the disks (target/tools/lab)")
+    parser.add_argument("words", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+
+    match arguments.words:
+        case ["up"] | ["up", "1" | "2" | "3"] | ["down"] | ["net", _, *_]:
+            pass
+        case ["ssh", "1" | "2" | "3", *_] | ["cut", "1" | "2" | "3"]:
+            pass
+        case names if unknown := [name for name in names if name not in SCENARIOS]:
+            parser.error(f"no command or scenario: {' '.join(unknown)}; options come first")
+    if os.geteuid():
+        parser.error("the lab needs root")
+    return arguments
+
+
+def enter_network(lab: Lab) -> None:
+    """Starts this program again in the servers' network namespace, which ends with the last one."""
+    if running := lab.running():
+        enter = ["nsenter", f"--net=/proc/{running[0].pid()}/ns/net"]
+    else:
+        enter = ["unshare", "--net"]
+    os.chdir(os.environ[INSIDE])
+    os.execvp(enter[0], [*enter, sys.executable, "-B", *sys.argv])
+
+
+def prepare(lab: Lab, arguments: argparse.Namespace) -> None:
+    """Gives the servers the binaries, and says how they run."""
+    SHARE.mkdir(exist_ok=True)
+    (SHARE / "previous").unlink(missing_ok=True)
+    for name, program in [("pontoon", arguments.program), ("previous", arguments.previous)]:
+        if program:
+            lab.share(program, name)
+    for server in lab.running():
+        server.mount_share()
+    if lab.has_kernel and not lab.running() and not has_kvm(arguments.dir):
+        say("KVM cannot run the servers here, so they are emulated")
+
+
+def show_logs(lab: Lab) -> None:
+    for server in lab.running():
+        print(f"--- the end of {server.name}'s journal; its console is in {server.console}")
+        with contextlib.suppress(Failure):
+            print(run(*server.ssh(), "journalctl --no-pager -n 30 | cut -c -300", timeout=60))
+
+
+def run_scenarios(lab: Lab, names: list[str]) -> int:
+    """Servers that were up before stay up. A failure then ends the run, for a look at them."""
+    is_by_hand = bool(lab.running())
+    summary = []
+    try:
+        if not is_by_hand:
+            lab.down()
+        for name in (name for name in SCENARIOS if name in names or not names):
+            say(f"== {name}")
+            began, result = time.monotonic(), "ok"
+            try:
+                SCENARIOS[name](lab)
+            except Skipped as reason:
+                print(f"skipped: {name}: {reason}")
+                result = "FAILED" if names else "skipped"
+            except Exception:
+                traceback.print_exc()
+                show_logs(lab)
+                result = "FAILED"
+            summary.append(f"{result:<8}{time.monotonic() - began:>5.0f} s  {name}")
+            say(summary[-1])
+            if result == "FAILED":
+                if is_by_hand:
+                    break
+                lab.down()
+    finally:
+        if not is_by_hand:
+            lab.down()
+    print("\n== summary", *summary, sep="\n")
+    return any(line.startswith("FAILED") for line in summary)
+
+
+def main() -> int:
+    arguments = parse_arguments()
+    is_inside = INSIDE in os.environ
+    origin = os.environ.setdefault(INSIDE, os.getcwd())
+    arguments.dir = arguments.dir or arguments.tools / "lab"
+    for name, path in vars(arguments).items():
+        if isinstance(path, Path):
+            setattr(arguments, name, path.resolve())
+    boots = not {"ssh", "net", "cut", "down"} & set(arguments.words[:1])
+    if boots and not is_inside:
+        image = Path(__file__).with_name("image")
+        parts = ["qemu"] if arguments.words == ["runtime"] else ["qemu", "server"]
+        subprocess.run(["unshare", "--mount", image, arguments.dir, *parts], check=True)
+
+    (arguments.dir / "state").mkdir(parents=True, exist_ok=True)
+    os.chdir(arguments.dir / "state")
+    lab = Lab(arguments.dir, arguments.tools, has_kernel=not arguments.namespaces)
+    if not is_inside:
+        enter_network(lab)
+    create_network()
+
+    match arguments.words:
+        case ["ssh", number, *command]:
+            return subprocess.call([*lab.servers[int(number) - 1].ssh(), *command])
+        case ["net", *command]:
+            return subprocess.call(command, cwd=origin)
+        case ["cut", number]:
+            lab.servers[int(number) - 1].cut()
+            return 0
+        case ["down"]:
+            lab.down()
+            return 0
+
+    # Unlike that of flock, this lock does not pass to the servers.
+    lock = open("lock", "w")
+    try:
+        fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as error:
+        raise Failure(f"another run uses {arguments.dir}") from error
+    prepare(lab, arguments)
+    if arguments.words[:1] == ["up"]:
+        lab.up(int(arguments.words[1]) if arguments.words[1:] else 1)
+        return 0
+    return run_scenarios(lab, arguments.words)
+
+
+if __name__ == "__main__":
+    # The servers are cut on the way out.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        sys.exit(main())
+    except (Failure, subprocess.CalledProcessError) as failure:
+        sys.exit(f"error: {failure}")

@@ -1,0 +1,289 @@
+"""The lab's machines: boots them, runs commands on them, and cuts their power."""
+
+import contextlib
+import http.client
+import json
+import os
+import signal
+import socket
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from functools import cache
+from pathlib import Path
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+#: This computer's address on the servers' network, and their gateway and name server.
+HOST = "192.0.2.254"
+#: How long a command or a condition may take, in seconds. Emulated servers are slow.
+PATIENCE = 900
+POLL_INTERVAL = 2
+#: How long the kernel may take to start under KVM, in seconds.
+KVM_TRIAL = 8
+MEMORY_MIB = 1024
+#: All but the first line only save an emulated machine time.
+KERNEL_OPTIONS = (
+    "root=/dev/vda ro console=ttyS0 systemd.default_timeout_start_sec=600 "
+    "quiet mitigations=off init_on_alloc=0 cryptomgr.notests lsm=landlock,yama,apparmor "
+    "modprobe.blacklist=ata_piix,ata_generic,floppy,i2c_piix4,pcspkr,psmouse,evdev,button"
+)
+
+
+class Failure(Exception):
+    """A command or a check has failed."""
+
+
+def run(*command: str | Path, stdin: str = "", timeout: float = PATIENCE) -> str:
+    """Runs a command on this computer, and returns its output."""
+    try:
+        result = subprocess.run(
+            command, input=stdin, capture_output=True, text=True, errors="replace", timeout=timeout
+        )
+    except subprocess.TimeoutExpired as error:
+        raise Failure(f"{command[-1]}: no result in {timeout} s") from error
+    if result.returncode:
+        output = (result.stdout + result.stderr).strip()
+        raise Failure(f"{command[-1]}: exit status {result.returncode}\n{output}")
+    return result.stdout.strip()
+
+
+def until(what: str, attempt: Callable[[], T | None], patience: float = PATIENCE) -> T:
+    """Repeats an attempt until it neither fails nor returns a false value."""
+    deadline = time.monotonic() + patience
+    while True:
+        try:
+            if result := attempt():
+                return result
+            last = repr(result)
+        except (Failure, OSError, http.client.HTTPException) as error:
+            last = str(error)
+        if time.monotonic() > deadline:
+            raise Failure(f"timed out waiting until {what}; the last result: {last}")
+        time.sleep(POLL_INTERVAL)
+
+
+def foreign_program(root: Path, path: str) -> list[str]:
+    """The command for a program that was unpacked below `root` with its own glibc."""
+    libraries = root / "usr/lib/x86_64-linux-gnu"
+    loader = libraries / "ld-linux-x86-64.so.2"
+    return [str(loader), "--library-path", str(libraries), str(root / path)]
+
+
+def qemu(lab: Path) -> list[str]:
+    root = lab / "qemu/root"
+    return [
+        *foreign_program(root, "usr/bin/qemu-system-x86_64"),
+        *("-L", f"{root}/usr/share/qemu", "-L", f"{root}/usr/share/seabios"),
+        *("-nodefaults", "-display", "none"),
+    ]
+
+
+@cache
+def has_kvm(lab: Path) -> bool:
+    """Whether KVM runs Debian's kernel. Some virtual machines have a /dev/kvm that does not."""
+    if not os.access("/dev/kvm", os.W_OK):
+        return False
+    # Without a disk the kernel panics at the end of its start, which ends QEMU.
+    options = ["-accel", "kvm", "-cpu", "host", "-m", "256", "-no-reboot", "-serial", "stdio"]
+    options += ["-kernel", f"{lab}/qemu/vmlinuz", "-append", "console=ttyS0 panic=-1"]
+    try:
+        console = run(*qemu(lab), *options, timeout=KVM_TRIAL)
+    except Failure:
+        return False
+    return "Unable to mount root" in console
+
+
+def accelerator(lab: Path) -> list[str]:
+    if has_kvm(lab):
+        return ["-accel", "kvm", "-cpu", "host"]
+    # Emulated vector instructions are slower than plain ones, and this CPU has few.
+    return ["-accel", "tcg", "-cpu", "Westmere"]
+
+
+class SocketConnection(http.client.HTTPConnection):
+    """HTTP over the Unix socket at the path `host`."""
+
+    def connect(self) -> None:
+        self.sock = socket.socket(socket.AF_UNIX)
+        self.sock.settimeout(self.timeout)
+        self.sock.connect(self.host)
+
+
+class Server:
+    """Server 1, 2 or 3. Its files are in the current directory, which keeps socket paths short."""
+
+    def __init__(self, lab: Path, number: int, has_kernel: bool) -> None:
+        self.lab = lab
+        self.has_kernel = has_kernel
+        self.number = number
+        self.name = f"server{number}"
+        self.address = f"192.0.2.{number}"
+        self.mac = f"52:54:00:00:00:0{number}"
+        self.disk = Path(f"{self.name}.disk").absolute()
+        self.console = Path(f"{self.name}.console").absolute()
+
+    def pid(self) -> int | None:
+        """The id of the process that runs it, if it is on."""
+        with contextlib.suppress(OSError, ValueError):
+            pid = int(Path(f"{self.name}.pid").read_text())
+            # The id may be that of another process by now.
+            if bytes(self.disk) in Path(f"/proc/{pid}/cmdline").read_bytes():
+                return pid
+        return None
+
+    def power_on(self) -> None:
+        """Starts the machine with the disk that it had, or with a new one."""
+        if self.pid():
+            return
+        if not self.disk.exists():
+            self.console.unlink(missing_ok=True)
+            run("cp", "--sparse=always", "--reflink=auto", self.lab / "server/disk", self.disk)
+        if self.has_kernel:
+            self.start_qemu()
+        else:
+            self.start_namespaces()
+
+    def start_namespaces(self) -> None:
+        command = [Path(__file__).with_name("in-namespaces"), self.disk]
+        with self.console.open("a") as log:
+            process = subprocess.Popen(
+                [*command, self.name, self.mac],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+        Path(f"{self.name}.pid").write_text(str(process.pid))
+
+    def start_qemu(self) -> None:
+        tap = f"tap{self.number}"
+        if not any(name == tap for _, name in socket.if_nameindex()):
+            run("ip", "tuntap", "add", tap, "mode", "tap")
+        run("ip", "link", "set", tap, "master", "lab", "up")
+
+        run(
+            *qemu(self.lab),
+            *accelerator(self.lab),
+            *("-m", str(MEMORY_MIB), "-daemonize", "-pidfile", f"{self.name}.pid"),
+            *("-chardev", f"file,id=console,path={self.console},append=on"),
+            *("-serial", "chardev:console", "-device", "virtio-rng-pci"),
+            *("-kernel", self.lab / "server/vmlinuz", "-initrd", self.lab / "server/initrd"),
+            *("-append", f"{KERNEL_OPTIONS} systemd.hostname={self.name}"),
+            # A power cut still loses the guest's own cache, as long as this computer stays up.
+            *("-drive", f"file={self.disk},format=raw,if=virtio,cache=unsafe"),
+            *("-virtfs", "local,path=share,mount_tag=lab,security_model=none,readonly=on"),
+            *("-netdev", f"tap,id=lab,ifname={tap},script=no,downscript=no"),
+            *("-device", f"virtio-net-pci,netdev=lab,mac={self.mac},romfile="),
+        )
+
+    def wait(self) -> None:
+        """Waits until it has booted."""
+        until(f"{self.name} answers; see {self.console}", lambda: not self.pid() or self.connect())
+        if not self.pid():
+            raise Failure(f"{self.name} has not booted; see {self.console}")
+        self.sh("systemctl is-system-running --wait || true")
+        self.mount_share()
+
+    def mount_share(self) -> None:
+        """Mounts /lab. The server caches its files, so mount it again after one has changed."""
+        self.sh(
+            """
+            systemd-detect-virt --quiet --container && exit
+            mkdir -p /lab
+            ! mountpoint -q /lab || umount --lazy /lab
+            mount -t 9p -o ro,trans=virtio,msize=512000,cache=loose lab /lab
+            """
+        )
+
+    def cut(self) -> None:
+        """Cuts its power: what it has not written to its disk is lost."""
+        if pid := self.pid():
+            # QEMU ends at once, and the guest does not notice.
+            os.kill(pid, signal.SIGTERM)
+            until(f"{self.name} is off", lambda: not self.pid())
+        self.hang_up()
+
+    def reboot(self) -> None:
+        boot_id = "cat /proc/sys/kernel/random/boot_id"
+        before = self.sh(boot_id)
+        self.sh("systemd-run --quiet --on-active=1 --timer-property=AccuracySec=1ms reboot")
+
+        def has_rebooted() -> bool:
+            self.hang_up()
+            return self.sh(boot_id) != before
+
+        until(f"{self.name} has rebooted", has_rebooted)
+        self.wait()
+
+    def ssh(self, *options: str) -> list[str]:
+        settings = [
+            "BatchMode=yes",
+            "ConnectTimeout=60",
+            f"ControlPath={self.name}.ssh",
+            "KexAlgorithms=curve25519-sha256",
+            "LogLevel=ERROR",
+            "ServerAliveCountMax=20",
+            "ServerAliveInterval=15",
+            "StreamLocalBindUnlink=yes",
+            "StrictHostKeyChecking=no",
+            "UserKnownHostsFile=/dev/null",
+        ]
+        login = ["-F", "none", "-i", f"{self.lab}/server/key", *options, f"root@{self.address}"]
+        return ["ssh", *(f"-o{setting}" for setting in settings), *login]
+
+    def connect(self) -> bool:
+        """Opens the connection that commands and requests to the daemon's socket share."""
+        self.hang_up()
+        master = self.ssh("-MNf", "-L", f"./{self.name}.api:/run/pontoon/pontoon.sock")
+        quiet = subprocess.DEVNULL
+        return subprocess.call(master, stdin=quiet, stdout=quiet, stderr=quiet) == 0
+
+    def hang_up(self) -> None:
+        with contextlib.suppress(Failure):
+            run(*self.ssh("-O", "exit"))
+        Path(f"{self.name}.ssh").unlink(missing_ok=True)
+
+    def sh(self, script: str, stdin: str = "") -> str:
+        """Runs a script as root, up to the first command that fails, and returns its output."""
+        return run(*self.ssh(), f"set -eo pipefail; {script}", stdin=stdin)
+
+    def refusal(self, script: str) -> str:
+        """Runs a script that must fail, and returns what it has printed."""
+        return self.sh(f"if {{ {script}; }} 2>&1; then echo it succeeded; exit 1; fi")
+
+    def succeeds(self, script: str) -> bool:
+        return self.sh(f"if {{ {script}; }} &> /dev/null; then echo yes; fi") == "yes"
+
+    def request(self, method: str, path: str, body: object = None) -> Any:
+        """Sends a request to the Kubernetes API on the daemon's socket."""
+        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        headers = {"Host": "localhost", "Content-Type": kind}
+        connection = SocketConnection(f"{self.name}.api", timeout=PATIENCE)
+        with contextlib.closing(connection):
+            connection.request(method, path, None if body is None else json.dumps(body), headers)
+            response = connection.getresponse()
+            text = response.read().decode()
+        if response.status >= 300:
+            raise Failure(f"{method} {path}: {response.status} {text}")
+        return json.loads(text) if "json" in response.getheader("Content-Type", "") else text
+
+    def get(self, path: str) -> Any:
+        return self.request("GET", path)
+
+
+def create_network() -> None:
+    """Sets up the current network namespace, which must be the lab's own."""
+    if not any(name == "lab" for _, name in socket.if_nameindex()):
+        run("ip", "link", "set", "lo", "up")
+        run("ip", "link", "add", "lab", "address", "52:54:00:00:00:fe", "type", "bridge")
+        run("ip", "address", "add", f"{HOST}/24", "dev", "lab")
+        run("ip", "link", "set", "lab", "up")
+
+
+def boot(servers: Sequence[Server]) -> None:
+    for server in servers:
+        server.power_on()
+    for server in servers:
+        server.wait()
