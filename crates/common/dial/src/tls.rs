@@ -1,6 +1,9 @@
 //! TLS for clients: the handshake, and which server certificates are trusted.
 
 mod known;
+#[cfg(test)]
+mod openssl_tests;
+mod signatures;
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -17,6 +20,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use self::known::KnownCertificates;
+use self::signatures::ALGORITHMS;
 
 /// Which server certificates a client accepts.
 #[derive(Clone, Debug)]
@@ -50,7 +54,7 @@ impl Trust {
     /// If there is no certificate to trust.
     pub async fn of_bundle(pem: &[u8]) -> io::Result<Self> {
         if pem.is_empty() {
-            return system_roots().await.map(Self::Roots);
+            return Ok(Self::RootsAndServers(system_roots().await?, Vec::new()));
         }
         let certificates =
             Vec::from_iter(CertificateDer::pem_slice_iter(pem).map_while(Result::ok));
@@ -111,17 +115,15 @@ pub fn is_unknown_ca(error: &io::Error) -> bool {
 /// # Errors
 /// If the provider supports no TLS version.
 pub fn client_config(trust: Trust) -> Result<ClientConfig, Error> {
-    let provider = provider();
-    let builder = ClientConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()?;
+    let builder =
+        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let builder = match trust {
         Trust::Any => {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate))
         }
         Trust::Roots(roots) => builder.with_root_certificates(roots),
         Trust::RootsAndServers(roots, servers) => {
-            let algorithms = provider.signature_verification_algorithms;
-            let known = KnownCertificates { roots, servers, algorithms };
+            let known = KnownCertificates { roots, servers, algorithms: *ALGORITHMS };
             builder.dangerous().with_custom_certificate_verifier(Arc::new(known))
         }
     };
@@ -160,7 +162,7 @@ fn read_system_roots() -> RootCertStore {
 /// Accepts any certificate, even one that rustls cannot parse (X.509 version 1). Checking its
 /// signature would prove nothing, since anybody can create a certificate.
 #[derive(Debug)]
-struct AnyCertificate(Arc<CryptoProvider>);
+struct AnyCertificate;
 
 impl ServerCertVerifier for AnyCertificate {
     fn verify_server_cert(
@@ -193,7 +195,7 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+        ALGORITHMS.supported_schemes()
     }
 }
 

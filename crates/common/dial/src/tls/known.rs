@@ -1,5 +1,6 @@
 //! Verifies servers by roots, and by a list of their own certificates.
 
+use std::io;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -7,7 +8,9 @@ use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_na
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme,
+};
 
 /// Accepts certificates that chain to a root or are in the list. Either must be valid at present,
 /// and for the server's name.
@@ -32,7 +35,7 @@ impl ServerCertVerifier for KnownCertificates {
         let roots = &self.roots;
         match verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all) {
             // The dates are checked first, so they are right if the error is another one.
-            Err(error) if !is_listed || is_about_dates(&error) => return Err(error),
+            Err(error) if !is_listed || is_about_dates(&error) => return Err(explain(error)),
             _ => verify_server_name(&parsed, name)?,
         }
         Ok(ServerCertVerified::assertion())
@@ -59,6 +62,30 @@ impl ServerCertVerifier for KnownCertificates {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
     }
+}
+
+/// Says what to do about a certificate that other clients may accept. The library's own errors for
+/// these are a code word, or a kilobyte of object identifiers.
+fn explain(error: Error) -> Error {
+    let advice = match &error {
+        Error::InvalidCertificate(CertificateError::Other(OtherError(cause)))
+            if cause.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity) =>
+        {
+            "the server's certificate has CA:TRUE; issue it with CA:FALSE, or add that very \
+             certificate to the trusted ones"
+        }
+        Error::InvalidCertificate(
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => {
+            "a certificate of the server has an unsupported signature; sign it with Ed25519, or \
+             with RSA, P-256, P-384 or P-521 and SHA-256, SHA-384 or SHA-512"
+        }
+        _ => return error,
+    };
+    // It begins like the library's own errors, after which callers add their advice.
+    let message = format!("invalid peer certificate: {advice}");
+    Error::Other(OtherError(Arc::new(io::Error::other(message))))
 }
 
 fn is_about_dates(error: &Error) -> bool {
@@ -105,7 +132,7 @@ mod tests {
             (&listed, "other", 2025, Some("NotValidForName")),
             (&listed, "registry", 2031, Some("Expired")),
             (&listed, "registry", 2019, Some("NotValidYet")),
-            (&other, "registry", 2025, Some("CaUsedAsEndEntity")),
+            (&other, "registry", 2025, Some("CA:TRUE")),
         ] {
             let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 31_557_600));
             let name = ServerName::try_from(name).unwrap();

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use crate::command::{self, CommandExt};
 
 /// Debian's packages, each with a program or file that shows that it is installed.
-const PACKAGES: [(&str, &str); 12] = [
+const PACKAGES: [(&str, &str); 13] = [
     ("bind9-dnsutils", "dig"),
     ("chromium", "chromium"),
     ("curl", "curl"),
@@ -16,6 +16,7 @@ const PACKAGES: [(&str, &str); 12] = [
     ("iptables", "iptables"),
     ("nftables", "nft"),
     ("openssh-client", "ssh"),
+    ("openssl", "openssl"),
     ("procps", "pgrep"),
     ("systemd", "systemd-analyze"),
     ("tzdata", "/usr/share/zoneinfo/Europe/Berlin"),
