@@ -181,7 +181,7 @@ fn place(
         return Err("an object needs `apiVersion` and `kind`, a Compose file `services`".to_owned());
     };
     let resource = registry.of_kind(version, kind).ok_or_else(|| {
-        match registry.iter().find(|resource| resource.kind == kind) {
+        match registry.iter().find(|resource| resource.is_meant_by(version, kind)) {
             Some(served) => format!("{kind} is served in {}, not {version}", served.api_version()),
             None => format!("this cluster has no kind {kind:.100} in {version:.100}"),
         }

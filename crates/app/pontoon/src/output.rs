@@ -180,8 +180,15 @@ pub(crate) fn print_objects(output: OutputFormat, mut objects: Value) -> anyhow:
         }
     };
     hide(&mut objects);
-    if let Some(Value::Array(items)) = objects.get_mut("items") {
-        items.iter_mut().for_each(hide);
+    // As with kubectl, each item says what it is, which the API's list does not.
+    let kind = objects["kind"].as_str().and_then(|kind| kind.strip_suffix("List"));
+    let names = [("apiVersion", objects["apiVersion"].clone()), ("kind", kind.into())];
+    for item in objects.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
+        hide(item);
+        let Value::Object(fields) = item else { continue };
+        for (field, name) in names.iter().filter(|(_, name)| name.is_string()) {
+            fields.entry(*field).or_insert_with(|| name.clone());
+        }
     }
     print_document(output, &objects)
 }

@@ -60,10 +60,12 @@ fn policy(cache: &Cache, pod: &Pod) -> Policy {
 /// Whether the pod is one of several equal ones that run without end.
 fn is_stateless(pod: &Pod) -> bool {
     let mut owners = pod.metadata.owner_references.iter().flatten();
-    let kinds = [resource::REPLICA_SETS.kind, resource::REPLICATION_CONTROLLERS.kind];
+    let kinds = [resource::REPLICA_SETS, resource::REPLICATION_CONTROLLERS];
     let restart: Option<TaskRestartPolicy> =
         docker::annotation(pod.metadata.annotations.as_ref(), ANNOTATION_RESTART);
-    owners.any(|owner| owner.controller == Some(true) && kinds.contains(&owner.kind.as_str()))
+    let controller = owners.find(|owner| owner.controller == Some(true));
+    controller
+        .is_some_and(|of| kinds.iter().any(|kind| kind.is_meant_by(&of.api_version, &of.kind)))
         && restart.is_none_or(|restart| restart.condition != TaskRestartCondition::None)
 }
 

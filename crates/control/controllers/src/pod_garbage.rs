@@ -103,8 +103,9 @@ fn keeps_others_away(cache: &Cache, pod: &Pod) -> bool {
         return false;
     };
     let has_node = || pod_state::node(pod).is_some_and(|node| cache.node(node).is_some());
-    let is_replaced = controller.kind == resource::REPLICA_SETS.kind
-        || (controller.kind == resource::DAEMON_SETS.kind && has_node());
+    let is =
+        |kind: &resource::Resource| kind.is_meant_by(&controller.api_version, &controller.kind);
+    let is_replaced = is(resource::REPLICA_SETS) || (is(resource::DAEMON_SETS) && has_node());
     is_replaced && pod_state::has_ended_for_good(pod)
 }
 

@@ -209,10 +209,13 @@ impl Object {
         json.slice(start..scan::end_of_value(&json, start).unwrap_or(json.len()))
     }
 
-    /// Appends [`Object::json`] to the JSON of a list.
+    /// Appends [`Object::json`] to the JSON of a list. As in Kubernetes, only the items of a custom
+    /// kind have `apiVersion` and `kind`.
     pub fn put_json(&self, list: &mut Vec<u8>) {
-        let revision = self.meta.resource_version;
-        encoding::put_with_revision(list, self.resource, &self.json.stored, revision);
+        let stored = &self.json.stored;
+        let (head, tail) = stored.split_at(encoding::head_len(self.resource, stored));
+        let head = if self.resource.is_custom { head } else { br#"{"metadata":{"# };
+        encoding::put_after_head(list, head, self.meta.resource_version, tail);
     }
 
     /// The most bytes that [`Object::put_json`] appends.
@@ -425,7 +428,8 @@ mod tests {
         for state in [newer, object.clone().at(0), object.at(u64::MAX)] {
             let mut in_list = Vec::new();
             state.put_json(&mut in_list);
-            assert_eq!(in_list, state.json());
+            let with_type = [&br#"{"apiVersion":"v1","kind":"Pod","#[..], &in_list[1..]].concat();
+            assert_eq!(with_type, state.json());
             assert!(in_list.len() <= state.max_json_len());
         }
     }

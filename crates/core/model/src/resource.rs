@@ -190,6 +190,14 @@ impl Resource {
         }
     }
 
+    /// Whether a reference with this `apiVersion` and `kind` means this kind, and not one of the
+    /// same name in another group. The groups of custom kinds have a dot; others may be former
+    /// groups of a built-in kind, such as `extensions`.
+    pub fn is_meant_by(&self, api_version: &str, kind: &str) -> bool {
+        let group = api_version.split_once('/').map_or("", |(group, _)| group);
+        kind == self.kind && (group == self.group || !(self.is_custom || group.contains('.')))
+    }
+
     /// The store key of an object. The namespace of a cluster-scoped resource is ignored.
     pub fn key(&self, namespace: Option<&str>, name: &str) -> String {
         let mut key = self.prefix(namespace);
@@ -328,6 +336,19 @@ pub trait Typed:
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reference_to_a_custom_kind_does_not_mean_the_built_in_one() {
+        for (api_version, kind, is_meant) in [
+            ("apps/v1", "ReplicaSet", true),
+            ("extensions/v1beta1", "ReplicaSet", true),
+            ("apps.example.com/v1", "ReplicaSet", false),
+            ("apps/v1", "Deployment", false),
+        ] {
+            assert_eq!(REPLICA_SETS.is_meant_by(api_version, kind), is_meant, "{api_version}");
+        }
+        assert!(INGRESSES.is_meant_by("networking.k8s.io/v1", "Ingress"));
+    }
 
     #[test]
     fn store_keys() {

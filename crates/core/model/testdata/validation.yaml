@@ -4,7 +4,9 @@
 - {name: no name, kind: Pod, with: {metadata: {name: null}}, faults: ["metadata.name: Required value: name or generateName is required"]}
 - {name: a bad name, kind: Pod, with: {metadata: {name: A_b}}, faults: ["metadata.name: Invalid value: \"A_b\": a lowercase RFC 1123 subdomain must consist of"]}
 - {name: a namespace is a label, kind: Namespace, with: {metadata: {name: a.b}}, faults: ["metadata.name: Invalid value: \"a.b\": a lowercase RFC 1123 label must"]}
-- {name: a service begins with a letter, kind: Service, with: {metadata: {name: 1a}}, faults: ["metadata.name: Invalid value: \"1a\": a DNS-1035 label must"]}
+- {name: a service may begin with a digit, kind: Service, with: {metadata: {name: 1a}}, faults: []}
+- {name: so may the backend of an ingress, kind: Ingress, with: {spec: {defaultBackend: {service: {name: 1a, port: {number: 80}}}}}, faults: []}
+- {name: a service is a label, kind: Service, with: {metadata: {name: a.b}}, faults: ["metadata.name: Invalid value: \"a.b\": a lowercase RFC 1123 label must"]}
 - {name: no namespace, kind: Pod, with: {metadata: {namespace: null}}, faults: ["metadata.namespace: Required value"]}
 - {name: a namespace where none belongs, kind: Node, with: {metadata: {namespace: "n"}}, faults: ["metadata.namespace: Forbidden: not allowed on this type"]}
 - {name: bad labels, kind: Pod, with: {metadata: {labels: {"a b": c, d: "e f"}}}, faults: ["metadata.labels: Invalid value: \"a b\": name part must", "metadata.labels: Invalid value: \"e f\": a valid label must"]}

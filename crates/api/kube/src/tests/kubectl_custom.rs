@@ -78,3 +78,39 @@ async fn both_versions_of_openapi_explain_and_validate() {
     let error = refused(&kubectl, "create --dry-run=client -f -", &invalid).await;
     assert!(error.contains(r#"unknown field "sise" in com.example.v1.Widget.spec"#), "{error}");
 }
+
+#[tokio::test]
+async fn a_custom_kind_may_have_the_names_of_a_built_in_one() {
+    let Some(kubectl) = ClusterKubectl::start().await else { return };
+    let mut definition = widgets("serving.example.com", &["v1"]);
+    definition["metadata"]["name"] = json!("services.serving.example.com");
+    definition["spec"]["names"] =
+        json!({"plural": "services", "kind": "Service", "shortNames": ["ksvc", "svc"]});
+    kubectl.cluster.define(definition).await;
+    let mut custom = widget(json!({"size": "large"}));
+    (custom["apiVersion"], custom["kind"]) = (json!("serving.example.com/v1"), json!("Service"));
+    kubectl.ok_with("apply -f -", &custom.to_string()).await;
+    kubectl.ok("create service clusterip a --tcp=80").await;
+
+    for name in ["ksvc", "services.serving.example.com", "svc.serving.example.com"] {
+        let listed = kubectl.ok(&format!("get {name}")).await;
+        assert_eq!(rows(&listed), [["NAME", "SIZE"], ["a", "large"]]);
+    }
+    assert_eq!(kubectl.ok("get services -o name").await.trim(), "service/a");
+    assert!(kubectl.ok("explain ksvc.spec").await.contains("size\t<string>"));
+    let list = kubectl.cluster.get("/apis/serving.example.com/v1/services").await.json();
+    assert_eq!(list["items"][0]["kind"], "Service", "items of a custom kind keep their kind");
+
+    kubectl.ok("create role core --verb=get --resource=services").await;
+    kubectl.ok("create rolebinding core --role=core --user=ann").await;
+    kubectl.ok("get services a --as=ann").await;
+    assert!(kubectl.fails("get ksvc a --as=ann").await.contains("Forbidden"));
+
+    kubectl.ok("create quota none --hard=services=0,count/services=0").await;
+    custom["metadata"]["name"] = json!("b");
+    kubectl.ok_with("create -f -", &custom.to_string()).await;
+    assert!(kubectl.fails("create service clusterip b --tcp=80").await.contains("quota"));
+
+    kubectl.ok("delete ksvc --all").await;
+    kubectl.ok("get services a").await;
+}

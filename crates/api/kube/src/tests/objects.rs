@@ -40,10 +40,9 @@ async fn lists_are_chunked_and_filtered() {
     let selected = cluster.get(&format!("{MAPS}?fieldSelector=metadata.name!%3Db")).await.json();
     assert_eq!(names(&selected), ["a", "c"]);
     assert_eq!(cluster.get(&format!("{MAPS}?continue=nonsense")).await.error_code(), 400);
-    assert_eq!(
-        cluster.get("/api/v1/configmaps?limit=1").await.json()["items"][0]["kind"],
-        "ConfigMap"
-    );
+    let item = cluster.get("/api/v1/configmaps?limit=1").await.json()["items"][0].take();
+    assert!(item["metadata"]["resourceVersion"].is_string(), "{item}");
+    assert_eq!([item.get("apiVersion"), item.get("kind")], [None; 2], "only the list has them");
 }
 
 #[tokio::test]

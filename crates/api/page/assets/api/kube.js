@@ -41,6 +41,15 @@ const KINDS = new Map([
 /** The group in a custom kind such as `Certificate.cert-manager.io`. @param {string} kind */
 export const customGroup = (kind) => /\.(.+)/.exec(kind)?.[1];
 
+/**
+ * Whether an object of this `apiVersion` can be of this kind. Several groups can have a kind of one name.
+ * @param {string} kind @param {string} apiVersion
+ */
+export function isInGroupOf(kind, apiVersion) {
+  const group = customGroup(kind) ?? KINDS.get(kind)?.[0];
+  return group === undefined || apiVersion.startsWith(`${group}/`) || !(customGroup(kind) || apiVersion.includes('.'));
+}
+
 /** @param {string} kind @returns {keyof Lists | undefined} */
 export const listOf = (kind) => (customGroup(kind) ? 'custom' : KINDS.get(kind)?.[2]);
 

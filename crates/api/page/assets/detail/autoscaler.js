@@ -12,7 +12,7 @@ import { mark } from '../parts/icons.js';
 /** @typedef {{type: string, status: string, reason?: string, message?: string}} Condition */
 /**
  * @typedef {object} Autoscaler
- * @property {{scaleTargetRef: {kind: string, name: string}, metrics?: Metric[]}} spec
+ * @property {{scaleTargetRef: {apiVersion?: string, kind: string, name: string}, metrics?: Metric[]}} spec
  * @property {{currentMetrics?: Metric[] | null, conditions?: Condition[]}} [status]
  */
 
@@ -33,7 +33,8 @@ export function autoscaler(app) {
 function autoscalerOf({ kind, namespace, name }) {
   const path = `/apis/autoscaling/v2/namespaces/${encodeURIComponent(namespace)}/horizontalpodautoscalers?resourceVersion=0`;
   const { value } = load(path, (signal) => /** @type {Promise<{items: Autoscaler[]}>} */ (requestJson(path, { signal })), 15_000);
-  return value?.items.find(({ spec }) => spec.scaleTargetRef.kind === kind && spec.scaleTargetRef.name === name);
+  return value?.items.find(({ spec: { scaleTargetRef: target } }) =>
+    target.kind === kind && target.name === name && !target.apiVersion?.includes('.'));
 }
 
 /** @param {Metric[] | null | undefined} metrics */

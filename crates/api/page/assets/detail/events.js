@@ -1,7 +1,7 @@
 // The events of an object, and of its pods if it is an app.
 
 import { requestJson } from '../api/http.js';
-import { customGroup, inNamespace } from '../api/kube.js';
+import { inNamespace, isInGroupOf } from '../api/kube.js';
 import { number, seconds } from '../core/format.js';
 import { load } from '../core/frame.js';
 import { cut, html } from '../core/html.js';
@@ -33,9 +33,7 @@ function eventsOf({ kind, namespace, name }) {
 export function events(of, isEvidence) {
   const pods = 'desired' in of ? podsOf(of).rows : [];
   const lists = [of, ...pods.slice(0, PODS_MAX)].map(eventsOf);
-  // Several groups can have a kind of one name.
-  const group = customGroup(of.kind);
-  const isOwn = (/** @type {KubeEvent} */ event) => !group || event.involvedObject.apiVersion?.startsWith(`${group}/`);
+  const isOwn = (/** @type {KubeEvent} */ event) => isInGroupOf(of.kind, event.involvedObject.apiVersion ?? '');
   const all = lists.flatMap((list) => list.value?.items ?? []).filter(isOwn).sort((a, b) => timeOf(b) - timeOf(a));
   const warnings = all.filter((event) => event.type === 'Warning');
   const shown = isEvidence ? (warnings.length ? warnings : all).slice(0, 4) : all.slice(0, EVENTS_MAX);

@@ -63,7 +63,7 @@ impl Index {
                 Some(_) => self.tables.namespaces.insert(key.name.clone()),
                 None => self.tables.namespaces.remove(&key.name),
             };
-        } else if key.resource.plural == AUTOSCALERS {
+        } else if key.resource.plural == AUTOSCALERS && !key.resource.is_custom {
             for (state, count) in [(&change.old, Count::Out), (&change.new, Count::In)] {
                 let Some((app, range)) = state.as_deref().and_then(apps::autoscaled) else {
                     continue;

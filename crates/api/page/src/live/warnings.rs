@@ -75,7 +75,8 @@ impl Warning {
         };
         let object = &event.involved_object;
         let mut kinds = [PODS, STATEFUL_SETS, DAEMON_SETS, JOBS].into_iter();
-        let resource = kinds.find(|resource| resource.kind == text(&object.kind))?;
+        let resource = kinds
+            .find(|resource| resource.is_meant_by(text(&object.api_version), text(&object.kind)))?;
         let path = text(&object.field_path).split_once('{').filter(|_| topic != Topic::Failure);
         let container = path.map_or("", |(_, name)| name.trim_end_matches('}'));
         let (name, uid) = (text(&object.name), text(&object.uid));

@@ -75,7 +75,8 @@ impl<'c> ScaleTarget<'c> {
         let key = target_key(autoscaler, cache)?;
         let entry = cache.entry(&key).filter(|entry| !entry.meta().is_terminating());
         let entry = entry.ok_or_else(|| format!("{} {:?} not found", key.resource, key.name))?;
-        if let Some(owner) = entry.meta().controller().filter(|of| of.kind == DEPLOYMENTS.kind) {
+        let owner = entry.meta().controller();
+        if let Some(owner) = owner.filter(|of| DEPLOYMENTS.is_meant_by(&of.api_version, &of.kind)) {
             return Err(format!("the Deployment {} sets it; make that the target", owner.name));
         }
         if key.resource.is_custom {

@@ -11,7 +11,7 @@ use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{NONE, list, shortened, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, name, string};
 use crate::resource::{Admission, Resource, RoleAccess, Typed, resource, status, typed};
-use crate::validate::name::{dns_label_1035, dns_subdomain, port_name};
+use crate::validate::name::{dns_label, dns_subdomain, port_name};
 use crate::validate::{ErrorList, FieldPath, SPEC};
 
 /// The resource `ingresses`.
@@ -188,7 +188,7 @@ fn check_backend(at: &FieldPath<'_>, backend: &IngressBackend, errors: &mut Erro
     if service.name.is_empty() {
         errors.required(&at.child("name"), "");
     } else {
-        errors.all_invalid(&at.child("name"), &service.name, dns_label_1035(&service.name));
+        errors.all_invalid(&at.child("name"), &service.name, dns_label(&service.name));
     }
     let port = service.port.clone().unwrap_or_default();
     let at = at.child("port");

@@ -1,5 +1,7 @@
 //! ResourceClaims. This cluster stores them only: no pod can use one.
 
+mod quota;
+
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use serde_json::{Value, json};
 
@@ -8,6 +10,7 @@ use crate::defaults::set;
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::list;
 use crate::printer::{AGE, NAME, Printer, age, name, string};
+use crate::quota::QuotaUsage;
 use crate::resource::{Admission, Resource, RoleAccess, Typed, resource, status, typed};
 use crate::validate::{ErrorList, SPEC, devices};
 
@@ -23,6 +26,7 @@ static RESOURCE: Resource = Resource {
         fields: &[MergeField::of("metadata", &OBJECT_META), MergeField::of("status", &STATUS)],
     },
     admission: &[Admission::TrafficProtocol],
+    quota: QuotaUsage::Amounts(&quota::AMOUNTS),
     role_access: RoleAccess::ViewAndEdit,
     printer: Printer {
         columns: &[NAME, string("State", "Whether it has devices, and a user."), AGE],

@@ -135,7 +135,7 @@ impl Typed for ResourceQuota {
 /// Whether a quota resource without a prefix is a number of objects.
 fn is_number(resource: &str) -> bool {
     matches!(resource, "services.loadbalancers" | "services.nodeports")
-        || ALL.iter().any(|kind| kind.quota.has_plain_name() && kind.plural == resource)
+        || ALL.iter().any(|kind| kind.has_plain_quota_name() && kind.plural == resource)
 }
 
 fn check_name(at: &FieldPath<'_>, resource: &str, errors: &mut ErrorList) {

@@ -17,7 +17,7 @@ use crate::resource::{
     Admission, CONNECT, Resource, RoleAccess, Subresource, Typed, resource, status, typed,
 };
 use crate::unsupported::{IgnoredField, UnsupportedField, When, reject, warn};
-use crate::validate::name::dns_label_1035;
+use crate::validate::name::dns_label;
 use crate::validate::{ErrorList, SPEC};
 
 /// The resource `services`.
@@ -66,7 +66,7 @@ static RESOURCE: Resource = Resource {
     quota: QuotaUsage::Amounts(&quota::AMOUNTS),
     role_access: RoleAccess::ViewAndEdit,
     printer: printer::PRINTER,
-    validate_name: dns_label_1035,
+    validate_name: dns_label,
     strategy: typed::<Service>(),
     ..resource!("", "v1", "Service", "service", "services")
 };

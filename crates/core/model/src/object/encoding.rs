@@ -141,12 +141,7 @@ pub(super) fn with_revision(resource: &Resource, stored: &Bytes, revision: u64) 
 
 /// Appends stored JSON, with the resourceVersion as metadata's first member unless it is 0: the
 /// object is not stored yet.
-pub(super) fn put_with_revision(
-    out: &mut Vec<u8>,
-    resource: &Resource,
-    stored: &[u8],
-    revision: u64,
-) {
+fn put_with_revision(out: &mut Vec<u8>, resource: &Resource, stored: &[u8], revision: u64) {
     let (head, tail) = stored.split_at(head_len(resource, stored));
     put_after_head(out, head, revision, tail);
 }

@@ -34,13 +34,16 @@ pub struct QuotaAmounts {
 }
 
 impl QuotaUsage {
-    /// Whether the plural name alone is a quota resource.
-    pub(crate) fn has_plain_name(self) -> bool {
-        matches!(self, Self::NamedNumber | Self::Amounts(_))
-    }
-
     fn amounts(self) -> Option<&'static QuotaAmounts> {
         if let Self::Amounts(amounts) = self { Some(amounts) } else { None }
+    }
+}
+
+impl Resource {
+    /// Whether the plural name alone is a quota resource. That is so only in the core group.
+    pub(crate) fn has_plain_quota_name(&self) -> bool {
+        self.group.is_empty()
+            && matches!(self.quota, QuotaUsage::NamedNumber | QuotaUsage::Amounts(_))
     }
 }
 
@@ -70,7 +73,7 @@ pub(super) fn can_use(resource: &Resource, name: &str) -> bool {
     if let Some(counted) = name.strip_prefix("count/") {
         return counted == resource.qualified();
     }
-    (resource.quota.has_plain_name() && name == resource.plural)
+    (resource.has_plain_quota_name() && name == resource.plural)
         || resource.quota.amounts().is_some_and(|amounts| (amounts.include)(name))
 }
 
@@ -84,7 +87,7 @@ impl ObjectUsage {
         let amounts = Amounts::from([(format!("count/{}", resource.qualified()), ONE)]);
         let mut usage = Self { amounts, ..Self::default() };
         // One that has ended only counts as an object.
-        if resource.quota.has_plain_name() && !resource.strategy.has_ended(object) {
+        if resource.has_plain_quota_name() && !resource.strategy.has_ended(object) {
             usage.amounts.insert(resource.plural.to_owned(), ONE);
         }
         if let Some(amounts) = resource.quota.amounts() {

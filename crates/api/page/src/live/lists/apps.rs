@@ -31,7 +31,9 @@ const AUTOSCALER_SECONDS: i64 = 60;
 pub(in crate::live) fn autoscaled(autoscaler: &CachedObject) -> Option<(Key, Autoscale)> {
     let (object, _) = autoscaler.object.value_and_managed_fields().ok()?;
     let (spec, target) = (&object["spec"], &object["spec"]["scaleTargetRef"]);
-    let resource = workload::KINDS.into_iter().find(|resource| target["kind"] == resource.kind)?;
+    let (version, kind) =
+        (target["apiVersion"].as_str().unwrap_or_default(), target["kind"].as_str()?);
+    let resource = workload::KINDS.into_iter().find(|one| one.is_meant_by(version, kind))?;
     let app = Key::new(resource, autoscaler.meta().namespace.as_deref(), target["name"].as_str()?);
     let (min, max) = (spec["minReplicas"].as_i64().unwrap_or(1), spec["maxReplicas"].as_i64()?);
     let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();

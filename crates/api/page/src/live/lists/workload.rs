@@ -39,7 +39,9 @@ pub(super) fn parent(key: &Key, meta: &Meta) -> Option<Key> {
         &[]
     };
     let controller = meta.controller()?;
-    let resource = *kinds.iter().find(|resource| resource.kind == controller.kind)?;
+    let resource = *kinds
+        .iter()
+        .find(|resource| resource.is_meant_by(&controller.api_version, &controller.kind))?;
     Some(Key::new(resource, key.namespace.as_deref(), &cut(&controller.name)))
 }
 
