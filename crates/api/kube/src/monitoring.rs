@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
+use pontoon_metrics::health::HealthChecks;
 use pontoon_metrics::instruments::{Durations, Histogram};
 use pontoon_metrics::registry::{self, Endpoint};
 use pontoon_metrics::series::{self, Output};
@@ -20,6 +21,7 @@ use crate::{call, respond};
 static REQUESTS: Table<(RequestKind, u16), Histogram, 4096> = Table::new();
 /// Those for which the table has no room.
 static OTHER_REQUESTS: Histogram = Histogram::new();
+static HEALTH_CHECKS: HealthChecks = HealthChecks::new();
 
 /// The labels of a request. They are constants, whatever the client sends.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -137,6 +139,20 @@ pub(crate) async fn scrape(endpoint: Endpoint) -> Response<Body> {
         }
         _ => body::full(series::text(write) + registry::text(endpoint).as_str()),
     };
+    respond::with_type(StatusCode::OK, HeaderValue::from_static(series::CONTENT_TYPE), body)
+}
+
+/// Counts a health check that a client has asked for at this path.
+pub(crate) fn count_check(name: &'static str, path: &str, status: StatusCode) {
+    let is_asked = |kind: &&str| path.trim_start_matches('/').starts_with(*kind);
+    if let Some(kind) = ["healthz", "livez", "readyz"].into_iter().find(is_asked) {
+        HEALTH_CHECKS.record(name, kind, status.is_success());
+    }
+}
+
+/// The response to `/metrics/slis`.
+pub(crate) fn health_metrics() -> Response<Body> {
+    let body = body::full(series::text(|out| HEALTH_CHECKS.write(out)));
     respond::with_type(StatusCode::OK, HeaderValue::from_static(series::CONTENT_TYPE), body)
 }
 

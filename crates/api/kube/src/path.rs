@@ -68,6 +68,8 @@ pub(crate) enum ApiRoute {
     TokenKeys,
     /// `/metrics` and `/metrics/state`, for Prometheus.
     Scrape(Endpoint),
+    /// `/metrics/slis`: the results of the health checks.
+    HealthMetrics,
     Objects(RequestInfo),
     /// What an APIService passes on to a Service. [`parse`] knows none.
     Aggregated(Box<AggregatedTarget>),
@@ -135,6 +137,7 @@ fn parse_segments(registry: &ResourceRegistry, path: &str) -> Option<ApiRoute> {
         ["readyz"] | ["healthz" | "readyz", "etcd"] => Some(ApiRoute::Readiness),
         ["metrics"] => Some(ApiRoute::Scrape(Endpoint::Manager)),
         ["metrics", "state"] => Some(ApiRoute::Scrape(Endpoint::Objects)),
+        ["metrics", "slis"] => Some(ApiRoute::HealthMetrics),
         ["version"] => Some(ApiRoute::Version),
         ["openapi", rest @ ..] => openapi_route(registry, rest),
         [".well-known", "openid-configuration"] => Some(ApiRoute::Issuer),

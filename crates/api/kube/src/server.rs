@@ -213,12 +213,15 @@ impl ApiServer {
         mut request: Request<RequestBody>,
     ) -> Result<Response<Body>, Status> {
         if let Some(ApiRoute::Liveness) = routed.route {
+            monitoring::count_check("ping", request.uri().path(), StatusCode::OK);
             // Clients learn from these headers that the server has flow control.
             let flow = self.shared.flow_control.classify(&identity, None, &request);
             return Ok(flow.name_in(respond::text(StatusCode::OK, "ok")));
         }
         if let Some(ApiRoute::Readiness) = routed.route {
-            return Ok(self.readiness().await);
+            let response = self.readiness().await;
+            monitoring::count_check("etcd", request.uri().path(), response.status());
+            return Ok(response);
         }
         unsupported::check_headers(request.headers())?;
         let identity = authenticate::with_token(&self.shared, identity, request.headers()).await?;

@@ -1,5 +1,6 @@
 //! What all parts share about metrics: the use of CPU and memory, and its history.
 
+pub mod health;
 pub mod hosts;
 pub mod instruments;
 pub mod process;

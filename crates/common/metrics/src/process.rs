@@ -9,18 +9,10 @@ pub const NANOSECONDS_PER_TICK: u64 = 10_000_000;
 
 /// Writes the metrics `process_*`. Those that cannot be read are left out.
 pub fn write(out: &mut Output<'_>) {
-    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // Fields are numbered as in proc(5). The second is the program's name, which may have spaces.
-    let seconds = |field: usize| {
-        let ticks = stat.rsplit_once(')')?.1.split_whitespace().nth(field - 3)?;
-        Some(ticks.parse::<f64>().ok()? / (1e9 / NANOSECONDS_PER_TICK as f64))
-    };
-    if let Some((user, system)) = seconds(14).zip(seconds(15)) {
+    if let [Some(user), Some(system)] = stat_seconds([14, 15]) {
         out.counter("process_cpu_seconds_total", "The daemon's CPU time.", user + system);
     }
-    if let Some((boot, start)) = number_after("/proc/stat", "btime").zip(seconds(22)) {
-        out.gauge("process_start_time_seconds", "When the daemon started.", boot as f64 + start);
-    }
+    write_start_time(out);
     if let Some(bytes) = resident_bytes() {
         out.gauge("process_resident_memory_bytes", "The daemon's resident memory.", bytes);
     }
@@ -30,6 +22,23 @@ pub fn write(out: &mut Output<'_>) {
     if let Some(limit) = number_after("/proc/self/limits", "Max open files") {
         out.gauge("process_max_fds", "The limit of the daemon's open files.", limit);
     }
+}
+
+/// Writes `process_start_time_seconds`, which tells when counters began.
+pub fn write_start_time(out: &mut Output<'_>) {
+    if let (Some(boot), [Some(start)]) = (number_after("/proc/stat", "btime"), stat_seconds([22])) {
+        out.gauge("process_start_time_seconds", "When the daemon started.", boot as f64 + start);
+    }
+}
+
+/// Times in `/proc/self/stat`, whose fields are numbered as in proc(5).
+fn stat_seconds<const N: usize>(fields: [usize; N]) -> [Option<f64>; N] {
+    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    fields.map(|field| {
+        // The second field is the program's name, which may have spaces.
+        let ticks = stat.rsplit_once(')')?.1.split_whitespace().nth(field - 3)?;
+        Some(ticks.parse::<f64>().ok()? / (1e9 / NANOSECONDS_PER_TICK as f64))
+    })
 }
 
 /// The resident set size of this process.

@@ -7,9 +7,8 @@ mod local_pods;
 mod node_status;
 mod observe;
 pub(crate) mod pause;
-pub(crate) mod protection;
 mod protection;
-mod removal;
+pub(crate) mod removal;
 mod sampling;
 mod shutdown;
 
@@ -50,6 +49,7 @@ use crate::pod::update::PodUpdate;
 use crate::pod::worker::{
     PodEvent, PodHandle, PodSnapshot, PodWorker, RecoveredPod, WaitingClients, has_no_network,
 };
+use crate::probe::counts::ProbeCounts;
 use crate::problems::{self, ProblemKind, Problems};
 use crate::report::{ReportQueue, Reports};
 use crate::runtime::ContainerRuntime;
@@ -113,6 +113,7 @@ struct AgentInner {
     problems: Arc<Problems>,
     traffic: IngressTraffic,
     waiting_clients: Arc<WaitingClients>,
+    probe_counts: ProbeCounts,
     sampler: sampling::Sampler,
     /// The pod workers by their pods' uids.
     pods: Mutex<HashMap<String, PodHandle>>,
@@ -168,6 +169,7 @@ impl Agent {
                 problems,
                 traffic: IngressTraffic::default(),
                 waiting_clients: Arc::default(),
+                probe_counts: ProbeCounts::default(),
                 sampler: sampling::Sampler::default(),
                 pods: Mutex::default(),
                 adopted: AtomicBool::new(false),
@@ -298,6 +300,7 @@ impl Agent {
             report_queue: inner.report_queue.clone(),
             assignments,
             pod_ports: watch::Sender::default(),
+            probe_counts: inner.probe_counts.clone(),
             ledger: watch::Sender::default(),
             waiting_clients: inner.waiting_clients.clone(),
             find_container: self.container_finder(),
@@ -589,6 +592,10 @@ impl Agent {
     #[must_use]
     pub fn has_adopted(&self) -> bool {
         self.inner.adopted.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn probe_counts(&self) -> &ProbeCounts {
+        &self.inner.probe_counts
     }
 
     pub(crate) fn config(&self) -> &AgentConfig {

@@ -47,11 +47,16 @@ pub async fn handle<B>(agent: &Agent, request: Request<B>) -> Response<Body> {
         return refuse(StatusCode::BAD_REQUEST, "BadRequest", "the query string is invalid");
     };
     match parts.as_slice() {
-        ["healthz"] => text(StatusCode::OK, "ok"),
+        ["healthz"] => {
+            metrics::HEALTH_CHECKS.record("ping", "healthz", true);
+            text(StatusCode::OK, "ok")
+        }
         ["pods"] => pods(agent),
         ["listeners"] => listeners::list(agent).await,
         ["metrics"] => metrics::kubelet(agent).await,
         ["metrics", "cadvisor"] => metrics::cadvisor(agent).await,
+        ["metrics", "probes"] => metrics::probes(agent),
+        ["metrics", "slis"] => metrics::health(),
         ["metrics", "resource"] => metrics::resource(agent).await,
         ["stats", "summary"] => metrics::summary(agent, &query).await,
         ["usage", "hosts", host] => metrics::host(agent, host),

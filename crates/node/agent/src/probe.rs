@@ -2,6 +2,7 @@
 //! task that repeats a container's probes (`worker`). Docker's health checks are in `health`.
 
 pub(crate) mod action;
+pub(crate) mod counts;
 mod grpc;
 pub(crate) mod health;
 mod http;

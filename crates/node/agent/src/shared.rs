@@ -17,6 +17,7 @@ use crate::pod::admission::ledger::Ledger;
 use crate::pod::host_ports::PodPort;
 use crate::pod::worker::WaitingClients;
 use crate::pod_network::{PodMembership, PodNetwork};
+use crate::probe::counts::ProbeCounts;
 use crate::report::ReportQueue;
 use crate::runtime::{ContainerRuntime, SandboxHandle};
 
@@ -42,6 +43,7 @@ pub(crate) struct WorkerContext {
     pub pod_ports: watch::Sender<PodPorts>,
     /// What the pods hold of the node, for the admission of new ones.
     pub ledger: watch::Sender<Ledger>,
+    pub probe_counts: ProbeCounts,
     /// The clients of `docker run`.
     pub waiting_clients: Arc<WaitingClients>,
     /// For the containers of `docker run` that share the processes of another one.

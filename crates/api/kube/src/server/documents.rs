@@ -58,6 +58,7 @@ pub(super) async fn serve(
             let document = compressed(openapi.v2(all, encoding), content_type, headers);
             return tagged(&tag, headers, document).await;
         }
+        ApiRoute::HealthMetrics => return Ok(crate::monitoring::health_metrics()),
         ApiRoute::Issuer => return issuer::configuration(),
         ApiRoute::TokenKeys => return issuer::key_set(shared),
         // `dispatch` has handled these.

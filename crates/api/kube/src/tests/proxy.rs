@@ -219,7 +219,9 @@ async fn only_health_pods_and_metrics_of_a_node_are_served() {
         "/healthz",
         "/metrics",
         "/metrics/cadvisor",
+        "/metrics/probes",
         "/metrics/resource",
+        "/metrics/slis",
         "/pods",
         "/stats/summary",
     ];

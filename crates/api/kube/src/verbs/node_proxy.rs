@@ -18,8 +18,16 @@ use super::proxy::ProxyTarget;
 use super::read;
 
 /// The paths that clients may read.
-const PATHS: [&str; 6] =
-    ["/healthz", "/metrics", "/metrics/cadvisor", "/metrics/resource", "/pods", "/stats/summary"];
+const PATHS: [&str; 8] = [
+    "/healthz",
+    "/metrics",
+    "/metrics/cadvisor",
+    "/metrics/probes",
+    "/metrics/resource",
+    "/metrics/slis",
+    "/pods",
+    "/stats/summary",
+];
 /// The port by which clients mean the API of a node, whichever it has.
 const KUBELET_PORT: &str = "10250";
 

@@ -46,7 +46,8 @@ impl Subresource {
     pub(crate) fn of(method: &Method, path: &str) -> Option<Self> {
         match path {
             _ if method != Method::GET => None,
-            "/metrics" | "/metrics/cadvisor" | "/metrics/resource" => Some(Self::Metrics),
+            "/metrics" | "/metrics/cadvisor" | "/metrics/probes" | "/metrics/resource"
+            | "/metrics/slis" => Some(Self::Metrics),
             "/stats/summary" => Some(Self::Stats),
             _ => None,
         }

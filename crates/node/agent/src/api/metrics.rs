@@ -8,6 +8,7 @@ mod summary;
 
 use http::{Response, StatusCode};
 use jiff::Timestamp;
+use pontoon_metrics::health::HealthChecks;
 use pontoon_metrics::registry::{self, Endpoint};
 use pontoon_metrics::series::{self, Output};
 use serde::Serialize;
@@ -18,6 +19,8 @@ use crate::agent::Agent;
 use crate::usage::Samples;
 use crate::usage::pod::PodSamples;
 use stamps::Stamps;
+
+pub(super) static HEALTH_CHECKS: HealthChecks = HealthChecks::new();
 
 /// `GET /metrics`: the agent's metrics, and those of the other parts of this process.
 pub(super) async fn kubelet(agent: &Agent) -> Response<Body> {
@@ -34,6 +37,17 @@ pub(super) async fn cadvisor(agent: &Agent) -> Response<Body> {
 /// `GET /metrics/resource`.
 pub(super) async fn resource(agent: &Agent) -> Response<Body> {
     prometheus(text(agent, kubelet::write_resource).await)
+}
+
+/// `GET /metrics/probes`.
+pub(super) fn probes(agent: &Agent) -> Response<Body> {
+    let counts = agent.probe_counts().clone();
+    prometheus(Some(series::text(move |out| counts.write(out))))
+}
+
+/// `GET /metrics/slis`.
+pub(super) fn health() -> Response<Body> {
+    prometheus(Some(series::text(|out| HEALTH_CHECKS.write(out))))
 }
 
 /// `GET /stats/summary`.

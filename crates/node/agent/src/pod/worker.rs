@@ -50,6 +50,7 @@ use super::status::{shutting_down, status};
 use super::update::PodUpdate;
 use crate::assignments::Assignments;
 use crate::pod_network::PodNetworkError;
+use crate::probe::counts::PodProbeCounts;
 use crate::probe::health::ContainerHealth;
 use crate::report::Report;
 use crate::runtime::SandboxHandle;
@@ -193,6 +194,7 @@ pub(crate) struct PodWorker {
     tasks: BTreeMap<String, Tasks>,
     /// The health of the containers that Docker's health check is for.
     health: BTreeMap<String, Arc<ContainerHealth>>,
+    probe_counts: Arc<PodProbeCounts>,
     pulls: JoinSet<()>,
     /// Background tasks send their results to this worker itself.
     pod_events: mpsc::UnboundedSender<PodEvent>,
@@ -240,6 +242,7 @@ impl PodWorker {
         let (pod_events, receiver) = mpsc::unbounded_channel();
         let dirs = PodDirs::new(&shared.config.data_dir, &shared.config.run_dir, &id.uid);
         let snapshot = Arc::new(Mutex::new(None));
+        let probe_counts = shared.probe_counts.add_pod(&update.pod);
         let (mut state, sandbox) =
             recovered.map(|recovered| (recovered.state, recovered.sandbox)).unwrap_or_default();
         state.holds_address = state.ip.is_some();
@@ -257,6 +260,7 @@ impl PodWorker {
             object_versions: update.object_versions.clone(),
             tasks: BTreeMap::new(),
             health: BTreeMap::new(),
+            probe_counts,
             pulls: JoinSet::new(),
             pod_events: pod_events.clone(),
             reported_status: update.pod.status.clone(),

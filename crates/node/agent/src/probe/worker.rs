@@ -1,10 +1,11 @@
 //! The task that runs the probes of a container while it is running.
 
 use std::future::Future;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Probe};
 use pontoon_probe::ThresholdCounter;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::action::{ActionError, ProbeAction, ProbeTarget};
 use super::timing::{ProbeKind, Timing};
@@ -17,6 +18,8 @@ pub(crate) struct ProbeResult {
     pub healthy: Option<bool>,
     /// Why this run failed, if it did. The container may still count as healthy.
     pub problem: Option<ActionError>,
+    /// How long this run took.
+    pub duration: Duration,
 }
 
 /// Runs the startup probe until it succeeds, then the others concurrently, and reports all results.
@@ -55,6 +58,7 @@ async fn repeat<F: Future<Output = ()>>(
     let mut counter = ThresholdCounter::default();
     sleep(timing.delay).await;
     loop {
+        let began = Instant::now();
         let outcome = action.run(target, timing.timeout).await;
         let is_healthy = outcome.is_ok();
         // As in Kubernetes, a probe that could not be run does not count.
@@ -62,7 +66,8 @@ async fn repeat<F: Future<Output = ()>>(
         let is_conclusive =
             is_known && counter.add(is_healthy, timing.success_threshold, timing.failure_threshold);
         let healthy = is_conclusive.then_some(is_healthy);
-        report(ProbeResult { kind, healthy, problem: outcome.err() }).await;
+        report(ProbeResult { kind, healthy, problem: outcome.err(), duration: began.elapsed() })
+            .await;
         if kind == ProbeKind::Startup && healthy == Some(true) {
             return;
         }

@@ -218,9 +218,11 @@ fn promtool_accepts_the_rules_and_each_endpoint(cluster: &Monitored) {
         command
     };
     run(check(&["rules", "--lint-fatal", "alerts.yml"])).expect_ok();
-    let of_node =
-        ["", "/cadvisor", "/resource"].map(|path| format!("/api/v1/nodes/a/proxy/metrics{path}"));
-    for path in ["/metrics", "/metrics/state"].into_iter().chain(of_node.iter().map(String::as_str))
+    let of_node = ["", "/cadvisor", "/probes", "/resource", "/slis"]
+        .map(|path| format!("/api/v1/nodes/a/proxy/metrics{path}"));
+    for path in ["/metrics", "/metrics/slis", "/metrics/state"]
+        .into_iter()
+        .chain(of_node.iter().map(String::as_str))
     {
         let text = cluster.raw(path);
         assert!(text.contains("# TYPE"), "{path}: {text}");

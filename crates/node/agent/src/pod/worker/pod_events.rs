@@ -339,7 +339,7 @@ impl PodWorker {
     /// Handles the result of a probe.
     fn probed(&mut self, id: &str, result: ProbeResult) {
         let Some(name) = self.running_container(id) else { return };
-        let ProbeResult { kind, healthy, problem } = result;
+        let ProbeResult { kind, healthy, problem, .. } = result;
         if let Some(problem) = problem {
             let message = format!("{} probe {}", kind.name(), problem.probe_event_message());
             self.record_container_event(&name, PodEventType::Warning, "Unhealthy", message);

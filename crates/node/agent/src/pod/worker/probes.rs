@@ -57,9 +57,10 @@ impl PodWorker {
         if !has_probes {
             return;
         }
-        let pod_events = self.pod_events.clone();
+        let (pod_events, counts) = (self.pod_events.clone(), self.probe_counts.clone());
         let probing = async move {
             let report = |result| {
+                counts.count(&container.name, &result);
                 let container_id = target.container_id.clone();
                 drop(pod_events.send(PodEvent::Probed { container_id, result }));
                 std::future::ready(())

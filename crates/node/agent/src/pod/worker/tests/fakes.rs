@@ -387,6 +387,7 @@ impl WorkerFixture {
             ),
             runtime: runtime.clone(),
             images: images.clone(),
+            probe_counts: crate::probe::counts::ProbeCounts::default(),
             pod_network: pod_network.clone(),
             networks: networks.clone(),
             report_queue,
