@@ -1,11 +1,10 @@
 //! The port of the Kubernetes API on a manager, for clients with a certificate or a token.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use http::StatusCode;
 use pontoon_audit::{RequestAudit, RequestUser};
-use pontoon_cluster::address::unspecified;
 use pontoon_cluster::admins::Admins;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::listen::{self, AnonymousLimits, ListenError};
@@ -27,12 +26,11 @@ pub struct KubeDialect {
 }
 
 impl KubeDialect {
-    /// Opens the port.
+    /// Opens the port at this address.
     ///
     /// # Errors
     /// When it is taken or may not be opened.
-    pub async fn open(membership: &Membership) -> Result<Arc<Self>, ListenError> {
-        let address = unspecified(membership.advertise);
+    pub async fn open(address: IpAddr, membership: &Membership) -> Result<Arc<Self>, ListenError> {
         let port = OpenPort::open(SocketAddr::new(address, membership.cluster_ports.kube)).await?;
         Ok(Arc::new(Self { port }))
     }

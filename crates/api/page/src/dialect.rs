@@ -14,7 +14,6 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use pontoon_apiserver::ClusterListener;
-use pontoon_cluster::address::unspecified;
 use pontoon_cluster::listen::{self, AnonymousLimits};
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::{Body, RpcError, error_chain, json};
@@ -56,11 +55,14 @@ impl PageDialect {
         membership: &Membership,
         catalog: Arc<dyn CatalogApi>,
     ) -> Arc<Self> {
-        let listen = |port| SocketAddr::new(unspecified(membership.advertise), port);
+        let listen = |port| SocketAddr::new(config.listen_ip(), port);
         Arc::new(Self {
             listener: RetryingListener::new("The page", ADVICE, config.page.port.map(listen)),
             certificate: config.page.certificate.clone(),
-            address: config.public_address.map_or(membership.advertise, IpAddr::V4),
+            address: config
+                .listen
+                .or(config.public_address)
+                .map_or(membership.advertise, IpAddr::V4),
             catalog,
             commands: watch::Sender::new(None),
         })

@@ -199,7 +199,8 @@ impl Lifecycle {
                 )
             })?;
             bootstrap::prepare_data_dir(&self.config)?;
-            let address = advertise.or(self.config.advertise);
+            let address =
+                self.config.address_to_advertise(advertise).map_err(RpcError::bad_request)?;
             if let Some(address) = address {
                 host::check_local(address).await?;
             }

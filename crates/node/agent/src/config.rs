@@ -28,6 +28,8 @@ pub struct AgentConfig {
     pub node_address: Ipv4Addr,
     /// The address by which clients outside of the cluster reach it, if that is another one.
     pub public_address: Option<Ipv4Addr>,
+    /// The only address at which the node accepts VXLAN packets; `None` for all.
+    pub listen_address: Option<Ipv4Addr>,
     /// Persistent data: pod records, logs and disk volumes are in `pods/`.
     pub data_dir: PathBuf,
     /// Runtime data, preferably on a tmpfs: Secrets and ConfigMaps of pods are in `pods/`.
@@ -108,6 +110,7 @@ impl AgentConfig {
             node_name: node_name.into(),
             node_address,
             public_address: None,
+            listen_address: None,
             data_dir: data_dir.into(),
             run_dir: run_dir.into(),
             in_cluster: true,

@@ -7,7 +7,7 @@ pub mod node_meta;
 mod page;
 pub mod registries;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -71,6 +71,9 @@ pub struct DaemonConfig {
     pub node_name: String,
     /// The advertised address. If `None`, it is detected when the node enters a cluster.
     pub advertise: Option<IpAddr>,
+    /// The only address at which the cluster's ports are open; `None` for all addresses. It is also
+    /// the advertised one.
+    pub listen: Option<Ipv4Addr>,
     /// The ports of this node.
     pub ports: Ports,
     /// Port of the Kubernetes API in a new cluster; `None` for the default. If the node joins a
@@ -98,7 +101,7 @@ pub struct DaemonConfig {
     /// Labels of the Node object.
     pub labels: Vec<(String, String)>,
     /// The address by which clients outside of the cluster reach this node, if it has another.
-    pub public_address: Option<std::net::Ipv4Addr>,
+    pub public_address: Option<Ipv4Addr>,
     /// Maximum number of pods on this node.
     pub max_pods: u32,
     /// Maximum number of processes and threads per pod; `None` disables the limit.
@@ -197,6 +200,26 @@ impl DaemonConfig {
     #[must_use]
     pub fn slowdown(&self) -> u32 {
         self.max_round_trip_ms.div_ceil(DEFAULT_ROUND_TRIP_MS)
+    }
+
+    /// The address to which the cluster's ports are bound.
+    #[must_use]
+    pub fn listen_ip(&self) -> IpAddr {
+        self.listen.unwrap_or(Ipv4Addr::UNSPECIFIED).into()
+    }
+
+    /// The address to advertise: the one that a command asks for, or else the daemon's.
+    ///
+    /// # Errors
+    /// When the daemon does not listen there.
+    pub fn address_to_advertise(&self, asked: Option<IpAddr>) -> Result<Option<IpAddr>, String> {
+        match (asked.or(self.advertise), self.listen.map(IpAddr::V4)) {
+            (Some(asked), Some(listen)) if asked != listen => Err(format!(
+                "other nodes could not reach this one at {asked}, because --listen-addr opens its \
+                 ports only at {listen}; omit --advertise-addr"
+            )),
+            (asked, listen) => Ok(asked.or(listen)),
+        }
     }
 
     /// The settings with the manager port of a membership, unless the daemon's flag names one.
@@ -352,6 +375,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         run_dir: dir.join("run"),
         node_name: "a".to_owned(),
         advertise: None,
+        listen: None,
         ports: Ports::default(),
         kube_port: None,
         vxlan_port: None,

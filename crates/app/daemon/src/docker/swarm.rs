@@ -157,7 +157,7 @@ impl DockerNode {
         Ok(token.to_swarm_token())
     }
 
-    /// The port of `--listen-addr`, unless it is the daemon's. The daemon listens on all addresses.
+    /// The port of `--listen-addr`, unless it is the daemon's. Only the daemon chooses an address.
     fn listen_port(&self, listen: Option<&str>) -> Result<Option<u16>, DockerError> {
         let Some(listen) = listen.filter(|listen| *listen != DEFAULT_LISTEN) else {
             return Ok(None);
@@ -167,9 +167,10 @@ impl DockerNode {
         self.check_port("--listen-addr", port, chosen)?;
         match host.parse::<IpAddr>() {
             Ok(address) if address.is_unspecified() => Ok(chosen),
-            Ok(_) => Err(DockerError::unsupported(
-                "--listen-addr: the daemon listens on all addresses; omit this, and close port 2377 to others in the firewall",
-            )),
+            Ok(address) if address == self.lifecycle.config.listen_ip() => Ok(chosen),
+            Ok(address) => Err(DockerError::unsupported(format!(
+                "--listen-addr: the daemon chooses its address when it starts; run `pontoon install --listen-addr {address}` first"
+            ))),
             Err(_) => Err(DockerError::bad_request(
                 "listen address must be an IP address or network interface (with optional port number)",
             )),

@@ -43,7 +43,7 @@ impl Lifecycle {
         }
         if let Some(configured) = self.config.advertise {
             return Err(RpcError::conflict(format!(
-                "this node stays at {configured}, the --advertise-addr that its daemon was started with"
+                "this node stays at {configured}, the --advertise-addr or --listen-addr that its daemon was started with"
             )));
         }
         host::check_local(address).await?;

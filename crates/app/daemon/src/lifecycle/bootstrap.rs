@@ -39,7 +39,8 @@ impl Lifecycle {
         let mut slot = self.member.write().await;
         self.check_not_in_cluster(slot.as_ref())?;
         prepare_data_dir(&self.config)?;
-        let address = match advertise.or(self.config.advertise) {
+        let chosen = self.config.address_to_advertise(advertise).map_err(RpcError::bad_request)?;
+        let address = match chosen {
             Some(address) => address,
             None => self.default_address().await?,
         };
@@ -47,7 +48,7 @@ impl Lifecycle {
         self.check_ranges(ranges).await?;
         let (cluster, membership) =
             bootstrap_cluster(&self.config.with_manager_port(manager_port), address, ranges)?;
-        let pinned = advertise.or(self.config.advertise).is_some();
+        let pinned = chosen.is_some();
         let membership = Membership { manager_port, pinned, ..membership };
         record_attempt(&self.config, membership.raft_id)?;
         let started = self.start_first_manager(membership.clone(), cluster).await;

@@ -27,7 +27,7 @@ impl Lifecycle {
     ) -> Result<Option<PathBuf>, RpcError> {
         let mut slot = self.member.write().await;
         let config = &self.config;
-        let address = advertise.or(config.advertise);
+        let address = config.address_to_advertise(advertise).map_err(RpcError::bad_request)?;
         if let Some(address) = address {
             host::check_local(address).await?;
         }

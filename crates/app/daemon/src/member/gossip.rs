@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use pontoon_cluster::address::unspecified;
 use pontoon_cluster::listen::ListenError;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::{RpcError, error_chain};
@@ -36,7 +35,7 @@ pub(super) async fn start(
     let config = GossipConfig {
         name: membership.node.clone(),
         advertise: SocketAddr::new(membership.advertise, membership.ports.gossip),
-        bind: SocketAddr::new(unspecified(membership.advertise), membership.ports.gossip),
+        bind: SocketAddr::new(config.listen_ip(), membership.ports.gossip),
         key,
         meta,
         slowdown: config.slowdown(),

@@ -41,6 +41,7 @@ pub(super) fn create_agent(
     let network = Network::new(OWNER).map_err(|e| RpcError::internal(&e))?;
     let mut agent = cluster_settings(config, membership)?;
     agent.public_address = config.public_address;
+    agent.listen_address = config.listen;
     agent.max_pods = config.max_pods;
     agent.pod_pids_limit = config.pod_pids_limit.map(u64::from);
     agent.forward_from = config.forward_from.clone();

@@ -2,7 +2,6 @@
 //! managers, and image blobs, copies of volumes and the boot ID for other nodes. These need a
 //! node's certificate. Service accounts and users can get its metrics, and anybody its time.
 
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use http::{Request, Response};
@@ -22,11 +21,6 @@ use tokio::net::TcpListener;
 
 use super::ClusterMember;
 use super::scrapers::{Scrapers, Subresource};
-
-/// The listen address.
-pub(super) fn address(advertise: IpAddr, port: u16) -> SocketAddr {
-    SocketAddr::new(pontoon_cluster::address::unspecified(advertise), port)
-}
 
 /// What the node API serves beside the agent.
 struct Served {

@@ -16,8 +16,8 @@ use super::audit::AuditLogOptions;
 use super::forwarding::ForwardingOptions;
 use super::page::PagePort;
 use super::values::{
-    cgroup_path, cluster_range, join_target, manager_address, max_pods, node_label, node_meta,
-    node_name, pids_limit, public_address, seconds, service_range,
+    cgroup_path, cluster_range, join_target, listen_address, manager_address, max_pods, node_label,
+    node_meta, node_name, pids_limit, public_address, seconds, service_range,
 };
 
 /// Options of `daemon`.
@@ -30,6 +30,10 @@ pub(crate) struct DaemonOptions {
     /// previous one, or that of the default route]
     #[arg(long, env = "PONTOON_ADVERTISE_ADDR", hide_env_values = true, value_name = "ADDR")]
     pub advertise_addr: Option<IpAddr>,
+    /// Open the cluster's ports (2377, 4789, 6443, 6444, 7946, 10250) only at this address, and
+    /// advertise it; sites and published ports stay open at all [default: all addresses]
+    #[arg(long, env = "PONTOON_LISTEN_ADDR", hide_env_values = true, value_name = "ADDR", value_parser = listen_address)]
+    pub listen_addr: Option<Ipv4Addr>,
     /// Address by which clients reach this node, for load balancers and Ingresses; behind NAT it is
     /// not on an interface [default: the advertised one]
     #[arg(long, env = "PONTOON_PUBLIC_ADDR", hide_env_values = true, value_name = "ADDR", value_parser = public_address)]

@@ -24,6 +24,18 @@ pub(super) fn replicas(text: &str) -> Result<u32, String> {
     count.ok_or_else(|| format!("{text:?} is not a whole number from 0 to {}", i32::MAX))
 }
 
+/// The address of the cluster's ports; 0.0.0.0 stands for all.
+pub(super) fn listen_address(text: &str) -> Result<Ipv4Addr, String> {
+    match text.parse::<Ipv4Addr>() {
+        Ok(address) if address.is_unspecified() => Ok(address),
+        Ok(address) if address.is_loopback() => Err(format!(
+            "pods and other nodes cannot reach the API at {address}; give a private address of this \
+             server, or close the ports in its firewall"
+        )),
+        _ => public_address(text),
+    }
+}
+
 /// The public address of a node.
 pub(super) fn public_address(text: &str) -> Result<Ipv4Addr, String> {
     let address = text.parse().ok().filter(|ip| pontoon_model::load_balancer::is_unicast(*ip));

@@ -71,11 +71,13 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
     let ports = node_ports(&options)?;
     let client_addr = options.client_addr;
     let consul_listener = |port| (port != 0).then(|| SocketAddr::new(client_addr, port));
-    Ok(DaemonConfig {
+    let listen = options.listen_addr.filter(|address| !address.is_unspecified());
+    let config = DaemonConfig {
         data_dir: global.data_dir.clone(),
         run_dir: global.run_dir.clone(),
         node_name: options.node_name.map_or_else(host_name, Ok)?,
-        advertise: options.advertise_addr,
+        advertise: options.advertise_addr.or(listen.map(Into::into)),
+        listen,
         ports,
         kube_port: options.ports.kube_port,
         vxlan_port: options.ports.vxlan_port,
@@ -122,7 +124,9 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
             definitions: options.consul_config_dir,
             node_meta: NodeMeta::new(options.node_meta).map_err(anyhow::Error::msg)?,
         },
-    })
+    };
+    config.address_to_advertise(None).map_err(anyhow::Error::msg)?;
+    Ok(config)
 }
 
 /// The options of the audit log.

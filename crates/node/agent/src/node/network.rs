@@ -91,7 +91,8 @@ impl NodeNetwork {
                 &table("overlay"),
                 config.vxlan_port,
                 config.vxlan_id,
-            )?,
+            )?
+            .only_at(config.listen_address),
             forward_guard: ForwardGuard::new(&table("forward"), forwarding(&config))?,
             port_filter: tokio::sync::Mutex::new(Some(PortFilter {
                 guard: PortGuard::new(&table("ports"))?,

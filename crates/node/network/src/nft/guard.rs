@@ -31,6 +31,8 @@ const SENDERS: &str = "senders";
 pub struct OverlayGuard {
     port: u16,
     vni: u32,
+    /// The only local address at which the port is open.
+    address: Option<Ipv4Addr>,
     table: Arc<Mutex<FilterTable>>,
 }
 
@@ -39,15 +41,24 @@ impl OverlayGuard {
     /// `-`, `_`).
     pub fn new(table: &str, port: u16, vni: u32) -> Result<Self> {
         let table = FilterTable::new(TableFamily::Ipv4, table, HOOK.chain)?;
-        Ok(Self { port, vni, table: Arc::new(Mutex::new(table)) })
+        Ok(Self { port, vni, address: None, table: Arc::new(Mutex::new(table)) })
+    }
+
+    /// Also drops all packets to the port at other local addresses than this one. The kernel's
+    /// VXLAN socket cannot be bound to an address.
+    #[must_use]
+    pub fn only_at(self, address: Option<Ipv4Addr>) -> Self {
+        Self { address, ..self }
     }
 
     /// Accepts packets from exactly these addresses, atomically. A correct table is not touched.
     pub async fn admit(&self, nodes: BTreeSet<Ipv4Addr>) -> Result<()> {
-        let (port, vni) = (self.port, self.vni);
+        let (port, vni, address) = (self.port, self.vni, self.address);
         let nodes = nodes.iter().map(|node| node.octets().to_vec()).collect();
         with_lock(&self.table, "guard the overlay", move |table| {
-            table.sync(SetMembers::from([(NODES, nodes)]), |batch| add_rules(batch, port, vni))
+            table.sync(SetMembers::from([(NODES, nodes)]), |batch| {
+                add_rules(batch, port, vni, address)
+            })
         })
         .await
     }
@@ -58,10 +69,17 @@ impl OverlayGuard {
     }
 }
 
-fn add_rules(batch: &mut NftBatch, port: u16, vni: u32) {
+fn add_rules(batch: &mut NftBatch, port: u16, vni: u32, address: Option<Ipv4Addr>) {
     let key = &[ElementField::Address];
     batch.add_set(SetSpec { name: NODES, key, values: MapValues::None, timeout: None });
     batch.add_hook(HOOK);
+    if let Some(address) = address {
+        batch.add_rule(HOOK.chain, |rule| {
+            rule.if_udp_to(port)
+                .if_not_in(PacketEnd::Destination, address.into())
+                .verdict(RuleVerdict::Drop);
+        });
+    }
     // Members of bridge networks can send from any address.
     batch.add_rule(HOOK.chain, |rule| {
         rule.if_group(PacketEnd::Source, GROUP)

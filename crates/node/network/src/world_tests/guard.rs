@@ -125,3 +125,31 @@ async fn vxlan_packets_of_another_programs_vni_are_accepted() {
     let length = socket.recv(&mut received).unwrap();
     assert_eq!(&received[..length], b"theirs");
 }
+
+#[tokio::test]
+async fn the_port_is_open_only_at_the_listen_address() {
+    if !is_root() {
+        return;
+    }
+    let world = NetworkWorld::new(1).await;
+    let (node, port) = (&world.nodes[0], 4790);
+    let create = || OverlayGuard::new(&format!("{TABLE}-overlay"), port, VNI).unwrap();
+    let guard = node.netns.run(create).unwrap().only_at(Some(node.underlay));
+    let socket =
+        node.netns.run(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap()).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    // Sends a byte to another address of the node, then one to the listen address.
+    let first_received = || {
+        for (address, byte) in [(node.subnet.network(), 1), (node.underlay, 2)] {
+            udp_socket(&node.netns, SocketAddrV4::new(address, port)).send(&[byte]).unwrap();
+        }
+        let mut received = [0];
+        socket.recv(&mut received).unwrap();
+        received[0]
+    };
+
+    guard.admit(BTreeSet::new()).await.unwrap();
+    assert_eq!(first_received(), 2);
+    guard.remove().await.unwrap();
+    assert_eq!(first_received(), 1, "without the guard");
+}
