@@ -32,6 +32,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'The manager {{ $labels.instance }} cannot write its log. Its disk may be full.'
+      - alert: PontoonStoreNearQuota
+        expr: max(pontoon_store_keys_bytes{job="apiserver"} / pontoon_store_quota_bytes{job="apiserver"}) >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The store uses {{ $value | humanizePercentage }} of its quota. Delete data, or raise `store-quota`.'
+      - alert: PontoonStoreFull
+        expr: max(pontoon_store_keys_bytes{job="apiserver"} / pontoon_store_quota_bytes{job="apiserver"}) >= 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The store has reached its quota, and refuses new data. Delete data, or raise `store-quota`.'
       - alert: PontoonSlowDisk
         expr: histogram_quantile(0.99, rate(pontoon_raft_fsync_duration_seconds_bucket{job="apiserver"}[5m])) > 0.5
         for: 10m

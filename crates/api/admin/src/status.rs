@@ -17,6 +17,9 @@ use crate::daemon::{Daemon, NodeStatus};
 use crate::member::ClockFault;
 use crate::{ingress, nodes};
 
+const FULL_LOG: &str = "the replicated log cannot grow: its disk is full, or too many files are open; \
+                        until that is fixed, writes are refused";
+
 /// The status of this node and, on a manager, of the cluster.
 pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     let config = daemon.config();
@@ -64,16 +67,9 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
         status["clusterProtocol"] = json!(manager.store.protocol());
         status["secretsEncrypted"] = json!(member.encryption()?.is_enabled().await);
         warnings.extend(manager.store.members().iter().filter_map(reverted_log_warning));
-        let store_problem = match (store.writes_refused, store.failed) {
-            (_, Some(reason)) => Some(reason),
-            (true, None) => Some(
-                "the replicated log cannot grow: its disk is full, or too many files are open; until that is fixed, \
-                 writes are refused"
-                    .to_owned(),
-            ),
-            _ => None,
-        };
-        problems.extend(store_problem);
+        let quota_notice = quota_notice(store.keys_bytes, store.quota_bytes);
+        if store.is_over_quota() { &mut problems } else { &mut warnings }.extend(quota_notice);
+        problems.extend(store.failed.or_else(|| store.writes_refused.then(|| FULL_LOG.to_owned())));
         problems.extend(store.snapshot_waits.map(|shortage| shortage.to_string()));
         problems.extend(manager.quorum.problem_with_advice());
         problems.extend(member.encryption()?.problem().await);
@@ -103,6 +99,19 @@ fn rotation_warning(membership: &Membership) -> Option<String> {
     let warning = "the cluster's former certificate authority is still accepted: `pontoon ca status` shows who needs it, \
                  `pontoon ca rotate --finish` ends it";
     has_former_ca.then(|| warning.to_owned())
+}
+
+/// What to say about a store that has used 80% of its quota, or all of it.
+fn quota_notice(used: u64, quota: Option<u64>) -> Option<String> {
+    let quota = quota.filter(|quota| used >= quota - quota / 5)?;
+    let consequence =
+        if used >= quota { "refuses new data" } else { "will refuse new data at 100%" };
+    Some(format!(
+        "the store uses {}% of its quota of {} MiB, and {consequence}: delete what is no longer \
+         needed, or run `pontoon settings set store-quota=SIZE`",
+        used * 100 / quota.max(1),
+        quota >> 20
+    ))
 }
 
 /// The warning about a manager whose disk lost acknowledged log entries.

@@ -114,7 +114,8 @@ impl EtcdServer {
     /// Why this member is unhealthy, as etcd words it; `None` if it is healthy. With
     /// `serializable=true`, it only has to read its local copy.
     async fn unhealthy_reason(&self, query: &str) -> Option<&'static str> {
-        if self.inner.store.status().writes_refused && !has_param(query, "exclude", "NOSPACE") {
+        let has_no_space = crate::maintenance::has_no_space(&self.inner.store.status());
+        if has_no_space && !has_param(query, "exclude", "NOSPACE") {
             return Some("ALARM NOSPACE");
         }
         if has_param(query, "serializable", "true") {

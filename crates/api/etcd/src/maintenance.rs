@@ -16,6 +16,12 @@ use crate::status::{BAD_TRANSFEREE, Code, GrpcStatus, NOT_LEADER};
 /// The version of etcd's API. Clients use it to choose which features to use.
 pub(crate) const VERSION: &str = "3.5.21";
 
+/// Whether the alarm NOSPACE is active: this member's disk is full, or the store has reached its
+/// quota.
+pub(crate) fn has_no_space(status: &pontoon_store::StoreStatus) -> bool {
+    status.writes_refused || status.is_over_quota()
+}
+
 impl EtcdServer {
     pub(crate) async fn maintenance(self, call: GrpcCall, access: ClientAccess) -> HttpResponse {
         match method_name(&call) {
@@ -48,11 +54,12 @@ impl EtcdServer {
                 format!("get the size of the store's files: {error}"),
             )
         })?;
+        let has_no_space = has_no_space(&status);
         let mut errors: Vec<String> = status.failed.into_iter().collect();
         if status.leadership.leader.is_none() {
             errors.push("etcdserver: no leader".to_owned());
         }
-        if status.writes_refused {
+        if has_no_space {
             errors.push(format!("memberID:{} alarm:NOSPACE ", self.inner.member_id));
         }
         Ok(StatusResponse {
@@ -69,7 +76,7 @@ impl EtcdServer {
         })
     }
 
-    /// The only alarm is NOSPACE. It is active exactly while this member's disk is full.
+    /// The only alarm is NOSPACE. See [`has_no_space`].
     async fn alarm(&self, request: AlarmRequest) -> Result<AlarmResponse, GrpcStatus> {
         let header = self.current_header();
         match AlarmAction::try_from(request.action) {
@@ -81,7 +88,7 @@ impl EtcdServer {
             Ok(AlarmAction::Activate) | Err(_) => {
                 return Err(GrpcStatus::new(
                     Code::Unimplemented,
-                    "alarms cannot be activated by clients; NOSPACE is active while the disk is full",
+                    "alarms cannot be activated by clients; NOSPACE is active while the disk or the store is full",
                 ));
             }
         }
@@ -91,7 +98,7 @@ impl EtcdServer {
         let is_requested = [AlarmType::None, AlarmType::NoSpace]
             .iter()
             .any(|alarm| i32::from(*alarm) == request.alarm);
-        let is_active = self.inner.store.status().writes_refused;
+        let is_active = has_no_space(&self.inner.store.status());
         let alarms = if is_requested && is_active { vec![no_space] } else { vec![] };
         Ok(AlarmResponse { header, alarms })
     }

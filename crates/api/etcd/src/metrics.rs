@@ -35,6 +35,13 @@ impl EtcdServer {
         if let Ok(bytes) = store.disk_bytes().await {
             gauges.push(("etcd_mvcc_db_total_size_in_bytes", "The store's files.", bytes));
         }
+        if let Some(bytes) = status.quota_bytes {
+            gauges.push((
+                "etcd_server_quota_backend_bytes",
+                "The quota on keys and values.",
+                bytes,
+            ));
+        }
         if let Some(bytes) = process::resident_bytes() {
             gauges.push(("process_resident_memory_bytes", "The daemon's resident memory.", bytes));
         }

@@ -96,7 +96,7 @@ impl From<WriteError> for GrpcStatus {
         match error {
             WriteError::NoLeader { .. } | WriteError::NotInCluster => NO_LEADER,
             WriteError::Timeout { .. } | WriteError::ResponseLost => TIMED_OUT,
-            WriteError::DiskFull { .. } => NO_SPACE,
+            WriteError::DiskFull { .. } | WriteError::QuotaExceeded { .. } => NO_SPACE,
             WriteError::TooLarge { .. } => TOO_LARGE,
             WriteError::Overloaded { .. } => TOO_MANY_REQUESTS,
             WriteError::EmptyKey => EMPTY_KEY,

@@ -283,6 +283,8 @@ pub async fn change<T>(
     store: &Store,
     edit: impl Fn(&mut Ledger) -> Result<T, Status>,
 ) -> Result<T, Status> {
+    // Somebody has to sign in to make room in a full store. All sessions share one key.
+    let store = store.with_allowance(pontoon_store::Allowance::Unlimited);
     loop {
         let found = store.range(Range::key(KEY), Read::Linearizable).await.map_err(store_error)?;
         let stored = found.kvs.first().map(|kv| (decode(&kv.value), kv.mod_revision));

@@ -10,5 +10,6 @@ pub mod object_state;
 pub mod report;
 pub mod secrets_encryption;
 pub mod secrets_keys;
+pub mod store_quota;
 pub mod usage;
 pub mod view;

@@ -55,6 +55,20 @@ pub const DEFER_TO_CERT_MANAGER: Setting =
 pub const DEFER_TO_METALLB: Setting =
     flag("defer-to-metallb", "leave new load balancers to an installed MetalLB", "true");
 
+/// The size of keys and values at which the store refuses to grow; 0 for no limit. The default is
+/// that of etcd.
+pub const STORE_QUOTA: Setting = Setting {
+    name: "store-quota",
+    help: "size at which the store refuses new data; 0 disables it",
+    unit: Unit::Bytes,
+    default: "2Gi",
+    range: (1 << 20, 1 << 40),
+};
+
+/// Whether the cluster keeps a Service `kube-dns`.
+pub const KUBE_DNS: Setting =
+    flag("kube-dns", "keep a Service kube-dns for the built-in DNS", "true");
+
 /// Whether nodes serve Ingresses.
 pub const INGRESS: Setting = flag("ingress", "serve Ingresses on ports 80 and 443", "true");
 
@@ -138,7 +152,7 @@ pub const OIDC_SCOPES: Setting =
     text("oidc-scopes", "scopes that the page asks for", Unit::Text, "email,profile");
 
 /// All settings.
-pub const ALL: [Setting; 26] = [
+pub const ALL: [Setting; 28] = [
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
     EXTERNAL_IP_RANGES,
@@ -152,6 +166,7 @@ pub const ALL: [Setting; 26] = [
     INGRESS_PROXY_PROTOCOL,
     INGRESS_TRAEFIK_LABELS,
     INGRESS_TRUSTED_PROXIES,
+    KUBE_DNS,
     LOAD_BALANCER,
     LOAD_BALANCER_POOL,
     OIDC_CA,
@@ -165,6 +180,7 @@ pub const ALL: [Setting; 26] = [
     OIDC_USERNAME_PREFIX,
     SNAPSHOT_INTERVAL,
     SNAPSHOT_RETENTION,
+    STORE_QUOTA,
 ];
 
 /// The most ranges in a setting.
@@ -213,6 +229,8 @@ pub struct Setting {
 enum Unit {
     Seconds,
     Count,
+    /// A quantity such as `2Gi`, or 0 whatever the range.
+    Bytes,
     /// `true` or `false`.
     Flag,
     /// An IPv4 address, or nothing.
@@ -299,6 +317,8 @@ impl Setting {
         let value = match self.unit {
             Unit::Seconds => seconds(text),
             Unit::Count => text.parse().ok(),
+            Unit::Bytes if text == "0" => return Ok(0),
+            Unit::Bytes => crate::quantity::bytes(text.strip_suffix('B').unwrap_or(text)).ok(),
             Unit::Flag => text.parse::<bool>().ok().map(i64::from),
             Unit::Address if text.is_empty() => Some(0),
             Unit::Address => text.parse::<Ipv4Addr>().ok().map(|_| 1),
@@ -317,6 +337,13 @@ impl Setting {
                 format!("must be a time in whole seconds up to {}d, such as 90s or 5m", most / DAY)
             }
             Unit::Count => format!("must be a number from {least} to {most}"),
+            Unit::Bytes => {
+                format!(
+                    "must be 0, or a size from {}Mi to {}Gi, such as 4Gi",
+                    least >> 20,
+                    most >> 30
+                )
+            }
             Unit::Flag => "must be true or false".to_owned(),
             Unit::Address => "must be an IPv4 address".to_owned(),
             Unit::Ranges | Unit::Ipv4Ranges => format!(
@@ -390,8 +417,10 @@ mod tests {
 
     #[test]
     fn values_are_parsed_and_checked() {
-        let defaults = [0, 0, 300, 1, 1, 0, 0, 0, 0, 1, 0, 0, 0, 6, 5, 0, 0, 13, 3, 5, 43_200, 5];
-        assert_eq!(ALL.map(|setting| setting.value(None)), defaults);
+        let first = [1, 1, 0, 0, 300, 1, 1, 0, 0, 0, 0, 0, 0, 1, 1, 0];
+        let from_oidc_on = [0, 0, 6, 5, 0, 0, 13, 3, 5, 43_200, 5, 2 << 30];
+        let defaults = [&first[..], &from_oidc_on].concat();
+        assert_eq!(ALL.map(|setting| setting.value(None))[..], defaults[..]);
         for (text, seconds) in [("0", 0), ("90s", 90), ("1h30m", 5_400), ("2d", 172_800)] {
             assert_eq!(FAILOVER_GRACE_PERIOD.parse(text), Ok(seconds));
         }
@@ -401,6 +430,17 @@ mod tests {
         assert!(fault("settings.pontoon.io/snapshot-retention", "0").is_some());
         assert!(fault("settings.pontoon.io/failover", "1s").unwrap().contains("failover-delay"));
         assert_eq!(fault("example.com/failover", "soon"), None);
+    }
+
+    #[test]
+    fn a_size_is_zero_or_in_its_range() {
+        for (text, bytes) in [("0", 0), ("1Mi", 1 << 20), ("8GiB", 8 << 30), ("3G", 3_000_000_000)]
+        {
+            assert_eq!(STORE_QUOTA.parse(text), Ok(bytes));
+        }
+        for text in ["", "2", "500m", "-1Gi", "2Ti", "much"] {
+            assert!(STORE_QUOTA.parse(text).unwrap_err().contains("from 1Mi to 1024Gi"), "{text}");
+        }
     }
 
     #[test]

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
+use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::object::Object;
-use pontoon_model::resource::{Admission, Resource};
+use pontoon_model::resource::{Admission, NAMESPACES, Resource};
 use pontoon_model::status::Status;
-use pontoon_store::{Compare, DeleteRange, Op, Put, Read, Txn};
+use pontoon_store::{Allowance, Compare, DeleteRange, Op, Put, Read, Txn};
 use serde_json::Value;
 use tokio::sync::MutexGuard;
 
@@ -198,10 +199,19 @@ impl Objects {
             Some(mut txn) if !dry_run => {
                 additions.add_to(&mut txn, dry_run);
                 quotas.add_to(&mut txn, dry_run);
-                self.commit_write(object, txn, &new_allocations).await
+                let allowance = self.allowance_for(current, &object);
+                self.commit_write(object, txn, &new_allocations, allowance).await
             }
             _ => Ok(WriteOutcome::Done(object)),
         }
+    }
+
+    /// How far a change may fill the store. The two ways out of a full store are always open: to
+    /// begin a deletion, and to change the settings, which have the quota.
+    fn allowance_for(&self, old: &Object, new: &Object) -> Allowance {
+        let begins_deletion = new.meta.is_terminating() && !old.meta.is_terminating();
+        let has_settings = old.resource == NAMESPACES && old.meta.name == NAMESPACE_SYSTEM;
+        if begins_deletion || has_settings { Allowance::Unlimited } else { self.allowance() }
     }
 
     /// The transaction for a write. `read` says how the object was read; its quotas are read in the
@@ -305,9 +315,10 @@ impl Objects {
         object: Object,
         mut txn: Txn,
         new_allocations: &BTreeSet<Allocation>,
+        allowance: Allowance,
     ) -> Result<WriteOutcome, Status> {
         txn.failure = lookups(new_allocations).collect();
-        let response = self.commit(txn).await?;
+        let response = self.commit_with(allowance, txn).await?;
         if response.succeeded {
             return Ok(WriteOutcome::Done(object.at(response.revision)));
         }

@@ -8,7 +8,7 @@ use pontoon_model::managed_fields::SentManagedFields;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{Admission, NAMESPACES, Resource};
 use pontoon_model::status::Status;
-use pontoon_store::{Compare, Op, Put, Range, Read, Txn, TxnResponse, WriteError};
+use pontoon_store::{Allowance, Compare, Op, Put, Range, Read, Txn, TxnResponse, WriteError};
 use serde_json::{Value, json};
 
 use crate::allocation::{Allocation, AllocationChanges, has_keys, lookups, may_allocate, taken};
@@ -155,6 +155,7 @@ impl Objects {
                 chain.approve(&new.value, None).await?;
                 approved = Some(new.object.stored());
             }
+            refuse_resource_version(valid)?;
             let unchanged = |one: &Object| Compare::unchanged(one.key(), one.meta.resource_version);
             let condition = namespace.as_ref().map(unchanged);
             match self.insert(&new, condition, read, chain.options).await? {
@@ -233,7 +234,16 @@ impl Objects {
 
     /// Commits a transaction.
     pub(crate) async fn commit(&self, txn: Txn) -> Result<TxnResponse, Status> {
-        self.store().txn(txn).await.map_err(|e| write_error(&e))
+        self.commit_with(self.allowance(), txn).await
+    }
+
+    /// Commits a transaction that may fill the store this far.
+    pub(crate) async fn commit_with(
+        &self,
+        allowance: Allowance,
+        txn: Txn,
+    ) -> Result<TxnResponse, Status> {
+        self.store().with_allowance(allowance).txn(txn).await.map_err(|e| write_error(&e))
     }
 
     /// Commits a transaction whose writes expire with the events' lease. If that was revoked, it
@@ -247,7 +257,7 @@ impl Objects {
                     put.lease = lease;
                 }
             }
-            match self.store().txn(txn).await {
+            match self.store().with_allowance(self.allowance()).txn(txn).await {
                 Err(WriteError::LeaseNotFound { .. }) if !is_last_attempt => {
                     self.event_lease().forget().await;
                 }
@@ -258,6 +268,14 @@ impl Objects {
             "the store lease of new events was revoked twice; try again",
         ))
     }
+}
+
+/// As in Kubernetes, this is checked after admission, whose refusals come first.
+fn refuse_resource_version(new: &Value) -> Result<(), Status> {
+    if meta_text(new, "resourceVersion").is_empty() {
+        return Ok(());
+    }
+    Err(Status::bad_request("resourceVersion should not be set on objects to be created"))
 }
 
 fn always_too_late() -> Status {
@@ -296,10 +314,6 @@ fn reset_metadata(
 ) -> Result<(), Status> {
     if resource.namespaced && namespace.is_none_or(str::is_empty) {
         return Err(Status::bad_request("an empty namespace may not be set during creation"));
-    }
-    if !meta_text(body, "resourceVersion").is_empty() {
-        let message = "resourceVersion should not be set on objects to be created";
-        return Err(Status::bad_request(message));
     }
     check_namespace(body, namespace)?;
     let meta = metadata_mut(body);

@@ -24,6 +24,8 @@ pub(crate) fn write_error(error: &WriteError) -> Status {
         | WriteError::DiskFull { .. }
         | WriteError::NotInCluster
         | WriteError::Stopped => Status::service_unavailable(error.to_string()),
+        // Clients know this code and these words from kube-apiserver on etcd.
+        WriteError::QuotaExceeded { .. } => Status::internal(format!("etcdserver: mvcc: {error}")),
         _ => Status::internal(error.to_string()),
     }
 }

@@ -7,7 +7,7 @@ use pontoon_model::object::Object;
 use pontoon_model::resource::{Resource, Typed};
 use pontoon_model::status::Status;
 use pontoon_rbac::{Identity, MASTERS};
-use pontoon_store::Store;
+use pontoon_store::{Allowance, Store};
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -68,6 +68,8 @@ pub struct Objects {
     user: Option<Arc<Identity>>,
     client: Option<Arc<ClientRequest>>,
     has_pod_security: bool,
+    /// See [`Objects::with_reserve`].
+    has_reserve: bool,
     /// See [`Objects::pinned`].
     pin: Option<(&'static Resource, Arc<DefinedKind>)>,
 }
@@ -114,6 +116,7 @@ impl Objects {
             user: None,
             client: None,
             has_pod_security: true,
+            has_reserve: false,
             pin: None,
         }
     }
@@ -141,6 +144,17 @@ impl Objects {
     #[must_use]
     pub fn for_client(&self, request: Arc<ClientRequest>) -> Self {
         Self { client: Some(request), ..self.clone() }
+    }
+
+    /// The same objects, for users who keep the cluster working, such as controllers: they may use
+    /// the reserve above the store's quota. The API server's own writes always may.
+    #[must_use]
+    pub fn with_reserve(&self) -> Self {
+        Self { has_reserve: true, ..self.clone() }
+    }
+
+    pub(crate) fn allowance(&self) -> Allowance {
+        if self.has_reserve || self.user.is_none() { Allowance::Reserve } else { Allowance::Quota }
     }
 
     /// The same objects; without Pod Security, its labels on namespaces mean nothing.

@@ -9,6 +9,7 @@ mod defaults;
 mod defining;
 mod deleting;
 mod events;
+mod full_store;
 mod hook;
 mod jobs;
 mod listing;

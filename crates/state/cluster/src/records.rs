@@ -145,6 +145,8 @@ impl ClusterRecords {
     /// Access to the records in this store.
     #[must_use]
     pub fn new(store: Store) -> Self {
+        // A full store must not keep nodes from joining, or certificates from being renewed.
+        let store = store.with_allowance(pontoon_store::Allowance::Unlimited);
         Self { store, decoded_nodes: Arc::default() }
     }
 

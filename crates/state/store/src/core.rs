@@ -14,6 +14,7 @@ use crate::disk::DirectoryLock;
 use crate::log::{LogHealth, RaftLog};
 use crate::member::{Leadership, MemberId, StoreMember};
 use crate::proposer::Proposer;
+use crate::quota::Quota;
 use crate::raft::{
     CallError, PeerCall, PeerConnections, PeerError, PeerResponse, RaftEngine, Replica, position,
 };
@@ -41,6 +42,8 @@ pub(crate) struct Core {
     pub(crate) reads: ReadQueue,
     /// The current leader; published by `housekeeping::follow_leadership`.
     pub(crate) leadership: watch::Sender<Leadership>,
+    /// The quota for the writes that this member takes.
+    pub(crate) quota: watch::Sender<Option<Quota>>,
     /// Held during a membership change on the leader.
     pub(crate) membership_lock: Mutex<()>,
     /// Held while the state is hashed or the files are verified, which takes a while.

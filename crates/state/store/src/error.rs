@@ -202,6 +202,20 @@ pub enum WriteError {
         "the transaction was applied, but its response is lost; read the keys to see the result"
     )]
     ResponseLost,
+    /// The store has reached its quota, and the transaction would add to it. No member sends or
+    /// stores this error.
+    #[error(
+        "database space exceeded: the store has {} MiB, and its quota is {} MiB; delete what is no \
+         longer needed, or raise the quota with `pontoon settings set store-quota=SIZE`",
+        used >> 20,
+        quota >> 20
+    )]
+    QuotaExceeded {
+        /// The size of the existing keys and values, in bytes.
+        used: u64,
+        /// The quota, in bytes.
+        quota: u64,
+    },
 }
 
 impl WriteError {

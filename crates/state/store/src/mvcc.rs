@@ -9,6 +9,7 @@ mod budget;
 mod check;
 mod cost;
 mod dump;
+mod growth;
 mod history;
 mod packed;
 mod read;
@@ -33,6 +34,7 @@ use bytes::Bytes;
 pub use budget::RESPONSE_MAX;
 pub(crate) use check::validate;
 pub(crate) use dump::{Dump, DumpHead, HistoryImage, KeyImage, StateBuilder};
+pub(crate) use growth::Growth;
 pub(crate) use history::RevisionChanges;
 pub(crate) use session::SessionImage;
 

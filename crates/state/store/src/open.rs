@@ -66,6 +66,7 @@ pub(crate) async fn open(
         proposer,
         reads,
         leadership: watch::Sender::new(Leadership::default()),
+        quota: watch::Sender::new(None),
         membership_lock: Mutex::new(()),
         verify_lock: Mutex::new(()),
         streams: Arc::new(Semaphore::new(MAX_STREAMS)),

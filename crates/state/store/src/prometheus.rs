@@ -26,6 +26,9 @@ impl Store {
         ] {
             out.gauge(&format!("pontoon_{name}"), help, value);
         }
+        if let Some(bytes) = status.quota_bytes {
+            out.gauge("pontoon_store_quota_bytes", "The quota on keys and values.", bytes);
+        }
         let help = "The times that it has learned of a leader.";
         out.counter("pontoon_raft_leader_changes_total", help, LEADER_CHANGES.get());
         let help = "Writes through this manager, until they were committed and applied.";

@@ -19,6 +19,7 @@ use crate::integrity::{MemberFiles, MemberHash, StateHash};
 use crate::lease::{Lease, LeaseStatus};
 use crate::log::LogHealth;
 use crate::member::{Leadership, MemberChange, MemberId, MemberStatus, StoreMember};
+use crate::quota::{Allowance, Quota};
 use crate::raft::{CallError, CallHandler, PeerCall, PeerResponse, PeerServer};
 use crate::range::{Range, RangeResponse, Read};
 use crate::retry::Retry;
@@ -32,6 +33,8 @@ use crate::watch::{StoreWatch, WatchRequest};
 #[derive(Clone)]
 pub struct Store {
     pub(crate) core: Arc<Core>,
+    /// How far the writes through this handle may fill the store.
+    pub(crate) allowance: Allowance,
 }
 
 /// The status of a store.
@@ -57,12 +60,22 @@ pub struct StoreStatus {
     pub keys: u64,
     /// The approximate size of the existing keys and values, without history.
     pub keys_bytes: u64,
+    /// The quota on `keys_bytes`, if there is one.
+    pub quota_bytes: Option<u64>,
     /// True while writes are refused because the disk is full or too many files are open.
     pub writes_refused: bool,
     /// The missing resource, such as disk space, for which a snapshot is waiting.
     pub snapshot_waits: Option<Shortage>,
     /// Why the store stopped, if it did.
     pub failed: Option<String>,
+}
+
+impl StoreStatus {
+    /// Whether the store has reached its quota, and refuses to grow.
+    #[must_use]
+    pub fn is_over_quota(&self) -> bool {
+        self.quota_bytes.is_some_and(|quota| self.keys_bytes >= quota)
+    }
 }
 
 impl Store {
@@ -75,7 +88,10 @@ impl Store {
         config: StoreConfig,
         transport: Arc<dyn Transport>,
     ) -> BoxFuture<'static, Result<Store, OpenError>> {
-        Box::pin(async move { Ok(Store { core: crate::open::open(config, transport).await? }) })
+        Box::pin(async move {
+            let core = crate::open::open(config, transport).await?;
+            Ok(Store { core, allowance: Allowance::default() })
+        })
     }
 
     /// Bootstraps a cluster with this member only. Durable when it returns; this member leads.
@@ -179,11 +195,30 @@ impl Store {
                 let selected = self.core.replica.state().select_txn(&txn)?;
                 return Ok(selected.into_response());
             }
+            let quota = *self.core.quota.borrow();
+            if let Some(quota) = quota {
+                quota.check(&self.core.replica.state(), &txn, self.allowance)?;
+            }
             match self.core.propose(StateCommand::Txn(txn)).await? {
                 CommandReply::Txn(response) => Ok(response),
                 _ => Err(WriteError::Stopped),
             }
         })
+    }
+
+    /// Sets the quota for the writes that this member takes, in bytes. `None` removes it.
+    pub fn set_quota(&self, bytes: Option<u64>) {
+        let current = self.core.quota.borrow().map(|quota| quota.bytes);
+        if current != bytes {
+            let used = self.core.replica.state().live_bytes();
+            self.core.quota.send_replace(bytes.map(|bytes| Quota::new(bytes, used)));
+        }
+    }
+
+    /// The same store, for a writer with this allowance.
+    #[must_use]
+    pub fn with_allowance(&self, allowance: Allowance) -> Store {
+        Store { allowance, ..self.clone() }
     }
 
     /// Writes a key and returns the revision.
@@ -341,6 +376,7 @@ impl Store {
             LogHealth::Failed(ref reason) => Some(reason.clone()),
             LogHealth::Good | LogHealth::Full => core.failure(),
         };
+        let quota_bytes = core.quota.borrow().map(|quota| quota.bytes);
         let state = core.replica.state();
         StoreStatus {
             member: core.me(),
@@ -354,6 +390,7 @@ impl Store {
             log_bytes: core.log.size().bytes,
             keys: state.live_keys(),
             keys_bytes: state.live_bytes(),
+            quota_bytes,
             writes_refused: health == LogHealth::Full,
             snapshot_waits: core.replica.space.shortage(),
             failed,

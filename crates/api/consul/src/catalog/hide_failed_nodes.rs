@@ -39,7 +39,7 @@ impl ConsulServer {
                 }
                 (true, Some(_)) => continue,
             };
-            self.inner.store.txn(change).await?;
+            self.inner.store.with_allowance(pontoon_store::Allowance::Reserve).txn(change).await?;
         }
         Ok(())
     }

@@ -29,6 +29,8 @@ const BATCHES_MAX: usize = 10_000;
 
 /// Invalidates a session, if it exists.
 pub(crate) async fn invalidate(store: &Store, id: Uuid) -> Result<(), ApiError> {
+    // A full store must not keep locks from being released, although that adds keys for the delay.
+    let store = &store.with_allowance(pontoon_store::Allowance::Unlimited);
     // The keys cannot be locked again until this lease has expired.
     let mut delay_lease = None;
     for _ in 0..BATCHES_MAX {

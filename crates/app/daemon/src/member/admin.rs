@@ -15,7 +15,7 @@ impl ClusterMember {
             Ok(Manager {
                 store: manager.store.clone(),
                 records: manager.records.clone(),
-                objects: manager.objects.as_user(user.into()),
+                objects: manager.objects.with_reserve().as_user(user.into()),
                 view: manager.view.clone(),
                 quorum: manager.quorum.clone(),
                 kube: manager.kube.clone(),

@@ -11,7 +11,6 @@ use pontoon_apiserver::Objects;
 use pontoon_assignments::dispatch::AssignmentSource;
 use pontoon_backup::schedule::SnapshotSchedule;
 use pontoon_cache::ClusterSettings;
-use pontoon_cluster::address::unspecified;
 use pontoon_cluster::admins::Admins;
 use pontoon_cluster::gossip_keys::GossipKeys;
 use pontoon_cluster::listen;
@@ -88,7 +87,7 @@ impl Manager {
     ) -> Result<Self, RpcError> {
         let DialectContext { membership, tls, gossip, stop, tasks, .. } = context;
         let gossip_members = gossip.members();
-        let address = SocketAddr::new(unspecified(membership.advertise), membership.ports.manager);
+        let address = SocketAddr::new(config.listen_ip(), membership.ports.manager);
         let socket = listen::bind(address).await.map_err(|e| RpcError::conflict(e.to_string()))?;
         let encryption_keys = secrets_keys::load(&config.secrets_keys_file())?;
         let threads = Arc::new(StoreThreads::start()?);
@@ -165,6 +164,9 @@ impl Manager {
         let DialectContext { stop, tasks, .. } = context;
         context.spawn_until_stop(self.secrets_keys.clone().run(context.client.clone()));
         tasks.spawn(self.view.clone().run(self.objects.clone(), stop.clone()).boxed());
+        tasks.spawn(
+            pontoon_manager::store_quota::follow(self.objects.clone(), stop.clone()).boxed(),
+        );
         tasks.spawn(self.records.clone().publish_changes(senders, stop.clone()).boxed());
         let contact = self.records.clone().monitor_leader_contact(leader_contact, stop.clone());
         tasks.spawn(contact.boxed());
@@ -193,7 +195,7 @@ impl Manager {
         Leader {
             cluster: context.membership.cluster.clone(),
             slowdown: config.slowdown(),
-            objects: self.objects.clone(),
+            objects: self.objects.with_reserve(),
             view: self.view.clone(),
             recorder,
             usage: self.usage.clone(),

@@ -22,6 +22,18 @@ fn named(name: &str) -> Value {
     json!({"metadata": {"name": name}})
 }
 
+#[tokio::test]
+async fn a_plugin_refuses_a_new_object_before_its_resource_version_does() {
+    let (fixture, options) = (fixture().await, WriteOptions::default());
+    let body = json!({"metadata": {"name": "c", "resourceVersion": "5"}});
+    let (hook, reason) = (Hook::denying(), "resourceVersion should not be set");
+
+    let denied = hook.on(&fixture).create(CONFIG_MAPS, DEFAULT, body.clone(), &options).await;
+    assert!(!denied.unwrap_err().message.contains(reason));
+    assert!(!hook.calls().is_empty());
+    assert_refused(fixture.make(CONFIG_MAPS, body).await, 400, reason);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_injected_container_gets_defaults_limits_and_a_token_but_no_owner() {
     let fixture = fixture().await;
