@@ -8,6 +8,7 @@ mod cluster_role_aggregation;
 mod config_use;
 mod cron_job;
 mod definitions;
+mod dns_service;
 mod endpoints;
 mod eviction;
 mod garbage;

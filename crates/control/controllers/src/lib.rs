@@ -18,6 +18,7 @@ mod definition_cleanup;
 mod definition_names;
 mod deployment;
 mod disruption;
+mod dns_service;
 mod edit;
 mod endpoint_slice_mirroring;
 mod endpoint_slices;
@@ -255,6 +256,12 @@ pub const ALL: &[Controller] = &[
         watches: &[resource::NODES, resource::SERVICES, resource::ENDPOINTS],
         keys: api_service::keys,
         reconcile: api_service::reconcile,
+    },
+    Controller {
+        name: "dns-service-controller",
+        watches: &[resource::NAMESPACES, resource::SERVICES],
+        keys: dns_service::keys,
+        reconcile: dns_service::reconcile,
     },
     Controller {
         name: "namespace-controller",

@@ -8,6 +8,7 @@ pub mod completion_indexes;
 pub mod cron_schedule;
 pub mod defaults;
 pub mod disruption;
+pub mod dns_service;
 pub mod docker;
 mod ephemeral;
 pub mod flow_control;

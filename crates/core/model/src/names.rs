@@ -15,6 +15,8 @@ pub const NODE_SUBNET_PREFIX: u8 = 24;
 pub const DNS_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
 /// The Service of the API server, in the namespace `default`.
 pub const API_SERVICE: &str = "kubernetes";
+/// The Service of the cluster's DNS, in the namespace `kube-system`.
+pub const DNS_SERVICE: &str = "kube-dns";
 /// The first and the last node port.
 pub const NODE_PORTS: (u16, u16) = (30_000, 32_767);
 

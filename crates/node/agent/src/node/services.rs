@@ -36,7 +36,7 @@ use crate::pod_network::{PodNetwork, PodNetworkError};
 use crate::problems::{ProblemKind, Problems};
 use crate::report::{NodeEvent, Report, ReportQueue};
 use crate::shared::PodPorts;
-use dns::{DNS_PORT, dns_redirects};
+use dns::{DNS_PORT, dns_redirects, serve_kube_dns};
 
 /// Changes within this interval are applied together.
 const BATCH_DELAY: Duration = Duration::from_millis(3);
@@ -354,10 +354,11 @@ impl ServiceUpdater {
         };
         applied.kept_ports = Some(kept_ports.clone());
         let mut services = applied.published_ports.served(&applied.service_ports.by_key);
-        if let Some((address, _)) = &applied.dns
-            && address.port() != DNS_PORT
-        {
-            services.extend(dns_redirects(*address));
+        if let Some((address, _)) = &applied.dns {
+            serve_kube_dns(&mut services, &applied.services, *address);
+            if address.port() != DNS_PORT {
+                services.extend(dns_redirects(*address));
+            }
         }
         Ok(ServiceTable {
             cluster_cidr: self.config.cluster_cidr,

@@ -4,7 +4,7 @@ mod probes;
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
 use serde_json::{Value, json};
 
@@ -166,6 +166,12 @@ fn the_rule_for_kube_dns_opens_only_dns(pods: &Pods) {
         wait_until(&format!("DNS and another port of the node are open: {expected:?}"), || {
             let open = [53, 9000].map(|port| client.connect(gateway, port).is_some());
             (open == expected).then_some(())
+        });
+        wait_until(&format!("the Service kube-dns answers: {}", expected[0]), || {
+            let (service, name) =
+                (Ipv4Addr::new(10, 96, 0, 10), "kube-dns.kube-system.svc.cluster.local");
+            let answers = ["+notcp", "+tcp"].map(|transport| client.dig(service, transport, name));
+            (answers == [expected[0].then_some(service); 2]).then_some(())
         });
     };
     pods.set_policies(&[]);

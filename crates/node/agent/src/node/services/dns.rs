@@ -1,10 +1,15 @@
-//! Starts the node's DNS server, on a spare port if a program of the host has port 53.
+//! Starts the node's DNS server, on a spare port if a program of the host has port 53, and
+//! leads the Service `kube-dns` to it.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
 use futures::FutureExt;
+use imbl::OrdMap;
 use pontoon_discovery::dns::{DnsServer, Resolver};
+use pontoon_discovery::services::ServiceIndex;
+use pontoon_model::dns_service;
+use pontoon_model::names::{DNS_SERVICE, NAMESPACE_SYSTEM};
 use pontoon_network::{ExternalAccess, ServicePortKey, TransportProtocol, VirtualService};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -72,6 +77,29 @@ impl ServiceUpdater {
                 );
                 self.problems.set(ProblemKind::Dns, Some(problem));
             }
+        }
+    }
+}
+
+/// Leads port 53 of the built-in Service `kube-dns` to the DNS server, unless a user has given the
+/// Service endpoints.
+pub(super) fn serve_kube_dns(
+    ports: &mut OrdMap<ServicePortKey, Arc<VirtualService>>,
+    index: &ServiceIndex,
+    server: SocketAddrV4,
+) {
+    let key = (NAMESPACE_SYSTEM.to_owned(), DNS_SERVICE.to_owned());
+    let Some(found) = index.get(&key).filter(|one| dns_service::is_built_in(one.service)) else {
+        return;
+    };
+
+    for port in found.service.spec.iter().flat_map(|spec| spec.ports.iter().flatten()) {
+        let (namespace, name) = key.clone();
+        let port = port.name.clone().unwrap_or_else(|| port.port.to_string());
+        let served = ports.get_mut(&ServicePortKey { namespace, name, port });
+        if let Some(served) = served.filter(|one| one.port == DNS_PORT && one.backends.is_empty()) {
+            let served = Arc::make_mut(served);
+            (served.backends, served.local_backends) = (vec![server], vec![server]);
         }
     }
 }

@@ -8,6 +8,7 @@ mod applying;
 mod connections;
 mod jobs;
 mod policy;
+mod services;
 mod users;
 mod workloads;
 
@@ -49,6 +50,8 @@ scenario!(new_leader: set_up => [
     connections::an_attached_client_sends_input,
     connections::an_image_is_a_read_only_volume,
     connections::a_debug_container_joins_a_pod,
+    services::terminating_endpoints_serve_under_each_traffic_policy,
+    services::a_manifest_of_coredns_takes_kube_dns_over,
     workloads::stateful_pods_have_names,
     workloads::a_new_config_replaces_pods (after workloads::stateful_pods_have_names),
     workloads::a_stateful_set_has_revisions (after workloads::a_new_config_replaces_pods),

@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::AsFd;
+use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::json;
 
-use crate::world::{World, is_ready, text, wait_until};
+use crate::harness::require;
+use crate::world::{World, is_ready, run, text, wait_until};
 
 /// How long a probe waits. Tests poll, so a slow connection only costs another round.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -97,6 +99,13 @@ impl Member {
     pub(super) fn gateway(&self) -> Ipv4Addr {
         let [a, b, c, _] = self.address.octets();
         Ipv4Addr::new(a, b, c, 1)
+    }
+
+    /// Asks a name server for the address of a name, with `+tcp` or `+notcp`.
+    pub(super) fn dig(&self, server: Ipv4Addr, transport: &str, name: &str) -> Option<Ipv4Addr> {
+        let mut dig = Command::new(require("dig"));
+        dig.args(["+short", "+tries=1", "+time=1", transport, &format!("@{server}"), name]);
+        inside(&self.namespace, || run(dig)).out.trim().parse().ok()
     }
 
     /// Opens a TCP connection from the pod.
