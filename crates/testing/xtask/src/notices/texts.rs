@@ -33,18 +33,26 @@ pub(super) fn of_libraries(dir: &Path) -> anyhow::Result<Vec<LicenseText>> {
     Ok(texts)
 }
 
-/// The texts that a crate ships, with those of code that it bundles. If it ships none, but offers
-/// the Apache License, which needs no copyright line, the file `apache_license` stands in.
+/// The texts that a crate ships, with those of code that it bundles. If it ships none, those of a
+/// crate in `all` with the same repository and licence stand in. Failing that, if it offers the
+/// Apache License, which needs no copyright line, the file `apache_license` does.
 pub(super) fn of_crate(
     linked: &LinkedCrate,
+    all: &[LinkedCrate],
     apache_license: &Path,
 ) -> anyhow::Result<Vec<LicenseText>> {
-    let LinkedCrate { name, license, dir, .. } = linked;
-    let mut texts = Vec::new();
-    for file in files_below(dir)?.iter().filter(|file| is_license_file(file)) {
-        let origin = format!("{name}: {}", file.strip_prefix(dir)?.display());
-        texts.push(LicenseText { origin, text: read(file)? });
+    let LinkedCrate { name, license, repository, .. } = linked;
+    let mut texts = shipped(linked, name)?;
+
+    if texts.is_empty() && repository.is_some() && !offers_apache_license(license) {
+        let is_sibling =
+            |other: &&LinkedCrate| other.repository == *repository && other.license == *license;
+        for sibling in all.iter().filter(is_sibling) {
+            let label = format!("{name}, from the same repository as {}", sibling.name);
+            texts.extend(shipped(sibling, &label)?);
+        }
     }
+
     if texts.is_empty() {
         ensure!(
             offers_apache_license(license),
@@ -60,6 +68,16 @@ pub(super) fn of_crate(
              standard text follows. Authors: {authors}"
         );
         texts.push(LicenseText { origin, text: read(apache_license)? });
+    }
+    Ok(texts)
+}
+
+/// The texts in a crate's package. Their origin begins with `label`.
+fn shipped(linked: &LinkedCrate, label: &str) -> anyhow::Result<Vec<LicenseText>> {
+    let mut texts = Vec::new();
+    for file in files_below(&linked.dir)?.iter().filter(|file| is_license_file(file)) {
+        let origin = format!("{label}: {}", file.strip_prefix(&linked.dir)?.display());
+        texts.push(LicenseText { origin, text: read(file)? });
     }
     Ok(texts)
 }
@@ -112,6 +130,27 @@ mod tests {
         for file in ["licenserc.toml", "src/license.rs", "README.md", "a/zstd/COPYING"] {
             assert!(!is_license_file(Path::new(file)), "{file}");
         }
+    }
+
+    #[test]
+    fn only_a_crate_of_the_same_repository_lends_its_license() {
+        let source = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let notices = source.join("../../../packaging/notices/uplot");
+        let linked = |name: &str, repository: &str, dir: PathBuf| LinkedCrate {
+            name: name.to_owned(),
+            license: "MIT".to_owned(),
+            authors: Vec::new(),
+            repository: Some(repository.to_owned()),
+            dir,
+        };
+        let all = [linked("owner", "one", notices)];
+        let texts = |repository| {
+            of_crate(&linked("bare", repository, source.join("src/lint")), &all, Path::new(""))
+        };
+
+        let origins = Vec::from_iter(texts("one").unwrap().into_iter().map(|text| text.origin));
+        assert_eq!(origins, ["bare, from the same repository as owner: LICENSE"]);
+        assert!(texts("other").is_err());
     }
 
     #[test]
