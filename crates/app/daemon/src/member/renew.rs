@@ -24,6 +24,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 /// First and longest backoff before a retry while a peer or a client may reject this node's
 /// certificate, see [`renew_if_due`].
 const URGENT_BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Duration::from_secs(60));
+/// How the problem of a certificate that is out of date begins.
+const DATES_PROBLEM: &str = "this node's certificate";
 
 /// Renews the certificate when it is due, until the member stops.
 pub(super) async fn run(member: ClusterMember) {
@@ -90,6 +92,11 @@ async fn renew_if_due(member: &ClusterMember) -> bool {
     }
     let credentials = member.inner.tls.credentials();
     let is_out_of_date = credentials.is_out_of_date(now);
+    // A corrected clock makes the certificate valid again without a renewal.
+    if !is_out_of_date && member.problem().as_deref().is_some_and(is_dates_problem) {
+        member.set_problem(None);
+    }
+
     if credentials.needs_renewal(now)
         || !credentials.is_signed_by_current_ca()
         || !credentials.is_valid_for_any_node()
@@ -160,16 +167,22 @@ fn use_renewed_certificate(member: &ClusterMember, renewed: Membership) {
 /// Reports a certificate that is out of date in `pontoon status`: other nodes reject this one.
 fn report_dates(member: &ClusterMember, credentials: &NodeCredentials, renewal_error: &RpcError) {
     let Ok(validity) = credentials.validity() else { return };
+    member.set_problem(Some(dates_problem(validity, Timestamp::now(), &renewal_error.message)));
+}
+
+fn dates_problem(validity: (i64, i64), now: Timestamp, renewal_error: &str) -> String {
     let [start, end] =
         <[i64; 2]>::from(validity).map(|time| Timestamp::from_second(time).unwrap_or_default());
-    let fault = match Timestamp::now() < start {
+    let fault = match now < start {
         true => format!("is not valid before {start} (is the clock right?)"),
         false => format!("expired at {end}"),
     };
-    member.set_problem(Some(format!(
-        "this node's certificate {fault} and has not been renewed yet: {}",
-        renewal_error.message
-    )));
+    format!("{DATES_PROBLEM} {fault} and has not been renewed yet: {renewal_error}")
+}
+
+/// Whether the member's problem is a [`dates_problem`], and not about the node's address.
+fn is_dates_problem(problem: &str) -> bool {
+    problem.starts_with(DATES_PROBLEM)
 }
 
 /// The membership with a new certificate, for the role in the node's record.
@@ -197,4 +210,19 @@ pub(super) async fn renew(member: &ClusterMember) -> Result<Membership, RpcError
         ca_pem: membership.credentials.ca_pem,
     };
     Ok(membership)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_corrected_clock_ends_only_the_problems_with_dates() {
+        for (second, fault) in [(0, "is not valid before"), (300, "expired at")] {
+            let now = Timestamp::from_second(second).unwrap();
+            let problem = dates_problem((100, 200), now, "no manager answers");
+            assert!(problem.contains(fault) && is_dates_problem(&problem), "{problem}");
+        }
+        assert!(!is_dates_problem("this node's address is gone"));
+    }
 }
