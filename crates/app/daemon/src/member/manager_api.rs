@@ -11,7 +11,6 @@ use http::request::Parts;
 use http::{Method, Request, Response, Uri};
 use http_body_util::Limited;
 use hyper::body::Incoming;
-use jiff::Timestamp;
 use pontoon_api_kube::KubeApi;
 use pontoon_assignments::dispatch::{AssignmentSource, StreamReader};
 use pontoon_assignments::encode::put_json;
@@ -339,7 +338,8 @@ impl ManagerService {
     /// Renews an expired certificate. The node proves its identity with the old one.
     async fn renew_expired(&self, body: Incoming) -> Result<Response<Body>, RpcError> {
         let (_permit, request) = self.read_unauthenticated(body).await?;
-        let now = Timestamp::now().as_second();
+        // The time that a leap of the clock has skipped must not lock a node out.
+        let now = pontoon_clock::expiry_time().as_second();
         Ok(json(
             &expired_certificate::handle_request(
                 &self.records,

@@ -24,6 +24,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 /// First and longest backoff before a retry while a peer or a client may reject this node's
 /// certificate, see [`renew_if_due`].
 const URGENT_BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Duration::from_secs(60));
+/// The age at which a certificate is renewed however long it lasts, in seconds. An ordinary one is
+/// due by then, but one that replaced a certificate from the future has kept that one's end.
+const AGE_MAX: i64 = 61 * 24 * 3600;
 /// How the problem of a certificate that is out of date begins.
 const DATES_PROBLEM: &str = "this node's certificate";
 
@@ -98,6 +101,7 @@ async fn renew_if_due(member: &ClusterMember) -> bool {
     }
 
     if credentials.needs_renewal(now)
+        || credentials.validity().is_ok_and(|(start, _)| now - start > AGE_MAX)
         || !credentials.is_signed_by_current_ca()
         || !credentials.is_valid_for_any_node()
         || lacks_address(member, &credentials).await

@@ -20,6 +20,7 @@ scenario!(two_nodes: set_up => [
     expired_certificates_are_renewed,
     certificates_from_a_clock_that_was_ahead_are_renewed,
     a_leap_of_the_clock_is_named_and_deletes_nothing,
+    a_leap_of_the_clock_locks_no_worker_out,
     a_worker_joins_again_long_after_the_expiry,
 ]);
 
@@ -161,6 +162,22 @@ fn a_leap_of_the_clock_is_named_and_deletes_nothing(Cluster { world, .. }: &Clus
     assert_eq!(code("kept"), Some(200));
 
     world.kill("a");
+    fs::remove_file(history).unwrap();
+}
+
+/// The worker got its certificate just before the clocks jumped a year ahead.
+fn a_leap_of_the_clock_locks_no_worker_out(Cluster { world, ca }: &Cluster) {
+    let year_ago = jiff::Timestamp::now() - jiff::SignedDuration::from_hours(365 * 24);
+    let history = world.data_dir("a").join("clock.json");
+    fs::write(&history, json!({"seen": year_ago}).to_string()).unwrap();
+    world.start("a");
+    wait_until("a responds", || world.config_map_names("a"));
+
+    let expired = set_expired_certificate(world, "b", ca, 275);
+    world.start("b");
+    wait_for_renewal(world, "b", &expired);
+
+    switch_off(world);
     fs::remove_file(history).unwrap();
 }
 
