@@ -91,6 +91,13 @@ impl Manager {
         }
     }
 
+    /// Whether the administrator's kubeconfig is missing, or its certificate is due for renewal.
+    pub(super) async fn is_kubeconfig_due(member: &ClusterMember, now: i64) -> bool {
+        let path = member.inner.config.kubeconfig();
+        let existing = tokio::fs::read_to_string(&path).await.unwrap_or_default();
+        kubeconfig::certificate(&existing, &member.membership().node, now).is_none()
+    }
+
     /// Whether the manager with this raft id is in the raft group with this role.
     fn has_role(&self, id: u64, role: StoreRole) -> bool {
         self.store.members().iter().any(|m| m.member.id == id && m.role == role)

@@ -18,6 +18,7 @@ use pontoon_model::names;
 use tokio::sync::watch;
 
 use super::ClusterMember;
+use super::manager::Manager;
 
 /// How often the certificate is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
@@ -81,7 +82,7 @@ pub(super) async fn renew_for_address(member: &ClusterMember) {
 /// Renews the certificate and the kubeconfig if they are due. If that fails, the old ones stay in
 /// use. Returns whether all nodes and API clients accept this node now: its certificate is
 /// valid and from the current CA, and clients that trust only the former CA get a certificate
-/// from that one.
+/// from that one. A manager also needs a current kubeconfig.
 async fn renew_if_due(member: &ClusterMember) -> bool {
     let now = Timestamp::now().as_second();
     // This comes before the node's own certificate is renewed by the new CA, so that there is no
@@ -127,6 +128,10 @@ async fn renew_if_due(member: &ClusterMember) -> bool {
     }
     if let Some(manager) = &member.inner.manager {
         manager.refresh_kubeconfig(member).await;
+        // A new kubeconfig needs a quorum, which may wait for the clocks of other managers.
+        if Manager::is_kubeconfig_due(member, now).await {
+            return false;
+        }
     }
     let credentials = member.inner.tls.credentials();
     former_certificate.is_ok()
