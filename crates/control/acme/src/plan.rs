@@ -168,6 +168,12 @@ impl Situation {
         }
     }
 
+    /// Whether the Secret has a CA's certificate that has expired by the leader's clock.
+    #[must_use]
+    pub fn seems_expired(&self) -> bool {
+        self.ca_certificate().is_some_and(|certificate| certificate.not_after <= self.now)
+    }
+
     /// The end of a wanted certificate from a CA, if it should have been renewed by now. It may
     /// have passed.
     #[must_use]

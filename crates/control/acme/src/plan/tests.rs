@@ -417,6 +417,20 @@ fn a_cas_certificate_serves_until_cert_manager_replaces_it() {
 }
 
 #[test]
+fn only_a_cas_certificate_is_worth_keeping_after_a_leap() {
+    let (mut placeholder, mut issued) = (Model::new(&[BLOG]), Model::new(&[BLOG]));
+    while placeholder.situation.record.order.is_none() {
+        placeholder.execute(plan(&placeholder.situation));
+    }
+    issued.settle();
+    assert!(!issued.situation.seems_expired());
+
+    let ahead = later(start(), DAY * 3650);
+    (placeholder.situation.now, issued.situation.now) = (ahead, ahead);
+    assert!(issued.situation.seems_expired() && !placeholder.situation.seems_expired());
+}
+
+#[test]
 fn a_placeholder_and_its_order_make_room_for_cert_manager() {
     let mut model = Model::new(&[BLOG]);
     while model.situation.record.order.is_none() {

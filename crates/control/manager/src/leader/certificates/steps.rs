@@ -165,7 +165,9 @@ impl Certifier {
                 case.secret.set_problem(leader, problem.as_deref()).await?
             }
             // The certificate may only seem to have expired.
-            Step::DeleteSecret if pontoon_clock::skipped().is_some() => {
+            Step::DeleteSecret
+                if case.situation.seems_expired() && pontoon_clock::skipped().is_some() =>
+            {
                 return Ok(Some(Duration::from_hours(1)));
             }
             Step::DeleteSecret => case.secret.delete(leader).await?,
