@@ -56,6 +56,7 @@ async fn reconcile_all(leader: Leader) {
     // A task a key. They take turns at the store and at the CA.
     let mut running: JoinSet<(Key, Outcome)> = JoinSet::new();
     let mut keys = all_keys(&view);
+    let mut clock_jumped = Box::pin(pontoon_clock::jumped());
     loop {
         let now = Instant::now();
         keys.drain(..).for_each(|key| queue.add(key, now));
@@ -64,6 +65,10 @@ async fn reconcile_all(leader: Leader) {
         }
         let next_due = queue.next_due();
         tokio::select! {
+            () = &mut clock_jumped => {
+                clock_jumped.set(pontoon_clock::jumped());
+                keys = all_keys(&view);
+            }
             change = changes.recv() => match change {
                 Ok(change) if is_setup(&change) => keys = all_keys(&view),
                 Ok(change) => keys = affected_keys(&change, &view),

@@ -15,6 +15,7 @@ use tracing::debug;
 use super::{PodEventType, PodWorker};
 use crate::container::{ConfigError, docker, limits};
 use crate::node::status::RESERVED_MEMORY;
+use crate::pod::plan::is_pending;
 use crate::pod::record::container_id;
 use crate::pod::spec::{all_containers, docker_settings, spec};
 use crate::pod::state::{PendingChange, SandboxState, after};
@@ -83,7 +84,7 @@ impl PodWorker {
             return None;
         }
         let now = self.shared.now();
-        if now < resize.retry_at {
+        if is_pending(resize.retry_at, now) {
             return Some(resize.retry_at);
         }
         let (newest, has_containers) = (Arc::clone(&resize.newest), resize.has_containers);
