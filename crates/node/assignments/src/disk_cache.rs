@@ -15,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_agent::Assignments;
 use pontoon_discovery::dns::{CachedDnsRecords, DnsDomain, LatestDnsRecords};
 use pontoon_files::write_private;
+use pontoon_model::dns_service::is_built_in;
 use pontoon_model::load_balancer;
 use pontoon_model::names::{
     ANNOTATION_ALIASES, ANNOTATION_ATTACHMENTS, ANNOTATION_CLIENT_ADDRESS, ANNOTATION_DOCKER_NAME,
@@ -85,7 +86,11 @@ impl CachedAssignments {
     /// Keeps only what DNS and service routing need.
     fn of(all: &Assignments) -> Self {
         let service = |service: &Arc<Service>| Service {
-            metadata: object_name(&service.metadata),
+            metadata: ObjectMeta {
+                // A label tells the built-in `kube-dns` from a user's.
+                labels: service.metadata.labels.clone().filter(|_| is_built_in(service)),
+                ..object_name(&service.metadata)
+            },
             spec: service.spec.clone(),
             status: service.status.clone().filter(|_| {
                 load_balancer::is_served(service)
@@ -327,6 +332,14 @@ mod tests {
         let mut all = Assignments::default();
         all.services.insert(Default::default(), service.clone());
         assert_eq!(CachedAssignments::of(&all).services, [service]);
+    }
+
+    #[test]
+    fn kube_dns_stays_the_built_in_service() {
+        let service = serde_json::from_value(pontoon_model::dns_service::new(None)).unwrap();
+        let mut all = Assignments::default();
+        all.services.insert(Default::default(), Arc::new(service));
+        assert!(is_built_in(&CachedAssignments::of(&all).services[0]));
     }
 
     #[test]
