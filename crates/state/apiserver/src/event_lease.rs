@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use pontoon_store::{Store, WriteError};
+use pontoon_store::{Allowance, Store, WriteError};
 use tokio::sync::Mutex;
 
 /// The minimum lifetime of an event, in seconds.
@@ -29,7 +29,7 @@ impl EventLease {
         }
         let ttl = TTL_SECONDS + i64::try_from(SHARING_PERIOD.as_secs()).unwrap_or(0);
         let random_id = None;
-        let lease = store.lease_grant(ttl, random_id).await?;
+        let lease = store.with_allowance(Allowance::Reserve).lease_grant(ttl, random_id).await?;
         *current = Some((lease.id, Instant::now()));
         Ok(lease.id)
     }

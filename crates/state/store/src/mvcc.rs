@@ -176,6 +176,11 @@ impl ReplicatedState {
         self.protocol
     }
 
+    /// The number of leases.
+    pub(crate) fn lease_count(&self) -> u64 {
+        self.leases.len() as u64
+    }
+
     /// The leases, ordered by id.
     pub(crate) fn leases(&self) -> Vec<Lease> {
         self.leases.iter().map(|(id, lease)| Lease { id: *id, ttl: lease.ttl }).collect()

@@ -55,6 +55,21 @@ impl Quota {
         Err(WriteError::QuotaExceeded { used, quota: self.bytes })
     }
 
+    /// Refuses a client's lease if a full store has as many leases as keys. Leases have no size of
+    /// their own, and each refused write of a new key may leave one behind.
+    pub(crate) fn check_lease(
+        self,
+        state: &ReplicatedState,
+        allowance: Allowance,
+    ) -> Result<(), WriteError> {
+        let used = state.live_bytes();
+        let has_room = used < self.bytes || state.lease_count() < state.live_keys();
+        if has_room || allowance != Allowance::Quota {
+            return Ok(());
+        }
+        Err(WriteError::QuotaExceeded { used, quota: self.bytes })
+    }
+
     /// Whether a store that has reached the quota may grow by this much.
     fn allows(self, used: u64, growth: Growth, allowance: Allowance) -> bool {
         let reserve = MIN_RESERVE.max(self.bytes / 4);
@@ -102,6 +117,24 @@ mod tests {
             let allows = quota.allows(used * MIB, growth, allowance);
             assert_eq!(allows, is_allowed, "{quota:?} at {used} MiB: {growth:?}, {allowance:?}");
         }
+    }
+
+    #[test]
+    fn leases_do_not_pile_up_in_a_full_store() {
+        run(async {
+            let tuning =
+                StoreTuning { request_timeout: Duration::from_secs(60), ..StoreTuning::default() };
+            let cluster = StoreCluster::new(1, tuning).await;
+            let store = cluster.store(1);
+            store.put("a", "x").await.unwrap();
+            store.set_quota(Some(1));
+            store.lease_grant(3600, None).await.unwrap();
+            store.range(Range::key("a"), Read::Linearizable).await.unwrap();
+
+            let refused = store.lease_grant(3600, None).await;
+            assert!(matches!(refused, Err(WriteError::QuotaExceeded { .. })), "{refused:?}");
+            store.with_allowance(Allowance::Reserve).lease_grant(3600, None).await.unwrap();
+        });
     }
 
     #[test]

@@ -301,6 +301,11 @@ impl Store {
 
     /// Grants a lease of `ttl` seconds, with the given id or a new one.
     pub async fn lease_grant(&self, ttl: i64, id: Option<i64>) -> Result<Lease, WriteError> {
+        let quota = *self.core.quota.borrow();
+        if let Some(quota) = quota {
+            quota.check_lease(&self.core.replica.state(), self.allowance)?;
+        }
+
         let id = id.unwrap_or_else(random_lease_id);
         match self.core.propose(StateCommand::LeaseGrant(Lease { id, ttl })).await? {
             CommandReply::Granted(lease) => Ok(lease),
