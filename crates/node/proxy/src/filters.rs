@@ -90,6 +90,7 @@ pub(crate) async fn apply(
             Filter::ExternalAuth(auth) => {
                 if !request.path.is_normal() || request.path.has_dots {
                     Box::pin(ask_about_normal_form(auth, request, headers, added)).await?;
+                    target = target.or_else(|| request.unambiguous_target());
                 }
                 Box::pin(external_auth::ask(auth, request, headers, added)).await?
             }
@@ -263,6 +264,16 @@ impl Routed<'_> {
             Some(query) => format!("{}?{query}", self.path.sent),
             None => self.path.sent.to_string(),
         }
+    }
+
+    /// The normal form with the query, if servers may disagree on how the sent path begins. An
+    /// auth server may take `/admin/../a` for `/a`, and its backend for a page below `/admin`.
+    fn unambiguous_target(&self) -> Option<String> {
+        let is_ambiguous = self.path.has_dots || self.path.sent.starts_with("//");
+        is_ambiguous.then(|| match self.sent_query {
+            Some(query) => format!("{}?{query}", self.path.encoded),
+            None => self.path.encoded.to_string(),
+        })
     }
 
     /// The encoded path of which a rewrite takes parts. It has no dot segments, and repeated

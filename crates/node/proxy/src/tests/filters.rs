@@ -52,6 +52,20 @@ fn the_server_that_decides_must_admit_both_forms_of_a_path() {
 }
 
 #[test]
+fn a_backend_gets_the_path_that_its_auth_server_has_understood() {
+    let url = format!("http://{}/", echo().0);
+    let proxy = Setup::plain(echo().0, &[("auth-url", &url)]).start();
+    for (sent, got) in [
+        ("/admin/../public?a=<", "/public?a=<"),
+        ("/admin/%2e%2e/public", "/public"),
+        ("//public/admin", "/public/admin"),
+        ("/public//a", "/public//a"),
+    ] {
+        assert_eq!(proxy.get(sent, "").echoed().word(1), got);
+    }
+}
+
+#[test]
 fn redirects_name_their_location() {
     for (annotation, path, status, location) in [
         (("force-ssl-redirect", "true"), "/a?b", 308, "https://a.test/a?b"),
