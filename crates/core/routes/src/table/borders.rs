@@ -17,7 +17,7 @@ pub struct Borders {
     pub nodes: BTreeSet<IpAddr>,
     /// The addresses at which clients outside of the cluster reach Services.
     pub published: BTreeSet<IpAddr>,
-    /// The tenants that have such a backend.
+    /// The tenants that have such a backend, or such a server for forward auth.
     pub tenants: BTreeMap<String, Tenant>,
 }
 

@@ -1,7 +1,9 @@
 //! Asks another server whether a request may pass: as nginx's `auth_request` does, or as Traefik
 //! and Caddy do, whose clients get the server's refusal as it is.
 
-use http::header::{CONTENT_LENGTH, HOST, LOCATION, SET_COOKIE, WWW_AUTHENTICATE};
+use http::header::{
+    CACHE_CONTROL, CONTENT_LENGTH, HOST, LOCATION, RETRY_AFTER, SET_COOKIE, WWW_AUTHENTICATE,
+};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Limited};
 use pontoon_routes::ingress::own::names::FORWARD_AUTH;
@@ -18,6 +20,8 @@ use crate::refusal::Refusal;
 /// The seconds that the server has for its answer.
 const TIMEOUT: u32 = 60;
 const REFUSED: &str = "the auth server refuses the request";
+const WITHHELD: &str = "the auth server refuses the request; its page is withheld, since it is no \
+                        Service of the namespace; see the setting ingress-cross-namespace";
 
 /// Admits the request if the server answers with a status from 200 to 299.
 pub(super) async fn ask(
@@ -88,13 +92,6 @@ async fn relayed(
     answer: Response<Download>,
 ) -> Refusal {
     let (mut head, mut download) = answer.into_parts();
-    let body = Limited::new(&mut download.incoming, usize::try_from(relay.max_body).unwrap_or(0));
-    let body = match timeout(seconds(TIMEOUT), body.collect()).await {
-        Ok(Ok(body)) => body.to_bytes(),
-        Ok(Err(error)) => return failed(&format!("read the answer: {error}")),
-        Err(_) => return failed("the answer does not end in time"),
-    };
-
     remove_hop_by_hop(&mut head.headers, |name| name == CONTENT_LENGTH);
     // No browser could reach a Service by its name.
     if !relay.keeps_location
@@ -104,10 +101,37 @@ async fn relayed(
     {
         *location = absolute;
     }
+
+    // A backend of the table has passed the border already.
+    let settings = request.worker.served().table.settings.clone();
+    if auth.backend.is_none()
+        && !download.lease.endpoint.may_be_published(request.route.tenant(), &settings)
+    {
+        return without_page(head.status, &head.headers);
+    }
+
+    let body = Limited::new(&mut download.incoming, usize::try_from(relay.max_body).unwrap_or(0));
+    let body = match timeout(seconds(TIMEOUT), body.collect()).await {
+        Ok(Ok(body)) => body.to_bytes(),
+        Ok(Err(error)) => return failed(&format!("read the answer: {error}")),
+        Err(_) => return failed("the answer does not end in time"),
+    };
     let refusal = Refusal::answer(head.status, body).because(REFUSED);
     head.headers
         .iter()
         .fold(refusal, |all, (name, value)| all.with_header(name.clone(), value.clone()))
+}
+
+/// What a client needs to sign in. Namespaces may share an auth server, but must not publish each
+/// other's pages.
+fn without_page(status: StatusCode, headers: &HeaderMap) -> Refusal {
+    let mut refusal = Refusal::new(status, WITHHELD);
+    for name in [CACHE_CONTROL, LOCATION, RETRY_AFTER, SET_COOKIE, WWW_AUTHENTICATE] {
+        for value in headers.get_all(&name) {
+            refusal = refusal.with_header(name.clone(), value.clone());
+        }
+    }
+    refusal
 }
 
 /// The URL to which a relative location leads from `base`; `None` if the location has a host.

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use pontoon_routes::ingress::own::names;
-use pontoon_routes::table::{Backend, TableUpdate};
+use pontoon_routes::table::{Backend, TableUpdate, Tenant};
 use serde_json::json;
 
 use super::{Message, Proxy, Setup, ingress, server};
@@ -36,7 +36,16 @@ fn site() -> SocketAddr {
 }
 
 fn start(annotations: &[(&str, &str)]) -> Proxy {
-    Setup::plain(site(), annotations).trusting("127.0.0.1", "127.0.0.1").start()
+    start_with_pods_of("default", annotations)
+}
+
+/// All servers count as pods of this namespace.
+fn start_with_pods_of(namespace: &str, annotations: &[(&str, &str)]) -> Proxy {
+    let backend = site();
+    let mut setup = Setup::plain(backend, annotations).trusting("127.0.0.1", "127.0.0.1");
+    let own = Tenant { addresses: [backend.ip()].into(), ..Tenant::default() };
+    setup.settings.borders.tenants.insert(namespace.to_owned(), own);
+    setup.start()
 }
 
 /// The request that is the body of a response.
@@ -135,6 +144,22 @@ fn forward_auth_passes_the_servers_answer_on() {
 
     stop(&proxy, "default/login:9091");
     super::eventually(|| (proxy.get("/", "Cookie: 200\r\n").status() == 500).then_some(()));
+}
+
+#[test]
+fn forward_auth_publishes_no_page_of_another_namespace() {
+    let url = format!("http://{}/verify", site());
+    let options = [(names::FORWARD_AUTH, url.as_str())];
+    let own = start(&options).get("/", "");
+    assert!(own.body.starts_with("GET /verify") && own.headers("x-auth-user") == ["ann"]);
+
+    let proxy = start_with_pods_of("other", &options);
+    let foreign = proxy.get("/", "");
+    assert_eq!((foreign.status(), foreign.body.as_str()), (302, "302 Found\n"));
+    assert!(foreign.headers("x-auth-user").is_empty());
+    assert_eq!(foreign.headers("location"), ["/login"]);
+    assert_eq!(foreign.headers("set-cookie"), ["a=1", "b=2"]);
+    assert_eq!(proxy.get("/", "Cookie: 200\r\n").status(), 200);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tells the proxy which addresses an ExternalName may have. Pure.
+//! Tells the proxy which addresses a namespace may publish by a DNS name. Pure.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -6,17 +6,24 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_model::load_balancer::{Grant, status_addresses};
 use pontoon_model::settings::INGRESS_CROSS_NAMESPACE;
+use pontoon_routes::ingress::own::names::FORWARD_AUTH;
+use pontoon_routes::ingress::own::service_in;
 use pontoon_routes::table::{Backend, Borders, Tenant};
 
 use crate::assignments::{Assignments, ObjectMap};
 
-/// The borders for these backends. They are empty unless one is an ExternalName.
+/// The borders for these backends. They are empty unless one is an ExternalName, or forward auth
+/// looks its server up in DNS.
 pub(super) fn of(assignments: &Assignments, backends: &OrdMap<String, Arc<Backend>>) -> Borders {
     let are_open = INGRESS_CROSS_NAMESPACE.is_on(assignments.settings());
     let external = backends.iter().filter(|(_, backend)| backend.external.is_some());
-    let namespaces = BTreeSet::from_iter(external.filter_map(|(name, _)| name.split('/').next()));
+    let mut namespaces =
+        BTreeSet::from_iter(external.filter_map(|(name, _)| name.split('/').next()));
+    let asking = assignments.ingresses.iter().filter(|(_, ingress)| looks_up_auth_server(ingress));
+    namespaces.extend(asking.map(|((namespace, _), _)| namespace.as_str()));
     if are_open || namespaces.is_empty() {
         return Borders { are_open, ..Borders::default() };
     }
@@ -28,6 +35,11 @@ pub(super) fn of(assignments: &Assignments, backends: &OrdMap<String, Arc<Backen
     let tenant = |namespace: &str| (namespace.to_owned(), tenant(assignments, namespace, &nodes));
     let tenants = namespaces.into_iter().map(tenant).collect();
     Borders { are_open, nodes, published, tenants }
+}
+
+fn looks_up_auth_server(ingress: &Ingress) -> bool {
+    let url = ingress.metadata.annotations.as_ref().and_then(|all| all.get(FORWARD_AUTH));
+    url.is_some_and(|url| service_in(url).is_none())
 }
 
 fn published(service: &Service) -> impl Iterator<Item = IpAddr> {
@@ -121,6 +133,16 @@ mod tests {
             borders: of(&all, &OrdMap::unit("ann/detour:80".to_owned(), Arc::new(backend))),
             ..ProxySettings::default()
         }
+    }
+
+    #[test]
+    fn a_namespace_that_looks_up_its_auth_server_has_borders() {
+        let mut all = Assignments::default();
+        for (namespace, url) in [("ann", "http://login.sso.svc/"), ("bob", "http://login/")] {
+            let ingress = json!({"metadata": {"annotations": {FORWARD_AUTH: url}}});
+            all.ingresses.insert((namespace.to_owned(), "web".to_owned()), object(ingress));
+        }
+        assert_eq!(Vec::from_iter(of(&all, &OrdMap::new()).tenants.into_keys()), ["ann"]);
     }
 
     #[test]
