@@ -80,7 +80,7 @@ pub(crate) async fn apply(
             }
             Filter::RedirectToHttps | Filter::StrictTransportSecurity => {}
             Filter::Redirect { status, location } => {
-                return Err(Refusal::redirect(*status, request.expand(location)));
+                return Err(Refusal::redirect(*status, redirects::location_of(location, request)));
             }
             Filter::RedirectUrl(redirect) => redirects::apply(redirect, request)?,
             Filter::Cors(cors) => share_with_origin(cors, &request.method, headers, added)?,

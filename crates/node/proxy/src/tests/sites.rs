@@ -239,6 +239,18 @@ fn the_first_redirect_that_changes_the_url_applies() {
 }
 
 #[test]
+fn a_path_does_not_choose_the_host_of_a_redirect() {
+    for (option, path, location) in [
+        ((names::REDIRECT, "^http://a.test/old/(.*) /${1}"), "/old//b.test", "/b.test"),
+        ((names::REDIRECT, "$uri/"), "/\\b.test", "/b.test/"),
+        (("permanent-redirect", "/$request_uri"), "/b.test", "/b.test"),
+        ((names::REDIRECT, "//b.test$request_uri"), "/a", "//b.test/a"),
+    ] {
+        assert_eq!(start(&[option]).get(path, "").headers("location"), [location], "{option:?}");
+    }
+}
+
+#[test]
 fn an_error_page_replaces_errors_of_the_backend_and_the_proxy() {
     let page = (names::ERROR_PAGE, "<p>{status}</p>");
     let proxy = start(&[page]);
