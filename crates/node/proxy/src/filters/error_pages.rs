@@ -7,10 +7,12 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use pontoon_routes::table::{ErrorPages, ErrorSource, Filter, Forwarding, Protocol, Route};
+use pontoon_routes::table::{
+    EditMode, ErrorPages, ErrorSource, Filter, Forwarding, Protocol, Route,
+};
 
-use super::edits::remove_spellings;
-use super::{Routed, set};
+use super::edits::{is_same_name, remove_spellings};
+use super::{Routed, external_auth, set};
 use crate::body::{Content, RequestBody};
 use crate::forward::{self, Attempts, Destination};
 use crate::hop_by_hop::remove_hop_by_hop;
@@ -51,6 +53,9 @@ impl<'t> ErrorCatcher<'t> {
         // These are about another resource, or about a body.
         remove_spellings(&mut catcher.headers, |name| {
             name == "range" || name.starts_with("if-") || name.starts_with("content-")
+        });
+        remove_spellings(&mut catcher.headers, |name| {
+            name != "host" && route.filters.iter().any(|filter| withholds(filter, name))
         });
         if matches!(pages.source, ErrorSource::NginxBackend(_)) {
             describe_as_nginx(route, request, &mut catcher.headers);
@@ -122,6 +127,19 @@ impl<'t> ErrorCatcher<'t> {
         let mut page = forward::send(attempts, request, Protocol::Http).await.ok()?;
         remove_hop_by_hop(page.headers_mut(), |name| name == CONTENT_LENGTH);
         (!page.status().is_informational()).then(|| page.map(Content::Proxied))
+    }
+}
+
+/// Whether a filter keeps a client's header from backends. The request for a page passes no filter.
+fn withholds(filter: &Filter, name: &str) -> bool {
+    match filter {
+        Filter::BasicAuth(auth) => {
+            (name == "authorization" && !auth.keeps_header)
+                || auth.user_header.as_ref().is_some_and(|header| is_same_name(header, name))
+        }
+        Filter::ExternalAuth(auth) => external_auth::is_reserved(auth, name),
+        Filter::EditRequest(edit) => edit.mode == EditMode::Set && is_same_name(&edit.name, name),
+        _ => false,
     }
 }
 

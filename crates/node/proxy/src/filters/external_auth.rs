@@ -72,16 +72,16 @@ fn failed(why: &str) -> Refusal {
 /// Gives the request the server's headers. Clients must not send them, in any spelling that a
 /// backend takes for the same.
 fn copy_headers(auth: &ExternalAuth, mut answer: HeaderMap, headers: &mut HeaderMap) {
-    let matches = |name: &str| {
-        let pattern = auth.response_header_pattern.as_ref().filter(|_| name != HOST);
-        pattern.is_some_and(|it| it.is_match(name) || it.is_match(&name.replace('_', "-")))
-    };
-    let is_reserved = |name: &str| {
-        auth.response_headers.iter().any(|reserved| is_same_name(reserved, name)) || matches(name)
-    };
-    remove_spellings(headers, is_reserved);
-    remove_hop_by_hop(&mut answer, |name| name == CONTENT_LENGTH || !is_reserved(name));
+    remove_spellings(headers, |name| is_reserved(auth, name));
+    remove_hop_by_hop(&mut answer, |name| name == CONTENT_LENGTH || !is_reserved(auth, name));
     headers.extend(answer);
+}
+
+/// Whether only the server may give a request this header.
+pub(super) fn is_reserved(auth: &ExternalAuth, name: &str) -> bool {
+    let pattern = auth.response_header_pattern.as_ref().filter(|_| name != HOST);
+    auth.response_headers.iter().any(|reserved| is_same_name(reserved, name))
+        || pattern.is_some_and(|it| it.is_match(name) || it.is_match(&name.replace('_', "-")))
 }
 
 /// The server's answer as the response for the client.

@@ -286,6 +286,24 @@ fn a_service_has_the_pages_until_it_fails_too() {
 }
 
 #[test]
+fn the_service_with_the_pages_gets_no_password_and_no_forged_user() {
+    let proxy = start(&[
+        (names::ERROR_SERVICE, "http://pages/"),
+        (names::ERROR_STATUSES, "401"),
+        (names::BASIC_AUTH, ANN),
+        (names::BASIC_AUTH_USER_HEADER, "X-User"),
+        (names::FORWARD_AUTH, "http://login/verify"),
+        (names::FORWARD_AUTH_HEADERS, "X-Groups"),
+        (names::REQUEST_HEADERS, "X-Role:"),
+    ]);
+    let forged =
+        ["Authorization", "X_User", "X-Groups", "X-Role"].map(|name| format!("{name}: root\r\n"));
+    let page = proxy.get("/", &format!("{}Accept-Language: de\r\n", forged.concat()));
+    assert_eq!(asked(&page).headers("accept-language"), ["de"]);
+    assert!(page.status() == 401 && !page.body.contains("root"), "{page:?}");
+}
+
+#[test]
 fn the_default_backend_gets_errors_and_the_requests_of_a_site_without_pods() {
     let annotations = [("default-backend", "pages"), ("custom-http-errors", "404")];
     let ingresses = [ingress("a", "a.test/", &annotations), ingress("b", "a.test/bare", &[])];
