@@ -30,7 +30,12 @@ struct Server {
 
 impl Server {
     /// Serves a certificate with a key of this curve, which a CA has signed with this digest.
-    fn start([ca_curve, digest, curve]: [&str; 3], is_ca: bool) -> Self {
+    fn start(chain: [&str; 3], is_ca: bool) -> Self {
+        Self::start_with(chain, is_ca, "")
+    }
+
+    /// The same, with further flags for `s_server`.
+    fn start_with([ca_curve, digest, curve]: [&str; 3], is_ca: bool, flags: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         for ca in ["ca", "impostor"] {
             issue(dir.path(), ca, ca_curve, "-subj /CN=ca");
@@ -41,8 +46,8 @@ impl Server {
         );
         issue(dir.path(), "hook", curve, &options);
 
-        let serve = "s_server -www -unix socket -cert hook.pem -key hook.key";
-        Self { process: openssl(dir.path(), serve).spawn().unwrap(), dir }
+        let serve = format!("s_server -www -unix socket -cert hook.pem -key hook.key {flags}");
+        Self { process: openssl(dir.path(), &serve).spawn().unwrap(), dir }
     }
 
     /// Connects with the certificate of this name as the `caBundle`, or without verification.
@@ -106,5 +111,17 @@ async fn a_refusal_is_short_and_says_what_to_do() {
         let refusal = server.handshake(Some("ca")).await.unwrap_err();
         assert!(refusal.contains(advice) && refusal.len() < 200, "{chain:?}: {refusal}");
         assert_eq!(server.handshake(Some("hook")).await, Ok(()), "{chain:?}");
+    }
+}
+
+#[tokio::test]
+async fn tls_1_2_may_sign_with_sha512_on_a_smaller_curve() {
+    if find_program("openssl").is_none() {
+        return;
+    }
+    for curve in ["P-256", "P-384"] {
+        let flags = "-tls1_2 -serverpref -sigalgs ECDSA+SHA512:ECDSA+SHA256";
+        let server = Server::start_with(["P-256", "sha256", curve], false, flags);
+        assert_eq!(server.handshake(Some("ca")).await, Ok(()), "{curve}");
     }
 }

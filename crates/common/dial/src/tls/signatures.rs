@@ -41,23 +41,23 @@ const SHA256: (AlgorithmIdentifier, Hash) = (ECDSA_SHA256, |text| Sha256::digest
 const SHA384: (AlgorithmIdentifier, Hash) = (ECDSA_SHA384, |text| Sha384::digest(text).to_vec());
 const SHA512: (AlgorithmIdentifier, Hash) = (ECDSA_SHA512, |text| Sha512::digest(text).to_vec());
 
-/// For the signature of a handshake. In TLS 1.3, its scheme fixes both curve and hash.
-static P521_SHA512: [&dyn SignatureVerificationAlgorithm; 1] =
-    [&Ecdsa { curve: P521, hash: SHA512 }];
-/// For the signatures of certificates only.
-static OTHERS: [&dyn SignatureVerificationAlgorithm; 4] = [
-    &Ecdsa { curve: P256, hash: SHA512 },
+/// For the signature of a handshake. In TLS 1.2, its scheme fixes only the hash. In TLS 1.3, it
+/// also fixes the curve, and rustls tries only the first of these.
+static WITH_SHA512: [&dyn SignatureVerificationAlgorithm; 3] = [
+    &Ecdsa { curve: P521, hash: SHA512 },
     &Ecdsa { curve: P384, hash: SHA512 },
-    &Ecdsa { curve: P521, hash: SHA256 },
-    &Ecdsa { curve: P521, hash: SHA384 },
+    &Ecdsa { curve: P256, hash: SHA512 },
 ];
+/// For the signatures of certificates only.
+static OTHERS: [&dyn SignatureVerificationAlgorithm; 2] =
+    [&Ecdsa { curve: P521, hash: SHA256 }, &Ecdsa { curve: P521, hash: SHA384 }];
 
 /// All accepted algorithms. Servers prefer ring's, which come first.
 pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     let ring = super::provider().signature_verification_algorithms;
-    let scheme = (SignatureScheme::ECDSA_NISTP521_SHA512, &P521_SHA512[..]);
+    let scheme = (SignatureScheme::ECDSA_NISTP521_SHA512, &WITH_SHA512[..]);
     WebPkiSupportedAlgorithms {
-        all: [ring.all, &P521_SHA512, &OTHERS].concat().leak(),
+        all: [ring.all, &WITH_SHA512, &OTHERS].concat().leak(),
         mapping: [ring.mapping, &[scheme]].concat().leak(),
     }
 });
