@@ -49,10 +49,12 @@ impl<'p> RequestPath<'p> {
         if !path.starts_with('/') {
             return None;
         }
-        let is_plain = !path.bytes().any(|b| matches!(b, b'%' | b'\\' | b';'))
+        let is_plain = !path.bytes().any(|b| matches!(b, b'\\' | b';'))
             && !path.as_bytes().windows(2).any(|pair| pair == b"//" || pair == b"/.");
-        if is_plain {
-            let (sent, encoded, decoded) = (path.into(), path.into(), path.into());
+        let has_escapes = path.contains('%');
+        if is_plain && !(has_escapes && hides_delimiter(path)) {
+            let decoded = if has_escapes { Cow::from(decode(path)) } else { Cow::from(path) };
+            let (sent, encoded) = (path.into(), path.into());
             return Some(Self { sent, encoded, decoded, readings: Vec::new(), has_dots: false });
         }
         if path.contains("%00") {
@@ -90,6 +92,13 @@ impl<'p> RequestPath<'p> {
     pub fn is_normal(&self) -> bool {
         self.sent == self.encoded
     }
+}
+
+/// Whether a path has an escape for NUL, or one that [`STEPS`] decode.
+fn hides_delimiter(path: &str) -> bool {
+    let mut codes = path.split('%').skip(1).filter_map(|rest| rest.get(..2));
+    codes
+        .any(|code| ["00", "2E", "2F", "3B", "5C"].iter().any(|one| one.eq_ignore_ascii_case(code)))
 }
 
 /// What some servers do to a path, beside resolving its dots. `None` if it changes nothing.
@@ -281,6 +290,15 @@ mod tests {
         assert_eq!(RequestPath::parse_normalized("/../a//./b").unwrap().sent, "/a/b");
         for path in ["*", "/a/..%2fb", "/a/..;/b", "/a/..\\b", "/a%5c%2e%2e%5cb", "/a%00"] {
             assert_eq!(RequestPath::parse_normalized(path), None, "{path}");
+        }
+    }
+
+    #[test]
+    fn no_escape_with_another_reading_counts_as_plain() {
+        for byte in 1..=u8::MAX {
+            for path in [format!("/a%{byte:02x}b"), format!("/a%%{byte:02X}")] {
+                assert_eq!(hides_delimiter(&path), all_forms(&path).unwrap().len() > 1, "{path}");
+            }
         }
     }
 

@@ -327,7 +327,8 @@ impl RouteTable {
         let needs_route = path.has_dots || !path.is_normal();
         let is_other = |reading: &String| {
             route_of(reading).map_or(needs_route, |other| {
-                other.filters != route.filters || other.backends != route.backends
+                !Arc::ptr_eq(other, route)
+                    && (other.filters != route.filters || other.backends != route.backends)
             })
         };
         match path.readings.iter().any(is_other) {
