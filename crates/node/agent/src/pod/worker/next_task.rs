@@ -54,6 +54,10 @@ impl PodWorker {
 
     /// Moves the anonymous volumes of the last task out of the way of a new sandbox.
     pub(super) async fn set_volumes_aside(&self) -> io::Result<()> {
+        if is_task(&self.pod) {
+            anonymous::begin_history(&self.pod, &self.dirs)?;
+        }
+
         let Some(task) = self.ended_task() else { return Ok(()) };
         let history = history_length(&self.pod, &self.shared.assignments.borrow());
         let (pod, dirs) = (self.pod.clone(), self.dirs.clone());

@@ -231,6 +231,27 @@ async fn only_a_new_task_gets_a_new_sandbox_and_new_anonymous_volumes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pod_of_an_earlier_version_keeps_its_anonymous_volumes() {
+    let mut fixture = WorkerFixture::new();
+    let settings = json!({"volumes": {"mount-0": {"noCopy": true}}});
+    let pod = task(LABEL_DOCKER_SERVICE, settings, json!({}), json!({"emptyDir": {}}));
+    let handle = fixture.start(&pod);
+    fixture.until_started("web.0").await;
+    let mounts = fixture.runtime.spec("web.0").mounts;
+    let mount = mounts.into_iter().find(|mount| mount.target == "/data").unwrap();
+    let MountKind::Bind { source } = mount.kind else { panic!("{mount:?}") };
+    std::fs::write(source.join("row"), "").unwrap();
+    // Version 0.3 did not create this directory.
+    std::fs::remove_dir(fixture.pod_directory("u-1").join("ended-volumes")).unwrap();
+
+    for (ended, next) in [("web.0", "web.1"), ("web.1", "web.2")] {
+        fixture.exit(&handle, ended, 1);
+        fixture.until_started(next).await;
+        assert!(source.join("row").exists(), "{next}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_logs_and_volumes_of_tasks_stay_for_the_length_of_the_history() {
     let mut fixture = WorkerFixture::new();
     let settings = json!({"volumes": {"mount-0": {"noCopy": true}}});
