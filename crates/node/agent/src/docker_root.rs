@@ -29,6 +29,8 @@ const DOCKER: &str = "docker";
 const SPARE: &str = "docker-root";
 const VOLUMES: &str = "volumes";
 const TASK_LOGS: &str = "task-logs";
+/// The length of a container's ID in hexadecimal digits.
+const ID_LENGTH: usize = 64;
 
 /// Docker's root directory on a node.
 #[derive(Clone, Debug)]
@@ -151,11 +153,18 @@ impl DockerRoot {
 
         // Read these first: the owner of a directory exists before it.
         let mut unowned = names(&self.containers())?;
+        // In a data directory such as `/srv`, other names are the administrator's.
+        unowned.retain(|name| name.to_str().is_some_and(is_container_id));
         for owners in [TASK_LOGS, DOCKER_CONTAINERS_DIRECTORY] {
             unowned = &unowned - &names(&self.data_dir.join(owners))?;
         }
         unowned.into_iter().try_for_each(|id| or_missing(remove_tree(&self.containers().join(id))))
     }
+}
+
+/// Whether the text is the full ID of a container.
+pub(crate) fn is_container_id(text: &str) -> bool {
+    text.len() == ID_LENGTH && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 /// The names in a directory, which need not exist.
@@ -227,13 +236,24 @@ mod tests {
     }
 
     #[test]
+    fn the_directories_of_an_administrator_are_no_leftovers() {
+        let dir = tempfile::tempdir().unwrap();
+        let theirs = dir.path().join("docker/containers/nextcloud");
+        fs::create_dir_all(&theirs).unwrap();
+
+        DockerRoot::new(dir.path()).remove_leftovers().unwrap();
+        assert!(theirs.is_dir());
+    }
+
+    #[test]
     fn directories_last_as_long_as_their_owners() {
         let dir = tempfile::tempdir().unwrap();
         let (root, link) = (DockerRoot::new(dir.path()), |name: &str| dir.path().join(name));
-        let ids = ["old", "new", "own", "lost"];
+        let [old, new, own, lost] = ["a", "b", "c", "d"].map(|digit| digit.repeat(ID_LENGTH));
+        let ids = [&old, &new, &own, &lost];
         ids.iter().try_for_each(|id| fs::create_dir_all(root.container(id))).unwrap();
-        fs::create_dir_all(dir.path().join("docker-containers/own")).unwrap();
-        for (id, name) in [("old", "0.log"), ("new", "1.log"), ("new", "1.log")] {
+        fs::create_dir_all(dir.path().join("docker-containers").join(&own)).unwrap();
+        for (id, name) in [(&old, "0.log"), (&new, "1.log"), (&new, "1.log")] {
             root.add_task(id, &link(name)).unwrap();
         }
         let present = || ids.map(|id| root.container(id).exists());

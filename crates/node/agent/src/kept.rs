@@ -13,7 +13,7 @@ use pontoon_model::names::{
     ANNOTATION_CONTAINER, DOCKER_CONTAINERS_DIRECTORY, LABEL_DOCKER_CONTAINER, NAMESPACE_DEFAULT,
 };
 
-use crate::docker_root::{DockerRoot, or_missing};
+use crate::docker_root::{DockerRoot, is_container_id, or_missing};
 use crate::images::{LocalImage, local_image};
 use crate::mount_points;
 
@@ -25,8 +25,6 @@ const CGROUP_PARENT: &str = "cgroup-parent";
 /// The directory of a log that version 0.3 or earlier has written, and its newest file.
 const OLD_LOGS: &str = "log";
 const OLD_LOG: &str = "0.log";
-/// The length of a container's ID in hexadecimal digits.
-const ID_LENGTH: usize = 64;
 
 /// The directory of one container below the node's data directory. Docker's API has a file there,
 /// too.
@@ -37,9 +35,7 @@ impl ContainerDirectory {
     /// The directory of the container with this id; `None` if the text is not an id.
     #[must_use]
     pub fn new(data_dir: &Path, id: &str) -> Option<Self> {
-        let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-        let is_id = id.len() == ID_LENGTH && id.bytes().all(is_digit);
-        is_id.then(|| Self(data_dir.join(DOCKER_CONTAINERS_DIRECTORY).join(id)))
+        is_container_id(id).then(|| Self(data_dir.join(DOCKER_CONTAINERS_DIRECTORY).join(id)))
     }
 
     /// The directory of the container whose present run is this pod; `None` for all other pods,
