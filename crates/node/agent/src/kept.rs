@@ -91,16 +91,22 @@ impl ContainerDirectory {
             return Ok(());
         }
 
+        let mut files = Vec::new();
         for entry in fs::read_dir(&old)? {
             let entry = entry?;
             let number = match entry.file_name().to_str().and_then(|n| n.strip_prefix(OLD_LOG)) {
                 Some("") => Some(0),
                 suffix => suffix.and_then(|suffix| suffix.strip_prefix('.')?.parse::<u16>().ok()),
             };
-            if let Some(number) = number.map(u32::from) {
-                fs::rename(entry.path(), new.with_added_extension((number + 1).to_string()))?;
-            }
+            files.extend(number.map(|number| (number, entry.path())));
         }
+        files.sort();
+
+        // A log in JSON is from before a rollback, and so older than these files.
+        if new.exists() {
+            add_rotated(&new, &new)?;
+        }
+        files.iter().rev().try_for_each(|(_, file)| add_rotated(&new, file))?;
         fs::remove_dir_all(old)
     }
 
@@ -207,6 +213,17 @@ pub(crate) fn layers(data_dir: &Path) -> io::Result<HashSet<PathBuf>> {
     Ok(layers)
 }
 
+/// Makes `file` the newest rotated file of `log`, and overwrites no other one.
+fn add_rotated(log: &Path, file: &Path) -> io::Result<()> {
+    let rotated = |number: usize| log.with_added_extension(number.to_string());
+    let count = (1..usize::MAX).take_while(|number| rotated(*number).exists()).count();
+    for number in (1..=count).rev() {
+        fs::rename(rotated(number), rotated(number + 1))?;
+    }
+
+    fs::rename(file, rotated(1))
+}
+
 #[cfg(test)]
 mod tests {
     use futures::StreamExt;
@@ -273,6 +290,24 @@ mod tests {
         assert_eq!(read(None).await, format!("one\ntwo\na P b\n{long}end\n"));
         assert_eq!(read(Some(1)).await, format!("{long}end\n"));
         assert_eq!(read(Some(3)).await, format!("two\na P b\n{long}end\n"));
+    }
+
+    #[test]
+    fn a_log_stays_whole_through_a_rollback_and_another_upgrade() {
+        let dir = tempfile::tempdir().unwrap();
+        let (id, root) = ("0a".repeat(32), DockerRoot::new(dir.path()));
+        let directory = ContainerDirectory::new(dir.path(), &id).unwrap();
+        fs::create_dir_all(root.container(&id)).unwrap();
+
+        for (before_upgrade, after_upgrade) in [("one", "two"), ("three", "four")] {
+            fs::create_dir_all(directory.path().join(OLD_LOGS)).unwrap();
+            fs::write(directory.log(), before_upgrade).unwrap();
+            directory.move_old_log().unwrap();
+            fs::write(directory.log(), after_upgrade).unwrap();
+        }
+
+        let files = ["3", "2", "1"].map(|number| root.log(&id).with_added_extension(number));
+        assert_eq!(files.map(|file| fs::read_to_string(file).unwrap()), ["one", "two", "three"]);
     }
 
     #[test]

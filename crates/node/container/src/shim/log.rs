@@ -171,8 +171,9 @@ impl ContainerLog {
             PathBuf::from(name)
         };
         let oldest = self.max_files.saturating_sub(1);
-        // A log that has changed its format begins with one file too many.
-        let _usually_missing = std::fs::remove_file(numbered(self.max_files));
+        // A log that has changed its format begins with too many files.
+        let _first_missing =
+            (self.max_files..u32::MAX).try_for_each(|extra| std::fs::remove_file(numbered(extra)));
         let result = if oldest == 0 {
             std::fs::remove_file(&path)
         } else {
