@@ -4,7 +4,7 @@ mod details;
 
 use std::collections::BTreeMap;
 
-use pontoon_go_compat::size::{format_decimal, parse_binary, parse_decimal};
+use pontoon_go_compat::size::{format_decimal, parse_decimal};
 
 use super::bare::without_prefix;
 use super::draft::{TemplateDraft, TemplateSource};
@@ -61,21 +61,16 @@ pub(super) fn write(driver: &LogDriver, draft: &mut TemplateDraft) -> DockerResu
                 settings.log_files = Some(files.ok_or_else(wrong)?);
             }
             COMPRESS => settings.log_compress = truth(value).ok_or_else(wrong)?,
-            MODE | BUFFER => {
-                let mode = driver.options.get(MODE).map_or("", String::as_str);
-                if name == BUFFER && mode != NON_BLOCKING {
-                    return Err(invalid(format!(
-                        "LogDriver: {BUFFER} option is only supported with '{MODE}={NON_BLOCKING}'"
-                    )));
-                }
-                let is_valid = match name.as_str() {
-                    MODE => ["", "blocking", NON_BLOCKING].contains(&mode),
-                    _ => parse_binary(value).is_some(),
-                };
-                if !is_valid {
+            MODE => {
+                if !["", "blocking", NON_BLOCKING].contains(&value.as_str()) {
                     return Err(wrong());
                 }
                 settings.log_details.insert(name.clone(), value.clone());
+            }
+            BUFFER => {
+                return Err(DockerError::unsupported(format!(
+                    "LogDriver: the option {BUFFER} is not supported, because output goes straight to the log's file; leave the option out"
+                )));
             }
             name if details::OPTIONS.contains(&name) => {
                 details::check(name, value)?;
@@ -83,7 +78,7 @@ pub(super) fn write(driver: &LogDriver, draft: &mut TemplateDraft) -> DockerResu
             }
             _ => {
                 return Err(DockerError::unsupported(format!(
-                    "LogDriver: the option {name} is not supported; use {SIZE}, {FILES}, {COMPRESS}, {MODE}, {BUFFER}, {}",
+                    "LogDriver: the option {name} is not supported; use {SIZE}, {FILES}, {COMPRESS}, {MODE}, {}",
                     details::OPTIONS.join(", ")
                 )));
             }
@@ -130,7 +125,7 @@ mod tests {
             ("json-file", "env-regex", "(", Some("invalid env-regex")),
             ("json-file", "mode", "non-blocking", None),
             ("json-file", "mode", "fast", Some("invalid mode")),
-            ("json-file", "max-buffer-size", "4m", Some("only supported with 'mode=non-blocking'")),
+            ("json-file", "max-buffer-size", "4m", Some("max-buffer-size is not supported")),
             (
                 "json-file",
                 "syslog-address",
