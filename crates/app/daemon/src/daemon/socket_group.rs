@@ -17,7 +17,19 @@ const ROOT: u32 = 0;
 pub(super) fn apply(config: &DaemonConfig) -> io::Result<()> {
     let groups = fs::read_to_string("/etc/group").unwrap_or_default();
     let group = choose(config.docker_group.as_deref(), &groups);
+    if is_unasked(config.docker_group.as_deref(), group) {
+        tracing::warn!(
+            "members of the group `docker` can act as root, and on a manager on all nodes; \
+             confirm that with `--docker-group docker`, or end it with `--docker-group none`"
+        );
+    }
+
     group.map_or(Ok(()), |group| open_to(&config.docker_socket(), group))
+}
+
+/// Whether a group gets the power of root by default, as after an upgrade from 0.3.
+fn is_unasked(wanted: Option<&str>, group: Option<u32>) -> bool {
+    wanted.is_none() && group.is_some_and(|group| group != ROOT)
 }
 
 /// The ID of the socket's group, from the text of `/etc/group`; `None` if no group may use it.
@@ -55,6 +67,13 @@ fn open_to(socket: &Path, group: u32) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_group_that_nobody_chose_gets_a_warning() {
+        assert!(is_unasked(None, Some(998)));
+        assert!(!is_unasked(Some("docker"), Some(998)));
+        assert!(!is_unasked(None, Some(ROOT)));
+    }
 
     #[test]
     fn the_group_is_docker_unless_the_option_names_another() {
