@@ -104,6 +104,8 @@ struct MemberInner {
     /// What keeps this node from working in the cluster, such as a lost address or an expired
     /// certificate, for `pontoon status`.
     problem: Mutex<Option<String>>,
+    /// Why the node's certificate is out of date. A corrected clock ends only this problem.
+    dates_problem: Mutex<Option<String>>,
     /// Notified when the trusted CAs have changed.
     ca_bundle_changed: Notify,
     stop: CancellationToken,
@@ -212,6 +214,7 @@ impl ClusterMember {
             pod_lease,
             docker: OnceLock::new(),
             problem: Mutex::default(),
+            dates_problem: Mutex::default(),
             ca_bundle_changed: Notify::new(),
             stop: stop.clone(),
             tasks,
@@ -396,7 +399,13 @@ impl ClusterMember {
     /// The problem that keeps this node from working in the cluster, if any.
     #[must_use]
     pub(crate) fn problem(&self) -> Option<String> {
-        self.inner.problem.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        [&self.inner.dates_problem, &self.inner.problem]
+            .into_iter()
+            .find_map(|problem| problem.lock().unwrap_or_else(PoisonError::into_inner).clone())
+    }
+
+    fn set_dates_problem(&self, problem: Option<String>) {
+        *self.inner.dates_problem.lock().unwrap_or_else(PoisonError::into_inner) = problem;
     }
 
     fn set_problem(&self, problem: Option<String>) {

@@ -28,8 +28,6 @@ const URGENT_BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Duration:
 /// The age at which a certificate is renewed however long it lasts, in seconds. An ordinary one is
 /// due by then, but one that replaced a certificate from the future has kept that one's end.
 const AGE_MAX: i64 = 61 * 24 * 3600;
-/// How the problem of a certificate that is out of date begins.
-const DATES_PROBLEM: &str = "this node's certificate";
 
 /// Renews the certificate when it is due, until the member stops.
 pub(super) async fn run(member: ClusterMember) {
@@ -97,8 +95,8 @@ async fn renew_if_due(member: &ClusterMember) -> bool {
     let credentials = member.inner.tls.credentials();
     let is_out_of_date = credentials.is_out_of_date(now);
     // A corrected clock makes the certificate valid again without a renewal.
-    if !is_out_of_date && member.problem().as_deref().is_some_and(is_dates_problem) {
-        member.set_problem(None);
+    if !is_out_of_date {
+        member.set_dates_problem(None);
     }
 
     if credentials.needs_renewal(now)
@@ -167,6 +165,7 @@ fn use_renewed_certificate(member: &ClusterMember, renewed: Membership) {
     match member.set_certificate(renewed.credentials) {
         Ok(()) => {
             member.set_problem(None);
+            member.set_dates_problem(None);
             tracing::info!("renewed this node's certificate");
         }
         Err(error) => tracing::error!(%error, "failed to use the renewed certificate"),
@@ -176,22 +175,16 @@ fn use_renewed_certificate(member: &ClusterMember, renewed: Membership) {
 /// Reports a certificate that is out of date in `pontoon status`: other nodes reject this one.
 fn report_dates(member: &ClusterMember, credentials: &NodeCredentials, renewal_error: &RpcError) {
     let Ok(validity) = credentials.validity() else { return };
-    member.set_problem(Some(dates_problem(validity, Timestamp::now(), &renewal_error.message)));
-}
-
-fn dates_problem(validity: (i64, i64), now: Timestamp, renewal_error: &str) -> String {
     let [start, end] =
         <[i64; 2]>::from(validity).map(|time| Timestamp::from_second(time).unwrap_or_default());
-    let fault = match now < start {
+    let fault = match Timestamp::now() < start {
         true => format!("is not valid before {start} (is the clock right?)"),
         false => format!("expired at {end}"),
     };
-    format!("{DATES_PROBLEM} {fault} and has not been renewed yet: {renewal_error}")
-}
-
-/// Whether the member's problem is a [`dates_problem`], and not about the node's address.
-fn is_dates_problem(problem: &str) -> bool {
-    problem.starts_with(DATES_PROBLEM)
+    member.set_dates_problem(Some(format!(
+        "this node's certificate {fault} and has not been renewed yet: {}",
+        renewal_error.message
+    )));
 }
 
 /// The membership with a new certificate, for the role in the node's record.
@@ -219,19 +212,4 @@ pub(super) async fn renew(member: &ClusterMember) -> Result<Membership, RpcError
         ca_pem: membership.credentials.ca_pem,
     };
     Ok(membership)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_corrected_clock_ends_only_the_problems_with_dates() {
-        for (second, fault) in [(0, "is not valid before"), (300, "expired at")] {
-            let now = Timestamp::from_second(second).unwrap();
-            let problem = dates_problem((100, 200), now, "no manager answers");
-            assert!(problem.contains(fault) && is_dates_problem(&problem), "{problem}");
-        }
-        assert!(!is_dates_problem("this node's address is gone"));
-    }
 }
