@@ -52,12 +52,13 @@ fn is_resource(pattern: &str, resource: &str, subresource: &str) -> bool {
     if pattern == "*" {
         return true;
     }
-    match pattern.split_once('/') {
-        None => subresource.is_empty() && pattern == resource,
-        Some((of, part)) => {
-            !subresource.is_empty() && part == subresource && (of == "*" || of == resource)
-        }
+
+    // An access review may have all of `pods/log` as its resource.
+    if subresource.is_empty() {
+        return pattern == resource;
     }
+    let parts = pattern.split_once('/');
+    parts.is_some_and(|(of, part)| part == subresource && (of == "*" || of == resource))
 }
 
 /// Whether the path is the pattern, or begins with it if that ends with `*`.
@@ -90,6 +91,9 @@ mod tests {
         check(rule("pods/log"), &on("pods", ""), false);
         check(rule("*/log"), &on("pods", "log"), true);
         check(rule("*/log"), &on("pods", "exec"), false);
+        check(rule("pods/log"), &on("pods/log", ""), true);
+        check(rule("pods"), &on("pods/log", ""), false);
+        check(rule("*/log"), &on("pods/log", ""), false);
         check(rule("*"), &on("pods", "exec"), true);
         check(rule("pods/"), &on("pods", ""), false);
         check(rule("pods/*"), &on("pods", "log"), false);
