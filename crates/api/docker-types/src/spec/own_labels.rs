@@ -133,6 +133,16 @@ pub(super) fn check_place_of_routes(spec: &DockerServiceSpec) -> DockerResult<()
              or `deploy.labels` in a Compose file"
         )));
     }
+
+    let has_routes =
+        spec.labels.keys().any(|name| name == LABEL_ROUTES || name.starts_with("traefik."));
+    if !has_routes && let Some(name) = spec.labels.keys().find(is_of_site) {
+        return Err(invalid(format!(
+            "the label {name} has no effect without the label {LABEL_ROUTES}; for a site from \
+             `pontoon run --host` or an Ingress, run `kubectl annotate ingress NAME {name}=VALUE`"
+        )));
+    }
+
     if spec.labels.contains_key(LABEL_ROUTES) && is_job(&spec.mode) {
         return Err(invalid(format!(
             "a service with the label {LABEL_ROUTES} needs the mode replicated or global: the \
@@ -263,7 +273,12 @@ mod tests {
         );
 
         spec.labels = labels(&[(option_names::RATE_LIMIT, "5/s")]);
-        check_place_of_routes(&spec).unwrap();
+        assert!(check_place_of_routes(&spec).unwrap_err().message.contains("annotate ingress"));
+        for routes in [(LABEL_ROUTES, "a.test:80"), ("traefik.enable", "true")] {
+            spec.labels = labels(&[(option_names::RATE_LIMIT, "5/s"), routes]);
+            check_place_of_routes(&spec).unwrap();
+        }
+
         spec.task_template.container_spec.labels = std::mem::take(&mut spec.labels);
         assert!(check_place_of_routes(&spec).unwrap_err().message.contains("`deploy.labels`"));
     }

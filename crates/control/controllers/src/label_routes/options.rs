@@ -11,7 +11,10 @@ use super::site::Sites;
 pub(super) fn add(labels: &Labels, all: &mut Sites) {
     for (label, value) in labels.iter().filter(|(label, _)| label.starts_with(names::PREFIX)) {
         if all.sites.is_empty() {
-            all.problems.push(format!("{} has no effect: the service has no site", quoted(label)));
+            all.problems.push(format!(
+                "{} has no effect: no label gives this workload a site; annotate its Ingress",
+                quoted(label)
+            ));
         }
         let name = names::ALL.iter().find(|name| **name == label.as_str());
         for options in all.sites.iter_mut().map(|site| &mut site.options) {
