@@ -164,8 +164,8 @@ fn exists(options: &RunOptions, existing: &Value) -> anyhow::Error {
 
     let replicas = options.replicas;
     anyhow!(
-        "deployment {name:?} already exists; `kubectl scale deployment {name}{option} --replicas {replicas}` changes the \
-         number of pods, `pontoon service rm {name}{option}` removes it"
+        "deployment {name:?} already exists; `pontoon service rm {name}{option}` removes it for another \
+         run, and `kubectl scale deployment {name}{option} --replicas {replicas}` changes the number of pods"
     )
 }
 
