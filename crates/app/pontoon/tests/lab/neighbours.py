@@ -80,7 +80,8 @@ def firewalld(lab: Lab) -> None:
     try:
         for command in ("systemctl start firewalld", "firewall-cmd --reload"):
             server.sh(f"{command} && firewall-cmd --add-service http")
-            until("the devices are trusted", lambda: "pontoon-vx" in server.sh(trusted))
+            # The overlay's device matters only once the node has a peer.
+            until("the bridge is trusted", lambda: "pontoon0" in server.sh(trusted))
             until("the node is ready", lambda: readiness(server) == "Ready")
             pods_reach_each_other(server)
             say(f"pods get through after `{command}`")
