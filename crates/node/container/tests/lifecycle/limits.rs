@@ -128,7 +128,7 @@ pub(crate) async fn container_sees_its_cgroup_as_root() {
 /// Runs some tests again in a mount namespace that has only the unified hierarchy. On a machine
 /// with v1 its controllers are not available there, so these are the tests without limits.
 pub(crate) async fn pure_cgroup2() {
-    let script = "mount --make-rprivate / && umount --lazy --recursive /sys/fs/cgroup &&
+    let script = "mount --make-rprivate / && umount -l /sys/fs/cgroup &&
         mount -t cgroup2 none /sys/fs/cgroup && exec \"$0\" \"$@\"";
     let tests = [
         "container_sees_its_cgroup_as_root",
