@@ -22,7 +22,9 @@ pub(crate) fn run(workspace: &Workspace, args: &[String]) -> Result<()> {
 
     if !args.iter().any(|arg| WITHOUT_BOOT.contains(&arg.as_str())) {
         tools::set_up_lab(workspace)?;
-        if !args.iter().any(|arg| arg.starts_with("--program")) {
+
+        // The scenario `runtime` builds a test program instead.
+        if args != ["runtime"] && !args.iter().any(|arg| arg.starts_with("--program")) {
             script.arg("--program").arg(build(workspace)?);
         }
     }
@@ -34,7 +36,7 @@ pub(crate) fn run(workspace: &Workspace, args: &[String]) -> Result<()> {
 /// Builds the binary, and returns its path.
 fn build(workspace: &Workspace) -> Result<String> {
     let mut cargo = workspace.command("cargo");
-    cargo.args(["build", "--locked", "--message-format=json-render-diagnostics"]);
+    cargo.args(["build", "--locked", "--profile=lab", "--message-format=json-render-diagnostics"]);
     let messages = cargo.stderr(Stdio::inherit()).read()?;
 
     let executable = |line| {
