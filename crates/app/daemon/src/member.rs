@@ -101,15 +101,20 @@ struct MemberInner {
     pod_lease: Arc<PodLease>,
     /// Docker's API, for the requests that managers forward.
     docker: OnceLock<DockerServer>,
-    /// What keeps this node from working in the cluster, such as a lost address or an expired
-    /// certificate, for `pontoon status`.
-    problem: Mutex<Option<String>>,
-    /// Why the node's certificate is out of date. A corrected clock ends only this problem.
-    dates_problem: Mutex<Option<String>>,
+    problems: MemberProblems,
     /// Notified when the trusted CAs have changed.
     ca_bundle_changed: Notify,
     stop: CancellationToken,
     tasks: TaskTracker,
+}
+
+/// What keeps this node from working in the cluster, for `pontoon status`.
+#[derive(Default)]
+struct MemberProblems {
+    /// Why the node has no usable address.
+    address: Mutex<Option<String>>,
+    /// Why the node's certificate is out of date. A corrected clock ends only this problem.
+    dates: Mutex<Option<String>>,
 }
 
 /// What a member needs from the daemon that starts it.
@@ -213,8 +218,7 @@ impl ClusterMember {
             joined: watch::Sender::new(false),
             pod_lease,
             docker: OnceLock::new(),
-            problem: Mutex::default(),
-            dates_problem: Mutex::default(),
+            problems: MemberProblems::default(),
             ca_bundle_changed: Notify::new(),
             stop: stop.clone(),
             tasks,
@@ -399,17 +403,17 @@ impl ClusterMember {
     /// The problem that keeps this node from working in the cluster, if any.
     #[must_use]
     pub(crate) fn problem(&self) -> Option<String> {
-        [&self.inner.dates_problem, &self.inner.problem]
+        [&self.inner.problems.dates, &self.inner.problems.address]
             .into_iter()
             .find_map(|problem| problem.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
     fn set_dates_problem(&self, problem: Option<String>) {
-        *self.inner.dates_problem.lock().unwrap_or_else(PoisonError::into_inner) = problem;
+        *self.inner.problems.dates.lock().unwrap_or_else(PoisonError::into_inner) = problem;
     }
 
     fn set_problem(&self, problem: Option<String>) {
-        *self.inner.problem.lock().unwrap_or_else(PoisonError::into_inner) = problem;
+        *self.inner.problems.address.lock().unwrap_or_else(PoisonError::into_inner) = problem;
     }
 
     /// Called when an authenticated manager says that this node was removed. The daemon does the
