@@ -18,6 +18,8 @@ use crate::command::{self, CommandExt, quote};
 use crate::report::Report;
 use crate::workspace::Workspace;
 
+const KUBECTL: conda::Package = conda::Package { name: "kubernetes-client", version: "1.32.3" };
+
 /// Programs from conda-forge, which Debian lacks or has in too old a version.
 const CONDA_PROGRAMS: [(&str, conda::Package); 7] = [
     ("docker", conda::Package { name: "docker-cli", version: "28.3.1" }),
@@ -25,7 +27,7 @@ const CONDA_PROGRAMS: [(&str, conda::Package); 7] = [
     ("helm", conda::Package { name: "kubernetes-helm", version: "4.2.0" }),
     // The newest that conda-forge has.
     ("kube-apiserver", conda::Package { name: "kubernetes-server", version: "1.34.3" }),
-    ("kubectl", conda::Package { name: "kubernetes-client", version: "1.32.3" }),
+    ("kubectl", KUBECTL),
     // Debian's cannot discover the targets of Kubernetes, and this one has no promtool.
     ("prometheus", conda::Package { name: "prometheus", version: "2.34.0" }),
     ("traefik", conda::Package { name: "traefik", version: "3.7.1" }),
@@ -80,11 +82,13 @@ pub(crate) fn set_up(workspace: &Workspace, report: &Report) -> Result<Tools> {
     Ok(Tools { bin, variables: variables.collect() })
 }
 
-/// Gets what the lab's scenarios need: pebble, and the images of nginx and PostgreSQL.
+/// Gets what the lab's scenarios need: kubectl, pebble, and the images of nginx and PostgreSQL.
 pub(crate) fn set_up_lab(workspace: &Workspace) -> Result<()> {
     let bin = workspace.tools("bin");
     fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;
+
     system::install_missing()?;
+    link(&KUBECTL.install(workspace)?.join("kubectl"), &bin)?;
     debian::unpack_debian12(workspace, &bin)?;
     debian::make_images(workspace)
 }

@@ -15,6 +15,7 @@ import traceback
 from collections.abc import Callable
 from pathlib import Path
 
+import clocks
 import clusters
 import installs
 import neighbours
@@ -45,6 +46,7 @@ SCENARIOS: dict[str, Callable[[Lab], None]] = {
         installs.own_unit,
         installs.package,
         storage.volumes,
+        clocks.clock,
         clusters.readme,
         clusters.upgrade,
     ]

@@ -23,6 +23,7 @@ POLL_INTERVAL = 2
 #: How long the kernel may take to start under KVM, in seconds.
 KVM_TRIAL = 8
 MEMORY_MIB = 1024
+DAY = 24 * 60 * 60
 #: All but the first line only save an emulated machine time.
 KERNEL_OPTIONS = (
     "root=/dev/vda ro console=ttyS0 systemd.default_timeout_start_sec=600 "
@@ -133,7 +134,7 @@ class Server:
                 return pid
         return None
 
-    def power_on(self) -> None:
+    def power_on(self, days_ahead: int = 0) -> None:
         """Starts the machine with the disk that it had, or with a new one."""
         if self.pid():
             return
@@ -141,7 +142,7 @@ class Server:
             self.console.unlink(missing_ok=True)
             run("cp", "--sparse=always", "--reflink=auto", self.lab / "server/disk", self.disk)
         if self.has_kernel:
-            self.start_qemu()
+            self.start_qemu(days_ahead)
         else:
             self.start_namespaces()
 
@@ -157,16 +158,18 @@ class Server:
             )
         Path(f"{self.name}.pid").write_text(str(process.pid))
 
-    def start_qemu(self) -> None:
+    def start_qemu(self, days_ahead: int) -> None:
         tap = f"tap{self.number}"
         if not any(name == tap for _, name in socket.if_nameindex()):
             run("ip", "tuntap", "add", tap, "mode", "tap")
         run("ip", "link", "set", tap, "master", "lab", "up")
 
+        clock = time.strftime("%FT%T", time.gmtime(time.time() + days_ahead * DAY))
         run(
             *qemu(self.lab),
             *accelerator(self.lab),
             *("-m", str(MEMORY_MIB), "-daemonize", "-pidfile", f"{self.name}.pid"),
+            *("-rtc", f"base={clock}"),
             *("-chardev", f"file,id=console,path={self.console},append=on"),
             *("-serial", "chardev:console", "-device", "virtio-rng-pci"),
             *("-kernel", self.lab / "server/vmlinuz", "-initrd", self.lab / "server/initrd"),
@@ -282,8 +285,8 @@ def create_network() -> None:
         run("ip", "link", "set", "lab", "up")
 
 
-def boot(servers: Sequence[Server]) -> None:
+def boot(servers: Sequence[Server], days_ahead: int = 0) -> None:
     for server in servers:
-        server.power_on()
+        server.power_on(days_ahead)
     for server in servers:
         server.wait()
