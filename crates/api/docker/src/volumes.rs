@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use http::{Method, Response, StatusCode};
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent::{DockerRoot, NamedVolume, NamedVolumes};
+use pontoon_agent::DockerRoot;
 use pontoon_docker_types::call::{ApiVersion, Body, DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
 use pontoon_docker_types::events::DockerEvent;
 use pontoon_docker_types::filters::{Filters, is_true};
 use pontoon_docker_types::names::Labels;
 use pontoon_docker_types::{id, local, respond};
+use pontoon_mounts::{NamedVolume, NamedVolumes};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

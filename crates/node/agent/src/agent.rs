@@ -23,6 +23,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use pontoon_container::{RuntimeEvent, SandboxRuntime, host};
 use pontoon_discovery::dns::ClusterZone;
 use pontoon_image::ImageStore;
+use pontoon_mounts::host_mounts::remove_tree;
 use pontoon_network::{Network, NetworkError, PolicyGuard, ServiceRules};
 use thiserror::Error;
 use tokio::sync::{broadcast, watch};
@@ -55,7 +56,6 @@ use crate::report::{ReportQueue, Reports};
 use crate::runtime::ContainerRuntime;
 use crate::shared::WorkerContext;
 use crate::volume::directories::VolumeDirectories;
-use crate::volume::host_mounts::remove_tree;
 use crate::{local, mount_points};
 
 /// Interval at which the machine's resources are checked.

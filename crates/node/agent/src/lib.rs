@@ -61,7 +61,5 @@ pub use pontoon_network::bridges::default_mac;
 pub use probe::health::{ContainerHealth, HealthResult, HealthStatus};
 pub use report::{NodeEvent, Report, ReportError, Reports};
 pub use usage::network::{Interface, Traffic, interfaces};
-pub use volume::fill::fill_volumes;
-pub use volume::named::{NamedVolume, NamedVolumes};
 pub use volume::nfs::HostResolver;
 pub use volume::tokens::TokenSource;

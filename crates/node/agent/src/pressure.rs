@@ -5,7 +5,6 @@ mod eviction;
 mod images;
 mod limits;
 mod signals;
-mod usage;
 
 use std::time::{Duration, Instant};
 
@@ -17,8 +16,6 @@ use crate::agent::Agent;
 use crate::node::facts::Facts;
 use images::ImageGc;
 use signals::{Conditions, Resource};
-
-pub(crate) use usage::disk_usage;
 
 /// How often the node's resources are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

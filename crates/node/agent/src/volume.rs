@@ -7,17 +7,12 @@ pub(crate) mod directories;
 pub(crate) mod disk_check;
 pub(crate) mod docker;
 pub(crate) mod files;
-pub(crate) mod fill;
-pub(crate) mod host_mounts;
 pub(crate) mod host_path;
 mod mount_options;
-pub(crate) mod named;
 pub(crate) mod nested;
 pub(crate) mod nfs;
-pub(crate) mod ownership;
 pub(crate) mod persistent;
 pub(crate) mod sandbox_mounts;
-pub(crate) mod sub_path;
 pub(crate) mod tokens;
 
 use std::collections::BTreeMap;
@@ -30,6 +25,7 @@ use pontoon_container::{Mount, MountKind, MountPropagation};
 use pontoon_model::docker::{ContainerSettings, FileOwner};
 use pontoon_model::quantity::bytes;
 use pontoon_model::volumes::absolute_path;
+use pontoon_mounts::{NamedVolumes, SubPath};
 use thiserror::Error;
 
 use crate::container::environment::EnvironmentVariables;
@@ -39,9 +35,7 @@ use crate::container::{ConfigError, PodContext};
 use crate::node::status::RESERVED_MEMORY;
 use crate::pod::spec::{docker_settings, is_safe_file_name, spec};
 use files::VolumeFiles;
-use named::NamedVolumes;
 use nfs::NfsShare;
-use sub_path::SubPath;
 use tokens::PodTokens;
 
 /// The modes of the root of a pod's own volume, as in Kubernetes: on the disk, and in a tmpfs.

@@ -13,7 +13,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use pontoon_agent::{
     ChangeKind, ContainerFiles, ContainerKey, ExtractOptions, FileArchive, FileStat, Mount,
-    MountKind, NamedVolumes, Rootfs, StoppedContainer, file_changes, fill_volumes,
+    MountKind, Rootfs, StoppedContainer, file_changes,
 };
 use pontoon_backoff::Schedule;
 use pontoon_docker_types::call::{Body, DockerCall};
@@ -21,6 +21,8 @@ use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::spec::TaskMount;
 use pontoon_docker_types::{engine, respond};
 use pontoon_model::volumes::absolute_path;
+use pontoon_mounts::NamedVolumes;
+use pontoon_mounts::fill::fill_volumes;
 use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::io::StreamReader;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use http::header::CONTENT_TYPE;
 use http::{Response, StatusCode};
 use jiff::Timestamp;
-use pontoon_agent::{ContainerDirectory, NamedVolumes};
+use pontoon_agent::ContainerDirectory;
 use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::networks::builtin;
@@ -14,6 +14,7 @@ use pontoon_docker_types::spec::TaskMount;
 use pontoon_docker_types::{id, respond};
 use pontoon_image::Image;
 use pontoon_model::ingress_label::LABEL_ROUTES;
+use pontoon_mounts::NamedVolumes;
 use serde_json::{Map, Value, json};
 
 use super::find::find;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use http::StatusCode;
-use pontoon_agent::NamedVolumes;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::filters::Filters;
 use pontoon_model::signal::SIGKILL;
+use pontoon_mounts::NamedVolumes;
 use serde_json::{Value, json};
 
 use super::found::FoundContainer;

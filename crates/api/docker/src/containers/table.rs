@@ -8,11 +8,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent::{ContainerDirectory, NamedVolumes};
+use pontoon_agent::ContainerDirectory;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_files::{remove_tree, write_private};
 use pontoon_image::Digest;
 use pontoon_model::names::{DOCKER_CONTAINERS_DIRECTORY, NAMESPACE_DEFAULT};
+use pontoon_mounts::NamedVolumes;
 use tokio::sync::watch;
 
 use super::ports::StartingPorts;

@@ -8,8 +8,8 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Node, Pod};
 use pontoon_agent::{
-    BridgeEndpoint, ContainerHealth, ContainerKey, DockerRoot, LocalNetworking, NamedVolumes,
-    TaskPlaceholders, container_hostname,
+    BridgeEndpoint, ContainerHealth, ContainerKey, DockerRoot, LocalNetworking, TaskPlaceholders,
+    container_hostname,
 };
 use pontoon_docker_types::id;
 use pontoon_docker_types::local::LocalContainer;
@@ -20,6 +20,7 @@ use pontoon_go_compat::json as go_json;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::networks::{NetworkAttachment, attachments};
 use pontoon_model::resource::NETWORKS;
+use pontoon_mounts::NamedVolumes;
 use serde_json::{Map, Value, json};
 
 use super::find::others;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pontoon_backoff::Schedule;
+use pontoon_mounts::host_mounts::remove_tree;
 use pontoon_proxy::ProxyPaths;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -22,7 +23,6 @@ use crate::pod::record::PodRecord;
 use crate::problems::ProblemKind;
 use crate::shared::WorkerContext;
 use crate::volume::docker::unmount_unused;
-use crate::volume::host_mounts::remove_tree;
 
 /// The intervals between attempts to remove dead sandboxes.
 const LEFTOVERS_BACKOFF: Schedule = Schedule::new(CHECK_INTERVAL, Duration::from_secs(60));

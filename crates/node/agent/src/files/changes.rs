@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use crate::pressure::disk_usage;
+use pontoon_mounts::disk_usage::disk_usage;
 
 /// Paths that the runtime mounts or creates in every container. They are not listed, as in Docker.
 const STANDARD: [&str; 9] = [

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use pontoon_model::quantity::bytes;
+use pontoon_mounts::disk_usage::{self, DiskUsage};
 
-use super::usage::{self, DiskUsage};
 use crate::agent::Agent;
 use crate::docker_root::DockerRoot;
 use crate::kept::ContainerDirectory;
@@ -119,7 +119,7 @@ fn container_paths(agent: &Agent, uid: &str, name: &str) -> Vec<PathBuf> {
 
 /// The disk usage of these directories.
 pub(super) async fn measure(paths: Vec<PathBuf>) -> DiskUsage {
-    tokio::task::spawn_blocking(move || usage::of_all(&paths)).await.unwrap_or_default()
+    tokio::task::spawn_blocking(move || disk_usage::of_all(&paths)).await.unwrap_or_default()
 }
 
 /// The size limits of `emptyDir` volumes on disk, by the volumes' names.
@@ -200,6 +200,6 @@ mod tests {
         assert_eq!(kept_path(dir.path(), &run), None, "it does not run");
         directory.set_pod("web-1").unwrap();
         let kept = kept_path(dir.path(), &run).unwrap();
-        assert!(usage::disk_usage(&kept) >= 1 << 20);
+        assert!(disk_usage::disk_usage(&kept) >= 1 << 20);
     }
 }

@@ -19,11 +19,11 @@ use pontoon_model::names::ANNOTATION_VOLUMES_DIRECTORY;
 use pontoon_model::volumes::{
     VolumeState, capacity, is_provisioned_here, must_be_removed, only_node,
 };
+use pontoon_mounts::host_mounts::remove_tree;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::host_mounts::remove_tree;
 use super::persistent::users;
 use crate::assignments::Assignments;
 use crate::config::AgentConfig;

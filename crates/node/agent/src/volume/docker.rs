@@ -18,15 +18,16 @@ use pontoon_container::MountPropagation;
 use pontoon_model::docker::{ContainerSettings, VolumeSettings};
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use pontoon_model::volumes::absolute_path;
+use pontoon_mounts::NamedVolumes;
+use pontoon_mounts::host_mounts;
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount};
 use tracing::warn;
 
 use super::mount_options::split_flags;
-use super::named::NamedVolumes;
 use super::nfs::NfsShare;
 use super::persistent::{replace_link, users};
-use super::{MEMORY_MODE, Medium, PodDirs, PreparedVolume, VolumeError, host_mounts, host_path};
+use super::{MEMORY_MODE, Medium, PodDirs, PreparedVolume, VolumeError, host_path};
 use crate::config::AgentConfig;
 use crate::container::ConfigError;
 use crate::pod::spec::{docker_settings, spec};

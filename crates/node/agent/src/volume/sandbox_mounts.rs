@@ -10,12 +10,12 @@ use std::thread;
 
 use pontoon_container::unshare;
 use pontoon_model::docker::FileOwner;
+use pontoon_mounts::SubPath;
 use rustix::mount::mount;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
 use super::files::VolumeFiles;
 use super::mount_options::split_flags;
-use super::sub_path::SubPath;
 use super::{MEMORY_MODE, Medium, PreparedVolume, atomic_writer, root_mode};
 
 /// The size of a [`Medium::Copy`]. The initial files have a few megabytes at most, and containers

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
 use pontoon_container::{ContainerSpec, LogConfig, Mount, MountKind, PidNamespace, Rootfs};
 use pontoon_model::docker::ContainerSettings;
 use pontoon_model::volumes::absolute_path;
+use pontoon_mounts::SubPath;
 use rustix::process::{Resource, getrlimit};
 
 use super::PodWorker;
@@ -17,7 +18,6 @@ use crate::kept::ContainerDirectory;
 use crate::mount_points;
 use crate::pod::record::container_id;
 use crate::pod::spec::{containers, docker_settings, ephemeral_containers, find_container, spec};
-use crate::volume::sub_path::SubPath;
 use crate::volume::{self, ContainerMounts, Medium};
 
 /// The default of `terminationMessagePath`.

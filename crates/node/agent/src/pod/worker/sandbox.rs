@@ -10,6 +10,8 @@ use pontoon_backoff::Schedule;
 use pontoon_container::SandboxSpec;
 use pontoon_model::docker::docker_name;
 use pontoon_model::volumes::{self, BoundClaim};
+use pontoon_mounts::host_mounts::remove_tree;
+use pontoon_mounts::ownership::set_group;
 use pontoon_network::Netns;
 use thiserror::Error;
 use tracing::{info, warn};
@@ -29,9 +31,7 @@ use crate::pod::state::{SandboxState, after};
 use crate::pod::sysctls::sysctls;
 use crate::pod_network::PodNetworkError;
 use crate::volume::disk_check::{self, DiskCheck};
-use crate::volume::host_mounts::remove_tree;
 use crate::volume::nfs::NfsMount;
-use crate::volume::ownership::set_group;
 use crate::volume::sandbox_mounts::{TmpfsMount, mount_in};
 use crate::volume::{self, Medium, PreparedVolume, VolumeError};
 

@@ -10,6 +10,8 @@ use jiff::Timestamp;
 use pontoon_backoff::Schedule;
 use pontoon_container::{ContainerError, MountKind, Refusal};
 use pontoon_model::task_runs::{REASON_NOT_STARTED, REASON_REJECTED};
+use pontoon_mounts::fill::{fill, find_new};
+use pontoon_mounts::host_mounts::check_propagation;
 use thiserror::Error;
 use tracing::debug;
 
@@ -22,8 +24,6 @@ use crate::pod::spec::{containers, docker_settings, restart_policy};
 use crate::pod::state::{ContainerExit, ContainerRun, ImageState, SandboxState, Wait, after};
 use crate::runtime::SandboxHandle;
 use crate::volume::VolumeError;
-use crate::volume::fill::{fill, find_new};
-use crate::volume::host_mounts::check_propagation;
 use crate::volume::sandbox_mounts::mount_in;
 
 /// First and longest back-off after a container could not be created.

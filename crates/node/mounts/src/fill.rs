@@ -23,7 +23,7 @@ use rustix::io::Errno;
 use rustix::path::Arg;
 use tokio_util::sync::CancellationToken;
 
-use crate::files::look_up::{look_up, path_of};
+use crate::look_up::{look_up, path_of};
 
 /// The directory for the copy. While it exists, the volume is new.
 const FILLING: &str = ".pontoon-filling";
@@ -40,7 +40,7 @@ static BUSY: Mutex<BTreeSet<(u64, u64)>> = Mutex::new(BTreeSet::new());
 
 /// A volume without files.
 #[derive(Debug)]
-pub(crate) struct NewVolume {
+pub struct NewVolume {
     root: OwnedFd,
     /// Where the container mounts it.
     target: String,
@@ -49,7 +49,7 @@ pub(crate) struct NewVolume {
 impl NewVolume {
     /// The volume at the path `root`; `None` if it has files. It must be looked at before the
     /// container is created, whose other mounts can need directories in it. Blocking.
-    pub(crate) fn find(root: &Path, target: &str) -> io::Result<Option<Self>> {
+    pub fn find(root: &Path, target: &str) -> io::Result<Option<Self>> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = match rustix::fs::open(root, flags, Mode::empty()) {
             // A single file of the node.
@@ -144,7 +144,7 @@ fn move_files(from: &OwnedFd, to: &OwnedFd, depth: usize) -> io::Result<()> {
 
 /// Returns the volumes that have no files. Each volume is given by its path on the node and its
 /// path in the container.
-pub(crate) async fn find_new(volumes: Vec<(PathBuf, String)>) -> io::Result<Vec<NewVolume>> {
+pub async fn find_new(volumes: Vec<(PathBuf, String)>) -> io::Result<Vec<NewVolume>> {
     if volumes.is_empty() {
         return Ok(Vec::new());
     }
@@ -157,7 +157,7 @@ pub(crate) async fn find_new(volumes: Vec<(PathBuf, String)>) -> io::Result<Vec<
 
 /// Fills volumes from the root filesystem of a container that was created, but not started. The
 /// copy ends when this is dropped.
-pub(crate) async fn fill(volumes: Vec<NewVolume>, image: PathBuf) -> io::Result<()> {
+pub async fn fill(volumes: Vec<NewVolume>, image: PathBuf) -> io::Result<()> {
     if volumes.is_empty() {
         return Ok(());
     }

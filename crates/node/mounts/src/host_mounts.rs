@@ -60,7 +60,7 @@ fn unescape(text: &str) -> PathBuf {
 
 /// Deletes a directory tree as [`pontoon_files::remove_tree`] does, but first unmounts what is
 /// mounted in it: that data belongs to others.
-pub(crate) fn remove_tree(directory: &Path) -> io::Result<()> {
+pub fn remove_tree(directory: &Path) -> io::Result<()> {
     // The kernel lists mounts by their real paths. The directory itself may be a link.
     let (Some(parent), Some(name)) = (directory.parent(), directory.file_name()) else {
         return Err(io::ErrorKind::InvalidInput.into());
@@ -71,12 +71,12 @@ pub(crate) fn remove_tree(directory: &Path) -> io::Result<()> {
 }
 
 /// The mount points in a directory, newest first. The directory is given by its real path.
-pub(super) fn below(directory: &Path) -> io::Result<Vec<PathBuf>> {
+pub fn below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mounts = HostMount::all()?.into_iter().rev().map(|mount| mount.path);
     Ok(mounts.filter(|path| path.starts_with(directory)).collect())
 }
 
-pub(super) fn unmount_at(path: &Path) -> io::Result<()> {
+pub fn unmount_at(path: &Path) -> io::Result<()> {
     match unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
         // It was unmounted together with another one.
         Ok(()) | Err(Errno::INVAL | Errno::NOENT) => Ok(()),
@@ -85,7 +85,7 @@ pub(super) fn unmount_at(path: &Path) -> io::Result<()> {
 }
 
 /// Fails if mounts below `source` cannot propagate in this way. Blocking only if the disk is.
-pub(crate) fn check_propagation(source: &Path, propagation: MountPropagation) -> io::Result<()> {
+pub fn check_propagation(source: &Path, propagation: MountPropagation) -> io::Result<()> {
     let source = fs::canonicalize(source)?;
     let mounts = HostMount::all()?;
     let above = mounts.iter().filter(|mount| source.starts_with(&mount.path));

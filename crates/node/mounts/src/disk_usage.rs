@@ -13,12 +13,12 @@ const MAX_DEPTH: usize = 64;
 const BLOCK_BYTES: u64 = 512;
 
 /// The allocated bytes of all files in a directory, without those that cannot be read. Blocking.
-pub(crate) fn disk_usage(path: &Path) -> u64 {
+pub fn disk_usage(path: &Path) -> u64 {
     of_all(&[path]).bytes
 }
 
 /// The usage of several directories together. Blocking.
-pub(super) fn of_all(paths: &[impl AsRef<Path>]) -> DiskUsage {
+pub fn of_all(paths: &[impl AsRef<Path>]) -> DiskUsage {
     let mut usage = DiskUsage::default();
     let open = |path: &Path| rustix::fs::open(path, FLAGS, Mode::empty()).ok();
     paths.iter().filter_map(|path| open(path.as_ref())).for_each(|dir| usage.add(&dir, 0));
@@ -30,7 +30,7 @@ const FLAGS: OFlags =
 
 /// The allocated bytes that were counted so far, and the number of entries.
 #[derive(Default)]
-pub(super) struct DiskUsage {
+pub struct DiskUsage {
     pub bytes: u64,
     pub entries: u64,
 }

@@ -13,8 +13,8 @@ use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::host_mounts::remove_tree;
-use crate::pressure::disk_usage;
+use crate::disk_usage::disk_usage;
+use crate::host_mounts::remove_tree;
 
 const DATA: &str = "_data";
 const DESCRIPTION: &str = "volume.json";

@@ -13,8 +13,8 @@ use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, chmod, fstat, mkdirat, op
 use rustix::io::Errno;
 use rustix::mount::mount_bind_recursive;
 
-use super::host_mounts::unmount_at;
-use crate::files::look_up::path_of;
+use crate::host_mounts::unmount_at;
+use crate::look_up::path_of;
 
 /// The permissions that earlier versions gave to all directories of a `subPath`.
 const OLD_MODE: u32 = 0o755;
@@ -23,7 +23,7 @@ const UNUSED_FILES_MAX: usize = 256;
 
 /// A `subPath` of a volume, which is bind-mounted on `target`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SubPath {
+pub struct SubPath {
     /// The volume's root.
     pub volume: PathBuf,
     /// The path below the root.
@@ -35,7 +35,7 @@ pub(crate) struct SubPath {
 
 impl SubPath {
     /// The path `path` in the volume at `volume`. `None` if it is absolute or has a `..`.
-    pub(crate) fn new(volume: &Path, path: &str, target: &Path) -> Option<Self> {
+    pub fn new(volume: &Path, path: &str, target: &Path) -> Option<Self> {
         let path = PathBuf::from(path);
         let stays_below = |c: Component<'_>| matches!(c, Component::Normal(_) | Component::CurDir);
         path.components().all(stays_below).then(|| Self {
@@ -47,7 +47,7 @@ impl SubPath {
     }
 
     /// Bind-mounts it in the calling thread's mount namespace.
-    pub(super) fn bind(&self) -> io::Result<()> {
+    pub fn bind(&self) -> io::Result<()> {
         let source = open_below(&self.volume, &self.path, self.upgraded)?;
         if let Some(parent) = self.target.parent() {
             fs::create_dir_all(parent)?;
