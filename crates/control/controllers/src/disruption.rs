@@ -70,7 +70,7 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         }
         Err(why) => {
             status.disruptions_allowed = Some(0);
-            disruption::set_condition(&mut status, "False", SYNC_FAILED, why.clone(), now);
+            disruption::set_condition(&mut status, false, SYNC_FAILED, why.clone(), now);
             Some(format!("Failed to calculate the number of expected pods: {why}"))
         }
     };

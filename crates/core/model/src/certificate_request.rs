@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use crate::conditions::ConditionStatus;
 use crate::defaults::{each, set, set_default, with};
 use crate::printer::value::{condition, list, text};
 use crate::validate::{ErrorList, FieldError, FieldPath};
@@ -102,7 +103,8 @@ fn check_conditions(request: &Value, errors: &mut ErrorList) {
             errors.required(&at.child("type"), "");
         }
         let is_final = [APPROVED, DENIED, FAILED].contains(&kind);
-        let statuses: &[&str] = if is_final { &["True"] } else { &["False", "True", "Unknown"] };
+        let statuses: &[&str] =
+            if is_final { &[ConditionStatus::True.as_str()] } else { &ConditionStatus::NAMES };
         match text(condition, "/status") {
             "" => errors.required(&at.child("status"), ""),
             status => errors.one_of(&at.child("status"), status, statuses),

@@ -8,13 +8,13 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
+use crate::conditions::{self, ConditionStatus};
 use crate::object::time;
+use crate::pod_state::{PodExt, PodPhase};
 use crate::resource::POD_DISRUPTION_BUDGETS;
 use crate::selector::ParsedLabelSelector;
 use crate::status::Status;
 
-/// The condition of a pod that is removed for a reason other than its own.
-pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
 /// The condition of a budget that says whether it allows a disruption.
 pub const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 /// The reason of [`DISRUPTION_ALLOWED`] if the wanted number of pods is unknown.
@@ -46,10 +46,7 @@ pub fn check<'b>(
     pod: &Pod,
     budgets: &'b [PodDisruptionBudget],
 ) -> Result<Option<&'b PodDisruptionBudget>, Status> {
-    let status = pod.status.as_ref();
-    let phase = status.and_then(|status| status.phase.as_deref()).unwrap_or("Pending");
-    let is_running = !matches!(phase, "Pending" | "Succeeded" | "Failed");
-    if !is_running || pod.metadata.deletion_timestamp.is_some() {
+    if pod.phase() == PodPhase::Pending || !pod.is_active() {
         return Ok(None);
     }
     let no_labels = BTreeMap::new();
@@ -60,9 +57,7 @@ pub fn check<'b>(
         [budget] => budget,
         _ => return Err(Status::several_disruption_budgets()),
     };
-    let mut conditions = status.into_iter().flat_map(|status| status.conditions.iter().flatten());
-    let is_ready = conditions.any(|c| c.type_ == "Ready" && c.status == "True");
-    if !is_ready && may_evict_unready(budget) {
+    if !pod.is_ready() && may_evict_unready(budget) {
         return Ok(None);
     }
     check_allowed(budget).map(|()| Some(budget))
@@ -122,31 +117,27 @@ pub fn take(budget: &mut PodDisruptionBudget, pod: &str, now: Timestamp) {
 /// Sets the condition that says whether the budget allows a disruption.
 pub fn update_condition(status: &mut PodDisruptionBudgetStatus, now: Timestamp) {
     let is_allowed = status.disruptions_allowed.unwrap_or(0) > 0;
-    let (value, reason) =
-        if is_allowed { ("True", "SufficientPods") } else { ("False", "InsufficientPods") };
-    set_condition(status, value, reason, String::new(), now);
+    let reason = if is_allowed { "SufficientPods" } else { "InsufficientPods" };
+    set_condition(status, is_allowed, reason, String::new(), now);
 }
 
 /// Sets the condition [`DISRUPTION_ALLOWED`]. Its time changes only with its value.
 pub fn set_condition(
     status: &mut PodDisruptionBudgetStatus,
-    value: &str,
+    is_allowed: bool,
     reason: &str,
     message: String,
     now: Timestamp,
 ) {
-    let conditions = status.conditions.get_or_insert_default();
-    let old = conditions.iter().position(|c| c.type_ == DISRUPTION_ALLOWED);
-    let old = old.map(|index| conditions.remove(index));
-    let since = old.filter(|old| old.status == value).map(|old| old.last_transition_time);
-    conditions.push(Condition {
+    let condition = Condition {
         type_: DISRUPTION_ALLOWED.to_owned(),
-        status: value.to_owned(),
+        status: ConditionStatus::from(is_allowed).to_string(),
         reason: reason.to_owned(),
         message,
         observed_generation: status.observed_generation,
-        last_transition_time: since.unwrap_or_else(|| time(now)),
-    });
+        last_transition_time: time(now),
+    };
+    conditions::set(status.conditions.get_or_insert_default(), condition);
 }
 
 #[cfg(test)]

@@ -2,9 +2,11 @@
 //! patches, and the tables of `kubectl get`. Pure: no runtime, clock, randomness or I/O.
 
 pub mod account_token;
+mod api_enum;
 pub mod autoscale_label;
 pub mod certificate_request;
 pub mod completion_indexes;
+pub mod conditions;
 pub mod cron_schedule;
 pub mod defaults;
 pub mod disruption;
@@ -19,12 +21,14 @@ pub mod load_balancer;
 pub mod managed_fields;
 pub mod names;
 pub mod networks;
+pub mod node_state;
 pub mod object;
 pub mod patch;
 pub mod placement_constraint;
 pub mod pod_references;
 pub mod pod_resources;
 pub mod pod_security;
+pub mod pod_state;
 pub mod pontoon_object;
 pub mod printer;
 pub mod priority;

@@ -10,6 +10,7 @@ use ipnet::{IpNet, Ipv4Net};
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
+use crate::conditions;
 use crate::names::NAMESPACE_SYSTEM;
 use crate::settings::{EXTERNAL_IP_RANGES, INGRESS, INGRESS_ADDRESS, LOAD_BALANCER_POOL, Setting};
 
@@ -120,7 +121,7 @@ pub fn port_name(port: &ServicePort) -> String {
 /// The Service's [`CONDITION`].
 #[must_use]
 pub fn condition(service: &Service) -> Option<&Condition> {
-    service.status.as_ref()?.conditions.as_ref()?.iter().find(|one| one.type_ == CONDITION)
+    conditions::find(service.status.as_ref()?.conditions.as_ref()?, CONDITION)
 }
 
 /// The Service without these nodes among the holders of its address; `None` if it has none of them.

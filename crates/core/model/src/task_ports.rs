@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 
 use crate::names::CONDITION_HOST_PORTS;
+use crate::pod_state::PodExt;
 
 /// The most ports of a task whose numbers the node chooses.
 pub const CHOSEN_MAX: usize = 256;
@@ -27,8 +28,7 @@ pub fn message(ports: &[ContainerPort]) -> String {
 /// The ports that the pod's node has reported.
 #[must_use]
 pub fn added(pod: &Pod) -> Vec<ContainerPort> {
-    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let condition = conditions.find(|condition| condition.type_ == CONDITION_HOST_PORTS);
+    let condition = pod.condition(CONDITION_HOST_PORTS);
     let message = condition.and_then(|condition| condition.message.as_deref());
     message.unwrap_or_default().split(", ").filter_map(parse).collect()
 }

@@ -6,8 +6,10 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use pontoon_admission::Operation;
-use pontoon_model::disruption::{self, DISRUPTION_TARGET};
+use pontoon_model::conditions::ConditionStatus;
+use pontoon_model::disruption;
 use pontoon_model::object::Object;
+use pontoon_model::pod_state::PodConditionType;
 use pontoon_model::resource::{POD_DISRUPTION_BUDGETS, PODS};
 use pontoon_model::status::Status;
 use pontoon_store::Read;
@@ -94,8 +96,8 @@ impl Objects {
                 if !PODS.strategy.has_ended(&value) =>
             {
                 let condition = json!({
-                    "type": DISRUPTION_TARGET,
-                    "status": "True",
+                    "type": PodConditionType::DisruptionTarget,
+                    "status": ConditionStatus::True,
                     "reason": options.reason,
                     "message": options.message,
                     "lastTransitionTime": clock::now(),

@@ -4,10 +4,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, ResourceQuota};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use pontoon_cache::Key;
-use pontoon_model::disruption::{self, DISRUPTION_TARGET};
+use pontoon_model::disruption;
 use pontoon_model::names::ANNOTATION_QUOTA_COUNTED;
 use pontoon_model::object::timestamp;
 use pontoon_model::pod_resources::format;
+use pontoon_model::pod_state::PodConditionType;
 use pontoon_model::quota::{ObjectUsage, QuotaRules};
 use pontoon_model::resource;
 use serde_json::{Map, Value, json};
@@ -36,9 +37,9 @@ impl SimulatedApi {
             ["Succeeded", "Failed"].iter().any(|phase| pod["status"]["phase"] == *phase);
         let mut conditions = pod["status"]["conditions"].as_array().cloned().unwrap_or_default();
         let mut changes = Vec::new();
-        if !is_finished && conditions.iter().all(|condition| condition["type"] != DISRUPTION_TARGET)
-        {
-            conditions.push(json!({"type": DISRUPTION_TARGET, "status": "True", "reason": reason}));
+        let target = PodConditionType::DisruptionTarget;
+        if !is_finished && conditions.iter().all(|condition| condition["type"] != target.as_str()) {
+            conditions.push(json!({"type": target, "status": "True", "reason": reason}));
             let status = json!({"status": {"conditions": conditions}});
             changes = self.patch(key, PatchedPart::Status, &status).unwrap();
         }

@@ -5,6 +5,7 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{
 };
 use serde_json::{Value, json};
 
+use crate::conditions::{ConditionExt, ConditionStatus};
 use crate::defaults::{set, set_default, with};
 use crate::patch::{CONDITIONS, MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{condition, text, text_or};
@@ -63,9 +64,10 @@ fn service(object: &Value) -> String {
 
 fn availability(object: &Value) -> String {
     let available = condition(object, "Available").unwrap_or(&Value::Null);
-    match (text_or(available, "/status", "Unknown"), text(available, "/reason")) {
-        (status @ "True", _) | (status, "") => status.to_owned(),
-        (status, reason) => format!("{status} ({reason})"),
+    let status = text_or(available, "/status", ConditionStatus::Unknown.as_str());
+    match available.reason() {
+        reason if reason.is_empty() || available.is_true() => status.to_owned(),
+        reason => format!("{status} ({reason})"),
     }
 }
 
@@ -82,7 +84,7 @@ impl Typed for APIService {
         let mut status = json!({});
         if object["spec"]["service"].is_null() {
             let mut available = json!({
-                "type": "Available", "status": "True", "reason": "Local",
+                "type": "Available", "status": ConditionStatus::True, "reason": "Local",
                 "message": "Local APIServices are always available",
             });
             if let Some(created) = object.pointer("/metadata/creationTimestamp") {

@@ -7,6 +7,7 @@ mod update;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use serde_json::{Value, json};
 
+use crate::conditions::ConditionStatus;
 use crate::defaults::{JsonObject, each_of, set, set_default, with, workload};
 use crate::patch::{Atomic, MergeField, MergeType, OBJECT_META, POD_TEMPLATE_SPEC};
 use crate::resource::{Admission, Resource, RoleAccess, Typed, resource, status, typed};
@@ -147,7 +148,7 @@ pub(super) fn set_template_defaults(spec: &mut JsonObject) {
     with(spec.get_mut("podFailurePolicy"), |policy| {
         each_of(policy, "rules", |rule| {
             each_of(rule, "onPodConditions", |pattern| {
-                set_default(pattern, "status", json!("True"));
+                set_default(pattern, "status", json!(ConditionStatus::True));
             });
         });
     });

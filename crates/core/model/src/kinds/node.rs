@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::Value;
 
+use crate::conditions::ConditionExt;
 use crate::names::LABEL_NODE_ROLE_PREFIX;
+use crate::node_state::NodeConditionType;
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{NONE, UNKNOWN, condition, flag, list, or_none, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, name, string, wide};
@@ -89,10 +91,10 @@ const PRINTER: Printer = Printer {
 
 /// The STATUS column: `Ready,SchedulingDisabled`.
 fn node_status(node: &Value) -> String {
-    let ready = condition(node, "Ready").map(|condition| text(condition, "/status"));
+    let ready = condition(node, NodeConditionType::Ready).map(Value::is_true);
     let mut words = vec![match ready {
-        Some("True") => "Ready",
-        Some(_) => "NotReady",
+        Some(true) => "Ready",
+        Some(false) => "NotReady",
         None => "Unknown",
     }];
     if flag(node, "/spec/unschedulable") {

@@ -7,11 +7,12 @@ mod update;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
+use crate::conditions::ConditionExt;
 use crate::defaults::host_ports::{keep_zero_host_ports, set_host_ports};
 use crate::defaults::{JsonObject, pod_spec, qos_class, set, set_default, set_default_text, with};
-use crate::disruption::DISRUPTION_TARGET;
 use crate::limit_range::POD_LIMITS;
 use crate::patch::{MergeField, MergeType, OBJECT_META, POD_SPEC, POD_STATUS};
+use crate::pod_state::{PodConditionType, PodPhase};
 use crate::quota::QuotaUsage;
 use crate::resource::{
     Admission, CONNECT, CREATE, GET_WRITE, Resource, RoleAccess, Subresource, Typed, resource,
@@ -106,7 +107,7 @@ impl Typed for Pod {
 
     fn prepare_for_create(object: &mut Value) {
         let qos = object.get("spec").map_or("BestEffort", qos_class);
-        set(object, "status", json!({"phase": "Pending", "qosClass": qos}));
+        set(object, "status", json!({"phase": PodPhase::Pending, "qosClass": qos}));
     }
 
     /// Keeps the priority, which clients need not send.
@@ -123,7 +124,7 @@ impl Typed for Pod {
 
     /// Keeps the condition of an evicted pod: its node may report a status before it knows.
     fn prepare_for_status_update(new: &mut Value, old: &Value) {
-        let is_target = |condition: &Value| condition["type"] == DISRUPTION_TARGET;
+        let is_target = |condition: &Value| condition.is(PodConditionType::DisruptionTarget);
         let mut conditions = old["status"]["conditions"].as_array().into_iter().flatten();
         if let Some(target) = conditions.find(|condition| is_target(condition))
             && let Some(Value::Array(conditions)) = new.pointer_mut("/status/conditions")
@@ -134,7 +135,7 @@ impl Typed for Pod {
     }
 
     fn has_ended(pod: &Value) -> bool {
-        ["Succeeded", "Failed"].iter().any(|phase| pod["status"]["phase"] == *phase)
+        PodPhase::of_json(pod).is_finished()
     }
 
     /// 0 if the pod is not scheduled or has ended: no node has to stop it.

@@ -2,6 +2,8 @@
 
 use serde_json::Value;
 
+use crate::conditions;
+
 pub(crate) const NONE: &str = "<none>";
 pub(crate) const UNKNOWN: &str = "<unknown>";
 
@@ -53,8 +55,8 @@ pub(crate) fn or_none(text: String) -> String {
 }
 
 /// The status condition with this type.
-pub(crate) fn condition<'v>(object: &'v Value, kind: &str) -> Option<&'v Value> {
-    list(object, "/status/conditions").iter().find(|condition| text(condition, "/type") == kind)
+pub(crate) fn condition(object: &Value, type_: impl AsRef<str>) -> Option<&Value> {
+    conditions::find(conditions::of_json(object), type_)
 }
 
 /// The first three items of a list: `a,b,c + 2 more...`. An empty list becomes `placeholder`.

@@ -12,6 +12,7 @@ use super::error_list::ErrorList;
 use super::path::FieldPath;
 use super::{FieldErrorType, name};
 use crate::completion_indexes::CompletionIndexes;
+use crate::conditions::ConditionStatus;
 
 const MAX_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
@@ -79,7 +80,7 @@ fn check_conditions(
         let at = at.index(i);
         errors.all_invalid(&at.child("type"), &pattern.type_, name::qualified_name(&pattern.type_));
         let status = pattern.status.as_deref().unwrap_or_default();
-        errors.one_of(&at.child("status"), status, &["False", "True", "Unknown"]);
+        errors.one_of(&at.child("status"), status, &ConditionStatus::NAMES);
     }
 }
 

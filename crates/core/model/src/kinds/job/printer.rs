@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
+use crate::conditions::ConditionExt;
 use crate::printer::value::{condition, integer, text};
 use crate::printer::workload::{CONTAINERS, IMAGES, SELECTOR, with_template};
 use crate::printer::{AGE, NAME, Printer, name, since, span, string};
@@ -27,7 +28,7 @@ pub(super) const PRINTER: Printer = Printer {
 };
 
 fn status(job: &Value) -> &'static str {
-    let is_true = |kind: &str| condition(job, kind).is_some_and(|c| text(c, "/status") == "True");
+    let is_true = |kind: &str| condition(job, kind).is_some_and(Value::is_true);
     if is_true("Complete") {
         "Complete"
     } else if is_true("Failed") {

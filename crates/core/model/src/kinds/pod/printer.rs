@@ -3,6 +3,8 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use crate::conditions::{ConditionExt, ConditionStatus};
+use crate::pod_state::{PodConditionType, PodPhase};
 use crate::printer::value::{NONE, condition, flag, integer, list, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, name, span, string, wide};
 
@@ -39,12 +41,14 @@ fn cells(pod: &Value, now: Timestamp) -> Vec<Value> {
 
 /// Marks a completed pod, so that clients can grey it out.
 fn row_conditions(pod: &Value) -> Option<Value> {
-    let (reason, message) = match text(pod, "/status/phase") {
-        "Succeeded" => ("Succeeded", "The pod has completed successfully."),
-        "Failed" => ("Failed", "The pod failed."),
+    let phase = PodPhase::of_json(pod);
+    let message = match phase {
+        PodPhase::Succeeded => "The pod has completed successfully.",
+        PodPhase::Failed => "The pod failed.",
         _ => return None,
     };
-    Some(json!([{"type": "Completed", "status": "True", "reason": reason, "message": message}]))
+    let status = ConditionStatus::True;
+    Some(json!([{"type": "Completed", "status": status, "reason": phase, "message": message}]))
 }
 
 fn address(pod: &Value) -> &str {
@@ -65,8 +69,8 @@ fn readiness_gates(pod: &Value) -> String {
 }
 
 /// Whether the status condition with this type is true.
-fn has_condition(pod: &Value, condition_type: &str) -> bool {
-    condition(pod, condition_type).is_some_and(|condition| text(condition, "/status") == "True")
+fn has_condition(pod: &Value, condition_type: impl AsRef<str>) -> bool {
+    condition(pod, condition_type).is_some_and(Value::is_true)
 }
 
 /// Whether an init container keeps running beside the pod's containers.
@@ -102,7 +106,7 @@ impl Summary {
         }
         let waits_for_init_container = summary.add_init_containers(pod);
         // A sidecar that restarts counts as not done, but the containers are running already.
-        let was_initialized = has_condition(pod, "Initialized");
+        let was_initialized = has_condition(pod, PodConditionType::Initialized);
         if !waits_for_init_container || was_initialized {
             summary.add_containers(pod);
         }
@@ -171,7 +175,7 @@ impl Summary {
             }
         }
         if self.reason == "Completed" && has_running {
-            let is_ready = has_condition(pod, "Ready");
+            let is_ready = has_condition(pod, PodConditionType::Ready);
             self.reason = if is_ready { "Running" } else { "NotReady" }.to_owned();
         }
     }
@@ -189,7 +193,7 @@ impl Summary {
         }
         if text(pod, "/status/reason") == "NodeLost" {
             "Unknown".clone_into(&mut self.reason);
-        } else if !matches!(text(pod, "/status/phase"), "Succeeded" | "Failed") {
+        } else if !PodPhase::of_json(pod).is_finished() {
             "Terminating".clone_into(&mut self.reason);
         }
     }
@@ -207,8 +211,8 @@ impl Summary {
 }
 
 fn is_scheduling_gated(pod: &Value) -> bool {
-    condition(pod, "PodScheduled")
-        .is_some_and(|condition| text(condition, "/reason") == "SchedulingGated")
+    condition(pod, PodConditionType::Scheduled)
+        .is_some_and(|condition| condition.reason() == "SchedulingGated")
 }
 
 /// Why a container terminated: the reason, the signal or the exit code.

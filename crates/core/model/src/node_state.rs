@@ -1,0 +1,106 @@
+//! The state of a node, as its conditions record it.
+
+use k8s_openapi::api::core::v1::{Node, NodeCondition};
+
+use crate::api_enum::api_enum;
+use crate::conditions::{self, ConditionExt};
+use crate::names::{CONDITION_STORE_STALLED, FIREWALL_BLOCKS_PODS};
+
+/// The reason of a node's conditions that are Unknown because the node is lost.
+pub const LOST: &str = "NodeStatusUnknown";
+/// The reason of a node's Ready condition when only the daemon is down.
+pub const DAEMON_DOWN: &str = "NodeDaemonDown";
+/// The reason of a node's Ready condition when the agent does not report.
+pub const AGENT_SILENT: &str = "NodeAgentSilent";
+
+api_enum! {
+    /// The conditions that Kubernetes defines for nodes. All but `Ready` are problems if true.
+    NodeConditionType {
+        Ready = "Ready",
+        MemoryPressure = "MemoryPressure",
+        DiskPressure = "DiskPressure",
+        PidPressure = "PIDPressure",
+        NetworkUnavailable = "NetworkUnavailable",
+    }
+}
+
+/// Questions about the state of a node.
+pub trait NodeExt {
+    fn conditions(&self) -> &[NodeCondition];
+
+    fn condition(&self, type_: impl AsRef<str>) -> Option<&NodeCondition> {
+        conditions::find(self.conditions(), type_)
+    }
+
+    /// The Ready condition; `None` until the node has reported.
+    fn ready_condition(&self) -> Option<&NodeCondition> {
+        self.condition(NodeConditionType::Ready)
+    }
+
+    fn is_ready(&self) -> bool {
+        self.ready_condition().is_some_and(ConditionExt::is_true)
+    }
+
+    /// Whether the node can run pods. A node whose firewall drops pods' packets is not ready, so
+    /// that it gets no new pods, but those that it has stay.
+    fn can_run_pods(&self) -> bool {
+        can_run_pods_with(self.conditions())
+    }
+
+    /// Whether the node is recorded as lost. If its machine responds again without its daemon, it
+    /// was rebooted, and its containers do not exist any more.
+    fn is_recorded_lost(&self) -> bool {
+        self.ready_condition().is_some_and(|ready| ready.reason() == LOST)
+    }
+
+    /// Whether the node is recorded as lost, or as a node whose daemon does not respond.
+    fn is_recorded_down(&self) -> bool {
+        // The status is Unknown for a lost node.
+        self.ready_condition()
+            .is_some_and(|ready| ready.is_unknown() || ready.reason() == DAEMON_DOWN)
+    }
+
+    /// Whether the node is a manager that reports that its store does not follow the leader's.
+    fn has_stalled_store(&self) -> bool {
+        conditions::is_true(self.conditions(), CONDITION_STORE_STALLED)
+    }
+}
+
+impl NodeExt for Node {
+    fn conditions(&self) -> &[NodeCondition] {
+        self.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default()
+    }
+}
+
+/// [`NodeExt::can_run_pods`] for conditions that are not written yet.
+pub fn can_run_pods_with(conditions: &[NodeCondition]) -> bool {
+    conditions::find(conditions, NodeConditionType::Ready)
+        .is_some_and(|ready| ready.is_true() || ready.reason() == FIREWALL_BLOCKS_PODS)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_ready_condition_tells_the_outages_apart() {
+        let state = |node: &Node| {
+            [node.is_ready(), node.can_run_pods(), node.is_recorded_down(), node.is_recorded_lost()]
+        };
+        assert_eq!(state(&Node::default()), [false; 4]);
+
+        for (status, reason, expected) in [
+            ("True", "KubeletReady", [true, true, false, false]),
+            ("False", FIREWALL_BLOCKS_PODS, [false, true, false, false]),
+            ("False", AGENT_SILENT, [false; 4]),
+            ("False", DAEMON_DOWN, [false, false, true, false]),
+            ("Unknown", LOST, [false, false, true, true]),
+        ] {
+            let ready = json!({"type": "Ready", "status": status, "reason": reason});
+            let node = json!({"metadata": {}, "status": {"conditions": [ready]}});
+            assert_eq!(state(&serde_json::from_value(node).unwrap()), expected, "{reason}");
+        }
+    }
+}
