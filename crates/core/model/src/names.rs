@@ -315,11 +315,6 @@ pub fn service_account_user(namespace: &str, name: &str) -> String {
     format!("{SERVICE_ACCOUNT_USER_PREFIX}{namespace}:{name}")
 }
 
-/// The full DNS name of a service: `web.default.svc.cluster.local`.
-pub fn service_dns_name(service: &str, namespace: &str) -> String {
-    format!("{service}.{namespace}.svc.{CLUSTER_DOMAIN}")
-}
-
 /// The cluster IP of [`API_SERVICE`] in the range that begins at `network`: the first address after
 /// that, which no other service gets.
 #[must_use]

@@ -305,12 +305,6 @@ impl Status {
         Self::failure(500, "", message.to_owned())
     }
 
-    /// Whether a disruption budget does not allow an eviction.
-    pub fn is_disruption_refused(&self) -> bool {
-        let mut causes = self.details.iter().flat_map(|details| &details.causes);
-        causes.any(|cause| cause.reason == "DisruptionBudget")
-    }
-
     /// Whether the object or path does not exist.
     pub fn is_not_found(&self) -> bool {
         self.code == 404 && !self.is_denial()

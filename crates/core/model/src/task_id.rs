@@ -1,6 +1,7 @@
 //! The ids of Swarm's tasks. A task is one run of a container: when the container restarts in its
 //! pod, that is another task. So the ID consists of the pod's uid and the number of the run.
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 use crate::swarm_id;
@@ -44,7 +45,7 @@ pub fn pod_of(id: &str) -> Option<(String, u32)> {
 #[must_use]
 pub fn container_id(pod_uid: &str, container: &str, restarts: u32) -> String {
     let digest = Sha256::digest(format!("{pod_uid}/{container}/{restarts}"));
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&digest)
 }
 
 /// The number of a run in the bits of the version and the variant.

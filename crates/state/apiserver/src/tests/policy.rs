@@ -48,7 +48,8 @@ async fn two_evictions_cannot_take_the_same_disruption() {
     assert_eq!((evicted.len(), refused.len()), (1, 1));
     let status = refused.into_iter().next().unwrap().unwrap_err();
     assert_eq!(status.code, 429);
-    assert!(status.is_disruption_refused());
+    let mut causes = status.details.iter().flat_map(|details| &details.causes);
+    assert!(causes.any(|cause| cause.reason == "DisruptionBudget"));
     let pod = evicted.into_iter().next().unwrap().unwrap().value().unwrap();
     assert!(pod["metadata"]["deletionTimestamp"].is_string());
     let conditions = pod["status"]["conditions"].as_array().unwrap();
