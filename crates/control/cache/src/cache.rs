@@ -12,12 +12,12 @@ use jiff::tz::TimeZone;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::object::Object;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::{self, Resource, ResourceRegistry};
 use pontoon_model::settings::Setting;
 
 use crate::entry::{Cached, CachedObject, InvalidObject};
 use crate::key::Key;
-use crate::pod_state;
 use crate::relations::Relation;
 use crate::settings::ClusterSettings;
 use crate::used_names::UsedPodNames;
@@ -67,7 +67,7 @@ impl CacheChange {
     pub fn concerns_scheduler(&self) -> bool {
         let pod = |state: &Option<Arc<CachedObject>>| state.as_ref()?.get::<Pod>().cloned();
         let (Some(old), Some(new)) = (pod(&self.old), pod(&self.new)) else { return true };
-        pod_state::node(&old).is_none() || scheduler_fields(&old) != scheduler_fields(&new)
+        old.node_name().is_none() || scheduler_fields(&old) != scheduler_fields(&new)
     }
 
     /// The controllers of this kind that the object has or had, each once.
@@ -85,10 +85,10 @@ impl CacheChange {
 fn scheduler_fields(pod: &Pod) -> impl PartialEq {
     let (meta, status) = (&pod.metadata, pod.status.as_ref());
     let reported = status.map(|status| (&status.start_time, &status.nominated_node_name));
-    let is_terminating = pod_state::is_terminating(pod);
+    let is_terminating = pod.is_terminating();
     let described_by = (&meta.uid, &meta.labels, &meta.annotations, &meta.owner_references);
     // The largest is compared last.
-    (reported, is_terminating, pod_state::is_finished(pod), described_by, &pod.spec)
+    (reported, is_terminating, pod.is_finished(), described_by, &pod.spec)
 }
 
 /// All objects of the cluster by key, with indexes for the reconcilers.

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use k8s_openapi::api::core::v1::Pod;
 use pontoon_model::object::Object;
-use pontoon_model::resource::Resource;
+use pontoon_model::resource::{PODS, Resource};
 
 /// The key of an object. Keys are ordered by resource, namespace and name, so that the objects of a
 /// resource in a namespace are a range.
@@ -23,6 +24,12 @@ impl Key {
     /// The key of this object.
     pub fn of(object: &Object) -> Self {
         Self::new(object.resource, object.meta.namespace.as_deref(), &object.meta.name)
+    }
+
+    /// The key of this pod.
+    pub fn of_pod(pod: &Pod) -> Self {
+        let name = pod.metadata.name.as_deref().unwrap_or_default();
+        Self::new(PODS, pod.metadata.namespace.as_deref(), name)
     }
 
     /// The namespace; empty for cluster-scoped objects.

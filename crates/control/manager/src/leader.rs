@@ -40,6 +40,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use pontoon_apiserver::{Objects, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL, WriteOptions, WrittenPart};
 use pontoon_backoff::Schedule;
+use pontoon_model::conditions::ConditionStatus;
 use pontoon_model::names::{
     ANNOTATIONS_DEFAULT_CLASS, INGRESS_CLASS, INGRESS_CONTROLLER, MANAGER_API_SERVER,
     PROVISIONER_LOCAL, SERVICE_CIDR_NAME, STORAGE_CLASS_LOCAL,
@@ -239,7 +240,7 @@ async fn ensure_service_cidr(objects: &Objects) -> Result<(), Status> {
     // With the same time, a second write changes nothing.
     let since = stored.meta.creation_timestamp.unwrap_or_default().to_string();
     range["status"] = json!({"conditions": [{
-        "type": "Ready", "status": "True", "lastTransitionTime": since,
+        "type": "Ready", "status": ConditionStatus::True, "lastTransitionTime": since,
         "reason": "", "message": "Kubernetes default Service CIDR is ready",
     }]});
     let (part, options) = (WrittenPart::Status, WriteOptions::by(MANAGER_API_SERVER));

@@ -19,7 +19,9 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::node_labels;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::EventType;
+use pontoon_model::conditions;
 use pontoon_model::names::{ANNOTATION_ANY_PORT, ANNOTATION_SERVES_TRAFFIC, MANAGER_NODE};
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::object::Object;
 use pontoon_model::status::Status;
 use pontoon_model::volumes::VolumeState;
@@ -490,10 +492,10 @@ fn needs_no_write(node: &Node, reported: &NodeStatus) -> bool {
 /// The reported status with the times at which its conditions changed in the Node object. The node
 /// does not know that the leader has found it lost, nor what it reported before a restart.
 fn with_transition_times(reported: &NodeStatus, node: Option<&Node>) -> NodeStatus {
-    let written = node.and_then(|node| node.status.as_ref()?.conditions.as_ref());
+    let written = node.map(Node::conditions).unwrap_or_default();
     let mut status = reported.clone();
     for new in status.conditions.iter_mut().flatten() {
-        let Some(old) = written.into_iter().flatten().find(|old| old.type_ == new.type_) else {
+        let Some(old) = conditions::find(written, &new.type_) else {
             continue;
         };
         let unchanged = old.last_transition_time.clone().filter(|_| old.status == new.status);

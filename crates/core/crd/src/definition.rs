@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use pontoon_model::conditions;
 use pontoon_model::resource::compare_versions;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -185,8 +186,7 @@ impl Definition {
 }
 
 pub(crate) fn is_established(status: &Value) -> bool {
-    let mut conditions = list(&status["conditions"]).iter();
-    conditions.any(|condition| condition["type"] == ESTABLISHED && condition["status"] == "True")
+    conditions::is_true(list(&status["conditions"]), ESTABLISHED)
 }
 
 impl ConversionWebhook {

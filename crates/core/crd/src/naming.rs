@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use pontoon_model::conditions::{self, ConditionStatus};
 use pontoon_model::resource::ALL;
 use serde_json::{Value, json};
 
@@ -60,22 +61,17 @@ pub fn next_status<'d>(
 impl Condition<'_> {
     /// Adds or replaces the condition in a status, which is an object.
     pub(crate) fn set(&self, status: &mut Value, generation: i64, now: &str) {
-        let truth = if self.is_true { "True" } else { "False" };
-        let mut conditions = list(&status["conditions"]).to_vec();
-        let index = conditions.iter().position(|old| old["type"] == self.kind);
-        let old = index.map(|index| &conditions[index]).filter(|old| old["status"] == truth);
         let new = json!({
             "type": self.kind,
-            "status": truth,
+            "status": ConditionStatus::from(self.is_true),
             "reason": self.reason,
             "message": self.message,
-            "lastTransitionTime": old.and_then(|old| old["lastTransitionTime"].as_str()).unwrap_or(now),
+            "lastTransitionTime": now,
             "observedGeneration": generation,
         });
-        match index {
-            Some(index) => conditions[index] = new,
-            None => conditions.push(new),
-        }
+
+        let mut conditions = list(&status["conditions"]).to_vec();
+        conditions::set(&mut conditions, new);
         status["conditions"] = conditions.into();
     }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use pontoon_scheduler::fnv::FnvMap;
 
 use crate::config_use;
 use crate::entry::CachedObject;
 use crate::key::Key;
-use crate::pod_state;
 use crate::relations::{self, Relation};
 
 type Keys = BTreeSet<Key>;
@@ -123,10 +123,10 @@ impl CacheIndexes {
     /// Updates what depends on the [`placement`] of a pod.
     fn update_placement(&mut self, key: &Key, entry: &CachedObject, update: IndexUpdate) {
         let Some(pod) = entry.get::<Pod>() else { return };
-        if let Some(node) = pod_state::node(pod) {
+        if let Some(node) = pod.node_name() {
             update_index(&mut self.pods_on, &node.to_owned(), key, update);
         }
-        if pod_state::is_finished(pod) {
+        if pod.is_finished() {
             let created = pod.metadata.creation_timestamp.as_ref().map_or(Timestamp::MIN, |t| t.0);
             let entry = (created, key.clone());
             match update {
@@ -139,7 +139,7 @@ impl CacheIndexes {
 
 /// The node of a pod, and whether the pod is finished. `None` for other objects.
 fn placement(entry: &CachedObject) -> Option<(Option<&str>, bool)> {
-    entry.get::<Pod>().map(|pod| (pod_state::node(pod), pod_state::is_finished(pod)))
+    entry.get::<Pod>().map(|pod| (pod.node_name(), pod.is_finished()))
 }
 
 /// Whether two states of an object are equal in all fields that the indexes contain, apart from the

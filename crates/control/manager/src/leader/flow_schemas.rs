@@ -7,6 +7,7 @@ use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::flowcontrol::v1::{FlowSchema, FlowSchemaCondition};
 use pontoon_apiserver::{Informer, ListOptions, Objects, TRAFFIC_PROTOCOL};
+use pontoon_model::conditions::{self, ConditionStatus};
 use pontoon_model::flow_control::{DANGLING, default_objects, reconcile};
 use pontoon_model::object::time;
 use pontoon_model::resource::{FLOW_SCHEMAS, PRIORITY_LEVEL_CONFIGURATIONS};
@@ -57,8 +58,7 @@ async fn reconcile_all(objects: &Objects) -> Result<(), Status> {
         if conditions.iter().any(is_same) {
             continue;
         }
-        conditions.retain(|own| own.type_ != DANGLING);
-        conditions.push(condition);
+        conditions::replace(conditions, condition);
         match objects.update_status_as(&schema).await {
             // That change brings another round.
             Err(status) if status.is_conflict() || status.is_not_found() => {}
@@ -69,13 +69,11 @@ async fn reconcile_all(objects: &Objects) -> Result<(), Status> {
 }
 
 fn dangling(level: &str, exists: bool) -> FlowSchemaCondition {
-    let (status, reason, finding) = match exists {
-        true => ("False", "Found", "exists"),
-        false => ("True", "NotFound", "does not exist"),
-    };
+    let (reason, finding) =
+        if exists { ("Found", "exists") } else { ("NotFound", "does not exist") };
     FlowSchemaCondition {
         type_: DANGLING.to_owned(),
-        status: Some(status.to_owned()),
+        status: Some(ConditionStatus::from(!exists).to_string()),
         reason: Some(reason.to_owned()),
         message: Some(format!("The PriorityLevelConfiguration {level:?} {finding}")),
         last_transition_time: Some(time(Timestamp::now())),

@@ -11,13 +11,13 @@ use futures::future::{FutureExt, select_ok};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_cache::Liveness;
-use pontoon_cache::node_state::is_recorded_lost;
 use pontoon_cluster::identity::node_dns_name;
 use pontoon_cluster::ports::NODE_PORT;
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::tls::{ALPN_HTTP1, Tls};
 use pontoon_gossip::{GossipMember, GossipStatus};
 use pontoon_model::names::ANNOTATION_VOLUMES_DIRECTORY;
+use pontoon_model::node_state::NodeExt;
 use pontoon_store::Read;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -184,11 +184,11 @@ fn nodes(leader: &Leader) -> Vec<NodeState> {
     let cache = leader.view.read();
     let state = |node: &std::sync::Arc<Node>| {
         let name = node.metadata.name.clone()?;
-        let conditions = node.status.iter().flat_map(|s| s.conditions.iter().flatten());
+        let conditions = node.conditions().iter();
         let annotations = node.metadata.annotations.as_ref();
         Some(NodeState {
             liveness: cache.liveness(&name),
-            is_recorded_lost: is_recorded_lost(node),
+            is_recorded_lost: node.is_recorded_lost(),
             reported_address: api_address(node),
             has_lease: annotations.is_some_and(|a| a.contains_key(ANNOTATION_VOLUMES_DIRECTORY)),
             heartbeat: conditions.filter_map(|c| Some(c.last_heartbeat_time.as_ref()?.0)).max(),

@@ -22,6 +22,7 @@ use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_cluster::users::check_user;
 use pontoon_model::certificate_request::{APPROVED, CLIENT_SIGNER, DENIED, FAILED};
+use pontoon_model::conditions::ConditionStatus;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::object::{Object, time};
 use pontoon_model::resource::CERTIFICATE_SIGNING_REQUESTS;
@@ -116,7 +117,7 @@ impl Signer {
             Ok(pem) => status.certificate = Some(ByteString(pem.into_bytes())),
             Err(why) => conditions.push(Condition {
                 type_: FAILED.to_owned(),
-                status: "True".to_owned(),
+                status: ConditionStatus::True.to_string(),
                 reason: Some("SignerValidationFailure".to_owned()),
                 message: Some(why),
                 last_update_time: Some(time(now)),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Secret;
 use pontoon_cache::CachedObject;
 use pontoon_metrics::series::Output;
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::quantity;
 use pontoon_routes::certificate::describe;
 use pontoon_routes::table::Certificate;
@@ -59,7 +60,7 @@ fn write_nodes(snapshot: &Snapshot, out: &mut Output<'_>) {
         }
     });
     nodes.family("status_condition", "The node's conditions.", |node, rows| {
-        for condition in node.status.iter().flat_map(|status| list(&status.conditions)) {
+        for condition in node.conditions() {
             rows.condition(&[("condition", &condition.type_)], "status", &condition.status);
         }
     });

@@ -4,11 +4,10 @@ use k8s_openapi::api::core::v1::{
     Container, ContainerState, ContainerStatus, Pod, ResourceRequirements,
 };
 use pontoon_metrics::series::Output;
+use pontoon_model::pod_state::{PodConditionType, PodExt, PodPhase};
 
 use super::Snapshot;
 use super::rows::{Kind, Rows, list, text};
-
-const PHASES: [&str; 5] = ["Pending", "Running", "Succeeded", "Failed", "Unknown"];
 
 pub(super) fn write(snapshot: &Snapshot, out: &mut Output<'_>) {
     let mut pods = Kind::new(out, "pod", &snapshot.pods);
@@ -37,13 +36,14 @@ fn write_pods(pods: &mut Kind<'_, '_, Pod>) {
     pods.owner();
     pods.time("start_time", |pod| pod.status.as_ref()?.start_time.as_ref());
     pods.family("status_phase", "The pod's phase.", |pod, rows| {
-        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-        rows.one_of(&[], "phase", &PHASES, phase.unwrap_or("Pending"));
+        rows.one_of(&[], "phase", &PodPhase::ALL.map(PodPhase::as_str), pod.phase().as_str());
     });
-    for (name, kind) in [("status_ready", "Ready"), ("status_scheduled", "PodScheduled")] {
+    for (name, kind) in [
+        ("status_ready", PodConditionType::Ready),
+        ("status_scheduled", PodConditionType::Scheduled),
+    ] {
         pods.family(name, "The status of this condition of the pod.", |pod, rows| {
-            let mut conditions = pod.status.iter().flat_map(|status| list(&status.conditions));
-            if let Some(condition) = conditions.find(|condition| condition.type_ == kind) {
+            if let Some(condition) = pod.condition(kind) {
                 rows.condition(&[], "condition", &condition.status);
             }
         });

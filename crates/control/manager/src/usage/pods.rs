@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_cluster::records::NodeRecord;
 use pontoon_metrics::usage::PodUsage;
 use pontoon_model::names::LABEL_DOCKER_CONTAINER;
+use pontoon_model::pod_state::{PodExt, PodPhase};
 
 use super::ClusterUsage;
 use super::pod_cache::{Fetched, Known, Slot};
@@ -42,8 +43,8 @@ impl ClusterUsage {
     fn known(&self, node: &str, now: Instant) -> Known {
         let sampled_at = self.table().sampled_at(node, now);
         let cache = self.view.read();
-        let phases = cache.pods_on(node).filter_map(|pod| pod.status.as_ref()?.phase.as_deref());
-        Known { sampled_at, running_pods: phases.filter(|phase| *phase == "Running").count() }
+        let running = cache.pods_on(node).filter(|pod| pod.phase() == PodPhase::Running);
+        Known { sampled_at, running_pods: running.count() }
     }
 
     /// Asks the node, unless the slot has a response, or another caller asks already.

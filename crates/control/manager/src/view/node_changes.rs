@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use pontoon_cache::node_state::is_recorded_lost;
 use pontoon_cache::{Cache, CacheChange, CachedObject};
 use pontoon_controllers::{gateway_routes, ingress};
 use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::{self, Resource};
 use tokio::sync::{broadcast, mpsc};
 
@@ -153,7 +153,7 @@ fn concerns_other_nodes(change: &CacheChange) -> bool {
         let boot_id = status.and_then(|status| Some(&status.node_info.as_ref()?.boot_id));
         let endpoint = status.map(|status| (&status.addresses, &status.daemon_endpoints));
         let ranges = spec.map(|spec| (&spec.pod_cidr, &spec.pod_cidrs));
-        Some((&node.metadata.uid, ranges, endpoint, boot_id, is_recorded_lost(node)))
+        Some((&node.metadata.uid, ranges, endpoint, boot_id, node.is_recorded_lost()))
     });
     old != new
 }

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use k8s_openapi::api::core::v1::{Container, ContainerPort, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::pod_state::PodExt;
 
 use super::Labels;
 use crate::services::PortProtocol;
@@ -45,9 +46,7 @@ pub(super) fn uses_host_network(pod: &Pod) -> bool {
 
 /// The address that belongs to the pod alone. That of a finished pod may be another one's by now.
 pub(super) fn own_address(pod: &Pod) -> Option<Ipv4Addr> {
-    let status = pod.status.as_ref().filter(|_| !uses_host_network(pod))?;
-    let is_finished = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
-    status.pod_ip.as_ref().filter(|_| !is_finished)?.parse().ok()
+    pod.address().filter(|_| !uses_host_network(pod) && !pod.is_finished())?.parse().ok()
 }
 
 /// The numbers of the ports with this name, in the pod's containers and sidecars.
