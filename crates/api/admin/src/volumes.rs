@@ -7,9 +7,9 @@ use futures::FutureExt;
 use http::{Method, Response, request};
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::{self, Body, RpcError};
-use pontoon_dirsync::{parse_pause, parse_rate};
 use pontoon_http::UrlQuery;
 use pontoon_volumes::{ClaimName, ReportStep, RestoreSource};
+use pontoon_volumes::{parse_pause, parse_rate};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 

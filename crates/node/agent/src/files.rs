@@ -4,11 +4,8 @@
 //! inside that directory, and nothing but regular files and directories is opened.
 
 mod changes;
-mod extract;
-pub(crate) mod look_up;
-mod pack;
+mod look_up;
 
-use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
@@ -17,17 +14,23 @@ use bytes::Bytes;
 use futures::Stream;
 use jiff::Timestamp;
 use pontoon_container::StoppedContainer;
+use pontoon_image::decompress;
+use pontoon_tree::{
+    Confinement, ExtractOptions, open_in, pack_container_files, read_text, unpack_into_container,
+};
+use rustix::fs::OFlags;
 use tokio::io::AsyncRead;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::io::SyncIoBridge;
 
-pub use changes::{ChangeKind, ChangedFile, file_changes, layer_size};
-pub use extract::ExtractOptions;
-use look_up::{ContainerPath, open_dir};
+pub use changes::{file_changes, layer_size};
+use look_up::ContainerPath;
 
 /// The size of the chunks in which an archive is sent, and how many wait for a slow client.
 const CHUNK: usize = 64 << 10;
 const CHUNKS_WAITING: usize = 8;
+/// The maximum size of an archive that is unpacked, as for the layers of images.
+const ARCHIVE_BYTES_MAX: u64 = 64 << 30;
 
 /// Where the files of a container are.
 #[derive(Clone, Debug)]
@@ -80,8 +83,7 @@ impl ContainerFiles {
         self.stream(move |root, begin| {
             let location = ContainerPath::find(root, &path)?;
             let mut archive = begin(location.stat(root)?)?;
-            pack::pack(&location.file, location.archive_name(), true, &mut archive)?;
-            archive.flush()
+            pack_container_files(location.file.as_fd(), location.archive_name(), true, &mut archive)
         })
         .await
     }
@@ -94,8 +96,7 @@ impl ContainerFiles {
         let (_, archive) = self
             .stream(move |root, begin| {
                 let mut archive = begin(ContainerPath::find(root, "/")?.stat(root)?)?;
-                pack::pack(&open_dir(root, "/")?, b"", false, &mut archive)?;
-                archive.flush()
+                pack_container_files(root, b"", false, &mut archive)
             })
             .await?;
         Ok(archive)
@@ -113,7 +114,12 @@ impl ContainerFiles {
         options: ExtractOptions,
     ) -> io::Result<()> {
         let archive = SyncIoBridge::new(archive);
-        self.run(move |root| extract::extract(root, &path, archive, &options)).await
+        self.run(move |root| {
+            // A missing directory is reported before the client's archive is read.
+            open_in(root, path.as_str(), OFlags::PATH | OFlags::DIRECTORY, Confinement::InRoot)?;
+            unpack_into_container(decompress(archive, ARCHIVE_BYTES_MAX)?, root, &path, options)
+        })
+        .await
     }
 
     /// Reads a small text file; empty if it is missing.
@@ -121,7 +127,7 @@ impl ContainerFiles {
     /// # Errors
     /// If the files cannot be mounted.
     pub async fn read_text(self, path: &'static str) -> io::Result<String> {
-        self.run(move |root| Ok(look_up::read_text(root, path))).await
+        self.run(move |root| Ok(read_text(root, path))).await
     }
 
     /// Runs `work` with the root directory, on a thread for blocking work.
@@ -205,11 +211,6 @@ impl Write for ChunkWriter {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// Opens a regular file of a container for reading.
-fn open_file(file: &impl AsFd) -> io::Result<File> {
-    File::open(look_up::path_of(file))
 }
 
 #[cfg(test)]

@@ -41,10 +41,7 @@ pub use container::docker::{container_hostname, docker_container_id};
 pub use container::template::TaskPlaceholders;
 pub use docker_root::DockerRoot;
 pub use ended_tasks::{EndedTaskLog, EndedTasks};
-pub use files::{
-    ChangeKind, ChangedFile, ContainerFiles, ExtractOptions, FileArchive, FileStat, file_changes,
-    layer_size,
-};
+pub use files::{ContainerFiles, FileArchive, FileStat, file_changes, layer_size};
 pub use images::ImageSource;
 pub use kept::ContainerDirectory;
 pub use local::{Bridge, BridgeEndpoint, LocalNetworking, follow_mirror};

@@ -9,6 +9,7 @@ mod save;
 use std::collections::HashMap;
 use std::io::{self, Read};
 
+use pontoon_tree::{TarEntryKind, TarReader};
 use serde::de::DeserializeOwned;
 
 use crate::compression::{Compression, MAGIC_BYTES, decompress};
@@ -19,7 +20,6 @@ use crate::manifest::{MAX_MANIFEST, Manifest};
 use crate::progress::{Phase, Progress};
 use crate::reference::ImageReference;
 use crate::store::{ExpectedBlob, NameAssignment, PinSession, ResolvedManifest, StoreState};
-use crate::tar_reader::{TarEntryKind, TarReader};
 
 pub(crate) use self::save::SavedArchive;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::sync::Arc;
 
+use pontoon_tree::TarReader;
 use serde::Serialize;
 
 use crate::archive::{empty_archive, stored_compression};
@@ -15,7 +16,6 @@ use crate::manifest::{MAX_CONFIG, Manifest, architecture};
 use crate::progress::{Phase, Progress};
 use crate::reference::ImageReference;
 use crate::store::{ExpectedBlob, NameAssignment, StoreState};
-use crate::tar_reader::TarReader;
 
 /// Stores the tar as a layer, checks that it is complete, and creates the image. Blocking.
 pub(crate) fn import(

@@ -20,8 +20,6 @@ mod registry;
 #[cfg(test)]
 mod samples;
 mod store;
-pub mod tar_reader;
-mod unpack;
 
 pub use compression::decompress;
 pub use config::{ImageConfig, ImageConfiguration, ImageHealthcheck};

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use pontoon_tree::DeviceNodes;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::SyncIoBridge;
 
@@ -27,7 +28,6 @@ use crate::peer::{BlobSource, Fetch};
 use crate::progress::Progress;
 use crate::reference::{DefaultRegistry, ImageReference};
 use crate::registry::{self, PushedImage, RegistryConfig, RemoteImage};
-use crate::unpack::DeviceNodes;
 
 pub(crate) use self::blobs::ExpectedBlob;
 pub(crate) use self::files::ImageStoreFiles;

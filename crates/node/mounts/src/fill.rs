@@ -13,17 +13,17 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use pontoon_container::StoppedContainer;
-use pontoon_dirsync::{CopyJob, FileTree, LocalSource, SourceUser, copy_tree};
 use pontoon_files::remove_tree;
+use pontoon_tree::{
+    Confinement, CopyJob, FileTree, LocalSource, SourceUser, copy_tree, open_in, path_of,
+};
 use rustix::fs::{
-    AtFlags, CWD, Dir, DirEntry, Gid, Mode, OFlags, RenameFlags, ResolveFlags, Uid, fchmod, fchown,
-    fstat, mkdirat, openat, renameat, renameat_with, statat,
+    AtFlags, CWD, Dir, DirEntry, Gid, Mode, OFlags, RenameFlags, Uid, fchmod, fchown, fstat,
+    mkdirat, openat, renameat, renameat_with, statat,
 };
 use rustix::io::Errno;
 use rustix::path::Arg;
 use tokio_util::sync::CancellationToken;
-
-use crate::look_up::{look_up, path_of};
 
 /// The directory for the copy. While it exists, the volume is new.
 const FILLING: &str = ".pontoon-filling";
@@ -96,8 +96,8 @@ impl NewVolume {
         filling: &OwnedFd,
         proceed: &mut dyn FnMut(u64) -> io::Result<()>,
     ) -> io::Result<Option<OwnedFd>> {
-        let flags = OFlags::PATH | OFlags::DIRECTORY;
-        let source = match look_up(image, self.target.as_str(), flags, ResolveFlags::empty()) {
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY;
+        let source = match open_in(image, self.target.as_str(), flags, Confinement::InRoot) {
             Err(Errno::NOENT | Errno::NOTDIR) => return Ok(None),
             source => source?,
         };
@@ -105,7 +105,7 @@ impl NewVolume {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(error) => return Err(error.into()),
         }
-        let tree = FileTree::open(&path_of(&source).join("."))?;
+        let tree = FileTree::new(source, Confinement::Strict);
         let directory = path_of(filling);
         let (copy, links) = (directory.join(COPY), directory.join(LINKS));
         let job = CopyJob { tree: &copy, scratch: &links, basis: None, is_quiesced: true };

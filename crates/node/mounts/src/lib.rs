@@ -3,7 +3,6 @@
 pub mod disk_usage;
 pub mod fill;
 pub mod host_mounts;
-mod look_up;
 mod named;
 pub mod ownership;
 mod sub_path;

@@ -9,12 +9,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, chmod, fstat, mkdirat, openat, openat2};
+use pontoon_tree::{Confinement, open_in, path_of};
+use rustix::fs::{FileType, Mode, OFlags, chmod, fstat, mkdirat, openat};
 use rustix::io::Errno;
 use rustix::mount::mount_bind_recursive;
 
 use crate::host_mounts::unmount_at;
-use crate::look_up::path_of;
 
 /// The permissions that earlier versions gave to all directories of a `subPath`.
 const OLD_MODE: u32 = 0o755;
@@ -78,11 +78,10 @@ fn open_below(root: &Path, path: &Path, upgraded: Option<SystemTime>) -> io::Res
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags | OFlags::DIRECTORY, Mode::empty())?;
     let mode = Mode::from_raw_mode(fstat(&root)?.st_mode);
-    let below = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
     let (mut found, mut prefix) = (root.try_clone()?, PathBuf::new());
     for name in path.iter().filter(|name| *name != ".") {
         prefix.push(name);
-        found = match openat2(&root, &prefix, flags, Mode::empty(), below) {
+        found = match open_in(&root, &prefix, flags, Confinement::Beneath) {
             Err(Errno::NOENT) => {
                 match mkdirat(&found, name, mode) {
                     // Another pod was faster.

@@ -11,15 +11,15 @@ use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::{Body, RpcError, full, json, lines, read_json};
-use pontoon_dirsync::{
-    FileRange, FileTree, LocalSource, TreeSource, VolumeCopy, WINDOW, decode, encode,
-    write_archive, write_item,
-};
 use pontoon_files::remove_tree;
 use pontoon_http::UrlQuery;
+use pontoon_tree::{
+    FileRange, FileTree, LocalSource, TreeSource, WINDOW, decode, encode, pack_volume, write_item,
+};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
+use crate::copy_rules::VolumeCopy;
 use crate::local::{LocalVolumes, TransferProgress};
 use crate::requests::{
     ArchiveRequest, ClaimName, FinishRequest, IncomingTree, PlaceRequest, RemoveRequest,
@@ -199,7 +199,7 @@ impl LocalVolumes {
         let tree = path.and_then(|path| FileTree::open(&path)).map_err(|e| self.explain(&e))?;
         Ok(write_response(move |writer| {
             let mut writer = LimitedWriter { writer, limit: Throttle::new(rate) };
-            let written = write_archive(&tree, &scratch, &mut writer);
+            let written = pack_volume(&tree, &scratch, &mut writer);
             // The cleanup deletes the rest later.
             drop(remove_tree(&scratch));
             written
@@ -257,7 +257,7 @@ impl LocalVolumes {
     }
 }
 
-/// Reads a body that `pontoon_dirsync` has encoded.
+/// Reads a body that `pontoon_tree` has encoded.
 async fn read_encoded<T: serde::de::DeserializeOwned>(body: Incoming) -> Result<T, RpcError> {
     let body = Limited::new(body, RANGES_BYTES_MAX).collect().await;
     let bytes = body.map_err(|e| RpcError::bad_request(format!("read the body: {e}")))?.to_bytes();

@@ -16,8 +16,8 @@ use pontoon_cluster::rpc::lines::JsonLines;
 use pontoon_cluster::rpc::{Body, RpcError, full, read_json};
 use pontoon_cluster::tags;
 use pontoon_cluster::tls::{ALPN_H2, allow_stalled_reader};
-use pontoon_dirsync::CopyTotals;
 use pontoon_store::Read;
+use pontoon_tree::CopyTotals;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

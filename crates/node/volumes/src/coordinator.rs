@@ -12,14 +12,15 @@ use pontoon_apiserver::{ListOptions, Objects, VOLUMES_PROTOCOL};
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tls::Tls;
-use pontoon_dirsync::{CopyPurpose, CopyTotals, SourceUser, VolumeCopy};
 use pontoon_gossip::GossipMember;
 use pontoon_manager::view::View;
 use pontoon_model::volumes::{claim_names, is_provisioned_here, only_node};
+use pontoon_tree::{CopyTotals, SourceUser};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use crate::copy_rules::{CopyPurpose, VolumeCopy};
 use crate::requests::{
     ClaimName, FinishRequest, IncomingTree, PauseRequest, RetireRequest, StoredTree, TicketRequest,
     TransferRequest, VolumeData,

@@ -12,11 +12,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use pontoon_container::quota;
-use pontoon_dirsync::{BasisTree, CopyPurpose, FileTree, VolumeCopy};
 use pontoon_files::{remove_tree, write_private};
+use pontoon_tree::{BasisTree, FileTree};
 use rustix::fs::{statvfs, syncfs};
 use uuid::Uuid;
 
+use crate::copy_rules::{CopyPurpose, VolumeCopy};
 use crate::requests::{ClaimName, IncomingTree, StoredTree, VolumeData};
 
 /// The description of a copy.
@@ -414,7 +415,7 @@ fn sync(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_dirsync::CopyTotals;
+    use pontoon_tree::CopyTotals;
 
     use super::*;
 

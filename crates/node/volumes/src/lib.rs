@@ -1,4 +1,4 @@
-//! The data of volumes: copies on other nodes, archives, and moves. `pontoon_dirsync` copies files.
+//! The data of volumes: copies on other nodes, archives, and moves. `pontoon_tree` copies files.
 //!
 //! Each node serves the trees on its disk, and copies trees from other nodes (`local`, `api`). A
 //! manager coordinates that (`coordinator`, `operations`), keeps the application stopped if
@@ -7,6 +7,7 @@
 mod api;
 mod client;
 mod coordinator;
+mod copy_rules;
 mod directories;
 mod hold;
 mod local;
@@ -20,6 +21,7 @@ mod stopping;
 mod stream;
 
 pub use coordinator::{ReportStep, VolumeCoordinator};
+pub use copy_rules::{CopyPurpose, CopySchedule, VolumeCopy, parse_pause, parse_rate};
 pub use local::LocalVolumes;
 pub use requests::{ClaimName, PREFIX};
 pub use restore::RestoreSource;

@@ -12,17 +12,18 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use pontoon_agent::{Agent, PausedPods};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_dirsync::{
-    BasisTree, CopyJob, CopyTotals, FileTree, LocalSource, SourceUser, TreeSource, VolumeCopy,
-    copy_tree, missing_bytes, unpack_archive,
-};
 use pontoon_distribution::Peers;
+use pontoon_tree::{
+    BasisTree, CopyJob, CopyTotals, FileTree, LocalSource, SourceUser, TreeSource, copy_tree,
+    missing_bytes, unpack_volume,
+};
 use rustix::fs::syncfs;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::copy_rules::VolumeCopy;
 use crate::directories::TreeDirectories;
 use crate::remote::RemoteSource;
 use crate::requests::{
@@ -276,7 +277,7 @@ impl LocalVolumes {
         let archive = pontoon_image::decompress(archive, ARCHIVE_BYTES_MAX)?;
         let (progress, mut limit) = (TransferProgress::default(), Throttle::new(None));
         let mut written = |bytes| self.account(bytes, &progress, &mut limit);
-        let totals = unpack_archive(archive, &partial.tree, &partial.scratch, &mut written)?;
+        let totals = unpack_volume(archive, &partial.tree, &partial.scratch, &mut written)?;
         syncfs(&disk)?;
         partial.mark_complete(operation)?;
         Ok(totals)

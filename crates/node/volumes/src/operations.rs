@@ -11,10 +11,10 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_apiserver::ListOptions;
 use pontoon_cluster::records::no_such_node;
 use pontoon_cluster::rpc::{Body, RpcError, full, read_json};
-use pontoon_dirsync::{CopyPurpose, CopySchedule, CopyTotals, SourceUser, VolumeCopy};
 use pontoon_http::percent;
 use pontoon_model::volumes::only_node;
 use pontoon_store::Read;
+use pontoon_tree::{CopyTotals, SourceUser};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -22,6 +22,7 @@ use crate::client::forward;
 use crate::coordinator::{
     ClaimedVolume, CopyOptions, ReportStep, TreeTransfer, VolumeCoordinator, new_operation,
 };
+use crate::copy_rules::{CopyPurpose, CopySchedule, VolumeCopy};
 use crate::hold::VolumeLocation;
 use crate::requests::{
     ArchiveRequest, ClaimName, IncomingTree, PlaceRequest, RemoveRequest, StoredTree,

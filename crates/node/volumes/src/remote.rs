@@ -10,8 +10,8 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use pontoon_cluster::rpc::{RpcError, full, read_json};
-use pontoon_dirsync::{BlockDigest, FileRange, ItemReader, TreeItems, TreeSource, decode, encode};
 use pontoon_distribution::Peers;
+use pontoon_tree::{BlockDigest, FileRange, ItemReader, TreeItems, TreeSource, decode, encode};
 use tokio::runtime::Handle;
 
 use crate::requests::PREFIX;

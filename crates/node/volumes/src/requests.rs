@@ -1,9 +1,11 @@
 //! The requests between managers and nodes about the data of volumes, in JSON. Those for the data
-//! itself are `pontoon_dirsync`'s.
+//! itself are `pontoon_tree`'s.
 
 use pontoon_cluster::rpc::RpcError;
-use pontoon_dirsync::{CopyTotals, SourceUser, VolumeCopy};
+use pontoon_tree::{CopyTotals, SourceUser};
 use serde::{Deserialize, Serialize};
+
+use crate::copy_rules::VolumeCopy;
 
 /// The path prefix of these requests in the node API.
 pub const PREFIX: &str = "/volumes/";

@@ -7,13 +7,14 @@ use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::fencing::is_out_of_service;
 use pontoon_controllers::volumes::why_pods_avoid;
-use pontoon_dirsync::{CopyPurpose, SourceUser, VolumeCopy};
 use pontoon_model::names::TAINT_OUT_OF_SERVICE;
+use pontoon_tree::SourceUser;
 use serde_json::{Value, json};
 
 use crate::coordinator::{
     ClaimedVolume, ReportStep, TreeTransfer, VolumeCoordinator, new_operation,
 };
+use crate::copy_rules::{CopyPurpose, VolumeCopy};
 use crate::hold::VolumeLocation;
 use crate::requests::{ClaimName, IncomingTree, StoredTree, StoredVolumes};
 use crate::sets;
@@ -280,7 +281,7 @@ mod tests {
             let copy = json!({
                 "name": hour.to_string(), "namespace": "n", "claim": claim, "set": [other],
                 "purpose": "schedule", "source": "a", "created": format!("2020-01-01T0{hour}:00:00Z"),
-                "consistent": true, "totals": pontoon_dirsync::CopyTotals::default(),
+                "consistent": true, "totals": pontoon_tree::CopyTotals::default(),
             });
             serde_json::from_value(copy).unwrap()
         };

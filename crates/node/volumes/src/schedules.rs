@@ -11,10 +11,6 @@ use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVo
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::EventType;
 use pontoon_controllers::volumes::why_pods_avoid;
-use pontoon_dirsync::{
-    CopyChange, CopyPurpose, CopySchedule, CopyTarget, KeptCopies, VolumeCopy, choose_targets,
-    is_due, review_copies,
-};
 use pontoon_manager::events::{EventDetails, Recorder};
 use pontoon_model::volumes::hold;
 use pontoon_store::Leadership;
@@ -23,6 +19,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::coordinator::{ClaimedVolume, CopyOptions, VolumeCoordinator, location};
+use crate::copy_rules::{
+    CopyChange, CopyPurpose, CopySchedule, CopyTarget, KeptCopies, VolumeCopy, choose_targets,
+    is_due, review_copies,
+};
 use crate::hold::{end_expired, held_volumes};
 use crate::requests::{ClaimName, StoredVolumes, VolumeData};
 use crate::sets;

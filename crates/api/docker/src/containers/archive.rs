@@ -12,8 +12,8 @@ use http::{HeaderValue, Method, Response, StatusCode};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use pontoon_agent::{
-    ChangeKind, ContainerFiles, ContainerKey, ExtractOptions, FileArchive, FileStat, Mount,
-    MountKind, Rootfs, StoppedContainer, file_changes,
+    ContainerFiles, ContainerKey, FileArchive, FileStat, Mount, MountKind, Rootfs,
+    StoppedContainer, file_changes,
 };
 use pontoon_backoff::Schedule;
 use pontoon_docker_types::call::{Body, DockerCall};
@@ -23,6 +23,7 @@ use pontoon_docker_types::{engine, respond};
 use pontoon_model::volumes::absolute_path;
 use pontoon_mounts::NamedVolumes;
 use pontoon_mounts::fill::fill_volumes;
+use pontoon_tree::{ChangeKind, ExtractOptions};
 use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::io::StreamReader;

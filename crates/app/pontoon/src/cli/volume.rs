@@ -89,10 +89,10 @@ pub(crate) enum VolumeCommand {
 }
 
 fn pause(text: &str) -> Result<String, String> {
-    pontoon_dirsync::parse_pause(text).map(|_| text.to_owned())
+    pontoon_volumes::parse_pause(text).map(|_| text.to_owned())
 }
 
 /// A number of bytes a second.
 fn rate(text: &str) -> Result<String, String> {
-    pontoon_dirsync::parse_rate(text).map(|_| text.to_owned())
+    pontoon_volumes::parse_rate(text).map(|_| text.to_owned())
 }

@@ -4,13 +4,10 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
 
-use pontoon_image::tar_reader::{TarEntryKind, TarReader};
-use rustix::fs::{Mode, OFlags};
+use pontoon_tree::{ChangeKind, TarEntryKind, TarReader};
+use rustix::fs::Mode;
 use tempfile::TempDir;
 
-use super::extract::extract;
-use super::look_up::{ContainerPath, read_text};
-use super::pack::{is_virtual_mount, pack};
 use super::*;
 
 /// A root directory, beside which is a file that nobody may reach.
@@ -40,12 +37,12 @@ impl TestRoot {
     fn pack(&self, path: &str) -> Vec<u8> {
         let found = ContainerPath::find(self.fd.as_fd(), path).unwrap();
         let mut archive = Vec::new();
-        pack(&found.file, found.archive_name(), true, &mut archive).unwrap();
+        pack_container_files(found.file.as_fd(), found.archive_name(), true, &mut archive).unwrap();
         archive
     }
 
     fn extract(&self, path: &str, archive: &[u8], options: ExtractOptions) -> io::Result<()> {
-        extract(self.fd.as_fd(), path, archive, &options)
+        unpack_into_container(archive, self.fd.as_fd(), path, options)
     }
 }
 
@@ -97,7 +94,7 @@ fn archives_have_the_names_that_clients_expect() {
         assert_eq!(paths(&root.pack(path)), expected, "{path}");
     }
     let mut whole = Vec::new();
-    pack(&root.fd, b"", true, &mut whole).unwrap();
+    pack_container_files(root.fd.as_fd(), b"", true, &mut whole).unwrap();
     assert_eq!(paths(&whole), "d/ link d/e/ d/e/f");
 }
 
@@ -178,16 +175,6 @@ fn devices_and_other_kinds_are_refused() {
         TarReader::new(&device[..], 1).next_entry().unwrap().unwrap().kind,
         TarEntryKind::Block { .. }
     ));
-}
-
-#[test]
-fn the_content_of_proc_is_packed_only_if_it_is_asked_for() {
-    let flags = OFlags::PATH | OFlags::DIRECTORY;
-    let parent = rustix::fs::open("/", flags, Mode::empty()).unwrap();
-    let proc = rustix::fs::open("/proc", flags, Mode::empty()).unwrap();
-    let below = rustix::fs::open("/proc/self", flags, Mode::empty()).unwrap();
-    assert!(is_virtual_mount(&parent, &proc).unwrap());
-    assert!(!is_virtual_mount(&proc, &below).unwrap());
 }
 
 #[tokio::test]

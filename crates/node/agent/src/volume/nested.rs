@@ -9,9 +9,9 @@ use std::time::SystemTime;
 use k8s_openapi::api::core::v1::{Pod, VolumeMount};
 use pontoon_container::resolve_targets;
 use pontoon_model::volumes::absolute_path;
-use rustix::fs::{Mode, OFlags, ResolveFlags};
+use pontoon_tree::{Confinement, open_in, path_of};
+use rustix::fs::{Mode, OFlags};
 
-use crate::files::look_up::{look_up, path_of};
 use crate::pod::spec::{containers, ephemeral_containers, init_containers};
 
 /// The files that are mounted in every container.
@@ -97,7 +97,7 @@ pub(crate) fn hidden_files(
 /// upgrade.
 fn has_old_content(volume: &Path, path: &Path, upgraded: SystemTime) -> bool {
     let root = rustix::fs::open(volume, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
-    let found = root.and_then(|root| look_up(root, path, OFlags::PATH, ResolveFlags::empty()));
+    let found = root.and_then(|root| open_in(root, path, OFlags::PATH, Confinement::InRoot));
     let created = |found: &OwnedFd| fs::metadata(path_of(found))?.created();
     let found = found.ok().filter(|found| !created(found).is_ok_and(|at| at > upgraded));
     found.is_some_and(|found| match fs::read_dir(path_of(&found)) {

@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::path::PathBuf;
 
 use pontoon_files::remove_tree;
+use pontoon_tree::{DeviceNodes, TarReader, UnpackError, unpack_layer};
 use serde::{Deserialize, Serialize};
 
 use super::files::{ImageStoreFiles, Temporary};
@@ -15,8 +16,6 @@ use crate::error::{ImageError, Result};
 use crate::headroom::{Meter, Metered};
 use crate::manifest::ChainLayer;
 use crate::progress::{Phase, Progress};
-use crate::tar_reader::TarReader;
-use crate::unpack::{self, DeviceNodes};
 
 /// Size limits for untrusted content.
 #[derive(Debug, Clone, Copy)]
@@ -121,18 +120,17 @@ impl LayerUnpacker<'_> {
             }
             Err(error) => return Err(ImageError::io("open", path)(error)),
         };
-        let unpack_error = |error: unpack::UnpackError| ImageError::Unpack {
+        let unpack_error = |error: UnpackError| ImageError::Unpack {
             layer: *digest,
             entry: error.entry,
             reason: error.source.to_string(),
         };
-        let read_error =
-            |source| unpack_error(unpack::UnpackError { entry: String::new(), source });
+        let read_error = |source| unpack_error(UnpackError { entry: String::new(), source });
         let reader = ProgressReader { inner: blob, layer, read: 0, progress: self.progress };
         let plain = decompress(reader, self.limits.bytes).map_err(read_error)?;
         let plain = Metered(plain, Meter::new(root));
         let mut tar = TarReader::new(HashingStream::new(plain), self.limits.entries);
-        let size = unpack::unpack(&mut tar, root, lower, self.devices).map_err(unpack_error)?;
+        let size = unpack_layer(&mut tar, root, lower, self.devices).map_err(unpack_error)?;
         let (_, actual, _) = tar.drain().map_err(read_error)?.finish();
         if actual != layer.diff {
             let what = "a layer's content";

@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::ops::Range;
+use std::time::{SystemTime, UNIX_EPOCH};
 use std::vec;
 
 use rustix::fs::OFlags;
@@ -11,9 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::blocks::BlockDigest;
 use crate::content::{CHUNK, ContentFrame, digests, next_data, read_at};
-use crate::entry::TreeItem;
-use crate::tree::FileTree;
-use crate::walker::TreeWalker;
+use crate::entry::{EntryKind, TreeEntry, TreeItem};
+use crate::root::FileTree;
+use crate::walker::{TreeWalker, Visit, Walk};
+
+/// A file that was changed so recently may change again without a new modification time. The clock
+/// of file systems is coarse, and writes through `mmap` update the time only when they make a clean
+/// page dirty. By default the kernel writes dirty pages back after 35 seconds at most.
+const RECENT_SECONDS: i64 = 60;
 
 /// A part of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +70,26 @@ impl SourceUser {
     pub fn is_quiesced(self) -> bool {
         self != Self::Running
     }
+
+    /// Shifts the modification time of a file that was changed recently by a nanosecond or two. The
+    /// next copy then finds another time, and reads the file again. Running and paused applications
+    /// have different shifts, because a copy that is made during the pause must also read again
+    /// what was copied just before it.
+    fn mark_recent(self, mut entry: TreeEntry) -> TreeEntry {
+        let mark = match self {
+            Self::Running => 1,
+            Self::Paused => 2,
+            Self::Stopped => return entry,
+        };
+
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        let is_recent = entry.mtime.0 >= now.saturating_sub(RECENT_SECONDS);
+        if is_recent && matches!(entry.kind, EntryKind::File { .. }) {
+            entry.mtime.1 ^= mark;
+        }
+        entry
+    }
 }
 
 /// A tree on this node.
@@ -75,7 +101,14 @@ pub struct LocalSource {
 
 impl TreeSource for LocalSource {
     fn items(&mut self) -> io::Result<TreeItems> {
-        Ok(Box::new(TreeWalker::new(self.tree.clone(), self.user)))
+        let user = self.user;
+        let walk = Walk::Volume { is_quiesced: user.is_quiesced() };
+        Ok(Box::new(TreeWalker::new(self.tree.clone(), walk).map(move |visit| {
+            visit.map(|visit| match visit {
+                Visit::Entry(entry, _) => TreeItem::Entry(user.mark_recent(entry)),
+                Visit::End(entry) => TreeItem::End(entry),
+            })
+        })))
     }
 
     fn read(&mut self, ranges: Vec<FileRange>) -> io::Result<Box<dyn Read + Send>> {

@@ -52,9 +52,20 @@ pub enum TreeItem {
     End(TreeEntry),
 }
 
+/// The totals of a copy, or of an unpacked archive.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CopyTotals {
+    pub files: u64,
+    /// Without holes.
+    pub bytes: u64,
+    /// Whether it has files with several hard links.
+    pub has_hard_links: bool,
+}
+
 /// What a copy does to get an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EntryAction {
+pub(crate) enum EntryAction {
     /// The copy has the entry already.
     Keep,
     /// Only the owner, mode or extended attributes differ.
@@ -63,6 +74,13 @@ pub enum EntryAction {
     UpdateBlocks,
     /// Creates the entry, in place of another one if necessary.
     Create,
+}
+
+impl InodeId {
+    /// The name under which a scratch directory remembers the inode.
+    pub(crate) fn file_name(self) -> Vec<u8> {
+        format!("{:x}-{:x}", self.device, self.number).into_bytes()
+    }
 }
 
 impl TreeItem {
@@ -107,8 +125,7 @@ impl TreeEntry {
 }
 
 /// What a copy that has `present` under this path does to get the entry `wanted`.
-#[must_use]
-pub fn action(wanted: &TreeEntry, present: Option<&TreeEntry>) -> EntryAction {
+pub(crate) fn action(wanted: &TreeEntry, present: Option<&TreeEntry>) -> EntryAction {
     let Some(present) = present else { return EntryAction::Create };
     if let (EntryKind::File { size }, EntryKind::File { size: present_size }) =
         (&wanted.kind, &present.kind)
@@ -136,6 +153,11 @@ pub(crate) fn split_path(path: &[u8]) -> (&[u8], &[u8]) {
         None if path.is_empty() => (b"", b"."),
         None => (b"", path),
     }
+}
+
+/// The path of an entry of a directory.
+pub(crate) fn join(directory: &[u8], name: &[u8]) -> Vec<u8> {
+    if directory.is_empty() { name.to_vec() } else { [directory, b"/", name].concat() }
 }
 
 #[cfg(test)]

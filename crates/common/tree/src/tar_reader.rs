@@ -10,6 +10,7 @@ use std::ops::Range;
 use tar::{EntryType, Header};
 
 use self::sparse::{SparseMap, SparseSegment};
+use crate::error::invalid;
 
 const BLOCK: usize = 512;
 /// Fields of a header block.
@@ -450,10 +451,6 @@ fn until_nul(mut bytes: Vec<u8>) -> Vec<u8> {
         bytes.truncate(end);
     }
     bytes
-}
-
-fn invalid(reason: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
 fn not_a_tar() -> io::Error {

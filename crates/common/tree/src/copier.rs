@@ -8,14 +8,16 @@ use std::path::Path;
 
 use pontoon_files::remove_tree;
 use rustix::fs::{AtFlags, OFlags, linkat};
-use serde::{Deserialize, Serialize};
 
+use crate::attributes::Attributes;
 use crate::blocks::{WINDOW, differing_ranges};
 use crate::content::{clear, clone_content, digests, receive_range, share_blocks};
-use crate::entry::{EntryAction, EntryKind, InodeId, TreeEntry, TreeItem, action, split_path};
+use crate::entry::{
+    CopyTotals, EntryAction, EntryKind, InodeId, TreeEntry, TreeItem, action, split_path,
+};
+use crate::error::{changed_error, in_entry};
+use crate::root::FileTree;
 use crate::source::{FileRange, TreeSource};
-use crate::tree::FileTree;
-use crate::walker::{changed_error, in_entry};
 use crate::writer::TreeWriter;
 
 /// The maximum number of files in one request, and of their bytes, including extended attributes.
@@ -50,17 +52,6 @@ pub struct BasisTree {
     pub has_hard_links: bool,
 }
 
-/// The totals of a copy.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct CopyTotals {
-    pub files: u64,
-    /// Without holes.
-    pub bytes: u64,
-    /// Whether it has files with several hard links.
-    pub has_hard_links: bool,
-}
-
 /// Makes `job.tree` equal to the source. `written` is called with the number of bytes after each
 /// write, and with zero while there is nothing to write; its error ends the copy. What was copied
 /// until then stays, and the next call continues.
@@ -80,7 +71,7 @@ pub fn copy_tree(
     let items = source.items()?;
     let mut copier = TreeCopier {
         source,
-        target: TreeWriter::open(job.tree)?,
+        target: TreeWriter::new(FileTree::open(job.tree)?, Attributes::Volume),
         links: FileTree::open(job.scratch)?,
         basis: job.basis.as_ref(),
         is_quiesced: job.is_quiesced,
@@ -195,7 +186,7 @@ impl TreeCopier<'_> {
     /// Whether a file with this inode was copied or queued before.
     fn is_known(&self, inode: InodeId) -> io::Result<bool> {
         let is_queued = self.queued_inodes.contains(&inode);
-        Ok(is_queued || self.links.entry(&link_name(inode))?.is_some())
+        Ok(is_queued || self.links.entry(&inode.file_name())?.is_some())
     }
 
     /// Copies an entry, or queues it. It is the first one with its inode.
@@ -250,8 +241,7 @@ impl TreeCopier<'_> {
         let Some(from) = basis.tree.open_file(&entry.path, OFlags::RDONLY)? else {
             return Ok(false);
         };
-        self.target.create(entry)?;
-        let to = self.target.open_file(&entry.path)?;
+        let to = self.target.create_file(&entry.path)?;
         clone_content(&from, &to, self.written)?;
         drop(to);
         if is_same {
@@ -272,10 +262,10 @@ impl TreeCopier<'_> {
             return Ok(false);
         }
         let (parent, name) = split_path(&entry.path);
-        let parent = basis.tree.open_directory(parent)?;
+        let parent = basis.tree.find_directory(parent)?;
         // Two files that were one in the earlier copy must not become one again.
         if let Some(inode) = old.linked_inode.filter(|_| basis.has_hard_links) {
-            let mark = [&b"basis-"[..], &link_name(inode)].concat();
+            let mark = [&b"basis-"[..], &inode.file_name()].concat();
             let marked = linkat(&parent, name, self.links.root(), &mark, AtFlags::empty());
             if marked.is_err() {
                 return Ok(false);
@@ -290,11 +280,10 @@ impl TreeCopier<'_> {
     fn own_file(&mut self, path: &[u8]) -> io::Result<File> {
         let file = self.target.open_file(path)?;
         let present = self.target.entry(path)?;
-        let Some(present) = present.filter(|present| present.linked_inode.is_some()) else {
+        if present.is_none_or(|present| present.linked_inode.is_none()) {
             return Ok(file);
-        };
-        self.target.create(&present)?;
-        let own = self.target.open_file(path)?;
+        }
+        let own = self.target.create_file(path)?;
         clone_content(&file, &own, self.written)?;
         Ok(own)
     }
@@ -374,8 +363,7 @@ impl TreeCopier<'_> {
     }
 
     fn receive(&mut self, entry: &TreeEntry, size: u64, stream: &mut dyn Read) -> io::Result<()> {
-        self.target.create(entry)?;
-        let file = self.target.open_file(&entry.path)?;
+        let file = self.target.create_file(&entry.path)?;
         file.set_len(size)?;
         if !receive_range(&file, &(0..size), stream, self.written)? {
             return self.forget(entry);
@@ -394,7 +382,7 @@ impl TreeCopier<'_> {
 
     /// Links a file to the first one with the same inode.
     fn link(&mut self, entry: &TreeEntry, inode: InodeId) -> io::Result<()> {
-        let name = link_name(inode);
+        let name = inode.file_name();
         let Some(first) = self.links.entry(&name)? else { return self.forget(entry) };
         let present = self.target.entry(&entry.path)?;
         let is_linked = present.is_some_and(|present| present.linked_inode == first.linked_inode);
@@ -410,12 +398,10 @@ impl TreeCopier<'_> {
     /// Lets further links to the entry's inode find it.
     fn register(&mut self, entry: &TreeEntry) -> io::Result<()> {
         match entry.linked_inode {
-            Some(inode) => self.target.link_into(&entry.path, self.links.root(), &link_name(inode)),
+            Some(inode) => {
+                self.target.link_into(&entry.path, self.links.root(), &inode.file_name())
+            }
             None => Ok(()),
         }
     }
-}
-
-fn link_name(inode: InodeId) -> Vec<u8> {
-    format!("{:x}-{:x}", inode.device, inode.number).into_bytes()
 }

@@ -4,9 +4,8 @@ use std::cmp::Reverse;
 use std::str::FromStr;
 
 use jiff::{SignedDuration, Timestamp};
+use pontoon_tree::CopyTotals;
 use serde::{Deserialize, Serialize};
-
-use crate::copier::CopyTotals;
 
 /// How long a copy is kept that no schedule needs any more, such as the copy of a deleted claim's
 /// volume. Also applies to the former data of a volume.
@@ -190,7 +189,7 @@ impl VolumeCopy {
 
 /// A node that could have copies of a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CopyTarget {
+pub(crate) struct CopyTarget {
     pub node: String,
     /// Whether the pods of the volume could start there.
     pub can_run_pods: bool,
@@ -202,7 +201,7 @@ pub struct CopyTarget {
 /// Chooses the nodes that get copies: first those on which the pods could start, then those with
 /// the newest copies, to which only differences are transferred, then those with most free space.
 #[must_use]
-pub fn choose_targets(schedule: &CopySchedule, mut nodes: Vec<CopyTarget>) -> Vec<String> {
+pub(crate) fn choose_targets(schedule: &CopySchedule, mut nodes: Vec<CopyTarget>) -> Vec<String> {
     nodes.sort_by(|a, b| {
         let rank = |node: &CopyTarget| Reverse((node.can_run_pods, node.newest, node.free_bytes));
         rank(a).cmp(&rank(b)).then_with(|| a.node.cmp(&b.node))
@@ -212,13 +211,13 @@ pub fn choose_targets(schedule: &CopySchedule, mut nodes: Vec<CopyTarget>) -> Ve
 
 /// Whether a node needs a new copy. `newest` is when its last one was made.
 #[must_use]
-pub fn is_due(schedule: &CopySchedule, newest: Option<Timestamp>, now: Timestamp) -> bool {
+pub(crate) fn is_due(schedule: &CopySchedule, newest: Option<Timestamp>, now: Timestamp) -> bool {
     newest.is_none_or(|newest| now.duration_since(newest) >= schedule.every)
 }
 
 /// What a node does with one of its copies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CopyChange {
+pub(crate) enum CopyChange {
     /// Deletes the copy of this name.
     Remove(String),
     /// Writes the copy's description again, with another time of expiry.
@@ -227,7 +226,7 @@ pub enum CopyChange {
 
 /// The copies that the schedule of a claim keeps on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeptCopies<'a> {
+pub(crate) struct KeptCopies<'a> {
     /// The name of the PersistentVolume that the claim has now.
     pub volume: &'a str,
     pub count: usize,
@@ -239,7 +238,7 @@ pub struct KeptCopies<'a> {
 /// of a new claim with its name do not replace them. Copies expire by `expiry_time`, which lags
 /// behind `now` while the clock is in doubt.
 #[must_use]
-pub fn review_copies(
+pub(crate) fn review_copies(
     copies: &[VolumeCopy],
     kept: Option<KeptCopies<'_>>,
     now: Timestamp,

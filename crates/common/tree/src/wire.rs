@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::entry::TreeItem;
+use crate::error::invalid;
 
 /// The largest encoded item: path, symlink and extended attributes.
 const ITEM_BYTES_MAX: u32 = 1 << 20;
@@ -87,10 +88,6 @@ impl<R: Read> Iterator for ItemReader<R> {
         self.has_ended = !matches!(item, Some(Ok(_)));
         item
     }
-}
-
-fn invalid(problem: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, problem)
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ impl Layer {
     ) -> Result<u64, UnpackError> {
         fs::create_dir(root).unwrap();
         let bytes = self.0.into_inner().unwrap();
-        unpack(&mut TarReader::new(&bytes[..], 1000), root, lower, devices)
+        unpack_layer(&mut TarReader::new(&bytes[..], 1000), root, lower, devices)
     }
 }
 
@@ -369,12 +369,12 @@ fn an_opaque_root_hides_the_layers_below() {
 #[test]
 fn a_directory_is_made_opaque_in_a_user_namespace() {
     if !pontoon_test_support::in_user_namespace(
-        "unpack::tests::a_directory_is_made_opaque_in_a_user_namespace",
+        "unpack::layer::tests::a_directory_is_made_opaque_in_a_user_namespace",
     ) {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    attributes::set_opaque(File::open(dir.path()).unwrap()).unwrap();
+    set_opaque(fs::File::open(dir.path()).unwrap()).unwrap();
     let mut value = [0; 1];
     rustix::fs::getxattr(dir.path(), "user.overlay.opaque", &mut value).unwrap();
     assert_eq!(&value, b"y");

@@ -1,5 +1,7 @@
 //! Copies of random trees equal them, however they are made.
 
+mod archives;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File, FileTimes};
 use std::io;
@@ -12,8 +14,10 @@ use proptest::sample::select;
 use rustix::fs::OFlags;
 
 use super::*;
+use crate::attributes::Attributes;
 use crate::blocks::BLOCK;
 use crate::content::read_at;
+use crate::entry::{EntryAction, action};
 use crate::writer::TreeWriter;
 
 /// The paths that the changes are about. Some are below others.
@@ -176,8 +180,8 @@ proptest::proptest! {
             fs::create_dir(path(name)).unwrap();
         }
         let mut archive = Vec::new();
-        write_archive(&FileTree::open(&source).unwrap(), &path("links"), &mut archive).unwrap();
-        unpack_archive(&archive[..], &unpacked, &path("directories"), &mut |_| Ok(())).unwrap();
+        pack_volume(&FileTree::open(&source).unwrap(), &path("links"), &mut archive).unwrap();
+        unpack_volume(&archive[..], &unpacked, &path("directories"), &mut |_| Ok(())).unwrap();
         assert_eq!(describe(&unpacked), second_state);
     }
 }
@@ -231,13 +235,13 @@ fn a_truncated_archive_is_never_complete() {
     fs::write(path("source").join("file"), "content").unwrap();
     let mut archive = Vec::new();
     let tree = FileTree::open(&path("source")).unwrap();
-    write_archive(&tree, &path("links"), &mut archive).unwrap();
+    pack_volume(&tree, &path("links"), &mut archive).unwrap();
     // The end mark has two blocks, of which one is enough.
     for cut in (0..archive.len() - 512).step_by(256) {
         let (target, scratch) = (path(&format!("{cut}")), path(&format!("{cut}.scratch")));
         fs::create_dir(&target).unwrap();
         fs::create_dir(&scratch).unwrap();
-        let unpacked = unpack_archive(&archive[..cut], &target, &scratch, &mut |_| Ok(()));
+        let unpacked = unpack_volume(&archive[..cut], &target, &scratch, &mut |_| Ok(()));
         assert!(unpacked.is_err(), "cut at {cut}");
     }
 }
@@ -269,11 +273,10 @@ fn what_replaces_a_new_entry_is_not_written() {
     fs::write(&outside, "").unwrap();
     fs::set_permissions(&outside, fs::Permissions::from_mode(0o600)).unwrap();
     symlink(&outside, tree.join("file")).unwrap();
-    let mut target = TreeWriter::open(&tree).unwrap();
+    let mut target = TreeWriter::new(FileTree::open(&tree).unwrap(), Attributes::Volume);
     let link = target.entry(b"file").unwrap().unwrap();
     let file = TreeEntry { kind: EntryKind::File { size: 0 }, mode: 0o4777, ..link };
-    // Whether this is an error depends on the kernel.
-    drop(target.set_attributes(&file));
+    assert!(target.set_attributes(&file).is_err());
     assert_eq!(fs::metadata(&outside).unwrap().permissions().mode() & 0o7777, 0o600);
     target.create(&TreeEntry { kind: EntryKind::Fifo, ..file }).unwrap();
     assert!(target.open_file(b"file").is_err());

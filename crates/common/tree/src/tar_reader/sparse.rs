@@ -7,7 +7,8 @@ use std::io::{self, Read};
 
 use tar::{GnuExtSparseHeader, GnuSparseHeader, Header};
 
-use super::{BLOCK, invalid};
+use super::BLOCK;
+use crate::error::invalid;
 
 /// The largest apparent size of a sparse file. Holes take no space.
 const MAX_SIZE: u64 = 8 << 40;

@@ -1,0 +1,130 @@
+//! Overlayfs's whiteouts and opaque directories, and the difference that a layer makes.
+
+use std::collections::HashSet;
+use std::ffi::OsStr;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FileType, Mode, Stat, XattrFlags, fsetxattr, getxattr, lstat, mknodat};
+use rustix::io::Errno;
+
+use crate::entry::{EntryKind, split_path};
+use crate::root::{FileTree, path_of};
+use crate::walker::{TreeWalker, Visit, Walk};
+use crate::writer::is_directory;
+
+const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
+/// The same in a user namespace, where overlayfs is mounted with `userxattr`.
+const USER_OPAQUE_XATTR: &str = "user.overlay.opaque";
+const WHITEOUT: EntryKind = EntryKind::CharDevice { major: 0, minor: 0 };
+
+/// How a path differs from the layers below.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ChangeKind {
+    Modified,
+    Added,
+    Deleted,
+}
+
+/// A path that differs from the layers below.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ChangedFile {
+    /// Absolute in the merged tree.
+    pub path: PathBuf,
+    pub kind: ChangeKind,
+}
+
+/// What the layer `upper` changes in the layers `lower` (lowest first), sorted. A container may
+/// write to `upper` meanwhile. A layer that does not exist changes nothing.
+///
+/// # Errors
+/// If the layer cannot be read.
+pub fn layer_changes(upper: &Path, lower: &[PathBuf]) -> io::Result<Vec<ChangedFile>> {
+    let upper = match FileTree::open(upper) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        upper => upper?,
+    };
+
+    let mut changes = Vec::new();
+    // The directories in which nothing of the lower layers is visible: they are new or opaque.
+    let mut hiding = HashSet::new();
+    for visit in TreeWalker::new(upper, Walk::Container) {
+        let Visit::Entry(entry, handle) = visit? else { continue };
+        let path = Path::new(OsStr::from_bytes(&entry.path));
+        let is_hidden = hiding.contains(split_path(&entry.path).0);
+        let before = if is_hidden { None } else { find_in_layers(lower, path) };
+
+        if entry.kind == EntryKind::Directory {
+            if before.is_none() || handle.is_some_and(|handle| is_opaque(&path_of(&handle))) {
+                hiding.insert(entry.path.clone());
+            }
+            // The layer also has the unchanged parent directories of changed files.
+            let time = |stat: Stat| (stat.st_mtime, u32::try_from(stat.st_mtime_nsec).unwrap_or(0));
+            if before.filter(is_directory).map(time) == Some(entry.mtime) {
+                continue;
+            }
+        }
+
+        let kind = match before {
+            _ if entry.kind == WHITEOUT => ChangeKind::Deleted,
+            Some(_) => ChangeKind::Modified,
+            None => ChangeKind::Added,
+        };
+        changes.push(ChangedFile { path: Path::new("/").join(path), kind });
+    }
+    changes.sort();
+    Ok(changes)
+}
+
+/// Finds the file that the merged layers have at this path: that of the topmost layer with the
+/// path. Nothing writes to these layers, and their symlinks are not followed.
+fn find_in_layers(layers: &[PathBuf], path: &Path) -> Option<Stat> {
+    for layer in layers.iter().rev() {
+        let mut place = layer.clone();
+        let mut hides_lower_layers = false;
+        let mut names = path.iter().peekable();
+        while let Some(name) = names.next() {
+            place.push(name);
+            let Ok(stat) = lstat(&place) else { break };
+            // The path ends here if this layer has deleted it, or has a file in place of a parent.
+            if is_whiteout(&stat) || (names.peek().is_some() && !is_directory(&stat)) {
+                return None;
+            }
+            if names.peek().is_none() {
+                return Some(stat);
+            }
+            hides_lower_layers |= is_opaque(&place);
+        }
+        if hides_lower_layers {
+            return None;
+        }
+    }
+    None
+}
+
+/// Whether this is a whiteout, the character device 0/0. It hides its name in the layers below.
+pub(crate) fn is_whiteout(stat: &Stat) -> bool {
+    FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice && stat.st_rdev == 0
+}
+
+pub(crate) fn make_whiteout(parent: BorrowedFd<'_>, name: &[u8]) -> io::Result<()> {
+    Ok(mknodat(parent, name, FileType::CharacterDevice, Mode::empty(), 0)?)
+}
+
+/// Whether a directory hides the content that it has in the layers below.
+fn is_opaque(directory: &Path) -> bool {
+    let mut value = [0_u8; 1];
+    [OPAQUE_XATTR, USER_OPAQUE_XATTR]
+        .into_iter()
+        .any(|name| getxattr(directory, name, &mut value[..]) == Ok(1) && value == *b"y")
+}
+
+pub(crate) fn set_opaque(directory: impl AsFd) -> io::Result<()> {
+    let set = |name| fsetxattr(&directory, name, b"y", XattrFlags::empty());
+    match set(OPAQUE_XATTR) {
+        Err(Errno::PERM) => Ok(set(USER_OPAQUE_XATTR)?),
+        result => Ok(result?),
+    }
+}

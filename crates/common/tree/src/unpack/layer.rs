@@ -1,0 +1,237 @@
+//! Unpacks an image's layer into a directory for overlayfs, and converts whiteouts to its format.
+//! Symlinks of the layer are followed as long as they stay inside that directory.
+
+use std::io::{self, Read};
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Gid, Mode, OFlags, Uid, fchmod, fchown, fstat, mkdirat};
+use rustix::io::Errno;
+
+use super::{DEFAULT_MODE, Postponed, Unpacker, clean_path};
+use crate::attributes::Attributes;
+use crate::entry::{join, split_path};
+use crate::error::{invalid, printable};
+use crate::overlay::{is_whiteout, make_whiteout, set_opaque};
+use crate::root::{Confinement, FileTree};
+use crate::tar_reader::{TarEntry, TarEntryKind, TarReader};
+use crate::writer::{TreeWriter, is_directory};
+
+/// Prefix of a whiteout, an entry that deletes a file of the layers below.
+const WHITEOUT: &[u8] = b".wh.";
+/// Marks its directory as opaque: the layers below do not contribute to it.
+const OPAQUE: &[u8] = b".wh..wh..opq";
+/// Prefix of aufs's own files, which are ignored.
+const AUFS_METADATA: &[u8] = b".wh..wh.";
+
+/// The entry that failed, and why.
+#[derive(Debug)]
+pub struct UnpackError {
+    /// The entry's path; empty if the archive itself cannot be read.
+    pub entry: String,
+    pub source: io::Error,
+}
+
+/// Whether the device nodes of an image are created. Its containers have a `/dev` of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeviceNodes {
+    Created,
+    /// Except for whiteouts.
+    LeftOut,
+    /// Except for whiteouts. Those in a device directory are left out: an archive of a whole
+    /// system has them.
+    Refused,
+}
+
+/// Unpacks all entries into `root`, an empty directory, on top of the unpacked layers `lower`
+/// (lowest first). Returns the size of all regular files.
+///
+/// # Errors
+/// When the archive is malformed or leads out of the directory, or an entry cannot be written.
+pub fn unpack_layer(
+    archive: &mut TarReader<impl Read>,
+    root: &Path,
+    lower: &[PathBuf],
+    devices: DeviceNodes,
+) -> Result<u64, UnpackError> {
+    let without_entry = |source| UnpackError { entry: String::new(), source };
+    let rules = LayerRules { lower, devices };
+    let mut unpacker = rules.begin(root).map_err(without_entry)?;
+
+    while let Some(mut entry) = archive.next_entry().map_err(without_entry)? {
+        let added = match rules.prepare(&mut unpacker, &mut entry) {
+            Ok(Some(path)) => unpacker
+                .add(path, &entry, archive, &mut |_| Ok(()))
+                .map_err(|error| explain_entry(&entry, error)),
+            skipped => skipped.map(drop),
+        };
+        added.map_err(|source| UnpackError { entry: printable(&entry.path), source })?;
+    }
+    Ok(unpacker.finish().map_err(without_entry)?.bytes)
+}
+
+struct LayerRules<'a> {
+    /// The unpacked layers below, lowest first.
+    lower: &'a [PathBuf],
+    devices: DeviceNodes,
+}
+
+impl LayerRules<'_> {
+    fn begin(&self, root: &Path) -> io::Result<Unpacker> {
+        let tree = open_layer(root, Confinement::Beneath)?;
+        // A layer need not contain its root directory.
+        self.inherit(&tree.open_directory(b"")?, b"")?;
+        Ok(Unpacker::new(TreeWriter::new(tree, Attributes::Layer), Postponed::Times(Vec::new())))
+    }
+
+    /// Creates the parents of an entry, and applies it if it is a whiteout. Returns its path in the
+    /// layer if it is still to be written.
+    fn prepare(
+        &self,
+        unpacker: &mut Unpacker,
+        entry: &mut TarEntry,
+    ) -> io::Result<Option<Vec<u8>>> {
+        let path = clean_path(&entry.path)?;
+        let (directory, name) = split_path(&path);
+        if name.starts_with(AUFS_METADATA) && name != OPAQUE {
+            return Ok(None);
+        }
+        unpacker.create_parents(&path, &mut |unpacker, missing, error| {
+            self.create_parent(&mut unpacker.target, missing, error)
+        })?;
+
+        let target = &mut unpacker.target;
+        if name == OPAQUE {
+            return self.make_opaque(target, directory).map(|()| None);
+        }
+        if let Some(deleted) = name.strip_prefix(WHITEOUT) {
+            if matches!(deleted, b"" | b"." | b"..") {
+                return Err(invalid("the whiteout has no file name"));
+            }
+            return hide(target, &join(directory, deleted)).map(|()| None);
+        }
+
+        match entry.kind {
+            // In place of a whiteout, the content of the layers below stays hidden.
+            TarEntryKind::Directory if has_whiteout(target, &path)? => {
+                set_opaque(target.ensure_directory(&path)?)?;
+            }
+            TarEntryKind::Hardlink => entry.link = clean_path(&entry.link)?,
+            // Overlayfs's own form of a whiteout is the character device 0/0.
+            TarEntryKind::Char { major, minor } | TarEntryKind::Block { major, minor }
+                if self.devices != DeviceNodes::Created
+                    && (major, minor) != (0, 0)
+                    && !path.is_empty() =>
+            {
+                return self.leave_out_device(target, &path).map(|()| None);
+            }
+            _ => {}
+        }
+        Ok(Some(path))
+    }
+
+    /// Creates a directory that the layer uses but does not contain. Opening it has failed with
+    /// `error`.
+    fn create_parent(&self, target: &mut TreeWriter, path: &[u8], error: Errno) -> io::Result<()> {
+        let replaces_whiteout = error == Errno::NOTDIR && has_whiteout(target, path)?;
+        if error == Errno::NOENT {
+            // Unlike `ensure_directory`, this does not replace a dangling symlink.
+            let (parent, name) = target.parent(path)?;
+            mkdirat(parent, name, Mode::RWXU).map_err(explain)?;
+        } else if !replaces_whiteout {
+            return Err(explain(error));
+        }
+
+        let directory = target.ensure_directory(path)?;
+        self.inherit(&directory, path)?;
+        if replaces_whiteout { set_opaque(&directory) } else { Ok(()) }
+    }
+
+    /// Gives a directory the owner and the mode that its path has in the layers below.
+    fn inherit(&self, directory: &OwnedFd, path: &[u8]) -> io::Result<()> {
+        for layer in self.lower.iter().rev() {
+            let below = match open_layer(layer, Confinement::NoSymlinks)?.find_directory(path) {
+                Ok(below) => fstat(below)?,
+                Err(Errno::NOENT) => continue,
+                // Something else has this name, and hides the directories further down.
+                Err(_) => break,
+            };
+            let (uid, gid) = (Uid::from_raw(below.st_uid), Gid::from_raw(below.st_gid));
+            fchown(directory, Some(uid), Some(gid))?;
+            return Ok(fchmod(directory, Mode::from_raw_mode(below.st_mode & 0o7777))?);
+        }
+        Ok(fchmod(directory, Mode::from_raw_mode(DEFAULT_MODE))?)
+    }
+
+    /// Applies an opaque whiteout: hides the directory's content in all layers below.
+    fn make_opaque(&self, target: &mut TreeWriter, directory: &[u8]) -> io::Result<()> {
+        if !directory.is_empty() {
+            return set_opaque(target.tree.open_directory(directory)?);
+        }
+
+        // Overlayfs ignores the opaque attribute on a layer's root, so each name gets a whiteout.
+        for layer in self.lower {
+            for entry in std::fs::read_dir(layer)? {
+                hide(target, entry?.file_name().as_bytes())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes what a device node would have replaced, in this layer and in those below.
+    fn leave_out_device(&self, target: &mut TreeWriter, path: &[u8]) -> io::Result<()> {
+        // The `dev` of a system or a chroot, or udev's `devices`.
+        let mut parents = path.rsplit(|b| *b == b'/').skip(1);
+        let is_usual = parents.any(|name| matches!(name, b"dev" | b"devices"));
+        if self.devices == DeviceNodes::Refused && !is_usual {
+            return Err(invalid("a device node outside `dev`; remove it from the image"));
+        }
+
+        target.remove(path)?;
+        if self.lower.is_empty() { Ok(()) } else { hide(target, path) }
+    }
+}
+
+fn open_layer(path: &Path, confinement: Confinement) -> io::Result<FileTree> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    Ok(FileTree::new(rustix::fs::open(path, flags, Mode::empty())?, confinement))
+}
+
+fn has_whiteout(target: &mut TreeWriter, path: &[u8]) -> io::Result<bool> {
+    Ok(target.stat(path)?.is_some_and(|stat| is_whiteout(&stat)))
+}
+
+/// Applies a whiteout: hides the path in the layers below. If this layer has an entry there, the
+/// entry stays, and a directory becomes opaque.
+fn hide(target: &mut TreeWriter, path: &[u8]) -> io::Result<()> {
+    match target.stat(path)? {
+        None => target.parent(path).and_then(|(parent, name)| make_whiteout(parent, name)),
+        Some(stat) if is_directory(&stat) => set_opaque(target.ensure_directory(path)?),
+        Some(_) => Ok(()),
+    }
+}
+
+/// Explains why a path cannot be resolved in the layer.
+fn explain(error: Errno) -> io::Error {
+    match error {
+        Errno::XDEV => invalid("the path leads out of the image by a symbolic link"),
+        Errno::NOTDIR => invalid("a component of the path is not a directory"),
+        Errno::EXIST => invalid("a part of the path is a symbolic link to nothing"),
+        other => other.into(),
+    }
+}
+
+/// Explains why the target of a hard link cannot be resolved.
+fn explain_entry(entry: &TarEntry, error: io::Error) -> io::Error {
+    match Errno::from_io_error(&error).filter(|_| entry.kind == TarEntryKind::Hardlink) {
+        Some(Errno::NOENT | Errno::NOTDIR) => {
+            invalid("a hard link to a file that is not in this layer")
+        }
+        Some(other) => explain(other),
+        None => error,
+    }
+}
+
+#[cfg(test)]
+mod tests;
