@@ -51,24 +51,28 @@ pub fn layer_changes(upper: &Path, lower: &[PathBuf]) -> io::Result<Vec<ChangedF
     // The directories in which nothing of the lower layers is visible: they are new or opaque.
     let mut hiding = HashSet::new();
     for visit in TreeWalker::new(upper, Walk::Container) {
-        let Visit::Entry(entry, handle) = visit? else { continue };
-        let path = Path::new(OsStr::from_bytes(&entry.path));
-        let is_hidden = hiding.contains(split_path(&entry.path).0);
+        let (relative, entry, handle) = match visit? {
+            Visit::Entry(entry, handle) => (entry.path.clone(), Some(entry), handle),
+            Visit::Socket(path) => (path, None, None),
+            Visit::End(_) => continue,
+        };
+        let path = Path::new(OsStr::from_bytes(&relative));
+        let is_hidden = hiding.contains(split_path(&relative).0);
         let before = if is_hidden { None } else { find_in_layers(lower, path) };
 
-        if entry.kind == EntryKind::Directory {
+        if let Some(directory) = entry.as_ref().filter(|entry| entry.kind == EntryKind::Directory) {
             if before.is_none() || handle.is_some_and(|handle| is_opaque(&path_of(&handle))) {
-                hiding.insert(entry.path.clone());
+                hiding.insert(relative.clone());
             }
             // The layer also has the unchanged parent directories of changed files.
             let time = |stat: Stat| (stat.st_mtime, u32::try_from(stat.st_mtime_nsec).unwrap_or(0));
-            if before.filter(is_directory).map(time) == Some(entry.mtime) {
+            if before.filter(is_directory).map(time) == Some(directory.mtime) {
                 continue;
             }
         }
 
         let kind = match before {
-            _ if entry.kind == WHITEOUT => ChangeKind::Deleted,
+            _ if entry.is_some_and(|entry| entry.kind == WHITEOUT) => ChangeKind::Deleted,
             Some(_) => ChangeKind::Modified,
             None => ChangeKind::Added,
         };
@@ -126,5 +130,46 @@ pub(crate) fn set_opaque(directory: impl AsFd) -> io::Result<()> {
     match set(OPAQUE_XATTR) {
         Err(Errno::PERM) => Ok(set(USER_OPAQUE_XATTR)?),
         result => Ok(result?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, File};
+    use std::os::unix::net::UnixListener;
+    use std::time::UNIX_EPOCH;
+
+    use super::*;
+
+    #[test]
+    fn whiteouts_opaque_directories_and_sockets_are_changes() {
+        if !pontoon_test_support::is_root() {
+            return;
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        for name in
+            ["lower/opaque/file", "lower/parent/file", "upper/opaque/file", "upper/parent/file"]
+        {
+            fs::create_dir_all(path(name).parent().unwrap()).unwrap();
+            fs::write(path(name), "").unwrap();
+        }
+        fs::write(path("lower/gone"), "").unwrap();
+        make_whiteout(File::open(path("upper")).unwrap().as_fd(), b"gone").unwrap();
+        set_opaque(File::open(path("upper/opaque")).unwrap()).unwrap();
+        let _socket = UnixListener::bind(path("upper/socket")).unwrap();
+        for name in ["lower/opaque", "lower/parent", "upper/parent"] {
+            File::open(path(name)).unwrap().set_modified(UNIX_EPOCH).unwrap();
+        }
+
+        let changes = layer_changes(&path("upper"), &[path("lower")]).unwrap();
+        let expected = [
+            ("/gone", ChangeKind::Deleted),
+            ("/opaque", ChangeKind::Modified),
+            ("/opaque/file", ChangeKind::Added),
+            ("/parent/file", ChangeKind::Modified),
+            ("/socket", ChangeKind::Added),
+        ];
+        assert_eq!(changes, expected.map(|(path, kind)| ChangedFile { path: path.into(), kind }));
     }
 }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::fs::{
-    FileType, Mode, OFlags, ResolveFlags, fstat, major, minor, openat, openat2, readlinkat,
+    FileType, Mode, OFlags, ResolveFlags, Stat, fstat, major, minor, openat, openat2, readlinkat,
 };
 use rustix::io::Errno;
 use rustix::path::Arg;
@@ -194,18 +194,23 @@ pub(crate) fn read_entry(
         xattrs => xattrs?,
     };
 
+    Ok(Some(TreeEntry { xattrs, ..entry_of(path, kind, &stat) }))
+}
+
+/// An entry with the attributes of this status, and no extended ones.
+pub(crate) fn entry_of(path: &[u8], kind: EntryKind, stat: &Stat) -> TreeEntry {
     let has_links = stat.st_nlink > 1 && kind != EntryKind::Directory;
-    Ok(Some(TreeEntry {
+    TreeEntry {
         path: path.to_vec(),
         kind,
         mode: stat.st_mode & 0o7777,
         uid: stat.st_uid,
         gid: stat.st_gid,
         mtime: (stat.st_mtime, u32::try_from(stat.st_mtime_nsec).unwrap_or(0)),
-        xattrs,
+        xattrs: Vec::new(),
         linked_inode: has_links.then_some(InodeId { device: stat.st_dev, number: stat.st_ino }),
         allocated: unsigned(stat.st_blocks).saturating_mul(SECTOR_BYTES),
-    }))
+    }
 }
 
 /// The kernel's sizes are signed, but never negative.

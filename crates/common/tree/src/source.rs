@@ -103,12 +103,13 @@ impl TreeSource for LocalSource {
     fn items(&mut self) -> io::Result<TreeItems> {
         let user = self.user;
         let walk = Walk::Volume { is_quiesced: user.is_quiesced() };
-        Ok(Box::new(TreeWalker::new(self.tree.clone(), walk).map(move |visit| {
-            visit.map(|visit| match visit {
-                Visit::Entry(entry, _) => TreeItem::Entry(user.mark_recent(entry)),
-                Visit::End(entry) => TreeItem::End(entry),
-            })
-        })))
+        let item = move |visit: io::Result<Visit>| match visit {
+            Ok(Visit::Entry(entry, _)) => Some(Ok(TreeItem::Entry(user.mark_recent(entry)))),
+            Ok(Visit::End(entry)) => Some(Ok(TreeItem::End(entry))),
+            Ok(Visit::Socket(_)) => None,
+            Err(error) => Some(Err(error)),
+        };
+        Ok(Box::new(TreeWalker::new(self.tree.clone(), walk).filter_map(item)))
     }
 
     fn read(&mut self, ranges: Vec<FileRange>) -> io::Result<Box<dyn Read + Send>> {

@@ -4,13 +4,13 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::vec;
 
-use rustix::fs::{Dir, fstat, fstatfs};
+use rustix::fs::{Dir, FileType, Stat, fstat, fstatfs};
 use rustix::io::Errno;
 
 use crate::attributes::Attributes;
 use crate::entry::{EntryKind, PATH_BYTES_MAX, TreeEntry, join};
 use crate::error::{changed_error, in_entry, is_gone, mount_error};
-use crate::root::{Confinement, FileTree, HANDLE, open_in, read_entry};
+use crate::root::{Confinement, FileTree, HANDLE, entry_of, open_in, read_entry};
 
 /// The maximum numbers of entries in a directory of a volume, and of directories in the queue.
 const DIRECTORY_ENTRIES_MAX: usize = 1_000_000;
@@ -41,6 +41,8 @@ impl Walk {
 pub(crate) enum Visit {
     /// An entry, with its handle unless it is a mount that the tree's confinement excludes.
     Entry(TreeEntry, Option<OwnedFd>),
+    /// The path of a socket, which can be neither copied nor packed.
+    Socket(Vec<u8>),
     /// All entries of this directory have been visited since the last `End`.
     End(TreeEntry),
 }
@@ -114,7 +116,7 @@ impl TreeWalker {
         Ok(Some(OpenDirectory { path: path.to_vec(), file, names, queue_start }))
     }
 
-    /// Describes an entry of the open directory; `None` if it is gone, or a socket.
+    /// Describes an entry of the open directory; `None` if it is gone.
     fn visit(&mut self, parent: &OwnedFd, name: &[u8], path: &[u8]) -> io::Result<Option<Visit>> {
         self.limit(path.len(), PATH_BYTES_MAX, "the path has more than 4,095 bytes")?;
         let too_many = "its directory has more than 1,000,000 entries";
@@ -128,18 +130,24 @@ impl TreeWalker {
             Err(error) if is_gone(error) => return Ok(None),
             handle => handle?,
         };
-        let Some(mut entry) = read_entry(handle.as_fd(), path, self.walk.attributes())? else {
-            return Ok(None);
-        };
 
         let is_container = self.walk == Walk::Container;
-        if entry.kind == EntryKind::Directory {
-            if !is_container || !(is_excluded || is_virtual_mount(parent, &handle)?) {
-                self.queue.push(path.to_vec());
-            }
-        } else if is_container && is_excluded {
-            let kind = EntryKind::File { size: 0 };
-            entry = TreeEntry { kind, xattrs: Vec::new(), linked_inode: None, ..entry };
+        if is_container && is_excluded {
+            let stat = fstat(&handle)?;
+            let is_directory = FileType::from_raw_mode(stat.st_mode).is_dir();
+            let kind =
+                if is_directory { EntryKind::Directory } else { EntryKind::File { size: 0 } };
+            let empty = TreeEntry { linked_inode: None, ..entry_of(path, kind, &stat) };
+            return Ok(Some(Visit::Entry(empty, None)));
+        }
+        let Some(entry) = read_entry(handle.as_fd(), path, self.walk.attributes())? else {
+            let is_socket = |stat: Stat| FileType::from_raw_mode(stat.st_mode).is_socket();
+            return Ok(fstat(&handle).is_ok_and(is_socket).then(|| Visit::Socket(path.to_vec())));
+        };
+
+        let is_directory = entry.kind == EntryKind::Directory;
+        if is_directory && !(is_container && is_virtual_mount(parent, &handle)?) {
+            self.queue.push(path.to_vec());
         }
         Ok(Some(Visit::Entry(entry, (!is_excluded).then_some(handle))))
     }
@@ -150,6 +158,7 @@ impl TreeWalker {
 
         let entry = match self.tree.find_directory(&directory.path) {
             Err(error) if is_gone(error) => None,
+            Err(Errno::XDEV) if self.walk == Walk::Container => None,
             handle => read_entry(handle?.as_fd(), &directory.path, self.walk.attributes())?,
         };
         entry.map_or_else(|| self.allow_gone(), |entry| Ok(Some(Visit::End(entry))))

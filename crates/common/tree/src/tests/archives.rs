@@ -94,7 +94,10 @@ fn gnu_tar_reads_and_writes_the_same_archives() {
 }
 
 proptest::proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(41), ..ProptestConfig::with_cases(32) })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(41),
+        ..ProptestConfig::with_cases(32)
+    })]
     #[test]
     fn the_files_of_containers_come_back_as_they_were(changes in changes()) {
         let dir = tempfile::tempdir().unwrap();

@@ -81,7 +81,10 @@ fn extract(archive: &[u8], root: &Path) -> io::Result<()> {
 }
 
 proptest::proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(41), ..ProptestConfig::with_cases(500) })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(41),
+        ..ProptestConfig::with_cases(500)
+    })]
     #[test]
     fn no_archive_writes_outside_its_root(members in members()) {
         let dir = tempfile::tempdir().unwrap();
