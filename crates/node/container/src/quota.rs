@@ -9,7 +9,8 @@ use std::io;
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, openat2, statat};
+use pontoon_tree::{Confinement, open_in};
+use rustix::fs::{AtFlags, Dir, FileType, OFlags, statat};
 use rustix::io::Errno;
 
 /// Why the size of a directory is not limited.
@@ -151,8 +152,7 @@ fn open_entry(directory: &File, name: &CStr) -> io::Result<Option<File>> {
         return Ok(None);
     }
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let resolve = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
-    match openat2(directory, name, flags, Mode::empty(), resolve) {
+    match open_in(directory, name, flags, Confinement::Strict) {
         Err(Errno::NOENT | Errno::LOOP | Errno::XDEV) => Ok(None),
         file => Ok(Some(file?.into())),
     }

@@ -18,12 +18,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read, Write};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, chown, fchown, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use pontoon_files::remove_tree;
-use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, fstat, openat, openat2};
+use pontoon_tree::{Confinement, open_in, path_of};
+use rustix::fs::{CWD, FileType, Mode, OFlags, fstat, openat};
 
 use super::files::{VolumeFile, VolumeFiles};
 use super::temporary_path;
@@ -170,7 +171,7 @@ fn update_links(
     let mut directories = vec![PathBuf::new()];
     while let Some(directory) = directories.pop() {
         let opened = open_below(&top, &Path::new(".").join(&directory).join("."))?;
-        let place = PathBuf::from(descriptor_path(&opened));
+        let place = path_of(&opened);
         // Each name in the directory, with whether it is that of a directory.
         let mut names = BTreeMap::new();
         for rest in files.keys().filter_map(|path| Path::new(path).strip_prefix(&directory).ok()) {
@@ -245,7 +246,7 @@ fn has_files(version: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> io::
     let mut directories = vec![PathBuf::new()];
     while let Some(directory) = directories.pop() {
         let opened = open_below(&version, &Path::new(".").join(&directory))?;
-        for entry in fs::read_dir(descriptor_path(&opened))? {
+        for entry in fs::read_dir(path_of(&opened))? {
             let path = directory.join(entry?.file_name());
             // The first expected file whose path is this one or follows it in the sorted map, as
             // the files in a directory follow the directory.
@@ -269,14 +270,7 @@ fn has_files(version: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> io::
 
 /// Opens a path with `O_PATH`, without following links. This has no effect on pipes and devices.
 fn open_below(directory: &OwnedFd, path: &Path) -> io::Result<OwnedFd> {
-    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-    Ok(openat2(directory, path, flags, Mode::empty(), resolve)?)
-}
-
-/// The path of an open file, for functions that need a path.
-fn descriptor_path(opened: &OwnedFd) -> String {
-    format!("/proc/self/fd/{}", opened.as_raw_fd())
+    Ok(open_in(directory, path, OFlags::PATH | OFlags::NOFOLLOW, Confinement::NoSymlinks)?)
 }
 
 /// Whether the open file is regular, and has the mode and data of `file`.
@@ -292,7 +286,7 @@ fn is_unchanged(opened: &OwnedFd, file: &VolumeFile, fs_group: Option<u32>) -> i
         return Ok(false);
     }
     let mut data = Vec::with_capacity(file.data.len());
-    fs::File::open(descriptor_path(opened))?.take(size).read_to_end(&mut data)?;
+    fs::File::open(path_of(opened))?.take(size).read_to_end(&mut data)?;
     Ok(data == file.data)
 }
 

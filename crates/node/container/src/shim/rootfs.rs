@@ -2,12 +2,13 @@
 //! escape it.
 
 use std::fs;
-use std::io::{self, Read as _};
+use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use pontoon_files::remove_tree;
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
+use pontoon_tree::{Confinement, open_in, read_text};
+use rustix::fs::{CWD, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, MoveMountFlags, UnmountFlags,
@@ -22,15 +23,11 @@ use crate::spec::Rootfs;
 
 /// The longest value that `fsconfig` takes.
 const MAX_VALUE: usize = 255;
-/// The maximum size of `/etc/passwd` and `/etc/group`; the rest is not read.
-const MAX_TEXT_FILE: u64 = 1 << 20;
 /// The kernel's own limit for symlinks in a lookup.
 pub(super) const MAX_LINKS: u32 = 40;
 /// Makes overlayfs keep its attributes below `user.overlay.`, as the image store does in a user
 /// namespace, where `trusted.overlay.` is not permitted.
 const USER_XATTR: &str = "userxattr";
-/// How often a lookup is retried when concurrent mounts and renames disturb it.
-const MAX_LOOKUPS: u32 = 1000;
 
 /// The directories of one container.
 #[derive(Clone, Debug)]
@@ -206,27 +203,13 @@ impl Root {
 
     /// Opens a path; symlinks are resolved inside the root.
     pub(super) fn open_at(&self, path: &str, flags: OFlags) -> io::Result<OwnedFd> {
-        Ok(self.look_up(path, flags, ResolveFlags::NO_MAGICLINKS)?)
-    }
-
-    /// Opens a path inside the root. Retries after EAGAIN, which the kernel returns for a path with
-    /// `..` if anything on the machine is mounted or renamed at the same time.
-    fn look_up(
-        &self,
-        path: &str,
-        flags: OFlags,
-        resolve: ResolveFlags,
-    ) -> rustix::io::Result<OwnedFd> {
-        let resolve = resolve | ResolveFlags::IN_ROOT;
-        let open = || openat2(&self.0, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve);
-        let mut tries = (0..MAX_LOOKUPS).map(|_| open());
-        tries.find(|result| !matches!(result, Err(Errno::AGAIN))).unwrap_or(Err(Errno::AGAIN))
+        Ok(open_in(self, path, flags, Confinement::InRoot)?)
     }
 
     /// Opens the directory at this path, or creates it. Fails if a component is a symlink.
     pub(super) fn dir_nofollow(&self, path: &str) -> io::Result<OwnedFd> {
         let flags = OFlags::PATH | OFlags::DIRECTORY;
-        match self.look_up(path, flags, ResolveFlags::NO_SYMLINKS) {
+        match open_in(self, path, flags, Confinement::NoSymlinks) {
             Err(Errno::NOENT) => self.create_dir(path),
             result => Ok(result?),
         }
@@ -261,18 +244,7 @@ impl Root {
 
     /// Reads a text file of at most 1 MiB; empty if it is missing or not a regular file.
     pub(super) fn read_text(&self, path: &str) -> String {
-        let Ok(file) = self.open_at(path, OFlags::PATH) else { return String::new() };
-        let is_file = rustix::fs::fstat(&file)
-            .is_ok_and(|stat| rustix::fs::FileType::from_raw_mode(stat.st_mode).is_file());
-        // Do not open anything else: a container can create a node for any device, and the shim is
-        // permitted to open it.
-        if !is_file {
-            return String::new();
-        }
-        let mut text = String::new();
-        let read = fs::File::open(fd_path(&file))
-            .and_then(|file| file.take(MAX_TEXT_FILE).read_to_string(&mut text));
-        if read.is_ok() { text } else { String::new() }
+        read_text(self, path)
     }
 
     /// The host's path of a directory, with symlinks resolved; `None` if the directory is missing.
