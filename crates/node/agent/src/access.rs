@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::Stream;
+use pontoon_agent_state::pod_spec::find_container;
 use pontoon_container::{AttachStdin, AttachedStreams, ExecSession, ExecSpec};
+use pontoon_logs::{LogOptions, read_log};
 use thiserror::Error;
 
 use crate::agent::Agent;
 use crate::kept;
-use crate::logs::{LogOptions, LogSource, stream};
 use crate::pod::record::PodRecord;
-use crate::pod::spec::find_container;
 use crate::pod::worker::{ContainerSnapshot, PodSnapshot};
 use crate::runtime::SandboxHandle;
 use crate::volume::PodDirs;
@@ -160,7 +160,7 @@ impl Agent {
             let is_same_run = |current: &ContainerSnapshot| current.restarts == restarts;
             !reads_previous_run && current.is_some_and(|c| is_same_run(c) && c.running_id.is_some())
         };
-        Ok(stream(LogSource { path, is_running: Box::new(is_running) }, options))
+        Ok(read_log(path, options, is_running))
     }
 
     /// Runs a command in a running container.

@@ -20,39 +20,31 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use pontoon_agent_network::{NetworkRun, Networking, NetworkingError};
+use pontoon_agent_state::pod_spec::{PodId, is_docker_container, uses_host_network};
+use pontoon_agent_state::{
+    Assignments, ObjectMap, ProblemKind, ProblemMap, Problems, ReportQueue, Reports, same_objects,
+};
 use pontoon_container::{RuntimeEvent, SandboxRuntime, host};
-use pontoon_discovery::dns::ClusterZone;
 use pontoon_image::ImageStore;
 use pontoon_mounts::host_mounts::remove_tree;
-use pontoon_network::{Network, NetworkError, PolicyGuard, ServiceRules};
+use pontoon_network::Network;
 use thiserror::Error;
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::assignments::{Assignments, ObjectMap, same_objects};
 use crate::config::AgentConfig;
 use crate::images::{ImageManager, ImageSource, NodeImages};
-use crate::node::bridges::NodeBridges;
-use crate::node::docker_networks::DockerNetworks;
 use crate::node::facts::Facts;
-use crate::node::firewall::FirewallKeeper;
-use crate::node::ingress::{IngressTraffic, ProxyKeeper};
-use crate::node::network::NodeNetwork;
-use crate::node::networks::{KernelSegments, NetworkKeeper, NodeNetworks};
-use crate::node::policies::PolicyEnforcer;
-use crate::node::services::{ServiceUpdater, empty_zone};
 use crate::pod::record::PodRecord;
-use crate::pod::spec::{PodId, is_docker_container, uses_host_network};
 use crate::pod::state::PodFailure;
 use crate::pod::update::PodUpdate;
 use crate::pod::worker::{
     PodEvent, PodHandle, PodSnapshot, PodWorker, RecoveredPod, WaitingClients, has_no_network,
 };
 use crate::probe::counts::ProbeCounts;
-use crate::problems::{self, ProblemKind, Problems};
-use crate::report::{ReportQueue, Reports};
 use crate::runtime::ContainerRuntime;
 use crate::shared::WorkerContext;
 use crate::volume::directories::VolumeDirectories;
@@ -67,12 +59,9 @@ const NO_PIDS_LIMIT: &str = "a pod can have any number of processes, because the
 /// Why the agent cannot run.
 #[derive(Debug, Error)]
 pub enum AgentError {
-    /// nftables cannot be used.
-    #[error("cannot use nftables: {0}")]
-    Tables(#[source] NetworkError),
-    /// The additional networks of pods cannot be managed.
-    #[error("cannot manage the networks of pods: {0}")]
-    Networks(#[source] NetworkError),
+    /// The kernel's network cannot be used.
+    #[error(transparent)]
+    Networking(#[from] NetworkingError),
     /// The bridge networks cannot be set up.
     #[error("cannot set up the bridge networks: {0}")]
     Bridges(String),
@@ -101,17 +90,12 @@ struct AgentInner {
     config: AgentConfig,
     runtime: SandboxRuntime,
     images: Arc<NodeImages>,
-    network: Arc<NodeNetwork>,
-    segments: Arc<KernelSegments>,
-    bridges: Arc<NodeBridges>,
+    networking: Networking,
     /// The local pods, until they are removed from the node.
     local: watch::Sender<ObjectMap<Pod>>,
-    service_rules: ServiceRules,
-    policy_guard: PolicyGuard,
     reports: Arc<dyn Reports>,
     report_queue: Arc<ReportQueue>,
     problems: Arc<Problems>,
-    traffic: IngressTraffic,
     waiting_clients: Arc<WaitingClients>,
     probe_counts: ProbeCounts,
     sampler: sampling::Sampler,
@@ -146,28 +130,24 @@ impl Agent {
             // Before the first container starts.
             problems.set(ProblemKind::AppArmor, node_status::load_apparmor_profile());
         }
-        let service_rules = ServiceRules::new(&config.table).map_err(AgentError::Tables)?;
-        let policy_guard = PolicyGuard::new(&format!("{}-policy", config.table));
-        let network = NodeNetwork::new(network, config.clone()).map_err(AgentError::Tables)?;
-        let network = Arc::new(network);
-        let segments = KernelSegments::new(&config).map_err(AgentError::Networks)?;
-        let bridges = NodeBridges::new(network.clone()).map_err(AgentError::Networks)?;
+        let report_queue = Arc::new(ReportQueue::with_starting_delay());
+        let networking = Networking::new(
+            config.network.clone(),
+            network,
+            problems.clone(),
+            report_queue.clone(),
+        )?;
         let images = Arc::new(NodeImages { store: images, source });
         Ok(Self {
             inner: Arc::new(AgentInner {
                 config,
                 runtime,
                 images,
-                network,
-                segments: Arc::new(segments),
-                bridges: Arc::new(bridges),
+                networking,
                 local: watch::Sender::default(),
-                service_rules,
-                policy_guard: policy_guard.map_err(AgentError::Tables)?,
                 reports,
-                report_queue: Arc::new(ReportQueue::with_starting_delay()),
+                report_queue,
                 problems,
-                traffic: IngressTraffic::default(),
                 waiting_clients: Arc::default(),
                 probe_counts: ProbeCounts::default(),
                 sampler: sampling::Sampler::default(),
@@ -215,24 +195,14 @@ impl Agent {
         // The assignments with the local pods, which all other parts of the agent follow.
         let mut inputs = (assigned.borrow().clone(), ObjectMap::new());
         let (merged, assignments) = watch::channel(local::merge(&inputs.0, &inputs.1));
-        let (config, segments) = (self.inner.config.clone(), self.inner.segments.clone());
-        let zone = empty_zone(&config);
-        let networks = Arc::new(NodeNetworks::new(config, segments, assignments.clone()));
-        let policies = PolicyEnforcer::new(
-            self.inner.network.clone(),
-            self.inner.policy_guard.clone(),
-            assignments.clone(),
-            self.inner.report_queue.clone(),
-        );
-        let shared =
-            self.create_shared(assignments, policies.clone(), networks.clone(), zone.subscribe());
+        let network_run = self.inner.networking.prepare(assignments.clone());
+        let shared = self.create_shared(assignments, &network_run);
         self.adopt(sandboxes, &shared, shutdown).await;
         self.inner.adopted.store(true, Ordering::Release);
         self.inner.problems.set(ProblemKind::Agent, None);
-        let mut network_up = self.inner.network.up();
+        let mut network_up = self.inner.networking.up();
         let mut local = self.inner.local.subscribe();
-        let mut tasks = self.spawn_tasks(&shared, networks, zone, events, shutdown);
-        tasks.spawn(policies.run(self.inner.problems.clone(), shutdown.clone()).boxed());
+        let mut tasks = self.spawn_tasks(&shared, network_run, events, shutdown);
         let mut has_removed_stale_pods = false;
         let mut applied = Arc::default();
         let result = loop {
@@ -281,13 +251,9 @@ impl Agent {
     fn create_shared(
         &self,
         assignments: watch::Receiver<Arc<Assignments>>,
-        pod_network: Arc<PolicyEnforcer>,
-        overlays: Arc<NodeNetworks>,
-        zone: watch::Receiver<Arc<ClusterZone>>,
+        network_run: &NetworkRun,
     ) -> Arc<WorkerContext> {
         let inner = &self.inner;
-        let (config, bridges) = (inner.config.clone(), inner.bridges.clone());
-        let networks = Arc::new(DockerNetworks::new(config, overlays, bridges, zone));
         let facts = self.facts();
         let runtime: Arc<dyn ContainerRuntime> = Arc::new(inner.runtime.clone());
         let images: Arc<dyn ImageManager> = inner.images.clone();
@@ -295,11 +261,11 @@ impl Agent {
             config: inner.config.clone(),
             runtime,
             images,
-            pod_network,
-            networks,
+            pod_network: network_run.pod_network(),
+            networks: network_run.membership(),
             report_queue: inner.report_queue.clone(),
             assignments,
-            pod_ports: watch::Sender::default(),
+            pod_ports: network_run.pod_ports(),
             probe_counts: inner.probe_counts.clone(),
             ledger: watch::Sender::default(),
             waiting_clients: inner.waiting_clients.clone(),
@@ -315,53 +281,19 @@ impl Agent {
     fn spawn_tasks(
         &self,
         shared: &Arc<WorkerContext>,
-        networks: Arc<NodeNetworks>,
-        zone: watch::Sender<Arc<ClusterZone>>,
+        network_run: NetworkRun,
         events: broadcast::Receiver<RuntimeEvent>,
         shutdown: &CancellationToken,
     ) -> JoinSet<()> {
         let (mut tasks, assignments) = (JoinSet::new(), shared.assignments.clone());
-        let (bridges, problems) = (self.inner.bridges.clone(), self.inner.problems.clone());
-        tasks.spawn(bridges.run(problems, shutdown.clone()).boxed());
-        let firewall = FirewallKeeper {
-            network: self.inner.network.clone(),
-            assignments: assignments.clone(),
-            problems: self.inner.problems.clone(),
-        };
-        tasks.spawn(firewall.run(shutdown.clone()).boxed());
+        network_run.spawn(&mut tasks, shutdown);
+
         let (config, report_queue) = (self.inner.config.clone(), self.inner.report_queue.clone());
         let volumes = VolumeDirectories { config, assignments: assignments.clone(), report_queue };
         tasks.spawn(volumes.run(shutdown.clone()).boxed());
-        let keeper = NetworkKeeper {
-            networks: networks.clone(),
-            pod_network: shared.pod_network.clone(),
-            network_up: self.inner.network.up(),
-            problems: self.inner.problems.clone(),
-        };
-        tasks.spawn(keeper.run(shutdown.clone()).boxed());
-        let published = watch::Sender::default();
         if self.inner.config.in_cluster {
-            tasks.spawn(self.clone().sample(assignments.clone(), shutdown.clone()).boxed());
-            let (network, problems) = (self.inner.network.clone(), self.inner.problems.clone());
-            let (assignments, published) = (assignments.clone(), published.subscribe());
-            let traffic = self.inner.traffic.clone();
-            let keeper = ProxyKeeper { network, assignments, published, problems, traffic };
-            tasks.spawn(keeper.run(shutdown.clone()).boxed());
+            tasks.spawn(self.clone().sample(assignments, shutdown.clone()).boxed());
         }
-        let services = ServiceUpdater {
-            config: self.inner.config.clone(),
-            network: self.inner.network.clone(),
-            networks,
-            service_rules: self.inner.service_rules.clone(),
-            assignments,
-            pod_ports: shared.pod_ports.subscribe(),
-            zone,
-            published,
-            problems: self.inner.problems.clone(),
-            report_queue: self.inner.report_queue.clone(),
-        };
-        services.report_initial_problem();
-        tasks.spawn(services.run(shutdown.clone()).boxed());
         tasks.spawn(self.clone().report_node_status(shutdown.clone()).boxed());
         tasks.spawn(self.clone().remove_leftovers(shutdown.clone()).boxed());
         tasks.spawn(self.clone().sweep_ended_tasks(shared.clone(), shutdown.clone()).boxed());
@@ -487,7 +419,7 @@ impl Agent {
         // A pod waits until the node's network is up. The node's status says why the network is
         // down.
         let needs_network = !uses_host_network(&update.pod) && !has_no_network(&update.pod);
-        let can_run = *self.inner.network.up().borrow() || !needs_network;
+        let can_run = *self.inner.networking.up().borrow() || !needs_network;
         if !can_run && !must_stop {
             return None;
         }
@@ -579,13 +511,13 @@ impl Agent {
         &self.inner.images.store
     }
 
-    pub(crate) fn problems_by_kind(&self) -> problems::ProblemMap {
+    pub(crate) fn problems_by_kind(&self) -> ProblemMap {
         self.inner.problems.all()
     }
 
     /// The last hour of the requests that this node has served for a host of its route table.
     pub(crate) fn host_steps(&self, host: &str) -> pontoon_metrics::hosts::HostSteps {
-        self.inner.traffic.of_host(host)
+        self.inner.networking.host_steps(host)
     }
 
     /// Whether all pods of an earlier daemon have been recovered.

@@ -18,9 +18,8 @@ pub(crate) mod template;
 use std::net::Ipv4Addr;
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::Assignments;
 use thiserror::Error;
-
-use crate::assignments::Assignments;
 
 /// What a pod's environment variables, volumes and downward API can refer to.
 #[derive(Clone, Copy)]

@@ -2,96 +2,17 @@
 //! to their node, which starts and stops them without a manager. In a cluster each has a mirror, a
 //! pod object of the same name that only shows it. This module has their data, and is pure.
 
-use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_model::docker::annotation;
+use pontoon_agent_state::pod_spec::{docker_settings, is_docker_container, uses_host_network};
+use pontoon_agent_state::{Assignments, ObjectKey, ObjectMap};
 use pontoon_model::names::{ANNOTATION_ATTACHMENTS, ANNOTATION_ISOLATED, ANNOTATION_NETWORKS};
-use serde::{Deserialize, Serialize};
 
-use crate::assignments::{Assignments, ObjectKey, ObjectMap};
-use crate::pod::spec::{docker_settings, is_docker_container, uses_host_network};
-
-/// The annotation with a local pod's [`LocalNetworking`]. Mirrors do not have it.
-const ANNOTATION_NETWORKING: &str = "pontoon.io/local-networking";
 /// The uid and the resource version of the mirror that a local pod has followed last.
 const ANNOTATION_MIRROR: &str = "pontoon.io/mirror";
 /// What a local pod takes from its mirror: only managers give addresses in the cluster's networks.
 const OF_CLUSTER: [&str; 3] = [ANNOTATION_NETWORKS, ANNOTATION_ATTACHMENTS, ANNOTATION_ISOLATED];
-
-/// A bridge network of this node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Bridge {
-    /// The name of the device.
-    pub device: String,
-    /// The gateway's address, with the prefix of the subnet.
-    pub address: Ipv4Net,
-    /// `None` follows the host's link.
-    pub mtu: Option<u32>,
-    /// Whether its members reach nothing outside of it.
-    pub internal: bool,
-    pub masquerade: bool,
-    /// Whether its members reach each other.
-    pub connects_members: bool,
-}
-
-/// A local pod's place in a bridge network.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct BridgeEndpoint {
-    /// The ID and the name of the network.
-    pub network: String,
-    pub network_name: String,
-    pub bridge: Bridge,
-    pub address: Ipv4Addr,
-    pub mac: [u8; 6],
-    /// Further addresses, in `169.254.0.0/16`.
-    pub link_local: Vec<Ipv4Addr>,
-    /// The name of the pod's interface. If it is empty, the node chooses one.
-    pub interface: String,
-    /// The names by which other members find the pod. The first is that of its address.
-    pub names: Vec<String>,
-    /// The endpoint with the highest priority has the default route and the published ports.
-    pub priority: i64,
-}
-
-/// How a local pod is connected, apart from the pod network and the cluster's networks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct LocalNetworking {
-    pub bridges: Vec<BridgeEndpoint>,
-    /// Further names that this pod has for members of its networks.
-    pub links: BTreeMap<String, String>,
-    /// The uid of the pod whose network namespace this pod shares.
-    pub shares: Option<String>,
-}
-
-impl LocalNetworking {
-    /// `None` for a pod that is not local, or has nothing but the pod network, the host's or none.
-    #[must_use]
-    pub fn of(pod: &Pod) -> Option<Self> {
-        let annotations = pod.metadata.annotations.as_ref().filter(|_| is_docker_container(pod));
-        annotation(annotations, ANNOTATION_NETWORKING)
-    }
-
-    /// Writes this into a local pod.
-    pub fn write(&self, pod: &mut Pod) {
-        let text = serde_json::to_string(self).expect("plain data becomes JSON");
-        let annotations = pod.metadata.annotations.get_or_insert_default();
-        annotations.insert(ANNOTATION_NETWORKING.to_owned(), text);
-    }
-}
-
-/// The endpoint with the default route and the published ports: of those that lead outside, the
-/// first with the highest priority.
-pub(crate) fn gateway_endpoint(bridges: &[BridgeEndpoint]) -> Option<&BridgeEndpoint> {
-    let external = bridges.iter().filter(|endpoint| !endpoint.bridge.internal);
-    external.min_by_key(|endpoint| std::cmp::Reverse(endpoint.priority))
-}
 
 /// Whether a pod keeps running when its node leaves the cluster: it is local, and not in the pod
 /// network.
@@ -160,21 +81,13 @@ pub fn follow_mirror(pod: &mut Pod, mirror: &Pod) {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
+    use std::collections::BTreeMap;
+
     use pontoon_model::names::LABEL_DOCKER_CONTAINER;
     use serde_json::{Value, json};
 
     use super::*;
-
-    /// The address `172.NUMBER.0.2` in the network `net-NUMBER`.
-    pub(crate) fn endpoint(number: u8) -> BridgeEndpoint {
-        let bridge = json!({"device": format!("br-{number}"), "internal": false,
-            "address": format!("172.{number}.0.1/16"), "masquerade": true, "connectsMembers": true});
-        serde_json::from_value(json!({"network": format!("net-{number}"), "networkName": "net",
-            "bridge": bridge, "address": format!("172.{number}.0.2"), "mac": [2, 0, 0, 0, 0, number],
-            "linkLocal": [], "interface": "", "names": ["web"], "priority": 0}))
-        .unwrap()
-    }
 
     fn pod(name: &str, uid: &str, is_container: bool, more: &Value) -> Arc<Pod> {
         let mut metadata = json!({"namespace": "default", "name": name, "uid": uid});
@@ -226,16 +139,5 @@ pub(crate) mod tests {
             json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "deletionGracePeriodSeconds": 3});
         follow_mirror(&mut local, &pod("web", "m-1", true, &deletion));
         assert_eq!(local.metadata.deletion_grace_period_seconds, Some(3));
-    }
-
-    #[test]
-    fn the_gateway_is_that_of_the_first_network_with_the_highest_priority() {
-        let mut bridges = [18, 19, 20, 21].map(endpoint);
-        let gateway = |bridges: &[_]| gateway_endpoint(bridges).map(|one| one.network.clone());
-        bridges[0].bridge.internal = true;
-        assert_eq!(gateway(&bridges).as_deref(), Some("net-19"));
-        bridges[3].priority = 1;
-        assert_eq!(gateway(&bridges).as_deref(), Some("net-21"));
-        assert_eq!(gateway(&bridges[..1]), None);
     }
 }

@@ -4,15 +4,12 @@
 //! daemon. A new pod has to pass `admission`. The other modules read single parts of a pod's spec.
 
 pub(crate) mod admission;
-pub(crate) mod host_ports;
-pub(crate) mod membership;
 pub(crate) mod plan;
 pub(crate) mod pull_secrets;
 pub(crate) mod qos;
 pub(crate) mod record;
 pub(crate) mod relay;
 pub(crate) mod restart;
-pub(crate) mod spec;
 pub(crate) mod state;
 pub(crate) mod status;
 pub(crate) mod sysctls;

@@ -1,10 +1,10 @@
 //! Reports the node's problems, and what it is waiting for: those, and pods that are not ready.
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::ProblemKind;
 
 use crate::agent::Agent;
 use crate::pod::worker::PodSnapshot;
-use crate::problems::ProblemKind;
 
 impl Agent {
     /// The node's problems, one sentence each.

@@ -1,28 +1,22 @@
 //! The dependencies that all pod workers share: container runtime, images, pod network, report
 //! queue and clock.
 
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_network::{PodMembership, PodNetwork, PodPort, PodPorts, resolv_conf};
+use pontoon_agent_state::{Assignments, ReportQueue};
 use tokio::sync::watch;
 
-use crate::assignments::Assignments;
 use crate::config::AgentConfig;
 use crate::container::PodContext;
 use crate::images::ImageManager;
 use crate::pod::admission::ledger::Ledger;
-use crate::pod::host_ports::PodPort;
 use crate::pod::worker::WaitingClients;
-use crate::pod_network::{PodMembership, PodNetwork};
 use crate::probe::counts::ProbeCounts;
-use crate::report::ReportQueue;
 use crate::runtime::{ContainerRuntime, SandboxHandle};
-
-/// The host ports of all pods by the pods' uids.
-pub(crate) type PodPorts = BTreeMap<String, Vec<PodPort>>;
 
 /// A container that runs, and its id in the sandbox.
 pub(crate) type RunningContainer = (Arc<dyn SandboxHandle>, String);
@@ -92,6 +86,6 @@ impl WorkerContext {
 
     /// The text of the node's resolver configuration; empty if it has none.
     pub(crate) fn resolv_conf(&self) -> String {
-        crate::node::resolv_conf::read(&self.config)
+        resolv_conf::read(&self.config.network)
     }
 }

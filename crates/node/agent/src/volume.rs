@@ -21,6 +21,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
+use pontoon_agent_state::pod_spec::{docker_settings, is_safe_file_name, spec};
 use pontoon_container::{Mount, MountKind, MountPropagation};
 use pontoon_model::docker::{ContainerSettings, FileOwner};
 use pontoon_model::quantity::bytes;
@@ -33,7 +34,6 @@ use crate::container::expand::expand;
 use crate::container::limits::pod_limits;
 use crate::container::{ConfigError, PodContext};
 use crate::node::status::RESERVED_MEMORY;
-use crate::pod::spec::{docker_settings, is_safe_file_name, spec};
 use files::VolumeFiles;
 use nfs::NfsShare;
 use tokens::PodTokens;

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Secret, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pontoon_agent::Assignments;
+use pontoon_agent_state::Assignments;
 use pontoon_discovery::dns::{CachedDnsRecords, DnsDomain, LatestDnsRecords};
 use pontoon_files::write_private;
 use pontoon_model::dns_service::is_built_in;

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{
     ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use pontoon_agent::{Assignments, ObjectMap};
+use pontoon_agent_state::{Assignments, ObjectMap};
 use pontoon_cluster::gossip_keys::GossipKey;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::{KnownNode, ManagerAddress};

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
-use pontoon_agent::{Assignments, is_ready};
+use pontoon_agent_state::{Assignments, is_ready};
 use pontoon_cache::Liveness;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::is_alive;

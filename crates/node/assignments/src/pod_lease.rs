@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use pontoon_agent::{Report, ReportError, Reports};
+use pontoon_agent_state::{Report, ReportError, Reports};
 use pontoon_container::lease;
 use pontoon_manager::leader::pod_leases::LEASE;
 
@@ -29,7 +29,7 @@ impl PodLease {
     /// Opens the lease in the agent's runtime directory, where its file survives restarts of the
     /// daemon, but not of the machine.
     pub fn new(run_dir: &Path) -> Arc<Self> {
-        let file = pontoon_agent::lease_file(run_dir);
+        let file = pontoon_agent_state::lease_file(run_dir);
         let end = lease::read_end(&file).unwrap_or_default();
         let state = PodLeaseState { end, accepted: None, current_at: None };
         Arc::new(Self { file, state: Mutex::new(state) })
@@ -130,7 +130,7 @@ mod tests {
     async fn a_failed_report_says_that_the_lease_has_ended() {
         let dir = tempfile::tempdir().unwrap();
         for (end, has_ended) in [(Duration::from_secs(1), true), (lease::now() + LEASE, false)] {
-            lease::write_end(&pontoon_agent::lease_file(dir.path()), end).unwrap();
+            lease::write_end(&pontoon_agent_state::lease_file(dir.path()), end).unwrap();
             let reports = PodLease::new(dir.path()).renewed_by(Arc::new(NoManagers));
             let ReportError(reason) = reports.report(Vec::new()).await.unwrap_err();
             assert!(reason.starts_with("no leader"), "{reason}");

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use k8s_openapi::api::core::v1::Node;
-use pontoon_agent::Assignments;
+use pontoon_agent_state::Assignments;
 use pontoon_cluster::rpc::client;
 use pontoon_cluster::tags;
 use pontoon_cluster::tls::Tls;

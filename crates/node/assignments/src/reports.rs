@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use http::Method;
 use k8s_openapi::api::core::v1::NodeCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pontoon_agent::{Report, ReportError, Reports};
+use pontoon_agent_state::{Report, ReportError, Reports};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::Quorum;
 use pontoon_cluster::rpc::client::ManagerClient;

@@ -41,19 +41,19 @@ pub(super) fn create_agent(
     let network = Network::new(OWNER).map_err(|e| RpcError::internal(&e))?;
     let mut agent = cluster_settings(config, membership)?;
     agent.public_address = config.public_address;
-    agent.listen_address = config.listen;
+    agent.network.listen_address = config.listen;
     agent.max_pods = config.max_pods;
     agent.pod_pids_limit = config.pod_pids_limit.map(u64::from);
-    agent.forward_from = config.forward_from.clone();
-    agent.allow_metadata = config.allow_metadata;
-    agent.allow_spoofing = config.allow_spoofing;
+    agent.network.forward_from = config.forward_from.clone();
+    agent.network.allow_metadata = config.allow_metadata;
+    agent.network.allow_spoofing = config.allow_spoofing;
     agent.writable_config_volumes = config.writable_config_volumes;
     agent.ipv6_ports = config.ipv6_ports;
     agent.apparmor = config.apparmor && pontoon_container::apparmor::is_enabled();
     agent.pressure_transition_period = config.eviction.transition_period;
     agent.evicts_for_memory = config.eviction.for_memory;
     agent.evicts_for_inodes = config.eviction.for_inodes;
-    agent.other_domain = dns_domain;
+    agent.network.other_domain = dns_domain;
     agent.tokens = tokens;
     agent.log_attributes = pontoon_api_docker::log_attributes;
     agent.resolver = Some(Arc::new(HostNames));
@@ -75,10 +75,10 @@ fn cluster_settings(
         return Err(address::not_ipv4_error(membership.advertise));
     };
     let mut agent = AgentConfig::new(&membership.node, address, data_dir, run_dir);
-    agent.cluster_cidr = membership.cluster_cidr;
-    agent.service_cidr = membership.service_cidr;
+    agent.network.cluster_cidr = membership.cluster_cidr;
+    agent.network.service_cidr = membership.service_cidr;
     agent.api_port = membership.ports.node_api;
-    agent.vxlan_port = membership.cluster_ports.vxlan;
+    agent.network.vxlan_port = membership.cluster_ports.vxlan;
     Ok(agent)
 }
 

@@ -6,17 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_network::{NetworkPod, all_host_ports};
+use pontoon_agent_state::pod_spec::{PodId, is_docker_container, uses_host_network};
 use pontoon_container::Sandbox;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::Agent;
 use crate::local::key_of;
-use crate::pod::host_ports::all_host_ports;
-use crate::pod::membership::NetworkPod;
 use crate::pod::plan::is_terminal;
 use crate::pod::record::PodRecord;
-use crate::pod::spec::{PodId, is_docker_container, uses_host_network};
 use crate::pod::update::PodUpdate;
 use crate::pod::worker::{
     LABEL_ADDRESS, LABEL_UID, PodHandle, PodWorker, RecoveredPod, has_no_network,
@@ -38,7 +37,7 @@ impl Agent {
             records.into_iter().map(|(id, record)| (id.uid.clone(), (id, record))).collect();
         for (uid, (_, record)) in &records {
             if let Some(address) = record.state.ip {
-                self.inner.network.remember(uid, address);
+                self.inner.networking.remember(uid, address);
             }
         }
         let (mut adopted, mut unknown) = (Vec::new(), Vec::new());
@@ -105,7 +104,7 @@ impl Agent {
         // A dead sandbox that could not be removed completely may still use its pod's address.
         for uid in self.inner.runtime.leftovers().into_keys() {
             if let Some(address) = records.get(&uid).and_then(|(_, record)| record.state.ip) {
-                self.inner.network.adopt(&uid, address);
+                self.inner.networking.adopt(&uid, address);
             }
         }
 
@@ -154,7 +153,7 @@ impl Agent {
         shared: &WorkerContext,
     ) {
         if let Some(address) = address {
-            self.inner.network.adopt(uid, address);
+            self.inner.networking.adopt(uid, address);
             shared.set_ports(uid, all_host_ports(&record.pod, &record.state.added_ports, address));
         }
         let pod = NetworkPod::of(&record.pod, address, &mut record.state.interfaces);

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use pontoon_agent_state::pod_spec::{self, docker_settings, is_docker_container};
 use pontoon_container::{
     AttachStdin, AttachedStreams, ContainerInfo, ContainerUsage, ExecSession, ExecSpec, WindowSize,
 };
@@ -12,7 +13,6 @@ use tokio::sync::oneshot;
 
 use super::Agent;
 use crate::access::AccessError;
-use crate::pod::spec::{self, docker_settings, is_docker_container};
 use crate::pod::worker::{PodHandle, PodSnapshot};
 use crate::shared::{FindContainer, RunningContainer};
 use crate::volume::PodDirs;
@@ -39,7 +39,8 @@ impl Agent {
                 let own_id = docker_settings(&pod).filter(|_| is_docker_container(&pod));
                 let own_id = own_id.and_then(|settings| settings.id);
                 let (_, found) = containers.into_iter().find(|(name, container)| {
-                    let is_main = || spec::containers(&pod).iter().any(|main| main.name == *name);
+                    let is_main =
+                        || pod_spec::containers(&pod).iter().any(|main| main.name == *name);
                     let id = own_id.clone().filter(|_| is_main());
                     id.unwrap_or_else(|| container_id(uid, name, container.restarts)) == wanted
                 })?;

@@ -9,14 +9,14 @@ use ipnet::Ipv4Net;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use pontoon_agent_network::Bridge;
+use pontoon_agent_state::pod_spec::grace_period;
+use pontoon_agent_state::{ObjectMap, Report};
 use tokio::sync::watch;
 
 use super::{Agent, AgentError};
-use crate::assignments::ObjectMap;
-use crate::local::{Bridge, key_of};
-use crate::pod::spec::grace_period;
+use crate::local::key_of;
 use crate::pod::worker::PodHandle;
-use crate::report::Report;
 
 impl Agent {
     /// Starts a local pod, which has its defaults, a new name and a new uid. Its reports tell how
@@ -135,8 +135,8 @@ impl Agent {
             return Err(AgentError::NotRunning);
         }
         self.inner
-            .bridges
-            .set(bridges)
+            .networking
+            .set_bridges(bridges)
             .await
             .map_err(|error| AgentError::Bridges(error.to_string()))
     }
@@ -147,7 +147,7 @@ impl Agent {
     /// # Errors
     /// If the routes cannot be read.
     pub async fn used_subnets(&self) -> Result<BTreeMap<Ipv4Net, Option<String>>, AgentError> {
-        let used = self.inner.bridges.used_subnets().await;
+        let used = self.inner.networking.used_subnets().await;
         used.map_err(|error| AgentError::Bridges(error.to_string()))
     }
 }

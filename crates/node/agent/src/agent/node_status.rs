@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeStatus;
+use pontoon_agent_state::{ProblemKind, Report};
 use pontoon_container::apparmor;
 use pontoon_model::names::ANNOTATION_SERVES_TRAFFIC;
 use tokio_util::sync::CancellationToken;
@@ -12,8 +13,6 @@ use super::{Agent, CHECK_INTERVAL};
 use crate::node::status::{
     ReportedProblems, condition_events, equals_without_heartbeat, labels, node_status,
 };
-use crate::problems::ProblemKind;
-use crate::report::Report;
 use crate::volume::directories;
 
 /// Interval of the node status when nothing changes.

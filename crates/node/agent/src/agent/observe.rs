@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::Report;
 use tokio::sync::broadcast;
 
 use super::Agent;
 use crate::pod::worker::{PodHandle, PodSnapshot};
 use crate::probe::health::ContainerHealth;
-use crate::report::Report;
 
 impl Agent {
     /// The pods on this node with their newest status, which may be that of the last daemon.

@@ -6,21 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use pontoon_agent_state::{ProblemKind, lease_file};
 use pontoon_backoff::Schedule;
 use pontoon_mounts::host_mounts::remove_tree;
-use pontoon_proxy::ProxyPaths;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::{Agent, AgentError, CHECK_INTERVAL};
-use crate::config::lease_file;
 use crate::docker_root::DockerRoot;
 use crate::ended_tasks::{self, EndedTasks};
 use crate::local::{leave_cluster, outlives_cluster};
 use crate::mount_points;
-use crate::node::policies::stored;
 use crate::pod::record::PodRecord;
-use crate::problems::ProblemKind;
 use crate::shared::WorkerContext;
 use crate::volume::docker::unmount_unused;
 
@@ -49,26 +46,12 @@ impl Agent {
                 failures.extend(error.map(|error| format!("{step}: {error}")));
             };
             let spared = self.remove_sandboxes(scope, &mut note_failure).await;
-            let removed = inner.service_rules.remove().await;
-            note_failure("the nftables table", removed.err().map(|e| e.to_string()));
-            let removed =
-                ProxyPaths::new(&inner.config.data_dir, &inner.config.run_dir).remove().await;
-            note_failure("the proxy", removed.err().map(|e| e.to_string()));
+            inner.networking.remove_services(&mut note_failure).await;
             // After the proxy, which is in a cgroup of the runtime.
             let released = inner.runtime.release().await;
             note_failure("the runtime's directories", released.err().map(|e| e.to_string()));
-            let removed = inner.policy_guard.remove().await;
-            note_failure("the tables of NetworkPolicies", removed.err().map(|e| e.to_string()));
-            let removed = stored::remove(&stored::path(&inner.config.run_dir));
-            note_failure("the stored NetworkPolicies", removed.err().map(|e| e.to_string()));
-            let removed = inner.segments.remove_all().await;
-            note_failure("the networks of pods", removed.err().map(|e| e.to_string()));
-            if scope == RemovalScope::Everything {
-                let removed = inner.bridges.remove_all().await;
-                note_failure("the bridge networks", removed.err().map(|e| e.to_string()));
-            }
-            let removed = inner.network.remove().await;
-            note_failure("the node's network devices", removed.err().map(|e| e.to_string()));
+            let with_bridges = scope == RemovalScope::Everything;
+            inner.networking.remove_networks(with_bridges, &mut note_failure).await;
             for directory in self.unused_directories(&spared) {
                 let error = remove_tree(&directory).err();
                 let error = error.filter(|e| e.kind() != std::io::ErrorKind::NotFound);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pontoon_agent_state::Assignments;
 use pontoon_container::RuntimeEvent;
 use pontoon_metrics::ring::STEP;
 use pontoon_metrics::usage::NodeUsage;
@@ -16,7 +17,6 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Agent;
-use crate::assignments::Assignments;
 use crate::usage::meter::MIN_WINDOW;
 use crate::usage::volumes::VolumeSamples;
 use crate::usage::{Round, Samples};

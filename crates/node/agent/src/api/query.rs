@@ -3,10 +3,10 @@
 use std::str::FromStr;
 
 use jiff::{SignedDuration, Timestamp};
+use pontoon_logs::LogOptions;
 use pontoon_streaming::RequestedStreams;
 
 use crate::access::ExecOptions;
-use crate::logs::LogOptions;
 
 /// The parameters of a request.
 #[derive(Debug, PartialEq)]

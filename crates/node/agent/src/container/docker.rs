@@ -2,6 +2,7 @@
 //! the specification for the container runtime. Pure.
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::pod_spec;
 use pontoon_container::{
     ContainerSpec, DockerOptions, HostDevice, ProcessLimit, ResourceLimits, SwapLimit,
 };
@@ -10,7 +11,6 @@ pub use pontoon_model::task_id::container_id as docker_container_id;
 
 use super::program::ImageDefaults;
 use super::{ConfigError, limits};
-use crate::pod::spec as pod_spec;
 
 /// The longest host name, in bytes.
 const HOSTNAME_MAX: usize = 64;

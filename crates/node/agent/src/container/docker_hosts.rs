@@ -3,10 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::pod_spec::{docker_settings, spec, uses_host_network};
 use pontoon_model::docker::annotation;
 use pontoon_model::names::{ANNOTATION_HOSTS, HOST_GATEWAY};
-
-use crate::pod::spec::{docker_settings, spec, uses_host_network};
 
 const WELL_KNOWN: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n\
     fe00::0\tip6-localnet\nff00::0\tip6-mcastprefix\nff02::1\tip6-allnodes\n\

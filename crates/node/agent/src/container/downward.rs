@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, ResourceFieldSelector};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use pontoon_agent_state::pod_spec::{all_containers, spec, uses_host_network};
 use pontoon_model::quantity::{bytes, cpu_millis};
 
 use super::{ConfigError, PodContext};
-use crate::pod::spec::{all_containers, spec, uses_host_network};
 
 /// The value of a `fieldRef`.
 pub(crate) fn field(context: &PodContext<'_>, path: &str) -> Result<String, ConfigError> {
@@ -120,7 +120,7 @@ pub(crate) fn resource(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::assignments::Assignments;
+    use pontoon_agent_state::Assignments;
     use serde_json::json;
 
     /// Checks what `read` returns for the pod `p`, whose container `a` has a CPU request and a

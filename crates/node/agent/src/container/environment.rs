@@ -4,11 +4,11 @@
 use std::collections::HashMap;
 
 use k8s_openapi::api::core::v1::{Container, EnvVar, EnvVarSource};
+use pontoon_agent_state::pod_spec::docker_settings;
 
 use super::expand::expand;
 use super::service_variables::{api_server, service_links};
 use super::{ConfigError, PodContext, downward};
-use crate::pod::spec::docker_settings;
 
 /// Environment variables in the order in which they were first set.
 #[derive(Default)]

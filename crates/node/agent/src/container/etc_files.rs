@@ -3,10 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_network::{has_embedded_name_server, name_servers};
+use pontoon_agent_state::pod_spec::{docker_settings, spec, uses_host_network};
 use pontoon_network::EMBEDDED_DNS;
-
-use crate::pod::membership::{has_embedded_name_server, name_servers};
-use crate::pod::spec::{docker_settings, spec, uses_host_network};
 
 // The limits that resolver libraries and kubelet have.
 const MAX_NAMESERVERS: usize = 3;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Volume;
+use pontoon_agent_state::pod_spec::{containers, is_task, spec};
+use pontoon_agent_state::{Assignments, ObjectKey};
 use pontoon_model::names::ANNOTATION_TEMPLATING;
 use pontoon_model::task_templates::{self, TemplateCall};
 
 use super::environment::environment;
 use super::template::{TaskPlaceholders, fill_in};
 use super::{ConfigError, PodContext};
-use crate::assignments::{Assignments, ObjectKey};
-use crate::pod::spec::{containers, is_task, spec};
 
 /// The key with the content of Docker's secrets and configs.
 const CONTENT_KEY: &str = "data";

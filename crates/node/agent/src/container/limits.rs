@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use pontoon_agent_state::pod_spec::{all_containers, containers, docker_settings, is_sidecar};
 use pontoon_container::ResourceLimits;
 use pontoon_model::docker::ContainerSettings;
 use pontoon_model::quantity::{bytes, cpu_millis};
 
 use super::ConfigError;
 use crate::pod::qos::qos_class;
-use crate::pod::spec::{all_containers, containers, docker_settings, is_sidecar};
 
 /// The period of CPU quotas.
 const PERIOD_US: u64 = 100_000;

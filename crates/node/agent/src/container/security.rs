@@ -1,10 +1,10 @@
 //! A container's user and security context.
 
 use k8s_openapi::api::core::v1::{Container, Pod, SeccompProfile as ApiSeccomp};
+use pontoon_agent_state::pod_spec::spec;
 use pontoon_container::{SeccompProfile, Security, User};
 
 use super::ConfigError;
-use crate::pod::spec::spec;
 
 /// The user that the container runs as: from its own security context, else the pod's, else the
 /// image.

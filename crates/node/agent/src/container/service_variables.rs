@@ -4,10 +4,9 @@
 use std::net::Ipv4Addr;
 
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
+use pontoon_agent_state::Assignments;
+use pontoon_agent_state::pod_spec::spec;
 use pontoon_model::names::{API_SERVICE, NAMESPACE_DEFAULT};
-
-use crate::assignments::Assignments;
-use crate::pod::spec::spec;
 
 /// The variables with the address of the API server, which every pod has.
 pub(crate) fn api_server(assignments: &Assignments) -> Vec<(String, String)> {

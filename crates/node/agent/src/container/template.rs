@@ -4,12 +4,12 @@
 use std::borrow::Cow;
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::pod_spec::docker_settings;
 use pontoon_model::names::ANNOTATION_CONTAINER;
 use pontoon_model::swarm_id;
 use pontoon_model::task_placeholders::{PlaceholderError, PlaceholderValues};
 
 use super::{ConfigError, PodContext};
-use crate::pod::spec::docker_settings;
 
 /// What the placeholders stand for in one run of a pod's container.
 #[derive(Clone, Debug)]
@@ -107,7 +107,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::assignments::Assignments;
+    use pontoon_agent_state::Assignments;
 
     const POD_UID: &str = "f81d4fae-7dec-41d0-a765-00a0c91e6bf6";
     const SERVICE_UID: &str = "0b1a3c5d-0000-4000-8000-000000000002";

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use pontoon_agent_state::{NodeEvent, ProblemKind, ProblemMap};
 use pontoon_model::names::{
     CONDITION_INGRESS_UNAVAILABLE, FIREWALL_BLOCKS_PODS, LABEL_ARCH, LABEL_HOSTNAME, LABEL_OS,
     RESOURCE_VOLUMES,
@@ -17,8 +18,6 @@ use pontoon_routes::gateway::CONDITION_PORTS_IN_USE;
 
 use super::facts::Facts;
 use crate::config::AgentConfig;
-use crate::problems::{self, ProblemKind};
-use crate::report::NodeEvent;
 
 /// Memory that is reserved for the system and not allocatable, in bytes.
 pub(crate) const RESERVED_MEMORY: u64 = 100 << 20;
@@ -57,7 +56,7 @@ pub(crate) struct ReportedProblems {
 
 impl ReportedProblems {
     /// Selects the problems that are part of the status.
-    pub(crate) fn of(problems: &problems::ProblemMap) -> Self {
+    pub(crate) fn of(problems: &ProblemMap) -> Self {
         let problem = |kind| problems.get(&kind).cloned();
         // The condition has the first reason. Only with the last one do the node's pods stay.
         let required = [

@@ -4,6 +4,7 @@
 pub(crate) mod ledger;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
+use pontoon_agent_state::pod_spec::{is_docker_container, spec};
 use pontoon_model::names::{
     LABEL_DOCKER_SERVICE, LABEL_OS, TAINT_MEMORY_PRESSURE, TAINT_NOT_READY, TAINT_UNREACHABLE,
 };
@@ -11,7 +12,6 @@ use pontoon_model::priority::MAX_USER_PRIORITY;
 use pontoon_scheduler::{HostPort, NodeInfo, PodInfo, Resources, Taint, TaintEffect};
 
 use super::qos::qos_class;
-use super::spec::{is_docker_container, spec};
 use super::state::PodFailure;
 
 /// What a pod takes of its node.

@@ -3,16 +3,16 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod};
+use pontoon_agent_state::pod_spec::{
+    containers, ephemeral_containers, init_containers, is_sidecar, spec,
+};
 use pontoon_model::names::ANNOTATION_RUNTIME_HANDLER;
 use pontoon_model::runtime_class::HANDLERS;
 
 use super::restart::RestartPolicy;
-use super::spec::{
-    container_restart_policy, containers, ephemeral_containers, init_containers,
-    init_restart_policy, is_sidecar, spec,
-};
 use super::state::{ContainerRun, ImageState, PodState, SandboxState, TrackedContainer, after};
 use super::sysctls;
+use crate::pod::restart::{container_restart_policy, init_restart_policy};
 
 /// No back-off lasts longer. An end that is further away is from a clock that was ahead.
 const PAUSE_MAX: SignedDuration = SignedDuration::from_hours(1);

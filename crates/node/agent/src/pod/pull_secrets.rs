@@ -1,12 +1,11 @@
 //! A pod's credentials for registries, from its `imagePullSecrets` and from its Docker service.
 
 use k8s_openapi::api::core::v1::{Pod, Secret};
+use pontoon_agent_state::Assignments;
+use pontoon_agent_state::pod_spec::spec;
 use pontoon_image::Keychain;
 use pontoon_model::names::{SECRET_TYPE_DOCKER_CONFIG, SECRET_TYPE_DOCKERCFG};
 use pontoon_model::{docker, text};
-
-use super::spec::spec;
-use crate::assignments::Assignments;
 
 /// The key of the data in a Secret of the type [`SECRET_TYPE_DOCKER_CONFIG`].
 const CONFIG_JSON_KEY: &str = ".dockerconfigjson";

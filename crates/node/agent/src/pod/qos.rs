@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use pontoon_agent_state::pod_spec::all_containers;
 use pontoon_model::quantity::nanos;
-
-use super::spec::all_containers;
 
 /// The resources that determine the class.
 const RESOURCES: [&str; 2] = ["cpu", "memory"];

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use pontoon_agent_state::pod_spec::{PodId, is_safe_file_name};
 use serde::{Deserialize, Serialize};
 
-use super::spec::{PodId, is_safe_file_name};
 use super::state::PodState;
 
 /// The name of the file in a pod's data directory.

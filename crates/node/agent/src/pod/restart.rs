@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Container, Pod};
+use pontoon_agent_state::pod_spec::{containers, init_containers, spec};
 use pontoon_backoff::Schedule;
 use pontoon_model::docker::{TaskRestartCondition, TaskRestartPolicy, annotation};
 use pontoon_model::names::{
@@ -143,6 +144,37 @@ impl DockerRestart {
         let excess = state.restarted_at.len().saturating_sub(counted);
         state.restarted_at.drain(..excess);
     }
+}
+
+pub(crate) fn pod_restart_policy(pod: &Pod) -> RestartPolicy {
+    RestartPolicy::parse(spec(pod).restart_policy.as_deref()).unwrap_or(RestartPolicy::Always)
+}
+
+/// The restart policy of one of `containers`.
+pub(crate) fn container_restart_policy(pod: &Pod, container: &Container) -> RestartPolicy {
+    if let Some(restart) = DockerRestart::of(pod) {
+        return RestartPolicy::Docker(restart);
+    }
+    RestartPolicy::parse(container.restart_policy.as_deref())
+        .unwrap_or_else(|| pod_restart_policy(pod))
+}
+
+/// The restart policy of one of `init_containers`: it runs until it succeeds, or once if the pod's
+/// policy is `Never`.
+pub(crate) fn init_restart_policy(pod: &Pod, container: &Container) -> RestartPolicy {
+    match RestartPolicy::parse(container.restart_policy.as_deref()) {
+        Some(policy) => policy,
+        None if pod_restart_policy(pod) == RestartPolicy::Never => RestartPolicy::Never,
+        None => RestartPolicy::OnFailure,
+    }
+}
+
+/// The restart policy of the pod's container with this name; `None` if it is ephemeral.
+pub(crate) fn restart_policy(pod: &Pod, name: &str) -> Option<RestartPolicy> {
+    let init = init_containers(pod).iter().find(|container| container.name == name);
+    let main = containers(pod).iter().find(|container| container.name == name);
+    init.map(|container| init_restart_policy(pod, container))
+        .or_else(|| main.map(|container| container_restart_policy(pod, container)))
 }
 
 #[cfg(test)]

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ContainerPort;
+use pontoon_agent_network::InterfaceNames;
 use pontoon_backoff::Schedule;
 use pontoon_model::task_runs::REASON_UNHEALTHY;
 use serde::{Deserialize, Serialize};
 
-use super::membership::InterfaceNames;
 use crate::images::LocalImage;
 
 /// kubelet's back-off for restarts and image pulls.

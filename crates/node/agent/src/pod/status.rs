@@ -9,6 +9,9 @@ use k8s_openapi::api::core::v1::{
     PodStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use pontoon_agent_state::pod_spec::{
+    PodId, containers, ephemeral_containers, init_containers, is_sidecar, spec, uses_host_network,
+};
 use pontoon_go_compat::duration::GoDuration;
 use pontoon_model::names::CONDITION_HOST_PORTS;
 use pontoon_model::task_ports;
@@ -17,14 +20,11 @@ use pontoon_model::to_container;
 use super::plan::{SHOW_PULL_ERROR, is_init_complete, is_initialized, is_terminal};
 use super::qos::qos_class;
 use super::restart::RestartPolicy;
-use super::spec::{
-    PodId, container_restart_policy, containers, ephemeral_containers, init_containers,
-    init_restart_policy, is_sidecar, spec, uses_host_network,
-};
 use super::state::{
     ContainerExit, ContainerRun, ImageState, PendingChange, PodFailure, PodState, SandboxState,
     TrackedContainer, after,
 };
+use crate::pod::restart::{container_restart_policy, init_restart_policy};
 
 /// The scheme of container ids.
 pub(crate) const ID_SCHEME: &str = "pontoon://";

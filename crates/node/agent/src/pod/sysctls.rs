@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
-
-use super::spec::{spec, uses_host_network};
+use pontoon_agent_state::pod_spec::{spec, uses_host_network};
 
 /// Any user may bind ports below 1024 and ping: images rely on it, and it affects only the pod's
 /// network namespace.

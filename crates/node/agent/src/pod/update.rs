@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pontoon_agent_state::Assignments;
+use pontoon_agent_state::pod_spec::grace_period;
 use pontoon_model::pod_references::{self, PodReference};
 use pontoon_model::resource::{CONFIG_MAPS, SECRETS};
 use pontoon_model::volumes::volume_name;
 
-use super::spec::grace_period;
 use super::state::StopRequest;
-use crate::assignments::Assignments;
 
 /// The desired state of a pod, which the agent sends to the pod's worker.
 #[derive(Clone, Debug)]

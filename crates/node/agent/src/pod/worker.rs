@@ -33,6 +33,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use pontoon_agent_network::PodNetworkError;
+use pontoon_agent_state::pod_spec::{PodId, all_containers};
+use pontoon_agent_state::{Assignments, Report};
 use pontoon_model::volumes::{Sharing, claim_names};
 use pontoon_mounts::host_mounts::remove_tree;
 use tokio::sync::{mpsc, watch};
@@ -43,17 +46,13 @@ use tracing::{Instrument, info_span, warn};
 
 use super::plan::{PodAction, plan};
 use super::record::{PodRecord, container_id};
-use super::spec::{PodId, all_containers};
 use super::state::{
     ContainerRun, ImageState, PodFailure, PodState, SandboxState, StopRequest, after,
 };
 use super::status::{shutting_down, status};
 use super::update::PodUpdate;
-use crate::assignments::Assignments;
-use crate::pod_network::PodNetworkError;
 use crate::probe::counts::PodProbeCounts;
 use crate::probe::health::ContainerHealth;
-use crate::report::Report;
 use crate::runtime::SandboxHandle;
 use crate::shared::WorkerContext;
 use crate::volume::disk_check::DiskCheck;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::pod_spec::spec;
 use pontoon_model::pod_resources::{self, RequestsOrLimits};
 use pontoon_model::priority::MAX_USER_PRIORITY;
 use tracing::warn;
@@ -14,7 +15,6 @@ use super::limits::{evicted, measure, pod_paths};
 use super::signals::Resource;
 use crate::agent::Agent;
 use crate::node::facts::Facts;
-use crate::pod::spec::spec;
 
 /// The grace period of a victim, as in kubelet. The resource may run out meanwhile.
 const GRACE: Duration = Duration::from_secs(1);

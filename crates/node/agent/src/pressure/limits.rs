@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use pontoon_agent_state::pod_spec::{all_containers, containers, spec};
 use pontoon_model::quantity::bytes;
 use pontoon_mounts::disk_usage::{self, DiskUsage};
 
@@ -12,7 +13,6 @@ use crate::agent::Agent;
 use crate::docker_root::DockerRoot;
 use crate::kept::ContainerDirectory;
 use crate::pod::record::parse_container_id;
-use crate::pod::spec::{all_containers, containers, spec};
 use crate::pod::state::PodFailure;
 use crate::volume::PodDirs;
 

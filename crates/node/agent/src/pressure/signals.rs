@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use pontoon_agent_state::ProblemKind;
+
 use crate::config::AgentConfig;
 use crate::node::facts::Facts;
-use crate::problems::ProblemKind;
 
 /// With less available memory than this, it is low.
 const LOW_MEMORY: u64 = 100 << 20;

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, LifecycleHandler, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use pontoon_agent_state::pod_spec::port_number;
 use thiserror::Error;
 use tokio::time::timeout;
 
 use super::http::{HttpGet, get};
 use super::{dial_error, grpc};
-use crate::pod::spec::port_number;
 use crate::runtime::SandboxHandle;
 
 /// The container that a probe or hook is about.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
+use pontoon_agent_state::pod_spec::uses_host_network;
 use pontoon_container::CounterReader;
 use pontoon_metrics::ring::{self, Ring};
 use pontoon_metrics::usage::{History, PodUsage, add_known};
@@ -12,7 +13,6 @@ use pontoon_model::quantity;
 
 use super::meter::{Meter, Reading};
 use super::{Round, network};
-use crate::pod::spec::uses_host_network;
 use crate::pod::worker::PodSnapshot;
 
 /// The series of a container. Its network is that of its pod.

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::Assignments;
+use pontoon_agent_state::pod_spec::spec;
 use pontoon_model::volumes::claim_name;
 
-use crate::assignments::Assignments;
-use crate::pod::spec::spec;
 use crate::volume::persistent;
 
 /// After this many seconds, metrics are dropped: their disk does not respond.

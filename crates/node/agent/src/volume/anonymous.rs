@@ -8,11 +8,11 @@ use std::fs;
 use std::io;
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::pod_spec::{docker_settings, is_safe_file_name, spec};
 use pontoon_mounts::host_mounts::{below, remove_tree, unmount_at};
 
 use super::PodDirs;
 use super::docker::settings_of;
-use crate::pod::spec::{docker_settings, is_safe_file_name, spec};
 
 /// The directory, in that of the pod, with a directory of volumes for each ended run.
 const ENDED: &str = "ended-volumes";

@@ -14,6 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
+use pontoon_agent_state::pod_spec::is_safe_file_name;
+use pontoon_agent_state::{Assignments, Report, ReportQueue};
 use pontoon_container::quota;
 use pontoon_model::names::ANNOTATION_VOLUMES_DIRECTORY;
 use pontoon_model::volumes::{
@@ -25,10 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::persistent::users;
-use crate::assignments::Assignments;
 use crate::config::AgentConfig;
-use crate::pod::spec::is_safe_file_name;
-use crate::report::{Report, ReportQueue};
 
 /// The pause before the next attempt for a volume that has a problem or is still in use.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

@@ -9,13 +9,13 @@ use std::thread;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::Assignments;
+use pontoon_agent_state::pod_spec::spec;
 use pontoon_backoff::{Backoff, Schedule};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::{VolumeError, persistent};
-use crate::assignments::Assignments;
-use crate::pod::spec::spec;
 
 /// How long the first thread may be blocked until another one is started. This time doubles with
 /// each thread up to the longest, so that a disk blocks few of them.

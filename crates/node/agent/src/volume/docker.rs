@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use k8s_openapi::api::core::v1::{Container, HostPathVolumeSource, Pod, Volume};
+use pontoon_agent_state::pod_spec::{docker_settings, spec};
 use pontoon_container::MountPropagation;
 use pontoon_model::docker::{ContainerSettings, VolumeSettings};
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
@@ -30,7 +31,6 @@ use super::persistent::{replace_link, users};
 use super::{MEMORY_MODE, Medium, PodDirs, PreparedVolume, VolumeError, host_path};
 use crate::config::AgentConfig;
 use crate::container::ConfigError;
-use crate::pod::spec::{docker_settings, spec};
 
 /// Held while a tmpfs is mounted or unmounted on the node.
 static MOUNTING: Mutex<()> = Mutex::new(());

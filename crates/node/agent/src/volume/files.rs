@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{
     DownwardAPIVolumeFile, KeyToPath, Pod, ServiceAccountTokenProjection, Volume,
 };
+use pontoon_agent_state::pod_spec::{all_containers, spec};
 
 use super::fs_group;
 use super::tokens::{PodTokens, TokenKey};
 use crate::container::{ConfigError, PodContext, downward};
-use crate::pod::spec::{all_containers, spec};
 
 /// A file's bytes and permission bits.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use k8s_openapi::api::core::v1::{Pod, VolumeMount};
+use pontoon_agent_state::pod_spec::{containers, ephemeral_containers, init_containers};
 use pontoon_container::resolve_targets;
 use pontoon_model::volumes::absolute_path;
 use pontoon_tree::{Confinement, open_in, path_of};
 use rustix::fs::{Mode, OFlags};
 
-use crate::pod::spec::{containers, ephemeral_containers, init_containers};
 
 /// The files that are mounted in every container.
 const STANDARD_FILES: [&str; 3] = ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"];

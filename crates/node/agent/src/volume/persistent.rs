@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::{
     HostPathVolumeSource, NFSVolumeSource, PersistentVolume, Pod, Volume,
 };
+use pontoon_agent_state::Assignments;
 use pontoon_model::volumes::{claim_name, hold, only_node, volume_name};
 
 use super::nfs::NfsShare;
 use super::{Medium, PodDirs, PreparedVolume, VolumeError, host_path};
-use crate::assignments::Assignments;
 use crate::container::PodContext;
 
 /// Sets up the volume; `None` if it is of another kind.

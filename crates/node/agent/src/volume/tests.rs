@@ -4,13 +4,13 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
+use pontoon_agent_state::Assignments;
 use pontoon_model::names::ANNOTATION_CONTAINER;
 use pontoon_test_support::is_root;
 use serde_json::{Value, json};
 
 use super::tokens::TokenKey;
 use super::*;
-use crate::assignments::Assignments;
 
 /// The ConfigMap `map` and the Secret `sec`.
 fn assignments() -> Assignments {

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
+use pontoon_agent_state::pod_spec::spec;
 use pontoon_tokens::{PodToken, PodTokenRequest};
-
-use crate::pod::spec::spec;
 
 /// The lifetime of a token without `expirationSeconds`.
 const DEFAULT_SECONDS: i64 = 3600;

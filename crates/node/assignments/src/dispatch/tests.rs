@@ -1,7 +1,7 @@
 //! Tests of the manager's side of the assignment stream.
 
 use futures::future::join_all;
-use pontoon_agent::Assignments;
+use pontoon_agent_state::Assignments;
 use pontoon_cache::ClusterSettings;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::testing::node_record;

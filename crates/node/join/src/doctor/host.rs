@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::path::Path;
 
-use pontoon_agent::AgentConfig;
+use pontoon_agent_network::NetworkConfig;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::rpc::error_chain;
 use pontoon_container::{apparmor, host};
@@ -113,7 +113,7 @@ fn device(address: &HostAddress) -> Finding {
 /// Only a warning: the node opens Docker's and firewalld's chains by itself.
 async fn firewall(options: &DoctorOptions, address: HostAddress) -> Finding {
     let node = address.address.addr();
-    let defaults = AgentConfig::new("doctor", node, "/", "/");
+    let defaults = NetworkConfig::new("doctor", node, "/", "/");
     let required = RequiredTraffic {
         bridge: defaults.bridge,
         gateway: defaults.cluster_cidr.hosts().next().unwrap_or(node),

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use pontoon_agent_state::Assignments;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::assignments::Assignments;
 
 /// The ConfigMap `map`, and the Secrets `sec` and `bin` (whose value is not text).
 fn assignments() -> Assignments {

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::Assignments;
+use pontoon_agent_state::pod_spec::is_docker_container;
 use pontoon_backoff::Schedule;
 
 use super::{Demand, Usage, Verdict, has_started, judge};
-use crate::assignments::Assignments;
-use crate::pod::spec::is_docker_container;
 use crate::pod::state::{KUBELET_BACKOFF, after};
 
 /// How long a pod that does not fit waits before it is rejected: the node may learn of a new label

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use pontoon_agent_state::Assignments;
 use pontoon_model::names::LABEL_DOCKER_CONTAINER;
 use serde_json::{Value, json};
 
 use super::ledger::{Ledger, Tenure};
 use super::*;
-use crate::assignments::Assignments;
 
 fn pod(name: &str, mut spec: Value) -> Pod {
     if spec.get("containers").is_none() {

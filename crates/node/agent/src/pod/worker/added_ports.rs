@@ -10,6 +10,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
+use pontoon_agent_network::PodNetworkError;
+use pontoon_agent_state::Assignments;
+use pontoon_agent_state::pod_spec::{containers, docker_settings, is_docker_container, is_task};
 use pontoon_backoff::Schedule;
 use pontoon_discovery::policy::{Peers, Ports, Rule, Surroundings};
 use pontoon_discovery::services::PortProtocol;
@@ -20,11 +23,8 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{PodEvent, PodWorker};
-use crate::assignments::Assignments;
 use crate::pod::relay::{ClientFilter, Relay, RelayedPort, has_ipv6};
-use crate::pod::spec::{containers, docker_settings, is_docker_container, is_task};
 use crate::pod::state::SandboxState;
-use crate::pod_network::PodNetworkError;
 
 /// How often the kernel is asked for a port that no pod or Service has.
 const ATTEMPTS_MAX: usize = 100;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pontoon_agent_state::Assignments;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use tokio::sync::watch;
 
 use super::{PodEventType, PodWorker};
-use crate::assignments::Assignments;
 use crate::pod::admission::ledger::{Application, Ledger, Tenure};
 use crate::pod::admission::{Verdict, has_started, is_exempt};
 use crate::pod::plan::is_terminal;

@@ -2,12 +2,12 @@
 //! recorded.
 
 use jiff::Timestamp;
+use pontoon_agent_state::pod_spec::find_container;
 use pontoon_container::{ContainerInfo, ContainerPhase};
 use tracing::{info, warn};
 
 use super::PodWorker;
 use crate::pod::record::parse_container_id;
-use crate::pod::spec::find_container;
 use crate::pod::state::{ContainerRun, SandboxState};
 use crate::volume;
 

@@ -3,6 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
+use pontoon_agent_state::pod_spec::{
+    containers, docker_settings, ephemeral_containers, find_container, spec,
+};
 use pontoon_container::{ContainerSpec, LogConfig, Mount, MountKind, PidNamespace, Rootfs};
 use pontoon_model::docker::ContainerSettings;
 use pontoon_model::volumes::absolute_path;
@@ -17,7 +20,6 @@ use crate::container::{ConfigError, docker, exec_limits, limits, security};
 use crate::kept::ContainerDirectory;
 use crate::mount_points;
 use crate::pod::record::container_id;
-use crate::pod::spec::{containers, docker_settings, ephemeral_containers, find_container, spec};
 use crate::volume::{self, ContainerMounts, Medium};
 
 /// The default of `terminationMessagePath`.

@@ -10,10 +10,10 @@ use pontoon_model::swarm_id;
 use tracing::warn;
 
 use super::PodWorker;
+use crate::config::LoggedRun;
 use crate::container::docker::docker_container_id;
 use crate::docker_root::{DockerRoot, or_missing};
 use crate::kept::ContainerDirectory;
-use crate::logs::LoggedRun;
 
 impl PodWorker {
     /// Creates the directory for the next run of container `name`, and changes `spec` to use it.

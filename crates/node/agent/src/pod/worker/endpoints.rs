@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use pontoon_agent_state::Assignments;
 use pontoon_discovery::services::{is_ready, is_terminating};
 use pontoon_model::names::LABEL_NETWORK;
 use tokio::sync::watch;
-
-use crate::assignments::Assignments;
 
 /// The longest wait for the managers to update the endpoints.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ObjectReference;
+use pontoon_agent_state::pod_spec::{ephemeral_containers, init_containers, is_docker_container};
+use pontoon_agent_state::{NodeEvent, Report};
 
 use super::PodWorker;
-use crate::pod::spec::{ephemeral_containers, init_containers, is_docker_container};
-use crate::report::{NodeEvent, Report};
 
 /// The same warning is recorded at most once in this interval.
 const REPEAT_INTERVAL: SignedDuration = SignedDuration::from_secs(60);

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
+use pontoon_agent_state::pod_spec::docker_settings;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{PodEvent, PodEventType, PodWorker};
-use crate::pod::spec::docker_settings;
 use crate::pod::state::ContainerRun;
 use crate::probe::health::{ContainerHealth, HealthCommand, HealthStatus, HealthWatch};
 

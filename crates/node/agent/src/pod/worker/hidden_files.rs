@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::VolumeMount;
+use pontoon_agent_state::pod_spec::find_container;
 use pontoon_model::volumes::absolute_path;
 use tracing::warn;
 
 use super::{PodEventType, PodWorker};
 use crate::mount_points;
 use crate::pod::record::container_id;
-use crate::pod::spec::find_container;
 use crate::volume::Medium;
 use crate::volume::nested::{ListedMount, MountedFiles, hidden_files};
 

@@ -7,11 +7,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::pod_spec::{containers, docker_settings, uses_host_network};
 
 use super::PodWorker;
 use crate::container::docker::container_hostname;
 use crate::container::{ConfigError, template};
-use crate::pod::spec::{containers, docker_settings, uses_host_network};
 
 impl PodWorker {
     /// The host name in the present run of the pod's first container.

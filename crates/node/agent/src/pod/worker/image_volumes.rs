@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ImageVolumeSource;
+use pontoon_agent_state::pod_spec::spec;
 use pontoon_container::mount_image;
 
 use super::{PodEvent, PodEventType, PodWorker};
 use crate::images::{EnsuredImage, ImageUnavailable, PullPolicy};
-use crate::pod::spec::spec;
 use crate::pod::state::SandboxState;
 use crate::volume::Medium;
 use crate::volume::sandbox_mounts::in_mount_namespace;

@@ -8,17 +8,15 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use jiff::Timestamp;
+use pontoon_agent_network::{
+    LocalNetworking, NetworkPod, PodNetworkError, PodPort, all_host_ports, gateway_endpoint,
+};
 use pontoon_backoff::Schedule;
 use pontoon_network::Netns;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{PodEventType, PodWorker};
-use crate::local::{LocalNetworking, gateway_endpoint};
-use crate::pod::host_ports::PodPort;
-use crate::pod::host_ports::all_host_ports;
-use crate::pod::membership::NetworkPod;
 use crate::pod::state::{SandboxState, after};
-use crate::pod_network::PodNetworkError;
 use crate::runtime::SandboxHandle;
 use crate::volume::PodDirs;
 

@@ -7,11 +7,11 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
+use pontoon_agent_state::pod_spec::{all_containers, containers, docker_settings, is_task};
 use tracing::warn;
 
 use super::PodWorker;
 use crate::ended_tasks::{EndedTasks, history_length};
-use crate::pod::spec::{all_containers, containers, docker_settings, is_task};
 use crate::pod::state::TrackedContainer;
 use crate::volume::anonymous;
 

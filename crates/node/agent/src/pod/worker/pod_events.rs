@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use jiff::Timestamp;
+use pontoon_agent_state::pod_spec::{all_containers, find_container, grace_seconds};
 use pontoon_container::ProgramExit;
 use pontoon_image::Keychain;
+use pontoon_logs::tail_for_message;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::task_runs::REASON_UNHEALTHY;
 use pontoon_tokens::PodToken;
@@ -19,11 +21,9 @@ use tracing::{debug, warn};
 
 use super::{PodEventType, PodWorker, ShutdownGuard};
 use crate::images::{EnsuredImage, ImageUnavailable, PullPolicy};
-use crate::logs::tail_for_message;
 use crate::pod::pull_secrets::pull_secrets;
 use crate::pod::record::{container_id, parse_container_id};
-use crate::pod::restart::RestartPolicy;
-use crate::pod::spec::{all_containers, find_container, grace_seconds, restart_policy};
+use crate::pod::restart::{RestartPolicy, restart_policy};
 use crate::pod::state::{
     ContainerExit, ImageState, KUBELET_BACKOFF, PodFailure, SandboxState, StopRequest, after,
 };

@@ -3,11 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use futures::FutureExt;
+use pontoon_agent_state::pod_spec::{all_containers, uses_host_network};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{PodEvent, PodWorker};
 use crate::pod::record::container_id;
-use crate::pod::spec::{all_containers, uses_host_network};
 use crate::probe::action::{ProbeAction, ProbeAddresses, ProbeTarget};
 use crate::probe::worker::run_probes;
 
@@ -81,7 +81,7 @@ impl PodWorker {
         } else {
             self.state.ip.unwrap_or(Ipv4Addr::LOCALHOST).into()
         };
-        let addresses = ProbeAddresses { pod, allow_metadata: config.allow_metadata };
+        let addresses = ProbeAddresses { pod, allow_metadata: config.network.allow_metadata };
         let restarts = self.state.containers.get(name)?.restarts;
         Some(ProbeTarget { sandbox, container_id: container_id(name, restarts), addresses })
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use pontoon_agent_state::pod_spec::{all_containers, docker_settings, spec};
 use pontoon_backoff::Schedule;
 use pontoon_container::{ResourceLimits, SwapLimit};
 use pontoon_model::names::ANNOTATION_CONTAINER;
@@ -17,7 +18,6 @@ use crate::container::{ConfigError, docker, limits};
 use crate::node::status::RESERVED_MEMORY;
 use crate::pod::plan::is_pending;
 use crate::pod::record::container_id;
-use crate::pod::spec::{all_containers, docker_settings, spec};
 use crate::pod::state::{PendingChange, SandboxState, after};
 use crate::pod::status::{RESIZE_IN_PROGRESS, RESIZE_PENDING};
 

@@ -6,6 +6,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use pontoon_agent_network::{PodNetworkError, PodPort};
+use pontoon_agent_state::pod_spec::{
+    docker_settings, hostname, is_docker_container, spec, uses_host_network,
+};
+use pontoon_agent_state::{Assignments, lease_file};
 use pontoon_backoff::Schedule;
 use pontoon_container::SandboxSpec;
 use pontoon_model::docker::docker_name;
@@ -18,18 +23,13 @@ use tracing::{info, warn};
 
 use super::hostname::write_if_changed;
 use super::{PodEventType, PodWorker};
-use crate::assignments::Assignments;
-use crate::config::lease_file;
 use crate::container::docker_hosts;
 use crate::container::etc_files::{hosts, resolv_conf};
 use crate::container::{ConfigError, file_templates, limits};
 use crate::kept::ContainerDirectory;
-use crate::pod::host_ports::PodPort;
 use crate::pod::plan::is_terminal;
-use crate::pod::spec::{docker_settings, hostname, is_docker_container, spec, uses_host_network};
 use crate::pod::state::{SandboxState, after};
 use crate::pod::sysctls::sysctls;
-use crate::pod_network::PodNetworkError;
 use crate::volume::disk_check::{self, DiskCheck};
 use crate::volume::nfs::NfsMount;
 use crate::volume::sandbox_mounts::{TmpfsMount, mount_in};
@@ -274,7 +274,7 @@ impl PodWorker {
         let config = &self.shared.config;
         let node_resolv_conf = self.shared.resolv_conf();
         let dns_server = self.shared.pod_network.gateway().unwrap_or(config.node_address);
-        let domain = &config.cluster_domain;
+        let domain = &config.network.cluster_domain;
         let etc = self.dirs.data.join("etc");
         std::fs::create_dir_all(&etc)?;
         if !self.share_etc_files()? {
@@ -290,11 +290,11 @@ impl PodWorker {
             return Ok(());
         }
         let node_hosts = if uses_host_network(&self.pod) {
-            crate::node::resolv_conf::content(Path::new("/etc/hosts"))
+            pontoon_agent_network::resolv_conf::content(Path::new("/etc/hosts"))
         } else {
             String::new()
         };
-        let domain = &self.shared.config.cluster_domain;
+        let domain = &self.shared.config.network.cluster_domain;
         let (addresses, hostname) = (self.addresses_in_hosts(), self.hostname());
         let text = if docker_settings(&self.pod).is_some() {
             let node = self.shared.config.node_address;

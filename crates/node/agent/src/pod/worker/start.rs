@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pontoon_agent_state::pod_spec::{containers, docker_settings};
 use pontoon_backoff::Schedule;
 use pontoon_container::{ContainerError, MountKind, Refusal};
 use pontoon_model::task_runs::{REASON_NOT_STARTED, REASON_REJECTED};
@@ -19,8 +20,7 @@ use super::container_spec::PreparedContainer;
 use super::{PodEventType, PodWorker};
 use crate::container::ConfigError;
 use crate::pod::record::container_id;
-use crate::pod::restart::RestartPolicy;
-use crate::pod::spec::{containers, docker_settings, restart_policy};
+use crate::pod::restart::{RestartPolicy, restart_policy};
 use crate::pod::state::{ContainerExit, ContainerRun, ImageState, SandboxState, Wait, after};
 use crate::runtime::SandboxHandle;
 use crate::volume::VolumeError;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
+use pontoon_agent_state::pod_spec::{self, all_containers};
 use pontoon_model::signal::{self, SIGKILL, SIGTERM};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -12,7 +13,6 @@ use tracing::debug;
 
 use super::{PodEvent, PodEventType, PodWorker, endpoints};
 use crate::pod::plan::{is_terminal, stop_turn};
-use crate::pod::spec::{self, all_containers};
 use crate::probe::action::{ProbeAction, ProbeTarget};
 
 /// The minimum time before SIGKILL after a preStop hook, or a sidecar's wait for its turn.
@@ -87,7 +87,7 @@ impl PodWorker {
         // The grace period of the request, or of the failed probe, or of the pod. It ends no later
         // than that of a shutdown.
         let grace = request.map(|request| request.grace).or(probe_grace);
-        let grace = grace.unwrap_or_else(|| spec::grace_period(&self.pod));
+        let grace = grace.unwrap_or_else(|| pod_spec::grace_period(&self.pod));
         let grace = self.until_shutdown().map_or(grace, |remaining| grace.min(remaining));
         let lifecycle = container.and_then(|c| c.lifecycle.as_ref());
         let hook = container

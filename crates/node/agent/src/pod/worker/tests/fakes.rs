@@ -11,6 +11,8 @@ use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
+use pontoon_agent_state::pod_spec::PodId;
+use pontoon_agent_state::{Assignments, Problems, Report, ReportError, ReportQueue, Reports};
 use pontoon_container::{
     AttachStdin, AttachedStreams, ContainerError, ContainerInfo, ContainerPhase, ContainerSpec,
     ExecSession, ExecSpec, ProgramExit, ResourceLimits, Result, SandboxSpec, SwapLimit, WindowSize,
@@ -23,13 +25,9 @@ use tokio_util::sync::CancellationToken;
 use super::super::{PodEvent, PodHandle, PodWorker, RecoveredPod};
 use super::images::FakeImageManager;
 use super::networks::{FakeNetworks, FakePodNetwork};
-use crate::assignments::Assignments;
 use crate::config::AgentConfig;
 use crate::pod::record::PodRecord;
-use crate::pod::spec::PodId;
 use crate::pod::update::PodUpdate;
-use crate::problems::Problems;
-use crate::report::{Report, ReportError, ReportQueue, Reports};
 use crate::runtime::{ContainerRuntime, ExecResult, SandboxHandle};
 use crate::shared::WorkerContext;
 

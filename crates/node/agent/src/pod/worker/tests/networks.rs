@@ -10,14 +10,21 @@ use std::sync::{Arc, Mutex};
 use futures::future::BoxFuture;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_network::{NetworkPod, PodMembership, PodNetwork, PodNetworkError, PodPort};
+use pontoon_model::networks::NetworkAttachment;
 use serde_json::json;
 
 use super::fakes::{FakeCalls, WorkerFixture, pod, record_call, take_one};
-use crate::pod::host_ports::PodPort;
-use crate::pod::membership::NetworkPod;
-use crate::pod::membership::tests::attachment;
-use crate::pod_network::{PodMembership, PodNetwork, PodNetworkError};
 use crate::runtime::SandboxHandle as _;
+
+/// The place `10.0.NUMBER.5` in the network `d/net-NUMBER`, whose uid is `w-NUMBER`.
+fn attachment(number: u8, interface: &str) -> NetworkAttachment {
+    serde_json::from_value(json!({"namespace": "d", "network": format!("net-{number}"),
+            "uid": format!("w-{number}"), "vni": 4096 + u32::from(number), "interface": interface,
+            "address": format!("10.0.{number}.5"), "subnet": format!("10.0.{number}.0/24"),
+            "gateway": format!("10.0.{number}.1")}))
+    .unwrap()
+}
 
 /// Records when pods are connected to the pod network: `attach u-1`.
 pub(super) struct FakePodNetwork {

@@ -1,0 +1,298 @@
+//! The host's own firewall. Where it has a documented place for the rules of other programs, rules
+//! that accept pods' packets are added. Otherwise the node reports which chain drops the packets,
+//! and the command that allows them.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pontoon_agent_state::{Assignments, ProblemKind, Problems};
+use pontoon_network::bridges::HostBridge;
+use pontoon_network::{
+    BlockedTraffic, DockerUser, Firewall, FirewallWatch, Network, NetworkError, OverlayPeer,
+    RequiredTraffic,
+};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use crate::config::NetworkConfig;
+use crate::firewalld;
+use crate::network::{NodeNetwork, peers};
+use crate::pod_network::PodNetworkError;
+
+/// The nftables table of firewalld, by which it is recognized.
+const FIREWALLD: &str = "inet firewalld";
+/// How often the firewall is checked without a notification: `iptables-legacy` sends none.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The shortest interval between two checks, for hosts whose rules change all the time.
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
+/// The delay before a failed check is repeated. While a firewall is reloaded, it may drop
+/// everything, or change while it is read.
+const RECHECK_DELAY: Duration = Duration::from_secs(1);
+
+/// Keeps the host's firewall open for pods, or reports what it drops. It runs in its own task,
+/// because firewalld takes seconds to respond while it reloads, and updates of services cannot wait
+/// for that.
+pub(crate) struct FirewallKeeper {
+    pub network: Arc<NodeNetwork>,
+    pub assignments: watch::Receiver<Arc<Assignments>>,
+    pub problems: Arc<Problems>,
+}
+
+impl FirewallKeeper {
+    pub(crate) async fn run(self, shutdown: CancellationToken) {
+        shutdown.run_until_cancelled_owned(self.check_repeatedly()).await;
+    }
+
+    async fn check_repeatedly(mut self) {
+        // This cannot fail: the network owns the sender.
+        drop(self.network.up().wait_for(|up| *up).await);
+        let mut was_open = false;
+        loop {
+            let checked_at = Instant::now();
+            let peer = self.first_peer();
+            let mut result = self.network.open_firewall(peer).await;
+            if may_be_temporary(&result, was_open) {
+                sleep(RECHECK_DELAY).await;
+                result = self.network.open_firewall(peer).await;
+            }
+            was_open = result.as_ref().is_ok_and(Vec::is_empty);
+            report(&self.problems, result);
+            tokio::select! {
+                () = sleep(CHECK_INTERVAL) => {}
+                () = self.changed(peer) => sleep_until(checked_at + MIN_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Waits until the firewall may have changed, or must be checked for another peer than
+    /// `checked_peer`.
+    async fn changed(&mut self, checked_peer: Option<OverlayPeer>) {
+        let Self { network, assignments, .. } = self;
+        let name = &network.config().node_name;
+        let has_other_peer =
+            |newest: &Arc<Assignments>| peers(newest, name).first().copied() != checked_peer;
+        let peer_changed = async {
+            if assignments.wait_for(has_other_peer).await.is_err() {
+                // The agent is shutting down, which ends this task, too.
+                std::future::pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            () = network.firewall_changed() => {}
+            () = peer_changed => {}
+        }
+    }
+
+    /// One of the other nodes. The firewall is checked for packets from and to it.
+    fn first_peer(&self) -> Option<OverlayPeer> {
+        peers(&self.assignments.borrow(), &self.network.config().node_name).first().copied()
+    }
+}
+
+/// Whether the result of a check may be temporary: the firewall could not be read, or began to drop
+/// packets just now. `was_open` is the result of the check before.
+fn may_be_temporary(result: &Result<Vec<String>, PodNetworkError>, was_open: bool) -> bool {
+    match result {
+        Ok(blocked) => was_open && !blocked.is_empty(),
+        Err(_) => true,
+    }
+}
+
+/// Updates the node's problems with the result of a check: a sentence for each chain that drops
+/// packets, or why the firewall could not be read.
+fn report(problems: &Problems, result: Result<Vec<String>, PodNetworkError>) {
+    let check_error = result.as_ref().err().map(|error| {
+        format!("cannot check whether the host's firewall drops packets of pods: {error}")
+    });
+    problems.set(ProblemKind::FirewallCheck, check_error);
+    if let Ok(blocked) = result {
+        problems.set(ProblemKind::Firewall, (!blocked.is_empty()).then(|| blocked.join("; ")));
+    }
+}
+
+/// The firewalls of the host: nftables and iptables, with Docker's and firewalld's places for
+/// rules.
+pub(crate) struct HostFirewall {
+    firewall: Firewall,
+    watch: FirewallWatch,
+    docker: DockerUser,
+    config: NetworkConfig,
+}
+
+impl HostFirewall {
+    /// The firewalls of the calling thread's network namespace.
+    pub(crate) fn new(config: NetworkConfig) -> Result<Self, NetworkError> {
+        let devices = vec![config.bridge.clone(), config.vxlan.clone()];
+        let docker = DockerUser::new(&config.table, devices)?;
+        let watch = FirewallWatch::new(&config.table)?;
+        Ok(Self { firewall: Firewall::new(&config.table)?, watch, docker, config })
+    }
+
+    /// Waits until another program may have changed a firewall.
+    pub(crate) async fn changed(&self) {
+        if let Err(error) = self.watch.changed().await {
+            warn!(%error, "no notifications of firewall changes; relying on the periodic check");
+            std::future::pending().await
+        }
+    }
+
+    /// Adds rules for pods where possible; returns the chains that still drop pods' packets. `peer`
+    /// is another node, if any.
+    pub(crate) async fn open(
+        &self,
+        network: &Network,
+        gateway: Ipv4Addr,
+        peer: Option<OverlayPeer>,
+    ) -> Result<Vec<BlockedTraffic>, NetworkError> {
+        if self.docker.ensure().await? {
+            info!("accepted pods' packets in Docker's chain DOCKER-USER");
+        }
+        let config = &self.config;
+        let addresses = network.addresses().await?;
+        let node_address =
+            addresses.into_iter().find(|one| one.address.addr() == config.node_address);
+        let required = RequiredTraffic {
+            bridge: config.bridge.clone(),
+            gateway,
+            overlay: config.vxlan.clone(),
+            overlay_port: config.vxlan_port,
+            node: config.node_address,
+            underlay: node_address.map(|address| address.link),
+            uplink: uplink(network).await?.filter(|link| *link != config.bridge),
+            peer: peer.map(|peer| (peer.underlay, first_pod_address(&peer))),
+        };
+        let blocked = self.firewall.check(required.clone()).await?;
+        if blocked.iter().all(|chain| chain.table != FIREWALLD) {
+            return Ok(blocked);
+        }
+        if let Err(error) = firewalld::trust(Path::new(firewalld::BUS), &self.devices()).await {
+            debug!(%error, "cannot change firewalld's trusted zone");
+        }
+        self.firewall.check(required).await
+    }
+
+    /// The pods' network devices.
+    fn devices(&self) -> [String; 2] {
+        [self.config.bridge.clone(), self.config.vxlan.clone()]
+    }
+
+    /// Removes what was added to the host's firewall.
+    pub(crate) async fn remove(&self) -> Result<(), NetworkError> {
+        if self.firewall.has(FIREWALLD).await?
+            && let Err(error) = firewalld::untrust(Path::new(firewalld::BUS), &self.devices()).await
+        {
+            debug!(%error, "cannot change firewalld's trusted zone");
+        }
+        self.docker.remove().await.map(|_| ())
+    }
+}
+
+/// The firewalls of the host, for the members of bridge networks.
+pub(crate) struct BridgeFirewall {
+    firewall: Firewall,
+    /// Identifies the rules in Docker's chain.
+    comment: String,
+}
+
+impl BridgeFirewall {
+    /// Tables whose names begin with `own_prefix` are the node's own.
+    pub(crate) fn new(own_prefix: &str, comment: &str) -> Result<Self, NetworkError> {
+        Ok(Self { firewall: Firewall::new(own_prefix)?, comment: comment.to_owned() })
+    }
+
+    /// Accepts the packets of these bridges in Docker's chain, and no longer those of the ones
+    /// `before`.
+    pub(crate) async fn accept(
+        &self,
+        before: &[HostBridge],
+        bridges: &[HostBridge],
+    ) -> Result<(), NetworkError> {
+        let names = |all: &[HostBridge]| all.iter().map(|one| one.name.clone()).collect::<Vec<_>>();
+        let (mut removed, present) = (names(before), names(bridges));
+        removed.retain(|name| !present.contains(name));
+        if !removed.is_empty()
+            && self.firewall.has(FIREWALLD).await?
+            && let Err(error) = firewalld::untrust(Path::new(firewalld::BUS), &removed).await
+        {
+            debug!(%error, "cannot change firewalld's trusted zone");
+        }
+        DockerUser::new(&self.comment, present)?.ensure().await.map(drop)
+    }
+
+    /// Opens firewalld for these bridges. Returns a sentence for each chain that still drops their
+    /// packets.
+    pub(crate) async fn open(
+        &self,
+        network: &Network,
+        bridges: &[HostBridge],
+    ) -> Result<Vec<String>, NetworkError> {
+        let (uplink, mut sentences) = (uplink(network).await?, Vec::new());
+        for bridge in bridges {
+            let mut blocked = self.firewall.check_bridge(bridge, uplink.clone()).await?;
+            if blocked.iter().any(|chain| chain.table == FIREWALLD) {
+                let device = std::slice::from_ref(&bridge.name);
+                if let Err(error) = firewalld::trust(Path::new(firewalld::BUS), device).await {
+                    debug!(%error, "cannot change firewalld's trusted zone");
+                }
+                blocked = self.firewall.check_bridge(bridge, uplink.clone()).await?;
+            }
+            sentences
+                .extend(blocked.iter().map(|chain| format!("bridge {}: {chain}", bridge.name)));
+        }
+        Ok(sentences)
+    }
+}
+
+/// The device of the default route.
+async fn uplink(network: &Network) -> Result<Option<String>, NetworkError> {
+    let routes = network.routes().await?;
+    let defaults = routes.iter().filter(|route| route.destination.prefix_len() == 0);
+    let Some(route) = defaults.min_by_key(|route| route.metric) else { return Ok(None) };
+    let links = network.links().await?;
+    Ok(links.into_iter().find(|link| link.index == route.link).map(|link| link.name))
+}
+
+/// The first address of a pod on a node.
+fn first_pod_address(peer: &OverlayPeer) -> Ipv4Addr {
+    Ipv4Addr::from(u32::from(peer.subnet.network()).saturating_add(2))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_check_is_a_problem_of_its_own() {
+        // The possible results of a check. Any error will do.
+        let failed = || Err(PodNetworkError::NoRange);
+        let blocked = || Ok(vec!["chain f drops".to_owned()]);
+        let open = || Ok(Vec::new());
+        let problems = Problems::default();
+        let report_and_list = |result| {
+            report(&problems, result);
+            problems.all().into_keys().collect::<Vec<_>>()
+        };
+        assert_eq!(report_and_list(failed()), [ProblemKind::FirewallCheck]);
+        assert_eq!(report_and_list(blocked()), [ProblemKind::Firewall]);
+        assert_eq!(
+            report_and_list(failed()),
+            [ProblemKind::Firewall, ProblemKind::FirewallCheck],
+            "the firewall may still drop packets"
+        );
+        assert!(report_and_list(open()).is_empty());
+    }
+
+    #[test]
+    fn a_check_is_repeated_if_it_failed_or_the_firewall_was_open_before() {
+        let (was_open, was_not_open) = (true, false);
+        let blocked = Ok(vec!["chain f drops".to_owned()]);
+        assert!(may_be_temporary(&Err(PodNetworkError::NoRange), was_not_open));
+        assert!(may_be_temporary(&blocked, was_open));
+        assert!(!may_be_temporary(&blocked, was_not_open), "it has dropped packets from the start");
+        assert!(!may_be_temporary(&Ok(Vec::new()), was_open));
+    }
+}

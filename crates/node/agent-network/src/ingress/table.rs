@@ -1,0 +1,103 @@
+//! The route table for a node's assignments. Pure.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use pontoon_agent_state::Assignments;
+use pontoon_discovery::services::{PortProtocol, ServiceIndex};
+use pontoon_model::names::ANNOTATION_ACME_THUMBPRINT;
+use pontoon_model::settings::{
+    INGRESS_ACCESS_LOG, INGRESS_NORMALIZE_PATHS, INGRESS_PROXY_PROTOCOL, INGRESS_TRUSTED_PROXIES,
+};
+use pontoon_routes::compiler::Compiler;
+use pontoon_routes::ingress::ServicePort;
+use pontoon_routes::table::{Backend, Borders, Protocol, ProxySettings, RouteTable};
+
+use super::borders;
+use crate::config::NetworkConfig;
+use crate::network::own_range;
+use crate::services::{lost_ranges, same_nodes};
+
+/// The table, and what it was made of.
+#[derive(Default)]
+pub(super) struct TableSource {
+    compiler: Compiler,
+    services: ServiceIndex,
+    /// The assignments that the settings are from.
+    settings_from: Option<Arc<Assignments>>,
+}
+
+impl TableSource {
+    /// The table for these assignments. It is empty, and costs nothing, on a node without routes.
+    pub(super) fn update(
+        &mut self,
+        assignments: &Arc<Assignments>,
+        config: &NetworkConfig,
+    ) -> &RouteTable {
+        if !assignments.has_routes() {
+            *self = Self::default();
+            return &self.compiler.table;
+        }
+        if self.settings_from.as_ref().is_some_and(|old| Arc::ptr_eq(old, assignments)) {
+            return &self.compiler.table;
+        }
+        let changed = self.services.update(&assignments.services, &assignments.slices);
+        let resolve = |port: &ServicePort| backend(&self.services, port).unwrap_or_default();
+        self.compiler.update(
+            &assignments.ingresses,
+            &assignments.gateways,
+            &assignments.ingress_secrets,
+            &changed,
+            resolve,
+        );
+        let is_current = self.settings_from.as_ref().is_some_and(|old| {
+            same_nodes(old, assignments) && old.settings() == assignments.settings()
+        });
+        let table = &mut self.compiler.table;
+        let borders = borders::of(assignments, &table.backends);
+        if !is_current || borders != table.settings.borders {
+            table.settings = Arc::new(settings(assignments, config, borders));
+        }
+        self.settings_from = Some(assignments.clone());
+        &self.compiler.table
+    }
+}
+
+fn settings(assignments: &Assignments, config: &NetworkConfig, borders: Borders) -> ProxySettings {
+    let (all, node) = (assignments.settings(), &config.node_name);
+    ProxySettings {
+        trusted_proxies: INGRESS_TRUSTED_PROXIES.ranges(all),
+        proxy_protocol: INGRESS_PROXY_PROTOCOL.is_on(all),
+        access_log: INGRESS_ACCESS_LOG.is_on(all),
+        normalizes_paths: INGRESS_NORMALIZE_PATHS.is_on(all),
+        acme_thumbprint: all.and_then(|all| all.get(ANNOTATION_ACME_THUMBPRINT)).cloned(),
+        gateway: own_range(assignments, node).and_then(|range| range.hosts().next()),
+        pod_range: Some(config.cluster_cidr.into()),
+        service_range: Some(config.service_cidr.into()),
+        unreachable: lost_ranges(assignments, node).into_iter().map(Into::into).collect(),
+        borders,
+    }
+}
+
+/// Resolves a Service port to its backend. Returns `None` if the port does not exist.
+fn backend(services: &ServiceIndex, wanted: &ServicePort) -> Option<Backend> {
+    let found = services.get(&wanted.service)?;
+    let port = wanted.find(found.service);
+    let number = port.and_then(|port| u16::try_from(port.port).ok()).or(wanted.port.parse().ok());
+    let protocol = port.and_then(|port| match port.app_protocol.as_deref()? {
+        "https" | "kubernetes.io/wss" => Some(Protocol::Https),
+        "grpc" | "h2c" | "kubernetes.io/h2c" => Some(Protocol::H2c),
+        _ => None,
+    });
+    let spec = found.service.spec.as_ref()?;
+    if spec.type_.as_deref() == Some("ExternalName") {
+        let external = Some((spec.external_name.clone()?, number?));
+        return Some(Backend { endpoints: Vec::new(), external, protocol });
+    }
+    let pods = found.backends(port?.name.as_deref(), PortProtocol::Tcp, None);
+    let endpoints = match found.cluster_ip().filter(|_| wanted.by_cluster_ip && !pods.is_empty()) {
+        Some(address) => vec![SocketAddr::from((address, number?))],
+        None => pods.into_iter().map(SocketAddr::from).collect(),
+    };
+    Some(Backend { endpoints, external: None, protocol })
+}

@@ -1,0 +1,39 @@
+//! The agent's networking, which is the part of kube-proxy, CoreDNS and a CNI plugin. It decides
+//! from the node's assignments what the kernel and the proxy must do. `pontoon_network` and
+//! `pontoon_proxy` do it, and know no objects.
+//!
+//! The agent holds a [`Networking`]. Pod workers see only [`PodNetwork`] and [`PodMembership`], and
+//! publish their [`PodPorts`].
+
+mod bridges;
+mod config;
+mod docker_networks;
+mod external_access;
+mod firewall;
+mod firewalld;
+mod host_ports;
+mod ingress;
+mod ipam;
+mod local_networking;
+mod membership;
+mod network;
+mod networking;
+mod networks;
+mod pod_network;
+mod policies;
+mod pool_holder;
+mod ports;
+mod published_ports;
+pub mod resolv_conf;
+mod service_ports;
+mod services;
+
+pub use config::NetworkConfig;
+pub use host_ports::{PodPort, PodPorts, all_host_ports, host_ports};
+pub use ipam::IpamError;
+pub use local_networking::{Bridge, BridgeEndpoint, LocalNetworking, gateway_endpoint};
+pub use membership::{
+    DockerNetworking, InterfaceNames, NetworkPod, has_embedded_name_server, name_servers,
+};
+pub use networking::{NetworkRun, Networking, NetworkingError};
+pub use pod_network::{PodMembership, PodNetwork, PodNetworkError};

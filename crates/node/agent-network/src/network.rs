@@ -1,0 +1,563 @@
+//! The node's pod network: the bridge, the VXLAN overlay and its peers, and a veth pair for each
+//! pod.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hasher;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use fnv::FnvHasher;
+use futures::future::BoxFuture;
+use ipnet::Ipv4Net;
+use k8s_openapi::api::core::v1::Node;
+use pontoon_agent_state::Assignments;
+use pontoon_network::{
+    Attached, Attachment, Bridge, ForwardGuard, ForwardingSettings, HostForwarding, Network,
+    NetworkError, NetworkWatch, OverlayGuard, OverlayPeer, PortGuard, TransportProtocol, Vxlan,
+};
+use tokio::sync::{Notify, watch};
+use tracing::{debug, info, warn};
+
+use crate::config::NetworkConfig;
+use crate::firewall::HostFirewall;
+use crate::host_ports::PodPort;
+use crate::ipam::Ipam;
+use crate::pod_network::{PodNetwork, PodNetworkError};
+use crate::ports;
+
+/// The MTU for pods if the underlay's is unknown.
+const DEFAULT_MTU: u32 = 1500 - Vxlan::OVERHEAD;
+/// The problem of a machine without nftables' family `bridge`.
+const NO_SOURCE_FILTER: &str = "pods can use each other's addresses, because the kernel has no nftables filter for bridges \
+                                (CONFIG_NF_TABLES_BRIDGE); --allow-spoofing accepts that";
+
+/// The node's pod network.
+pub(crate) struct NodeNetwork {
+    network: Network,
+    overlay_guard: OverlayGuard,
+    forward_guard: ForwardGuard,
+    /// `None` if the kernel has no bridge filter, or pods may send from any address.
+    port_filter: tokio::sync::Mutex<Option<PortFilter>>,
+    firewall: HostFirewall,
+    watch: NetworkWatch,
+    config: NetworkConfig,
+    state: Mutex<PodAddresses>,
+    /// Whether pods can be connected.
+    up: watch::Sender<bool>,
+    /// Notified at each resync, for the table of the NetworkPolicies.
+    pub(crate) resynced: Notify,
+    pub(crate) proxy_ports: watch::Sender<ProxyPortSet>,
+}
+
+/// The ports at which the proxy listens; `None` until the daemon has looked for it.
+pub(crate) type ProxyPortSet = Option<Vec<u16>>;
+
+/// The pods' bridge ports, which are the host's ends of their veth pairs: the address of each pod
+/// by the port's interface index.
+type BridgePorts = BTreeMap<u32, Ipv4Addr>;
+
+/// The anti-spoofing filter of the pods' bridge ports.
+struct PortFilter {
+    /// The filter in the kernel.
+    guard: PortGuard,
+    /// The ports that the kernel's filter has; `None` if that is unknown, as after an error.
+    written: Option<BridgePorts>,
+}
+
+/// The addresses of the node's pods.
+#[derive(Default)]
+struct PodAddresses {
+    /// Set once the bridge exists.
+    ipam: Option<Ipam>,
+    mtu: u32,
+    /// Addresses of recovered pods by uid, while the pod range is unknown.
+    recovered: BTreeMap<String, Ipv4Addr>,
+    /// Likewise the addresses that pods had before this daemon started.
+    former: Vec<(String, Ipv4Addr)>,
+    /// The bridge ports of the connected pods.
+    bridge_ports: BridgePorts,
+}
+
+impl NodeNetwork {
+    /// The pod network of the calling thread's network namespace. `network` must belong to the same
+    /// namespace.
+    pub(crate) fn new(network: Network, config: NetworkConfig) -> Result<Self, NetworkError> {
+        let table = |name: &str| format!("{}-{name}", config.table);
+        let devices = vec![config.bridge.clone(), config.vxlan.clone()];
+        Ok(Self {
+            network,
+            overlay_guard: OverlayGuard::new(
+                &table("overlay"),
+                config.vxlan_port,
+                config.vxlan_id,
+            )?
+            .only_at(config.listen_address),
+            forward_guard: ForwardGuard::new(&table("forward"), forwarding(&config))?,
+            port_filter: tokio::sync::Mutex::new(Some(PortFilter {
+                guard: PortGuard::new(&table("ports"))?,
+                written: None,
+            })),
+            firewall: HostFirewall::new(config.clone())?,
+            watch: NetworkWatch::new(&config.table, devices)?,
+            proxy_ports: watch::Sender::default(),
+            config,
+            state: Mutex::default(),
+            up: watch::Sender::new(false),
+            resynced: Notify::new(),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, PodAddresses> {
+        // Each change of the state is a single assignment, so a panic leaves it consistent.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reserves the address of a pod that an earlier daemon started.
+    pub(crate) fn adopt(&self, uid: &str, address: Ipv4Addr) {
+        let mut state = self.lock();
+        match &mut state.ipam {
+            Some(ipam) => {
+                if !ipam.adopt(uid, address) {
+                    warn!(uid, %address, "a recovered pod's address is in use or out of range");
+                }
+            }
+            None => {
+                state.recovered.insert(uid.to_owned(), address);
+            }
+        }
+    }
+
+    /// Keeps other pods from an address that this one had, as long as there are others.
+    pub(crate) fn remember(&self, uid: &str, address: Ipv4Addr) {
+        let mut state = self.lock();
+        match &mut state.ipam {
+            Some(ipam) => ipam.remember(uid, address),
+            None => state.former.push((uid.to_owned(), address)),
+        }
+    }
+
+    /// The pods' uids and addresses.
+    pub(crate) fn addresses(&self) -> Vec<(String, Ipv4Addr)> {
+        let state = self.lock();
+        state.ipam.as_ref().map_or(&state.recovered, Ipam::owners).clone().into_iter().collect()
+    }
+
+    pub(crate) fn config(&self) -> &NetworkConfig {
+        &self.config
+    }
+
+    /// Waits until another program may have removed a device, address, route or table of this node.
+    pub(crate) async fn changed(&self) {
+        if let Err(error) = self.watch.changed().await {
+            warn!(%error, "no notifications of network changes; relying on the periodic resync");
+            std::future::pending().await
+        }
+    }
+
+    /// Creates the bridge and the overlay for the node's pod range. If they exist already, `resync`
+    /// restores what another program has removed from them.
+    pub(crate) async fn ensure(&self, range: Ipv4Net, resync: bool) -> Result<(), PodNetworkError> {
+        let existing_mtu = {
+            let state = self.lock();
+            let is_same = |ipam: &Ipam| ipam.range() == range.trunc();
+            state.ipam.as_ref().is_some_and(is_same).then_some(state.mtu)
+        };
+        if let Some(mtu) = existing_mtu {
+            if resync {
+                let mtu = self.pod_mtu().await.unwrap_or(mtu);
+                self.ensure_devices(range, mtu).await?;
+                self.lock().mtu = mtu;
+                self.sync_port_filter().await?;
+            }
+            return Ok(());
+        }
+        let ipam = Ipam::new(range)?;
+        let mtu = self.pod_mtu().await.unwrap_or(DEFAULT_MTU);
+        self.ensure_devices(range, mtu).await?;
+        self.set_ipam(ipam, mtu);
+        info!(%range, mtu, "the node's network is up");
+        self.up.send_replace(true);
+        self.sync_port_filter().await
+    }
+
+    /// Enables address allocation, after reserving the addresses of the recovered pods.
+    fn set_ipam(&self, mut ipam: Ipam, mtu: u32) {
+        let mut state = self.lock();
+        for (uid, address) in std::mem::take(&mut state.recovered) {
+            if !ipam.adopt(&uid, address) {
+                let range = ipam.range();
+                warn!(uid, %address, %range, "a recovered pod's address is out of range");
+            }
+        }
+        for (uid, address) in std::mem::take(&mut state.former) {
+            ipam.remember(&uid, address);
+        }
+        (state.mtu, state.ipam) = (mtu, Some(ipam));
+    }
+
+    /// Updates the anti-spoofing filter from the links in the kernel: each bridge port accepts only
+    /// its pod's address.
+    async fn sync_port_filter(&self) -> Result<(), PodNetworkError> {
+        let before = self.lock().bridge_ports.clone();
+        let attached = self.network.attachments().await?;
+        {
+            let mut state = self.lock();
+            let Some(ipam) = &state.ipam else { return Ok(()) };
+            let address = |port: &Attached| Some((port.index, ipam.address(&port.tag)?));
+            // Pods that were connected meanwhile may be missing in `attached`.
+            let added = state.bridge_ports.iter().filter(|(index, _)| !before.contains_key(index));
+            let added = added.map(|(index, address)| (*index, *address));
+            state.bridge_ports = attached.iter().filter_map(address).chain(added).collect();
+        }
+        // Another program may have removed the filter: write it even if the ports are the same.
+        if let Some(port_filter) = self.port_filter.lock().await.as_mut() {
+            port_filter.written = None;
+        }
+        self.write_port_filter().await
+    }
+
+    /// Writes the filter if the ports changed. Changes that arrive meanwhile are written together.
+    async fn write_port_filter(&self) -> Result<(), PodNetworkError> {
+        // The lock is held until the end, so that an older list of ports does not replace a newer
+        // one.
+        let mut slot = self.port_filter.lock().await;
+        let Some(port_filter) = slot.as_mut() else { return Ok(()) };
+        if self.config.allow_spoofing {
+            // An earlier daemon may have written the filter.
+            port_filter.guard.remove().await?;
+            *slot = None;
+            return Ok(());
+        }
+        let bridge_ports = self.lock().bridge_ports.clone();
+        if port_filter.written.as_ref() == Some(&bridge_ports) {
+            return Ok(());
+        }
+        match port_filter.guard.set(bridge_ports.clone()).await {
+            Err(error) if error.is_unsupported() => {
+                debug!(%error, "no anti-spoofing filter");
+                *slot = None;
+                Ok(())
+            }
+            result => {
+                port_filter.written = result.is_ok().then_some(bridge_ports);
+                Ok(result?)
+            }
+        }
+    }
+
+    /// Why pods can use each other's addresses, if the kernel cannot filter them.
+    pub(crate) async fn source_filter_problem(&self) -> Option<String> {
+        let is_missing = !self.config.allow_spoofing && self.port_filter.lock().await.is_none();
+        is_missing.then(|| NO_SOURCE_FILTER.to_owned())
+    }
+
+    /// Lets the host forward the packets of pods and containers, and no others than before.
+    pub(crate) async fn ensure_forwarding(&self) -> Result<(), NetworkError> {
+        // The filter must exist before forwarding is enabled.
+        let host = self.network.host_forwarding().await?;
+        self.forward_guard.ensure(host.clone()).await?;
+        match host {
+            HostForwarding::All => self.network.ensure_router().await,
+            HostForwarding::Links(_) => self.network.ensure_forwarding().await,
+        }
+    }
+
+    /// Reverts [`Self::ensure_forwarding`].
+    pub(crate) async fn stop_forwarding(&self) -> Result<(), NetworkError> {
+        self.network.stop_forwarding().await?;
+        self.forward_guard.remove().await.map(drop)
+    }
+
+    /// The host's links and routes.
+    pub(crate) fn kernel(&self) -> &Network {
+        &self.network
+    }
+
+    /// The node's pod range; `None` until it has one.
+    pub(crate) fn range(&self) -> Option<Ipv4Net> {
+        self.lock().ipam.as_ref().map(Ipam::range)
+    }
+
+    /// The MTU of the link with the default route.
+    pub(crate) async fn host_mtu(&self) -> Option<u32> {
+        Some(self.network.default_address().await.ok()??.mtu)
+    }
+
+    /// Creates the bridge, the overlay and the routes, or corrects them if they exist.
+    async fn ensure_devices(&self, range: Ipv4Net, mtu: u32) -> Result<(), PodNetworkError> {
+        let (bridge, config) = (self.config.bridge.clone(), &self.config);
+        let gateway = Ipam::new(range)?.gateway();
+        let address = Ipv4Net::new(gateway, range.prefix_len()).unwrap_or(range);
+        self.ensure_forwarding().await?;
+        self.network.ensure_bridge(Bridge { name: bridge.clone(), address, mtu }).await?;
+        let vxlan = Vxlan {
+            name: config.vxlan.clone(),
+            vni: config.vxlan_id,
+            local: config.node_address,
+            port: config.vxlan_port,
+            subnet: range.trunc(),
+            mtu,
+        };
+        if let Err(error) = self.network.ensure_vxlan(vxlan).await {
+            let port = (TransportProtocol::Udp, config.vxlan_port);
+            let program = match error.is_port_in_use() {
+                true => ports::program_at(&self.network, Ipv4Addr::UNSPECIFIED, port).await,
+                false => None,
+            };
+            return Err(program.map_or_else(|| error.into(), PodNetworkError::PortInUse));
+        }
+        self.network.ensure_route(config.service_cidr, &bridge).await?;
+        let pods = self.network.reattach_ports(&bridge).await?;
+        if pods > 0 {
+            warn!(pods, bridge, "another program removed the pods' bridge; restored it");
+        }
+        Ok(())
+    }
+
+    /// Routes packets from 127.0.0.1 to pods. The service table must exist before, because it
+    /// protects the programs that listen on the host's loopback interface.
+    pub(crate) async fn route_loopback(&self) -> Result<(), PodNetworkError> {
+        let devices = vec![self.config.bridge.clone(), self.config.vxlan.clone()];
+        Ok(self.network.route_loopback(devices).await?)
+    }
+
+    /// The node ports and host ports on which a program of the host listens at 127.0.0.1. There
+    /// they are not redirected to pods.
+    pub(crate) async fn kept_ports(
+        &self,
+        is_published: impl Fn(&(TransportProtocol, u16)) -> bool,
+    ) -> Result<BTreeSet<(TransportProtocol, u16)>, PodNetworkError> {
+        Ok(ports::kept_ports(&self.network, is_published).await?)
+    }
+
+    /// Describes the program that uses a port at the bridge's address, if there is one.
+    pub(crate) async fn program_at_gateway(&self, port: u16) -> Option<String> {
+        let gateway = self.gateway()?;
+        for protocol in [TransportProtocol::Udp, TransportProtocol::Tcp] {
+            let program = ports::program_at(&self.network, gateway, (protocol, port)).await;
+            if program.is_some() {
+                return program;
+            }
+        }
+        None
+    }
+
+    /// Opens the host's firewall for pods where possible; returns a sentence for each chain that
+    /// still drops their packets. `peer` is another node, if any.
+    pub(crate) async fn open_firewall(
+        &self,
+        peer: Option<OverlayPeer>,
+    ) -> Result<Vec<String>, PodNetworkError> {
+        let Some(gateway) = self.gateway() else { return Ok(Vec::new()) };
+        let blocked = self.firewall.open(&self.network, gateway, peer).await?;
+        Ok(blocked.iter().map(ToString::to_string).collect())
+    }
+
+    /// Waits until another program may have changed the host's firewall.
+    pub(crate) async fn firewall_changed(&self) {
+        self.firewall.changed().await;
+    }
+
+    /// The largest MTU for pods that the link with the node's address allows. It can change, for
+    /// example with a new DHCP lease. `None` if no link has the address.
+    async fn pod_mtu(&self) -> Option<u32> {
+        let addresses = self.network.addresses().await.ok()?;
+        let mut underlay = addresses.iter();
+        let underlay = underlay.find(|one| one.address.addr() == self.config.node_address)?;
+        Some(underlay.mtu.saturating_sub(Vxlan::OVERHEAD))
+    }
+
+    /// Whether pods can be connected. Notifies of changes.
+    pub(crate) fn up(&self) -> watch::Receiver<bool> {
+        self.up.subscribe()
+    }
+
+    /// Accepts VXLAN packets from these nodes only. Call this before the overlay is created or gets
+    /// new peers.
+    pub(crate) async fn admit(&self, peers: &[OverlayPeer]) -> Result<(), PodNetworkError> {
+        let nodes = peers.iter().map(|peer| peer.underlay).collect();
+        Ok(self.overlay_guard.admit(nodes).await?)
+    }
+
+    /// Configures the overlay's peers.
+    pub(crate) async fn set_peers(&self, peers: Vec<OverlayPeer>) -> Result<(), PodNetworkError> {
+        let change = self.network.set_peers(&self.config.vxlan, peers).await?;
+        if change != pontoon_network::PeerChange::default() {
+            info!(added = change.added, removed = change.removed, "the overlay's peers changed");
+        }
+        Ok(())
+    }
+
+    /// Sets the nodes through which pods respond to external clients whose addresses are kept.
+    pub(crate) async fn set_return_paths(
+        &self,
+        peers: &[OverlayPeer],
+    ) -> Result<(), PodNetworkError> {
+        self.network.set_return_paths(&self.config.vxlan, peers).await?;
+        Ok(())
+    }
+
+    /// Removes the node's network devices, and its rules in the host's firewall.
+    pub(crate) async fn remove(&self) -> Result<(), PodNetworkError> {
+        self.network.hold_addresses(BTreeSet::new(), std::time::Duration::ZERO).await?;
+        self.network.cleanup().await?;
+        self.overlay_guard.remove().await?;
+        self.stop_forwarding().await?;
+        if let Some(port_filter) = self.port_filter.lock().await.as_ref() {
+            port_filter.guard.remove().await?;
+        }
+        self.firewall.remove().await?;
+        *self.lock() = PodAddresses::default();
+        Ok(())
+    }
+}
+
+impl PodNetwork for NodeNetwork {
+    fn gateway(&self) -> Option<Ipv4Addr> {
+        self.lock().ipam.as_ref().map(Ipam::gateway)
+    }
+
+    fn mtu(&self) -> Option<u32> {
+        let state = self.lock();
+        state.ipam.as_ref().map(|_| state.mtu)
+    }
+
+    fn allocate(&self, uid: &str) -> Result<Ipv4Addr, PodNetworkError> {
+        match &mut self.lock().ipam {
+            Some(ipam) => Ok(ipam.allocate(uid)?),
+            None => Err(PodNetworkError::NoRange),
+        }
+    }
+
+    fn check_ports<'a>(
+        &'a self,
+        ports: &'a [PodPort],
+    ) -> BoxFuture<'a, Result<(), PodNetworkError>> {
+        Box::pin(async move {
+            let conflict =
+                ports::first_conflict(&self.network, self.config.cluster_cidr, ports).await;
+            conflict.map_or(Ok(()), |conflict| Err(PodNetworkError::PortInUse(conflict)))
+        })
+    }
+
+    fn attach<'a>(
+        &'a self,
+        netns: PathBuf,
+        uid: &'a str,
+        ip: Ipv4Addr,
+    ) -> BoxFuture<'a, Result<(), PodNetworkError>> {
+        Box::pin(async move {
+            let (gateway, mtu) = {
+                let state = self.lock();
+                (state.ipam.as_ref().map(Ipam::gateway).ok_or(PodNetworkError::NoRange)?, state.mtu)
+            };
+            let attachment = Attachment {
+                netns,
+                host_ifname: interface_name(uid),
+                ifname: "eth0".to_owned(),
+                address: Ipv4Net::from(ip),
+                gateway,
+                mtu,
+                bridge: self.config.bridge.clone(),
+                tag: uid.to_owned(),
+            };
+            let port = self.network.attach(attachment).await?;
+            self.lock().bridge_ports.insert(port, ip);
+            self.write_port_filter().await
+        })
+    }
+
+    fn detach<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            // The kernel has usually removed the veth pair with the pod's namespace.
+            if let Err(error) = self.network.detach(&interface_name(uid)).await {
+                debug!(uid, %error, "cannot remove a pod's veth pair");
+            }
+            {
+                let mut state = self.lock();
+                state.recovered.remove(uid);
+                if let Some(ipam) = &mut state.ipam {
+                    let address = ipam.address(uid);
+                    ipam.release(uid);
+                    state.bridge_ports.retain(|_, port_address| Some(*port_address) != address);
+                }
+            }
+            if let Err(error) = self.write_port_filter().await {
+                debug!(uid, %error, "cannot remove a pod's port from the filter");
+            }
+        })
+    }
+}
+
+/// The node's forwarding rules.
+fn forwarding(config: &NetworkConfig) -> ForwardingSettings {
+    ForwardingSettings {
+        cluster_cidr: config.cluster_cidr,
+        service_cidr: config.service_cidr,
+        devices: vec![config.bridge.clone(), config.vxlan.clone()],
+        overlay: (config.vxlan_port, config.vxlan_id),
+        from: config.forward_from.clone(),
+        metadata: config.allow_metadata,
+    }
+}
+
+/// The name of the host's end of a pod's veth pair: the kernel allows 15 bytes, and a uid has 36.
+fn interface_name(uid: &str) -> String {
+    // Only the uids of pods on this node must differ.
+    let mut hasher = FnvHasher::default();
+    hasher.write(uid.as_bytes());
+    let hash = hasher.finish();
+    format!("pn{:012x}", hash & 0xffff_ffff_ffff)
+}
+
+/// The pod range of a node, if it has one.
+pub(crate) fn pod_range(node: &Node) -> Option<Ipv4Net> {
+    node.spec.as_ref()?.pod_cidr.as_deref()?.parse().ok()
+}
+
+/// The node's `InternalIP`.
+pub(crate) fn internal_address(node: &Node) -> Option<Ipv4Addr> {
+    let addresses = node.status.as_ref()?.addresses.as_deref()?;
+    addresses.iter().find(|a| a.type_ == "InternalIP")?.address.parse().ok()
+}
+
+/// The pod range of this node; `name` is the node's name.
+pub(crate) fn own_range(assignments: &Assignments, name: &str) -> Option<Ipv4Net> {
+    let node = assignments.node.as_ref().or_else(|| assignments.nodes.get(name))?;
+    pod_range(node)
+}
+
+/// The overlay's peers: all nodes with a pod range and an address, except this node; `name` is its
+/// name.
+pub(crate) fn peers(assignments: &Assignments, name: &str) -> Vec<OverlayPeer> {
+    let others = assignments.nodes.iter().filter(|(other, _)| other.as_str() != name);
+    others
+        .filter_map(|(_, node)| {
+            Some(OverlayPeer { underlay: internal_address(node)?, subnet: pod_range(node)? })
+        })
+        .collect()
+}
+
+/// The source addresses of nodes that connect to pods: the addresses of the nodes, of their VXLAN
+/// devices and of their bridges. Also returns the address of this node's DNS server; `name` is the
+/// node's name. `None` if this node's pod range is not known yet.
+pub(crate) fn guarded_addresses(
+    assignments: &Assignments,
+    name: &str,
+) -> Option<(BTreeSet<Ipv4Addr>, Ipv4Addr)> {
+    let gateway = |range: Ipv4Net| range.hosts().next();
+    let dns_server = gateway(own_range(assignments, name)?)?;
+    let mut addresses = BTreeSet::from([dns_server]);
+    for node in assignments.nodes.values() {
+        addresses.extend(internal_address(node));
+        if let Some(range) = pod_range(node) {
+            addresses.insert(range.network());
+            addresses.extend(gateway(range));
+        }
+    }
+    Some((addresses, dns_server))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,256 @@
+//! What the agent sees of the node's networking, and the wiring of its tasks.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use ipnet::Ipv4Net;
+use pontoon_agent_state::{Assignments, Problems, ReportQueue};
+use pontoon_metrics::hosts::HostSteps;
+use pontoon_network::{Network, NetworkError, PolicyGuard, ServiceRules};
+use pontoon_proxy::ProxyPaths;
+use thiserror::Error;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::bridges::NodeBridges;
+use crate::config::NetworkConfig;
+use crate::docker_networks::DockerNetworks;
+use crate::firewall::FirewallKeeper;
+use crate::host_ports::PodPorts;
+use crate::ingress::{IngressTraffic, ProxyKeeper};
+use crate::local_networking::Bridge;
+use crate::network::NodeNetwork;
+use crate::networks::{KernelSegments, NetworkKeeper, NodeNetworks};
+use crate::pod_network::{PodMembership, PodNetwork, PodNetworkError};
+use crate::policies::{PolicyEnforcer, stored};
+use crate::services::{ServiceUpdater, empty_zone};
+
+/// Why the node's networking cannot be created.
+#[derive(Debug, Error)]
+pub enum NetworkingError {
+    /// nftables cannot be used.
+    #[error("cannot use nftables: {0}")]
+    Tables(#[source] NetworkError),
+    /// The additional networks of pods cannot be managed.
+    #[error("cannot manage the networks of pods: {0}")]
+    Networks(#[source] NetworkError),
+}
+
+/// The node's networking. It outlives the runs of its tasks, each of which begins with
+/// [`Self::prepare`].
+pub struct Networking {
+    network: Arc<NodeNetwork>,
+    segments: Arc<KernelSegments>,
+    bridges: Arc<NodeBridges>,
+    service_rules: ServiceRules,
+    policy_guard: PolicyGuard,
+    traffic: IngressTraffic,
+    problems: Arc<Problems>,
+    report_queue: Arc<ReportQueue>,
+}
+
+impl Networking {
+    /// The networking of the calling thread's network namespace, to which `network` must belong.
+    pub fn new(
+        config: NetworkConfig,
+        network: Network,
+        problems: Arc<Problems>,
+        report_queue: Arc<ReportQueue>,
+    ) -> Result<Self, NetworkingError> {
+        use NetworkingError::{Networks, Tables};
+
+        let service_rules = ServiceRules::new(&config.table).map_err(Tables)?;
+        let policy_guard = PolicyGuard::new(&format!("{}-policy", config.table)).map_err(Tables)?;
+        let network = Arc::new(NodeNetwork::new(network, config).map_err(Tables)?);
+        let segments = KernelSegments::new(network.config()).map_err(Networks)?;
+        let bridges = NodeBridges::new(network.clone()).map_err(Networks)?;
+
+        Ok(Self {
+            network,
+            segments: Arc::new(segments),
+            bridges: Arc::new(bridges),
+            service_rules,
+            policy_guard,
+            traffic: IngressTraffic::default(),
+            problems,
+            report_queue,
+        })
+    }
+
+    /// Prepares the tasks that follow these assignments.
+    pub fn prepare(&self, assignments: watch::Receiver<Arc<Assignments>>) -> NetworkRun {
+        let config = self.network.config();
+        let (zone, pod_ports) = (empty_zone(config), watch::Sender::default());
+        let overlays =
+            Arc::new(NodeNetworks::new(config.clone(), self.segments.clone(), assignments.clone()));
+        let policies = PolicyEnforcer::new(
+            self.network.clone(),
+            self.policy_guard.clone(),
+            assignments.clone(),
+            self.report_queue.clone(),
+        );
+        let bridges = self.bridges.clone();
+        let membership = DockerNetworks::new(
+            config.clone(),
+            overlays.clone(),
+            bridges.clone(),
+            zone.subscribe(),
+        );
+
+        let services = ServiceUpdater {
+            config: config.clone(),
+            network: self.network.clone(),
+            networks: overlays,
+            service_rules: self.service_rules.clone(),
+            assignments,
+            pod_ports: pod_ports.subscribe(),
+            zone,
+            published: watch::Sender::default(),
+            problems: self.problems.clone(),
+            report_queue: self.report_queue.clone(),
+        };
+        let (membership, traffic) = (Arc::new(membership), self.traffic.clone());
+        NetworkRun { services, policies, membership, bridges, traffic, pod_ports }
+    }
+
+    /// Whether pods can be connected. Notifies of changes.
+    pub fn up(&self) -> watch::Receiver<bool> {
+        self.network.up()
+    }
+
+    /// Reserves the address of a pod that an earlier daemon started.
+    pub fn adopt(&self, uid: &str, address: Ipv4Addr) {
+        self.network.adopt(uid, address);
+    }
+
+    /// Keeps other pods from the address that a pod had, as long as other addresses are free.
+    pub fn remember(&self, uid: &str, address: Ipv4Addr) {
+        self.network.remember(uid, address);
+    }
+
+    /// Sets the node's bridge networks. Returns why devices cannot be created, by their names.
+    pub async fn set_bridges(
+        &self,
+        bridges: Vec<Bridge>,
+    ) -> Result<BTreeMap<String, String>, PodNetworkError> {
+        self.bridges.set(bridges).await
+    }
+
+    /// The subnets that a bridge network should not have: those to which the host has routes, and
+    /// the cluster's. Those that it cannot have come with a description.
+    pub async fn used_subnets(&self) -> Result<BTreeMap<Ipv4Net, Option<String>>, NetworkError> {
+        self.bridges.used_subnets().await
+    }
+
+    /// The last hour of the requests that this node has served for a host of its route table.
+    pub fn host_steps(&self, host: &str) -> HostSteps {
+        self.traffic.of_host(host)
+    }
+
+    /// Removes the service table and the proxy. `note_failure` gets each step, with its error if it
+    /// failed. A failed step does not prevent the others.
+    pub async fn remove_services(
+        &self,
+        note_failure: &mut (impl FnMut(&str, Option<String>) + Send),
+    ) {
+        let removed = self.service_rules.remove().await;
+        note_failure("the nftables table", removed.err().map(|e| e.to_string()));
+
+        let config = self.network.config();
+        let removed = ProxyPaths::new(&config.data_dir, &config.run_dir).remove().await;
+        note_failure("the proxy", removed.err().map(|e| e.to_string()));
+    }
+
+    /// Likewise removes the policies, the networks of pods and the node's devices, and with
+    /// `with_bridges` also the bridge networks.
+    pub async fn remove_networks(
+        &self,
+        with_bridges: bool,
+        note_failure: &mut (impl FnMut(&str, Option<String>) + Send),
+    ) {
+        let removed = self.policy_guard.remove().await;
+        note_failure("the tables of NetworkPolicies", removed.err().map(|e| e.to_string()));
+        let removed = stored::remove(&stored::path(&self.network.config().run_dir));
+        note_failure("the stored NetworkPolicies", removed.err().map(|e| e.to_string()));
+
+        let removed = self.segments.remove_all().await;
+        note_failure("the networks of pods", removed.err().map(|e| e.to_string()));
+        if with_bridges {
+            let removed = self.bridges.remove_all().await;
+            note_failure("the bridge networks", removed.err().map(|e| e.to_string()));
+        }
+
+        let removed = self.network.remove().await;
+        note_failure("the node's network devices", removed.err().map(|e| e.to_string()));
+    }
+}
+
+/// One run of the networking, before its tasks start. In between, the agent announces the pods of
+/// an earlier daemon: the tasks remove from the kernel what no pod needs.
+pub struct NetworkRun {
+    services: ServiceUpdater,
+    policies: Arc<PolicyEnforcer>,
+    membership: Arc<DockerNetworks>,
+    bridges: Arc<NodeBridges>,
+    traffic: IngressTraffic,
+    pod_ports: watch::Sender<PodPorts>,
+}
+
+impl NetworkRun {
+    /// The pod network, which connects a pod only when its policies are in force.
+    pub fn pod_network(&self) -> Arc<dyn PodNetwork> {
+        self.policies.clone()
+    }
+
+    /// The additional networks of pods.
+    pub fn membership(&self) -> Arc<dyn PodMembership> {
+        self.membership.clone()
+    }
+
+    /// Takes the host ports of all pods, for the service table. It must be kept until the shutdown.
+    pub fn pod_ports(&self) -> watch::Sender<PodPorts> {
+        self.pod_ports.clone()
+    }
+
+    /// Starts the tasks, which run until `shutdown`. When this returns, the node's problems say
+    /// whether it can connect pods.
+    pub fn spawn(self, tasks: &mut JoinSet<()>, shutdown: &CancellationToken) {
+        let Self { services, policies, bridges, traffic, .. } = self;
+        let ServiceUpdater { network, assignments, problems, .. } = &services;
+        tasks.spawn(bridges.run(problems.clone(), shutdown.clone()).boxed());
+
+        let firewall = FirewallKeeper {
+            network: network.clone(),
+            assignments: assignments.clone(),
+            problems: problems.clone(),
+        };
+        tasks.spawn(firewall.run(shutdown.clone()).boxed());
+
+        let overlays = NetworkKeeper {
+            networks: services.networks.clone(),
+            pod_network: policies.clone(),
+            network_up: network.up(),
+            problems: problems.clone(),
+        };
+        tasks.spawn(overlays.run(shutdown.clone()).boxed());
+
+        if services.config.in_cluster {
+            let proxy = ProxyKeeper {
+                network: network.clone(),
+                assignments: assignments.clone(),
+                published: services.published.subscribe(),
+                problems: problems.clone(),
+                traffic,
+            };
+            tasks.spawn(proxy.run(shutdown.clone()).boxed());
+        }
+
+        let enforcing = policies.run(problems.clone(), shutdown.clone());
+        services.report_initial_problem();
+        tasks.spawn(services.run(shutdown.clone()).boxed());
+        tasks.spawn(enforcing.boxed());
+    }
+}

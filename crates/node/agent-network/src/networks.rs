@@ -1,0 +1,355 @@
+//! The additional overlay networks that this node's pods have joined. Pod workers announce their
+//! pods here, and connect them. The [`NetworkKeeper`] sets up a segment for each network, and
+//! reports when pods can be attached to it.
+
+mod driver;
+mod keeper;
+mod segment;
+mod segment_services;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use pontoon_agent_state::Assignments;
+use pontoon_discovery::dns::NetworkZones;
+use pontoon_model::networks::NetworkAttachment;
+use pontoon_network::{Netns, NetworkError};
+use tokio::sync::{Notify, watch};
+use tracing::{debug, info, warn};
+
+use crate::config::NetworkConfig;
+use crate::membership::NetworkPod;
+use crate::pod_network::{PodMembership, PodNetworkError};
+pub(crate) use driver::{KernelSegments, SegmentDriver};
+use driver::{PodGuardRules, SegmentPort};
+pub(crate) use keeper::NetworkKeeper;
+
+use crate::network::guarded_addresses;
+
+/// How long a pod waits for its networks. Usually they are set up within milliseconds.
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The announced pods by their uids.
+type NetworkPods = BTreeMap<String, Arc<NetworkPod>>;
+/// Whether pods can be attached to the segment of a network, or why not, by the network's uid.
+/// Missing segments are being set up.
+type SegmentStates = BTreeMap<String, Result<(), String>>;
+
+/// The networks of this node's pods.
+pub(crate) struct NodeNetworks {
+    config: NetworkConfig,
+    driver: Arc<dyn SegmentDriver>,
+    assignments: watch::Receiver<Arc<Assignments>>,
+    pods: watch::Sender<NetworkPods>,
+    segments: watch::Sender<SegmentStates>,
+    connections: Mutex<BTreeMap<String, PodConnections>>,
+    /// The restrictions in the kernel; `None` if they are unknown, as after an error.
+    guard: tokio::sync::Mutex<Option<PodRestrictions>>,
+    /// For the node's DNS server.
+    zones: watch::Sender<NetworkZones>,
+    /// Notified when another program may have changed the kernel's state.
+    must_check: Notify,
+}
+
+/// A pod that this daemon has connected.
+struct PodConnections {
+    /// The pod's network namespace. An open file, unlike a PID, cannot refer to another namespace
+    /// later.
+    netns: Arc<Netns>,
+    /// The pod's interfaces, by the uids of their networks.
+    interfaces: BTreeMap<String, PodInterface>,
+}
+
+/// A pod's interface in a network.
+#[derive(Clone)]
+struct PodInterface {
+    name: String,
+    /// Whether the interface was created.
+    is_attached: bool,
+}
+
+/// The restrictions of the pod network: which pods accept connections only from nodes, and which
+/// cannot connect to addresses outside of the cluster.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct PodRestrictions {
+    isolated: BTreeSet<Ipv4Addr>,
+    internal: BTreeSet<Ipv4Addr>,
+    /// The addresses from which nodes connect to pods.
+    nodes: BTreeSet<Ipv4Addr>,
+    /// The address of the node's DNS server.
+    dns: Option<Ipv4Addr>,
+}
+
+impl NodeNetworks {
+    /// The networks of a node whose pods have announced none.
+    pub(crate) fn new(
+        config: NetworkConfig,
+        driver: Arc<dyn SegmentDriver>,
+        assignments: watch::Receiver<Arc<Assignments>>,
+    ) -> Self {
+        Self {
+            config,
+            driver,
+            assignments,
+            pods: watch::Sender::default(),
+            segments: watch::Sender::default(),
+            connections: Mutex::default(),
+            guard: tokio::sync::Mutex::default(),
+            zones: watch::Sender::default(),
+            must_check: Notify::new(),
+        }
+    }
+
+    /// The names in the networks, and which pod sees which of them.
+    pub(crate) fn zones(&self) -> watch::Receiver<NetworkZones> {
+        self.zones.subscribe()
+    }
+
+    /// Changes the names of other networks than these.
+    pub(crate) fn change_zones(&self, change: impl FnOnce(&mut NetworkZones)) {
+        self.zones.send_modify(change);
+    }
+
+    /// Triggers a comparison with the kernel, whose state another program may have changed.
+    pub(crate) fn check(&self) {
+        self.must_check.notify_one();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, PodConnections>> {
+        // Each change is a single operation, so a panic leaves the map consistent.
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Attaches a pod to a network, once its segment is set up.
+    async fn attach(
+        &self,
+        uid: &str,
+        netns: &Arc<Netns>,
+        attachment: &NetworkAttachment,
+    ) -> Result<(), PodNetworkError> {
+        let failed = |problem: String| PodNetworkError::Joined {
+            network: format!("{}/{}", attachment.namespace, attachment.network),
+            problem,
+        };
+        let mut segments = self.segments.subscribe();
+        let is_decided = |states: &SegmentStates| states.contains_key(&attachment.uid);
+        let state = match tokio::time::timeout(READY_TIMEOUT, segments.wait_for(is_decided)).await {
+            Ok(Ok(states)) => states.get(&attachment.uid).cloned().unwrap_or(Ok(())),
+            _ => Err("it is not set up on this node yet".to_owned()),
+        };
+        state.map_err(failed)?;
+        let port = port(uid, netns, attachment);
+        let attached = self.driver.attach(&attachment.uid, port).await;
+        attached.map_err(|error| failed(error.to_string()))?;
+        if let Some(connections) = self.lock().get_mut(uid)
+            && let Some(interface) = connections.interfaces.get_mut(&attachment.uid)
+        {
+            interface.is_attached = true;
+        }
+        Ok(())
+    }
+
+    /// Detaches a pod from a network. Usually the pod's namespace was removed already, together
+    /// with its interfaces.
+    async fn detach(&self, uid: &str, network: &str) {
+        if let Err(error) = self.driver.detach(network, uid).await {
+            debug!(uid, network, %error, "cannot detach a pod from a network");
+        }
+    }
+
+    /// Whether a pod has announced this network.
+    fn is_used(&self, network: &str) -> bool {
+        let pods = self.pods.borrow();
+        pods.values().any(|pod| pod.attachments.iter().any(|one| one.uid == network))
+    }
+
+    /// Compares the ports of a segment with the pods: attaches pods again whose ports are missing,
+    /// and detaches pods that have left the network.
+    async fn check_ports(&self, network: &str) {
+        // Read the pods before the ports, so that the ports of all these pods exist.
+        let connected = self.attached_pods(network);
+        let attached = match self.driver.attachments(network).await {
+            Ok(attached) => attached,
+            Err(error) => {
+                debug!(network, %error, "cannot list the pods of a network");
+                return;
+            }
+        };
+        // Read after the ports: a pod is announced before it is attached.
+        let pods = self.pods.borrow().clone();
+        let has_left = |uid: &&String| find_attachment(&pods, uid, network).is_none();
+        for uid in attached.keys().filter(has_left).collect::<Vec<_>>() {
+            info!(pod = uid, network, "detaching a pod that has left a network");
+            self.detach(uid, network).await;
+        }
+        for (uid, netns) in connected {
+            let attachment = find_attachment(&pods, &uid, network);
+            // A pod that has ended loses its address before its interfaces. Another pod may have
+            // got it.
+            let is_lost = |one: &&NetworkAttachment| {
+                !attached.iter().any(|(other, address)| *other == uid || *address == one.address)
+            };
+            let Some(attachment) = attachment.filter(is_lost) else { continue };
+            match self.driver.attach(network, port(&uid, &netns, attachment)).await {
+                Ok(()) => warn!(pod = uid, network, "restored the lost interface of a pod"),
+                Err(error) => debug!(pod = uid, network, %error, "cannot attach a pod again"),
+            }
+        }
+    }
+
+    /// The pods that this daemon has attached to a network, with their namespaces.
+    fn attached_pods(&self, network: &str) -> Vec<(String, Arc<Netns>)> {
+        let connections = self.lock();
+        let is_attached = |pod: &PodConnections| {
+            pod.interfaces.get(network).is_some_and(|interface| interface.is_attached)
+        };
+        let attached = connections.iter().filter(|(_, pod)| is_attached(pod));
+        attached.map(|(uid, pod)| (uid.clone(), pod.netns.clone())).collect()
+    }
+
+    /// Writes the restrictions of the pod network if they have changed. With `checks`, also
+    /// restores restrictions that another program has changed. Changes that arrive meanwhile are
+    /// written together.
+    async fn write_guard(&self, checks: bool) -> Result<(), NetworkError> {
+        // Held until the end, so that older restrictions do not replace newer ones.
+        let mut written = self.guard.lock().await;
+        // Without the nodes' addresses, probes and published ports would not reach the pods. Until
+        // they are known, the restrictions of an earlier daemon stay.
+        let Some(restrictions) = self.restrictions() else { return Ok(()) };
+        let is_written = written.as_ref() == Some(&restrictions);
+        if is_written && (!checks || restrictions == PodRestrictions::default()) {
+            return Ok(());
+        }
+        *written = None;
+        let rules = restrictions.dns.map(|dns| PodGuardRules {
+            isolated: restrictions.isolated.clone(),
+            internal: restrictions.internal.clone(),
+            nodes: restrictions.nodes.clone(),
+            cluster: self.config.cluster_cidr,
+            services: self.config.service_cidr,
+            dns,
+        });
+        self.driver.set_guard(rules).await?;
+        *written = Some(restrictions);
+        Ok(())
+    }
+
+    /// The restrictions for the announced pods; the default if none is restricted. Returns `None`
+    /// if the nodes are not known yet.
+    fn restrictions(&self) -> Option<PodRestrictions> {
+        let pods = self.pods.borrow();
+        let addresses = |is_restricted: fn(&NetworkPod) -> bool| -> BTreeSet<Ipv4Addr> {
+            pods.values().filter(|pod| is_restricted(pod)).filter_map(|pod| pod.address).collect()
+        };
+        let isolated = addresses(|pod| pod.is_isolated);
+        let internal = addresses(NetworkPod::is_internal);
+        if isolated.is_empty() && internal.is_empty() {
+            return Some(PodRestrictions::default());
+        }
+        let (nodes, dns) = guarded_addresses(&self.assignments.borrow(), &self.config.node_name)?;
+        Some(PodRestrictions { isolated, internal, nodes, dns: Some(dns) })
+    }
+}
+
+impl PodMembership for NodeNetworks {
+    fn join(&self, uid: &str, pod: Option<NetworkPod>) {
+        let old = self.pods.borrow().get(uid).cloned();
+        if old.as_deref() == pod.as_ref() {
+            return;
+        }
+        self.zones.send_modify(|zones| {
+            if let Some(address) = old.and_then(|old| old.address) {
+                zones.set_client(address, None);
+            }
+            if let Some(pod) = &pod
+                && let Some(address) = pod.address
+            {
+                zones.set_client(address, Some(pod.dns_client()));
+            }
+        });
+        self.pods.send_modify(|pods| match pod {
+            Some(pod) => drop(pods.insert(uid.to_owned(), Arc::new(pod))),
+            None => drop(pods.remove(uid)),
+        });
+    }
+
+    fn connect<'a>(
+        &'a self,
+        uid: &'a str,
+        netns: PathBuf,
+    ) -> BoxFuture<'a, Result<(), PodNetworkError>> {
+        Box::pin(async move {
+            let pod = self.pods.borrow().get(uid).cloned();
+            let attachments = pod.as_ref().map_or(&[][..], |pod| pod.attachments.as_slice());
+            let interface = |one: &NetworkAttachment| {
+                let interface = PodInterface { name: one.interface.clone(), is_attached: false };
+                (one.uid.clone(), interface)
+            };
+            let interfaces: BTreeMap<_, _> = attachments.iter().map(interface).collect();
+            // Before the first container starts.
+            self.write_guard(false).await?;
+            let netns = Arc::new(Netns::open(&netns)?);
+            let old = if interfaces.is_empty() {
+                self.lock().remove(uid)
+            } else {
+                let (netns, interfaces) = (netns.clone(), interfaces.clone());
+                self.lock().insert(uid.to_owned(), PodConnections { netns, interfaces })
+            };
+            for (network, old) in old.map(|old| old.interfaces).unwrap_or_default() {
+                // Detach renamed interfaces first: their old name may be that of a new one.
+                if interfaces.get(&network).is_none_or(|new| new.name != old.name) {
+                    self.detach(uid, &network).await;
+                }
+            }
+            let attach = |attachment| self.attach(uid, &netns, attachment);
+            // Waits for all of them, even if one fails: the kernel would connect the pod after it
+            // has left the network again.
+            join_all(attachments.iter().map(attach)).await.into_iter().collect()
+        })
+    }
+
+    fn leave<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            // A pod that should have left all networks may still be connected, as after an error.
+            let connections = self.lock().remove(uid);
+            if connections.is_none() && !self.pods.borrow().contains_key(uid) {
+                return;
+            }
+            self.join(uid, None);
+            for network in connections.into_iter().flat_map(|pod| pod.interfaces.into_keys()) {
+                self.detach(uid, &network).await;
+            }
+            if let Err(error) = self.write_guard(false).await {
+                debug!(uid, %error, "cannot remove a pod from the isolation rules");
+                // Remove its restrictions, which must not apply to the next pod with its address.
+                self.check();
+            }
+        })
+    }
+}
+
+/// A pod's attachment to a network, if it has announced one.
+fn find_attachment<'a>(
+    pods: &'a NetworkPods,
+    uid: &str,
+    network: &str,
+) -> Option<&'a NetworkAttachment> {
+    pods.get(uid)?.attachments.iter().find(|one| one.uid == network)
+}
+
+/// The port of a pod in the segment of a network.
+fn port(uid: &str, netns: &Arc<Netns>, attachment: &NetworkAttachment) -> SegmentPort {
+    SegmentPort {
+        netns: netns.clone(),
+        interface: attachment.interface.clone(),
+        address: attachment.address,
+        tag: uid.to_owned(),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

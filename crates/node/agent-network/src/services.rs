@@ -1,0 +1,532 @@
+//! The node's part of kube-proxy and CoreDNS: keeps the network devices, the nftables table of the
+//! Services (the service table) and the DNS zone up to date with the assignments. Changes that
+//! arrive during an update are applied together.
+
+pub(crate) mod dns;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddrV4;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::Ipv4Net;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
+use pontoon_agent_state::{
+    Assignments, NodeEvent, ObjectKey, ProblemKind, Problems, Report, ReportQueue, same_objects,
+};
+use pontoon_backoff::Schedule;
+use pontoon_discovery::dns::ClusterZone;
+use pontoon_discovery::services::ServiceIndex;
+use pontoon_network::{
+    HostPortForward, OverlayPeer, ServiceRules, ServiceTable, TransportProtocol,
+};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, warn};
+
+use crate::config::NetworkConfig;
+use crate::external_access::AccessScope;
+use crate::host_ports::{PodPort, PodPorts};
+use crate::network::{NodeNetwork, ProxyPortSet, internal_address, own_range, peers, pod_range};
+use crate::networks::NodeNetworks;
+use crate::pod_network::{PodNetwork, PodNetworkError};
+use crate::pool_holder::{self, HeldAddresses};
+use crate::published_ports::{PortOwners, PublishedPorts, port_holders};
+use crate::service_ports::ServicePorts;
+use dns::{DNS_PORT, dns_redirects, serve_kube_dns};
+
+/// Changes within this interval are applied together.
+const BATCH_DELAY: Duration = Duration::from_millis(3);
+const BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(5));
+/// The interval of resyncs, which compare everything with the kernel: not every change in the
+/// kernel sends a notification.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
+/// The shortest interval between two resyncs that notifications trigger: some notifications are
+/// about this node's own changes.
+const MIN_INTERVAL: Duration = Duration::from_millis(200);
+const NO_POD_RANGE: &str =
+    "the node waits for its pod range, which it gets from a manager after joining";
+
+/// The task that keeps network devices, service table and DNS zone up to date.
+pub(crate) struct ServiceUpdater {
+    pub config: NetworkConfig,
+    pub network: Arc<NodeNetwork>,
+    /// Has the names that only some pods see.
+    pub networks: Arc<NodeNetworks>,
+    /// Writes the service table.
+    pub service_rules: ServiceRules,
+    pub assignments: watch::Receiver<Arc<Assignments>>,
+    pub pod_ports: watch::Receiver<PodPorts>,
+    /// Gets the cluster's names.
+    pub zone: watch::Sender<Arc<ClusterZone>>,
+    /// Gets the Services that have TCP ports at this node's addresses, once they have claimed or
+    /// released them.
+    pub published: watch::Sender<PortOwners>,
+    pub problems: Arc<Problems>,
+    pub report_queue: Arc<ReportQueue>,
+}
+
+/// The state that was applied last, so that only changes are applied.
+struct AppliedState {
+    /// The assignments from which the DNS zone and the service ports were computed.
+    computed_from: Option<Arc<Assignments>>,
+    proxy_ports: ProxyPortSet,
+    services: ServiceIndex,
+    service_ports: ServicePorts,
+    /// The assignments and host ports that were applied completely; `None` after an error.
+    applied_from: Option<(Arc<Assignments>, PodPorts)>,
+    /// The service table in the kernel; `None` if this daemon has not written it yet.
+    table: Option<Arc<ServiceTable>>,
+    /// The host ports of all pods, for which the conflicts with node ports are known.
+    applied_ports: PodPorts,
+    /// The host ports in the service table.
+    host_ports: BTreeSet<HostPortForward>,
+    /// The node ports and host ports on which a program of the host listens at 127.0.0.1, and which
+    /// are not redirected there. `None` after a change of the node ports or host ports.
+    kept_ports: Option<BTreeSet<(TransportProtocol, u16)>>,
+    /// The node ports that programs of the host or pods may use, too.
+    published_ports: PublishedPorts,
+    /// The overlay's peers; `None` if this daemon has not configured them yet.
+    peers: Option<Vec<OverlayPeer>>,
+    /// The peers to which pods can respond for clients of these; `None` if that is unknown.
+    return_paths: Option<Vec<OverlayPeer>>,
+    /// The address ranges of the lost nodes, to whose pods connections are reset.
+    unreachable: BTreeSet<Ipv4Net>,
+    zone: watch::Sender<Arc<ClusterZone>>,
+    /// The address of the running DNS server, and the token that stops it.
+    dns: Option<(SocketAddrV4, CancellationToken)>,
+    /// Whether the DNS server could not be started.
+    dns_failed: bool,
+}
+
+impl ServiceUpdater {
+    /// Reports before the first node status whether the node can connect pods. A node that has just
+    /// joined has no assignments, and is not ready. A restarted node continues with the assignments
+    /// that it stored.
+    pub(crate) fn report_initial_problem(&self) {
+        let assignments = self.assignments.borrow();
+        if !assignments.is_known() {
+            let error = None;
+            self.report_problem(error);
+        }
+    }
+
+    pub(crate) async fn run(self, shutdown: CancellationToken) {
+        let (held, wanted) = watch::channel(None);
+        let (network, problems) = (self.network.clone(), self.problems.clone());
+        let report_queue = self.report_queue.clone();
+        let holder = pool_holder::run(network.kernel(), &problems, &report_queue, wanted);
+        tokio::join!(self.follow(held, shutdown), holder);
+    }
+
+    /// Applies changes until `shutdown`. `held` gets the addresses of the pool for this node.
+    async fn follow(
+        mut self,
+        held: watch::Sender<Option<HeldAddresses>>,
+        shutdown: CancellationToken,
+    ) {
+        let mut applied = AppliedState::new(&self.config.node_name, self.zone.clone());
+        let mut backoff = BACKOFF.start_at(1);
+        // Whether to compare everything with the kernel, or only apply what changed in the
+        // assignments.
+        let mut resync = true;
+        let (mut last_resync, mut next_resync) = (Instant::now(), Instant::now());
+        let mut proxy_ports = self.network.proxy_ports.subscribe();
+        loop {
+            applied.set_proxy_ports(proxy_ports.borrow_and_update().clone());
+            let assignments = self.assignments.borrow_and_update().clone();
+            let pod_ports = self.pod_ports.borrow_and_update().clone();
+            let needs_update = resync || applied.must_change_for(&assignments, &pod_ports);
+            let outcome = if assignments.is_known() && needs_update {
+                applied.applied_from = None;
+                let outcome =
+                    self.reconcile(&assignments, &pod_ports, &mut applied, resync, &shutdown).await;
+                let new = Some(self.held_addresses(&applied, &assignments, outcome.is_ok()).await);
+                held.send_if_modified(|old| std::mem::replace(old, new.clone()) != new);
+                applied.applied_from = outcome.is_ok().then_some((assignments, pod_ports));
+                outcome
+            } else {
+                Ok(())
+            };
+            let failed = outcome.is_err() || applied.dns_failed;
+            self.report_problem(outcome.err());
+            if resync {
+                self.networks.check();
+                self.network.resynced.notify_one();
+                last_resync = Instant::now();
+                next_resync = last_resync + RESYNC_INTERVAL;
+            }
+            let earliest_resync = last_resync + MIN_INTERVAL;
+            resync = failed;
+            if !failed {
+                backoff.reset();
+            }
+            let retry = backoff.next_delay();
+            tokio::select! {
+                () = shutdown.cancelled() => return,
+                changed = self.assignments.changed() => if changed.is_err() { return },
+                changed = self.pod_ports.changed() => if changed.is_err() { return },
+                Ok(()) = proxy_ports.changed() => {}
+                () = tokio::time::sleep(retry), if failed => {}
+                // Brings the next resync forward.
+                () = self.network.changed(), if next_resync > earliest_resync => {
+                    (resync, next_resync) = (false, earliest_resync);
+                }
+                () = tokio::time::sleep_until(next_resync) => resync = true,
+            }
+            // A resync does not wait: if the service table was removed, connections fail until it
+            // is restored.
+            if !resync {
+                tokio::time::sleep(BATCH_DELAY).await;
+            }
+        }
+    }
+
+    /// The addresses of the pool after an update. Only the service table keeps clients from the
+    /// host's programs at these addresses, so the node has none without it.
+    async fn held_addresses(
+        &self,
+        applied: &AppliedState,
+        assignments: &Assignments,
+        has_succeeded: bool,
+    ) -> HeldAddresses {
+        let is_served = has_succeeded && self.network.gateway().is_some();
+        let mut addresses = BTreeMap::new();
+        if is_served || self.service_rules.exists().await.unwrap_or(false) {
+            let held = applied.service_ports.held_addresses().iter();
+            addresses.extend(held.map(|(key, address)| (*address, applied.reference(key))));
+        }
+        HeldAddresses { addresses, is_served, is_confirmed: assignments.complete }
+    }
+
+    /// Reports why the node cannot connect pods, or that it can. `error` is the result of the last
+    /// update. If it is `None`, the node may still wait for its pod range.
+    fn report_problem(&self, error: Option<PodNetworkError>) {
+        let problem = match error {
+            Some(error) => Some(format!("cannot set up the node's network: {error}")),
+            None if self.network.gateway().is_some() || !self.config.in_cluster => None,
+            None => return self.problems.set_expected(ProblemKind::Network, NO_POD_RANGE),
+        };
+        self.problems.set(ProblemKind::Network, problem);
+    }
+
+    /// Applies what has changed in the assignments and host ports. With `resync`, also restores
+    /// what another program has changed in the kernel.
+    async fn reconcile(
+        &self,
+        assignments: &Arc<Assignments>,
+        pod_ports: &PodPorts,
+        applied: &mut AppliedState,
+        resync: bool,
+        shutdown: &CancellationToken,
+    ) -> Result<(), PodNetworkError> {
+        // First the table that another program may have removed: connections fail without it.
+        if resync && let Some(table) = applied.table.clone() {
+            self.sync_table(table, applied, resync).await?;
+        }
+        // DNS comes first: it is cheap, and a name without a working service is better than a
+        // service without a name.
+        applied.update_zone_and_ports(&self.config, assignments);
+        // The table in the kernel may be newer than assignments that were restored from disk. The
+        // table is not changed then.
+        let keeps_table =
+            !assignments.complete && applied.table.is_none() && self.service_rules.exists().await?;
+        let peers = peers(assignments, &self.config.node_name);
+        let must_set_peers = !keeps_table && (resync || applied.peers.as_ref() != Some(&peers));
+        if must_set_peers {
+            // Before the overlay is created or gets new peers.
+            self.network.admit(&peers).await?;
+        }
+        if let Some(range) = own_range(assignments, &self.config.node_name) {
+            self.network.ensure(range, resync).await?;
+            let problem = self.network.source_filter_problem().await;
+            self.problems.set(ProblemKind::SourceFilter, problem);
+        }
+        let Some(gateway) = self.network.gateway() else { return Ok(()) };
+        self.ensure_dns(gateway, applied, shutdown).await;
+        if must_set_peers {
+            self.network.set_peers(peers.clone()).await?;
+            applied.peers = Some(peers);
+        }
+        self.set_return_paths(applied, resync).await;
+        if !keeps_table {
+            let table = self.service_table(pod_ports, applied, resync).await?;
+            self.sync_table(Arc::new(table), applied, resync).await?;
+            self.reset_connections(assignments, applied).await?;
+        }
+        Ok(())
+    }
+
+    /// Resets the connections through Services to pods on lost nodes. Otherwise their clients would
+    /// wait until they time out. Pods that only terminate finish their connections.
+    async fn reset_connections(
+        &self,
+        assignments: &Assignments,
+        applied: &mut AppliedState,
+    ) -> Result<(), PodNetworkError> {
+        let unreachable = lost_ranges(assignments, &self.config.node_name);
+        if applied.unreachable != unreachable {
+            let reset = self.service_rules.set_unreachable(unreachable.clone()).await?;
+            debug!(?unreachable, reset, "the lost nodes have changed");
+            applied.unreachable = unreachable;
+        }
+        Ok(())
+    }
+
+    /// Lets pods respond through the node to which an external client has connected, if any Service
+    /// keeps the addresses of such clients. All other Services work without return paths.
+    async fn set_return_paths(&self, applied: &mut AppliedState, resync: bool) {
+        let Some(peers) = &applied.peers else { return };
+        let is_needed = applied.service_ports.keeps_client_addresses();
+        let peers = if is_needed { peers.clone() } else { Vec::new() };
+        if applied.return_paths.as_ref() == Some(&peers) && !(resync && is_needed) {
+            return;
+        }
+        let result = self.network.set_return_paths(&peers).await;
+        applied.return_paths = result.is_ok().then_some(peers);
+        let problem = result.err().map(|error| {
+            format!(
+                "services that keep their clients' addresses cannot be reached through other \
+                 nodes, retrying: {error}"
+            )
+        });
+        self.problems.set(ProblemKind::ReturnPaths, problem);
+    }
+
+    /// Writes the service table if it has changed. With `resync`, also restores a table that
+    /// another program has changed.
+    async fn sync_table(
+        &self,
+        table: Arc<ServiceTable>,
+        applied: &mut AppliedState,
+        resync: bool,
+    ) -> Result<(), PodNetworkError> {
+        let is_new = applied.table.as_ref() != Some(&table);
+        if !is_new && !resync {
+            return Ok(());
+        }
+        let synced = self.service_rules.sync(table.clone()).await?;
+        if is_new {
+            for name in &synced.not_served {
+                warn!(name, "a service is not served: its address or port is invalid or in use");
+            }
+            debug!(changes = synced.changes, "service table updated");
+        } else if synced.changes > 0 {
+            warn!("another program removed the nftables table of the services; restored it");
+        }
+        applied.table = Some(table);
+        self.network.route_loopback().await
+    }
+
+    /// The service table for the applied service ports and these host ports. With `resync`, also
+    /// finds out again which ports programs of the host use.
+    async fn service_table(
+        &self,
+        pod_ports: &PodPorts,
+        applied: &mut AppliedState,
+        resync: bool,
+    ) -> Result<ServiceTable, PodNetworkError> {
+        // Those of bridge networks have a table of their own.
+        let is_of_pod = |port: &&PodPort| self.config.cluster_cidr.contains(&port.pod_ip);
+        let host_ports: BTreeSet<_> =
+            pod_ports.values().flatten().filter(is_of_pod).map(host_port).collect();
+        if resync || applied.applied_ports != *pod_ports {
+            applied.kept_ports = None;
+            applied.applied_ports.clone_from(pod_ports);
+        }
+        applied.host_ports = host_ports;
+        let kept_ports = match &applied.kept_ports {
+            Some(kept_ports) => kept_ports.clone(),
+            None => {
+                self.update_published_ports(pod_ports, applied).await;
+                let host_ports = applied.host_ports.iter().map(|port| (port.protocol, port.port));
+                let host_ports: BTreeSet<_> = host_ports.collect();
+                let service_ports = &applied.service_ports;
+                let is_published = |port: &_| {
+                    (host_ports.contains(port) || service_ports.is_node_port(port))
+                        && !applied.published_ports.is_claimed(port)
+                };
+                self.network.kept_ports(is_published).await?
+            }
+        };
+        applied.kept_ports = Some(kept_ports.clone());
+        let mut services = applied.published_ports.served(&applied.service_ports.by_key);
+        if let Some((address, _)) = &applied.dns {
+            serve_kube_dns(&mut services, &applied.services, *address);
+            if address.port() != DNS_PORT {
+                services.extend(dns_redirects(*address));
+            }
+        }
+        Ok(ServiceTable {
+            cluster_cidr: self.config.cluster_cidr,
+            service_cidr: Some(self.config.service_cidr),
+            services,
+            host_ports: applied.host_ports.clone(),
+            kept_ports,
+        })
+    }
+
+    /// Finds the node ports that programs of the host or pods have, and reports them.
+    async fn update_published_ports(&self, pod_ports: &PodPorts, applied: &mut AppliedState) {
+        let (network, services): (&NodeNetwork, _) = (&self.network, &applied.service_ports.by_key);
+        let assignments = applied.computed_from.as_deref();
+        let pods = assignments.map(|all| port_holders(pod_ports, all)).unwrap_or_default();
+        let new = applied.published_ports.update(network, services, &pods).await;
+        self.problems.set(ProblemKind::PublishedPorts, applied.published_ports.problem());
+        let owners = applied.published_ports.owners();
+        self.published.send_if_modified(|old| std::mem::replace(old, owners.clone()) != *owners);
+        for port in new {
+            let regarding = applied.reference(&(port.service.namespace, port.service.name));
+            let (message, at) = (port.message, Timestamp::now());
+            let event =
+                NodeEvent { regarding, warning: true, reason: "PortInUse".into(), message, at };
+            self.report_queue.put(Report::Event(Box::new(event)));
+        }
+    }
+}
+
+impl AppliedState {
+    fn new(node_name: &str, zone: watch::Sender<Arc<ClusterZone>>) -> Self {
+        Self {
+            computed_from: None,
+            proxy_ports: None,
+            services: ServiceIndex::default(),
+            service_ports: ServicePorts::new(node_name),
+            applied_from: None,
+            table: None,
+            applied_ports: PodPorts::new(),
+            host_ports: BTreeSet::new(),
+            kept_ports: None,
+            published_ports: PublishedPorts::default(),
+            peers: None,
+            return_paths: None,
+            unreachable: BTreeSet::new(),
+            zone,
+            dns: None,
+            dns_failed: false,
+        }
+    }
+
+    /// A Service as the subject of an event.
+    fn reference(&self, key: &ObjectKey) -> ObjectReference {
+        ObjectReference {
+            api_version: Some("v1".to_owned()),
+            kind: Some("Service".to_owned()),
+            namespace: Some(key.0.clone()),
+            name: Some(key.1.clone()),
+            uid: self.services.get(key).and_then(|found| found.service.metadata.uid.clone()),
+            ..ObjectReference::default()
+        }
+    }
+
+    /// Takes note of the proxy's ports. If they are new, the next update computes all again.
+    fn set_proxy_ports(&mut self, ports: ProxyPortSet) {
+        if std::mem::replace(&mut self.proxy_ports, ports) != self.proxy_ports {
+            (self.applied_from, self.computed_from) = (None, None);
+        }
+    }
+
+    /// Whether the assignments and host ports differ from the applied ones in a way that affects
+    /// DNS or the network. Most changes are pod status updates, which do not affect them.
+    fn must_change_for(&self, assignments: &Assignments, pod_ports: &PodPorts) -> bool {
+        self.applied_from.as_ref().is_none_or(|(applied, applied_ports)| {
+            applied.complete != assignments.complete
+                || !same_objects(&applied.services, &assignments.services)
+                || !same_objects(&applied.slices, &assignments.slices)
+                || !same_pod_addresses(applied, assignments)
+                || !same_nodes(applied, assignments)
+                || applied.settings() != assignments.settings()
+                || applied_ports != pod_ports
+        })
+    }
+
+    /// Updates the DNS zone and the service ports with what has changed in the assignments.
+    fn update_zone_and_ports(&mut self, config: &NetworkConfig, assignments: &Arc<Assignments>) {
+        let mut changed = self.services.update(&assignments.services, &assignments.slices);
+        let has_same_scope = self.computed_from.as_ref().is_some_and(|old| {
+            old.settings() == assignments.settings() && same_nodes(old, assignments)
+        });
+        let scope = || AccessScope::of(config, assignments, self.proxy_ports.as_deref());
+        if !has_same_scope && self.service_ports.set_scope(scope()) {
+            changed.extend(assignments.services.keys().cloned());
+        }
+        if self.service_ports.update(&self.services, &changed) {
+            self.kept_ports = None;
+        }
+        let same_pods =
+            self.computed_from.as_ref().is_some_and(|old| same_pod_addresses(old, assignments));
+        if !changed.is_empty() || !same_pods {
+            let mut zone = ClusterZone::clone(&self.zone.borrow());
+            zone.set_services(&self.services, &changed);
+            if !same_pods {
+                let pods = assignments.pods.values().map(AsRef::as_ref);
+                zone.set_pods(pods, assignments.nodes.values().map(AsRef::as_ref));
+            }
+            self.zone.send_replace(Arc::new(zone));
+        }
+        self.computed_from = Some(assignments.clone());
+    }
+}
+
+/// A zone without names yet, for [`ServiceUpdater::zone`].
+pub(crate) fn empty_zone(config: &NetworkConfig) -> watch::Sender<Arc<ClusterZone>> {
+    watch::Sender::new(Arc::new(ClusterZone::new(&config.cluster_domain, &[config.service_cidr])))
+}
+
+/// Whether both have the same Nodes, compared by pointer.
+pub(crate) fn same_nodes(a: &Assignments, b: &Assignments) -> bool {
+    let same = |(a, b): (&Arc<Node>, &Arc<Node>)| Arc::ptr_eq(a, b);
+    a.nodes.len() == b.nodes.len() && a.nodes.values().zip(b.nodes.values()).all(same)
+}
+
+/// Whether pods and nodes have the same addresses in both, so that DNS has the same names for them.
+fn same_pod_addresses(a: &Assignments, b: &Assignments) -> bool {
+    let addresses = |pod: &Pod| {
+        let status = pod.status.as_ref()?;
+        Some((status.pod_ip.clone(), status.pod_ips.clone()))
+    };
+    let same_pod =
+        |(a, b): (&Arc<Pod>, &Arc<Pod>)| Arc::ptr_eq(a, b) || addresses(a) == addresses(b);
+    let ranges = |node: &Node| {
+        let spec = node.spec.as_ref()?;
+        Some((spec.pod_cidr.clone(), spec.pod_cidrs.clone()))
+    };
+    let same_node = |(a, b): (&Arc<Node>, &Arc<Node>)| Arc::ptr_eq(a, b) || ranges(a) == ranges(b);
+    a.pods.keys().eq(b.pods.keys())
+        && a.pods.values().zip(b.pods.values()).all(same_pod)
+        && a.nodes.len() == b.nodes.len()
+        && a.nodes.values().zip(b.nodes.values()).all(same_node)
+}
+
+/// The addresses of the lost nodes and the ranges of their pods. `name` is the name of this node,
+/// which is not lost for itself.
+pub(crate) fn lost_ranges(assignments: &Assignments, name: &str) -> BTreeSet<Ipv4Net> {
+    let lost = assignments.nodes.iter().filter(|(other, node)| *other != name && is_lost(node));
+    let ranges = |(_, node): (&String, &Arc<Node>)| {
+        [internal_address(node).map(Ipv4Net::from), pod_range(node)]
+    };
+    lost.flat_map(ranges).flatten().collect()
+}
+
+/// Whether the managers have found that the whole machine does not respond. If only its daemon is
+/// down, `Ready` is `False`, and the pods keep running.
+fn is_lost(node: &Node) -> bool {
+    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
+    let mut conditions = conditions.into_iter().flatten();
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "Unknown")
+}
+
+/// A pod's host port as the service table has it.
+pub(crate) fn host_port(port: &PodPort) -> HostPortForward {
+    HostPortForward {
+        host_ip: port.host_ip,
+        protocol: port.protocol,
+        port: port.host_port,
+        target: SocketAddrV4::new(port.pod_ip, port.pod_port),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

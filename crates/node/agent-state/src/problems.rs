@@ -1,0 +1,122 @@
+//! The node's current problems, at most one of each kind. They are shown in the node's conditions
+//! and by `pontoon status`.
+
+use std::collections::BTreeMap;
+
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+/// A kind of node problem. The names of the variants are in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProblemKind {
+    /// The agent is not running.
+    Agent,
+    /// Dead sandboxes cannot be removed.
+    Leftovers,
+    /// The kernel is too old, so no pod can be created.
+    Kernel,
+    /// Cgroups cannot be used, so no pod can be created.
+    Cgroups,
+    /// Pods cannot be connected to the pod network.
+    Network,
+    /// Pods cannot be connected to additional overlay networks.
+    Networks,
+    /// Bridge networks of containers do not work.
+    Bridges,
+    /// Services that preserve the client source IP are unreachable through other nodes.
+    ReturnPaths,
+    /// The host's firewall drops pods' packets.
+    Firewall,
+    /// The firewall cannot be checked.
+    FirewallCheck,
+    /// Pods cannot look up names.
+    Dns,
+    /// Status reports do not reach the managers.
+    Reports,
+    /// Host processes or pods already use published ports.
+    PublishedPorts,
+    /// The proxy of Ingresses does not run, or lacks a port.
+    Ingress,
+    /// It lacks a port that only Gateways have.
+    GatewayPorts,
+    /// The node cannot hold or announce an address of the load balancers' pool.
+    PoolAddresses,
+    /// NetworkPolicies cannot be enforced.
+    Policies,
+    /// The kernel lacks source address filtering (anti-spoofing).
+    SourceFilter,
+    /// The kernel cannot limit the number of a pod's processes.
+    PidsLimit,
+    /// The host has AppArmor, but the profile of containers cannot be loaded.
+    AppArmor,
+    /// Memory is low, or was lately.
+    MemoryPressure,
+    /// The same for disk space or inodes.
+    DiskPressure,
+}
+
+impl ProblemKind {
+    /// Whether the node works in spite of it.
+    pub fn is_warning(self) -> bool {
+        self.is_protection()
+            || matches!(
+                self,
+                Self::Ingress | Self::GatewayPorts | Self::MemoryPressure | Self::DiskPressure
+            )
+    }
+
+    /// Whether only a protection of pods from each other is missing. Pods also run without it.
+    pub fn is_protection(self) -> bool {
+        matches!(self, Self::SourceFilter | Self::PidsLimit | Self::AppArmor)
+    }
+}
+
+/// The problems by kind.
+pub type ProblemMap = BTreeMap<ProblemKind, String>;
+
+/// The current problems, with notifications of changes.
+#[derive(Debug, Default)]
+pub struct Problems(watch::Sender<ProblemMap>);
+
+impl Problems {
+    /// Sets or clears the problem of this kind.
+    pub fn set(&self, kind: ProblemKind, problem: Option<String>) {
+        self.0.send_if_modified(|all| {
+            if all.get(&kind) == problem.as_ref() {
+                return false;
+            }
+            match problem {
+                Some(problem) => {
+                    warn!(subsystem = ?kind, problem, "the node has a problem");
+                    all.insert(kind, problem);
+                }
+                None => {
+                    info!(subsystem = ?kind, "the node's problem is solved");
+                    all.remove(&kind);
+                }
+            }
+            true
+        });
+    }
+
+    /// Sets a problem that every node has for a moment, so the log does not warn of it.
+    pub fn set_expected(&self, kind: ProblemKind, problem: &str) {
+        self.0.send_if_modified(|all| {
+            let is_new = all.insert(kind, problem.to_owned()).as_deref() != Some(problem);
+            if is_new {
+                info!(subsystem = ?kind, "{problem}");
+            }
+            is_new
+        });
+    }
+
+    /// All current problems.
+    pub fn all(&self) -> ProblemMap {
+        self.0.borrow().clone()
+    }
+
+    /// A receiver that is notified of changes.
+    pub fn subscribe(&self) -> watch::Receiver<ProblemMap> {
+        self.0.subscribe()
+    }
+}
