@@ -4,36 +4,23 @@
 
 mod archive;
 mod attach;
-mod connections;
 mod create;
 mod defaults;
 mod detach;
-mod find;
-mod follow;
-mod found;
 mod inspect;
-mod join;
-mod links;
 mod list;
-mod log_attributes;
 mod logs;
-mod mirror;
 mod mounts;
-mod names;
+mod network_options;
 mod options;
-mod pod;
+mod other_nodes;
 mod ports;
-pub(crate) mod record;
+mod prune;
 mod refused;
-mod remove;
 mod request;
-mod run_state;
 mod sizes;
-mod start;
 mod stats;
 mod status;
-mod stop;
-mod table;
 mod task_host;
 mod top;
 mod update;
@@ -41,44 +28,36 @@ mod users;
 mod view;
 mod wait;
 
-use std::collections::BTreeMap;
-
 use http::{Method, Response, StatusCode};
+use pontoon_container::WindowSize;
 use pontoon_docker_types::call::{Body, DockerCall, Routed, complete};
 use pontoon_docker_types::error::{DockerError, DockerResult};
-use pontoon_docker_types::events::DockerEvent;
 use pontoon_docker_types::respond;
-use pontoon_model::signal::SIGTERM;
+use pontoon_engine::containers::{
+    FoundContainer, access_error, find, kill, remove, restart, running_key, set_paused,
+    signal_number, start, stop, wait_for_records,
+};
+use pontoon_engine::events::record_event;
 use serde_json::{Map, Value};
 
 use crate::server::DockerServer;
 pub(crate) use attach::{WantedStreams, copy_input, copy_output, discard_output};
 pub(crate) use detach::DetachKeys;
-pub(crate) use find::{find, node_of};
-pub(crate) use follow::follow;
-pub(crate) use found::{FoundContainer, running_key};
-pub(crate) use join::{find_for_network, join, leave};
-pub use log_attributes::log_attributes;
-pub(crate) use mirror::{MIRROR_ANNOTATIONS, mirror_of};
-pub(crate) use mounts::{ANONYMOUS, check_volume_name};
-pub(crate) use run_state::exec_failure;
-pub(crate) use stop::access_error;
-pub(crate) use table::ContainerTable;
-pub(crate) use users::{
-    ContainerVolumes, ImageUser, check_pods_known, container_volumes, image_users,
-};
+pub(crate) use mounts::check_volume_name;
+pub(crate) use other_nodes::node_of;
+pub(crate) use users::{ImageUser, image_users};
 
 pub(crate) async fn route(server: &DockerServer, call: &mut DockerCall) -> Routed {
     let segments = call.segments.clone();
     let path: Vec<&str> = segments.iter().map(String::as_str).collect();
     if path.first() == Some(&"containers") {
-        follow::wait_for_records(server).await;
+        wait_for_records(&server.engine).await;
     }
     match (&call.method, path.as_slice()) {
         (&Method::GET, ["containers", "json"]) => Some(list::list(server, call).await),
         (&Method::POST, ["containers", "create"]) => Some(create::create(server, call).await),
         (&Method::POST, ["containers", "prune"]) => {
-            let pruned = remove::prune(server, call.parameter("filters")).await;
+            let pruned = prune::prune(server, call.parameter("filters")).await;
             Some(pruned.and_then(|pruned| respond::json(&pruned)))
         }
         (&Method::DELETE, ["containers", ..]) if call.flag("link") => {
@@ -118,7 +97,7 @@ async fn of_container(
     id: &str,
     action: &str,
 ) -> DockerResult<Response<Body>> {
-    let found = match find(server, id).await {
+    let found = match find(&server.engine, id).await {
         Err(error) if error.status == StatusCode::NOT_FOUND => {
             if action == "logs"
                 && let Some(log) = logs::LogFile::of_previous_run(server, id).await
@@ -172,8 +151,8 @@ async fn act(
         "archive" => {
             let response = Box::pin(archive::archive(server, call, found, id)).await?;
             match call.method {
-                Method::GET => record_event(server, found, "archive-path", &[]),
-                Method::PUT => record_event(server, found, "extract-to-dir", &[]),
+                Method::GET => record_event(&server.engine, found, "archive-path", &[]),
+                Method::PUT => record_event(&server.engine, found, "extract-to-dir", &[]),
                 _ => {}
             }
             Ok(response)
@@ -182,18 +161,18 @@ async fn act(
         "changes" => archive::changes(found).await,
         "export" => {
             let response = Box::pin(archive::export(server, found)).await?;
-            record_event(server, found, "export", &[]);
+            record_event(&server.engine, found, "export", &[]);
             Ok(response)
         }
         "json" => Box::pin(inspect::inspect(server, call, found)).await,
         "logs" => Box::pin(logs::of_container(server, call, found)).await,
-        "stats" => stats::stats(server, call, found, name(found)).await,
+        "stats" => stats::stats(server, call, found, found.name()).await,
         "wait" => wait::wait(server, found, call.parameter("condition")).await,
         "top" => {
-            let agent = server.host.agent().await?;
+            let agent = server.engine.access().await?;
             let processes = agent.processes(&running_key(found)?).map_err(access_error)?;
             let processes = top::processes(&processes, call.parameter("ps_args"))?;
-            record_event(server, found, "top", &[]);
+            record_event(&server.engine, found, "top", &[]);
             respond::json(&processes)
         }
         "update" | "rename" => {
@@ -210,15 +189,8 @@ async fn act(
 fn not_own(found: &FoundContainer) -> DockerError {
     DockerError::unsupported(format!(
         "the container {} belongs to a service or a pod; change that instead",
-        name(found)
+        found.name()
     ))
-}
-
-fn name(found: &FoundContainer) -> String {
-    match found {
-        FoundContainer::Own(container) => container.read(|record| record.name.clone()),
-        FoundContainer::Other(container) => container.name.clone(),
-    }
 }
 
 /// Starts, stops, signals or removes a container. The response has only a status.
@@ -231,74 +203,37 @@ async fn change(
 ) -> DockerResult<Response<Body>> {
     let has_changed = match action {
         "remove" => {
-            remove::remove(server, found, call.flag("force"), call.flag("v")).await.map(|()| true)
+            remove(&server.engine, found, call.flag("force"), call.flag("v")).await.map(|()| true)
         }
         "start" => {
             refuse_body(call).await?;
             let FoundContainer::Own(container) = found else { return Err(not_own(found)) };
-            start::start(server, container).await
+            start(&server.engine, container).await
         }
         "stop" | "restart" => {
             let grace = integer(call, "t")?.or(integer(call, "timeout")?);
-            let signal = call.parameter("signal").map(stop::signal_number).transpose()?;
-            stop_or_restart(server, found, grace, signal, action == "restart").await
+            let signal = call.parameter("signal").map(signal_number).transpose()?;
+            match action {
+                "restart" => restart(&server.engine, found, grace, signal).await.map(|()| true),
+                _ => stop(&server.engine, found, grace, signal).await,
+            }
         }
         "kill" => {
-            let signal = stop::signal_number(call.parameter("signal").unwrap_or("KILL"))?;
-            stop::kill(server, found, signal, stop_signal(found)).await.map_err(|error| {
+            let signal = signal_number(call.parameter("signal").unwrap_or("KILL"))?;
+            kill(&server.engine, found, signal).await.map_err(|error| {
                 let message = format!("Cannot kill container: {wanted}: {}", error.message);
                 DockerError { message, ..error }
             })?;
             Ok(true)
         }
         "pause" | "unpause" => {
-            stop::set_paused(server, found, action == "pause").await.map(|()| true)
+            set_paused(&server.engine, found, action == "pause").await.map(|()| true)
         }
         "resize" => return resize(server, call, found).await,
         _ => Err(DockerError::not_found("page not found")),
     };
     let status = if has_changed? { StatusCode::NO_CONTENT } else { StatusCode::NOT_MODIFIED };
     Ok(respond::empty(status))
-}
-
-async fn stop_or_restart(
-    server: &DockerServer,
-    found: &FoundContainer,
-    grace: Option<i64>,
-    signal: Option<i32>,
-    restarts: bool,
-) -> DockerResult<bool> {
-    let container = match found {
-        FoundContainer::Own(container) => container,
-        // The pod's controller or restart policy starts the container again.
-        FoundContainer::Other(_) => {
-            let signal = signal.unwrap_or_else(|| stop_signal(found));
-            stop::stop_other(server, found, grace, signal).await?;
-            return Ok(true);
-        }
-    };
-    if !restarts {
-        let was_running = stop::stop(server, container, grace, signal).await?;
-        if !was_running {
-            // It may be waiting for a manager, to be started again.
-            container.change_if(|record| !std::mem::replace(&mut record.run.stopped_by_user, true));
-        }
-        return Ok(was_running);
-    }
-    start::restart(server, container, grace, signal).await?;
-    record_event(server, found, "restart", &[]);
-    Ok(true)
-}
-
-/// The signal with which a container is stopped.
-fn stop_signal(found: &FoundContainer) -> i32 {
-    let name = match found {
-        FoundContainer::Own(container) => {
-            container.read(|record| record.request.config().stop_signal)
-        }
-        FoundContainer::Other(_) => String::new(),
-    };
-    stop::signal_number(&name).unwrap_or(SIGTERM)
 }
 
 async fn resize(
@@ -309,22 +244,22 @@ async fn resize(
     let (size, key) = (window_size(call)?, running_key(found)?);
     // Clients also resize containers without a terminal. dockerd ignores that.
     if logs::has_terminal(found) {
-        let agent = server.host.agent().await?;
+        let agent = server.engine.access().await?;
         agent.resize_terminal(&key, size).await.map_err(access_error)?;
     }
     let [height, width] = [size.rows, size.columns].map(|number| number.to_string());
-    record_event(server, found, "resize", &[("height", &height), ("width", &width)]);
+    record_event(&server.engine, found, "resize", &[("height", &height), ("width", &width)]);
     Ok(respond::empty(StatusCode::OK))
 }
 
 /// The size of a terminal in the query.
-pub(crate) fn window_size(call: &DockerCall) -> DockerResult<pontoon_agent::WindowSize> {
+pub(crate) fn window_size(call: &DockerCall) -> DockerResult<WindowSize> {
     let number = |name| -> DockerResult<u16> {
         let number = integer(call, name)?.unwrap_or(0);
         u16::try_from(number)
             .map_err(|_| DockerError::bad_request(format!("{name}={number} is out of range")))
     };
-    Ok(pontoon_agent::WindowSize { rows: number("h")?, columns: number("w")? })
+    Ok(WindowSize { rows: number("h")?, columns: number("w")? })
 }
 
 fn integer(call: &DockerCall, name: &str) -> DockerResult<Option<i64>> {
@@ -345,27 +280,6 @@ async fn refuse_body(call: &mut DockerCall) -> DockerResult<()> {
     Err(DockerError::bad_request(
         "starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24",
     ))
-}
-
-/// Records what a client has done with a container.
-pub(crate) fn record_event(
-    server: &DockerServer,
-    found: &FoundContainer,
-    action: &str,
-    further: &[(&str, &str)],
-) {
-    let (image, labels) = match found {
-        FoundContainer::Own(container) => {
-            container.read(|record| (record.image.clone(), record.request.config().labels))
-        }
-        FoundContainer::Other(container) => (container.image.clone(), container.labels.clone()),
-    };
-    let mut attributes: BTreeMap<String, String> = labels;
-    let name = name(found);
-    let own = [("image", image.as_str()), ("name", name.as_str())];
-    let all = own.iter().chain(further);
-    attributes.extend(all.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
-    server.events.record(DockerEvent::local("container", action, found.id(), attributes));
 }
 
 #[cfg(test)]

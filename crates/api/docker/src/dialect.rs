@@ -7,7 +7,6 @@
 //! Unlike the rest of Docker's API, this runs only on a member of a cluster.
 
 mod check;
-pub mod mirrors;
 
 use std::sync::{Arc, OnceLock};
 
@@ -20,14 +19,14 @@ use pontoon_cluster::rpc::{Body, RpcError, RpcReason, json, read_json};
 use pontoon_dialect::{Dialect, DialectContext, ManagerContext, Requester, no_such_request};
 use pontoon_docker_swarm::{ClusterAccess, limit_availability};
 use pontoon_docker_types::error::{DockerError, ErrorReason};
+use pontoon_engine::{OwnPodRequest, PodIdentity};
 use pontoon_model::names::{LABEL_DOCKER_CONTAINER, NAMESPACE_DEFAULT};
 use pontoon_model::object::Object;
 use pontoon_model::resource::PODS;
 use pontoon_model::status::Status;
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::host::{OwnNetworkRequest, PodIdentity};
+use crate::host::OwnNetworkRequest;
 use crate::networks::handle_network_request;
 
 /// The paths on the manager port.
@@ -35,43 +34,6 @@ const PODS_PATH: &str = "/docker/v1/pods";
 const NETWORKS_PATH: &str = "/docker/v1/networks";
 /// The maximum number of pods on a node, above which `docker run` is refused.
 const PODS_MAX: usize = 1000;
-
-/// A node's request about itself or its own pods.
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum OwnPodRequest {
-    Create(Box<Pod>),
-    Annotate {
-        pod: OwnPod,
-        annotations: Vec<(String, Option<String>)>,
-    },
-    Resize {
-        pod: OwnPod,
-        resources: Box<ResourceRequirements>,
-    },
-    Delete {
-        pod: OwnPod,
-        grace_seconds: Option<u32>,
-    },
-    /// Sets the availability to `pause` or `drain`.
-    LimitAvailability(String),
-}
-
-/// Identifies a pod, which must be on the requesting node.
-#[derive(Serialize, Deserialize)]
-pub struct OwnPod {
-    namespace: String,
-    name: String,
-    /// Empty for any pod of this name.
-    uid: String,
-}
-
-impl From<&PodIdentity> for OwnPod {
-    fn from(pod: &PodIdentity) -> Self {
-        let PodIdentity { namespace, name, uid } = pod.clone();
-        Self { namespace, name, uid }
-    }
-}
 
 /// The manager's side: handles the requests of nodes.
 #[derive(Default)]
@@ -191,7 +153,7 @@ async fn create(access: &ClusterAccess, node: &str, mut pod: Pod) -> Result<Obje
 async fn annotate(
     access: &ClusterAccess,
     node: &str,
-    pod: &OwnPod,
+    pod: &PodIdentity,
     annotations: Vec<(String, Option<String>)>,
 ) -> Result<Object, RpcError> {
     let uid = find_container(access, node, pod).await?.meta.uid.clone();
@@ -214,7 +176,7 @@ async fn annotate(
 async fn resize(
     access: &ClusterAccess,
     node: &str,
-    pod: &OwnPod,
+    pod: &PodIdentity,
     resources: ResourceRequirements,
 ) -> Result<Object, RpcError> {
     let found = find_container(access, node, pod).await?;
@@ -237,7 +199,7 @@ async fn resize(
 async fn find_container(
     access: &ClusterAccess,
     node: &str,
-    pod: &OwnPod,
+    pod: &PodIdentity,
 ) -> Result<Object, RpcError> {
     let found = find(access, node, pod).await?;
     if found.meta.labels.contains_key(LABEL_DOCKER_CONTAINER) {
@@ -247,7 +209,7 @@ async fn find_container(
 }
 
 /// The pod, if it is on this node.
-async fn find(access: &ClusterAccess, node: &str, pod: &OwnPod) -> Result<Object, RpcError> {
+async fn find(access: &ClusterAccess, node: &str, pod: &PodIdentity) -> Result<Object, RpcError> {
     let found = access.objects.get(PODS, Some(&pod.namespace), &pod.name).await;
     let found = found?;
     let is_wanted = pod.uid.is_empty() || found.meta.uid == pod.uid;

@@ -10,17 +10,19 @@ use std::time::Duration;
 use futures::FutureExt;
 use http::{Method, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use pontoon_agent::{AccessError, ContainerError, ExecExit, ExecSpec, User, WindowSize};
+use pontoon_agent::AccessError;
+use pontoon_container::{ContainerError, ExecExit, ExecSpec, User, WindowSize};
 use pontoon_docker_types::call::{Body, DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::respond;
 use pontoon_docker_types::stream::{FrameKind, RawConnection, StreamFormat, hijack};
+use pontoon_engine::containers::{access_error, exec_failure, find, running_key};
+use pontoon_engine::events::record_event;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::containers::{
-    WantedStreams, access_error, copy_input, copy_output, discard_output, exec_failure, find,
-    node_of, record_event, running_key, window_size,
+    WantedStreams, copy_input, copy_output, discard_output, node_of, window_size,
 };
 use crate::server::DockerServer;
 use request::ExecRequest;
@@ -80,7 +82,7 @@ async fn create(
     call: &mut DockerCall,
     wanted: &str,
 ) -> DockerResult<Response<Body>> {
-    let found = match find(server, wanted).await {
+    let found = match find(&server.engine, wanted).await {
         Err(error) if error.status == StatusCode::NOT_FOUND && !call.is_forwarded => {
             let node = node_of(server, wanted).await.ok_or(error)?;
             return create_elsewhere(server, call, node).await;
@@ -94,7 +96,7 @@ async fn create(
     }
     request.keys()?;
     let key = running_key(&found)?;
-    if server.host.agent().await?.is_frozen(&key) {
+    if server.engine.access().await?.is_frozen(&key) {
         return Err(DockerError::conflict(format!(
             "Container {wanted} is paused, unpause the container before exec"
         )));
@@ -126,7 +128,7 @@ async fn create_elsewhere(
 fn note(server: &DockerServer, exec: &DockerExec, action: &str) {
     let command = exec.request.cmd.iter().flatten().map(String::as_str).collect::<Vec<_>>();
     let action = format!("{action}: {}", command.join(" "));
-    record_event(server, &exec.container, &action, &[("execID", &exec.id)]);
+    record_event(&server.engine, &exec.container, &action, &[("execID", &exec.id)]);
 }
 
 async fn start(
@@ -135,7 +137,7 @@ async fn start(
     exec: Arc<DockerExec>,
 ) -> DockerResult<Response<Body>> {
     let options: ExecStart = call.json_or_default().await?;
-    let agent = server.host.agent().await?;
+    let agent = server.engine.access().await?;
     let starting = exec.begin()?;
     note(server, &exec, "exec_start");
     let request = &exec.request;
@@ -179,7 +181,12 @@ async fn start(
         };
         let finishing = async {
             if has_left {
-                record_event(&server, &exec.container, "exec_detach", &[("execID", &exec.id)]);
+                record_event(
+                    &server.engine,
+                    &exec.container,
+                    "exec_detach",
+                    &[("execID", &exec.id)],
+                );
             } else {
                 // Clients ask for the exit code as soon as their connection ends.
                 exec.ended_for(Duration::ZERO).await;
@@ -207,7 +214,7 @@ async fn watch(server: DockerServer, exec: Arc<DockerExec>, exit: ExecExit) {
     exec.end(code);
     let code = code.to_string();
     let attributes = [("execID", exec.id.as_str()), ("exitCode", code.as_str())];
-    record_event(&server, &exec.container, "exec_die", &attributes);
+    record_event(&server.engine, &exec.container, "exec_die", &attributes);
 }
 
 fn spec(request: &ExecRequest) -> ExecSpec {
@@ -261,9 +268,9 @@ fn view(exec: &DockerExec) -> Value {
 mod tests {
     use pontoon_agent::ContainerKey;
     use pontoon_docker_types::local;
+    use pontoon_engine::containers::FoundContainer;
 
     use super::*;
-    use crate::containers::FoundContainer;
     use crate::tests::recorded::{assert_like, recorded};
 
     #[test]

@@ -1,16 +1,12 @@
 //! The interface between the API and the node that serves it.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use http::{Request, Response};
-use ipnet::Ipv4Net;
-use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent::Bridge;
 use pontoon_docker_swarm::SwarmHost;
 use pontoon_docker_types::call::Body;
 use pontoon_docker_types::error::HostFuture;
+use pontoon_engine::EngineHost;
 use pontoon_image::{
     Image, ImageReference, ImageStore, ImportChanges, Keychain, Progress, RegistryConfig, Removed,
 };
@@ -18,37 +14,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::io::AsyncRead;
 
-use crate::agent::SharedAgent;
-
 /// The node that serves the API.
-pub trait DockerHost: SwarmHost + ImageHost + PodHost {
-    /// The node's name.
-    fn node_name(&self) -> String;
-
-    /// The directory with the node's state. Named volumes are below it.
-    fn data_dir(&self) -> PathBuf;
-
+pub trait DockerHost: EngineHost + SwarmHost + ImageHost {
     /// The cgroup above those of all pods. Its limits are the machine's.
     fn cgroup_parent(&self) -> String;
 
-    /// The agent, which runs this node's pods. Without a cluster, the first call starts one.
-    ///
-    /// # Errors
-    /// 503 while the node joins or leaves a cluster.
-    fn agent(&self) -> HostFuture<'_, SharedAgent>;
-
-    /// Whether containers are in the pod network by default, and bridge networks are objects of the
-    /// cluster.
-    fn has_pod_network_default(&self) -> bool;
-
-    /// Whether containers publish their ports on IPv6, too.
-    fn has_ipv6_ports(&self) -> bool;
-
-    /// See [`crate::NodeAgent::used_subnets`].
-    fn used_subnets(&self) -> HostFuture<'_, BTreeMap<Ipv4Net, Option<String>>>;
-
-    /// See [`crate::NodeAgent::set_bridges`].
-    fn set_bridges(&self, bridges: Vec<Bridge>) -> HostFuture<'_, BTreeMap<String, String>>;
+    /// Asks a manager for the networks of this worker, which may create and delete only its own.
+    /// Returns the objects.
+    fn request_networks(&self, request: OwnNetworkRequest) -> HostFuture<'_, Vec<Value>>;
 
     /// Sends a request to the Docker API of another node. If the response is a 101, the connection
     /// of the client, which is in the request's extensions, is connected with that node.
@@ -119,31 +92,6 @@ pub struct NewImages {
     pub warning: Option<String>,
 }
 
-/// The mirrors of this node's containers, and the networks of the cluster. A worker sends these
-/// requests to a manager, which lets it create, change and delete only its own.
-pub trait PodHost: Send + Sync + 'static {
-    /// Creates the mirror of a container that joins networks of the cluster. The host creates those
-    /// of other containers by itself.
-    fn create_pod(&self, pod: Box<Pod>) -> HostFuture<'_, Pod>;
-
-    /// Sets annotations of a mirror; `None` removes one. Networks are attached and detached so.
-    fn annotate_pod<'a>(
-        &'a self,
-        pod: &'a PodIdentity,
-        annotations: Vec<(String, Option<String>)>,
-    ) -> HostFuture<'a, Pod>;
-
-    /// Deletes any pod of this node. Without a grace period, the pod's own applies.
-    fn delete_pod<'a>(
-        &'a self,
-        pod: &'a PodIdentity,
-        grace_seconds: Option<u32>,
-    ) -> HostFuture<'a, ()>;
-
-    /// Asks a manager for the networks of this worker. Returns the objects.
-    fn request_networks(&self, request: OwnNetworkRequest) -> HostFuture<'_, Vec<Value>>;
-}
-
 /// The request of a worker to a manager for a network.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -154,12 +102,4 @@ pub enum OwnNetworkRequest {
     Create(Value),
     /// Deletes a network of this worker, unless another one with its name has replaced it.
     Delete { name: String, uid: String },
-}
-
-/// Identifies a pod. Another pod of the same name has another uid.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PodIdentity {
-    pub namespace: String,
-    pub name: String,
-    pub uid: String,
 }

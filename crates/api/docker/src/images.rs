@@ -215,7 +215,7 @@ async fn tag(server: &DockerServer, call: &DockerCall, name: &str) -> DockerResu
 
 fn record_event(server: &DockerServer, action: &str, id: &str, name: &str) {
     let attributes = BTreeMap::from([("name".to_owned(), name.to_owned())]);
-    server.events.record(DockerEvent::local("image", action, id, attributes));
+    server.engine.events.record(DockerEvent::local("image", action, id, attributes));
 }
 
 #[cfg(test)]

@@ -1,9 +1,7 @@
-//! Docker's Engine API, for unpatched `docker` clients from 20.10 on: the router, and the engine of
-//! a node's own containers, images, volumes and networks. A container is a container of a pod on
-//! this node. The only state of its own are the containers of `docker run` and the node's bridge
-//! networks. Requests about Swarm's objects go on to `pontoon-docker-swarm`.
+//! Docker's Engine API, for unpatched `docker` clients from 20.10 on: it routes and checks
+//! requests, and renders the answers. The containers of `docker run` and the node's bridge networks
+//! belong to `pontoon-engine`. Requests about Swarm's objects go on to `pontoon-docker-swarm`.
 
-mod agent;
 mod containers;
 pub mod dialect;
 mod distribution;
@@ -16,17 +14,14 @@ mod refused;
 mod router;
 mod server;
 mod socket;
+mod swarm_view;
 mod symlink;
 mod system;
 #[cfg(test)]
 mod tests;
 mod volumes;
 
-pub use agent::{NodeAgent, SharedAgent};
-pub use containers::log_attributes;
-pub use host::{
-    DockerHost, ImageArchive, ImageHost, NewImages, OwnNetworkRequest, PodHost, PodIdentity,
-};
+pub use host::{DockerHost, ImageArchive, ImageHost, NewImages, OwnNetworkRequest};
 pub use server::DockerServer;
 pub use socket::serve_client;
 pub use symlink::DockerSymlink;

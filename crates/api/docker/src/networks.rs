@@ -1,13 +1,8 @@
 //! `/networks`: the networks that containers and services can join, with the built-in ones.
 
-mod addresses;
 mod bridge_request;
-pub(crate) mod bridge_table;
-pub(crate) mod bridges;
 mod connect;
 mod create;
-mod endpoint;
-mod known;
 mod members;
 mod of_workers;
 mod view;
@@ -24,6 +19,7 @@ use pontoon_docker_types::call::{Body, DockerCall, Routed, complete};
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
 use pontoon_docker_types::filters::Filters;
 use pontoon_docker_types::respond;
+use pontoon_engine::networks::{KnownNetwork, find, find_in, known, remove_bridge};
 use pontoon_model::names::ANNOTATION_DOCKER_UPDATED;
 use pontoon_model::resource::NETWORKS;
 use pontoon_model::status::Status;
@@ -32,12 +28,8 @@ use serde_json::{Map, Value, json};
 use crate::host::OwnNetworkRequest;
 use crate::server::DockerServer;
 use crate::system::record_prune;
-pub(crate) use addresses::member_address;
-pub(crate) use endpoint::{EndpointBody, format_mac};
-pub(crate) use known::{KnownNetwork, find, uses_pod_network};
 pub(crate) use members::endpoint_id;
 pub(crate) use of_workers::handle_network_request;
-pub(crate) use view::driver;
 
 /// The pauses before a network that a container has just left is deleted again. The attempts end
 /// when the pauses reach their maximum.
@@ -70,7 +62,7 @@ async fn list(server: &DockerServer, call: &DockerCall) -> DockerResult<Response
     check_values(&filters, "type", &["builtin", "custom"])?;
     let is_filtered_by_use = filters.values("dangling").next().is_some();
     let used = if is_filtered_by_use { members::used(server).await } else { BTreeSet::new() };
-    let (mut networks, _) = known::known(server).await;
+    let (mut networks, _) = known(&server.engine).await;
     networks.retain(|network| matches(network, &filters, &used));
     let views = networks.iter().map(|network| view::describe(network, call.version));
     respond::json(&views.collect::<Vec<_>>())
@@ -89,7 +81,7 @@ fn matches(network: &KnownNetwork, filters: &Filters, used: &BTreeSet<(String, S
     let is_dangling = !is_builtin && !is_used(network, used);
     filters.patterns("id", &network.id)
         && filters.patterns("name", &network.name)
-        && filters.any("driver", |driver| driver == view::driver(network))
+        && filters.any("driver", |driver| driver == network.driver())
         && filters.any("scope", |scope| scope == network.scope())
         && filters.any("type", |kind| (kind == "builtin") == is_builtin)
         && filters.any("dangling", |value| ["true", "1"].contains(&value) == is_dangling)
@@ -106,7 +98,7 @@ async fn inspect(
     wanted: &str,
     call: &DockerCall,
 ) -> DockerResult<Response<Body>> {
-    let network = known::find_in(server, wanted, call.parameter("scope")).await?;
+    let network = find_in(&server.engine, wanted, call.parameter("scope")).await?;
     let mut view = view::describe(&network, call.version);
     let is_overlay = !network.is_local && network.builtin.is_none();
     let members = if network.is_local || is_overlay {
@@ -130,7 +122,7 @@ async fn inspect(
 }
 
 async fn remove(server: &DockerServer, wanted: &str) -> DockerResult<Response<Body>> {
-    let network = find(server, wanted).await?;
+    let network = find(&server.engine, wanted).await?;
     if network.builtin.is_some() {
         let why = format!("{} is a pre-defined network and cannot be removed", network.name);
         return Err(DockerError::new(StatusCode::FORBIDDEN, why));
@@ -142,7 +134,7 @@ async fn remove(server: &DockerServer, wanted: &str) -> DockerResult<Response<Bo
 async fn delete_network(server: &DockerServer, network: &KnownNetwork) -> DockerResult<()> {
     if let Some(bridge) = network.bridge.clone() {
         let server = server.clone();
-        complete(async move { bridges::remove(&server, &bridge).await }).await?;
+        complete(async move { remove_bridge(&server.engine, &bridge).await }).await?;
     } else {
         server.require_quorum()?;
         let mut backoff = MIRROR_BACKOFF.start();
@@ -157,7 +149,7 @@ async fn delete_network(server: &DockerServer, network: &KnownNetwork) -> Docker
         }
     }
     if network.is_local {
-        let attributes = [("name", network.name.as_str()), ("type", driver(network))];
+        let attributes = [("name", network.name.as_str()), ("type", network.driver())];
         connect::record(server, "destroy", &network.id, &attributes);
     }
     Ok(())
@@ -210,7 +202,7 @@ async fn prune(server: &DockerServer, call: &DockerCall) -> DockerResult<Respons
     let is_manager = server.host.swarm_membership().is_manager;
     let used = members::used(server).await;
     let mut deleted = Vec::new();
-    for network in known::known(server).await.0 {
+    for network in known(&server.engine).await.0 {
         let KnownNetwork { meta, builtin, .. } = &network;
         let is_wanted = builtin.is_none()
             && (network.is_local || is_manager)

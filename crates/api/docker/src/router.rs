@@ -15,13 +15,12 @@ use pontoon_docker_types::call::{ApiVersion, Body, CallBody, DockerCall};
 use pontoon_docker_types::engine::{API_VERSION, API_VERSION_MIN};
 use pontoon_docker_types::error::{DockerError, DockerResult, HostFuture};
 use pontoon_docker_types::respond;
+use pontoon_engine::networks::DEFAULT_ID;
 use pontoon_http::{UrlQuery, percent};
 use pontoon_manager::view::View;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::agent::SharedAgent;
-use crate::networks::bridge_table::DEFAULT_ID;
 use crate::server::DockerServer;
 use crate::{containers, distribution, exec, images, networks, refused, system, volumes};
 
@@ -37,7 +36,7 @@ const OWN_RESPONSE_MAX: usize = 64 << 20;
 impl DockerServer {
     /// Adds the changes of the cluster's objects to the events, until the manager stops.
     pub fn follow_cluster(&self, view: Arc<View>) -> BoxFuture<'static, ()> {
-        Box::pin(follow_cluster(self.events.clone(), view))
+        Box::pin(follow_cluster(self.engine.events.clone(), view))
     }
 
     /// Adds changes of the leader to the events, until the manager stops. Each is a new value of
@@ -46,13 +45,7 @@ impl DockerServer {
         &self,
         leadership: watch::Receiver<T>,
     ) -> BoxFuture<'static, ()> {
-        Box::pin(follow_leader(self.events.clone(), self.host.clone(), leadership))
-    }
-
-    /// Keeps the records of this node's containers up to date, and adds their events to the log,
-    /// until the agent stops.
-    pub fn follow_containers(&self, agent: SharedAgent) -> BoxFuture<'static, ()> {
-        Box::pin(containers::follow(self.clone(), agent))
+        Box::pin(follow_leader(self.engine.events.clone(), self.host.clone(), leadership))
     }
 
     /// Handles a request of a client. Errors become responses.
@@ -153,7 +146,7 @@ impl DockerServer {
 
 impl Engines for DockerServer {
     fn bridge_name(&self, target: &str) -> Option<String> {
-        let bridge = self.bridges.get(target).filter(|bridge| bridge.id != DEFAULT_ID)?;
+        let bridge = self.engine.bridges.get(target).filter(|bridge| bridge.id != DEFAULT_ID)?;
         Some(bridge.name.clone())
     }
 

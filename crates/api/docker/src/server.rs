@@ -1,26 +1,20 @@
 //! [`DockerServer`]: what all parts of the API share.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::Response;
-use pontoon_agent::AgentError;
 use pontoon_docker_swarm::{ClusterAccess, SwarmMembership, SwarmState};
 use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
-use pontoon_docker_types::events::EventLog;
-use tokio::sync::watch;
+use pontoon_engine::Engine;
+use pontoon_engine::containers::ContainerConfig;
+use pontoon_image::Digest;
 
-use crate::agent::SharedAgent;
-use crate::containers::ContainerTable;
 use crate::exec::ExecSessions;
 use crate::host::DockerHost;
-use crate::networks::bridge_table::BridgeTable;
-use crate::system::StoppingContainers;
+use crate::swarm_view::SwarmView;
 
-/// How long a request waits for an agent that is starting.
-const AGENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// See [`DockerServer::cluster_now`].
 const CLUSTER_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -28,54 +22,24 @@ const CLUSTER_TIMEOUT: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub struct DockerServer {
     pub(crate) host: Arc<dyn DockerHost>,
-    /// The containers of `docker run`.
-    pub(crate) containers: Arc<ContainerTable>,
-    pub(crate) bridges: Arc<BridgeTable>,
-    /// Whether the records of the containers follow a running agent.
-    pub(crate) is_following: watch::Sender<bool>,
+    pub(crate) engine: Engine,
     /// The commands that run in containers.
     pub(crate) execs: Arc<ExecSessions>,
-    /// The newest events.
-    pub(crate) events: Arc<EventLog>,
-    pub(crate) stopping: StoppingContainers,
-    /// Whether the daemon has started the containers that it starts again.
-    pub(crate) has_restarted: Arc<AtomicBool>,
+    /// The defaults of the image that was used last, by its ID: the next container often has it,
+    /// too.
+    pub(crate) last_image: Arc<Mutex<Option<(Digest, ContainerConfig)>>>,
 }
 
 impl DockerServer {
-    /// The API of this node.
+    /// The API of this node, with its engine.
     pub fn new(host: Arc<dyn DockerHost>) -> Self {
-        let containers = Arc::new(ContainerTable::open(host.data_dir()));
-        Self {
-            bridges: Arc::new(BridgeTable::open(&host.data_dir())),
-            is_following: watch::Sender::new(false),
-            host,
-            containers,
-            execs: Arc::default(),
-            events: Arc::default(),
-            stopping: StoppingContainers::default(),
-            has_restarted: Arc::default(),
-        }
+        let engine = Engine::open(host.clone(), Arc::new(SwarmView(host.clone())));
+        Self { host, engine, execs: Arc::default(), last_image: Arc::default() }
     }
 
-    /// Whether the node has containers or networks, for which an agent must run even without a
-    /// cluster.
     #[must_use]
-    pub fn needs_agent(&self) -> bool {
-        !self.containers.all().is_empty() || !self.bridges.all().is_empty()
-    }
-
-    /// The agent, once the records of the containers agree with it.
-    pub(crate) async fn agent(&self) -> DockerResult<SharedAgent> {
-        let mut is_following = self.is_following.subscribe();
-        // Without a cluster, this starts one.
-        self.host.agent().await?;
-        let followed =
-            tokio::time::timeout(AGENT_TIMEOUT, is_following.wait_for(|is| *is)).await.is_ok();
-        if !followed {
-            return Err(DockerError::unavailable(AgentError::NotRunning));
-        }
-        self.host.agent().await
+    pub fn engine(&self) -> &Engine {
+        &self.engine
     }
 
     /// The cluster's objects, if this is a manager that has them. Requests about the node's own

@@ -5,10 +5,7 @@ mod auth;
 pub(crate) mod cgroups;
 mod disk_usage;
 mod events;
-mod host_events;
 mod info;
-mod run_events;
-mod stopping;
 
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, PRAGMA};
 use http::{HeaderName, HeaderValue, Method, Response};
@@ -24,8 +21,6 @@ use serde_json::json;
 
 use crate::server::DockerServer;
 pub(crate) use events::{moment, record_prune};
-pub(crate) use host_events::ContainerEvents;
-pub(crate) use stopping::StoppingContainers;
 
 pub(crate) async fn route(server: &DockerServer, call: &mut DockerCall) -> Routed {
     let segments = call.segments.clone();

@@ -6,21 +6,21 @@ use std::time::{Duration, Instant};
 
 use http::{Method, Response, StatusCode};
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent::DockerRoot;
+use pontoon_agent::{ContainerAccess, DockerRoot};
 use pontoon_docker_types::call::{ApiVersion, Body, DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
-use pontoon_docker_types::events::DockerEvent;
 use pontoon_docker_types::filters::{Filters, is_true};
 use pontoon_docker_types::names::Labels;
 use pontoon_docker_types::{id, local, respond};
+use pontoon_engine::containers::{
+    ANONYMOUS, ContainerVolumes, check_pods_known, container_volumes,
+};
+use pontoon_engine::events::record_volume_event;
 use pontoon_mounts::{NamedVolume, NamedVolumes};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::agent::SharedAgent;
-use crate::containers::{
-    ANONYMOUS, ContainerVolumes, check_pods_known, check_volume_name, container_volumes,
-};
+use crate::containers::check_volume_name;
 use crate::server::DockerServer;
 use crate::system::record_prune;
 
@@ -86,25 +86,25 @@ async fn get(server: &DockerServer, name: &str) -> DockerResult<NamedVolume> {
 struct VolumeUsers {
     server: DockerServer,
     containers: Vec<ContainerVolumes>,
-    agent: Option<SharedAgent>,
+    agent: Option<ContainerAccess>,
 }
 
 impl VolumeUsers {
     async fn new(server: &DockerServer) -> Self {
-        let (server, agent) = (server.clone(), server.host.agent().await.ok());
-        Self { containers: container_volumes(&server), server, agent }
+        let (server, agent) = (server.clone(), server.engine.access().await.ok());
+        Self { containers: container_volumes(&server.engine), server, agent }
     }
 
     /// The same for the removal of volumes. Fails if there may be unknown users.
     async fn for_removal(server: &DockerServer) -> DockerResult<Self> {
-        server.containers.check_complete()?;
-        check_pods_known(server).await?;
+        server.engine.containers.check_complete()?;
+        check_pods_known(&server.engine).await?;
         Ok(Self::new(server).await)
     }
 
     /// Finds the containers that were created meanwhile.
     fn refresh(&mut self) {
-        self.containers = container_volumes(&self.server);
+        self.containers = container_volumes(&self.server.engine);
     }
 
     /// The ids of the containers of `docker run`, running or not, and the uids of other pods.
@@ -224,7 +224,7 @@ async fn create(server: &DockerServer, call: &mut DockerCall) -> DockerResult<Re
     })
     .await?;
     if is_new {
-        record_event(server, "create", &volume.name);
+        record_volume_event(&server.engine, "create", &volume.name);
     }
     respond::json_with(StatusCode::CREATED, &view(&root(server), &volume))
 }
@@ -275,7 +275,7 @@ async fn remove(server: &DockerServer, name: &str, force: bool) -> DockerResult<
         )));
     }
     with_volumes(server, move |volumes| volumes.remove(&volume.name)).await?;
-    record_event(server, "destroy", name);
+    record_volume_event(&server.engine, "destroy", name);
     Ok(respond::empty(StatusCode::NO_CONTENT))
 }
 
@@ -306,15 +306,10 @@ async fn prune(server: &DockerServer, call: &DockerCall) -> DockerResult<Respons
     })
     .await?;
     for name in &removed {
-        record_event(server, "destroy", name);
+        record_volume_event(&server.engine, "destroy", name);
     }
     record_prune(server, "volume", bytes);
     respond::json(&json!({"VolumesDeleted": removed, "SpaceReclaimed": bytes}))
-}
-
-pub(crate) fn record_event(server: &DockerServer, action: &str, name: &str) {
-    let attributes = BTreeMap::from([("driver".to_owned(), DRIVER.to_owned())]);
-    server.events.record(DockerEvent::local("volume", action, name, attributes));
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ async fn follow_agents(server: DockerServer, lifecycle: Arc<Lifecycle>) {
         if let Some(member) = lifecycle.member().await {
             member.serve_docker(server.clone());
         } else {
-            if server.needs_agent()
+            if server.engine().needs_agent()
                 && let Err(error) = lifecycle.agent().await
             {
                 tracing::error!(error = error.message, "cannot run this node's containers");

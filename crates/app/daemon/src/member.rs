@@ -34,9 +34,9 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use http::Method;
-use pontoon_agent::{Agent, Assignments, RemovalScope};
+use pontoon_agent::{Agent, RemovalScope};
+use pontoon_agent_state::Assignments;
 use pontoon_api_docker::DockerServer;
-use pontoon_api_docker::dialect::mirrors;
 use pontoon_assignments::follow::AssignmentReceiver;
 use pontoon_assignments::pod_lease::PodLease;
 use pontoon_assignments::{disk_cache, reports};
@@ -243,12 +243,8 @@ impl ClusterMember {
         let saving = disk_cache::write_changes(names, assignments, domain, inner.stop.clone());
         inner.tasks.spawn(saving.boxed());
         let (agent, stop) = (inner.agent.clone(), inner.stop.clone());
-        inner.tasks.spawn(run_agent::run(agent.clone(), stream.agent_assignments(), stop).boxed());
-        self.spawn_until_stop(mirrors::run(
-            inner.context.clone(),
-            Arc::new(agent),
-            inner.assignments.clone(),
-        ));
+        inner.tasks.spawn(run_agent::run(agent, stream.agent_assignments(), stop).boxed());
+        self.keep_mirrors();
         inner.tasks.spawn(stream.run().boxed());
         inner.tasks.spawn(renew::run(self.clone()).boxed());
         inner.tasks.spawn(advertise::run(self.clone()).boxed());

@@ -3,7 +3,7 @@
 
 mod adoption;
 pub(crate) mod containers;
-mod local_pods;
+pub(crate) mod local_pods;
 mod node_status;
 mod observe;
 pub(crate) mod pause;

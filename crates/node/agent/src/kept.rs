@@ -227,10 +227,10 @@ fn add_rotated(log: &Path, file: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use futures::StreamExt;
+    use pontoon_logs::{LogOptions, read_log};
     use serde_json::json;
 
     use super::*;
-    use crate::{LogOptions, read_log};
 
     fn pod(name: &str, id: &str) -> Pod {
         let settings = json!({"id": id}).to_string();

@@ -25,7 +25,8 @@ mod usage;
 mod volume;
 
 pub use access::{AccessError, ExecOptions, InUseError, recorded_layers};
-pub use agent::containers::ContainerKey;
+pub use agent::containers::{ContainerAccess, ContainerKey};
+pub use agent::local_pods::{Bridges, LocalRuns};
 pub use agent::pause::PausedPods;
 pub use agent::removal::RemovalScope;
 pub use agent::{Agent, AgentError};
@@ -40,16 +41,6 @@ pub use kept::ContainerDirectory;
 pub use local::follow_mirror;
 pub use node::facts::{Facts, boot_id};
 pub use pod::relay::has_ipv6;
-pub use pontoon_agent_network::{Bridge, BridgeEndpoint, LocalNetworking};
-pub use pontoon_agent_state::{Assignments, NodeEvent, ObjectMap, Report, ReportError, Reports};
-pub use pontoon_container::{
-    AttachStdin, AttachedStreams, ContainerError, ContainerInfo, ContainerUsage, ExecExit,
-    ExecInput, ExecOutput, ExecSession, ExecSpec, Mount, MountKind, Refusal, Resizer, Rootfs,
-    StoppedContainer, User, WindowSize, apparmor,
-};
-pub use pontoon_discovery::dns::OtherDomain;
-pub use pontoon_logs::{LogOptions, read_log};
-pub use pontoon_network::bridges::default_mac;
 pub use probe::health::{ContainerHealth, HealthResult, HealthStatus};
 pub use usage::network::{Interface, Traffic, interfaces};
 pub use volume::nfs::HostResolver;

@@ -11,15 +11,16 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Response, StatusCode};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use pontoon_agent::{
-    ContainerFiles, ContainerKey, FileArchive, FileStat, Mount, MountKind, Rootfs,
-    StoppedContainer, file_changes,
-};
+use pontoon_agent::{ContainerFiles, ContainerKey, FileArchive, FileStat, file_changes};
 use pontoon_backoff::Schedule;
+use pontoon_container::{Mount, MountKind, Rootfs, StoppedContainer};
 use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::spec::TaskMount;
 use pontoon_docker_types::{engine, respond};
+use pontoon_engine::containers::{
+    DockerContainer, FoundContainer, access_error, check_pods_known, no_such_container, running_key,
+};
 use pontoon_model::volumes::absolute_path;
 use pontoon_mounts::NamedVolumes;
 use pontoon_mounts::fill::fill_volumes;
@@ -28,11 +29,6 @@ use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::io::StreamReader;
 
-use super::find::no_such_container;
-use super::found::{FoundContainer, running_key};
-use super::stop::access_error;
-use super::table::DockerContainer;
-use super::users::check_pods_known;
 use super::view::complete_view;
 use crate::server::DockerServer;
 
@@ -83,7 +79,7 @@ impl OpenFiles {
     }
 
     async fn of_running(server: &DockerServer, key: &ContainerKey) -> DockerResult<Self> {
-        let agent = server.host.agent().await?;
+        let agent = server.engine.access().await?;
         let pid = agent.container_info(key).await.map_err(access_error)?.pid;
         let files = pid.map(ContainerFiles::of_process).transpose();
         let files = files.map_err(DockerError::internal)?;
@@ -100,10 +96,9 @@ impl OpenFiles {
 async fn has_mounts(server: &DockerServer, container: &DockerContainer) -> DockerResult<bool> {
     let pod = container.read(|record| record.run.pod.as_ref().map(|pod| pod.uid.clone()));
     let Some(uid) = pod else { return Ok(false) };
-    check_pods_known(server).await?;
-    let agent = server.host.agent().await;
-    // Until an agent has recovered the pods of an earlier daemon, it does not know their sandboxes.
-    Ok(agent.is_ok_and(|agent| !agent.has_adopted() || agent.has_sandbox(&uid)))
+    check_pods_known(&server.engine).await?;
+    let agent = server.engine.access().await;
+    Ok(agent.is_ok_and(|agent| agent.may_have_mounts(&uid)))
 }
 
 /// A stopped container with its volumes. New ones first get the image's files, as at a start.

@@ -5,19 +5,18 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use http::Response;
-use pontoon_agent::{AttachStdin, AttachedStreams, ExecOutput, LogOptions};
+use pontoon_container::{AttachStdin, AttachedStreams, ExecOutput};
 use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::stream::{FrameKind, RawConnection, RawOutput, StreamFormat, hijack};
+use pontoon_engine::containers::{DockerContainer, FoundContainer, access_error, running_key};
+use pontoon_engine::events::record_event;
+use pontoon_logs::LogOptions;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
 
 use super::detach::DetachKeys;
-use super::found::{FoundContainer, running_key};
 use super::logs::{self, LogFile, LogSelection, has_terminal};
-use super::record_event;
-use super::stop::access_error;
-use super::table::DockerContainer;
 use crate::server::DockerServer;
 
 const BUFFER: usize = 32 << 10;
@@ -61,7 +60,7 @@ pub(super) async fn attach(
         if call.flag("stream") { source(server, found, stdin).await? } else { AttachSource::None };
     let format = StreamFormat::of_terminal(has_terminal);
     let keys = has_terminal.then_some(keys);
-    record_event(server, found, "attach", &[]);
+    record_event(&server.engine, found, "attach", &[]);
 
     let (server, found) = (server.clone(), found.clone());
     Ok(hijack(call, format, move |mut connection| async move {
@@ -83,7 +82,7 @@ pub(super) async fn attach(
         let mut outputs = [stdout, stderr];
         tokio::select! {
             () = copy_output(&mut output, &mut outputs, wanted, std::future::pending()) => {}
-            () = copy_input(&mut input, stdin, keys) => record_event(&server, &found, "detach", &[]),
+            () = copy_input(&mut input, stdin, keys) => record_event(&server.engine, &found, "detach", &[]),
         }
         drop(outputs);
         output.finish(input).await;
@@ -110,7 +109,7 @@ async fn source(
     found: &FoundContainer,
     stdin: AttachStdin,
 ) -> DockerResult<AttachSource> {
-    let agent = server.host.agent().await?;
+    let agent = server.engine.access().await?;
     if let FoundContainer::Own(container) = found {
         // A start that is in progress may have taken the clients that wait already.
         let run = container.begun_run().await?;

@@ -1,46 +1,41 @@
 //! `POST /containers/create`.
 
-use std::io;
 use std::sync::Arc;
 
 use http::header::CONTENT_TYPE;
 use http::{Response, StatusCode};
 use jiff::Timestamp;
-use pontoon_agent::ContainerDirectory;
 use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::networks::builtin;
-use pontoon_docker_types::spec::TaskMount;
 use pontoon_docker_types::{id, respond};
+use pontoon_engine::containers::{
+    ContainerRecord, ContainerResources, DockerRun, FoundContainer, HostConfig, add, check_name,
+    find, forget, has_unified_cgroups,
+};
 use pontoon_image::Image;
 use pontoon_model::ingress_label::LABEL_ROUTES;
-use pontoon_mounts::NamedVolumes;
 use serde_json::{Map, Value, json};
 
-use super::find::find;
-use super::found::FoundContainer;
-use super::mounts::{mounts, volumes_in};
-use super::record::{ContainerRecord, DockerRun};
-use super::request::{ContainerConfig, ContainerRequest, ContainerResources, HostConfig};
-use super::table::DockerContainer;
-use super::{connections, names, options, record_event, remove};
+use super::defaults::image_defaults;
+use super::mounts::mounts;
+use super::request::parse_request;
+use super::{network_options, options};
+use crate::images;
 use crate::server::DockerServer;
 use crate::system::cgroups;
-use crate::{images, volumes};
 
 /// Docker's least limit of memory.
 const MEMORY_MIN: i64 = 6 << 20;
 /// The most containers of a node, whether they run or not.
 const CONTAINERS_MAX: usize = 10_000;
-/// How many random names are tried.
-const NAMES_TRIED: usize = 100;
 
 pub(super) async fn create(
     server: &DockerServer,
     call: &mut DockerCall,
 ) -> DockerResult<Response<Body>> {
     let name = call.query.first("name").cloned().unwrap_or_default();
-    let name = if name.is_empty() { None } else { Some(names::check(&name)?.to_owned()) };
+    let name = if name.is_empty() { None } else { Some(check_name(&name)?.to_owned()) };
     let content_type = call.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let content_type = content_type.unwrap_or_default();
     if !content_type.starts_with("application/json") {
@@ -54,13 +49,13 @@ pub(super) async fn create(
         let why = "Config cannot be empty in order to create a container";
         return Err(DockerError::bad_request(why));
     }
-    if server.containers.all().len() >= CONTAINERS_MAX {
+    if server.engine.containers.all().len() >= CONTAINERS_MAX {
         let why = "this node has too many containers; `docker container prune` removes old ones";
         return Err(DockerError::unavailable(why));
     }
     let id = id::random();
     let (mut record, image) = prepare(server, &id, body, call.parameter("platform")).await?;
-    let mut warnings = match cgroups::is_unified() {
+    let mut warnings = match has_unified_cgroups() {
         true => options::discard_those_of_v1(&mut Arc::make_mut(&mut record.request).host),
         false => Vec::new(),
     };
@@ -72,12 +67,11 @@ pub(super) async fn create(
              `docker service create --label`."
         ));
     }
-    let container = add(server, &id, name, record, Arc::clone(&image)).await?;
-    record_event(server, &FoundContainer::Own(Arc::clone(&container)), "create", &[]);
+    let container = add(&server.engine, &id, name, record, Arc::clone(&image)).await?;
     // The image may have been removed meanwhile, by a client that did not see this container.
     if !server.host.image_store().images().iter().any(|other| other.id == image.id) {
         let volumes = true;
-        remove::forget(server, &container, volumes);
+        forget(&server.engine, &container, volumes);
         return Err(DockerError::not_found(format!("No such image: {}", image.reference)));
     }
     respond::json_with(StatusCode::CREATED, &json!({"Id": id, "Warnings": warnings}))
@@ -90,15 +84,15 @@ async fn prepare(
     body: Value,
     platform: Option<&str>,
 ) -> DockerResult<(ContainerRecord, Arc<Image>)> {
-    let mut request = ContainerRequest::new(body)?;
+    let mut request = parse_request(body)?;
     let host = request.host();
     check_host(&host)?;
-    connections::check(server, &mut request)?;
+    network_options::check(server, &mut request)?;
     let mut config = request.config();
     options::check(&config, &host)?;
     let image = images::find(server, &config.image)?;
     images::check_platform(&image, platform)?;
-    let of_image = ContainerConfig::of_image(server, &image).await?;
+    let of_image = image_defaults(server, &image).await?;
     // With the host's network, a container also has its name.
     let is_on_host = builtin::HOST.is_local(&host.network_mode, &server.host.node_name());
     let id = if is_on_host { "" } else { id };
@@ -106,7 +100,7 @@ async fn prepare(
     let mut others = Vec::new();
     for from in &host.volumes_from {
         let (name, mode) = from.split_once(':').unwrap_or((from, "rw"));
-        let FoundContainer::Own(other) = find(server, name).await? else {
+        let FoundContainer::Own(other) = find(&server.engine, name).await? else {
             let why = "the volumes of pods cannot be shared with containers; mount them by name";
             return Err(DockerError::unsupported(why));
         };
@@ -184,58 +178,6 @@ fn check_resources(resources: &ContainerResources) -> DockerResult<()> {
     why.map_or(Ok(()), |(_, why)| Err(DockerError::bad_request(why)))
 }
 
-/// Creates the named volumes that do not exist yet. Blocks.
-fn create_volumes(server: &DockerServer, mounts: &[TaskMount]) -> io::Result<()> {
-    let named = NamedVolumes::new(&server.host.data_dir());
-    for mount in mounts.iter().filter(|mount| mount.r#type == "volume") {
-        let options = &mount.volume_options;
-        let is_new = matches!(named.get(&mount.source), Ok(None));
-        let created = named.ensure(&mount.source, &options.driver_config.options, &options.labels);
-        created.map_err(|error| {
-            io::Error::new(error.kind(), format!("create the volume {}: {error}", mount.source))
-        })?;
-        if is_new {
-            volumes::record_event(server, "create", &mount.source);
-        }
-    }
-    Ok(())
-}
-
-/// Adds the container, with a random name if the client has given none. Only then creates its
-/// volumes: the name may be taken, and volumes that no container uses can be pruned.
-async fn add(
-    server: &DockerServer,
-    id: &str,
-    name: Option<String>,
-    mut record: ContainerRecord,
-    image: Arc<Image>,
-) -> DockerResult<Arc<DockerContainer>> {
-    let is_chosen = name.is_some();
-    let mut attempt = 0;
-    record.name = name.unwrap_or_else(|| names::random(id, attempt));
-    loop {
-        let (image, mounts) = (Arc::clone(&image), record.mounts.clone());
-        let own = server.clone();
-        let prepare = move |directory: &ContainerDirectory| {
-            create_volumes(&own, &mounts)?;
-            directory.set_image(&image)
-        };
-        match server.containers.add(id.to_owned(), record.clone(), prepare).await {
-            Err(error)
-                if error.status == StatusCode::CONFLICT && !is_chosen && attempt < NAMES_TRIED =>
-            {
-                attempt += 1;
-                record.name = names::random(id, attempt);
-            }
-            Err(error) if error.status != StatusCode::CONFLICT => {
-                remove::remove_volumes(server, id, volumes_in(&record.mounts), String::new()).await;
-                return Err(error);
-            }
-            added => return added,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -262,7 +204,7 @@ mod tests {
             let id = id::random();
             let body = json!({"Image": IMAGE, "HostConfig": {"Binds": binds}});
             let (record, image) = prepare(&node.server, &id, body, None).await.unwrap();
-            let added = add(&node.server, &id, Some(name.to_owned()), record, image).await;
+            let added = add(&node.server.engine, &id, Some(name.to_owned()), record, image).await;
             assert_eq!(added.err().unwrap().status, expected);
             let left: Vec<_> =
                 fs::read_dir(&volumes).unwrap().map(|e| e.unwrap().file_name()).collect();

@@ -1,14 +1,14 @@
 //! `GET /containers/{id}/json`.
 
 use http::Response;
-use pontoon_agent::{DockerRoot, apparmor};
+use pontoon_agent::DockerRoot;
+use pontoon_container::apparmor;
 use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::{engine, respond};
+use pontoon_engine::containers::{FoundContainer, RunPhase};
 use serde_json::{Value, json};
 
-use super::found::FoundContainer;
-use super::record::RunPhase;
 use super::view::{ContainerView, complete_view};
 use super::{ports, sizes, status};
 use crate::images;
@@ -26,7 +26,7 @@ pub(super) async fn inspect(
     found: &FoundContainer,
 ) -> DockerResult<Response<Body>> {
     let view = complete_view(server, found).await;
-    let pid = match (&view.key, server.host.agent().await) {
+    let pid = match (&view.key, server.engine.access().await) {
         (Some(key), Ok(agent)) => agent.container_info(key).await.ok().and_then(|info| info.pid),
         _ => None,
     };

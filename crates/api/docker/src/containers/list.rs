@@ -6,11 +6,9 @@ use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::filters::Filters;
 use pontoon_docker_types::respond;
+use pontoon_engine::containers::{FoundContainer, RunPhase, find};
 use serde_json::{Map, Value, json};
 
-use super::find::find;
-use super::found::FoundContainer;
-use super::record::RunPhase;
 use super::view::{ContainerView, ContainerViewer};
 use super::{ports, sizes, status};
 use crate::images;
@@ -114,7 +112,7 @@ impl CreationBounds {
         for (time, name) in times.iter_mut().zip(["before", "since"]) {
             let wanted = filters.values(name).next().map(str::to_owned);
             if let Some(wanted) = wanted {
-                let found: FoundContainer = find(server, &wanted).await?;
+                let found: FoundContainer = find(&server.engine, &wanted).await?;
                 *time = viewer.view(&found).created;
             }
         }

@@ -8,18 +8,17 @@ use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use http::Response;
 use jiff::Timestamp;
-use pontoon_agent::{ContainerKey, EndedTaskLog, EndedTasks, LogOptions, read_log};
+use pontoon_agent::{ContainerKey, EndedTaskLog, EndedTasks};
 use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::id;
 use pontoon_docker_types::spec::LogDriver;
 use pontoon_docker_types::stream::{FrameKind, StreamFormat, output};
+use pontoon_engine::containers::{FoundContainer, LogConfigBody, others};
 use pontoon_go_compat::json as go_json;
+use pontoon_logs::{LogOptions, read_log};
 
-use super::find::others;
-use super::found::FoundContainer;
 use super::inspect::describe;
-use super::request::LogConfigBody;
 use super::view::complete_view;
 use crate::server::DockerServer;
 use crate::system::moment;
@@ -45,7 +44,7 @@ impl LogFile {
                 Ok(Self { path, has_terminal, details: String::new(), is_running })
             }
             FoundContainer::Other(container) => {
-                let agent = server.host.agent().await?;
+                let agent = server.engine.access().await?;
                 let pod = container.pod.metadata.uid.clone().unwrap_or_default();
                 let key = ContainerKey { pod, container: container.container.clone() };
                 let path = agent.log_of_run(&key, container.restarts);
@@ -63,8 +62,8 @@ impl LogFile {
     /// The log of an earlier run of a pod's container, which had an id of its own: of the run
     /// before the present one, or of a task in the history of its service.
     pub(super) async fn of_previous_run(server: &DockerServer, wanted: &str) -> Option<Self> {
-        let agent = server.host.agent().await.ok()?;
-        for container in others(server).await {
+        let agent = server.engine.access().await.ok()?;
+        for container in others(&server.engine).await {
             let uid = container.pod.metadata.uid.clone().unwrap_or_default();
             let Some(previous) = container.restarts.checked_sub(1) else { continue };
             if id::container_id(&uid, &container.container, previous) == wanted {

@@ -6,15 +6,11 @@ use std::path::Path;
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
 use pontoon_docker_types::id;
 use pontoon_docker_types::spec::{BindSettings, TaskMount, TmpfsSettings};
+use pontoon_engine::containers::{ANONYMOUS, ContainerConfig, HostConfig};
 use pontoon_go_compat::size;
 use pontoon_model::volumes::absolute_path;
 use serde_json::{Value, json};
 
-use super::request::{ContainerConfig, HostConfig};
-use super::table::DockerContainer;
-
-/// The label of a volume that has a random name.
-pub(crate) const ANONYMOUS: &str = "com.docker.volume.anonymous";
 const PROPAGATIONS: [&str; 6] = ["rprivate", "rslave", "rshared", "private", "slave", "shared"];
 /// Options for SELinux, and those of Docker Desktop's file sharing, which change nothing here.
 const IGNORED: [&str; 6] = ["rw", "z", "Z", "consistent", "cached", "delegated"];
@@ -202,17 +198,6 @@ pub(super) fn view(mount: &TaskMount, volume_path: impl Fn(&str) -> String) -> V
         _ => None,
     });
     Value::Object(members.flatten().collect())
-}
-
-/// The named volumes that a container uses.
-pub(crate) fn volumes_of(container: &DockerContainer) -> Vec<String> {
-    container.read(|record| volumes_in(&record.mounts))
-}
-
-/// The named volumes in these mounts.
-pub(super) fn volumes_in(mounts: &[TaskMount]) -> Vec<String> {
-    let volumes = mounts.iter().filter(|mount| mount.r#type == "volume");
-    volumes.map(|mount| mount.source.clone()).collect()
 }
 
 #[cfg(test)]

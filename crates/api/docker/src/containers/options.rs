@@ -1,5 +1,4 @@
-//! The options of `docker run` that services do not have: checks them, and translates them for the
-//! agent.
+//! Checks the options of `docker run` that services do not have.
 
 use std::fs;
 use std::ops::RangeInclusive;
@@ -8,18 +7,13 @@ use std::sync::LazyLock;
 use pontoon_container::spec::cgroup_path;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::spec::LogDriver;
-use pontoon_model::docker::{CpuQuota, RunOptions};
+use pontoon_engine::containers::{ContainerConfig, ContainerResources, HostConfig};
 use regex::Regex;
 use serde_json::Value;
 
-use super::request::{ContainerConfig, ContainerResources, HostConfig};
-use crate::system::cgroups::is_unified;
-
-/// The period of CPU quotas in microseconds: the default, and what the kernel takes.
-pub(super) const DEFAULT_PERIOD: i64 = 100_000;
+/// The periods of CPU quotas that the kernel takes, in microseconds.
 const PERIODS: RangeInclusive<i64> = 1000..=1_000_000;
 const QUOTA_MIN: i64 = 1000;
-const NANOS_PER_CPU: i64 = 1_000_000_000;
 
 /// The paths that are masked or read-only anyway. Programs that copy a container send them back.
 const DEFAULT_PATHS: &str = "/proc/acpi /proc/asound /proc/bus /proc/fs /proc/interrupts /proc/irq \
@@ -29,38 +23,6 @@ const DEFAULT_PATHS: &str = "/proc/acpi /proc/asound /proc/bus /proc/fs /proc/in
 static DEVICE_RULE: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"^[abc] ([0-9]{1,6}|\*):([0-9]{1,6}|\*) [rwm]{1,3}$").expect("it is valid")
 });
-
-/// The options of a container, which were checked when it was created.
-pub(super) fn run_options(config: &ContainerConfig, host: &HostConfig) -> RunOptions {
-    let mut options = RunOptions {
-        cpuset_cpus: host.cpuset_cpus.clone(),
-        cpuset_mems: host.cpuset_mems.clone(),
-        swappiness: host.memory_swappiness.and_then(|value| u64::try_from(value).ok()),
-        oom_kill_disable: host.oom_kill_disable,
-        // Pod Security lets only the default pass.
-        private_cgroups: Some(host.cgroupns_mode != "host").filter(|is| *is != is_unified()),
-        domain_name: config.domainname.clone(),
-        host_uts: host.uts_mode == "host",
-        unmasked: host.masked_paths.as_ref().is_some_and(Vec::is_empty),
-        device_rules: host.device_cgroup_rules.clone(),
-        ..RunOptions::default()
-    };
-    set_cpu(&host.resources, &mut options);
-    options
-}
-
-/// Sets the options that `docker update` can change.
-pub(super) fn set_cpu(resources: &ContainerResources, options: &mut RunOptions) {
-    let positive = |number: i64| u64::try_from(number).ok().filter(|number| *number > 0);
-    let (quota, period) = match (resources.nano_cpus, resources.cpu_period) {
-        (0, 0) => (resources.cpu_quota, DEFAULT_PERIOD),
-        (0, period) => (resources.cpu_quota, period),
-        (nanos, _) => (nanos / (NANOS_PER_CPU / DEFAULT_PERIOD), DEFAULT_PERIOD),
-    };
-    let quota = positive(quota).zip(positive(period));
-    options.cpu_quota = quota.map(|(quota, period)| CpuQuota { quota, period });
-    options.cpu_shares = positive(resources.cpu_shares);
-}
 
 /// Checks the options, before the container has a default host name.
 ///
@@ -170,7 +132,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::containers::request::ContainerRequest;
+    use crate::containers::request::parse_request;
 
     #[test]
     fn wrong_options_are_refused_with_dockers_texts() {
@@ -188,7 +150,7 @@ mod tests {
             (json!({"LogConfig": {"Config": {"max-file": "0"}}}), "LogDriver: invalid max-file"),
         ] {
             let body = json!({"Hostname": "web", "HostConfig": host});
-            let request = ContainerRequest::new(body).unwrap();
+            let request = parse_request(body).unwrap();
             let error = check(&request.config(), &request.host()).unwrap_err().message;
             assert!(error.contains(message) && !error.contains("rpc error"), "{error}");
         }

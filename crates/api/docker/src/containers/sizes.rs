@@ -1,8 +1,8 @@
 //! The disk space of containers.
 
 use pontoon_agent::{ContainerDirectory, layer_size};
+use pontoon_engine::containers::DockerContainer;
 
-use super::table::DockerContainer;
 use super::view::ContainerView;
 use crate::server::DockerServer;
 

@@ -11,15 +11,15 @@ use http::{HeaderValue, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use jiff::Timestamp;
-use pontoon_agent::{ContainerKey, ContainerUsage, Facts, Interface};
+use pontoon_agent::{ContainerAccess, ContainerKey, Facts, Interface};
+use pontoon_container::ContainerUsage;
 use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::engine;
 use pontoon_docker_types::error::DockerResult;
+use pontoon_engine::containers::{FoundContainer, running_key};
 use pontoon_metrics::process::NANOSECONDS_PER_TICK;
 use serde_json::{Map, Value, json};
 
-use super::found::{FoundContainer, running_key};
-use crate::agent::SharedAgent;
 use crate::server::DockerServer;
 
 /// The interval between two samples.
@@ -33,7 +33,7 @@ pub(super) async fn stats(
     found: &FoundContainer,
     name: String,
 ) -> DockerResult<Response<Body>> {
-    let agent = server.host.agent().await.ok();
+    let agent = server.engine.access().await.ok();
     let is_stream = call.parameter("stream").is_none_or(|_| call.flag("stream"));
     let host = &server.host;
     let machine_memory = Facts::read(&host.data_dir()).within(&host.cgroup_parent()).memory_bytes;
@@ -50,7 +50,7 @@ pub(super) async fn stats(
 }
 
 struct StatsSampler {
-    agent: Option<SharedAgent>,
+    agent: Option<ContainerAccess>,
     container: FoundContainer,
     name: String,
     /// The limit of a container without one, in bytes: the memory that `docker info` shows.
@@ -87,7 +87,7 @@ impl StatsSampler {
     }
 
     /// The agent, and its key for the container; `None` while the container does not run.
-    fn run(&self) -> Option<(&SharedAgent, ContainerKey)> {
+    fn run(&self) -> Option<(&ContainerAccess, ContainerKey)> {
         self.agent.as_ref().zip(running_key(&self.container).ok())
     }
 
@@ -223,7 +223,8 @@ fn interfaces_of(text: &str) -> Map<String, Value> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::table::{ContainerTable, tests::record};
+    use pontoon_engine::containers::ContainerTable;
+
     use super::*;
     use crate::tests::recorded::{assert_like, recorded};
 
@@ -245,7 +246,12 @@ mod tests {
     async fn sampler() -> (ContainerTable, StatsSampler) {
         let dir = tempfile::tempdir().unwrap();
         let table = ContainerTable::open(dir.path().to_owned());
-        let container = table.add("0a".repeat(32), record("n"), |_| Ok(())).await.unwrap();
+        let record = json!({
+            "name": "n", "created": "1970-01-01T00:00:00Z", "image": "a:1", "imageId": "",
+            "request": {},
+        });
+        let record = serde_json::from_value(record).unwrap();
+        let container = table.add("0a".repeat(32), record, |_| Ok(())).await.unwrap();
         let container = FoundContainer::Own(container);
         let name = "n".to_owned();
         let sampler =

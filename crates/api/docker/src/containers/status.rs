@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 use pontoon_agent::HealthStatus;
+use pontoon_engine::containers::RunPhase;
 
-use super::record::RunPhase;
 use super::view::ContainerView;
 
 const MINUTE: i64 = 60;

@@ -1,36 +1,23 @@
 //! `docker update` and `docker rename`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::{Response, StatusCode};
-use k8s_openapi::api::core::v1::Pod;
 use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
-use pontoon_docker_types::names::text;
 use pontoon_docker_types::respond;
-use pontoon_docker_types::spec::change_resources;
-use pontoon_model::docker::{ContainerSettings, annotation};
-use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_RESTART};
+use pontoon_engine::containers::{self, DockerContainer, HostConfig, check_name};
 use serde_json::{Value, json};
 
 use super::create::check_host;
-use super::found::FoundContainer;
-use super::pod::restart;
-use super::request::{ContainerResources, HostConfig};
-use super::table::DockerContainer;
-use super::{join, names, options, record_event, refused};
-use crate::agent::SharedAgent;
+use super::refused;
 use crate::server::DockerServer;
 
 /// The fields that can be changed, besides `PidsLimit`. Zero keeps the present value.
 const RESOURCES: [&str; 7] =
     ["CpuPeriod", "CpuQuota", "CpuShares", "Memory", "MemoryReservation", "MemorySwap", "NanoCpus"];
 
-/// How long a request waits until a running container has its new settings, and how often it looks.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
-const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The warning if that takes longer.
+/// The warning if a running container does not get its new settings in time.
 const NOT_APPLIED: &str = "The update has not been applied yet and will be retried; see the events of the container's pod";
 
 /// Changes the limits and the restart policy of a container, also while it runs.
@@ -41,36 +28,18 @@ pub(super) async fn update(
 ) -> DockerResult<Response<Body>> {
     let mut body: Value = call.json().await?;
     refused::check(&json!({ "HostConfig": body }))?;
-    let _guard = container.actions.lock().await;
-    let (mut request, run) =
-        container.read(|record| ((*record.request).clone(), record.run.clone()));
-    let before = request.host();
-    let host = change(&mut request.host, &mut body).map_err(|error| {
-        let message = format!("Cannot update container {}: {}", container.id, error.message);
-        if error.status == StatusCode::CONFLICT { DockerError { message, ..error } } else { error }
-    })?;
-    let mut is_applied = true;
-    if let Some(pod) = run.pod.as_ref().filter(|_| run.is_active()) {
-        let agent = server.agent().await?;
-        let mut result = Ok(());
-        let wanted = agent.change_local_pod(
-            &pod.name,
-            Box::new(|pod| {
-                if host.resources != before.resources {
-                    result = change_limits(pod, &host.resources);
-                }
-                let annotations = pod.metadata.annotations.get_or_insert_default();
-                annotations
-                    .insert(ANNOTATION_RESTART.to_owned(), text(&restart(&host.restart_policy)));
-            }),
-        );
-        result?;
-        if let Some(wanted) = wanted {
-            is_applied = is_seen(&agent, &wanted).await;
-        }
-    }
-    container.change(|record| record.request = Arc::new(request));
-    record_event(server, &FoundContainer::Own(Arc::clone(container)), "update", &[]);
+
+    let apply = |host: &mut Value| {
+        change(host, &mut body).map_err(|error| {
+            let message = format!("Cannot update container {}: {}", container.id, error.message);
+            if error.status == StatusCode::CONFLICT {
+                DockerError { message, ..error }
+            } else {
+                error
+            }
+        })
+    };
+    let is_applied = containers::update(&server.engine, container, apply).await?;
     respond::json(&json!({"Warnings": (!is_applied).then_some([NOT_APPLIED])}))
 }
 
@@ -140,36 +109,6 @@ fn check_conflicts(present: &HostConfig, wanted: &HostConfig) -> DockerResult<()
     conflict.map_or(Ok(()), |(_, why)| Err(DockerError::conflict(why)))
 }
 
-/// Changes the limits in the pod of a running container.
-fn change_limits(pod: &mut Pod, resources: &ContainerResources) -> DockerResult<()> {
-    let mut settings: ContainerSettings =
-        annotation(pod.metadata.annotations.as_ref(), ANNOTATION_CONTAINER).unwrap_or_default();
-    options::set_cpu(resources, &mut settings.run);
-    let resources = change_resources(&super::pod::resources(resources), &mut settings)?;
-    let annotations = pod.metadata.annotations.get_or_insert_default();
-    annotations.insert(ANNOTATION_CONTAINER.to_owned(), text(&settings));
-    for container in pod.spec.iter_mut().flat_map(|spec| &mut spec.containers) {
-        container.resources = Some(resources.clone());
-    }
-    Ok(())
-}
-
-/// Waits until the agent runs this version of a local pod, or not at all. It shows new limits and
-/// networks only once it has applied them. Returns false if that takes too long.
-pub(super) async fn is_seen(agent: &SharedAgent, wanted: &Pod) -> bool {
-    let settings = |pod: &Pod| {
-        let container = pod.spec.as_ref().and_then(|spec| spec.containers.first());
-        (pod.metadata.annotations.clone(), container.and_then(|one| one.resources.clone()))
-    };
-    let (uid, wanted) = (wanted.metadata.uid.as_deref().unwrap_or_default(), settings(wanted));
-    let seen = async {
-        while agent.pod(uid).is_some_and(|present| settings(&present) != wanted) {
-            tokio::time::sleep(APPLY_POLL_INTERVAL).await;
-        }
-    };
-    tokio::time::timeout(APPLY_TIMEOUT, seen).await.is_ok()
-}
-
 pub(super) async fn rename(
     server: &DockerServer,
     call: &DockerCall,
@@ -190,20 +129,8 @@ pub(super) async fn rename(
         let message = format!("Error when allocating new name: {}", error.message);
         DockerError { message, ..error }
     };
-    let name = names::check(&shown).map_err(allocating)?;
-    server.containers.rename(container, name).map_err(allocating)?;
-    let _guard = container.actions.lock().await;
-    // The next run has the new name in any case.
-    if let Err(error) = join::reconnect(server, &container.id, &container.record()).await {
-        tracing::warn!(container = container.id, %error, "a running container keeps its old name in its networks");
-    }
-    let old = format!("/{old}");
-    record_event(
-        server,
-        &FoundContainer::Own(Arc::clone(container)),
-        "rename",
-        &[("oldName", &old)],
-    );
+    let name = check_name(&shown).map_err(allocating)?;
+    containers::rename(&server.engine, container, name).await.map_err(allocating)?;
     Ok(respond::empty(StatusCode::NO_CONTENT))
 }
 

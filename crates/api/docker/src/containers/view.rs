@@ -8,14 +8,20 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Node, Pod};
 use pontoon_agent::{
-    BridgeEndpoint, ContainerHealth, ContainerKey, DockerRoot, LocalNetworking, TaskPlaceholders,
+    ContainerAccess, ContainerHealth, ContainerKey, DockerRoot, TaskPlaceholders,
     container_hostname,
 };
+use pontoon_agent_network::{BridgeEndpoint, LocalNetworking};
 use pontoon_docker_types::id;
 use pontoon_docker_types::local::LocalContainer;
 use pontoon_docker_types::names::{Labels, shown_name};
 use pontoon_docker_types::networks::builtin;
 use pontoon_docker_types::spec::{DockerContainerSpec, TaskMount, read_container};
+use pontoon_engine::containers::{
+    ContainerConfig, ContainerRecord, DockerRun, FoundContainer, RunPhase, is_default, key_of_run,
+    others, requested_endpoints,
+};
+use pontoon_engine::networks::{BridgeTable, DEFAULT_ID, format_mac};
 use pontoon_go_compat::json as go_json;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use pontoon_model::networks::{NetworkAttachment, attachments};
@@ -23,16 +29,11 @@ use pontoon_model::resource::NETWORKS;
 use pontoon_mounts::NamedVolumes;
 use serde_json::{Map, Value, json};
 
-use super::find::others;
-use super::found::{FoundContainer, key_of_run};
-use super::record::{ContainerRecord, DockerRun, RunPhase};
-use super::request::ContainerConfig;
+use super::defaults::image_defaults;
+use super::mounts;
 use super::task_host::host_config;
-use super::{connections, mounts};
-use crate::agent::SharedAgent;
 use crate::images;
-use crate::networks::bridge_table::{BridgeTable, DEFAULT_ID};
-use crate::networks::{endpoint_id, format_mac};
+use crate::networks::endpoint_id;
 use crate::server::DockerServer;
 
 /// Everything that lists and `docker inspect` show of a container.
@@ -62,7 +63,7 @@ pub(super) struct ContainerView {
 
 /// What all views of a request have in common.
 pub(super) struct ContainerViewer {
-    agent: Option<SharedAgent>,
+    agent: Option<ContainerAccess>,
     /// The pods of `docker run`, by name.
     runs: BTreeMap<String, Arc<Pod>>,
     volumes: NamedVolumes,
@@ -79,7 +80,7 @@ pub(super) struct ContainerViewer {
 
 impl ContainerViewer {
     pub(super) async fn new(server: &DockerServer) -> Self {
-        let agent = server.host.agent().await.ok();
+        let agent = server.engine.access().await.ok();
         let runs = agent
             .iter()
             .flat_map(|agent| agent.local_pods())
@@ -96,18 +97,20 @@ impl ContainerViewer {
         }
         let volumes = NamedVolumes::new(&server.host.data_dir());
         let node_id = server.host.swarm_membership().node_id();
-        let bridges = server.bridges.clone();
+        let bridges = server.engine.bridges.clone();
         let root = DockerRoot::new(&server.host.data_dir());
         Self { agent, runs, volumes, root, node, node_id, range, networks, bridges }
     }
 
     /// All containers of the node, the newest first.
     pub(super) async fn all(&self, server: &DockerServer) -> Vec<ContainerView> {
-        let others =
-            others(server).await.into_iter().map(|other| FoundContainer::Other(Box::new(other)));
+        let others = others(&server.engine)
+            .await
+            .into_iter()
+            .map(|other| FoundContainer::Other(Box::new(other)));
         let mut views: Vec<ContainerView> = others.map(|found| self.view(&found)).collect();
         add_defaults(server, &mut views).await;
-        let own = server.containers.all().into_iter().map(FoundContainer::Own);
+        let own = server.engine.containers.all().into_iter().map(FoundContainer::Own);
         views.extend(own.map(|found| self.view(&found)));
         views.sort_by_key(|view| std::cmp::Reverse(view.created));
         views
@@ -125,7 +128,7 @@ impl ContainerViewer {
             && view.run.phase == RunPhase::Running
         {
             view.is_paused = agent.is_frozen(key);
-            view.health = agent.container_health(&key.pod, &key.container);
+            view.health = agent.container_health(key);
         }
         view
     }
@@ -175,8 +178,8 @@ impl ContainerViewer {
         let mut places = annotations.map(attachments).unwrap_or_default().into_iter();
         let endpoints = pod.and_then(LocalNetworking::of).unwrap_or_default().bridges;
         let mut networks = Map::new();
-        for (name, settings) in connections::endpoints(&record.request, &self.node) {
-            let is_default = connections::is_default(&name, &self.node);
+        for (name, settings) in requested_endpoints(&record.request, &self.node) {
+            let is_default = is_default(&name, &self.node);
             let name = if is_default { builtin::BRIDGE.name.to_owned() } else { name };
             let builtin = builtin::LOCAL.into_iter().find(|one| one.is_local(&name, &self.node));
             let bridge = self.bridges.get(&name);
@@ -370,7 +373,7 @@ async fn add_defaults(server: &DockerServer, views: &mut [ContainerView]) {
         view.image_id = found.id.to_string();
         let image = match known.get(&view.image_id) {
             Some(image) => Option::clone(image),
-            None => ContainerConfig::of_image(server, &found).await.ok(),
+            None => image_defaults(server, &found).await.ok(),
         };
         known.insert(view.image_id.clone(), image.clone());
         let own: Option<ContainerConfig> = go_json::decode(&mut view.config).ok();

@@ -2,9 +2,8 @@
 //! labels or annotations which are not listed here.
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, Volume};
+use pontoon_engine::containers::MIRROR_ANNOTATIONS;
 use pontoon_model::names::LABEL_DOCKER_CONTAINER;
-
-use crate::containers::MIRROR_ANNOTATIONS;
 
 /// Why a node may not create this pod for a container; `None` if it may.
 pub(super) fn refusal(pod: &Pod) -> Option<String> {

@@ -4,13 +4,14 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pontoon_agent::{ContainerKey, Resizer, WindowSize};
+use pontoon_agent::ContainerKey;
+use pontoon_container::{Resizer, WindowSize};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::id;
+use pontoon_engine::containers::FoundContainer;
 use tokio::sync::watch;
 
 use super::request::ExecRequest;
-use crate::containers::FoundContainer;
 
 /// The most execs that are remembered. The oldest ones that do not run are forgotten first.
 const SESSIONS_MAX: usize = 1000;

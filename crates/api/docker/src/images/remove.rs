@@ -5,12 +5,13 @@ use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::filters::{Filters, is_true};
 use pontoon_docker_types::respond;
+use pontoon_engine::containers::check_pods_known;
 use pontoon_image::{Image, ImageReference};
 use serde_json::{Value, json};
 
 use super::names::{self, NamedImage};
 use super::{check_own_platform, check_wanted_platforms, created, find, known_ids, record_event};
-use crate::containers::{ImageUser, check_pods_known, image_users};
+use crate::containers::{ImageUser, image_users};
 use crate::server::DockerServer;
 use crate::system::record_prune;
 
@@ -49,7 +50,7 @@ pub(super) async fn remove(
     }
     if removed.len() == all.len() {
         let ids = known_ids(&image);
-        check_pods_known(server).await?;
+        check_pods_known(&server.engine).await?;
         let mut users = image_users(server).await;
         users.retain(|user| ids.contains(&user.image_id));
         check_users(&users, &image.id.short(), is_named.then_some(wanted), force)?;
@@ -143,7 +144,7 @@ pub(super) async fn prune(
 ) -> DockerResult<Response<Body>> {
     let filters = Filters::parse(call.parameter("filters"), FILTERS)?;
     let takes_named = filters.values("dangling").any(|value| !is_true(value));
-    check_pods_known(server).await?;
+    check_pods_known(&server.engine).await?;
     let users = image_users(server).await;
     let mut deleted = Vec::new();
     let mut bytes = 0;

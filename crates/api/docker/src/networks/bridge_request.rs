@@ -3,11 +3,10 @@
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use pontoon_agent::Bridge;
+use pontoon_agent_network::Bridge;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::networks::{NewNetworkBody, OPTION_MTU, parse_subnet, unsupported};
-
-use super::bridge_table::{BridgeNetwork, DOCKER_OPTIONS};
+use pontoon_engine::networks::{BridgeNetwork, DOCKER_OPTIONS};
 
 /// The prefix lengths of subnets: the smallest has room for one container.
 const PREFIXES: std::ops::RangeInclusive<u8> = 8..=30;

@@ -6,12 +6,11 @@ use pontoon_docker_types::call::{Body, DockerCall, complete};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::events::DockerEvent;
 use pontoon_docker_types::respond;
+use pontoon_engine::containers::{find_for_network, join, leave};
+use pontoon_engine::networks::{KnownNetwork, find};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::known::{KnownNetwork, find};
-use super::view::driver;
-use crate::containers::{find_for_network, join, leave};
 use crate::server::DockerServer;
 
 #[derive(Default, Deserialize)]
@@ -28,14 +27,14 @@ pub(super) async fn connect(
     call: &mut DockerCall,
 ) -> DockerResult<Response<Body>> {
     let body: ConnectBody = call.json().await?;
-    let container = find_for_network(server, &body.container).await?;
-    let network = find(server, wanted).await?;
+    let container = find_for_network(&server.engine, &body.container).await?;
+    let network = find(&server.engine, wanted).await?;
     check_network(&network)?;
     let (id, known) = (container.id.clone(), network.clone());
     // Otherwise its next start has the event.
     let is_active = container.read(|record| record.run.is_active());
     let (own, endpoint) = (server.clone(), body.endpoint_config);
-    complete(async move { join(&own, &container, &known, endpoint).await }).await?;
+    complete(async move { join(&own.engine, &container, &known, endpoint).await }).await?;
     if is_active {
         record_member(server, "connect", &network, &id);
     }
@@ -48,13 +47,13 @@ pub(super) async fn disconnect(
     call: &mut DockerCall,
 ) -> DockerResult<Response<Body>> {
     let body: ConnectBody = call.json().await?;
-    let container = match find_for_network(server, &body.container).await {
+    let container = match find_for_network(&server.engine, &body.container).await {
         Err(error) if body.force && error.status == StatusCode::NOT_FOUND => {
             return Err(DockerError::not_found(format!("endpoint {} not found", body.container)));
         }
         found => found?,
     };
-    let network = match find(server, wanted).await {
+    let network = match find(&server.engine, wanted).await {
         Ok(network) => check_network(&network).map(|()| Some(network))?,
         // It may be gone, or its managers.
         Err(_) if body.force => None,
@@ -62,7 +61,7 @@ pub(super) async fn disconnect(
     };
     let (id, known, own) = (container.id.clone(), network.clone(), server.clone());
     let wanted = wanted.to_owned();
-    complete(async move { leave(&own, &container, &wanted, known.as_ref()).await }).await?;
+    complete(async move { leave(&own.engine, &container, &wanted, known.as_ref()).await }).await?;
     if let Some(network) = network {
         record_member(server, "disconnect", &network, &id);
     }
@@ -89,7 +88,7 @@ pub(super) fn record(
 ) {
     let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
     let attributes = attributes.iter().map(owned).collect();
-    server.events.record(DockerEvent::local("network", action, id, attributes));
+    server.engine.events.record(DockerEvent::local("network", action, id, attributes));
 }
 
 fn record_member(
@@ -99,6 +98,6 @@ fn record_member(
     container: &str,
 ) {
     let attributes =
-        [("container", container), ("name", &*network.name), ("type", driver(network))];
+        [("container", container), ("name", &*network.name), ("type", network.driver())];
     record(server, action, &network.id, &attributes);
 }

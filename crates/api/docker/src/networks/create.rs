@@ -15,6 +15,7 @@ use pontoon_docker_types::networks::{
     NewNetworkBody, builtin, check_supported, is_overlay, object,
 };
 use pontoon_docker_types::{id, respond};
+use pontoon_engine::networks::{already_exists, create_bridge, known, uses_pod_network};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::object::Object;
 use pontoon_model::resource::NETWORKS;
@@ -22,10 +23,8 @@ use pontoon_model::status::{InnerReason, Status};
 use serde_json::{Value, json};
 use tokio::sync::broadcast::error::RecvError;
 
-use super::bridge_table::already_exists;
+use super::bridge_request;
 use super::connect::record;
-use super::known::{known, uses_pod_network};
-use super::{bridge_request, bridges};
 use crate::host::OwnNetworkRequest;
 use crate::server::DockerServer;
 
@@ -43,7 +42,7 @@ pub(super) async fn create(
     let is_overlay = is_overlay(&body)?;
     check_supported(&body)?;
     check_network_name(&body.name, is_overlay)?;
-    let id = if is_overlay || uses_pod_network(server) {
+    let id = if is_overlay || uses_pod_network(&server.engine) {
         create_object(server, &body, is_overlay).await?
     } else {
         check_free(server, &body.name).await?;
@@ -51,7 +50,7 @@ pub(super) async fn create(
         complete(async move {
             let subnet = bridge_request::chosen_subnet(&body)?;
             let describe = |subnet| bridge_request::describe(&body, id::random(), subnet);
-            Ok(bridges::create(&server, subnet, describe).await?.id.clone())
+            Ok(create_bridge(&server.engine, subnet, describe).await?.id.clone())
         })
         .await?
     };
@@ -62,7 +61,7 @@ pub(super) async fn create(
 }
 
 async fn check_free(server: &DockerServer, name: &str) -> DockerResult<()> {
-    let is_taken = known(server).await.0.iter().any(|network| network.name == name);
+    let is_taken = known(&server.engine).await.0.iter().any(|network| network.name == name);
     if is_taken || builtin::is_reserved(name) { Err(already_exists(name)) } else { Ok(()) }
 }
 

@@ -4,27 +4,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
-use pontoon_agent::{BridgeEndpoint, LocalNetworking};
+use pontoon_agent_network::{BridgeEndpoint, LocalNetworking};
 use pontoon_cache::{Cache, Key};
 use pontoon_docker_types::described_pod::{describe_pod, is_task, main_container};
 use pontoon_docker_types::id::{hex, node_id};
 use pontoon_docker_types::local::{has_ended, is_docker_container};
 use pontoon_docker_types::names::{Labels, shown_name};
 use pontoon_docker_types::networks::builtin::{BRIDGE, GATEWAY, HOST};
+use pontoon_engine::networks::{KnownNetwork, format_mac};
 use pontoon_model::names::{ANNOTATION_NETWORKS, LABEL_DOCKER_SERVICE};
 use pontoon_model::networks::{NetworkAttachment, attachments, parse_requests};
 use pontoon_model::resource::{PODS, SERVICES};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
-use super::endpoint::format_mac;
-use super::known::KnownNetwork;
 use crate::server::DockerServer;
 
 /// The pods of this node that have not ended. The node knows its containers sooner than the
 /// managers do.
 async fn local_pods(server: &DockerServer) -> Vec<Arc<Pod>> {
-    let agent = server.agent().await.ok();
+    let agent = server.engine.settled_access().await.ok();
     let mut pods: Vec<Arc<Pod>> = match (server.cluster_now().await, &agent) {
         (Some(access), _) => {
             access.view.read().pods_on(&server.host.node_name()).cloned().collect()
@@ -35,10 +34,8 @@ async fn local_pods(server: &DockerServer) -> Vec<Arc<Pod>> {
     pods.retain(|pod| !has_ended(pod));
     if let Some(agent) = agent {
         pods.retain(|pod| !is_docker_container(pod));
-        let live = server.containers.live(&agent).into_iter();
-        let live: BTreeSet<_> = live.map(|(_, pod)| pod.metadata.uid.clone()).collect();
-        let with_status = agent.local_pods().into_iter();
-        pods.extend(with_status.filter(|pod| live.contains(&pod.metadata.uid)).map(Arc::new));
+        let runs = agent.local_pods().into_iter();
+        pods.extend(runs.filter(|pod| server.engine.containers.is_live(pod)).map(Arc::new));
     }
     pods
 }

@@ -5,6 +5,7 @@ use pontoon_cache::{Cache, Key};
 use pontoon_docker_swarm::ClusterAccess;
 use pontoon_docker_types::error::{DockerError, DockerResult, HostFuture};
 use pontoon_docker_types::networks::own_name;
+use pontoon_engine::networks::KnownNetwork;
 use pontoon_model::docker::docker_name;
 use pontoon_model::names::{
     ANNOTATION_DOCKER_LABELS, ANNOTATION_DOCKER_NAME, ANNOTATION_DOCKER_UPDATED, NAMESPACE_DEFAULT,
@@ -15,9 +16,9 @@ use pontoon_model::resource::NETWORKS;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::known::{KnownNetwork, usable};
 use super::{create, delete_object};
 use crate::host::OwnNetworkRequest;
+use crate::swarm_view::usable;
 
 /// The maximum number of networks of a worker.
 const NETWORKS_MAX: usize = 256;

@@ -5,10 +5,8 @@ use pontoon_docker_types::engine;
 use pontoon_docker_types::names::{Labels, shown_labels};
 use pontoon_docker_types::networks::builtin::INGRESS;
 use pontoon_docker_types::networks::{options_view, range_view};
-use pontoon_model::networks::DRIVER_OVERLAY;
+use pontoon_engine::networks::KnownNetwork;
 use serde_json::{Value, json};
-
-use super::known::KnownNetwork;
 
 /// The first version with networks without IPv4.
 const WITH_IPV4_FLAG: ApiVersion = ApiVersion(1, 47);
@@ -23,7 +21,7 @@ pub(super) fn describe(network: &KnownNetwork, version: ApiVersion) -> Value {
         "Id": network.id,
         "Created": engine::time(meta.creation_timestamp),
         "Scope": network.scope(),
-        "Driver": driver(network),
+        "Driver": network.driver(),
         "EnableIPv6": false,
         "IPAM": {
             "Driver": if is_predefined { "" } else { "default" },
@@ -50,11 +48,6 @@ pub(super) fn describe(network: &KnownNetwork, version: ApiVersion) -> Value {
         view["EnableIPv4"] = json!(true);
     }
     view
-}
-
-pub(crate) fn driver(network: &KnownNetwork) -> &str {
-    let of_object = || network.spec.driver.as_deref().unwrap_or(DRIVER_OVERLAY);
-    network.builtin.map_or_else(of_object, |builtin| builtin.driver)
 }
 
 pub(super) fn labels(network: &KnownNetwork) -> Labels {

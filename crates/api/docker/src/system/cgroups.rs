@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::LazyLock;
 
 use pontoon_container::spec::cgroup_path;
 use serde_json::{Value, json};
@@ -10,13 +9,6 @@ use serde_json::{Value, json};
 /// The limits of this machine, as fields of `/info`.
 pub(super) fn limits() -> Value {
     limits_of(Path::new("/sys/fs/cgroup"), &fs::read_to_string("/proc/cgroups").unwrap_or_default())
-}
-
-/// Whether this machine has only cgroups v2.
-pub(crate) fn is_unified() -> bool {
-    static IS_UNIFIED: LazyLock<bool> =
-        LazyLock::new(|| Path::new("/sys/fs/cgroup/cgroup.controllers").exists());
-    *IS_UNIFIED
 }
 
 /// The warning for a `--cgroup-parent` that the host has, too: its limits may be what the user is

@@ -15,6 +15,7 @@ use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::events::DockerEvent;
 use pontoon_docker_types::filters::Filters;
+use pontoon_engine::events::without_tag;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::{Instant, sleep_until};
 
@@ -47,7 +48,7 @@ const NANOSECONDS: i64 = 1_000_000_000;
 pub(super) fn stream(server: &DockerServer, call: &DockerCall) -> DockerResult<Response<Body>> {
     let filters = Filters::parse(call.parameter("filters"), FILTERS)?;
     let [since, until] = [moment(call, "since")?, moment(call, "until")?];
-    let (past, next) = server.events.subscribe();
+    let (past, next) = server.engine.events.subscribe();
     // Without a time there are only new events.
     let has_time = since.or(until).is_some();
     let is_wanted = |event: &Arc<DockerEvent>| {
@@ -115,17 +116,7 @@ fn matches(event: &DockerEvent, filters: &Filters) -> bool {
 /// Records that the unused objects of a kind were removed, which has freed so many bytes.
 pub(crate) fn record_prune(server: &DockerServer, kind: &'static str, bytes: u64) {
     let attributes = [("reclaimed".to_owned(), bytes.to_string())].into();
-    server.events.record(DockerEvent::local(kind, "prune", "", attributes));
-}
-
-/// The name of an image without its tag or digest.
-pub(super) fn without_tag(image: &str) -> &str {
-    let name = image.split_once('@').map_or(image, |(name, _)| name);
-    match name.rsplit_once(':') {
-        // Otherwise it is the port of a registry.
-        Some((name, tag)) if !tag.contains('/') => name,
-        _ => name,
-    }
+    server.engine.events.record(DockerEvent::local(kind, "prune", "", attributes));
 }
 
 struct EventStream {

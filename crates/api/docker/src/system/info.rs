@@ -85,7 +85,7 @@ fn engine(server: &DockerServer, facts: &Facts) -> Value {
         "HttpProxy": "",
         "HttpsProxy": "",
         "NoProxy": "",
-        "NEventsListener": server.events.listeners(),
+        "NEventsListener": server.engine.events.listeners(),
         "NFd": count("/proc/self/fd"),
         "NGoroutines": count("/proc/self/task"),
         "Images": images(server),
@@ -94,7 +94,7 @@ fn engine(server: &DockerServer, facts: &Facts) -> Value {
 }
 
 fn security_options() -> Vec<&'static str> {
-    let apparmor = pontoon_agent::apparmor::is_enabled().then_some("name=apparmor");
+    let apparmor = pontoon_container::apparmor::is_enabled().then_some("name=apparmor");
     apparmor.into_iter().chain(["name=seccomp,profile=builtin"]).collect()
 }
 

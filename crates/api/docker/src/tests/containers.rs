@@ -5,6 +5,7 @@ use std::time::Duration;
 use http::{Method, StatusCode};
 use pontoon_docker_swarm::SwarmState;
 use pontoon_docker_types::id::container_id;
+use pontoon_engine::containers::{RunPhase, RunPod};
 use pontoon_http::percent;
 use pontoon_model::names::{ANNOTATION_SLOT, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE};
 use pontoon_model::resource::PODS;
@@ -14,7 +15,6 @@ use serde_json::{Value, json};
 use super::fake_host::{FakeNode, manager};
 use super::images::{IMAGE, with_image};
 use super::recorded::{assert_like, recorded};
-use crate::containers::record::{RunPhase, RunPod};
 
 /// Creates a container, and returns its id.
 pub(crate) async fn create(node: &FakeNode, name: &str, body: Value) -> String {
@@ -27,7 +27,7 @@ pub(crate) async fn create(node: &FakeNode, name: &str, body: Value) -> String {
 /// Marks a container as running.
 fn run(node: &FakeNode, name: &str) {
     let pod = RunPod { name: name.to_owned(), uid: "u-1".to_owned() };
-    node.server.containers.get(name).unwrap().note(|record| {
+    node.server.engine.containers.get(name).unwrap().note(|record| {
         (record.run.phase, record.run.pod) = (RunPhase::Running, Some(pod));
     });
 }
@@ -261,7 +261,12 @@ async fn files_are_not_mounted_twice() {
     let Some(node) = with_image().await else { return };
     create(&node, "web", json!({"Image": IMAGE})).await;
     run(&node, "web");
-    node.server.containers.get("web").unwrap().note(|record| record.run.phase = RunPhase::Exited);
+    node.server
+        .engine
+        .containers
+        .get("web")
+        .unwrap()
+        .note(|record| record.run.phase = RunPhase::Exited);
     // It is unknown whether the last run still has them.
     node.host.membership.lock().unwrap().state = SwarmState::Error;
     let refusal =

@@ -13,8 +13,9 @@ use http::response::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent::Bridge;
-use pontoon_apiserver::{Objects, Patch, WriteOptions, WrittenPart};
+use pontoon_agent::Agent;
+use pontoon_agent_network::Bridge;
+use pontoon_apiserver::{Objects, WriteOptions, WrittenPart};
 use pontoon_cache::ClusterSettings;
 use pontoon_docker_swarm::{
     ClusterAccess, JoinTokens, SwarmHost, SwarmInit, SwarmJoin, SwarmManager, SwarmMembership,
@@ -23,23 +24,21 @@ use pontoon_docker_swarm::{
 use pontoon_docker_types::call::Body;
 use pontoon_docker_types::error::{DockerError, HostFuture};
 use pontoon_docker_types::respond;
+use pontoon_engine::{EngineHost, OwnPodRequest};
 use pontoon_image::{
     Image, ImageReference, ImageStore, ImportChanges, Keychain, Progress, RegistryConfig, Removed,
 };
 use pontoon_manager::view::View;
 use pontoon_model::object::Object;
-use pontoon_model::resource::{NODES, PODS, Resource};
+use pontoon_model::resource::{NODES, Resource};
 use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::agent::SharedAgent;
-use crate::host::{
-    DockerHost, ImageArchive, ImageHost, NewImages, OwnNetworkRequest, PodHost, PodIdentity,
-};
+use crate::host::{DockerHost, ImageArchive, ImageHost, NewImages, OwnNetworkRequest};
 use crate::networks::handle_network_request;
 use crate::server::DockerServer;
 
@@ -248,17 +247,13 @@ fn absent<T: Send + 'static>(what: &'static str) -> HostFuture<'static, T> {
     Box::pin(async move { Err(DockerError::unavailable(format!("this test has no {what}"))) })
 }
 
-impl DockerHost for FakeHost {
+impl EngineHost for FakeHost {
     fn node_name(&self) -> String {
         "n1".to_owned()
     }
 
     fn data_dir(&self) -> PathBuf {
         self.dir.clone()
-    }
-
-    fn cgroup_parent(&self) -> String {
-        String::new()
     }
 
     fn has_ipv6_ports(&self) -> bool {
@@ -279,12 +274,27 @@ impl DockerHost for FakeHost {
         Box::pin(async { Ok(BTreeMap::new()) })
     }
 
-    fn agent(&self) -> HostFuture<'_, SharedAgent> {
+    fn agent(&self) -> HostFuture<'_, Agent> {
         let mut joining = self.is_joining.subscribe();
         Box::pin(async move {
             drop(joining.wait_for(|is_joining| !is_joining).await);
             absent("agent").await
         })
+    }
+
+    fn ask_manager(&self, _: OwnPodRequest) -> HostFuture<'_, Option<Pod>> {
+        absent("agent")
+    }
+}
+
+impl DockerHost for FakeHost {
+    fn cgroup_parent(&self) -> String {
+        String::new()
+    }
+
+    fn request_networks(&self, request: OwnNetworkRequest) -> HostFuture<'_, Vec<Value>> {
+        let access = ClusterAccess { objects: self.objects.clone(), view: self.view.clone() };
+        Box::pin(async move { handle_network_request(&access, "n1", request).await })
     }
 
     fn forward<'a>(&'a self, _: &'a str, _: Request<Body>) -> HostFuture<'a, Response<Body>> {
@@ -340,40 +350,6 @@ impl SwarmHost for FakeHost {
 
     fn remove_node<'a>(&'a self, node: &'a str, force: bool) -> HostFuture<'a, ()> {
         self.note(format!("remove {node} {force}"))
-    }
-}
-
-impl PodHost for FakeHost {
-    fn create_pod(&self, _: Box<Pod>) -> HostFuture<'_, Pod> {
-        absent("agent")
-    }
-
-    fn annotate_pod<'a>(
-        &'a self,
-        pod: &'a PodIdentity,
-        annotations: Vec<(String, Option<String>)>,
-    ) -> HostFuture<'a, Pod> {
-        Box::pin(async move {
-            let annotations: Map<String, Value> =
-                annotations.into_iter().map(|(name, text)| (name, json!(text))).collect();
-            let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
-            let (namespace, options) = (Some(pod.namespace.as_str()), WriteOptions::default());
-            let patched = self
-                .objects
-                .patch(PODS, namespace, &pod.name, &patch, WrittenPart::None, &options)
-                .await?;
-            self.view.apply_written(patched.clone());
-            patched.typed().map_err(DockerError::internal)
-        })
-    }
-
-    fn delete_pod<'a>(&'a self, _: &'a PodIdentity, _: Option<u32>) -> HostFuture<'a, ()> {
-        absent("agent")
-    }
-
-    fn request_networks(&self, request: OwnNetworkRequest) -> HostFuture<'_, Vec<Value>> {
-        let access = ClusterAccess { objects: self.objects.clone(), view: self.view.clone() };
-        Box::pin(async move { handle_network_request(&access, "n1", request).await })
     }
 }
 

@@ -5,6 +5,8 @@ use std::sync::atomic::Ordering;
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 use pontoon_docker_types::names::object_name;
+use pontoon_engine::EngineHost as _;
+use pontoon_engine::networks::BridgeTable;
 use pontoon_http::percent;
 use pontoon_model::names::{ANNOTATION_NETWORKS, LABEL_DOCKER_CONTAINER};
 use pontoon_model::object::Object;
@@ -16,8 +18,6 @@ use super::fake_host::{FakeNode, manager};
 use super::images::{IMAGE, with_image};
 use super::recorded::{assert_like, recorded};
 use super::services::{create, spec};
-use crate::host::DockerHost as _;
-use crate::networks::bridge_table::BridgeTable;
 
 /// The pod of a container that `docker run` has started.
 async fn run(node: &FakeNode, name: &str, networks: &str) -> Object {

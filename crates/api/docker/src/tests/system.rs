@@ -89,7 +89,7 @@ async fn malformed_bodies_are_refused() {
 #[tokio::test]
 async fn past_events_can_be_read_again() {
     let node = manager().await;
-    let events = &node.server.events;
+    let events = &node.server.engine.events;
     events.record(DockerEvent::local("image", "pull", "a:1", BTreeMap::new()));
     let now = Timestamp::now();
     let until = format!("{}.{:09}", now.as_second(), now.subsec_nanosecond());

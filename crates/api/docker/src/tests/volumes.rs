@@ -2,6 +2,7 @@
 
 use http::{Method, StatusCode};
 use pontoon_docker_swarm::SwarmState;
+use pontoon_engine::EngineHost;
 use pontoon_model::names::DOCKER_CONTAINERS_DIRECTORY;
 use serde_json::{Value, json};
 
@@ -9,7 +10,6 @@ use super::containers::create;
 use super::fake_host::manager;
 use super::images::{IMAGE, with_image};
 use super::recorded::{assert_like, recorded};
-use crate::host::DockerHost;
 use crate::server::DockerServer;
 
 #[tokio::test]

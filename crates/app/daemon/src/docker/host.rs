@@ -1,4 +1,4 @@
-//! Implements [`DockerHost`], the interface through which Docker's API uses this node.
+//! The interfaces through which Docker's API and its engine use this node.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,14 +8,13 @@ use std::time::Duration;
 use http::{Request, Response, StatusCode};
 use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent::{AgentError, Bridge};
-use pontoon_api_docker::dialect::{self, OwnPodRequest};
-use pontoon_api_docker::{
-    DockerHost, OwnNetworkRequest, PodHost, PodIdentity, SharedAgent, forward,
-};
+use pontoon_agent::{Agent, AgentError};
+use pontoon_agent_network::Bridge;
+use pontoon_api_docker::{DockerHost, OwnNetworkRequest, dialect, forward};
 use pontoon_cluster::rpc::{Body, RpcReason};
 use pontoon_docker_swarm::{SwarmMembership, SwarmState};
 use pontoon_docker_types::error::{DockerError, ErrorReason, HostFuture};
+use pontoon_engine::{EngineHost, OwnPodRequest};
 use serde_json::Value;
 
 use super::error::docker_error;
@@ -67,24 +66,9 @@ impl DockerNode {
             Err(_) => SwarmMembership { state: SwarmState::Pending, ..failed() },
         }
     }
-
-    /// Sends a request about this node's own pods to a manager, which may be this node. Returns the
-    /// pod, if it still exists.
-    pub(super) async fn ask_manager(
-        &self,
-        request: OwnPodRequest,
-    ) -> Result<Option<Pod>, DockerError> {
-        let member = self.member().await?;
-        dialect::request(member.context(), request).await.map_err(docker_error)
-    }
-
-    async fn request_pod(&self, request: OwnPodRequest) -> Result<Pod, DockerError> {
-        let pod = self.ask_manager(request).await?;
-        pod.ok_or_else(|| DockerError::internal("the manager has not returned the pod"))
-    }
 }
 
-impl DockerHost for DockerNode {
+impl EngineHost for DockerNode {
     fn node_name(&self) -> String {
         let failed = || self.lifecycle.failed_membership().map(|failed| failed.membership);
         let member = self.lifecycle.try_member().ok().flatten();
@@ -97,15 +81,11 @@ impl DockerHost for DockerNode {
         self.lifecycle.config.data_dir.clone()
     }
 
-    fn cgroup_parent(&self) -> String {
-        self.lifecycle.config.cgroup_parent.clone()
-    }
-
-    fn agent(&self) -> HostFuture<'_, SharedAgent> {
+    fn agent(&self) -> HostFuture<'_, Agent> {
         Box::pin(async move {
             let agent = tokio::time::timeout(MEMBERSHIP_TIMEOUT, self.lifecycle.agent()).await;
             let agent = agent.map_err(|_| DockerError::unavailable(AgentError::NotRunning))?;
-            Ok(Arc::new(agent.map_err(docker_error)?) as SharedAgent)
+            agent.map_err(docker_error)
         })
     }
 
@@ -118,9 +98,9 @@ impl DockerHost for DockerNode {
     }
 
     fn used_subnets(&self) -> HostFuture<'_, BTreeMap<Ipv4Net, Option<String>>> {
-        Box::pin(
-            async move { self.agent().await?.used_subnets().await.map_err(DockerError::internal) },
-        )
+        Box::pin(async move {
+            self.agent().await?.bridges().used_subnets().await.map_err(DockerError::internal)
+        })
     }
 
     fn set_bridges(&self, bridges: Vec<Bridge>) -> HostFuture<'_, BTreeMap<String, String>> {
@@ -130,7 +110,7 @@ impl DockerHost for DockerNode {
                 loop {
                     let agent = self.agent().await?;
                     if agent.has_adopted() {
-                        return agent.set_bridges(bridges).await.map_err(DockerError::internal);
+                        return agent.bridges().set(bridges).await.map_err(DockerError::internal);
                     }
                     tokio::time::sleep(ADOPTION_CHECK_INTERVAL).await;
                 }
@@ -138,6 +118,19 @@ impl DockerHost for DockerNode {
             let set = tokio::time::timeout(MEMBERSHIP_TIMEOUT, adopted).await;
             set.map_err(|_| DockerError::unavailable(AgentError::NotRunning))?
         })
+    }
+
+    fn ask_manager(&self, request: OwnPodRequest) -> HostFuture<'_, Option<Pod>> {
+        Box::pin(async move {
+            let member = self.member().await?;
+            dialect::request(member.context(), request).await.map_err(docker_error)
+        })
+    }
+}
+
+impl DockerHost for DockerNode {
+    fn cgroup_parent(&self) -> String {
+        self.lifecycle.config.cgroup_parent.clone()
     }
 
     fn forward<'a>(
@@ -151,31 +144,6 @@ impl DockerHost for DockerNode {
             let manager = context.manager.as_ref();
             let manager = manager.ok_or_else(|| member.swarm_membership().not_a_manager())?;
             forward::send(&context.tls, manager, node, request).await
-        })
-    }
-}
-
-impl PodHost for DockerNode {
-    fn create_pod(&self, pod: Box<Pod>) -> HostFuture<'_, Pod> {
-        Box::pin(self.request_pod(OwnPodRequest::Create(pod)))
-    }
-
-    fn annotate_pod<'a>(
-        &'a self,
-        pod: &'a PodIdentity,
-        annotations: Vec<(String, Option<String>)>,
-    ) -> HostFuture<'a, Pod> {
-        Box::pin(self.request_pod(OwnPodRequest::Annotate { pod: pod.into(), annotations }))
-    }
-
-    fn delete_pod<'a>(
-        &'a self,
-        pod: &'a PodIdentity,
-        grace_seconds: Option<u32>,
-    ) -> HostFuture<'a, ()> {
-        Box::pin(async move {
-            let delete = OwnPodRequest::Delete { pod: pod.into(), grace_seconds };
-            self.ask_manager(delete).await.map(drop)
         })
     }
 

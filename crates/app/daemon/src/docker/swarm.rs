@@ -4,7 +4,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use pontoon_api_docker::dialect::OwnPodRequest;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::records::TokenRequest;
 use pontoon_cluster::rpc::RpcError;
@@ -13,6 +12,7 @@ use pontoon_docker_swarm::{
     ClusterAccess, JoinTokens, SwarmHost, SwarmInit, SwarmJoin, SwarmMembership,
 };
 use pontoon_docker_types::error::{DockerError, HostFuture};
+use pontoon_engine::{EngineHost, OwnPodRequest};
 use pontoon_join::host;
 use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 use pontoon_rbac::{Identity, MASTERS};

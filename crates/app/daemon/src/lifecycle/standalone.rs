@@ -9,6 +9,7 @@ use futures::FutureExt;
 use pontoon_agent::Agent;
 use pontoon_api_docker::DockerServer;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_engine::containers;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -81,7 +82,7 @@ impl Lifecycle {
         if let Some(own) =
             standalone.as_ref().filter(|own| !own.is_served.swap(true, Ordering::Relaxed))
         {
-            let following = server.follow_containers(Arc::new(own.agent.clone()));
+            let following = containers::follow(server.engine(), own.agent.clone());
             own.tasks
                 .spawn(own.stop.clone().run_until_cancelled_owned(following).map(drop).boxed());
         }

@@ -1,16 +1,16 @@
 //! Docker's API on a member: its membership status, and the requests that managers forward to it.
 
-use std::sync::Arc;
-
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use pontoon_agent::Assignments;
-use pontoon_api_docker::{DockerServer, forward};
+use pontoon_agent_state::Assignments;
+use pontoon_api_docker::{DockerServer, dialect, forward};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::{Body, RpcError};
 use pontoon_dialect::DialectContext;
 use pontoon_docker_swarm::{SwarmManager, SwarmMembership, SwarmState, SwarmTrust};
+use pontoon_docker_types::error::DockerError;
+use pontoon_engine::{containers, mirrors};
 
 use super::ClusterMember;
 
@@ -26,7 +26,7 @@ impl ClusterMember {
         if self.inner.docker.set(server.clone()).is_err() {
             return;
         }
-        self.spawn_until_stop(server.follow_containers(Arc::new(self.agent().clone())));
+        self.spawn_until_stop(containers::follow(server.engine(), self.agent().clone()));
         if let Some(manager) = &self.inner.manager {
             self.spawn_until_stop(server.follow_leader(manager.store.leadership()));
             let view = manager.view.clone();
@@ -36,6 +36,23 @@ impl ClusterMember {
                 server.follow_cluster(view).await;
             });
         }
+    }
+
+    /// Keeps a mirror in the cluster for each container of `docker run`, until this member stops.
+    pub(super) fn keep_mirrors(&self) {
+        let context = self.context().clone();
+        let ask_manager: Box<mirrors::AskManager> = Box::new(move |request| {
+            let context = context.clone();
+            Box::pin(async move {
+                dialect::request(&context, request).await.map_err(|error| {
+                    let status = StatusCode::from_u16(error.status);
+                    DockerError::new(status.unwrap_or(StatusCode::BAD_GATEWAY), error.message)
+                })
+            })
+        });
+
+        let (agent, assignments) = (self.agent().clone(), self.inner.assignments.clone());
+        self.spawn_until_stop(mirrors::run(ask_manager, agent, assignments));
     }
 
     /// Handles a request for Docker's API that a manager has forwarded.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
-use pontoon_agent::Assignments;
+use pontoon_agent_state::Assignments;
 use pontoon_assignments::AssignmentEvent;
 use pontoon_assignments::compressed::decompress;
 use pontoon_assignments::dispatch::StreamReader;

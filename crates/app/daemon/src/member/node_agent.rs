@@ -5,16 +5,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use pontoon_agent::{
-    Agent, AgentConfig, HostResolver, OtherDomain, RemovalScope, Report, ReportError, Reports,
-    TokenSource,
-};
+use pontoon_agent::{Agent, AgentConfig, HostResolver, RemovalScope, TokenSource};
+use pontoon_agent_state::{Report, ReportError, Reports};
 use pontoon_cluster::address;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_config::DaemonConfig;
 use pontoon_container::{RuntimeConfig, SandboxRuntime};
 use pontoon_dial::resolver::addresses;
+use pontoon_discovery::dns::OtherDomain;
 use pontoon_distribution::{Images, shared};
 use pontoon_network::Network;
 
@@ -55,7 +54,7 @@ pub(super) fn create_agent(
     agent.evicts_for_inodes = config.eviction.for_inodes;
     agent.network.other_domain = dns_domain;
     agent.tokens = tokens;
-    agent.log_attributes = pontoon_api_docker::log_attributes;
+    agent.log_attributes = pontoon_engine::containers::log_attributes;
     agent.resolver = Some(Arc::new(HostNames));
     Agent::new(agent, runtime, images.store.clone(), Arc::new(images.clone()), network, reports)
         .map_err(|e| RpcError::internal(&e))

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pontoon_agent::{Agent, Assignments};
+use pontoon_agent::Agent;
+use pontoon_agent_state::Assignments;
 use pontoon_cluster::rpc::error_chain;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -1,9 +1,10 @@
-//! Operations on single containers for Docker's API: exec, attach, signals, logs.
+//! [`ContainerAccess`]: operations on single containers, such as exec, attach, signals and logs.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::pod_spec::{self, docker_settings, is_docker_container};
 use pontoon_container::{
     AttachStdin, AttachedStreams, ContainerInfo, ContainerUsage, ExecSession, ExecSpec, WindowSize,
@@ -14,6 +15,7 @@ use tokio::sync::oneshot;
 use super::Agent;
 use crate::access::AccessError;
 use crate::pod::worker::{PodHandle, PodSnapshot};
+use crate::probe::health::ContainerHealth;
 use crate::shared::{FindContainer, RunningContainer};
 use crate::volume::PodDirs;
 use crate::volume::persistent::users;
@@ -27,7 +29,16 @@ pub struct ContainerKey {
     pub container: String,
 }
 
+/// Access to the containers of all pods on the node. It starts and removes no pod.
+#[derive(Clone)]
+pub struct ContainerAccess(Agent);
+
 impl Agent {
+    #[must_use]
+    pub fn containers(&self) -> ContainerAccess {
+        ContainerAccess(self.clone())
+    }
+
     /// See [`FindContainer`].
     pub(super) fn container_finder(&self) -> FindContainer {
         // The agent owns the workers that call this.
@@ -49,8 +60,53 @@ impl Agent {
         })
     }
 
+    /// Whether a pod with this name is on this node. If so, its removal will be reported.
+    #[must_use]
+    pub fn has_pod(&self, namespace: &str, name: &str) -> bool {
+        let pods = self.lock();
+        let mut present = pods.values().filter(|handle| !handle.is_finished());
+        present.any(|handle| handle.id.namespace == namespace && handle.id.name == name)
+    }
+
+    /// The directory with the writable layers of a pod's containers.
+    pub(crate) fn writable_layers(&self, uid: &str) -> PathBuf {
+        self.inner.runtime.state_dir(uid)
+    }
+}
+
+impl ContainerAccess {
+    /// See [`Agent::pods`].
+    #[must_use]
+    pub fn pods(&self) -> Vec<Pod> {
+        self.0.pods()
+    }
+
+    /// See [`crate::LocalRuns::pods`].
+    #[must_use]
+    pub fn local_pods(&self) -> Vec<Pod> {
+        self.0.local_runs().pods()
+    }
+
+    /// Whether the mounts of a pod's sandbox may use the files of its containers. That is also so
+    /// until the agent has recovered the pods of an earlier daemon.
+    #[must_use]
+    pub fn may_have_mounts(&self, uid: &str) -> bool {
+        let has_sandbox = |handle: &PodHandle| match handle.snapshot() {
+            Some(snapshot) => snapshot.sandbox.is_some(),
+            None => !handle.is_finished(),
+        };
+        !self.0.has_adopted() || self.0.lock().get(uid).is_some_and(has_sandbox)
+    }
+
+    /// The result of a container's Docker health check; `None` if the container has no check.
+    #[must_use]
+    pub fn container_health(&self, key: &ContainerKey) -> Option<ContainerHealth> {
+        let snapshot = self.0.lock().get(&key.pod)?.snapshot()?;
+        snapshot.containers.get(&key.container)?.health.as_deref().cloned()
+    }
+
     fn running_container(&self, key: &ContainerKey) -> Result<RunningContainer, AccessError> {
-        let snapshot = self.lock().get(&key.pod).and_then(PodHandle::snapshot);
+        let snapshot = self.0.lock().get(&key.pod).and_then(PodHandle::snapshot);
         let running = snapshot.and_then(|snapshot| {
             let id = snapshot.containers.get(&key.container)?.running_id.clone()?;
             Some((snapshot.sandbox?, id))
@@ -71,25 +127,6 @@ impl Agent {
     #[must_use]
     pub fn present_run(&self, key: &ContainerKey) -> Option<String> {
         self.running_container(key).ok().map(|(_, id)| id)
-    }
-
-    /// Whether a pod has a sandbox, whose mounts may use the files of its containers, or is still
-    /// being recovered.
-    #[must_use]
-    pub fn has_sandbox(&self, uid: &str) -> bool {
-        let pods = self.lock();
-        pods.get(uid).is_some_and(|handle| match handle.snapshot() {
-            Some(snapshot) => snapshot.sandbox.is_some(),
-            None => !handle.is_finished(),
-        })
-    }
-
-    /// Whether a pod with this name is on this node. If so, its removal will be reported.
-    #[must_use]
-    pub fn has_pod(&self, namespace: &str, name: &str) -> bool {
-        let pods = self.lock();
-        let mut present = pods.values().filter(|handle| !handle.is_finished());
-        present.any(|handle| handle.id.namespace == namespace && handle.id.name == name)
     }
 
     /// The state of a running container, with the id of its first process.
@@ -139,7 +176,7 @@ impl Agent {
         id: &str,
         stdin: AttachStdin,
     ) -> Option<oneshot::Receiver<AttachedStreams>> {
-        self.inner.waiting_clients.add(id, stdin)
+        self.0.inner.waiting_clients.add(id, stdin)
     }
 
     /// Resizes the terminal of a running container.
@@ -174,7 +211,7 @@ impl Agent {
     /// If it does not run, or they do not stop in time.
     pub async fn set_frozen(&self, key: &ContainerKey, is_frozen: bool) -> Result<(), AccessError> {
         let (_, id) = self.running_container(key)?;
-        let (runtime, pod) = (self.inner.runtime.clone(), key.pod.clone());
+        let (runtime, pod) = (self.0.inner.runtime.clone(), key.pod.clone());
         let change = move || match is_frozen {
             true => runtime.freeze(&pod, &id),
             false => runtime.thaw(&pod, &id),
@@ -186,7 +223,7 @@ impl Agent {
     #[must_use]
     pub fn is_frozen(&self, key: &ContainerKey) -> bool {
         let running = self.running_container(key);
-        running.is_ok_and(|(_, id)| self.inner.runtime.is_frozen(&key.pod, &id))
+        running.is_ok_and(|(_, id)| self.0.inner.runtime.is_frozen(&key.pod, &id))
     }
 
     /// The ids of a running container's processes on this machine.
@@ -195,7 +232,7 @@ impl Agent {
     /// If it does not run.
     pub fn processes(&self, key: &ContainerKey) -> Result<Vec<u32>, AccessError> {
         let (_, id) = self.running_container(key)?;
-        Ok(self.inner.runtime.processes(&key.pod, &id)?)
+        Ok(self.0.inner.runtime.processes(&key.pod, &id)?)
     }
 
     /// The resource usage of a running container.
@@ -204,19 +241,14 @@ impl Agent {
     /// If it does not run.
     pub fn container_usage(&self, key: &ContainerKey) -> Result<ContainerUsage, AccessError> {
         let (_, id) = self.running_container(key)?;
-        Ok(self.inner.runtime.usage(&key.pod, &id)?)
+        Ok(self.0.inner.runtime.usage(&key.pod, &id)?)
     }
 
     /// The log of the run of a container after this number of restarts.
     #[must_use]
     pub fn log_of_run(&self, key: &ContainerKey, restarts: u32) -> PathBuf {
-        let config = self.config();
+        let config = self.0.config();
         PodDirs::new(&config.data_dir, &config.run_dir, &key.pod).log(&key.container, restarts)
-    }
-
-    /// The directory with the writable layers of a pod's containers.
-    pub(crate) fn writable_layers(&self, uid: &str) -> PathBuf {
-        self.inner.runtime.state_dir(uid)
     }
 
     /// The uids of the pods on this node that use the directory of a named volume.
@@ -224,6 +256,6 @@ impl Agent {
     /// # Errors
     /// If the pods' volumes cannot be read.
     pub fn volume_users(&self, directory: &Path) -> io::Result<Vec<String>> {
-        users(&self.config().run_dir, directory)
+        users(&self.0.config().run_dir, directory)
     }
 }

@@ -8,7 +8,6 @@ use tokio::sync::broadcast;
 
 use super::Agent;
 use crate::pod::worker::{PodHandle, PodSnapshot};
-use crate::probe::health::ContainerHealth;
 
 impl Agent {
     /// The pods on this node with their newest status, which may be that of the last daemon.
@@ -29,14 +28,6 @@ impl Agent {
     #[must_use]
     pub fn pod(&self, uid: &str) -> Option<Arc<Pod>> {
         Some(self.lock().get(uid)?.snapshot()?.pod)
-    }
-
-    /// The result of a container's Docker health check, by the pod's uid and the container's name.
-    /// `None` if the container has no health check.
-    #[must_use]
-    pub fn container_health(&self, uid: &str, container: &str) -> Option<ContainerHealth> {
-        let snapshot = self.lock().get(uid)?.snapshot()?;
-        snapshot.containers.get(container)?.health.as_deref().cloned()
     }
 
     /// Subscribes to the reports to the managers. Receives each as soon as it is queued.

@@ -13,7 +13,6 @@ use pontoon_model::volumes::absolute_path;
 use pontoon_tree::{Confinement, open_in, path_of};
 use rustix::fs::{Mode, OFlags};
 
-
 /// The files that are mounted in every container.
 const STANDARD_FILES: [&str; 3] = ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"];
 

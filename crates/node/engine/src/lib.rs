@@ -1,0 +1,17 @@
+//! The engine of `docker run`: the containers and the bridge networks that belong to one node.
+//!
+//! Data flows one way. Docker's API hands over a checked request, which the engine stores in a
+//! record. Each start turns the record into a local pod, which the agent runs. The agent's reports
+//! come back as typed values, and change the record.
+
+pub mod containers;
+mod engine;
+pub mod events;
+mod host;
+pub mod mirrors;
+pub mod networks;
+#[cfg(test)]
+mod tests;
+
+pub use engine::Engine;
+pub use host::{ClusterView, EngineHost, MemberState, Membership, OwnPodRequest, PodIdentity};
