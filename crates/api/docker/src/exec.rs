@@ -147,7 +147,7 @@ async fn start(
     let mut session = match session {
         Ok(session) => session,
         Err(error) => {
-            let (code, why) = exec_failure(&error.to_string());
+            let (code, why) = exec_failure(&error);
             exec.end(code);
             let is_refused = matches!(error, AccessError::Runtime(ContainerError::Refused(_)));
             if options.detach || !is_refused {

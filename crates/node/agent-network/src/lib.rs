@@ -36,4 +36,4 @@ pub use membership::{
     DockerNetworking, InterfaceNames, NetworkPod, has_embedded_name_server, name_servers,
 };
 pub use networking::{NetworkRun, Networking, NetworkingError};
-pub use pod_network::{PodMembership, PodNetwork, PodNetworkError};
+pub use pod_network::{PodMembership, PodNetwork, PodNetworkError, PortConflict};

@@ -336,8 +336,8 @@ impl NodeNetwork {
         let gateway = self.gateway()?;
         for protocol in [TransportProtocol::Udp, TransportProtocol::Tcp] {
             let program = ports::program_at(&self.network, gateway, (protocol, port)).await;
-            if program.is_some() {
-                return program;
+            if let Some(program) = program {
+                return Some(program.to_string());
             }
         }
         None

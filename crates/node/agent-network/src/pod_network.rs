@@ -1,17 +1,38 @@
 //! The pod network and the additional networks, as traits, so that pod workers can be tested
 //! without them. They replace CNI plugins.
 
-use std::net::Ipv4Addr;
+use std::fmt;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV6};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use pontoon_network::{Netns, NetworkError};
+use pontoon_network::{Netns, NetworkError, TransportProtocol};
 use thiserror::Error;
 
 use crate::host_ports::PodPort;
 use crate::ipam::IpamError;
 use crate::membership::NetworkPod;
+
+/// A host port that is taken: `80/tcp is in use at 192.0.2.1 by nginx (process 7)`.
+#[derive(Debug, PartialEq, Eq)]
+pub struct PortConflict {
+    pub port: u16,
+    pub protocol: TransportProtocol,
+    /// `None` for all addresses.
+    pub address: Option<Ipv4Addr>,
+    /// A program or a Service, in words.
+    pub holder: String,
+}
+
+impl fmt::Display for PortConflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { port, protocol, address, holder } = self;
+        let at = address.map_or_else(String::new, |address| format!(" at {address}"));
+        write!(f, "{port}/{protocol} is in use{at} by {holder}")
+    }
+}
 
 /// Why a pod could not be connected.
 #[derive(Debug, Error)]
@@ -24,9 +45,13 @@ pub enum PodNetworkError {
     Address(#[from] IpamError),
     #[error(transparent)]
     Network(#[from] NetworkError),
-    /// The text says which port and by what, such as `80/tcp is in use by nginx (process 7)`.
     #[error("host port {0}")]
-    PortInUse(String),
+    PortInUse(PortConflict),
+    #[error("host port {address}/{protocol} cannot be opened: {source}")]
+    PortNotOpened { address: SocketAddrV6, protocol: TransportProtocol, source: io::Error },
+    /// The node finds no free port for this port of a task.
+    #[error("host port for {target} cannot be chosen: {source}")]
+    NoFreePort { target: u16, source: io::Error },
     /// An additional network, with its namespace: `default/back`.
     #[error("network {network}: {problem}")]
     Joined { network: String, problem: String },

@@ -220,7 +220,7 @@ fn over_limit_event(pod: &Pod) -> NodeEvent {
          port in one direction, so they allow nothing in it; merge or remove some"
     );
     let reason = "TooManyPolicyRules".into();
-    NodeEvent { regarding, warning: true, reason, message, at: Timestamp::now() }
+    NodeEvent { regarding, warning: true, reason, message, cause: None, at: Timestamp::now() }
 }
 
 fn pod_with<'a>(assignments: &'a Assignments, uid: &str) -> Option<&'a Pod> {

@@ -107,7 +107,7 @@ fn report(
         if !known.contains(&failure) {
             let ((regarding, message), at) = (failure.clone(), Timestamp::now());
             let reason = "AddressNotHeld".into();
-            let event = NodeEvent { regarding, warning: true, reason, message, at };
+            let event = NodeEvent { regarding, warning: true, reason, message, cause: None, at };
             report_queue.put(Report::Event(Box::new(event)));
         }
         reported.push(failure);

@@ -10,6 +10,7 @@ use pontoon_network::{Listener, Network, NetworkError, PROXY_UID, TransportProto
 use tracing::warn;
 
 use crate::host_ports::PodPort;
+use crate::pod_network::PortConflict;
 
 impl PodPort {
     /// Whether publishing this port would divert connections from a listening program. A port that
@@ -43,7 +44,7 @@ pub(crate) async fn first_conflict(
     network: &Network,
     pod_range: Ipv4Net,
     ports: &[PodPort],
-) -> Option<String> {
+) -> Option<PortConflict> {
     for port in ports {
         let protocol = port.protocol;
         let listeners = match programs(network, protocol, Some(port.host_port)).await {
@@ -54,7 +55,7 @@ pub(crate) async fn first_conflict(
             }
         };
         if let Some(listener) = listeners.iter().find(|one| port.conflicts_with(one, pod_range)) {
-            return Some(description(listener).await);
+            return Some(conflict(listener).await);
         }
     }
     None
@@ -65,22 +66,21 @@ pub(crate) async fn program_at(
     network: &Network,
     address: Ipv4Addr,
     (protocol, port): (TransportProtocol, u16),
-) -> Option<String> {
+) -> Option<PortConflict> {
     let listeners = programs(network, protocol, Some(port)).await.ok()?;
     let shares_address = |one: &&Listener| {
         address.is_unspecified() || one.address.is_none_or(|other| other == address)
     };
-    Some(description(listeners.iter().find(shares_address)?).await)
+    Some(conflict(listeners.iter().find(shares_address)?).await)
 }
 
-/// A listener's port with its program: `80/tcp is in use at 192.0.2.1 by nginx (process 7)`.
-async fn description(listener: &Listener) -> String {
+/// A listener's port with its program.
+async fn conflict(listener: &Listener) -> PortConflict {
     let Listener { address, protocol, port, inode, .. } = *listener;
-    let at = address.map_or_else(String::new, |address| format!(" at {address}"));
     let owner = tokio::task::spawn_blocking(move || socket_owner(Path::new("/proc"), inode));
     let owner = owner.await.ok().flatten();
-    let owner = owner.unwrap_or_else(|| "another program of this host".to_owned());
-    format!("{port}/{protocol} is in use{at} by {owner}")
+    let holder = owner.unwrap_or_else(|| "another program of this host".to_owned());
+    PortConflict { port, protocol, address, holder }
 }
 
 /// The published ports on which a program of the host listens at 127.0.0.1. There they are not
@@ -187,7 +187,7 @@ mod tests {
             };
             // The program at 127.0.0.1:53 loses no connections.
             let ports = [port(53, TransportProtocol::Udp), port(80, TransportProtocol::Tcp)];
-            let conflict = first_conflict(&network, pod_range, &ports).await.unwrap();
+            let conflict = first_conflict(&network, pod_range, &ports).await.unwrap().to_string();
             let process = format!("(process {})", std::process::id());
             assert!(
                 conflict.starts_with("80/tcp is in use by ") && conflict.ends_with(&process),
@@ -202,7 +202,8 @@ mod tests {
             assert_eq!(kept, [(TransportProtocol::Udp, 53), (TransportProtocol::Tcp, 80)].into());
             // Not at another address than that of the program.
             let dns_port = (TransportProtocol::Udp, 53);
-            let program = program_at(&network, Ipv4Addr::LOCALHOST, dns_port).await.unwrap();
+            let program =
+                program_at(&network, Ipv4Addr::LOCALHOST, dns_port).await.unwrap().to_string();
             assert!(program.starts_with("53/udp is in use at 127.0.0.1 by "), "{program}");
             let gateway = Ipv4Addr::new(10, 244, 1, 1);
             assert_eq!(program_at(&network, gateway, dns_port).await, None);

@@ -266,7 +266,7 @@ async fn program_at(
     let target = Ipv4Addr::UNSPECIFIED;
     let port = PodPort { host_ip: None, host_port: port, protocol, pod_ip: target, pod_port: port };
     match network.check_ports(&[port]).await {
-        Err(PodNetworkError::PortInUse(program)) => Some(program),
+        Err(PodNetworkError::PortInUse(conflict)) => Some(conflict.to_string()),
         _ => None,
     }
 }

@@ -380,8 +380,14 @@ impl ServiceUpdater {
         for port in new {
             let regarding = applied.reference(&(port.service.namespace, port.service.name));
             let (message, at) = (port.message, Timestamp::now());
-            let event =
-                NodeEvent { regarding, warning: true, reason: "PortInUse".into(), message, at };
+            let event = NodeEvent {
+                regarding,
+                warning: true,
+                reason: "PortInUse".into(),
+                message,
+                cause: None,
+                at,
+            };
             self.report_queue.put(Report::Event(Box::new(event)));
         }
     }

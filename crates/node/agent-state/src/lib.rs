@@ -2,6 +2,7 @@
 //! the [`Assignments`] that come in, the [`Report`]s that go out, and the node's [`Problems`].
 
 mod assignments;
+mod cause;
 pub mod pod_spec;
 mod problems;
 mod report;
@@ -9,6 +10,7 @@ mod report;
 use std::path::{Path, PathBuf};
 
 pub use assignments::{Assignments, ObjectKey, ObjectMap, is_ready, old_and_new, same_objects};
+pub use cause::{EventCause, StartFailure};
 pub use problems::{ProblemKind, ProblemMap, Problems};
 pub use report::{NodeEvent, Report, ReportError, ReportQueue, Reports, UrgentPod};
 

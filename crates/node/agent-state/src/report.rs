@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use crate::cause::EventCause;
 use crate::problems::{ProblemKind, Problems};
 pub use urgent::UrgentPod;
 
@@ -63,6 +64,7 @@ pub struct NodeEvent {
     pub reason: std::borrow::Cow<'static, str>,
     /// The message.
     pub message: String,
+    pub cause: Option<EventCause>,
     /// The event's time.
     pub at: Timestamp,
 }
@@ -385,6 +387,7 @@ mod tests {
     /// A normal event with this reason.
     fn event(reason: &'static str) -> Report {
         Report::Event(Box::new(NodeEvent {
+            cause: None,
             regarding: ObjectReference::default(),
             warning: false,
             reason: reason.into(),

@@ -21,6 +21,7 @@ mod probe;
 mod ready;
 mod runtime;
 mod shared;
+pub mod start_failure;
 mod usage;
 mod volume;
 

@@ -74,3 +74,58 @@ pub enum Refusal {
     #[error("cannot {action}: {reason}")]
     System { action: String, reason: String },
 }
+
+/// Why a program could not be executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProgramFailure {
+    NotFound,
+    PermissionDenied,
+    Other,
+}
+
+impl ContainerError {
+    /// The program that could not be executed, and why; `None` for other errors.
+    ///
+    /// A shim sends the reason as the C library's text for the error. Shims outlive an upgrade of
+    /// the daemon, and their encoding has no optional fields, so the text is part of the protocol.
+    /// This is the only place that reads it.
+    #[must_use]
+    pub fn program_failure(&self) -> Option<(&str, ProgramFailure)> {
+        let Self::Refused(Refusal::Program { program, reason }) = self else { return None };
+        let failure = if reason.starts_with("No such file or directory") {
+            ProgramFailure::NotFound
+        } else if reason.contains("Permission denied") {
+            ProgramFailure::PermissionDenied
+        } else {
+            ProgramFailure::Other
+        };
+        Some((program, failure))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reasons_of_shims_are_told_apart() {
+        let text = |number| io::Error::from_raw_os_error(number).to_string();
+        for (reason, expected) in [
+            (text(libc::ENOENT), ProgramFailure::NotFound),
+            (text(libc::EACCES), ProgramFailure::PermissionDenied),
+            (
+                format!("cannot enter /srv: {}", text(libc::EACCES)),
+                ProgramFailure::PermissionDenied,
+            ),
+            (format!("cannot enter /srv: {}", text(libc::ENOENT)), ProgramFailure::Other),
+            (text(libc::ENOEXEC), ProgramFailure::Other),
+        ] {
+            let error =
+                ContainerError::from(Refusal::Program { program: "app".to_owned(), reason });
+            assert_eq!(error.program_failure(), Some(("app", expected)), "{error}");
+        }
+
+        let other = ContainerError::from(Refusal::Create(text(libc::EACCES)));
+        assert_eq!(other.program_failure(), None);
+    }
+}

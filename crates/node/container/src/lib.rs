@@ -31,7 +31,7 @@ pub use cgroup::{
     BlockIo, CgroupCapacity, CounterReader, Counters, MemoryUse, Throttling, join_parent_cgroup,
     limit_parent_cgroup,
 };
-pub use error::{ContainerError, Refusal, Result};
+pub use error::{ContainerError, ProgramFailure, Refusal, Result};
 pub use exec::{
     AttachStdin, AttachedStreams, ExecExit, ExecInput, ExecOutput, ExecSession, Resizer, WindowSize,
 };

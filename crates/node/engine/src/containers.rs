@@ -5,6 +5,7 @@ mod applied;
 mod connections;
 mod create;
 mod defaults;
+mod failures;
 mod find;
 mod follow;
 mod found;
@@ -29,6 +30,7 @@ mod wait;
 
 pub use connections::{CONTAINER_MODE, is_default, requested_endpoints};
 pub use create::add;
+pub use failures::exec_failure;
 pub use find::{find, no_such_container, others};
 pub use follow::{follow, wait_for_records};
 pub use found::{FoundContainer, key_of_run, running_key};
@@ -45,7 +47,6 @@ pub use request::{
     ContainerConfig, ContainerRequest, ContainerResources, HostConfig, LogConfigBody, PortBinding,
     RestartBody, decode,
 };
-pub use run_state::exec_failure;
 pub use start::{restart, start};
 pub use stop::{access_error, kill, set_paused, signal_number, stop};
 pub use table::{ContainerTable, DockerContainer};

@@ -248,6 +248,7 @@ impl ContainerViewer {
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let key = ContainerKey { pod: uid, container: local.container.clone() };
         let log = self.agent.as_ref().map(|agent| agent.log_of_run(&key, local.restarts));
+        let failure = self.agent.as_ref().and_then(|agent| agent.start_failure(&key));
         let is_on_host = spec.is_some_and(|spec| spec.host_network == Some(true));
         let mode = if is_on_host { builtin::HOST } else { builtin::BRIDGE };
         let image_id = local.status().map(|status| status.image_id.clone()).unwrap_or_default();
@@ -271,7 +272,7 @@ impl ContainerViewer {
             host,
             command: config.command(),
             labels: config.labels,
-            run: DockerRun::of_status(local.status()),
+            run: DockerRun::of_status(local.status(), failure),
             is_paused: false,
             health: None,
             key: Some(key),

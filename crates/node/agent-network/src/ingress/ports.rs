@@ -119,7 +119,7 @@ impl ProxyPorts {
             if seen_at.elapsed() >= LOOKUP_INTERVAL
                 && let Some(newest) = look_up().await
             {
-                (*program, *seen_at) = (newest, Instant::now());
+                (*program, *seen_at) = (newest.to_string(), Instant::now());
             }
             if seen_at.elapsed() < RESTART_TIME {
                 return Err(program.clone());
@@ -137,8 +137,8 @@ impl ProxyPorts {
         if error.kind() == ErrorKind::AddrInUse
             && let Some(program) = look_up().await
         {
-            self.programs.insert(port, (program.clone(), Instant::now()));
-            return Err(program);
+            self.programs.insert(port, (program.to_string(), Instant::now()));
+            return Err(program.to_string());
         }
         let is_lasting =
             self.failing.entry(port).or_insert_with(Instant::now).elapsed() > RELEASE_TIME;

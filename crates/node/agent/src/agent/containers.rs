@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::StartFailure;
 use pontoon_agent_state::pod_spec::{self, docker_settings, is_docker_container};
 use pontoon_container::{
     AttachStdin, AttachedStreams, ContainerInfo, ContainerUsage, ExecSession, ExecSpec, WindowSize,
@@ -96,6 +97,13 @@ impl ContainerAccess {
             None => !handle.is_finished(),
         };
         !self.0.has_adopted() || self.0.lock().get(uid).is_some_and(has_sandbox)
+    }
+
+    /// The cause of a container's last failed start, if Docker has words for it.
+    #[must_use]
+    pub fn start_failure(&self, key: &ContainerKey) -> Option<StartFailure> {
+        let snapshot = self.0.lock().get(&key.pod)?.snapshot()?;
+        snapshot.containers.get(&key.container)?.start_failure.clone()
     }
 
     /// The result of a container's Docker health check; `None` if the container has no check.

@@ -3,8 +3,8 @@
 use futures::FutureExt;
 use http::{Request, Response, StatusCode};
 use pontoon_container::{
-    AttachedStreams, ContainerError, ExecExit, ExecInput, ExecOutput, ExecSession, ProgramExit,
-    Refusal, Resizer, WindowSize,
+    AttachedStreams, ExecExit, ExecInput, ExecOutput, ExecSession, ProgramExit, ProgramFailure,
+    Resizer, WindowSize,
 };
 use pontoon_streaming::{
     BLOCK_BYTES, ChannelReader, ChannelWriter, CommandClient, CommandHandshake, CommandResult,
@@ -19,9 +19,6 @@ use super::query::NodeApiQuery;
 use super::{Body, refuse, switching_protocols, upgraded};
 use crate::access::{AccessError, AttachedClient};
 use crate::agent::Agent;
-
-/// How the runtime's error for a program that does not exist begins.
-const NO_SUCH_FILE: &str = "No such file or directory";
 
 /// The streams and the exit of the program to which a client is connected.
 struct CommandSession {
@@ -208,8 +205,10 @@ fn exit_status(exit: pontoon_container::Result<ProgramExit>) -> Value {
 /// with kubelet: kubectl then prints the message as an error of the server.
 fn start_failure(error: &AccessError) -> Value {
     let mut status = failure(error);
-    if let AccessError::Runtime(ContainerError::Refused(Refusal::Program { reason, .. })) = error {
-        let code = if reason.starts_with(NO_SUCH_FILE) { "127" } else { "126" };
+    if let AccessError::Runtime(error) = error
+        && let Some((_, cause)) = error.program_failure()
+    {
+        let code = if cause == ProgramFailure::NotFound { "127" } else { "126" };
         status["details"] = json!({"causes": [{"reason": "ExitCode", "message": code}]});
     }
     status
@@ -225,6 +224,8 @@ fn failure(error: &dyn std::fmt::Display) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use pontoon_container::{ContainerError, Refusal};
+
     use super::*;
 
     #[test]

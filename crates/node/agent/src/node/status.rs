@@ -301,7 +301,7 @@ pub(crate) fn condition_events(
             uid: Some(config.node_name.clone()),
             ..ObjectReference::default()
         };
-        Some(NodeEvent { regarding, warning, reason: reason.into(), message, at })
+        Some(NodeEvent { regarding, warning, reason: reason.into(), message, cause: None, at })
     };
     status.conditions.iter().flatten().filter_map(event).collect()
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ContainerPort;
 use pontoon_agent_network::InterfaceNames;
+use pontoon_agent_state::StartFailure;
 use pontoon_backoff::Schedule;
 use pontoon_model::task_runs::REASON_UNHEALTHY;
 use serde::{Deserialize, Serialize};
@@ -106,6 +107,9 @@ pub(crate) struct TrackedContainer {
     /// The number of successive failed starts, for their back-off.
     #[serde(skip)]
     pub start_failures: u32,
+    /// The cause of the last failed start, which the pod's status has only as a message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_failure: Option<StartFailure>,
     /// Whether the startup probe has succeeded, or there is none and the postStart hook has
     /// finished.
     pub started: bool,
@@ -144,6 +148,7 @@ impl Default for TrackedContainer {
             image: ImageState::Unknown,
             image_failures: 0,
             start_failures: 0,
+            start_failure: None,
             started: false,
             ready: false,
             is_unhealthy: false,

@@ -35,7 +35,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use pontoon_agent_network::PodNetworkError;
 use pontoon_agent_state::pod_spec::{PodId, all_containers};
-use pontoon_agent_state::{Assignments, Report};
+use pontoon_agent_state::{Assignments, Report, StartFailure};
 use pontoon_model::volumes::{Sharing, claim_names};
 use pontoon_mounts::host_mounts::remove_tree;
 use tokio::sync::{mpsc, watch};
@@ -94,6 +94,7 @@ pub(crate) struct ContainerSnapshot {
     pub running_id: Option<String>,
     /// The state of Docker's health check in the last run, if the container has one.
     pub health: Option<Arc<ContainerHealth>>,
+    pub start_failure: Option<StartFailure>,
 }
 
 /// The agent's handle of a pod worker. Dropping it aborts the worker, and its containers keep
@@ -465,7 +466,8 @@ impl PodWorker {
             let restarts = container_state.restarts;
             let running_id = container_state.is_running().then(|| container_id(name, restarts));
             let health = self.health.get(name).cloned();
-            (name.clone(), ContainerSnapshot { restarts, running_id, health })
+            let start_failure = container_state.start_failure.clone();
+            (name.clone(), ContainerSnapshot { restarts, running_id, health, start_failure })
         });
         *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Some(PodSnapshot {
             pod: self.pod.clone(),

@@ -16,6 +16,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::found::key_in_pod;
 use super::record::{ContainerRecord, DockerRun, RunPhase, RunPod};
 use super::remove;
 use super::run_state::LOST;
@@ -68,7 +69,7 @@ async fn follow_reports(engine: Engine, agent: Agent) {
         match report {
             Ok(Report::PodStatus { namespace, name, uid, status }) => {
                 if let Some(container) = engine.containers.of_pod(&namespace, &name) {
-                    observe(&engine, &container, &uid, &status);
+                    observe(&engine, &agent, &container, &uid, &status);
                 }
             }
             Ok(Report::PodRemoved { namespace, name, .. }) => {
@@ -153,7 +154,13 @@ fn recover(engine: &Engine, agent: &Agent) -> BTreeSet<String> {
                 grace_seconds(container.read(|record| record.request.config().stop_timeout));
             agent.local_runs().delete(&name, Duration::from_secs(grace.into()));
         }
-        observe(engine, &container, &uid, pod.status.as_ref().unwrap_or(&PodStatus::default()));
+        observe(
+            engine,
+            agent,
+            &container,
+            &uid,
+            pod.status.as_ref().unwrap_or(&PodStatus::default()),
+        );
     }
     // Their containers were removed, unless their records could not be read.
     for name in pods.keys().filter(|_| engine.containers.check_complete().is_ok()) {
@@ -162,12 +169,19 @@ fn recover(engine: &Engine, agent: &Agent) -> BTreeSet<String> {
     lost
 }
 
-fn observe(engine: &Engine, container: &Arc<DockerContainer>, uid: &str, status: &PodStatus) {
+fn observe(
+    engine: &Engine,
+    agent: &Agent,
+    container: &Arc<DockerContainer>,
+    uid: &str,
+    status: &PodStatus,
+) {
+    let failure = agent.containers().start_failure(&key_in_pod(uid));
     update(engine, container, |run| {
         if let Some(pod) = &mut run.pod {
             uid.clone_into(&mut pod.uid);
         }
-        run.observe(status);
+        run.observe(status, failure);
     });
 }
 
@@ -220,7 +234,7 @@ pub(super) fn run_removed(engine: &Engine, container: &Arc<DockerContainer>, pod
             return;
         }
         match run.phase {
-            RunPhase::Starting => run.fail("its pod was deleted before it ran".to_owned()),
+            RunPhase::Starting => run.fail("its pod was deleted before it ran".to_owned(), None),
             RunPhase::Running => run.end(LOST, None),
             RunPhase::Restarting => run.end(run.exit_code, run.finished_at),
             RunPhase::Created | RunPhase::Exited => {}

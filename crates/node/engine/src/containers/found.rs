@@ -40,7 +40,12 @@ impl FoundContainer {
 /// The agent's key for the container of a run; `None` without a pod.
 pub fn key_of_run(run: &DockerRun) -> Option<ContainerKey> {
     let pod = run.pod.as_ref().filter(|pod| !pod.uid.is_empty())?;
-    Some(ContainerKey { pod: pod.uid.clone(), container: OWN_CONTAINER.to_owned() })
+    Some(key_in_pod(&pod.uid))
+}
+
+/// The agent's key for the container of the local pod with this uid.
+pub(super) fn key_in_pod(uid: &str) -> ContainerKey {
+    ContainerKey { pod: uid.to_owned(), container: OWN_CONTAINER.to_owned() }
 }
 
 /// The agent's key for a running container.

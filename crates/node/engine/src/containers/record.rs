@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use pontoon_agent_state::StartFailure;
 use pontoon_docker_types::spec::TaskMount;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,9 @@ pub struct DockerRun {
     pub exit_code: i64,
     /// Why the container could not be started.
     pub error: String,
+    /// The cause of `error`, for the client that waits for the start.
+    #[serde(skip)]
+    pub failure: Option<StartFailure>,
     pub oom_killed: bool,
     pub restarts: u32,
     /// Whether a user stopped the container. Its restart policy then does not start it again,

@@ -2,16 +2,12 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, PodStatus};
-use pontoon_agent_state::NodeEvent;
-use pontoon_docker_types::error::DockerError;
+use pontoon_agent_state::{EventCause, NodeEvent, StartFailure};
 use pontoon_model::task_runs::{REASON_NOT_STARTED, REASON_REJECTED};
 
+use super::failures::exit_code;
 use super::record::{DockerRun, RunPhase};
 
-/// The exit codes of a shell for programs that cannot be executed, and Docker's for other failures.
-const NOT_FOUND: i64 = 127;
-const NOT_EXECUTABLE: i64 = 126;
-const START_FAILED: i64 = 128;
 /// The exit code of a container whose exit was missed: that of SIGKILL.
 pub(super) const LOST: i64 = 137;
 
@@ -28,8 +24,9 @@ const FAILURES: [&str; 6] = [
 const FAILED_STARTS: [&str; 2] = [REASON_REJECTED, REASON_NOT_STARTED];
 
 impl DockerRun {
-    /// Notes the newest status of the run's pod.
-    pub(super) fn observe(&mut self, status: &PodStatus) {
+    /// Notes the newest status of the run's pod. `failure` is the cause of its container's last
+    /// failed start.
+    pub(super) fn observe(&mut self, status: &PodStatus, failure: Option<StartFailure>) {
         let container = status.container_statuses.iter().flatten().next();
         let Some(container) = container.filter(|_| self.is_active()) else { return };
         let has_ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
@@ -44,23 +41,28 @@ impl DockerRun {
         let reason = waiting.and_then(|waiting| waiting.reason.as_deref()).unwrap_or_default();
         if FAILURES.contains(&reason) {
             let message = waiting.and_then(|waiting| waiting.message.clone());
-            return self.fail(message.unwrap_or_else(|| reason.to_owned()));
+            return self.fail(message.unwrap_or_else(|| reason.to_owned()), None);
         }
-        if !self.observe_exit(container, has_ended) && has_ended {
+        if !self.observe_exit(container, has_ended, failure) && has_ended {
             // The pod has failed before its container ran.
-            self.fail(status.message.clone().unwrap_or_default());
+            self.fail(status.message.clone().unwrap_or_default(), None);
         }
     }
 
     /// Notes an exit of the container, if there is one. It may run again.
-    fn observe_exit(&mut self, container: &ContainerStatus, has_ended: bool) -> bool {
+    fn observe_exit(
+        &mut self,
+        container: &ContainerStatus,
+        has_ended: bool,
+        failure: Option<StartFailure>,
+    ) -> bool {
         let terminated = |state: &Option<ContainerState>| state.as_ref()?.terminated.clone();
         let exit = terminated(&container.state);
         let Some(exit) = exit.or_else(|| terminated(&container.last_state)) else { return false };
         let is_failed_start =
             exit.reason.as_deref().is_some_and(|reason| FAILED_STARTS.contains(&reason));
         if is_failed_start {
-            self.fail(exit.message.unwrap_or_default());
+            self.fail(exit.message.unwrap_or_default(), failure);
             return true;
         }
         let time = |time: Option<k8s_openapi::apimachinery::pkg::apis::meta::v1::Time>| {
@@ -79,16 +81,17 @@ impl DockerRun {
     }
 
     /// The current run of a container that `docker run` has not created.
-    pub fn of_status(status: Option<&ContainerStatus>) -> Self {
+    pub fn of_status(status: Option<&ContainerStatus>, failure: Option<StartFailure>) -> Self {
         let mut run = Self { phase: RunPhase::Starting, ..Self::default() };
         if let Some(status) = status {
             let has_ended = status.state.as_ref().is_some_and(|state| state.terminated.is_some());
             let phase = if has_ended { "Succeeded" } else { "Running" }.to_owned();
-            run.observe(&PodStatus {
+            let status = PodStatus {
                 phase: Some(phase),
                 container_statuses: Some(vec![status.clone()]),
                 ..PodStatus::default()
-            });
+            };
+            run.observe(&status, failure);
         }
         run
     }
@@ -100,80 +103,21 @@ impl DockerRun {
             "FailedCreatePodSandBox" | "FailedMount" | "SysctlForbidden" | "Failed"
         );
         if self.phase == RunPhase::Starting && event.warning && is_failure {
-            self.fail(event.message.clone());
+            let failure = match &event.cause {
+                Some(EventCause::StartFailed(failure)) => Some(failure.clone()),
+                _ => None,
+            };
+            self.fail(event.message.clone(), failure);
         }
     }
 
     /// Notes that the run could not begin.
-    pub(super) fn fail(&mut self, why: String) {
-        let code = match failed_program(&why) {
-            Some((_, reason)) if reason.contains("denied") => NOT_EXECUTABLE,
-            Some(_) => NOT_FOUND,
-            None => START_FAILED,
-        };
+    pub(super) fn fail(&mut self, why: String, failure: Option<StartFailure>) {
         let unknown = || "the container could not be started".to_owned();
         self.error = Some(why).filter(|why| !why.is_empty()).unwrap_or_else(unknown);
-        self.end(code, None);
+        self.end(exit_code(failure.as_ref()), None);
+        self.failure = failure;
     }
-}
-
-/// Extracts the program that could not be executed, and the reason, from the runtime's error.
-fn failed_program(error: &str) -> Option<(&str, &str)> {
-    let (_, program) = error.split_once("cannot run \"")?;
-    program.split_once("\": ")
-}
-
-/// Docker's message for a program that could not be executed.
-fn program_error(program: &str, reason: &str) -> String {
-    let reason = match reason {
-        _ if reason.contains("denied") => "permission denied".to_owned(),
-        _ if program.contains('/') => format!("stat {program}: no such file or directory"),
-        _ => "executable file not found in $PATH".to_owned(),
-    };
-    format!("unable to start container process: exec: \"{program}\": {reason}: unknown")
-}
-
-/// The exit code and the message for an exec that could not start, from the runtime's error.
-pub fn exec_failure(error: &str) -> (i64, String) {
-    let (code, why) = match failed_program(error) {
-        Some((program, reason)) => {
-            let code = if reason.contains("denied") { NOT_EXECUTABLE } else { NOT_FOUND };
-            (code, program_error(program, reason))
-        }
-        None => (NOT_EXECUTABLE, error.to_owned()),
-    };
-    (code, format!("OCI runtime exec failed: exec failed: {why}"))
-}
-
-/// The error for the client that has started the container. `docker run` derives its exit code from
-/// Docker's messages.
-pub(super) fn start_error(id: &str, name: &str, why: &str) -> DockerError {
-    if let Some((program, reason)) = failed_program(why) {
-        let why = program_error(program, reason);
-        return DockerError::bad_request(format!(
-            "failed to create shim task: OCI runtime create failed: runc create failed: {why}"
-        ));
-    }
-    let port = why.split_once("host port ").and_then(|(_, rest)| rest.split_once('/'));
-    if let Some((port, rest)) = port {
-        if port.starts_with('[') {
-            let why = rest.split_once(": ").map_or(rest, |(_, why)| why);
-            return DockerError::internal(format!(
-                "driver failed programming external connectivity on endpoint {name} ({id}): Bind for {port} failed: {why}"
-            ));
-        }
-        let by = rest.split_once("in use by ").map_or("another program", |(_, program)| program);
-        return DockerError::internal(format!(
-            "driver failed programming external connectivity on endpoint {name} ({id}): Bind for 0.0.0.0:{port} failed: port is already allocated by {by}"
-        ));
-    }
-    if let Some((_, user)) = why.split_once("no user or group ") {
-        let user = user.split('"').nth(1).unwrap_or_default();
-        return DockerError::internal(format!(
-            "unable to find user {user}: no matching entries in passwd file"
-        ));
-    }
-    DockerError::internal(why)
 }
 
 #[cfg(test)]
@@ -181,9 +125,14 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::containers::failures::start_error;
 
     /// A starting run after the pod has reported these phases and states of its container.
     fn run(statuses: &[(&str, Value)]) -> DockerRun {
+        run_with(statuses, None)
+    }
+
+    fn run_with(statuses: &[(&str, Value)], failure: Option<&StartFailure>) -> DockerRun {
         let mut run = DockerRun { phase: RunPhase::Starting, ..DockerRun::default() };
         for (phase, state) in statuses {
             let container = json!({
@@ -191,7 +140,7 @@ mod tests {
                 "state": state,
             });
             let status = json!({"phase": phase, "containerStatuses": [container]});
-            run.observe(&serde_json::from_value(status).unwrap());
+            run.observe(&serde_json::from_value(status).unwrap(), failure.cloned());
         }
         run
     }
@@ -221,18 +170,39 @@ mod tests {
 
     #[test]
     fn programs_that_cannot_run_have_the_exit_codes_of_a_shell() {
-        for (message, code, text) in [
-            (r#"cannot run "nosuch": No such file"#, 127, "\"nosuch\": executable file not found"),
-            (r#"cannot run "/x": No such file"#, 127, "exec: \"/x\": stat /x: no such file"),
-            (r#"cannot run "/etc": Permission denied"#, 126, "exec: \"/etc\": permission denied"),
-            (r#"no user or group "me" in the image"#, 128, "unable to find user me:"),
-            ("host port 80/tcp is in use by nginx (process 7)", 128, "port is already allocated"),
-            ("something else", 128, "something else"),
+        use StartFailure::{NoSuchUser, PortInUse, PortNotOpened, ProgramDenied, ProgramNotFound};
+
+        let in_use = PortInUse { port: 80, holder: "nginx (process 7)".to_owned() };
+        let on_ipv6 = PortNotOpened { address: "[::1]:80".parse().unwrap(), reason: "no".into() };
+        for (failure, code, text) in [
+            (Some(ProgramNotFound("nosuch".into())), 127, "\"nosuch\": executable file not found"),
+            (Some(ProgramNotFound("/x".into())), 127, "exec: \"/x\": stat /x: no such file"),
+            (Some(ProgramDenied("/etc".into())), 126, "exec: \"/etc\": permission denied"),
+            (Some(NoSuchUser("me".into())), 128, "unable to find user me:"),
+            (Some(in_use), 128, "0.0.0.0:80 failed: port is already allocated by nginx"),
+            (Some(on_ipv6), 128, "Bind for [::1]:80 failed: no"),
+            (None, 128, "Permission denied"),
         ] {
-            let failed = run(&[("Failed", exited(128, "StartError", message))]);
-            assert_eq!((failed.phase, failed.exit_code), (RunPhase::Created, code), "{message}");
-            let error = start_error("id", "web", &failed.error);
-            assert!(error.message.contains(text), "{}", error.message);
+            // The message decides nothing.
+            let message = r#"cannot run "other": Permission denied"#;
+            let status = ("Failed", exited(128, "StartError", message));
+            let by_status = run_with(&[status], failure.as_ref());
+
+            let mut by_event = run(&[]);
+            by_event.observe_event(&NodeEvent {
+                regarding: Default::default(),
+                warning: true,
+                reason: "Failed".into(),
+                message: message.to_owned(),
+                cause: failure.map(EventCause::StartFailed),
+                at: Timestamp::UNIX_EPOCH,
+            });
+
+            for failed in [by_status, by_event] {
+                assert_eq!((failed.phase, failed.exit_code), (RunPhase::Created, code), "{text}");
+                let error = start_error("id", "web", &failed);
+                assert!(error.message.contains(text), "{}", error.message);
+            }
         }
     }
 }

@@ -8,13 +8,13 @@ use pontoon_container::WindowSize;
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
 
 use super::connections::Connections;
+use super::failures::{endpoint_error, start_error};
 use super::find::no_such_container;
 use super::follow::update;
 use super::found::{FoundContainer, key_of_run};
 use super::mirror::mirror_of;
 use super::pod::next_pod;
 use super::record::{DockerRun, RunPhase, RunPod};
-use super::run_state::start_error;
 use super::stop::{stop_other, stop_run};
 use super::table::DockerContainer;
 use crate::engine::Engine;
@@ -44,7 +44,7 @@ async fn start_locked(engine: &Engine, container: &Arc<DockerContainer>) -> Dock
         && container.read(|record| record.run.exit_count) == exit_count
     {
         // The agent has not reported it. `docker run --rm` waits until the container is removed.
-        update(engine, container, |run| run.fail(error.message.clone()));
+        update(engine, container, |run| run.fail(error.message.clone(), None));
     }
     begun.map(|()| true)
 }
@@ -133,7 +133,7 @@ async fn begin(engine: &Engine, container: &Arc<DockerContainer>) -> DockerResul
     if let Err(error) = wait_for_removal(&agent, &run_pod.name).await {
         tracing::warn!(container = id, %error, "a run that could not start is still on the node");
     }
-    Err(start_error(id, &record.name, &run.error))
+    Err(start_error(id, &record.name, &run))
 }
 
 /// Waits until the pod of an earlier run is removed, and has released its files, ports and
@@ -154,10 +154,7 @@ fn with_endpoint(id: &str, name: &str, error: DockerError) -> DockerError {
     if error.reason != Some(ErrorReason::PortAllocated) {
         return error;
     }
-    let message = error.message;
-    DockerError::internal(format!(
-        "driver failed programming external connectivity on endpoint {name} ({id}): {message}"
-    ))
+    endpoint_error(id, name, &error.message)
 }
 
 /// Waits until the pod of the last run is removed: the next run uses the same files.

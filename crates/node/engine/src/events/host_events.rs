@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodStatus};
 use pontoon_agent::Agent;
-use pontoon_agent_state::{NodeEvent, Report};
+use pontoon_agent_state::{EventCause, NodeEvent, Report};
 use pontoon_docker_types::events::DockerEvent;
 use pontoon_docker_types::local::{self, LocalContainer, is_docker_container};
 use pontoon_model::task_runs::{REASON_NOT_STARTED, REASON_REJECTED};
@@ -57,10 +57,7 @@ impl ContainerEvents {
                 let container = observer.running(event).filter(|one| !is_stopped_by_user(one));
                 container.and_then(|container| observer.killed(container)).into_iter().collect()
             }
-            Report::Event(event) => {
-                let health = observer.health_changed(event);
-                health.or_else(|| pulled(&event.message)).into_iter().collect()
-            }
+            Report::Event(event) => observer.translate(event).into_iter().collect(),
             _ => Vec::new(),
         };
         found.into_iter().for_each(|event| engine.events.record(event));
@@ -73,13 +70,6 @@ impl ContainerEvents {
             self.engine.events.record(event);
         }
     }
-}
-
-/// The event for an image that the agent has pulled, from the message of its Kubernetes event.
-fn pulled(message: &str) -> Option<DockerEvent> {
-    let (image, _) = message.strip_prefix("Successfully pulled image \"")?.split_once('"')?;
-    let attributes = BTreeMap::from([("name".to_owned(), without_tag(image).to_owned())]);
-    Some(DockerEvent::local("image", "pull", image, attributes))
 }
 
 /// The last known state of this node's containers, with which new statuses are compared.
@@ -162,17 +152,23 @@ impl ContainerObserver {
         others.map(|container| event(container, "destroy", &[])).collect()
     }
 
-    /// The event for a container whose health has changed, from its Kubernetes event. That also
+    /// Docker's event for a pulled image, or for a change of a container's health. The latter also
     /// exists for health checks that are defined in images.
-    fn health_changed(&self, report: &NodeEvent) -> Option<DockerEvent> {
-        let pod = self.pods.get(report.regarding.uid.as_ref()?)?;
-        let message = report.message.strip_prefix("Container ")?;
-        pod.containers.iter().find_map(|container| {
-            let health =
-                message.strip_prefix(container.container.as_str())?.strip_prefix(" is ")?;
-            let is_health = ["healthy", "unhealthy"].contains(&health);
-            is_health.then(|| event(container, &format!("health_status: {health}"), &[]))
-        })
+    fn translate(&self, report: &NodeEvent) -> Option<DockerEvent> {
+        match report.cause.as_ref()? {
+            EventCause::ImagePulled(image) => {
+                let attributes = [("name".to_owned(), without_tag(image).to_owned())];
+                Some(DockerEvent::local("image", "pull", image, attributes.into()))
+            }
+            EventCause::HealthChanged { container, is_healthy } => {
+                let pod = self.pods.get(report.regarding.uid.as_ref()?)?;
+                let container =
+                    pod.containers.iter().find(|known| known.container == *container)?;
+                let health = if *is_healthy { "healthy" } else { "unhealthy" };
+                Some(event(container, &format!("health_status: {health}"), &[]))
+            }
+            EventCause::StartFailed(_) => None,
+        }
     }
 
     /// The running container that a Kubernetes event is about.
@@ -318,12 +314,23 @@ mod tests {
 
     #[test]
     fn pulled_images_are_told_as_docker_does() {
-        let event = pulled("Successfully pulled image \"r:5000/web:1\" in 12ms").unwrap();
+        let pulled = |cause| {
+            ContainerObserver::default().translate(&NodeEvent {
+                regarding: ObjectReference::default(),
+                warning: false,
+                reason: "Pulled".into(),
+                message: String::new(),
+                cause,
+                at: Timestamp::UNIX_EPOCH,
+            })
+        };
+
+        let event = pulled(Some(EventCause::ImagePulled("r:5000/web:1".to_owned()))).unwrap();
         assert_eq!(
             (&*event.actor.id, &*event.actor.attributes["name"]),
             ("r:5000/web:1", "r:5000/web")
         );
-        assert_eq!(pulled("Container image \"web\" already present on machine"), None);
+        assert_eq!(pulled(None), None, "the image was present");
     }
 
     #[test]
@@ -365,21 +372,25 @@ mod tests {
         let mut observer = ContainerObserver::default();
         let running = json!({"running": {"startedAt": "2024-01-01T00:00:00Z"}});
         observer.observe(pod(0, &running, &json!({})));
-        for (message, expected) in [
-            ("Container a is healthy", Some("health_status: healthy")),
-            ("Container a is unhealthy", Some("health_status: unhealthy")),
-            ("Container a is unhealthy, will be stopped", None),
-            ("Container b is healthy", None),
+        let changed = |container: &str, is_healthy| {
+            Some(EventCause::HealthChanged { container: container.to_owned(), is_healthy })
+        };
+        for (cause, expected) in [
+            (changed("a", true), Some("health_status: healthy")),
+            (changed("a", false), Some("health_status: unhealthy")),
+            (None, None),
+            (changed("b", true), None),
         ] {
             let report = NodeEvent {
                 regarding: ObjectReference { uid: Some(UID.to_owned()), ..Default::default() },
                 warning: false,
                 reason: "HealthStatus".into(),
-                message: message.to_owned(),
+                message: "Container a is healthy".to_owned(),
+                cause,
                 at: Timestamp::UNIX_EPOCH,
             };
-            let event = observer.health_changed(&report);
-            assert_eq!(event.as_ref().map(|event| event.action.as_str()), expected, "{message}");
+            let event = observer.translate(&report);
+            assert_eq!(event.as_ref().map(|event| event.action.as_str()), expected, "{report:?}");
         }
     }
 }

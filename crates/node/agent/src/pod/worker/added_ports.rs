@@ -48,9 +48,9 @@ impl PodWorker {
         let (mut added, mut reserved) = (Vec::new(), Vec::new());
         for target in settings.any_host_ports.into_iter().take(CHOSEN_MAX) {
             let protocol = protocol(Some(&target.protocol));
-            let (socket, number) = self.free_port(protocol).map_err(|error| {
-                PodNetworkError::PortInUse(format!("for {} cannot be chosen: {error}", target.port))
-            })?;
+            let (socket, number) = self
+                .free_port(protocol)
+                .map_err(|source| PodNetworkError::NoFreePort { target: target.port, source })?;
             reserved.push(socket);
             added.push(ContainerPort {
                 container_port: target.port.into(),
@@ -136,7 +136,7 @@ impl PodWorker {
 
         for port in required {
             let opened = open_when_free(port, Relay::open(port)).await;
-            opened.map_err(|error| PodNetworkError::PortInUse(failure(port, &error)))?;
+            opened.map_err(|source| not_opened(port, source))?;
         }
         Ok(())
     }
@@ -160,7 +160,9 @@ impl PodWorker {
             match open_when_free(port, first_attempt).await {
                 Ok(relay) => relay.run(filter).await,
                 // The pod worker may have ended already.
-                Err(error) => drop(pod_events.send(PodEvent::NotRelayed(failure(port, &error)))),
+                Err(error) => {
+                    drop(pod_events.send(PodEvent::NotRelayed(not_opened(port, error).to_string())))
+                }
             }
         };
         AbortOnDropHandle::new(tokio::spawn(relaying.boxed()))
@@ -217,8 +219,8 @@ async fn open_when_free(port: RelayedPort, mut attempt: io::Result<Relay>) -> io
     attempt
 }
 
-fn failure(port: RelayedPort, error: &io::Error) -> String {
-    format!("{}/{} cannot be opened: {error}", port.address, port.protocol)
+fn not_opened(port: RelayedPort, source: io::Error) -> PodNetworkError {
+    PodNetworkError::PortNotOpened { address: port.address, protocol: port.protocol, source }
 }
 
 fn stated_ports(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {

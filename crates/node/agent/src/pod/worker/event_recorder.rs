@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ObjectReference;
 use pontoon_agent_state::pod_spec::{ephemeral_containers, init_containers, is_docker_container};
-use pontoon_agent_state::{NodeEvent, Report};
+use pontoon_agent_state::{EventCause, NodeEvent, Report};
 
 use super::PodWorker;
 
@@ -48,7 +48,7 @@ impl PodWorker {
         message: String,
     ) {
         let no_container = None;
-        self.record(no_container, event_type, reason.into(), message);
+        self.record(no_container, (event_type, reason), message, None);
     }
 
     /// Records an event about one of the pod's containers.
@@ -59,6 +59,11 @@ impl PodWorker {
         reason: &'static str,
         message: String,
     ) {
+        self.record(Some(name), (event_type, reason), message, None);
+    }
+
+    /// The field of a container in the pod, such as `spec.containers{web}`.
+    fn field_path(&self, name: &str) -> String {
         let list = if init_containers(&self.pod).iter().any(|c| c.name == name) {
             "initContainers"
         } else if ephemeral_containers(&self.pod).iter().any(|c| c.name == name) {
@@ -66,18 +71,18 @@ impl PodWorker {
         } else {
             "containers"
         };
-        self.record(Some(format!("spec.{list}{{{name}}}")), event_type, reason.into(), message);
+        format!("spec.{list}{{{name}}}")
     }
 
-    /// `field_path` is the container's field in the pod, such as `spec.containers{web}`; `None` for
-    /// an event about the pod as a whole.
-    fn record(
+    /// Records an event about a container or, without one, about the pod as a whole.
+    pub(super) fn record(
         &mut self,
-        field_path: Option<String>,
-        event_type: PodEventType,
-        reason: Cow<'static, str>,
+        container: Option<&str>,
+        (event_type, reason): (PodEventType, impl Into<Cow<'static, str>>),
         message: String,
+        cause: Option<EventCause>,
     ) {
+        let reason = reason.into();
         let now = self.shared.now();
         let warning = event_type == PodEventType::Warning;
         // Normal events, such as those of a restarted container, are always recorded.
@@ -91,9 +96,9 @@ impl PodWorker {
             name: Some(self.id.name.clone()),
             uid: Some(self.id.uid.clone()),
             resource_version: self.pod.metadata.resource_version.clone(),
-            field_path,
+            field_path: container.map(|name| self.field_path(name)),
         };
-        let event = NodeEvent { regarding, warning, reason, message, at: now };
+        let event = NodeEvent { regarding, warning, reason, message, cause, at: now };
         self.report(Report::Event(Box::new(event)));
     }
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
+use pontoon_agent_state::EventCause;
 use pontoon_agent_state::pod_spec::docker_settings;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 use tokio_util::task::AbortOnDropHandle;
@@ -62,7 +63,10 @@ impl PodWorker {
             return;
         }
         let message = format!("Container {name} is {}", status.name());
-        self.record_container_event(&name, PodEventType::Normal, "HealthStatus", message);
+        let is_healthy = status == HealthStatus::Healthy;
+        let cause = (is_healthy || status == HealthStatus::Unhealthy)
+            .then(|| EventCause::HealthChanged { container: name.clone(), is_healthy });
+        self.record(Some(&name), (PodEventType::Normal, "HealthStatus"), message, cause);
         let labels = self.pod.metadata.labels.as_ref();
         let is_task = labels.is_some_and(|labels| labels.contains_key(LABEL_DOCKER_SERVICE));
         let container_state = self.state.container_mut(&name);

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ImageVolumeSource;
+use pontoon_agent_state::EventCause;
 use pontoon_agent_state::pod_spec::spec;
 use pontoon_container::mount_image;
 
@@ -75,7 +76,8 @@ impl PodWorker {
                     true => format!("Successfully pulled image \"{image}\""),
                     false => format!("Image \"{image}\" already present on machine"),
                 };
-                self.record_event(PodEventType::Normal, "Pulled", message);
+                let cause = ensured.fetched.then(|| EventCause::ImagePulled(image.to_owned()));
+                self.record(None, (PodEventType::Normal, "Pulled"), message, cause);
                 if let Some(why) = &ensured.stale {
                     let message = format!(
                         "Using the local image \"{image}\", because a newer one was not pulled: {why}"

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use jiff::Timestamp;
+use pontoon_agent_state::EventCause;
 use pontoon_agent_state::pod_spec::{all_containers, find_container, grace_seconds};
 use pontoon_container::ProgramExit;
 use pontoon_image::Keychain;
@@ -85,8 +86,8 @@ impl PodWorker {
             PodEvent::Exited { container_id, exit } => self.handle_exit(&container_id, &exit),
             PodEvent::SandboxDied => self.sandbox_died().await,
             PodEvent::NotRelayed(why) => {
-                warn!("host port {why}");
-                self.record_event(PodEventType::Warning, "PortInUse", format!("host port {why}"));
+                warn!("{why}");
+                self.record_event(PodEventType::Warning, "PortInUse", why);
             }
             PodEvent::Resync => self.resync().await,
             PodEvent::Pulled { container, took, result } => self.pulled(&container, took, result),
@@ -287,7 +288,8 @@ impl PodWorker {
                 } else {
                     format!("Container image \"{image}\" already present on machine")
                 };
-                self.record_container_event(name, PodEventType::Normal, "Pulled", message);
+                let cause = ensured.fetched.then(|| EventCause::ImagePulled(image.clone()));
+                self.record(Some(name), (PodEventType::Normal, "Pulled"), message, cause);
                 if let Some(why) = ensured.stale {
                     let message = format!(
                         "Using the local image \"{image}\", because a newer one was not pulled: {why}"

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
-use pontoon_agent_network::{PodNetworkError, PodPort};
+use pontoon_agent_network::{PodNetworkError, PodPort, PortConflict};
 use pontoon_agent_state::pod_spec::{
     docker_settings, hostname, is_docker_container, spec, uses_host_network,
 };
-use pontoon_agent_state::{Assignments, lease_file};
+use pontoon_agent_state::{Assignments, EventCause, lease_file};
 use pontoon_backoff::Schedule;
 use pontoon_container::SandboxSpec;
 use pontoon_model::docker::docker_name;
@@ -30,6 +30,7 @@ use crate::kept::ContainerDirectory;
 use crate::pod::plan::is_terminal;
 use crate::pod::state::{SandboxState, after};
 use crate::pod::sysctls::sysctls;
+use crate::start_failure;
 use crate::volume::disk_check::{self, DiskCheck};
 use crate::volume::nfs::NfsMount;
 use crate::volume::sandbox_mounts::{TmpfsMount, mount_in};
@@ -104,7 +105,16 @@ impl PodWorker {
             "FailedMount" => error.to_string(),
             _ => format!("Failed to create pod sandbox: {error}"),
         };
-        self.record_event(PodEventType::Warning, reason, message);
+        let cause = match &error {
+            SandboxError::Network(error) => start_failure::of_network(error),
+            _ => None,
+        };
+        self.record(
+            None,
+            (PodEventType::Warning, reason),
+            message,
+            cause.map(EventCause::StartFailed),
+        );
         self.drop_sandbox().await;
         let next_attempt = self.delay_sandbox();
         let rejection = error.rejection().filter(|_| docker_settings(&self.pod).is_some());
@@ -377,7 +387,13 @@ impl PodWorker {
             let meta = &service.metadata;
             let name = meta.name.as_deref().unwrap_or_default();
             let name = docker_name(name, meta.annotations.as_ref());
-            Some(format!("{}/{} is in use by the service {name}", port.host_port, port.protocol))
+            let holder = format!("the service {name}");
+            Some(PortConflict {
+                port: port.host_port,
+                protocol: port.protocol,
+                address: None,
+                holder,
+            })
         });
         taken.map_or(Ok(()), |taken| Err(PodNetworkError::PortInUse(taken)))
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pontoon_agent_state::EventCause;
 use pontoon_agent_state::pod_spec::{containers, docker_settings};
 use pontoon_backoff::Schedule;
 use pontoon_container::{ContainerError, MountKind, Refusal};
@@ -23,6 +24,7 @@ use crate::pod::record::container_id;
 use crate::pod::restart::{RestartPolicy, restart_policy};
 use crate::pod::state::{ContainerExit, ContainerRun, ImageState, SandboxState, Wait, after};
 use crate::runtime::SandboxHandle;
+use crate::start_failure;
 use crate::volume::VolumeError;
 use crate::volume::sandbox_mounts::mount_in;
 
@@ -232,12 +234,21 @@ impl PodWorker {
 
     fn start_failed(&mut self, name: &str, error: &ContainerStartError) {
         let message = error.to_string();
-        self.record_container_event(
-            name,
-            PodEventType::Warning,
-            "Failed",
+        let failure = match error {
+            ContainerStartError::Create(error) | ContainerStartError::Program(error) => {
+                start_failure::of_runtime(error)
+            }
+            _ => None,
+        };
+        self.state.container_mut(name).start_failure.clone_from(&failure);
+        let cause = failure.map(EventCause::StartFailed);
+        self.record(
+            Some(name),
+            (PodEventType::Warning, "Failed"),
             format!("Error: {message}"),
+            cause,
         );
+
         let now = self.shared.now();
         if let ContainerStartError::Program(_) = error {
             return self.record_failed_start(name, error.reason(), message);
