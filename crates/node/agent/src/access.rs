@@ -10,6 +10,7 @@ use futures::Stream;
 use pontoon_agent_state::pod_spec::find_container;
 use pontoon_container::{AttachStdin, AttachedStreams, ExecSession, ExecSpec};
 use pontoon_logs::{LogOptions, read_log};
+use pontoon_mounts::PodDirs;
 use thiserror::Error;
 
 use crate::agent::Agent;
@@ -17,7 +18,6 @@ use crate::kept;
 use crate::pod::record::PodRecord;
 use crate::pod::worker::{ContainerSnapshot, PodSnapshot};
 use crate::runtime::SandboxHandle;
-use crate::volume::PodDirs;
 
 /// Why a pod's logs cannot be read, or a command cannot run in it.
 #[derive(Debug, Error)]

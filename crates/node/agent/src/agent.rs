@@ -27,6 +27,7 @@ use pontoon_agent_state::{
 };
 use pontoon_container::{RuntimeEvent, SandboxRuntime, host};
 use pontoon_image::ImageStore;
+use pontoon_mounts::VolumeManager;
 use pontoon_mounts::host_mounts::remove_tree;
 use pontoon_network::Network;
 use thiserror::Error;
@@ -91,6 +92,7 @@ struct AgentInner {
     runtime: SandboxRuntime,
     images: Arc<NodeImages>,
     networking: Networking,
+    volumes: VolumeManager,
     /// The local pods, until they are removed from the node.
     local: watch::Sender<ObjectMap<Pod>>,
     reports: Arc<dyn Reports>,
@@ -137,6 +139,8 @@ impl Agent {
             problems.clone(),
             report_queue.clone(),
         )?;
+        let volumes =
+            VolumeManager::new(&config.data_dir, &config.run_dir, config.resolver.clone());
         let images = Arc::new(NodeImages { store: images, source });
         Ok(Self {
             inner: Arc::new(AgentInner {
@@ -144,6 +148,7 @@ impl Agent {
                 runtime,
                 images,
                 networking,
+                volumes,
                 local: watch::Sender::default(),
                 reports,
                 report_queue,
@@ -266,6 +271,7 @@ impl Agent {
             report_queue: inner.report_queue.clone(),
             assignments,
             pod_ports: network_run.pod_ports(),
+            volumes: inner.volumes.clone(),
             probe_counts: inner.probe_counts.clone(),
             ledger: watch::Sender::default(),
             waiting_clients: inner.waiting_clients.clone(),

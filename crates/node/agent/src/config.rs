@@ -7,8 +7,8 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_network::NetworkConfig;
 use pontoon_container::json_log::LogAttributes;
+use pontoon_mounts::HostResolver;
 
-use crate::volume::nfs::HostResolver;
 use crate::volume::tokens::TokenSource;
 
 /// A run of one of Docker's containers, as far as the attributes in its log depend on it.

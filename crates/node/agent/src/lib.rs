@@ -44,5 +44,4 @@ pub use node::facts::{Facts, boot_id};
 pub use pod::relay::has_ipv6;
 pub use probe::health::{ContainerHealth, HealthResult, HealthStatus};
 pub use usage::network::{Interface, Traffic, interfaces};
-pub use volume::nfs::HostResolver;
 pub use volume::tokens::TokenSource;

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_network::{PodMembership, PodNetwork, PodPort, PodPorts, resolv_conf};
 use pontoon_agent_state::{Assignments, ReportQueue};
+use pontoon_mounts::VolumeManager;
 use tokio::sync::watch;
 
 use crate::config::AgentConfig;
@@ -31,6 +32,7 @@ pub(crate) struct WorkerContext {
     pub pod_network: Arc<dyn PodNetwork>,
     /// The additional networks of pods.
     pub networks: Arc<dyn PodMembership>,
+    pub volumes: VolumeManager,
     pub report_queue: Arc<ReportQueue>,
     pub assignments: watch::Receiver<Arc<Assignments>>,
     /// Workers publish their pods' host ports here, for the service table.

@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 
 use pontoon_container::MountPropagation;
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
 
@@ -59,24 +60,53 @@ fn unescape(text: &str) -> PathBuf {
 }
 
 /// Deletes a directory tree as [`pontoon_files::remove_tree`] does, but first unmounts what is
-/// mounted in it: that data belongs to others.
+/// mounted in it: that data belongs to others. If a mount stays, nothing is deleted.
 pub fn remove_tree(directory: &Path) -> io::Result<()> {
     // The kernel lists mounts by their real paths. The directory itself may be a link.
     let (Some(parent), Some(name)) = (directory.parent(), directory.file_name()) else {
         return Err(io::ErrorKind::InvalidInput.into());
     };
     let real = fs::canonicalize(parent)?.join(name);
-    below(&real)?.iter().try_for_each(|mounted| unmount_at(mounted))?;
+
+    unmount_below(&real)?;
     pontoon_files::remove_tree(directory)
 }
 
+/// Unmounts everything in a directory, which is given by its real path.
+pub(crate) fn unmount_below(directory: &Path) -> io::Result<()> {
+    let mounts = below(directory)?;
+    if mounts.is_empty() {
+        return Ok(());
+    }
+
+    mounts.iter().try_for_each(|mounted| unmount_at(mounted))?;
+    // For a locked mount, the kernel returns the same error as for one that is gone.
+    check_unmounted(directory)
+}
+
+/// Fails if something is mounted in a directory. The kernel also lists mounts that another one
+/// hides, but no path leads to those.
+fn check_unmounted(directory: &Path) -> io::Result<()> {
+    let is_reachable = |path: &PathBuf| {
+        let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::STATX_DONT_SYNC;
+        match statx(CWD, path, flags, StatxFlags::empty()) {
+            Ok(found) => found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT),
+            Err(error) => !matches!(error, Errno::NOENT | Errno::NOTDIR),
+        }
+    };
+    match below(directory)?.into_iter().find(is_reachable) {
+        Some(path) => Err(io::Error::other(format!("{} is still mounted", path.display()))),
+        None => Ok(()),
+    }
+}
+
 /// The mount points in a directory, newest first. The directory is given by its real path.
-pub fn below(directory: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mounts = HostMount::all()?.into_iter().rev().map(|mount| mount.path);
     Ok(mounts.filter(|path| path.starts_with(directory)).collect())
 }
 
-pub fn unmount_at(path: &Path) -> io::Result<()> {
+pub(crate) fn unmount_at(path: &Path) -> io::Result<()> {
     match unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
         // It was unmounted together with another one.
         Ok(()) | Err(Errno::INVAL | Errno::NOENT) => Ok(()),
@@ -107,6 +137,27 @@ pub fn check_propagation(source: &Path, propagation: MountPropagation) -> io::Re
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn mounted_data_is_noticed_and_never_deleted() {
+        if !pontoon_test_support::is_root() {
+            return;
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let root = fs::canonicalize(dir.path()).unwrap();
+        let (data, pod, mounted) = (root.join("data"), root.join("pod"), root.join("pod/a/b"));
+        fs::create_dir(&data).unwrap();
+        fs::write(data.join("file"), "kept").unwrap();
+        fs::create_dir_all(&mounted).unwrap();
+        check_unmounted(&pod).unwrap();
+
+        rustix::mount::mount_bind(&data, &mounted).unwrap();
+        let refused = check_unmounted(&pod);
+        remove_tree(&pod).unwrap();
+
+        assert!(refused.unwrap_err().to_string().ends_with("pod/a/b is still mounted"));
+        assert!(!pod.exists() && data.join("file").exists());
+    }
 
     #[test]
     fn mounts_are_parsed() {

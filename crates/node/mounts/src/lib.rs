@@ -1,11 +1,49 @@
-//! The volumes of the pods on a node: their directories and mounts.
+//! The volumes of the pods on a node: the kubelet's volume manager, and the drivers behind it.
+//!
+//! The agent resolves a pod's volumes into a [`PodVolumeSpec`], which refers to no other object of
+//! the cluster. [`PodVolumes`] sets these volumes up, finds them again after a restart of the
+//! daemon, and tears them down. For data that outlives the pod it calls a driver of the node's
+//! [`VolumeManager`].
 
+mod anonymous;
+mod atomic_writer;
+mod dirs;
+mod disk_check;
 pub mod disk_usage;
+mod docker;
+mod driver;
+mod ephemeral;
+mod error;
 pub mod fill;
+pub mod hidden_files;
 pub mod host_mounts;
+mod host_path;
+mod links;
+mod manager;
+mod mount_options;
 mod named;
-pub mod ownership;
+mod ownership;
+mod pod_volumes;
+mod prepared;
+mod provisioned;
+mod sandbox_mounts;
+mod spec;
 mod sub_path;
 
+pub use atomic_writer::in_current_version;
+pub use dirs::PodDirs;
+pub use disk_check::DISK_TIMEOUT;
+pub use driver::nfs::HostResolver;
+pub use error::{Cause, VolumeError};
+pub use links::users;
+pub use manager::VolumeManager;
 pub use named::{NamedVolume, NamedVolumes};
+pub use pod_volumes::{PodVolumes, RenderFiles};
+pub use prepared::{Medium, PreparedVolume};
+pub use provisioned::{VolumeStore, volumes_dir};
+pub use sandbox_mounts::bind_sub_paths;
+pub use spec::{
+    FilesSpec, LocalVolume, MEMORY_MODE, NfsShare, PodVolumeSpec, Storage, Tmpfs, VolumeFile,
+    VolumeFiles, VolumeSource, VolumeSpec,
+};
 pub use sub_path::SubPath;

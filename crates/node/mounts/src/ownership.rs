@@ -34,7 +34,7 @@ impl UnchangedFiles {
 
 /// Makes everything in the directory readable and writable for the group, as far as the disk allows
 /// that. With `only_if_needed`, nothing is done if the directory itself is that already. Blocking.
-pub fn set_group(path: &Path, group: u32, only_if_needed: bool) -> io::Result<()> {
+pub(crate) fn set_group(path: &Path, group: u32, only_if_needed: bool) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let directory = rustix::fs::open(path, flags, Mode::empty())?;
     let stat = rustix::fs::fstat(&directory)?;

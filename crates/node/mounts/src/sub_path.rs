@@ -47,7 +47,7 @@ impl SubPath {
     }
 
     /// Bind-mounts it in the calling thread's mount namespace.
-    pub fn bind(&self) -> io::Result<()> {
+    pub(crate) fn bind(&self) -> io::Result<()> {
         let source = open_below(&self.volume, &self.path, self.upgraded)?;
         if let Some(parent) = self.target.parent() {
             fs::create_dir_all(parent)?;

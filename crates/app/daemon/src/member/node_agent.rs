@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use pontoon_agent::{Agent, AgentConfig, HostResolver, RemovalScope, TokenSource};
+use pontoon_agent::{Agent, AgentConfig, RemovalScope, TokenSource};
 use pontoon_agent_state::{Report, ReportError, Reports};
 use pontoon_cluster::address;
 use pontoon_cluster::membership::Membership;
@@ -15,6 +15,7 @@ use pontoon_container::{RuntimeConfig, SandboxRuntime};
 use pontoon_dial::resolver::addresses;
 use pontoon_discovery::dns::OtherDomain;
 use pontoon_distribution::{Images, shared};
+use pontoon_mounts::HostResolver;
 use pontoon_network::Network;
 
 /// The prefix of the names of the network devices and nftables tables that the node creates.

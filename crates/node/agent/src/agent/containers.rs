@@ -11,6 +11,8 @@ use pontoon_container::{
     AttachStdin, AttachedStreams, ContainerInfo, ContainerUsage, ExecSession, ExecSpec, WindowSize,
 };
 use pontoon_model::task_id::container_id;
+use pontoon_mounts::PodDirs;
+use pontoon_mounts::users;
 use tokio::sync::oneshot;
 
 use super::Agent;
@@ -18,8 +20,6 @@ use crate::access::AccessError;
 use crate::pod::worker::{PodHandle, PodSnapshot};
 use crate::probe::health::ContainerHealth;
 use crate::shared::{FindContainer, RunningContainer};
-use crate::volume::PodDirs;
-use crate::volume::persistent::users;
 
 /// A container on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use pontoon_mounts::users;
+
 use super::Agent;
 use crate::pod::worker::PodHandle;
-use crate::volume::persistent::users;
 
 /// The ids of running containers, by their pods' uids.
 type RunningContainers = BTreeMap<String, Vec<String>>;

@@ -19,7 +19,6 @@ use crate::local::{leave_cluster, outlives_cluster};
 use crate::mount_points;
 use crate::pod::record::PodRecord;
 use crate::shared::WorkerContext;
-use crate::volume::docker::unmount_unused;
 
 /// The intervals between attempts to remove dead sandboxes.
 const LEFTOVERS_BACKOFF: Schedule = Schedule::new(CHECK_INTERVAL, Duration::from_secs(60));
@@ -59,7 +58,7 @@ impl Agent {
             }
             let removed = DockerRoot::new(&inner.config.data_dir).remove_leftovers();
             note_failure("the logs of tasks", removed.err().map(|e| e.to_string()));
-            let unmounted = unmount_unused(&inner.config.data_dir, &inner.config.run_dir);
+            let unmounted = inner.volumes.unstage_unused().await;
             note_failure("volumes in memory", unmounted.err().map(|e| e.to_string()));
             let lease = lease_file(&inner.config.run_dir);
             let error = std::fs::remove_file(&lease).err();

@@ -5,9 +5,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use pontoon_container::CgroupCapacity;
+use pontoon_mounts::volumes_dir;
 use rustix::fs::StatVfs;
-
-use crate::volume::directories::volumes_dir;
 
 /// The inode of the initial PID namespace (`PROC_PID_INIT_INO`).
 const INITIAL_PID_NAMESPACE: u64 = 0xefff_fffc;

@@ -25,6 +25,7 @@ mod start;
 mod stop;
 mod supervise;
 mod tokens;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,7 +38,7 @@ use pontoon_agent_network::PodNetworkError;
 use pontoon_agent_state::pod_spec::{PodId, all_containers};
 use pontoon_agent_state::{Assignments, Report, StartFailure};
 use pontoon_model::volumes::{Sharing, claim_names};
-use pontoon_mounts::host_mounts::remove_tree;
+use pontoon_mounts::{PodDirs, PodVolumes};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -55,10 +56,6 @@ use crate::probe::counts::PodProbeCounts;
 use crate::probe::health::ContainerHealth;
 use crate::runtime::SandboxHandle;
 use crate::shared::WorkerContext;
-use crate::volume::disk_check::DiskCheck;
-use crate::volume::docker::release;
-use crate::volume::tokens::TokenKey;
-use crate::volume::{PodDirs, PreparedVolume};
 use admit::Candidate;
 pub(crate) use attach_first::WaitingClients;
 use event_recorder::{PodEventType, RecentWarnings};
@@ -68,7 +65,7 @@ use resize::Resize;
 pub(crate) use sandbox::{LABEL_ADDRESS, LABEL_UID, has_no_network};
 pub(crate) use shutdown::ShutdownGuard;
 use stop::StopTask;
-use tokens::HeldToken;
+use tokens::TokenKeeper;
 
 /// How long a container runs on after its image has changed. Clients count on kubelet's pace: they
 /// read or write the pod's status right after the change, and expect that the node has not yet.
@@ -177,15 +174,8 @@ pub(crate) struct PodWorker {
     /// Set while the pod waits for its admission.
     candidate: Option<Candidate>,
     sandbox: Option<Arc<dyn SandboxHandle>>,
-    /// The volumes by name.
-    volumes: BTreeMap<String, PreparedVolume>,
-    /// Whether `volumes` is complete. For a recovered pod, this is false until a manager has sent
-    /// the assignments.
-    volumes_ready: bool,
-    /// The tokens of service accounts in the volumes.
-    tokens: BTreeMap<TokenKey, HeldToken>,
-    /// The pending check of a disk that does not respond.
-    disk_check: Option<DiskCheck>,
+    volumes: PodVolumes,
+    tokens: TokenKeeper,
     dirs: PodDirs,
     /// The versions of the ConfigMaps and Secrets that the pod uses; see
     /// [`PodUpdate::object_versions`].
@@ -252,10 +242,8 @@ impl PodWorker {
             state,
             candidate: None,
             sandbox,
-            volumes: BTreeMap::new(),
-            volumes_ready: false,
-            tokens: BTreeMap::new(),
-            disk_check: None,
+            volumes: PodVolumes::new(shared.volumes.clone(), dirs.clone()),
+            tokens: TokenKeeper::new(id.clone(), shared.config.tokens.clone(), pod_events.clone()),
             dirs,
             object_versions: update.object_versions.clone(),
             tasks: BTreeMap::new(),
@@ -324,7 +312,10 @@ impl PodWorker {
                         self.handle_pod_event(pod_event).await;
                     }
                 }
-                () = DiskCheck::responded(&mut self.disk_check) => self.disks_responded().await,
+                // An update of the volumes may have failed because of the disk.
+                () = self.volumes.disks_responded() => if self.knows_used_objects() {
+                    self.refresh_volumes().await;
+                },
                 () = Candidate::changed(&mut self.candidate) => {}
                 () = timeout => {}
             }
@@ -401,7 +392,7 @@ impl PodWorker {
             self.change_networks();
         }
         // Volumes can have files from ConfigMaps, Secrets, labels and annotations.
-        if objects_changed || metadata_changed || !self.volumes_ready {
+        if objects_changed || metadata_changed || !self.volumes.is_set_up() {
             self.object_versions = update.object_versions;
             self.refresh_volumes().await;
         }
@@ -523,15 +514,7 @@ impl PodWorker {
         self.remove_leftovers().await;
         self.disconnect().await;
         self.keep_last_logs();
-        for directory in [&self.dirs.run, &self.dirs.data] {
-            match remove_tree(directory) {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    warn!(path = %directory.display(), %error, "cannot remove a pod's directory");
-                }
-                _ => {}
-            }
-        }
-        release(&self.pod, &self.shared.config);
+        self.volumes.remove_pod(&self.resolve_volumes(&self.pod)).await;
         let PodId { namespace, name, uid } = self.id.clone();
         self.report(Report::PodRemoved { namespace, name, uid });
         self.finished = true;

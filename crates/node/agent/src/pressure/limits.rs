@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use pontoon_agent_state::pod_spec::{all_containers, containers, spec};
 use pontoon_model::quantity::bytes;
+use pontoon_mounts::PodDirs;
 use pontoon_mounts::disk_usage::{self, DiskUsage};
 
 use crate::agent::Agent;
@@ -14,7 +15,6 @@ use crate::docker_root::DockerRoot;
 use crate::kept::ContainerDirectory;
 use crate::pod::record::parse_container_id;
 use crate::pod::state::PodFailure;
-use crate::volume::PodDirs;
 
 /// The name of the resource.
 const STORAGE: &str = "ephemeral-storage";

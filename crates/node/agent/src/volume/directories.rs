@@ -1,43 +1,22 @@
-//! The directories of PersistentVolumes of the provisioner `pontoon.io/local`: creates, limits and
-//! deletes them as the assignments say, and reports their state.
-//!
-//! A volume has the directory `volumes/NAME` below the data directory, with its files in `data`, or
-//! in another subdirectory if the volume was moved or restored. A directory without an assigned
-//! volume is never deleted: the node may only have been away, or a backup was restored.
+//! Keeps the directories of the node's PersistentVolumes as the assignments say, and reports their
+//! state.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use pontoon_agent_state::pod_spec::is_safe_file_name;
 use pontoon_agent_state::{Assignments, Report, ReportQueue};
-use pontoon_container::quota;
 use pontoon_model::names::ANNOTATION_VOLUMES_DIRECTORY;
-use pontoon_model::volumes::{
-    VolumeState, capacity, is_provisioned_here, must_be_removed, only_node,
-};
-use pontoon_mounts::host_mounts::remove_tree;
+use pontoon_model::volumes::{VolumeState, is_provisioned_here, only_node};
+use pontoon_mounts::{VolumeStore, volumes_dir};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
-use super::persistent::users;
 use crate::config::AgentConfig;
 
 /// The pause before the next attempt for a volume that has a problem or is still in use.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// The prefix of directories whose deletion has begun. Names of volumes do not begin with a dot.
-const REMOVING: &str = ".removing-";
-
-/// The directory with a node's volumes. PersistentVolumes have its path, which must stay the same.
-pub(crate) fn volumes_dir(data_dir: &Path) -> PathBuf {
-    fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned()).join("volumes")
-}
 
 /// The annotation by which a node says that it can have volumes.
 pub(crate) fn annotations(config: &AgentConfig) -> BTreeMap<String, String> {
@@ -55,10 +34,7 @@ pub(crate) struct VolumeDirectories {
 impl VolumeDirectories {
     /// Runs until `shutdown`.
     pub(crate) async fn run(mut self, shutdown: CancellationToken) {
-        let store = VolumeStore {
-            directory: volumes_dir(&self.config.data_dir),
-            run_dir: self.config.run_dir.clone(),
-        };
+        let store = VolumeStore::new(&self.config.data_dir, &self.config.run_dir);
         let finish_removals = store.clone();
         drop(tokio::task::spawn_blocking(move || finish_removals.finish_removals()).await);
         // The versions of the volumes that need nothing more.
@@ -106,232 +82,5 @@ impl VolumeDirectories {
         };
         let mine = assignments.volumes.iter().filter(|(_, volume)| is_here(volume));
         mine.map(|((_, name), volume)| (name.clone(), volume.clone())).collect()
-    }
-}
-
-/// The volumes on the node's disk.
-#[derive(Clone, Debug)]
-struct VolumeStore {
-    directory: PathBuf,
-    /// The agent's runtime directory, which has the pods' links to their volumes.
-    run_dir: PathBuf,
-}
-
-impl VolumeStore {
-    /// Brings a volume into the desired state, and returns its state. `None` if there is nothing to
-    /// report: the volume is being deleted, and cannot be removed yet. Blocking.
-    fn sync(&self, volume: &PersistentVolume) -> Option<VolumeState> {
-        let old = VolumeState::of(volume);
-        let result = if must_be_removed(volume) {
-            let users = users(&self.run_dir, &local_path(volume));
-            if users.as_ref().is_ok_and(|users| !users.is_empty()) {
-                return None;
-            }
-            let removed = users
-                .map_err(|error| format!("find the pods that use it: {error}"))
-                .and_then(|_| self.remove(volume));
-            removed.map(|()| VolumeState { removed: true, ..VolumeState::default() })
-        } else if volume.metadata.deletion_timestamp.is_some() {
-            return Some(old);
-        } else {
-            self.provide(volume, &old)
-        };
-        Some(result.unwrap_or_else(|problem| VolumeState { problem: Some(problem), ..old }))
-    }
-
-    /// The directory with the volume's files. Fails if the PersistentVolume names another
-    /// directory.
-    fn data_of(&self, volume: &PersistentVolume) -> Result<PathBuf, String> {
-        let (name, path) =
-            (volume.metadata.name.as_deref().unwrap_or_default(), local_path(volume));
-        let is_below = path.file_name().is_some()
-            && path.parent() == Some(self.directory.join(name).as_path());
-        if is_safe_file_name(name) && is_below {
-            return Ok(path);
-        }
-        let (path, directory) = (path.display(), self.directory.display());
-        Err(format!("{path} is not the volume's directory below {directory}"))
-    }
-
-    /// Creates the directory, or resizes it.
-    fn provide(&self, volume: &PersistentVolume, old: &VolumeState) -> Result<VolumeState, String> {
-        let data = self.data_of(volume)?;
-        let failed = |error: io::Error| format!("create {}: {error}", data.display());
-        let size = u64::try_from(capacity(volume)).unwrap_or_default();
-        if !data.is_dir() {
-            if old.size.is_some() {
-                // An empty directory in its place would hide the loss.
-                return Err(format!(
-                    "the directory {} is missing; restore the newest of `pontoon volume ls --copies` with \
-                     `pontoon volume restore --copy`, or delete the claim",
-                    data.display()
-                ));
-            }
-            self.check_space(size)?;
-            create(&data).map_err(failed)?;
-            info!(path = %data.display(), "created a volume");
-        } else if old.size.is_none() {
-            // A crash has interrupted the creation, or the data was restored.
-            let mode = fs::Permissions::from_mode(0o777);
-            fs::set_permissions(&data, mode).map_err(failed)?;
-        }
-        let capacity = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
-        Ok(VolumeState {
-            size: capacity.map(|size| size.0.clone()),
-            unlimited: self.limit(&data, size).err().map(|error| error.to_string()),
-            problem: None,
-            removed: false,
-        })
-    }
-
-    /// Fails if the disk does not have this number of free bytes.
-    fn check_space(&self, wanted: u64) -> Result<(), String> {
-        fs::create_dir_all(&self.directory)
-            .map_err(|error| format!("create {}: {error}", self.directory.display()))?;
-        let disk = rustix::fs::statvfs(&self.directory)
-            .map_err(|error| format!("read the free space: {error}"))?;
-        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        if free >= wanted {
-            return Ok(());
-        }
-        Err(format!("the disk has {} MiB of free space and not {}", free >> 20, wanted >> 20))
-    }
-
-    /// Limits the size by a project quota.
-    fn limit(&self, data: &Path, size: u64) -> Result<(), quota::QuotaError> {
-        let present = quota::project(data)?;
-        let is_own = present >= quota::FIRST_PROJECT;
-        quota::limit(data, if is_own { present } else { quota::new_project() }, size)
-    }
-
-    /// Deletes the volume. The directory is renamed first, so that a crash leaves no part of it in
-    /// the place of a volume.
-    fn remove(&self, volume: &PersistentVolume) -> Result<(), String> {
-        let data = self.data_of(volume)?;
-        let failed = |error: io::Error| format!("delete {}: {error}", data.display());
-        let name = volume.metadata.name.as_deref().unwrap_or_default();
-        let removing = self.directory.join(format!("{REMOVING}{name}"));
-        match fs::rename(self.directory.join(name), &removing) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
-            _ => {}
-        }
-        match remove_tree(&removing) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
-            _ => {
-                info!(path = %data.display(), "deleted a volume");
-                Ok(())
-            }
-        }
-    }
-
-    /// Deletes what an earlier daemon has begun to delete.
-    fn finish_removals(&self) {
-        for entry in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
-            let is_removing = entry.file_name().to_string_lossy().starts_with(REMOVING);
-            if is_removing && let Err(error) = remove_tree(&entry.path()) {
-                warn!(path = %entry.path().display(), %error, "cannot delete a volume");
-            }
-        }
-    }
-}
-
-fn local_path(volume: &PersistentVolume) -> PathBuf {
-    let local = volume.spec.as_ref().and_then(|spec| spec.local.as_ref());
-    local.map(|local| PathBuf::from(&local.path)).unwrap_or_default()
-}
-
-/// Creates the directory of a volume, which every user may write to, as with an `emptyDir`.
-fn create(data: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o755).create(data)?;
-    fs::set_permissions(data, fs::Permissions::from_mode(0o777))?;
-    // The claim's status will say that the volume exists, also after a power failure.
-    data.ancestors().take(3).try_for_each(pontoon_files::sync_dir)
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    /// The volume `v` in this store.
-    fn volume(store: &VolumeStore, metadata: Value) -> PersistentVolume {
-        let mut all = json!({"name": "v", "uid": "u"});
-        all.as_object_mut().unwrap().extend(metadata.as_object().unwrap().clone());
-        let path = store.directory.join("v/data");
-        let spec = json!({
-            "capacity": {"storage": "1Mi"},
-            "local": {"path": path},
-            "persistentVolumeReclaimPolicy": "Delete",
-        });
-        serde_json::from_value(json!({"metadata": all, "spec": spec})).unwrap()
-    }
-
-    fn store(dir: &tempfile::TempDir) -> VolumeStore {
-        let root = fs::canonicalize(dir.path()).unwrap();
-        let store = VolumeStore { directory: root.join("volumes"), run_dir: root.join("run") };
-        fs::create_dir(&store.directory).unwrap();
-        store
-    }
-
-    fn deleted(finalizers: &[&str]) -> Value {
-        json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": finalizers})
-    }
-
-    const PROVISIONER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
-
-    #[test]
-    fn a_volume_lives_as_long_as_its_object_says() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = store(&dir);
-        let data = store.directory.join("v/data");
-        let created = store.sync(&volume(&store, json!({}))).unwrap();
-        assert_eq!((created.size.as_deref(), created.problem), (Some("1Mi"), None));
-        fs::write(data.join("file"), "x").unwrap();
-        // After a crash of the daemon, which had reported nothing yet.
-        assert_eq!(store.sync(&volume(&store, json!({}))).unwrap().size.as_deref(), Some("1Mi"));
-        // It is still bound, or its claim is.
-        let protected = deleted(&[PROVISIONER, "kubernetes.io/pv-protection"]);
-        store.sync(&volume(&store, protected));
-        assert!(data.join("file").exists());
-        // A pod uses it until it is removed.
-        let links = store.run_dir.join("pods/p/volumes");
-        fs::create_dir_all(&links).unwrap();
-        std::os::unix::fs::symlink(&data, links.join("x")).unwrap();
-        assert_eq!(store.sync(&volume(&store, deleted(&[PROVISIONER]))), None);
-        fs::remove_file(links.join("x")).unwrap();
-        assert!(store.sync(&volume(&store, deleted(&[PROVISIONER]))).unwrap().removed);
-        assert_eq!(fs::read_dir(&store.directory).unwrap().count(), 0);
-    }
-
-    #[test]
-    fn lost_data_and_other_directories_are_problems() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = store(&dir);
-        let known = json!({"annotations": {"pontoon.io/volume-size": "1Mi"}});
-        let problem = store.sync(&volume(&store, known)).unwrap().problem.unwrap();
-        assert!(problem.contains("is missing"), "{problem}");
-        let mut elsewhere = volume(&store, deleted(&[PROVISIONER]));
-        let path = dir.path().join("other");
-        fs::create_dir(&path).unwrap();
-        let local = elsewhere.spec.as_mut().unwrap().local.as_mut().unwrap();
-        path.to_str().unwrap().clone_into(&mut local.path);
-        assert!(store.sync(&elsewhere).unwrap().problem.is_some());
-        assert!(path.exists());
-    }
-
-    #[test]
-    fn a_removal_is_finished_after_a_crash_and_nothing_else_is_removed() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = store(&dir);
-        for name in [".removing-v/data", "unknown/data"] {
-            fs::create_dir_all(store.directory.join(name)).unwrap();
-        }
-        store.finish_removals();
-        let left: Vec<_> = fs::read_dir(&store.directory)
-            .unwrap()
-            .map(|entry| entry.unwrap().file_name())
-            .collect();
-        assert_eq!(left, ["unknown"]);
     }
 }

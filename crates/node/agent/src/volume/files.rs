@@ -6,25 +6,12 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{
     DownwardAPIVolumeFile, KeyToPath, Pod, ServiceAccountTokenProjection, Volume,
 };
-use pontoon_agent_state::pod_spec::{all_containers, spec};
+use pontoon_agent_state::pod_spec::{all_containers, docker_settings, spec};
+use pontoon_mounts::{Cause, VolumeFile, VolumeFiles};
 
-use super::fs_group;
+use super::sources::fs_group;
 use super::tokens::{PodTokens, TokenKey};
 use crate::container::{ConfigError, PodContext, downward};
-
-/// A file's bytes and permission bits.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct VolumeFile {
-    pub data: Vec<u8>,
-    pub mode: u32,
-    /// The user that owns it; `None` for root.
-    pub owner: Option<u32>,
-    /// The group that owns it; `None` for the pod's `fsGroup`, or else root.
-    pub group: Option<u32>,
-}
-
-/// Files by their path inside the volume.
-pub(crate) type VolumeFiles = BTreeMap<String, VolumeFile>;
 
 const DEFAULT_MODE: u32 = 0o644;
 
@@ -40,8 +27,31 @@ struct Selection<'a> {
     mode: u32,
 }
 
-/// The files of a volume.
-pub(crate) fn volume_files(
+/// The files of the pod's volume with this name, whose source is `VolumeSource::Files`.
+pub(crate) fn render(
+    context: &PodContext<'_>,
+    tokens: &PodTokens,
+    name: &str,
+) -> Result<VolumeFiles, Cause> {
+    let volume = spec(context.pod).volumes.iter().flatten().find(|volume| volume.name == name);
+    let volume = volume.ok_or_else(|| ConfigError::NoObject { kind: "volume", name: name.into() });
+    let files = volume.and_then(|volume| volume_files(context, tokens, volume));
+    let mut files = files.map_err(|error| match error.is_final() {
+        true => Cause::Rejected(error.to_string()),
+        false => Cause::Unavailable(error.to_string()),
+    })?;
+
+    let settings = docker_settings(context.pod);
+    if let Some(owner) = settings.as_ref().and_then(|settings| settings.file_owners.get(name)) {
+        for file in files.values_mut() {
+            (file.owner, file.group) = (Some(owner.uid), Some(owner.gid));
+        }
+    }
+    Ok(files)
+}
+
+/// The files of a volume, by the rules of Kubernetes.
+pub(super) fn volume_files(
     context: &PodContext<'_>,
     tokens: &PodTokens,
     volume: &Volume,
@@ -70,19 +80,7 @@ pub(crate) fn volume_files(
         let items = downward_api.items.as_deref().unwrap_or_default();
         return downward_files(context, items, mode);
     }
-    if volume.projected.is_some() {
-        return projected(context, tokens, volume);
-    }
-    if volume.csi.is_some() {
-        return Err(ConfigError::Unsupported("a volume of a CSI driver"));
-    }
-    Err(ConfigError::Unsupported("this kind of volume"))
-}
-
-/// Whether the volume has a service account token, which must be renewed while the pod runs.
-pub(crate) fn has_token(volume: &Volume) -> bool {
-    let sources = volume.projected.iter().filter_map(|projected| projected.sources.as_ref());
-    sources.flatten().any(|source| source.service_account_token.is_some())
+    projected(context, tokens, volume)
 }
 
 /// The files of a projected volume. Later sources override earlier ones.

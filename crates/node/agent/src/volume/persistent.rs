@@ -1,58 +1,40 @@
-//! Volumes whose data outlives the pod: those of claims, and NFS volumes.
-//!
-//! If the data is on the node's disk, the pod's directory has a symlink to it. With this link, a
-//! restarted daemon finds the volume before a manager has sent the claim, and `directories` knows
-//! which volumes are in use.
+//! Finds the storage of volumes whose data outlives the pod: those of claims, and NFS volumes.
+//! Pure.
 
-use std::fs;
-use std::io;
-use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use k8s_openapi::api::core::v1::{
-    HostPathVolumeSource, NFSVolumeSource, PersistentVolume, Pod, Volume,
-};
+use k8s_openapi::api::core::v1::{NFSVolumeSource, PersistentVolume, Pod, Volume};
 use pontoon_agent_state::Assignments;
 use pontoon_model::volumes::{claim_name, hold, only_node, volume_name};
+use pontoon_mounts::{LocalVolume, NfsShare, Storage, VolumeSource};
 
-use super::nfs::NfsShare;
-use super::{Medium, PodDirs, PreparedVolume, VolumeError, host_path};
 use crate::container::PodContext;
 
-/// Sets up the volume; `None` if it is of another kind.
-pub(super) fn set_up(
-    context: &PodContext<'_>,
-    dirs: &PodDirs,
-    volume: &Volume,
-) -> Option<Result<PreparedVolume, VolumeError>> {
-    let name = volume.name.as_str();
-    if let Some(source) = &volume.nfs {
-        return Some(nfs_volume(name, dirs, source, Vec::new()));
+/// The source of a claim or an NFS volume; `None` for other kinds.
+pub(super) fn source(context: &PodContext<'_>, volume: &Volume) -> Option<VolumeSource> {
+    if let Some(nfs) = &volume.nfs {
+        let (storage, read_only) = (Ok(nfs_share(nfs, Vec::new())), nfs.read_only == Some(true));
+        return Some(VolumeSource::Persistent { storage, read_only });
     }
+
     let claim = claim_name(context.pod.metadata.name.as_deref().unwrap_or_default(), volume)?;
-    let found = bound_volume(context.pod, context.assignments, &claim);
-    let claim_error = |reason| VolumeError::Claim { volume: name.to_owned(), reason };
-    let result = found.map_err(claim_error).and_then(|persistent| {
+    let bound = bound_volume(context.pod, context.assignments, &claim);
+    let share = bound.as_ref().ok().and_then(|bound| bound.spec.as_ref()?.nfs.as_ref());
+    let read_only = share.is_some_and(|share| share.read_only == Some(true))
+        || volume.persistent_volume_claim.as_ref().is_some_and(|it| it.read_only == Some(true));
+
+    let storage = bound.and_then(|bound| {
         // This may be an earlier state of the volume, which names its former data.
-        if hold(persistent).is_some() {
-            let reason = "the data of its persistentvolume is being moved or restored";
-            return Err(claim_error(reason.to_owned()));
+        if hold(bound).is_some() {
+            return Err("the data of its persistentvolume is being moved or restored".to_owned());
         }
         // Its data was moved after the pod was bound to this node.
-        if let Some(node) = only_node(persistent).filter(|node| *node != context.node_name) {
-            return Err(claim_error(format!("its persistentvolume is on the node \"{node}\"")));
+        if let Some(node) = only_node(bound).filter(|node| *node != context.node_name) {
+            return Err(format!("its persistentvolume is on the node \"{node}\""));
         }
-        let set_up = claimed_volume(name, dirs, persistent)?;
-        Ok(PreparedVolume { read_only: set_up.read_only || is_read_only(volume), ..set_up })
+        storage(bound)
     });
-    Some(result)
-}
-
-/// Whether the pod mounts the claim or the NFS volume read-only.
-fn is_read_only(volume: &Volume) -> bool {
-    let claim = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only);
-    let nfs = volume.nfs.as_ref().and_then(|nfs| nfs.read_only);
-    claim.or(nfs).unwrap_or(false)
+    Some(VolumeSource::Persistent { storage, read_only })
 }
 
 /// The volume that a claim of the pod is bound to; otherwise the reason why it has none.
@@ -79,85 +61,25 @@ fn bound_volume<'a>(
     Ok(volume)
 }
 
-fn claimed_volume(
-    name: &str,
-    dirs: &PodDirs,
-    persistent: &PersistentVolume,
-) -> Result<PreparedVolume, VolumeError> {
-    let spec = persistent.spec.as_ref();
-    if let Some(source) = spec.and_then(|spec| spec.nfs.as_ref()) {
-        let options = spec.and_then(|spec| spec.mount_options.clone()).unwrap_or_default();
-        return nfs_volume(name, dirs, source, options);
-    }
-    let (path, medium) = if let Some(source) = spec.and_then(|spec| spec.host_path.as_ref()) {
-        (host_path::ensure(name, source)?, Medium::Directory)
-    } else if let Some(source) = spec.and_then(|spec| spec.local.as_ref()) {
-        // It is never created here: an empty directory in the place of lost data would hide that.
-        let kind = Some("Directory".to_owned());
-        let source = HostPathVolumeSource { path: source.path.clone(), type_: kind };
-        (host_path::ensure(name, &source)?, Medium::Claimed)
+/// The storage of a PersistentVolume, which decides its driver.
+fn storage(volume: &PersistentVolume) -> Result<Storage, String> {
+    let unsupported = || "its persistentvolume has no supported source".to_owned();
+    let spec = volume.spec.as_ref().ok_or_else(unsupported)?;
+    if let Some(nfs) = &spec.nfs {
+        Ok(nfs_share(nfs, spec.mount_options.clone().unwrap_or_default()))
+    } else if let Some(host_path) = &spec.host_path {
+        Ok(Storage::Local(LocalVolume::ClaimedHostPath(host_path.clone())))
+    } else if let Some(local) = &spec.local {
+        Ok(Storage::Local(LocalVolume::Claimed(local.path.clone())))
+    } else if let Some(csi) = &spec.csi {
+        Err(format!("it needs the CSI driver {}, and Pontoon runs none", csi.driver))
     } else {
-        let reason = match spec.and_then(|spec| spec.csi.as_ref()) {
-            Some(csi) => format!("it needs the CSI driver {}, and Pontoon runs none", csi.driver),
-            None => "its persistentvolume has no supported source".to_owned(),
-        };
-        return Err(VolumeError::Claim { volume: name.to_owned(), reason });
-    };
-    let link = dirs.run_volume(name);
-    replace_link(&path, &link).map_err(|source| VolumeError::File {
-        volume: name.to_owned(),
-        action: "create",
-        path: link,
-        source,
-    })?;
-    Ok(PreparedVolume { path, medium, read_only: false })
-}
-
-fn nfs_volume(
-    name: &str,
-    dirs: &PodDirs,
-    source: &NFSVolumeSource,
-    options: Vec<String>,
-) -> Result<PreparedVolume, VolumeError> {
-    let path = dirs.run_volume(name);
-    fs::create_dir_all(&path).map_err(|source| VolumeError::File {
-        volume: name.to_owned(),
-        action: "create",
-        path: path.clone(),
-        source,
-    })?;
-    let (server, directory) = (source.server.clone(), source.path.clone());
-    let medium = Medium::Nfs(NfsShare { server, path: directory, options });
-    Ok(PreparedVolume { path, medium, read_only: source.read_only.unwrap_or(false) })
-}
-
-pub(super) fn replace_link(target: &Path, link: &Path) -> io::Result<()> {
-    if fs::read_link(link).is_ok_and(|current| current == target) {
-        return Ok(());
-    }
-    if let Some(parent) = link.parent() {
-        fs::create_dir_all(parent)?;
-    }
-    match fs::remove_file(link) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => symlink(target, link),
+        Err(unsupported())
     }
 }
 
-/// The volume as an earlier daemon has set it up; `None` if it is of another kind, or was not.
-pub(super) fn existing(dirs: &PodDirs, volume: &Volume) -> Option<PreparedVolume> {
-    let is_persistent = volume.persistent_volume_claim.is_some()
-        || volume.ephemeral.is_some()
-        || volume.nfs.is_some();
-    let place = dirs.run_volume(&volume.name);
-    // An NFS share is mounted there, in the sandbox.
-    let path = fs::read_link(&place).unwrap_or(place);
-    let is_found = is_persistent && path.exists();
-    is_found.then(|| PreparedVolume {
-        path,
-        medium: Medium::Directory,
-        read_only: is_read_only(volume),
-    })
+fn nfs_share(source: &NFSVolumeSource, options: Vec<String>) -> Storage {
+    Storage::Nfs(NfsShare { server: source.server.clone(), path: source.path.clone(), options })
 }
 
 /// The paths of the pod's claims on the node's disk, by volume.
@@ -166,37 +88,12 @@ pub(crate) fn paths(pod: &Pod, assignments: &Assignments) -> Vec<(String, PathBu
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let path = |volume: &Volume| {
         let claim = claim_name(pod_name, volume)?;
-        let spec = bound_volume(pod, assignments, &claim).ok()?.spec.as_ref()?;
-        let host_path = spec.host_path.as_ref().map(|source| &source.path);
-        let path = host_path.or(spec.local.as_ref().map(|source| &source.path))?;
-        Some((volume.name.clone(), PathBuf::from(path)))
+        match storage(bound_volume(pod, assignments, &claim).ok()?).ok()? {
+            Storage::Local(local) => Some((volume.name.clone(), local.path().to_owned())),
+            Storage::Nfs(_) => None,
+        }
     };
     volumes.filter_map(path).collect()
-}
-
-/// The uids of the pods on this node that use the directory, including those that are being
-/// stopped.
-pub(crate) fn users(run_dir: &Path, directory: &Path) -> io::Result<Vec<String>> {
-    let is_link = |path: &PathBuf| fs::read_link(path).is_ok_and(|target| target == directory);
-    let mut users = Vec::new();
-    for pod in paths_in(&run_dir.join("pods"))? {
-        if paths_in(&pod.join("volumes"))?.iter().any(is_link) {
-            users.extend(pod.file_name().and_then(|uid| uid.to_str()).map(str::to_owned));
-        }
-    }
-    Ok(users)
-}
-
-/// The paths in a directory; none if it does not exist.
-fn paths_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    match fs::read_dir(directory) {
-        Err(error)
-            if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
-        {
-            Ok(Vec::new())
-        }
-        entries => entries?.map(|entry| Ok(entry?.path())).collect(),
-    }
 }
 
 #[cfg(test)]
@@ -240,44 +137,38 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_restarted_daemon_finds_the_volume_of_a_claim() {
-        let dir = tempfile::tempdir().unwrap();
-        let dirs = PodDirs::new(&dir.path().join("data"), &dir.path().join("run"), "u");
-        let data = dir.path().join("disk");
-        let (pod, assignments) = assignments(&json!({"local": {"path": data}}));
-        let context = context(&pod, &assignments);
+    /// The source of the pod's volume.
+    fn resolve(pod: &Pod, assignments: &Assignments) -> (Result<Storage, String>, bool) {
         let volume = &pod.spec.as_ref().unwrap().volumes.as_ref().unwrap()[0];
-        let missing = set_up(&context, &dirs, volume).unwrap().unwrap_err().to_string();
-        assert!(missing.contains("disk"), "lost data is not replaced: {missing}");
-        let users = || users(&dir.path().join("run"), &data).unwrap();
-        assert_eq!(users(), [""; 0]);
-        fs::create_dir(&data).unwrap();
-        let found = set_up(&context, &dirs, volume).unwrap().unwrap();
-        assert_eq!((&found.path, &found.medium), (&data, &Medium::Claimed));
-        assert_eq!(existing(&dirs, volume).unwrap().path, data);
-        assert_eq!(users(), ["u"]);
-        assert_eq!(paths(&pod, &assignments), [("data".to_owned(), data)]);
+        match source(&context(pod, assignments), volume) {
+            Some(VolumeSource::Persistent { storage, read_only }) => (storage, read_only),
+            other => panic!("{other:?} is not a claim"),
+        }
     }
 
     #[test]
-    fn a_volume_whose_users_cannot_be_read_is_not_unused() {
-        let dir = tempfile::tempdir().unwrap();
-        let pods = dir.path().join("pods");
-        symlink(&pods, &pods).unwrap();
-        assert!(users(dir.path(), dir.path()).is_err());
+    fn a_claim_has_the_storage_of_its_volume() {
+        let (pod, local) = assignments(&json!({"local": {"path": "/disk"}}));
+        let expected = Storage::Local(LocalVolume::Claimed("/disk".to_owned()));
+        assert_eq!(resolve(&pod, &local), (Ok(expected), false));
+        assert_eq!(paths(&pod, &local), [("data".to_owned(), "/disk".into())]);
+
+        let nfs = json!({"server": "s", "path": "/p", "readOnly": true});
+        let (pod, shared) = assignments(&json!({"nfs": nfs, "mountOptions": ["soft"]}));
+        let share =
+            NfsShare { server: "s".into(), path: "/p".into(), options: vec!["soft".into()] };
+        assert_eq!(resolve(&pod, &shared), (Ok(Storage::Nfs(share)), true));
+        assert!(paths(&pod, &shared).is_empty());
     }
 
     #[test]
     fn data_that_is_being_moved_or_was_moved_is_not_used() {
-        let dir = tempfile::tempdir().unwrap();
-        let dirs = PodDirs::new(&dir.path().join("data"), &dir.path().join("run"), "u");
         for (node, is_held, is_here) in
             [("n", false, true), ("n", true, false), ("m", false, false)]
         {
             let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
             let (pod, mut assignments) = assignments(&json!({
-                "local": {"path": dir.path()},
+                "local": {"path": "/disk"},
                 "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}},
             }));
             if is_held {
@@ -287,9 +178,7 @@ mod tests {
                 volume.metadata.annotations = Some([hold].into());
                 assignments.volumes.insert(key, std::sync::Arc::new(volume));
             }
-            let volume = &pod.spec.as_ref().unwrap().volumes.as_ref().unwrap()[0];
-            let found = set_up(&context(&pod, &assignments), &dirs, volume).unwrap();
-            assert_eq!(found.is_ok(), is_here, "{node}");
+            assert_eq!(resolve(&pod, &assignments).0.is_ok(), is_here, "{node}");
         }
     }
 

@@ -1,16 +1,20 @@
 //! Test cases for setting up volumes, and for the containers' mounts.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
 use std::sync::Arc;
 
 use pontoon_agent_state::Assignments;
 use pontoon_model::names::ANNOTATION_CONTAINER;
+use pontoon_mounts::{PodVolumes, Tmpfs, VolumeManager};
 use pontoon_test_support::is_root;
 use serde_json::{Value, json};
 
-use super::tokens::TokenKey;
+use super::sources::resolve;
+use super::tokens::{PodTokens, TokenKey};
 use super::*;
+use crate::container::PodContext;
 
 /// The ConfigMap `map` and the Secret `sec`.
 fn assignments() -> Assignments {
@@ -41,6 +45,10 @@ fn context<'a>(pod: &'a Pod, assignments: &'a Assignments) -> PodContext<'a> {
     }
 }
 
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(future)
+}
+
 /// The directories of a pod, in which a test sets up volumes. The pod has the label `l=v`, and can
 /// use the ConfigMap `map` and the Secret `sec`.
 struct PodFixture {
@@ -56,6 +64,29 @@ impl PodFixture {
         PodDirs::new(&self.dir.path().join("data"), &self.dir.path().join("run"), "uid")
     }
 
+    /// The pod's volumes, as a daemon knows them when it starts.
+    fn volumes(&self) -> PodVolumes {
+        let (data, run) = (self.dir.path().join("data"), self.dir.path().join("run"));
+        PodVolumes::new(VolumeManager::new(&data, &run, None), self.dirs())
+    }
+
+    /// Sets up the volumes of this pod, and returns its volume `v`.
+    fn set_up(&self, pod: &Pod, copies_files: bool) -> Result<PreparedVolume, String> {
+        let (assignments, mut volumes) = (assignments(), self.volumes());
+        let context = context(pod, &assignments);
+        let render = |name: &str| files::render(&context, &tokens(), name);
+        let set_up = block_on(volumes.set_up(&resolve(&context, copies_files), &render));
+        set_up.map_err(|error| error.to_string())?;
+        Ok(volumes.prepared()["v"].clone())
+    }
+
+    /// The volumes that the next daemon finds before a manager has answered.
+    fn recover(&self, pod: &Pod) -> BTreeMap<String, PreparedVolume> {
+        let mut volumes = self.volumes();
+        block_on(volumes.recover(&resolve(&context(pod, &Assignments::default()), false)));
+        volumes.prepared().clone()
+    }
+
     /// Sets up this volume of the pod, whose name must be `v`.
     fn prepare(&self, volume: Value) -> Result<PreparedVolume, String> {
         self.prepare_with(volume, false)
@@ -65,12 +96,7 @@ impl PodFixture {
     fn prepare_with(&self, volume: Value, copies_files: bool) -> Result<PreparedVolume, String> {
         let pod = json!({"metadata": {"name": "p", "namespace": "d", "labels": {"l": "v"}},
             "spec": {"containers": [], "volumes": [volume]}});
-        let pod = serde_json::from_value(pod).unwrap();
-        let assignments = assignments();
-        let context = context(&pod, &assignments);
-        let volumes = prepare(&context, &self.dirs(), &tokens(), copies_files);
-        let volumes = volumes.map_err(|error| error.to_string())?;
-        Ok(volumes["v"].clone())
+        self.set_up(&serde_json::from_value(pod).unwrap(), copies_files)
     }
 
     /// Checks the contents of some of a volume's files.
@@ -148,7 +174,7 @@ fn volumes_of_an_earlier_daemon_are_found_again() {
         let missing = json!({"name": "w", "configMap": {"name": "map"}});
         let spec = json!({"containers": [], "volumes": [volume, missing]});
         let pod: Pod = serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
-        assert_eq!(existing(&pod, &case.dirs()), BTreeMap::from([("v".to_owned(), prepared)]));
+        assert_eq!(case.recover(&pod), BTreeMap::from([("v".to_owned(), prepared)]));
     }
 }
 
@@ -185,8 +211,7 @@ fn empty_dirs_are_on_disk_or_in_memory() {
     assert_eq!(fs::metadata(&disk.path).unwrap().permissions().mode() & 0o7777, 0o777);
     let memory = json!({"name": "v", "emptyDir": {"medium": "Memory", "sizeLimit": "1Mi"}});
     let memory = case.prepare(memory).unwrap();
-    let (size_limit, mode) = (Some(1 << 20), None);
-    let medium = Medium::Tmpfs { size_limit, mode, options: Vec::new(), owner: None };
+    let medium = Medium::Tmpfs(Tmpfs { size_limit: Some(1 << 20), ..Tmpfs::default() });
     assert_eq!(memory.medium, medium);
 }
 
@@ -273,7 +298,7 @@ fn containers_can_write_to_copies_of_files_if_that_is_enabled() {
         assert_eq!(case.prepare_with(volume(), !copies_files).unwrap(), prepared);
         // Nor does it matter that the files are not known yet.
         let pod = json!({"metadata": {}, "spec": {"containers": [], "volumes": [volume()]}});
-        let found = existing(&serde_json::from_value(pod).unwrap(), &case.dirs());
+        let found = case.recover(&serde_json::from_value(pod).unwrap());
         assert_eq!((&found["v"].path, found["v"].read_only), (&prepared.path, !copies_files));
     }
 }
@@ -303,8 +328,45 @@ fn files_of_docker_services_can_have_an_owner() {
     let volume = json!({"name": "v", "secret": {"secretName": "sec"}});
     let spec = json!({"containers": [], "volumes": [volume]});
     let pod = serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap();
-    let assignments = assignments();
-    let volumes = prepare(&context(&pod, &assignments), &case.dirs(), &tokens(), false).unwrap();
-    let file = fs::metadata(volumes["v"].path.join("s")).unwrap();
+    let file = fs::metadata(case.set_up(&pod, false).unwrap().path.join("s")).unwrap();
     assert_eq!((file.uid(), file.gid()), (7, 8));
+}
+
+/// A pod of Docker whose volume `v` has this source, and the name `db` in its settings.
+fn docker_pod(mut volume: Value) -> Pod {
+    volume["name"] = json!("v");
+    let settings = json!({"volumes": {"v": {"name": "db"}}}).to_string();
+    let metadata = json!({"annotations": {ANNOTATION_CONTAINER: settings}});
+    let spec = json!({"containers": [], "volumes": [volume]});
+    serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap()
+}
+
+#[test]
+fn only_volumes_on_the_disk_are_named_volumes_of_docker() {
+    let case = PodFixture::new();
+    for (source, path) in [
+        (json!({"emptyDir": {}}), "data/docker-volumes/db/_data"),
+        (json!({"emptyDir": {"medium": "Memory"}}), "run/pods/uid/volumes/v"),
+        (json!({"hostPath": {"path": "/"}}), "/"),
+    ] {
+        let volume = case.set_up(&docker_pod(source), false).unwrap();
+        assert_eq!(volume.path, case.dir.path().join(path));
+    }
+}
+
+#[test]
+fn a_bind_takes_any_kind_of_file_and_creates_only_what_is_missing() {
+    let case = PodFixture::new();
+    let path = |name: &str| case.dir.path().join(name);
+    fs::write(path("file"), "").unwrap();
+    std::os::unix::fs::symlink("file", path("link")).unwrap();
+    let _socket = std::os::unix::net::UnixListener::bind(path("socket")).unwrap();
+    for name in ["file", "link", "socket", "/dev/null", "new/directory"] {
+        let source = json!({"hostPath": {"path": path(name), "type": "DirectoryOrCreate"}});
+        let found = case.set_up(&docker_pod(source), false).unwrap();
+        assert_eq!((&found.path, found.path.is_dir()), (&path(name), name == "new/directory"));
+    }
+
+    let missing = case.set_up(&docker_pod(json!({"hostPath": {"path": path("none")}})), false);
+    assert!(missing.unwrap_err().contains("bind source path does not exist"));
 }

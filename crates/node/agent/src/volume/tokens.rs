@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
+use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, Volume};
 use pontoon_agent_state::pod_spec::spec;
 use pontoon_tokens::{PodToken, PodTokenRequest};
 
@@ -45,11 +45,13 @@ pub(crate) fn projections(
     pod: &Pod,
 ) -> impl Iterator<Item = (&str, &ServiceAccountTokenProjection)> {
     let volumes = spec(pod).volumes.iter().flatten();
-    volumes.flat_map(|volume| {
-        let sources = volume.projected.iter().flat_map(|p| p.sources.iter().flatten());
-        let tokens = sources.filter_map(|source| source.service_account_token.as_ref());
-        tokens.map(|token| (volume.name.as_str(), token))
-    })
+    volumes.flat_map(|volume| in_volume(volume).map(|token| (volume.name.as_str(), token)))
+}
+
+/// The tokens in one volume.
+pub(super) fn in_volume(volume: &Volume) -> impl Iterator<Item = &ServiceAccountTokenProjection> {
+    let sources = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
+    sources.filter_map(|source| source.service_account_token.as_ref())
 }
 
 /// After which time to renew a token with this lifetime: 80 % of it, and a day at most.

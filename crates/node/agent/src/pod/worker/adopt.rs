@@ -9,7 +9,6 @@ use tracing::{info, warn};
 use super::PodWorker;
 use crate::pod::record::parse_container_id;
 use crate::pod::state::{ContainerRun, SandboxState};
-use crate::volume;
 
 impl PodWorker {
     /// Corrects the state, which is from the pod record, by the sandbox. Without a sandbox, all
@@ -38,7 +37,8 @@ impl PodWorker {
             // Without a manager, the values of some placeholders are not known either.
             filled => {
                 let pod = filled.unwrap_or_else(|_| self.pod.clone());
-                self.volumes = volume::existing(&pod, &self.dirs);
+                let spec = self.resolve_volumes(&pod);
+                self.volumes.recover(&spec).await;
             }
         }
         for info in &list {

@@ -9,7 +9,7 @@ use pontoon_agent_state::pod_spec::{
 use pontoon_container::{ContainerSpec, LogConfig, Mount, MountKind, PidNamespace, Rootfs};
 use pontoon_model::docker::ContainerSettings;
 use pontoon_model::volumes::absolute_path;
-use pontoon_mounts::SubPath;
+use pontoon_mounts::{Medium, SubPath};
 use rustix::process::{Resource, getrlimit};
 
 use super::PodWorker;
@@ -20,7 +20,7 @@ use crate::container::{ConfigError, docker, exec_limits, limits, security};
 use crate::kept::ContainerDirectory;
 use crate::mount_points;
 use crate::pod::record::container_id;
-use crate::volume::{self, ContainerMounts, Medium};
+use crate::volume::{self, ContainerMounts};
 
 /// The default of `terminationMessagePath`.
 const TERMINATION_LOG: &str = "/dev/termination-log";
@@ -56,7 +56,7 @@ impl PodWorker {
         let context = self.shared.context(&pod, self.state.ip, &assignments);
         let variables = environment(&context, container)?;
         let ContainerMounts { mut mounts, mut sub_paths, propagation } =
-            volume::mounts(container, &self.volumes, &variables, &self.dirs)?;
+            volume::mounts(container, self.volumes.prepared(), &variables, &self.dirs)?;
         self.note_upgrade(&mut sub_paths);
         self.add_standard_files(name, container.termination_message_path.as_deref(), &mut mounts);
         let ContainerProgram { argv, environment, directory } =
@@ -106,7 +106,7 @@ impl PodWorker {
             let pids_max = self.shared.config.pod_pids_limit;
             docker::apply(settings, self.hostname(), pids_max, &mut spec)?;
             self.adapt_standard_files(name, &mut spec);
-            volume::docker::share_binds(settings, &pod, container, &mut spec.propagation);
+            volume::share_binds(settings, &pod, container, &mut spec.propagation);
             filled_volumes = self.filled_volumes(container, settings);
         } else if spec.security.read_only_root {
             self.protect_standard_files(&mut spec.mounts);
@@ -119,7 +119,8 @@ impl PodWorker {
     /// administrators.
     fn note_upgrade(&self, sub_paths: &mut [SubPath]) {
         let is_own = |path: &Path| {
-            let mut claims = self.volumes.values().filter(|one| one.medium == Medium::Claimed);
+            let mut claims =
+                self.volumes.prepared().values().filter(|one| one.medium == Medium::Claimed);
             path.starts_with(&self.dirs.data) || claims.any(|claim| claim.path == path)
         };
         for sub_path in sub_paths.iter_mut().filter(|sub_path| is_own(&sub_path.volume)) {
@@ -133,12 +134,14 @@ impl PodWorker {
         container: &Container,
         settings: &ContainerSettings,
     ) -> Vec<(PathBuf, String)> {
+        let sandbox = self.sandbox.as_ref().map(|sandbox| sandbox.pid());
         let place = |mount: &VolumeMount| {
             let is_copied = !settings.volumes.get(&mount.name)?.no_copy;
             // Of a volume that is mounted in part, nothing is copied.
             let is_whole = mount.sub_path.as_ref().is_none_or(String::is_empty);
-            let volume = self.volumes.get(&mount.name).filter(|volume| !volume.read_only)?;
-            let path = self.path_on_node(volume).filter(|_| is_copied && is_whole)?;
+            let volume =
+                self.volumes.prepared().get(&mount.name).filter(|volume| !volume.read_only)?;
+            let path = volume.path_on_node(sandbox).filter(|_| is_copied && is_whole)?;
             Some((path, absolute_path(&mount.mount_path)))
         };
         container.volume_mounts.iter().flatten().filter_map(place).collect()

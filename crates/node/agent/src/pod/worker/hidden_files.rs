@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::VolumeMount;
 use pontoon_agent_state::pod_spec::find_container;
 use pontoon_model::volumes::absolute_path;
+use pontoon_mounts::hidden_files::{ListedMount, MountedFiles, hidden_files};
+use pontoon_mounts::{DISK_TIMEOUT, Medium};
 use tracing::warn;
 
 use super::{PodEventType, PodWorker};
 use crate::mount_points;
 use crate::pod::record::container_id;
-use crate::volume::Medium;
-use crate::volume::nested::{ListedMount, MountedFiles, hidden_files};
 
 impl PodWorker {
     /// Records an event for each place with hidden files. The container must exist in the sandbox.
@@ -33,7 +33,7 @@ impl PodWorker {
         let rootfs = sandbox.rootfs_path(&container_id(name, restarts));
         let search = tokio::task::spawn_blocking(move || hidden_files(&mounts, &rootfs, upgraded));
         // The disk of a volume may not respond.
-        let found = tokio::time::timeout(super::sandbox::DISK_TIMEOUT, search).await;
+        let found = tokio::time::timeout(DISK_TIMEOUT, search).await;
         for message in found.into_iter().flatten().flatten() {
             warn!(container = name, "{message}");
             self.record_container_event(name, PodEventType::Warning, "HiddenFiles", message);
@@ -47,7 +47,7 @@ impl PodWorker {
         bound: &Path,
         has_run: bool,
     ) -> Option<MountedFiles> {
-        let volume = self.volumes.get(&mount.name)?;
+        let volume = self.volumes.prepared().get(&mount.name)?;
         let is_share = matches!(volume.medium, Medium::Nfs(_));
         let is_of_pod =
             [&self.dirs.data, &self.dirs.run].iter().any(|dir| volume.path.starts_with(dir));
@@ -58,11 +58,16 @@ impl PodWorker {
         let mut parts = [&mount.sub_path, &mount.sub_path_expr].into_iter().flatten();
         let part = parts.find(|part| !part.is_empty());
         let source = if part.is_some() { bound } else { &volume.path };
-        let path = format!("/proc/{}/root{}", self.sandbox.as_ref()?.pid(), source.display());
+        let pid = self.sandbox.as_ref()?.pid();
+        let path = format!("/proc/{pid}/root{}", source.display());
         let place = match &volume.medium {
             Medium::Nfs(share) => share.source(),
             _ => {
-                format!("{}:{}", self.shared.config.node_name, self.path_on_node(volume)?.display())
+                format!(
+                    "{}:{}",
+                    self.shared.config.node_name,
+                    volume.path_on_node(Some(pid))?.display()
+                )
             }
         };
         let name = part.map_or_else(|| place.clone(), |part| format!("{place}/{part}"));

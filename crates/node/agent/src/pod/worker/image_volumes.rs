@@ -2,20 +2,16 @@
 //! before that is created, and stay the same until the pod is deleted, as in Kubernetes.
 
 use std::io;
-use std::path::PathBuf;
 
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ImageVolumeSource;
 use pontoon_agent_state::EventCause;
 use pontoon_agent_state::pod_spec::spec;
-use pontoon_container::mount_image;
 
 use super::{PodEvent, PodEventType, PodWorker};
 use crate::images::{EnsuredImage, ImageUnavailable, PullPolicy};
 use crate::pod::state::SandboxState;
-use crate::volume::Medium;
-use crate::volume::sandbox_mounts::in_mount_namespace;
 
 /// The beginning of the keys of volumes in [`PodState::images`](crate::pod::state::PodState). Names
 /// of containers have no slash.
@@ -102,17 +98,8 @@ impl PodWorker {
     /// Mounts the images of all volumes in the mount namespace of process `pid`.
     pub(super) async fn mount_volume_images(&mut self, pid: u32) -> io::Result<()> {
         let images = &self.state.images;
-        let volumes = self.volumes.iter().filter(|(_, volume)| volume.medium == Medium::Image);
-        let mounts: Vec<(Vec<PathBuf>, PathBuf)> = volumes
-            .filter_map(|(name, volume)| {
-                Some((images.get(&image_key(name))?.layers.clone(), volume.path.clone()))
-            })
-            .collect();
-        if mounts.is_empty() {
-            return Ok(());
-        }
-        let mount_all = move || mounts.iter().try_for_each(|(layers, at)| mount_image(layers, at));
-        let mounted = in_mount_namespace(pid, mount_all).await;
+        let layers = |volume: &str| Some(images.get(&image_key(volume))?.layers.clone());
+        let mounted = self.volumes.mount_images(pid, &layers).await;
         if mounted.is_err() {
             // The layers may have been removed meanwhile: ensure that the images are present.
             self.state.images.retain(|key, _| !key.starts_with(VOLUMES));

@@ -12,13 +12,13 @@ use pontoon_agent_network::{
     LocalNetworking, NetworkPod, PodNetworkError, PodPort, all_host_ports, gateway_endpoint,
 };
 use pontoon_backoff::Schedule;
+use pontoon_mounts::PodDirs;
 use pontoon_network::Netns;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{PodEventType, PodWorker};
 use crate::pod::state::{SandboxState, after};
 use crate::runtime::SandboxHandle;
-use crate::volume::PodDirs;
 
 /// First and longest back-off after a running pod could not be connected.
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Duration::from_secs(60));

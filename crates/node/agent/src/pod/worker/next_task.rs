@@ -13,7 +13,6 @@ use tracing::warn;
 use super::PodWorker;
 use crate::ended_tasks::{EndedTasks, history_length};
 use crate::pod::state::TrackedContainer;
-use crate::volume::anonymous;
 
 impl PodWorker {
     /// The state of the pod's container, if that is a task which has ended. The containers of a pod
@@ -55,14 +54,12 @@ impl PodWorker {
     /// Moves the anonymous volumes of the last task out of the way of a new sandbox.
     pub(super) async fn set_volumes_aside(&self) -> io::Result<()> {
         if is_task(&self.pod) {
-            anonymous::begin_history(&self.pod, &self.dirs)?;
+            self.volumes.begin_history(&self.resolve_volumes(&self.pod))?;
         }
 
         let Some(task) = self.ended_task() else { return Ok(()) };
         let history = history_length(&self.pod, &self.shared.assignments.borrow());
-        let (pod, dirs) = (self.pod.clone(), self.dirs.clone());
-        let work = move || anonymous::set_aside(&pod, &dirs, task.restarts, history);
-        tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+        self.volumes.set_aside(self.resolve_volumes(&self.pod), task.restarts, history).await
     }
 
     /// Removes the logs of a container's runs before `first_kept` from the pod's directory. Those

@@ -111,7 +111,11 @@ impl PodWorker {
             PodEvent::PostStartFinished { container_id, problem } => {
                 self.post_start_finished(&container_id, problem)
             }
-            PodEvent::TokenRenewed { key, issued } => self.token_renewed(&key, issued).await,
+            PodEvent::TokenRenewed { key, issued } => {
+                if self.tokens.replace(&key, issued) {
+                    self.refresh_volumes().await;
+                }
+            }
         }
     }
 
@@ -429,8 +433,7 @@ impl PodWorker {
     /// Removes the sandbox and aborts the tasks of its containers.
     pub(super) async fn drop_sandbox(&mut self) {
         self.tasks.clear();
-        self.volumes.clear();
-        self.volumes_ready = false;
+        self.volumes.forget();
         self.publish_ports();
         drop(self.wait_until_attached().await);
         // `self.sandbox` is kept until the removal has ended. If the removal fails, the remains are

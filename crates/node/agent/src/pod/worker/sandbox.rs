@@ -15,31 +15,24 @@ use pontoon_backoff::Schedule;
 use pontoon_container::SandboxSpec;
 use pontoon_model::docker::docker_name;
 use pontoon_model::volumes::{self, BoundClaim};
-use pontoon_mounts::host_mounts::remove_tree;
-use pontoon_mounts::ownership::set_group;
+use pontoon_mounts::{Cause, VolumeError};
 use pontoon_network::Netns;
 use thiserror::Error;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::hostname::write_if_changed;
 use super::{PodEventType, PodWorker};
 use crate::container::docker_hosts;
 use crate::container::etc_files::{hosts, resolv_conf};
-use crate::container::{ConfigError, file_templates, limits};
+use crate::container::{ConfigError, limits};
 use crate::kept::ContainerDirectory;
 use crate::pod::plan::is_terminal;
 use crate::pod::state::{SandboxState, after};
 use crate::pod::sysctls::sysctls;
 use crate::start_failure;
-use crate::volume::disk_check::{self, DiskCheck};
-use crate::volume::nfs::NfsMount;
-use crate::volume::sandbox_mounts::{TmpfsMount, mount_in};
-use crate::volume::{self, Medium, PreparedVolume, VolumeError};
 
 /// First and longest back-off after a failure to create or remove a sandbox.
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Duration::from_secs(60));
-/// The timeout for the disk of a `hostPath` volume to respond.
-pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
 // The labels of a sandbox, by which the next daemon identifies its pod.
 pub(crate) const LABEL_UID: &str = "pontoon.io/pod-uid";
@@ -68,8 +61,9 @@ impl SandboxError {
     /// What the user has to change, unless the next attempt can succeed without that.
     fn rejection(&self) -> Option<String> {
         match self {
-            Self::Config(source) | Self::Volume(VolumeError::Config { source, .. }) => {
-                source.is_final().then(|| source.to_string())
+            Self::Config(source) => source.is_final().then(|| source.to_string()),
+            Self::Volume(VolumeError { cause: Cause::Rejected(reason), .. }) => {
+                Some(reason.clone())
             }
             _ => None,
         }
@@ -147,8 +141,8 @@ impl PodWorker {
         self.check_ipv6_ports().await?;
         self.announce_networks();
         self.set_volumes_aside().await?;
-        self.prepare_volumes().await?;
-        self.own_claimed_volumes().await?;
+        let volumes = self.set_up_volumes().await?;
+        self.volumes.own_claims(&volumes).await?;
         self.write_etc_files()?;
         // Stays open until the shim has joined it.
         let shared = self.shared_namespace()?;
@@ -159,124 +153,12 @@ impl PodWorker {
         if let Some(ip) = self.state.ip {
             self.attach(&*sandbox, ip).await;
         }
-        let fs_group = volume::fs_group(&self.pod);
-        let tmpfs_mounts =
-            self.volumes.values().filter_map(|volume| TmpfsMount::of(volume, fs_group));
-        // Each container's subPaths are mounted when it starts.
-        let sub_paths = Vec::new();
-        mount_in(sandbox.pid(), tmpfs_mounts.collect(), sub_paths).await?;
-        for mount in self.volumes.values().filter_map(NfsMount::of).collect::<Vec<_>>() {
-            let mounted = mount.mount_in(sandbox.pid(), self.shared.config.resolver.as_deref());
-            if let Some(warning) = mounted.await.map_err(SandboxError::Mount)? {
-                self.record_event(PodEventType::Warning, "LocalLocks", warning);
-            }
-        }
-        self.mount_volume_images(sandbox.pid()).await.map_err(SandboxError::Mount)?;
+        self.mount_volumes(&volumes, sandbox.pid()).await?;
         if self.has_networks() {
             self.wait_until_attached().await?;
         }
         self.connect_networks(&*sandbox).await?;
         Ok(())
-    }
-
-    /// Fails if the disk of a volume does not respond, or the server of an NFS volume.
-    pub(super) async fn check_disks(&mut self) -> Result<(), VolumeError> {
-        // A pending check is continued, so that a disk does not block a thread for each attempt.
-        let pending = self.disk_check.take();
-        let mut check = pending.unwrap_or_else(|| DiskCheck::start(self.disk_paths()));
-        let result = check.wait(DISK_TIMEOUT).await;
-        if result.is_err() {
-            self.disk_check = Some(check);
-        }
-        result
-    }
-
-    /// The pod's volumes with the paths at which this process can access them.
-    fn disk_paths(&self) -> Vec<(String, PathBuf)> {
-        let pod = self.filled_in(0).unwrap_or_else(|_| self.pod.clone());
-        let mut paths = disk_check::paths(&pod, &self.shared.assignments.borrow());
-        paths.extend(volume::docker::bound_paths(&pod, &self.dirs));
-        for (name, volume) in &self.volumes {
-            if matches!(volume.medium, Medium::Nfs(_)) {
-                paths.extend(self.path_on_node(volume).map(|path| (name.clone(), path)));
-            }
-        }
-        paths
-    }
-
-    /// The path at which this process can access a volume; `None` if the volume is mounted only in
-    /// the sandbox, and the sandbox does not exist.
-    pub(super) fn path_on_node(&self, volume: &PreparedVolume) -> Option<PathBuf> {
-        match volume.medium {
-            Medium::Directory | Medium::Claimed => Some(volume.path.clone()),
-            Medium::Nfs(_) | Medium::Tmpfs { .. } | Medium::Copy(_) | Medium::Image => {
-                let root = PathBuf::from(format!("/proc/{}/root", self.sandbox.as_ref()?.pid()));
-                Some(root.join(volume.path.strip_prefix("/").unwrap_or(&volume.path)))
-            }
-        }
-    }
-
-    /// Updates the volumes after all disks have responded: an earlier update may have failed
-    /// because a disk did not respond.
-    pub(super) async fn disks_responded(&mut self) {
-        self.disk_check = None;
-        if self.knows_used_objects() {
-            self.refresh_volumes().await;
-        }
-    }
-
-    /// Whether the ConfigMaps and Secrets that the pod uses are known, if it uses any. After a
-    /// restart of the daemon, they are unknown until a manager has sent the assignments, and a
-    /// missing object must not count as deleted.
-    pub(super) fn knows_used_objects(&self) -> bool {
-        self.object_versions.is_empty() || self.shared.assignments.borrow().complete
-    }
-
-    /// Sets up the pod's volumes, or updates their files.
-    async fn prepare_volumes(&mut self) -> Result<(), SandboxError> {
-        self.check_disks().await?;
-        let tokens = self.get_tokens().await?;
-        // Volumes outlive the restarts of containers, so template variables in them have the values
-        // of the first run.
-        let (shared, pod) = (self.shared.clone(), self.filled_in(0)?);
-        let (dirs, ip) = (self.dirs.clone(), self.state.ip);
-        let (assignments, run) = (shared.assignments.borrow().clone(), self.present_run());
-        let assignments =
-            file_templates::expand(&shared.context(&self.pod, ip, &assignments), run)?;
-        let work = move || {
-            let context = shared.context(&pod, ip, &assignments);
-            volume::prepare(&context, &dirs, &tokens, shared.config.writable_config_volumes)
-        };
-        self.volumes = tokio::task::spawn_blocking(work).await.map_err(std::io::Error::other)??;
-        self.volumes_ready = true;
-        Ok(())
-    }
-
-    /// Gives the data of the pod's claims to its `fsGroup`.
-    async fn own_claimed_volumes(&self) -> Result<(), SandboxError> {
-        let Some(group) = volume::fs_group(&self.pod) else { return Ok(()) };
-        let context = spec(&self.pod).security_context.as_ref();
-        let policy = context.and_then(|context| context.fs_group_change_policy.as_deref());
-        let only_if_needed = policy == Some("OnRootMismatch");
-        let is_claimed =
-            |volume: &&PreparedVolume| volume.medium == Medium::Claimed && !volume.read_only;
-        let volumes = self.volumes.values().filter(is_claimed);
-        let paths: Vec<PathBuf> = volumes.map(|volume| volume.path.clone()).collect();
-        let own_all =
-            move || paths.iter().try_for_each(|path| set_group(path, group, only_if_needed));
-        Ok(tokio::task::spawn_blocking(own_all).await.map_err(std::io::Error::other)??)
-    }
-
-    /// Updates the files of ConfigMaps, Secrets, tokens and the downward API after a change.
-    pub(super) async fn refresh_volumes(&mut self) {
-        if self.state.sandbox != SandboxState::Ready || self.state.stop.is_some() {
-            return;
-        }
-        let volumes_before = std::mem::take(&mut self.volumes);
-        if let Err(error) = self.prepare_volumes().await {
-            self.volumes = volumes_before;
-            self.record_event(PodEventType::Warning, "FailedMount", error.to_string());
-        }
     }
 
     /// Writes the files that are mounted in `/etc` of each container.
@@ -415,13 +297,13 @@ impl PodWorker {
         // An earlier sandbox that could not be removed completely may still use the address.
         self.remove_leftovers().await;
         self.disconnect().await;
-        self.volumes.clear();
-        self.volumes_ready = false;
+        self.volumes.forget();
         self.tokens.clear();
         self.state.sandbox = SandboxState::Absent;
         self.publish_ports();
         if is_terminal(&self.pod, &self.state) {
-            self.remove_volumes().await;
+            // The pod's object may exist for a long time.
+            self.volumes.remove_volumes(&self.resolve_volumes(&self.pod)).await;
         }
     }
 
@@ -433,26 +315,6 @@ impl PodWorker {
         } else if is_docker_container(&self.pod) {
             self.leave_networks().await;
         }
-    }
-
-    /// Removes the volumes of a pod in a terminal phase, but not its logs. The pod's object may
-    /// exist for a long time.
-    async fn remove_volumes(&self) {
-        let directories = [self.dirs.data.join("volumes"), self.dirs.run.join("volumes")];
-        let (shared, pod) = (self.shared.clone(), self.pod.clone());
-        let work = move || {
-            for directory in directories {
-                match remove_tree(&directory) {
-                    Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                        warn!(path = %directory.display(), %error, "cannot remove a pod's volumes");
-                    }
-                    _ => {}
-                }
-            }
-            volume::docker::release(&pod, &shared.config);
-        };
-        // If this fails, the volumes are removed together with the pod.
-        drop(tokio::task::spawn_blocking(work).await);
     }
 
     /// Removes the remains of an earlier sandbox of this pod. Retries until the removal succeeds.

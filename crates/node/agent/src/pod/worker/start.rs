@@ -14,6 +14,7 @@ use pontoon_container::{ContainerError, MountKind, Refusal};
 use pontoon_model::task_runs::{REASON_NOT_STARTED, REASON_REJECTED};
 use pontoon_mounts::fill::{fill, find_new};
 use pontoon_mounts::host_mounts::check_propagation;
+use pontoon_mounts::{VolumeError, bind_sub_paths};
 use thiserror::Error;
 use tracing::debug;
 
@@ -25,8 +26,6 @@ use crate::pod::restart::{RestartPolicy, restart_policy};
 use crate::pod::state::{ContainerExit, ContainerRun, ImageState, SandboxState, Wait, after};
 use crate::runtime::SandboxHandle;
 use crate::start_failure;
-use crate::volume::VolumeError;
-use crate::volume::sandbox_mounts::mount_in;
 
 /// First and longest back-off after a container could not be created.
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(2), Duration::from_secs(60));
@@ -144,7 +143,7 @@ impl PodWorker {
         let Some(sandbox) = self.sandbox.clone() else {
             return Err(io::Error::other("the pod has no sandbox").into());
         };
-        self.check_disks().await?;
+        self.check_disks(Some(sandbox.pid())).await?;
         self.prepare_files(name)?;
         if docker_settings(&self.pod).is_some() {
             // It can be another one in each run.
@@ -155,9 +154,7 @@ impl PodWorker {
         if spec.docker.is_some() && sandbox.writes_json_logs() {
             self.use_docker_root(name, &mut spec)?;
         }
-        // The pod's tmpfs volumes were mounted when the sandbox was created.
-        let tmpfs_mounts = Vec::new();
-        mount_in(sandbox.pid(), tmpfs_mounts, sub_paths).await?;
+        bind_sub_paths(sandbox.pid(), sub_paths).await?;
         for mount in &spec.mounts {
             if let (Some(propagation), MountKind::Bind { source }) =
                 (spec.propagation.get(&mount.target), &mount.kind)

@@ -1,17 +1,21 @@
 //! Keeps the tokens in the pod's volumes valid. A starting pod waits for its tokens; a running one
 //! keeps the old ones until a manager has issued new ones.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::pod_spec::PodId;
 use pontoon_backoff::Schedule;
+use pontoon_mounts::{Cause, PodDirs, VolumeError};
 use pontoon_tokens::{PodToken, PodTokenRequest};
+use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
-use super::{PodEvent, PodWorker};
-use crate::pod::state::SandboxState;
-use crate::volume::VolumeError;
+use super::PodEvent;
 use crate::volume::tokens::{PodTokens, TokenKey, TokenSource, projections, renewal_delay};
 
 /// The timeout of a request to a manager.
@@ -20,48 +24,68 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// A token, and the task that renews it.
-pub(super) struct HeldToken {
+struct HeldToken {
     token: String,
     _renewal: AbortOnDropHandle<()>,
 }
 
-impl PodWorker {
-    /// The tokens that the pod's volumes need. Requests those that this worker does not have.
-    pub(super) async fn get_tokens(&mut self) -> Result<PodTokens, VolumeError> {
-        let pod = self.pod.clone();
-        for (volume, projection) in projections(&pod) {
-            let key = TokenKey::of(projection);
-            if self.tokens.contains_key(&key) {
-                continue;
-            }
-            let (token, renew_after) = match self.token_of_last_daemon(volume, &projection.path) {
-                Some(token) => (token, Duration::ZERO),
-                None => {
-                    let PodToken { token, seconds } =
-                        self.request_token(&key).await.map_err(|reason| VolumeError::Token {
-                            volume: volume.to_owned(),
-                            reason,
-                        })?;
-                    (token, renewal_delay(seconds))
-                }
-            };
-            let renewal = self.renew_token(key.clone(), renew_after);
-            self.tokens.insert(key, HeldToken { token, _renewal: renewal });
-        }
-        Ok(self.tokens.iter().map(|(key, held)| (key.clone(), held.token.clone())).collect())
+/// The tokens of service accounts in one pod's volumes.
+pub(super) struct TokenKeeper {
+    id: PodId,
+    source: Option<Arc<dyn TokenSource>>,
+    /// Gets a [`PodEvent::TokenRenewed`] for each new token.
+    pod_events: mpsc::UnboundedSender<PodEvent>,
+    held: BTreeMap<TokenKey, HeldToken>,
+}
+
+impl TokenKeeper {
+    pub(super) fn new(
+        id: PodId,
+        source: Option<Arc<dyn TokenSource>>,
+        pod_events: mpsc::UnboundedSender<PodEvent>,
+    ) -> Self {
+        Self { id, source, pod_events, held: BTreeMap::new() }
     }
 
-    /// The token that a running pod has from an earlier daemon.
-    fn token_of_last_daemon(&self, volume: &str, path: &str) -> Option<String> {
-        if self.state.sandbox != SandboxState::Ready {
-            return None;
+    /// The tokens that the pod's volumes need. Requests those that are missing, unless the pod is
+    /// `running` in these directories, and has them from an earlier daemon.
+    pub(super) async fn get(
+        &mut self,
+        pod: &Pod,
+        running: Option<&PodDirs>,
+    ) -> Result<PodTokens, VolumeError> {
+        for (volume, projection) in projections(pod) {
+            let key = TokenKey::of(projection);
+            if self.held.contains_key(&key) {
+                continue;
+            }
+
+            let path = running.map(|dirs| dirs.run_volume(volume).join(&projection.path));
+            let written = path.and_then(|path| std::fs::read_to_string(path).ok());
+            let (token, renew_after) = match written.filter(|token| !token.is_empty()) {
+                Some(token) => (token, Duration::ZERO),
+                None => {
+                    let issued = self.request_token(&key).await.map_err(|reason| VolumeError {
+                        volume: volume.to_owned(),
+                        cause: Cause::Unavailable(format!("failed to fetch token: {reason}")),
+                    })?;
+                    (issued.token, renewal_delay(issued.seconds))
+                }
+            };
+
+            let renewal = self.renew_token(key.clone(), renew_after);
+            self.held.insert(key, HeldToken { token, _renewal: renewal });
         }
-        let token = std::fs::read_to_string(self.dirs.run_volume(volume).join(path));
-        token.ok().filter(|token| !token.is_empty())
+        Ok(self.held.iter().map(|(key, held)| (key.clone(), held.token.clone())).collect())
+    }
+
+    /// Forgets all tokens, and stops renewing them.
+    pub(super) fn clear(&mut self) {
+        self.held.clear();
     }
 
     async fn request_token(&self, key: &TokenKey) -> Result<PodToken, String> {
-        match self.shared.config.tokens.as_deref() {
+        match self.source.as_deref() {
             Some(source) => request(source, self.token_request(key)).await,
             None => Err("this node has no source of tokens".to_owned()),
         }
@@ -79,7 +103,7 @@ impl PodWorker {
 
     /// Starts the task that renews a token, for the first time after `delay`.
     fn renew_token(&self, key: TokenKey, mut delay: Duration) -> AbortOnDropHandle<()> {
-        let (source, id) = (self.shared.config.tokens.clone(), self.id.clone());
+        let (source, id) = (self.source.clone(), self.id.clone());
         let (wanted, pod_events) = (self.token_request(&key), self.pod_events.clone());
         let renew = async move {
             let Some(source) = source else { return };
@@ -107,12 +131,11 @@ impl PodWorker {
         AbortOnDropHandle::new(tokio::spawn(renew.boxed()))
     }
 
-    /// Puts a new token into the volumes.
-    pub(super) async fn token_renewed(&mut self, key: &TokenKey, issued: PodToken) {
-        if let Some(held) = self.tokens.get_mut(key) {
-            held.token = issued.token;
-            self.refresh_volumes().await;
-        }
+    /// Replaces a token by a renewed one. Returns whether the volumes still have a use for it.
+    pub(super) fn replace(&mut self, key: &TokenKey, issued: PodToken) -> bool {
+        let Some(held) = self.held.get_mut(key) else { return false };
+        held.token = issued.token;
+        true
     }
 }
 

@@ -5,12 +5,12 @@ use pontoon_container::{ContainerSpec, MountKind};
 use pontoon_model::names::{
     ANNOTATION_CONTAINER, ANNOTATION_RESTART, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE,
 };
+use pontoon_mounts::users;
 use serde_json::Value;
 
 use super::*;
 use crate::container::docker::docker_container_id;
 use crate::images::PullPolicy;
-use crate::volume::persistent::users;
 
 const SECOND: u64 = 1_000_000_000;
 

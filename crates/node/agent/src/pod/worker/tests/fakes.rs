@@ -17,6 +17,7 @@ use pontoon_container::{
     AttachStdin, AttachedStreams, ContainerError, ContainerInfo, ContainerPhase, ContainerSpec,
     ExecSession, ExecSpec, ProgramExit, ResourceLimits, Result, SandboxSpec, SwapLimit, WindowSize,
 };
+use pontoon_mounts::VolumeManager;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -383,6 +384,7 @@ impl WorkerFixture {
                 dir.path().join("data"),
                 dir.path().join("run"),
             ),
+            volumes: VolumeManager::new(&dir.path().join("data"), &dir.path().join("run"), None),
             runtime: runtime.clone(),
             images: images.clone(),
             probe_counts: crate::probe::counts::ProbeCounts::default(),

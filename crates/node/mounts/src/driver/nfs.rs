@@ -1,21 +1,29 @@
-//! Mounts NFS shares in a sandbox's mount namespace with mount(2). The node does not need
-//! `mount.nfs`.
+//! The driver of NFS shares. Each pod has a mount of its own, which exists only in its sandbox: so
+//! nothing is staged, and no process on the node can hang on a server that is down. The driver
+//! calls mount(2) itself, and the node does not need `mount.nfs`.
 
 use std::ffi::CString;
+use std::fs;
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount};
 use tokio::net::TcpStream;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::mount_options::split_flags;
-use super::sandbox_mounts::in_mount_namespace;
-use super::{Medium, PreparedVolume};
+use super::{Target, VolumeDriver, foreign};
+use crate::error::Cause;
+use crate::host_mounts::unmount_at;
+use crate::mount_options::split_flags;
+use crate::prepared::{Medium, PreparedVolume};
+use crate::sandbox_mounts::in_mount_namespace;
+use crate::spec::{NfsShare, Storage};
 
 const PORT: u16 = 2049;
 /// How long a server may take to accept a connection, and then to answer.
@@ -32,68 +40,104 @@ pub trait HostResolver: std::fmt::Debug + Send + Sync {
     fn addresses<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<IpAddr>, String>>;
 }
 
-/// A directory that an NFS server exports.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NfsShare {
-    pub server: String,
-    pub path: String,
-    /// The `mountOptions` of the share's PersistentVolume.
-    pub options: Vec<String>,
+/// Provides [`Storage::Nfs`].
+pub(crate) struct NfsDriver {
+    pub resolver: Option<Arc<dyn HostResolver>>,
 }
 
-impl NfsShare {
-    /// The source of the mount: `SERVER:PATH`.
-    pub(crate) fn source(&self) -> String {
-        let Self { server, path, .. } = self;
-        match server.parse::<Ipv6Addr>() {
-            Ok(address) => format!("[{address}]:{path}"),
-            Err(_) => format!("{server}:{path}"),
-        }
+impl VolumeDriver for NfsDriver {
+    fn stage<'a>(&'a self, _storage: &'a Storage) -> BoxFuture<'a, Result<(), Cause>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Creates the mount point.
+    fn publish<'a>(
+        &'a self,
+        storage: &'a Storage,
+        target: &'a Target,
+    ) -> BoxFuture<'a, Result<PreparedVolume, Cause>> {
+        Box::pin(async move {
+            let Storage::Nfs(share) = storage.clone() else { return Err(foreign(storage)) };
+            let Target { path, read_only } = target.clone();
+            spawn_blocking(move || {
+                fs::create_dir_all(&path).map_err(Cause::file("create", &path))?;
+                Ok(PreparedVolume { path, medium: Medium::Nfs(share), read_only })
+            })
+            .await?
+        })
+    }
+
+    fn mount_in_sandbox<'a>(
+        &'a self,
+        volume: &'a PreparedVolume,
+        sandbox: u32,
+    ) -> BoxFuture<'a, io::Result<Option<String>>> {
+        Box::pin(async move {
+            let Medium::Nfs(share) = &volume.medium else { return Ok(None) };
+            let name = share.source();
+
+            let mounted = self.mount(share, volume, sandbox).await;
+            let why =
+                mounted.map_err(|error| io::Error::other(format!("mount {name}: {error}")))?;
+            Ok(why.map(|why| {
+                format!(
+                    "{name} is mounted with NFS 3, whose locks other nodes do not see. With NFS 4, {why}"
+                )
+            }))
+        })
+    }
+
+    fn recover<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, io::Result<Option<PathBuf>>> {
+        let path = target.to_owned();
+        Box::pin(async move {
+            use io::ErrorKind::{NotADirectory, NotFound};
+            match spawn_blocking(move || fs::symlink_metadata(path)).await? {
+                Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
+                found => Ok(found?.is_dir().then(|| target.to_owned())),
+            }
+        })
+    }
+
+    /// The share's mount has ended with the sandbox, so only the mount point is left.
+    fn unpublish<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, io::Result<()>> {
+        let path = target.to_owned();
+        let remove = move || unmount_at(&path).and_then(|()| fs::remove_dir(&path));
+        Box::pin(async move {
+            use io::ErrorKind::{DirectoryNotEmpty, NotFound};
+            match spawn_blocking(remove).await? {
+                // A mount would be busy: these files are the pod's, and go with its directory.
+                Err(error) if matches!(error.kind(), NotFound | DirectoryNotEmpty) => Ok(()),
+                removed => removed,
+            }
+        })
+    }
+
+    fn unstage(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async { Ok(()) })
     }
 }
 
-/// A share that is mounted on `path`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NfsMount {
-    path: PathBuf,
-    share: NfsShare,
-    read_only: bool,
-}
-
-impl NfsMount {
-    /// The mount of a volume; `None` if the volume is not on an NFS server.
-    pub(crate) fn of(volume: &PreparedVolume) -> Option<Self> {
-        let Medium::Nfs(share) = &volume.medium else { return None };
-        let (path, share) = (volume.path.clone(), share.clone());
-        Some(Self { path, share, read_only: volume.read_only })
-    }
-
-    /// Mounts the share in the mount namespace of process `pid`. Returns a warning if it took
-    /// version 3 unasked.
-    pub(crate) async fn mount_in(
-        self,
-        pid: u32,
-        resolver: Option<&dyn HostResolver>,
+impl NfsDriver {
+    /// Mounts the share in a sandbox. If it took version 3 unasked, returns why.
+    async fn mount(
+        &self,
+        share: &NfsShare,
+        volume: &PreparedVolume,
+        sandbox: u32,
     ) -> io::Result<Option<String>> {
-        let name = self.share.source();
-        let failed = |error: io::Error| io::Error::other(format!("mount {name}: {error}"));
-        let connection = connect(&self.share, resolver).await.map_err(failed)?;
-        let (flags, attempts) = mount_attempts(&self.share, self.read_only, connection);
-        let (path, source) = (self.path, name.clone());
+        let connection = connect(share, self.resolver.as_deref()).await?;
+        let (flags, attempts) = mount_attempts(share, volume.read_only, connection);
+
         // If the server hangs, only the thread in mount(2) blocks.
-        let mounting = in_mount_namespace(pid, move || {
+        let (path, source) = (volume.path.clone(), share.source());
+        let mounting = in_mount_namespace(sandbox, move || {
             attempts.negotiate(|options| {
                 let options = CString::new(options).map_err(|_| Errno::INVAL)?;
                 mount(&source, &path, "nfs", flags, options.as_c_str())
             })
         });
         let no_answer = |_| io::Error::other("the server does not answer");
-        let mounted = timeout(MOUNT_TIMEOUT, mounting).await.map_err(no_answer).flatten();
-        Ok(mounted.map_err(failed)?.map(|why| {
-            format!(
-                "{name} is mounted with NFS 3, whose locks other nodes do not see. With NFS 4, {why}"
-            )
-        }))
+        timeout(MOUNT_TIMEOUT, mounting).await.map_err(no_answer).flatten()
     }
 }
 

@@ -26,8 +26,8 @@ use pontoon_files::remove_tree;
 use pontoon_tree::{Confinement, open_in, path_of};
 use rustix::fs::{CWD, FileType, Mode, OFlags, fstat, openat};
 
-use super::files::{VolumeFile, VolumeFiles};
-use super::temporary_path;
+use crate::dirs::temporary_path;
+use crate::spec::{VolumeFile, VolumeFiles};
 
 /// The link to the directory with the current version.
 const DATA: &str = "..data";
@@ -84,7 +84,7 @@ pub(crate) fn fill(root: &Path, files: &VolumeFiles, fs_group: Option<u32>) -> i
 
 /// The path in the volume at `root` that has the files of a directory. The directory's own path may
 /// have links to them, which lead nowhere in a mount of that directory alone.
-pub(crate) fn in_current_version(root: &Path, path: String) -> String {
+pub fn in_current_version(root: &Path, path: String) -> String {
     let current = format!("{DATA}/{path}");
     if check_path(&path).is_ok() && root.join(&current).is_dir() { current } else { path }
 }

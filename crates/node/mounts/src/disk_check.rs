@@ -8,15 +8,17 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent_state::Assignments;
-use pontoon_agent_state::pod_spec::spec;
 use pontoon_backoff::{Backoff, Schedule};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::{VolumeError, persistent};
+use crate::docker;
+use crate::error::{Cause, VolumeError};
+use crate::named::NamedVolumes;
+use crate::spec::{PodVolumeSpec, Storage, VolumeSource, VolumeSpec};
 
+/// The timeout for the disk of a volume to respond.
+pub const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the first thread may be blocked until another one is started. This time doubles with
 /// each thread up to the longest, so that a disk blocks few of them.
 const PATIENCE: Schedule = Schedule::new(Duration::from_secs(60), Duration::from_secs(24 * 3600));
@@ -36,11 +38,19 @@ pub(crate) struct DiskCheck {
 }
 
 /// The volumes of a pod on the node's disks, those of its claims included, with their paths.
-pub(crate) fn paths(pod: &Pod, assignments: &Assignments) -> Vec<(String, PathBuf)> {
-    let volumes = spec(pod).volumes.iter().flatten().filter_map(|volume| {
-        Some((volume.name.clone(), PathBuf::from(&volume.host_path.as_ref()?.path)))
-    });
-    volumes.chain(persistent::paths(pod, assignments)).collect()
+pub(crate) fn paths(spec: &PodVolumeSpec, named: &NamedVolumes) -> Vec<(String, PathBuf)> {
+    let with_path = |volume: &VolumeSpec| {
+        let path = match &volume.source {
+            VolumeSource::HostPath { source, .. } => PathBuf::from(&source.path),
+            VolumeSource::Persistent { storage: Ok(Storage::Local(local)), .. } => {
+                local.path().to_owned()
+            }
+            VolumeSource::Docker(settings) => docker::bound_path(named, settings)?,
+            _ => return None,
+        };
+        Some((volume.name.clone(), path))
+    };
+    spec.volumes.iter().filter_map(with_path).collect()
 }
 
 impl DiskCheck {
@@ -66,7 +76,9 @@ impl DiskCheck {
             return Ok(());
         }
         let current = self.current.borrow().clone();
-        current.map_or(Ok(()), |(volume, path)| Err(VolumeError::Unresponsive { volume, path }))
+        current.map_or(Ok(()), |(volume, path)| {
+            Err(VolumeError { volume, cause: Cause::Unresponsive { path } })
+        })
     }
 
     /// Waits until all disks of a check have responded. Without a check, this never returns.
@@ -102,9 +114,9 @@ fn access_all(volumes: Vec<(String, PathBuf)>) -> watch::Receiver<AccessedPath> 
 mod tests {
     use std::path::Path;
 
+    use k8s_openapi::api::core::v1::HostPathVolumeSource;
     use pontoon_test_support::{SilentDisk, is_root};
     use rustix::mount::{UnmountFlags, unmount};
-    use serde_json::json;
 
     use super::*;
 
@@ -115,21 +127,24 @@ mod tests {
         }
         let dir = tempfile::tempdir().unwrap();
         let Some(disk) = SilentDisk::mount(dir.path()) else { return };
-        let volume = |path| json!({"name": "v", "hostPath": {"path": path}});
-        let pod = |volumes| {
-            let pod = json!({"spec": {"containers": [], "volumes": volumes}});
-            serde_json::from_value(pod).unwrap()
+        let volume = |path: &str| VolumeSource::HostPath {
+            source: HostPathVolumeSource { path: path.to_owned(), type_: None },
+            must_exist: false,
+        };
+        let pod = |sources: Vec<VolumeSource>| {
+            let volumes = sources.into_iter().map(|source| VolumeSpec { name: "v".into(), source });
+            PodVolumeSpec { volumes: volumes.collect(), ..PodVolumeSpec::default() }
         };
         let timeout = Duration::from_secs(20);
         // Pods without a volume on this disk are not affected.
-        let others = pod(json!([volume("/"), volume("/missing"), {"name": "e", "emptyDir": {}}]));
-        let none = Assignments::default();
+        let others = pod(vec![volume("/"), volume("/missing"), VolumeSource::EmptyDir]);
+        let none = NamedVolumes::new(Path::new("/missing"));
         DiskCheck::start(paths(&others, &none)).wait(timeout).await.unwrap();
         DiskCheck::start(Vec::new()).wait(timeout).await.unwrap();
 
         // The check stops at this path until the disk is gone.
         let path = dir.path().join("data").display().to_string();
-        let blocked = pod(json!([volume("/"), volume(&path)]));
+        let blocked = pod(vec![volume("/"), volume(&path)]);
         let start = || DiskCheck::start(paths(&blocked, &none));
         let (mut check, mut second_check) = (start(), start());
         for check in [&mut check, &mut second_check] {

@@ -7,28 +7,38 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::HostPathVolumeSource;
 
-use super::VolumeError;
-use crate::container::ConfigError;
+use crate::error::Cause;
+use crate::prepared::PreparedVolume;
+
+/// Sets up a pod's `hostPath` volume. Blocking.
+pub(crate) fn set_up(
+    source: &HostPathVolumeSource,
+    must_exist: bool,
+) -> Result<PreparedVolume, Cause> {
+    if must_exist && is_missing(Path::new(&source.path)) {
+        let error = "invalid mount config for type \"bind\": bind source path does not exist";
+        return Err(Cause::Rejected(format!("{error}: {}", source.path)));
+    }
+    Ok(PreparedVolume::directory(ensure(source)?, false))
+}
+
+pub(crate) fn is_missing(path: &Path) -> bool {
+    fs::metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
 
 /// Creates the path of a `hostPath` volume if it is missing and its type allows that, checks that
 /// it has this type, and returns it.
-pub(crate) fn ensure(volume: &str, source: &HostPathVolumeSource) -> Result<PathBuf, VolumeError> {
+pub(crate) fn ensure(source: &HostPathVolumeSource) -> Result<PathBuf, Cause> {
     let path = PathBuf::from(&source.path);
-    let invalid = |what, text: &str| {
-        let source = ConfigError::Invalid { what, text: text.to_owned() };
-        VolumeError::Config { volume: volume.to_owned(), source }
-    };
-    let file_error = |action| {
-        let path = path.clone();
-        move |source| VolumeError::File { volume: volume.to_owned(), action, path, source }
-    };
+    let invalid = |what, text: &str| Cause::Rejected(format!("{what}: {text:?} is not valid"));
     let has_parent_dir = path.components().any(|c| c == std::path::Component::ParentDir);
     if !path.is_absolute() || has_parent_dir {
         return Err(invalid("hostPath", &source.path));
     }
+
     let kind = source.type_.as_deref().unwrap_or_default();
-    create_if_missing(&path, kind).map_err(file_error("create"))?;
-    let found = fs::metadata(&path).map_err(file_error("find"))?.file_type();
+    create_if_missing(&path, kind).map_err(Cause::file("create", &path))?;
+    let found = fs::metadata(&path).map_err(Cause::file("find", &path))?.file_type();
     let (has_type, expected) = match kind {
         // Without a type, anything is accepted.
         "" => (true, ""),
@@ -42,7 +52,7 @@ pub(crate) fn ensure(volume: &str, source: &HostPathVolumeSource) -> Result<Path
     if has_type {
         return Ok(path);
     }
-    Err(VolumeError::HostPath { volume: volume.to_owned(), path, expected })
+    Err(Cause::HostPath { path, expected })
 }
 
 /// Creates what a volume of this type needs. The path of other types must exist already.
@@ -69,7 +79,7 @@ mod tests {
             path: path.to_string_lossy().into_owned(),
             type_: Some(kind.to_owned()),
         };
-        ensure("v", &source).is_ok()
+        ensure(&source).is_ok()
     }
 
     #[test]

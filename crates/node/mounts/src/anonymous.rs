@@ -7,31 +7,23 @@
 use std::fs;
 use std::io;
 
-use k8s_openapi::api::core::v1::Pod;
-use pontoon_agent_state::pod_spec::{docker_settings, is_safe_file_name, spec};
-use pontoon_mounts::host_mounts::{below, remove_tree, unmount_at};
-
-use super::PodDirs;
-use super::docker::settings_of;
+use crate::dirs::PodDirs;
+use crate::host_mounts::{remove_tree, unmount_below};
+use crate::spec::{PodVolumeSpec, VolumeSource, VolumeSpec};
 
 /// The directory, in that of the pod, with a directory of volumes for each ended run.
 const ENDED: &str = "ended-volumes";
 
 /// The names of the pod's anonymous volumes.
-fn names(pod: &Pod) -> Vec<&str> {
-    let settings = docker_settings(pod).unwrap_or_default();
-    let volumes = spec(pod).volumes.iter().flatten();
-    volumes
-        .filter(|volume| settings_of(&settings, volume).is_some_and(|own| own.name.is_empty()))
-        .map(|volume| volume.name.as_str())
-        .filter(|name| is_safe_file_name(name))
-        .collect()
+fn names(spec: &PodVolumeSpec) -> Vec<&str> {
+    let is_anonymous = |volume: &&VolumeSpec| matches!(&volume.source, VolumeSource::Docker(settings) if settings.name.is_empty());
+    spec.volumes.iter().filter(is_anonymous).map(|volume| volume.name.as_str()).collect()
 }
 
 /// Creates the directory for ended volumes, unless the pod's volumes exist already. Not durable:
 /// without the directory, the pod only keeps its volumes.
-pub(crate) fn begin_history(pod: &Pod, dirs: &PodDirs) -> io::Result<()> {
-    let names = names(pod);
+pub(crate) fn begin_history(spec: &PodVolumeSpec, dirs: &PodDirs) -> io::Result<()> {
+    let names = names(spec);
     if names.is_empty() || names.iter().any(|name| dirs.volume(name).exists()) {
         return Ok(());
     }
@@ -41,13 +33,18 @@ pub(crate) fn begin_history(pod: &Pod, dirs: &PodDirs) -> io::Result<()> {
 
 /// Moves the anonymous volumes of a run that has ended to `ended-volumes/RUN`, and keeps those of
 /// the last `history` runs. No sandbox may use them. Blocking.
-pub(crate) fn set_aside(pod: &Pod, dirs: &PodDirs, run: u32, history: u32) -> io::Result<()> {
+pub(crate) fn set_aside(
+    spec: &PodVolumeSpec,
+    dirs: &PodDirs,
+    run: u32,
+    history: u32,
+) -> io::Result<()> {
     let ended = dirs.data.join(ENDED);
     if !ended.exists() {
         return Ok(());
     }
 
-    for name in names(pod) {
+    for name in names(spec) {
         let path = dirs.volume(name);
         if !path.exists() {
             continue;
@@ -61,7 +58,7 @@ pub(crate) fn set_aside(pod: &Pod, dirs: &PodDirs, run: u32, history: u32) -> io
             continue;
         }
         // With the option `type=tmpfs`, the volume is a mount.
-        below(&fs::canonicalize(&path)?)?.iter().try_for_each(|mounted| unmount_at(mounted))?;
+        unmount_below(&fs::canonicalize(&path)?)?;
         fs::create_dir_all(directory)?;
         fs::rename(path, target)?;
     }

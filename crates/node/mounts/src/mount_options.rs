@@ -20,7 +20,7 @@ const FLAGS: [(&str, &str, MountFlags); 11] = [
 ];
 
 /// Splits options into flags for mount(2) and options for the file system. The last one decides.
-pub(super) fn split_flags(options: &str) -> (MountFlags, Vec<String>) {
+pub(crate) fn split_flags(options: &str) -> (MountFlags, Vec<String>) {
     let (mut flags, mut fs_options) = (MountFlags::empty(), Vec::new());
     for option in options.split(',').filter(|option| !WITHOUT_EFFECT.contains(option)) {
         match FLAGS.iter().find(|(set, clear, _)| [*set, *clear].contains(&option)) {

@@ -10,13 +10,14 @@ use std::thread;
 
 use pontoon_container::unshare;
 use pontoon_model::docker::FileOwner;
-use pontoon_mounts::SubPath;
 use rustix::mount::mount;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
-use super::files::VolumeFiles;
-use super::mount_options::split_flags;
-use super::{MEMORY_MODE, Medium, PreparedVolume, atomic_writer, root_mode};
+use crate::atomic_writer;
+use crate::mount_options::split_flags;
+use crate::prepared::{Medium, PreparedVolume};
+use crate::spec::{MEMORY_MODE, Tmpfs, VolumeFiles, root_mode};
+use crate::sub_path::SubPath;
 
 /// The size of a [`Medium::Copy`]. The initial files have a few megabytes at most, and containers
 /// can add more files.
@@ -46,7 +47,7 @@ impl TmpfsMount {
         let path = volume.path.clone();
         match &volume.medium {
             Medium::Directory | Medium::Claimed | Medium::Nfs(_) | Medium::Image => None,
-            Medium::Tmpfs { size_limit, mode, options, owner } => {
+            Medium::Tmpfs(Tmpfs { size_limit, mode, options, owner }) => {
                 let (size_limit, options, owner) = (*size_limit, options.clone(), *owner);
                 let mode = mode.unwrap_or_else(|| root_mode(MEMORY_MODE, fs_group));
                 Some(Self { path, size_limit, mode, options, owner, fs_group, files: None })
@@ -77,20 +78,23 @@ impl TmpfsMount {
     }
 }
 
-/// Mounts tmpfs volumes and `subPath`s in the mount namespace of process `pid`.
-pub(crate) async fn mount_in(
-    pid: u32,
-    tmpfs_mounts: Vec<TmpfsMount>,
-    sub_paths: Vec<SubPath>,
-) -> io::Result<()> {
-    if tmpfs_mounts.is_empty() && sub_paths.is_empty() {
+/// Mounts tmpfs volumes in the mount namespace of process `pid`.
+pub(crate) async fn mount_tmpfs(pid: u32, mounts: Vec<TmpfsMount>) -> io::Result<()> {
+    if mounts.is_empty() {
         return Ok(());
     }
-    in_mount_namespace(pid, move || {
-        tmpfs_mounts.iter().try_for_each(TmpfsMount::mount)?;
-        sub_paths.iter().try_for_each(SubPath::bind)
-    })
-    .await
+    in_mount_namespace(pid, move || mounts.iter().try_for_each(TmpfsMount::mount)).await
+}
+
+/// Mounts a container's `subPath`s in the mount namespace of process `pid`.
+///
+/// # Errors
+/// If a path leads out of its volume, or cannot be created or mounted.
+pub async fn bind_sub_paths(pid: u32, sub_paths: Vec<SubPath>) -> io::Result<()> {
+    if sub_paths.is_empty() {
+        return Ok(());
+    }
+    in_mount_namespace(pid, move || sub_paths.iter().try_for_each(SubPath::bind)).await
 }
 
 /// Runs `work` in the mount namespace of `pid`, on a new thread that ends afterwards.
@@ -116,7 +120,7 @@ pub(crate) async fn in_mount_namespace<T: Send + 'static>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::volume::files::VolumeFile;
+    use crate::spec::VolumeFile;
     use pontoon_test_support::is_root;
     use rustix::mount::{MountPropagationFlags, mount_change};
     use std::os::unix::fs::MetadataExt;
@@ -143,14 +147,15 @@ mod tests {
         };
         let owner = Some(FileOwner { uid: 1000, gid: 1 });
         let options = vec!["noexec".to_owned()];
-        let medium = Medium::Tmpfs { size_limit: Some(4096), mode: None, options, owner };
+        let medium = Medium::Tmpfs(Tmpfs { size_limit: Some(4096), mode: None, options, owner });
         let memory_mount = tmpfs(&memory, medium);
         let file = VolumeFile { data: b"copied".to_vec(), mode: 0o640, owner: None, group: None };
         let copy_mount = tmpfs(&copy, Medium::Copy([("sub/file".to_owned(), file)].into()));
         let pid = thread.tid();
-        mount_in(pid, vec![memory_mount, copy_mount], vec![sub_path.clone()]).await.unwrap();
+        mount_tmpfs(pid, vec![memory_mount, copy_mount]).await.unwrap();
+        bind_sub_paths(pid, vec![sub_path.clone()]).await.unwrap();
         // Mount the `subPath` again, as for a restarted container.
-        mount_in(pid, vec![], vec![sub_path]).await.unwrap();
+        bind_sub_paths(pid, vec![sub_path]).await.unwrap();
         assert!(!target.join("file").exists(), "this thread's namespace has the mount, too");
         let (bound_file, memory) = (target.join("file"), memory.join("in-memory"));
         assert_eq!(fs::read_dir(&copy).unwrap().count(), 0, "this thread's namespace has the copy");

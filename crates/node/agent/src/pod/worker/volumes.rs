@@ -1,0 +1,79 @@
+//! Connects the worker to the pod's volumes: resolves them, renders their files, and records their
+//! events. [`PodVolumes`](pontoon_mounts::PodVolumes) has their state, and does the work.
+
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_mounts::{PodVolumeSpec, VolumeError};
+
+use super::sandbox::SandboxError;
+use super::{PodEventType, PodWorker};
+use crate::container::file_templates;
+use crate::pod::state::SandboxState;
+use crate::volume::{files, sources};
+
+impl PodWorker {
+    /// The volumes of `pod`, which is the worker's pod with or without its placeholders.
+    pub(super) fn resolve_volumes(&self, pod: &Pod) -> PodVolumeSpec {
+        let assignments = self.shared.assignments.borrow().clone();
+        let context = self.shared.context(pod, self.state.ip, &assignments);
+        sources::resolve(&context, self.shared.config.writable_config_volumes)
+    }
+
+    /// Fails if the disk of a volume does not respond, or an NFS server that is mounted in the
+    /// sandbox with this pid.
+    pub(super) async fn check_disks(&mut self, sandbox: Option<u32>) -> Result<(), VolumeError> {
+        let pod = self.filled_in(0).unwrap_or_else(|_| self.pod.clone());
+        let spec = self.resolve_volumes(&pod);
+        self.volumes.check_disks(&spec, sandbox).await
+    }
+
+    /// Whether the ConfigMaps and Secrets that the pod uses are known, if it uses any. After a
+    /// restart of the daemon, they are unknown until a manager has sent the assignments, and a
+    /// missing object must not count as deleted.
+    pub(super) fn knows_used_objects(&self) -> bool {
+        self.object_versions.is_empty() || self.shared.assignments.borrow().complete
+    }
+
+    /// Sets up the pod's volumes, or updates their files.
+    pub(super) async fn set_up_volumes(&mut self) -> Result<PodVolumeSpec, SandboxError> {
+        // Nothing here accesses an NFS server, so a silent one does not hold up a new token.
+        self.check_disks(None).await?;
+        let running = (self.state.sandbox == SandboxState::Ready).then_some(&self.dirs);
+        let tokens = self.tokens.get(&self.pod, running).await?;
+
+        // Volumes outlive the restarts of containers, so template variables in them have the values
+        // of the first run.
+        let (shared, pod, ip) = (self.shared.clone(), self.filled_in(0)?, self.state.ip);
+        let (assignments, run) = (shared.assignments.borrow().clone(), self.present_run());
+        let assignments =
+            file_templates::expand(&shared.context(&self.pod, ip, &assignments), run)?;
+        let context = shared.context(&pod, ip, &assignments);
+
+        let spec = sources::resolve(&context, shared.config.writable_config_volumes);
+        self.volumes.set_up(&spec, &|name| files::render(&context, &tokens, name)).await?;
+        Ok(spec)
+    }
+
+    /// Mounts the volumes that exist only in the new sandbox with this pid. Each container's
+    /// `subPath`s are mounted when it starts.
+    pub(super) async fn mount_volumes(
+        &mut self,
+        spec: &PodVolumeSpec,
+        sandbox: u32,
+    ) -> Result<(), SandboxError> {
+        self.volumes.mount_memory(spec, sandbox).await?;
+        for warning in self.volumes.mount_published(sandbox).await.map_err(SandboxError::Mount)? {
+            self.record_event(PodEventType::Warning, "LocalLocks", warning);
+        }
+        self.mount_volume_images(sandbox).await.map_err(SandboxError::Mount)
+    }
+
+    /// Updates the files of ConfigMaps, Secrets, tokens and the downward API after a change.
+    pub(super) async fn refresh_volumes(&mut self) {
+        if self.state.sandbox != SandboxState::Ready || self.state.stop.is_some() {
+            return;
+        }
+        if let Err(error) = self.set_up_volumes().await {
+            self.record_event(PodEventType::Warning, "FailedMount", error.to_string());
+        }
+    }
+}

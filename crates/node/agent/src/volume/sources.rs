@@ -1,0 +1,147 @@
+//! Resolves each volume of a pod into its source. This is the only place that tells the kinds of
+//! volumes in the API apart. Pure.
+
+use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, Volume};
+use pontoon_agent_state::pod_spec::{docker_settings, is_safe_file_name, spec};
+use pontoon_model::docker::{ContainerSettings, VolumeSettings};
+use pontoon_model::quantity::bytes;
+use pontoon_mounts::{FilesSpec, MEMORY_MODE, PodVolumeSpec, Tmpfs, VolumeSource, VolumeSpec};
+
+use super::{nested, persistent, tokens};
+use crate::container::limits::pod_limits;
+use crate::container::{ConfigError, PodContext};
+use crate::node::status::RESERVED_MEMORY;
+
+/// The volumes of a pod. With `copies_files`, its containers can write to files from API objects.
+pub(crate) fn resolve(context: &PodContext<'_>, copies_files: bool) -> PodVolumeSpec {
+    let (pod, settings) = (context.pod, docker_settings(context.pod));
+    let volumes = spec(pod).volumes.iter().flatten().map(|volume| {
+        let source = source(context, settings.as_ref(), volume, copies_files);
+        let source = source.unwrap_or_else(|error| VolumeSource::Invalid(error.to_string()));
+        VolumeSpec { name: volume.name.clone(), source }
+    });
+
+    let security = spec(pod).security_context.as_ref();
+    let policy = security.and_then(|security| security.fs_group_change_policy.as_deref());
+    PodVolumeSpec {
+        volumes: volumes.collect(),
+        fs_group: fs_group(pod),
+        trusts_root_group: policy == Some("OnRootMismatch"),
+    }
+}
+
+/// `settings` are those of a pod of Docker's services and containers.
+fn source(
+    context: &PodContext<'_>,
+    settings: Option<&ContainerSettings>,
+    volume: &Volume,
+    copies_files: bool,
+) -> Result<VolumeSource, ConfigError> {
+    let name = &volume.name;
+    if !is_safe_file_name(name) {
+        return Err(ConfigError::Invalid { what: "volume name", text: name.clone() });
+    }
+
+    if let Some(empty_dir) = &volume.empty_dir {
+        let own = settings.and_then(|settings| settings.volumes.get(name));
+        return match (empty_dir.medium.as_deref(), own) {
+            (Some("Memory"), _) => {
+                let limit = empty_dir.size_limit.as_ref().and_then(|limit| bytes(&limit.0).ok());
+                let limit = limit.and_then(|limit| u64::try_from(limit).ok()).filter(|&it| it > 0);
+                let size_limit = match settings {
+                    Some(_) => limit,
+                    None => Some(memory_volume_size(context, limit)),
+                };
+                Ok(VolumeSource::Memory(tmpfs(own, size_limit)))
+            }
+            (_, Some(own)) => Ok(VolumeSource::Docker(own.clone())),
+            (None | Some(""), None) => Ok(VolumeSource::EmptyDir),
+            (Some(_), None) => Err(ConfigError::Unsupported("this medium of an emptyDir")),
+        };
+    }
+    if let Some(source) = &volume.host_path {
+        return Ok(host_path(source.clone(), settings.is_some()));
+    }
+    if volume.image.is_some() {
+        return Ok(VolumeSource::Image);
+    }
+    if let Some(source) = persistent::source(context, volume) {
+        return Ok(source);
+    }
+
+    let is_config_map = volume.config_map.is_some();
+    let has_files = volume.secret.is_some() || volume.downward_api.is_some();
+    if is_config_map || has_files || volume.projected.is_some() {
+        return Ok(VolumeSource::Files(FilesSpec {
+            is_config_map,
+            // A token must be renewed while the pod runs.
+            is_writable: copies_files && tokens::in_volume(volume).next().is_none(),
+            mount_points: nested::mount_points(context.pod, name),
+        }));
+    }
+    Err(ConfigError::Unsupported(match volume.csi {
+        Some(_) => "a volume of a CSI driver",
+        None => "this kind of volume",
+    }))
+}
+
+fn host_path(mut source: HostPathVolumeSource, is_docker: bool) -> VolumeSource {
+    let must_exist = is_docker && source.type_.as_deref().is_none_or(str::is_empty);
+    // Docker creates a directory only if nothing is there: it binds files of all kinds.
+    source.type_.take_if(|kind| is_docker && kind.as_str() == "DirectoryOrCreate");
+    VolumeSource::HostPath { source, must_exist }
+}
+
+/// A volume in memory. Without Docker's settings, it is a tmpfs as for Kubernetes' pods, without
+/// `noexec`.
+fn tmpfs(settings: Option<&VolumeSettings>, size_limit: Option<u64>) -> Tmpfs {
+    let Some(settings) = settings else { return Tmpfs { size_limit, ..Tmpfs::default() } };
+    let noexec = (!settings.exec).then(|| "noexec".to_owned());
+    Tmpfs {
+        size_limit,
+        mode: Some(settings.mode.unwrap_or(MEMORY_MODE)),
+        options: noexec.into_iter().chain(settings.mount_options.iter().cloned()).collect(),
+        owner: settings.owner,
+    }
+}
+
+/// The size of a pod's volume in memory: its `sizeLimit` or half of the node's memory, but as in
+/// kubelet no more than the pod's limit and what the node can allocate.
+fn memory_volume_size(context: &PodContext<'_>, size_limit: Option<u64>) -> u64 {
+    // It is 0 if it cannot be measured.
+    let of_node = u64::try_from(context.node_memory_bytes).ok().filter(|bytes| *bytes > 0);
+    let of_node = of_node.unwrap_or(u64::MAX);
+    let allocatable = of_node.saturating_sub(RESERVED_MEMORY).max(of_node / 2);
+    let of_pod = pod_limits(context.pod, None).ok().and_then(|limits| limits.memory_bytes);
+    let wanted = size_limit.into_iter().chain(of_pod.filter(|bytes| *bytes > 0)).min();
+    wanted.unwrap_or(of_node / 2).min(allocatable)
+}
+
+/// The pod's `fsGroup`, which owns its volumes.
+pub(super) fn fs_group(pod: &Pod) -> Option<u32> {
+    let context = spec(pod).security_context.as_ref()?;
+    context.fs_group.and_then(|group| u32::try_from(group).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::docker::FileOwner;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn programs_in_memory_run_only_on_request_as_in_docker() {
+        let size_limit = Some(4096);
+        let of = |settings| tmpfs(Some(&serde_json::from_value(settings).unwrap()), size_limit);
+        let plain = Tmpfs { size_limit, ..Tmpfs::default() };
+        let noexec = Tmpfs { mode: Some(0o1777), options: vec!["noexec".into()], ..plain.clone() };
+        let owner = FileOwner { uid: 7, gid: 8 };
+
+        assert_eq!(of(json!({})), noexec);
+        assert_eq!(of(json!({"owner": owner})), Tmpfs { owner: Some(owner), ..noexec });
+        // Volumes of Kubernetes' pods have no settings.
+        assert_eq!(tmpfs(None, size_limit), plain);
+        assert_eq!(of(json!({"exec": true, "mode": 0o700})), Tmpfs { mode: Some(0o700), ..plain });
+    }
+}

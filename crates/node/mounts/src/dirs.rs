@@ -1,0 +1,63 @@
+//! The layout of a pod's directories. Running pods outlive an upgrade, so these paths never change.
+
+use std::path::{Path, PathBuf};
+
+/// A pod's directories.
+#[derive(Clone, Debug)]
+pub struct PodDirs {
+    /// The directory of data that survives a reboot.
+    pub data: PathBuf,
+    /// The directory of ConfigMaps, Secrets and mounts. It should be on a tmpfs.
+    pub run: PathBuf,
+}
+
+impl PodDirs {
+    /// The directories of the pod with this uid, which must be safe in a path.
+    pub fn new(data_dir: &Path, run_dir: &Path, uid: &str) -> Self {
+        Self { data: data_dir.join("pods").join(uid), run: run_dir.join("pods").join(uid) }
+    }
+
+    /// A volume on disk.
+    pub fn volume(&self, name: &str) -> PathBuf {
+        self.data.join("volumes").join(name)
+    }
+
+    /// A volume in memory, one with files from API objects, or the place where a driver publishes.
+    pub fn run_volume(&self, name: &str) -> PathBuf {
+        self.run.join("volumes").join(name)
+    }
+
+    /// The mount point of a volume's writable copy. Names of volumes have no dots, so it cannot be
+    /// that of another volume.
+    pub(crate) fn volume_copy(&self, name: &str) -> PathBuf {
+        self.run_volume(&format!("{name}.copy"))
+    }
+
+    /// The mount point of a share in the place of one of Docker's volumes.
+    pub(crate) fn nfs_mount(&self, name: &str) -> PathBuf {
+        self.run_volume(&format!("{name}.nfs"))
+    }
+
+    /// The mount point of a `subPath`; `index` is the index of the container's volume mount.
+    pub fn sub_path(&self, container: &str, index: usize) -> PathBuf {
+        self.run.join("subpaths").join(container).join(index.to_string())
+    }
+
+    /// The log of one run of a container.
+    pub fn log(&self, container: &str, restarts: u32) -> PathBuf {
+        self.data.join("logs").join(container).join(format!("{restarts}.log"))
+    }
+
+    /// The file for a container's termination message.
+    pub fn termination_message(&self, container: &str) -> PathBuf {
+        self.data.join("termination").join(container)
+    }
+}
+
+/// The temporary path at which a volume is prepared. It is renamed when it is complete, so
+/// containers never see it.
+pub(crate) fn temporary_path(path: &Path) -> PathBuf {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
+    temporary.into()
+}

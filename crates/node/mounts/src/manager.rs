@@ -1,0 +1,71 @@
+//! The node's part of the volume manager: it knows the drivers, and chooses one for each call.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::driver::VolumeDriver;
+use crate::driver::local::LocalDriver;
+use crate::driver::nfs::{HostResolver, NfsDriver};
+use crate::named::NamedVolumes;
+use crate::spec::Storage;
+
+/// The volume drivers of a node, which all pods share.
+#[derive(Clone)]
+pub struct VolumeManager {
+    pub(crate) local: Arc<dyn VolumeDriver>,
+    pub(crate) nfs: Arc<dyn VolumeDriver>,
+    pub(crate) named: NamedVolumes,
+}
+
+/// A volume that a driver has found in a pod's directory.
+pub(crate) struct Published<'a> {
+    pub driver: &'a dyn VolumeDriver,
+    /// The path of the volume's files.
+    pub path: PathBuf,
+}
+
+impl VolumeManager {
+    /// The manager of the node with these directories. `resolver` looks up NFS servers.
+    pub fn new(data_dir: &Path, run_dir: &Path, resolver: Option<Arc<dyn HostResolver>>) -> Self {
+        let local = LocalDriver { data_dir: data_dir.to_owned(), run_dir: run_dir.to_owned() };
+        Self {
+            local: Arc::new(local),
+            nfs: Arc::new(NfsDriver { resolver }),
+            named: NamedVolumes::new(data_dir),
+        }
+    }
+
+    pub(crate) fn driver(&self, storage: &Storage) -> &Arc<dyn VolumeDriver> {
+        match storage {
+            Storage::Local(_) => &self.local,
+            Storage::Nfs(_) => &self.nfs,
+        }
+    }
+
+    fn drivers(&self) -> [&dyn VolumeDriver; 2] {
+        [&*self.local, &*self.nfs]
+    }
+
+    /// Asks the drivers which of them has published a volume at `target`.
+    pub(crate) async fn recover(&self, target: &Path) -> io::Result<Option<Published<'_>>> {
+        for driver in self.drivers() {
+            if let Some(path) = driver.recover(target).await? {
+                return Ok(Some(Published { driver, path }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Releases the staged volumes that no pod uses.
+    ///
+    /// # Errors
+    /// The first error of a driver. The other drivers have been called nevertheless.
+    pub async fn unstage_unused(&self) -> io::Result<()> {
+        let mut result = Ok(());
+        for driver in self.drivers() {
+            result = result.and(driver.unstage().await);
+        }
+        result
+    }
+}
