@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Request, Response, header};
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use pontoon_http::client::{self, ResponseConnection};
+use pontoon_http::client::{self, BodyError, ResponseConnection};
+use pontoon_http::full;
 use pontoon_http::percent::encode;
 use serde_json::Value;
 use tokio::net::UnixStream;
@@ -119,7 +119,7 @@ impl DockerEngine {
             .uri(format!("{}{path}", self.version))
             .header(header::HOST, "docker")
             .header(header::CONTENT_TYPE, "application/json")
-            .body(Full::new(Bytes::from(content)));
+            .body(full(content));
         let request = request.map_err(|error| failure(&error))?;
         let exchange = async {
             let stream = UnixStream::connect(&self.socket).await.map_err(|e| failure(&e))?;
@@ -141,10 +141,11 @@ impl DockerEngine {
 }
 
 async fn read(response: Response<Incoming>) -> ComposeResult<Bytes> {
-    let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
-    let body = tokio::time::timeout(REQUEST_TIMEOUT, body).await;
-    let body = body.map_err(|_| ComposeError::new("the engine's answer does not end"))?;
-    Ok(body.map_err(ComposeError::new)?.to_bytes())
+    let body = client::read_body_within(response.into_body(), ANSWER_BYTES_MAX, REQUEST_TIMEOUT);
+    body.await.map_err(|error| match error {
+        BodyError::TimedOut => ComposeError::new("the engine's answer does not end"),
+        error => ComposeError::new(error),
+    })
 }
 
 fn without_answer(path: &str, error: impl Display) -> ComposeError {

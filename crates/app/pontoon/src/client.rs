@@ -4,21 +4,15 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use pontoon_config::socket_in;
+use pontoon_http::{Body, client, full};
 use serde_json::Value;
 use tokio::net::UnixStream;
 
 use crate::output::spinner;
-
-/// A request body, in memory or streamed.
-pub(crate) type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
 /// An error response of the daemon.
 #[derive(Debug)]
@@ -112,11 +106,10 @@ impl DaemonClient {
     /// # Errors
     /// When the daemon cannot be reached.
     pub(crate) async fn send(&self, request: Request<Body>) -> anyhow::Result<Response<Incoming>> {
-        let stream = self.connect().await?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        // Ends with the response body or with this process.
-        drop(tokio::spawn(connection.with_upgrades()));
-        sender.send_request(request).await.context("send a request to the daemon")
+        let sent = client::send(Box::new(self.connect().await?), request).await;
+        let (response, connection) = sent.context("send a request to the daemon")?;
+        connection.detach();
+        Ok(response)
     }
 
     /// Sends a JSON request and reads a JSON response.
@@ -185,11 +178,6 @@ pub(crate) fn request(method: Method, path: &str, body: Body) -> anyhow::Result<
     let request = Request::builder().method(method).uri(path).header(header::HOST, "pontoon");
     // The API server records it as the manager of what the request changes.
     Ok(request.header(header::USER_AGENT, "pontoon").body(body)?)
-}
-
-/// A request body with these bytes.
-pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {
-    Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
 /// Turns an error response into an error with the message in its body.

@@ -15,10 +15,12 @@ use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use futures::FutureExt;
 use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use pontoon_http::client::{self, ClientError};
+use pontoon_http::{Body, BoxedStream, full};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
@@ -213,24 +215,28 @@ async fn send(
 ) -> anyhow::Result<(StatusCode, String)> {
     let host = uri.host().context("the URL has no host")?;
     let stream = connect(host, uri.port_u16().unwrap_or(80)).await?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let mut tasks = JoinSet::new();
-    tasks.spawn(connection);
     let path = uri.path_and_query().map_or("/", |p| p.as_str());
     let request = Request::builder()
         .method(method)
         .uri(path)
         .header(header::HOST, host)
         .header(header::CONNECTION, "close")
-        .body(Full::new(body))?;
-    let response = sender.send_request(request).await?;
-    let status = response.status();
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
-        .collect()
-        .await
-        .map_err(|e| anyhow!("read the response: {e}"))?;
-    Ok((status, String::from_utf8_lossy(&body.to_bytes()).into_owned()))
+        .body(full(body))?;
+    fetch_text(Box::new(stream), request).await
+}
+
+/// Sends a request. Returns the status and the text of the response.
+async fn fetch_text(
+    stream: BoxedStream,
+    request: Request<Body>,
+) -> anyhow::Result<(StatusCode, String)> {
+    match client::fetch(stream, request, RESPONSE_BYTES_MAX).await {
+        Ok(response) => {
+            Ok((response.status(), String::from_utf8_lossy(response.body()).into_owned()))
+        }
+        Err(ClientError::Body(error)) => Err(anyhow!("read the response: {error}")),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Connects to the first address of the host that accepts. `localhost` has two, and many servers

@@ -1,6 +1,7 @@
-//! What the HTTP servers of all APIs share: connections with timeouts and limits, queries,
-//! percent-encoding, the owner of a connection on loopback, and requests to nodes and pods.
+//! The HTTP [`client`], and what the HTTP servers of all APIs share: connections with timeouts and
+//! limits, queries, percent-encoding, and the owner of a connection on loopback.
 
+mod body;
 pub mod client;
 mod connection;
 mod frames;
@@ -13,12 +14,16 @@ pub mod server;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
+pub use body::{Body, full};
 pub use connection::{HttpConnection, NewRequests, in_own_task};
 pub use loopback::LoopbackConnection;
-pub use node_proxy::{NodeProxy, NodeStream};
+pub use node_proxy::NodeProxy;
 pub use query::UrlQuery;
 
 /// A byte stream in both directions.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
+
+/// The one type of stream that clients and servers work on.
+pub type BoxedStream = Box<dyn ByteStream>;

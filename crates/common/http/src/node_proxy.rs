@@ -9,12 +9,9 @@ use futures::future::BoxFuture;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
-use crate::ByteStream;
+use crate::BoxedStream;
 
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-
-/// A new connection to a node's API (port 10250), authenticated by TLS, or to a pod.
-pub type NodeStream = Box<dyn ByteStream>;
 
 /// Connects to nodes and pods. A node's API speaks HTTP/1.1, with one request per connection:
 /// - `GET /logs/{namespace}/{pod}/{container}?follow=true&tailLines=..`
@@ -29,7 +26,7 @@ pub type NodeStream = Box<dyn ByteStream>;
 pub trait NodeProxy: Send + Sync + 'static {
     /// Connects to the API of the node with this name. Fails if the node is unknown or unreachable,
     /// or its certificate is another node's.
-    fn connect<'a>(&'a self, node: &'a str) -> BoxFuture<'a, io::Result<NodeStream>>;
+    fn connect<'a>(&'a self, node: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>>;
 
     /// The newest protocol version that the node's binary supports; `None` if that is not known.
     fn protocol(&self, node: &str) -> Option<u32>;
@@ -40,7 +37,7 @@ pub trait NodeProxy: Send + Sync + 'static {
     fn is_pod_address(&self, node: &str, in_host_network: bool, address: IpAddr) -> bool;
 
     /// Connects to a port of a pod over the pod network, which every manager is part of.
-    fn connect_pod(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<NodeStream>> {
+    fn connect_pod(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<BoxedStream>> {
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
@@ -49,7 +46,7 @@ pub trait NodeProxy: Send + Sync + 'static {
             sockopt::set_tcp_keepidle(&stream, KEEPALIVE_INTERVAL)?;
             sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
             sockopt::set_tcp_keepcnt(&stream, 3)?;
-            Ok(Box::new(stream) as NodeStream)
+            Ok(Box::new(stream) as BoxedStream)
         })
     }
 }

@@ -7,10 +7,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 use http::Request;
 use http::header::HOST;
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use pontoon_backoff::Schedule;
+use pontoon_http::{client, full};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -48,11 +46,7 @@ async fn wait_for_node(node: SocketAddr, hosts: &[&str], expected: &str) {
 
 async fn ask(node: SocketAddr, host: &str) -> Option<Bytes> {
     let stream = TcpStream::connect(node).await.ok()?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.ok()?;
-    // Ends when the sender is dropped.
-    drop(tokio::spawn(connection));
     let request = Request::get(format!("/.well-known/acme-challenge/{TOKEN}")).header(HOST, host);
-    let response = sender.send_request(request.body(Empty::<Bytes>::new()).ok()?).await.ok()?;
-    let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await.ok()?;
-    Some(body.to_bytes())
+    let response = client::fetch(Box::new(stream), request.body(full("")).ok()?, BODY_BYTES_MAX);
+    Some(response.await.ok()?.into_body())
 }

@@ -1,5 +1,6 @@
 //! HTTPS for the ACME library, with limits on time and size.
 
+use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -8,15 +9,15 @@ use bytes::Bytes;
 use http::header::{HOST, RETRY_AFTER};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
+use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
 use jiff::Timestamp;
 use pontoon_dial::tls::Trust;
+use pontoon_http::BoxedStream;
+use pontoon_http::client::{ClientError, Pool, PoolSettings};
 use serde_json::Value;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::config::Config;
 use crate::failure::Failure;
@@ -24,12 +25,16 @@ use crate::failure::Failure;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// A connection that was idle for longer is not used again: the server may be closing it.
-const IDLE_MAX: Duration = Duration::from_secs(1);
+/// A request must not be repeated, since its nonce is good only once. So a connection is not used
+/// again after a pause, when the server may be closing it.
+const POOL: PoolSettings = PoolSettings {
+    requests_max: 16,
+    idle_max: 1,
+    idle_time: Duration::from_secs(1),
+    is_idempotent: false,
+};
 /// The longest `Retry-After` that is honoured. Let's Encrypt's limits are about a week.
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(7 * 24);
-
-type Sender = SendRequest<BodyWrapper<Bytes>>;
 
 /// A response. The library shows only parts of it.
 #[derive(Clone, Default)]
@@ -44,13 +49,8 @@ pub(crate) struct Answer {
 #[derive(Clone)]
 pub(crate) struct Transport {
     trust: Trust,
-    state: Arc<Mutex<State>>,
-}
-
-#[derive(Default)]
-struct State {
-    idle: Option<(Authority, Sender, Instant)>,
-    last: Option<Answer>,
+    pool: Arc<Pool<Authority>>,
+    last: Arc<Mutex<Option<Answer>>>,
 }
 
 impl Transport {
@@ -63,23 +63,23 @@ impl Transport {
                 Trust::Roots(roots.map_err(|error| Failure::unavailable(error.to_string()))?)
             }
         };
-        Ok(Self { trust, state: Arc::default() })
+        Ok(Self { trust, pool: Arc::new(Pool::new(POOL)), last: Arc::default() })
     }
 
     /// The answer to the last request, if it had one.
     pub(crate) fn last_answer(&self) -> Option<Answer> {
-        self.state().last.clone()
+        self.last().clone()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last(&self) -> MutexGuard<'_, Option<Answer>> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) async fn send(
         &self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> Result<Answer, String> {
-        self.state().last = None;
+        *self.last() = None;
         let (url, is_get) = (request.uri().clone(), request.method() == Method::GET);
         let timed_out = |_| Err(format!("no answer in {} s", REQUEST_TIMEOUT.as_secs()));
         let answer = timeout(REQUEST_TIMEOUT, self.exchange(request)).await;
@@ -87,7 +87,7 @@ impl Transport {
         if is_get && has_bad_nonce_url(&answer.body) {
             return Err(format!("{url}: the directory has an invalid URL"));
         }
-        self.state().last = Some(answer.clone());
+        *self.last() = Some(answer.clone());
         Ok(answer)
     }
 
@@ -99,37 +99,32 @@ impl Transport {
         request.headers_mut().insert(HOST, host);
         *request.uri_mut() = url.path_and_query().cloned().map(Uri::from).unwrap_or_default();
 
-        let mut sender = self.sender(authority).await?;
-        let response = sender.send_request(request).await.map_err(|e| e.to_string())?;
+        let (head, body) = request.into_parts();
+        let Ok(body) = body.collect().await;
+        let request = Request::from_parts(head, body.to_bytes());
+
+        let connect = Box::pin(self.connect_tls(authority));
+        let response = self.pool.fetch(authority, connect, &request, BODY_BYTES_MAX).await;
+        let response = response.map_err(|error| match error {
+            ClientError::Body(error) => format!("read the answer: {error}"),
+            error => error.to_string(),
+        })?;
+
         let (head, body) = response.into_parts();
-        let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| format!("read the answer: {error}"))?.to_bytes();
-        self.state().idle = Some((authority.clone(), sender, Instant::now()));
         let retry_after = retry_after(&head.headers, Timestamp::now());
         Ok(Answer { status: head.status, headers: head.headers, body, retry_after })
     }
 
-    async fn sender(&self, authority: &Authority) -> Result<Sender, String> {
-        let idle = self.state().idle.take();
-        if let Some((peer, mut sender, since)) = idle
-            && peer == *authority
-            && since.elapsed() < IDLE_MAX
-            && sender.ready().await.is_ok()
-        {
-            return Ok(sender);
+    async fn connect_tls(&self, authority: &Authority) -> io::Result<BoxedStream> {
+        let (host, port) = (authority.host(), authority.port_u16().unwrap_or(443));
+        let stream = connect(host, port).await.map_err(io::Error::other)?;
+        match pontoon_dial::tls::connect(stream, host, self.trust.clone(), &[]).await {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err(error) if pontoon_dial::tls::is_unknown_ca(&error) => {
+                Err(io::Error::other(format!("{error}; a private CA needs --ca-file")))
+            }
+            Err(error) => Err(error),
         }
-        let stream = connect(authority.host(), authority.port_u16().unwrap_or(443)).await?;
-        let stream =
-            pontoon_dial::tls::connect(stream, authority.host(), self.trust.clone(), &[]).await;
-        let stream = stream.map_err(|error| match pontoon_dial::tls::is_unknown_ca(&error) {
-            true => format!("{error}; a private CA needs --ca-file"),
-            false => error.to_string(),
-        })?;
-        let handshake = http1::handshake(TokioIo::new(stream)).await;
-        let (sender, connection) = handshake.map_err(|error| error.to_string())?;
-        // Ends when the sender is dropped.
-        drop(tokio::spawn(connection));
-        Ok(sender)
     }
 }
 

@@ -8,23 +8,26 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST, USER_AGENT};
-use http::{Request, Response, Uri};
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http::{Request, Uri};
 use pontoon_admission::{Endpoint, ServicePort};
 use pontoon_apiserver::Objects;
 use pontoon_dial::resolver;
 use pontoon_dial::tls::{self, Trust};
-use pontoon_http::{NodeProxy, NodeStream};
+use pontoon_http::client::{BodyError, ClientError, Pool, PoolSettings};
+use pontoon_http::{BoxedStream, NodeProxy};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 
-use crate::pool::{Connection, Pool, Server};
-
+/// How many calls to one server are under way at once.
+pub(crate) const MAX_CALLS: usize = 128;
+/// Webhooks must be idempotent: Kubernetes may call them again, too.
+const POOL: PoolSettings = PoolSettings {
+    requests_max: MAX_CALLS,
+    idle_max: 64,
+    idle_time: Duration::from_secs(30),
+    is_idempotent: true,
+};
 /// How long an address gets to accept a connection if there is another to try. TCP repeats its
 /// first packet once in this time.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_secs(2);
@@ -34,12 +37,23 @@ const MAX_SHOWN_BYTES: usize = 500;
 pub(crate) struct Client {
     objects: Objects,
     nodes: Arc<dyn NodeProxy>,
-    pool: Arc<Pool>,
+    pool: Arc<Pool<Server>>,
+}
+
+/// What a connection is good for.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Server {
+    /// The name that its certificate has.
+    host: String,
+    port: u16,
+    /// The pod behind a Service; `None` if the host is looked up.
+    pod: Option<SocketAddr>,
+    ca_bundle: Arc<[u8]>,
 }
 
 /// A request that can be sent more than once.
 struct Post {
-    request: Request<Full<Bytes>>,
+    request: Request<Bytes>,
     max_bytes: usize,
 }
 
@@ -56,7 +70,7 @@ impl Client {
         nodes: Arc<dyn NodeProxy>,
         shutdown: &CancellationToken,
     ) -> Self {
-        let pool = Arc::<Pool>::default();
+        let pool = Arc::new(Pool::new(POOL));
         let closing = Arc::clone(&pool).close_unused();
         tokio::spawn(shutdown.clone().run_until_cancelled_owned(closing).boxed());
         Self { objects: objects.clone(), nodes, pool }
@@ -129,37 +143,19 @@ impl Client {
         post: &Post,
         patience: Duration,
     ) -> Result<Bytes, Failure> {
-        let _turn = self.pool.turn(&server).await;
-        // The server may close an idle connection just as it is used again.
-        if let Some(mut connection) = self.pool.take(&server)
-            && let Ok(response) = send(&mut connection, post).await
-        {
-            return self.receive(server, connection, response, post.max_bytes).await;
-        }
-        let mut connection = self.connect(&server, patience).await.map_err(Failure::Unreachable)?;
-        let response =
-            send(&mut connection, post).await.map_err(|e| Failure::Other(e.to_string()))?;
-        self.receive(server, connection, response, post.max_bytes).await
-    }
-
-    async fn receive(
-        &self,
-        server: Server,
-        connection: Connection,
-        response: Response<Incoming>,
-        max_bytes: usize,
-    ) -> Result<Bytes, Failure> {
-        let status = response.status();
-        let body = match Limited::new(response.into_body(), max_bytes).collect().boxed().await {
-            Ok(body) => body.to_bytes(),
-            Err(error) if error.is::<LengthLimitError>() => {
-                return Err(Failure::Other(format!(
-                    "the response has more than {max_bytes} bytes"
-                )));
+        let Post { request, max_bytes } = post;
+        let connect = self.connect(&server, patience).boxed();
+        let response = self.pool.fetch(&server, connect, request, *max_bytes).await;
+        let response = response.map_err(|error| match error {
+            ClientError::Connect(error) => Failure::Unreachable(error),
+            ClientError::Request(error) => Failure::Other(error.to_string()),
+            ClientError::Body(BodyError::TooLarge) => {
+                Failure::Other(format!("the response has more than {max_bytes} bytes"))
             }
-            Err(error) => return Err(Failure::Other(format!("read the response: {error}"))),
-        };
-        self.pool.put(server, connection);
+            ClientError::Body(error) => Failure::Other(format!("read the response: {error}")),
+        })?;
+
+        let (status, body) = (response.status(), response.into_body());
         if status.is_success() {
             return Ok(body);
         }
@@ -167,18 +163,13 @@ impl Client {
         Err(Failure::Other(format!("the server responded with {status}: {:?}", text.trim())))
     }
 
-    async fn connect(&self, server: &Server, patience: Duration) -> io::Result<Connection> {
+    async fn connect(&self, server: &Server, patience: Duration) -> io::Result<BoxedStream> {
         let trust = Trust::of_bundle(&server.ca_bundle).await?;
         let stream = match server.pod {
             Some(pod) => timeout(patience, self.nodes.connect_pod(pod)).await??,
             None => connect_host(&server.host, server.port).await?,
         };
-        let stream = tls::connect(stream, &server.host, trust, &[b"http/1.1"]).await?;
-        let (sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-        // The sender learns of an error, too.
-        let driver = tokio::spawn(connection.map(drop).boxed());
-        Ok(Connection { sender, _driver: AbortOnDropHandle::new(driver) })
+        Ok(Box::new(tls::connect(stream, &server.host, trust, &[b"http/1.1"]).await?))
     }
 }
 
@@ -195,14 +186,14 @@ fn prepare(
     endpoint: &Endpoint,
     query: &str,
     body: Vec<u8>,
-) -> http::Result<(Server, Request<Full<Bytes>>)> {
+) -> http::Result<(Server, Request<Bytes>)> {
     let url: Uri = endpoint.url.parse()?;
     let request = Request::post(format!("{}{query}", url.path()))
         .header(HOST, url.authority().map_or("", |authority| authority.as_str()))
         .header(CONTENT_TYPE, "application/json")
         .header(ACCEPT, "application/json")
         .header(USER_AGENT, "kube-apiserver-admission")
-        .body(Full::new(Bytes::from(body)))?;
+        .body(Bytes::from(body))?;
     let server = Server {
         host: url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned(),
         port: url.port_u16().unwrap_or(443),
@@ -212,12 +203,7 @@ fn prepare(
     Ok((server, request))
 }
 
-async fn send(connection: &mut Connection, post: &Post) -> hyper::Result<Response<Incoming>> {
-    connection.sender.ready().await?;
-    connection.sender.send_request(post.request.clone()).await
-}
-
-async fn connect_host(host: &str, port: u16) -> io::Result<NodeStream> {
+async fn connect_host(host: &str, port: u16) -> io::Result<BoxedStream> {
     let addresses = resolver::addresses(host).await;
     let addresses =
         addresses.map_err(|error| io::Error::other(format!("look up {host}: {error}")))?;

@@ -9,7 +9,6 @@ mod following;
 mod metrics;
 mod mutate;
 mod plugin;
-mod pool;
 mod subject;
 mod validate;
 

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pontoon_apiserver::{ClientRequest, Objects, WriteOptions};
-use pontoon_http::{NodeProxy, NodeStream};
+use pontoon_http::{BoxedStream, NodeProxy};
 use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
-use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
+use pontoon_store::{Store, StoreConfig, StoreMember, Transport};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
@@ -27,13 +27,16 @@ const DEADLINE: Duration = Duration::from_secs(30);
 struct Alone;
 
 impl Transport for Alone {
-    fn connect<'a>(&'a self, _: &'a StoreMember) -> BoxFuture<'a, io::Result<BoxedStream>> {
+    fn connect<'a>(
+        &'a self,
+        _: &'a StoreMember,
+    ) -> BoxFuture<'a, io::Result<pontoon_store::BoxedStream>> {
         Box::pin(async { Err(io::ErrorKind::NotFound.into()) })
     }
 }
 
 impl NodeProxy for Alone {
-    fn connect<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<NodeStream>> {
+    fn connect<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
         Box::pin(async { Err(io::ErrorKind::NotFound.into()) })
     }
 

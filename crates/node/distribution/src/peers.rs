@@ -6,21 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
 use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt, Limited};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use pontoon_cluster::identity::{NodeRole, certificate, node_dns_name};
 use pontoon_cluster::known_nodes::{KnownNode, KnownNodes};
 use pontoon_cluster::quorum::is_alive;
-use pontoon_cluster::rpc::full;
 use pontoon_cluster::tags;
 use pontoon_cluster::tls::{ALPN_HTTP1, Tls};
 use pontoon_config::FIRST_PROTOCOL;
 use pontoon_gossip::{GossipMember, GossipStatus};
-use pontoon_http::percent;
+use pontoon_http::{client, full, percent};
 use pontoon_image::{BlobSource, Digest, ImageReference};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
@@ -140,11 +138,6 @@ impl BlobPeer {
     /// Sends a GET request to the node.
     async fn get(&self, path: &str) -> io::Result<Response<Incoming>> {
         let (name, stream) = (&self.node.name, self.connect().await?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(io::Error::other)?;
-        // Ends with the response body.
-        tokio::spawn(connection.boxed());
         let request = Request::builder()
             .uri(path)
             .header(http::header::HOST, name)
@@ -152,8 +145,11 @@ impl BlobPeer {
             .header(http::header::ACCEPT, INDEX_TYPE)
             .body(full(""))
             .map_err(io::Error::other)?;
-        let response = tokio::time::timeout(READ_TIMEOUT, sender.send_request(request)).await?;
-        response.map_err(io::Error::other)
+
+        let sent = tokio::time::timeout(READ_TIMEOUT, client::send(Box::new(stream), request));
+        let (response, connection) = sent.await?.map_err(io::Error::other)?;
+        connection.detach();
+        Ok(response)
     }
 
     /// Fetches the manifest or index with this digest, and verifies it.
@@ -178,9 +174,9 @@ impl BlobSource for BlobPeer {
             let response = self.get(&format!("/images/manifest?reference={name}")).await?;
             match response.status() {
                 StatusCode::OK => {
-                    let body = Limited::new(response.into_body(), MANIFEST_BYTES_MAX).collect();
-                    let body = tokio::time::timeout(READ_TIMEOUT, body).await?;
-                    Ok(Some(body.map_err(io::Error::other)?.to_bytes()))
+                    let body = response.into_body();
+                    let body = client::read_body_within(body, MANIFEST_BYTES_MAX, READ_TIMEOUT);
+                    Ok(Some(body.await.map_err(io::Error::other)?))
                 }
                 StatusCode::NOT_FOUND => Ok(None),
                 status => Err(io::Error::other(format!("{} answered {status}", self.node.name))),

@@ -3,14 +3,11 @@
 use std::io::{self, BufReader, Read};
 use std::time::Duration;
 
-use futures::FutureExt;
 use http::{Request, header};
-use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use pontoon_cluster::rpc::{RpcError, full, read_json};
+use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_distribution::Peers;
+use pontoon_http::{client, full};
 use pontoon_tree::{BlockDigest, FileRange, ItemReader, TreeItems, TreeSource, decode, encode};
 use tokio::runtime::Handle;
 
@@ -35,16 +32,15 @@ impl RemoteSource {
     /// Sends a request on a connection of its own: answers are large, and some are read slowly.
     async fn send(&self, request: &str, body: Vec<u8>) -> io::Result<Incoming> {
         let stream = self.peers.connect(&self.node).await?;
-        let handshake = http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = handshake.map_err(io::Error::other)?;
-        // Ends with the response body.
-        tokio::spawn(connection.boxed());
         let request = Request::post(format!("{PREFIX}tree/{request}?ticket={}", self.ticket))
             .header(header::HOST, &self.node)
             .body(full(body))
             .map_err(io::Error::other)?;
-        let response = tokio::time::timeout(RESPONSE_TIMEOUT, sender.send_request(request)).await?;
-        let response = response.map_err(io::Error::other)?;
+
+        let sent = tokio::time::timeout(RESPONSE_TIMEOUT, client::send(Box::new(stream), request));
+        let (response, connection) = sent.await?.map_err(io::Error::other)?;
+        connection.detach();
+
         if response.status().is_success() {
             return Ok(response.into_body());
         }
@@ -73,9 +69,8 @@ impl TreeSource for RemoteSource {
     fn digests(&mut self, range: &FileRange) -> io::Result<Option<Vec<BlockDigest>>> {
         let response = async {
             let body = self.send("digests", encode(range)?).await?;
-            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect();
-            let body = tokio::time::timeout(RESPONSE_TIMEOUT, body).await?;
-            body.map(|body| body.to_bytes()).map_err(io::Error::other)
+            let body = client::read_body_within(body, RESPONSE_BYTES_MAX, RESPONSE_TIMEOUT);
+            body.await.map_err(io::Error::other)
         };
         decode(&self.runtime.block_on(response)?)
     }

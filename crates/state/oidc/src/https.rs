@@ -3,13 +3,12 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::{BoxFuture, select_ok};
 use http::header::{ACCEPT, HOST, USER_AGENT};
 use http::{StatusCode, Uri, request};
-use http_body_util::{BodyExt, Full, Limited};
 use pontoon_dial::resolver;
 use pontoon_dial::tls::{self, Trust};
+use pontoon_http::{client, full};
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -69,14 +68,11 @@ async fn exchange(
         .header(HOST, uri.authority().map_or(host, |authority| authority.as_str()))
         .header(ACCEPT, "application/json")
         .header(USER_AGENT, "pontoon")
-        .body(Full::new(Bytes::from(body)))
+        .body(full(body))
         .map_err(io::Error::other)?;
-    let sent = pontoon_http::client::send(Box::new(stream), request).await;
-    let (response, _connection) = sent.map_err(io::Error::other)?;
-    let status = response.status();
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-    let body = body.map_err(io::Error::other)?.to_bytes();
-    Ok((status, serde_json::from_slice(&body).unwrap_or_default()))
+    let response = client::fetch(Box::new(stream), request, RESPONSE_BYTES_MAX).await;
+    let response = response.map_err(io::Error::other)?;
+    Ok((response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
 }
 
 /// Connects to the first of a host's addresses that responds.

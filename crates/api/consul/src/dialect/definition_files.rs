@@ -13,10 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use http::{Request, header};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use pontoon_files::write_private;
+use pontoon_http::{client, full};
 use pontoon_model::text;
 use serde::de::IgnoredAny;
 use tokio::sync::watch;
@@ -161,17 +159,13 @@ impl LocalAgent {
         };
         let _serving = AbortOnDropHandle::new(tokio::spawn(serving));
         request.headers_mut().insert(header::HOST, header::HeaderValue::from_static("localhost"));
-        let exchange = async {
-            let (mut sender, connection) = http1::handshake(TokioIo::new(ours)).await?;
-            let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-            let (head, body) = sender.send_request(request.map(Full::new)).await?.into_parts();
-            Ok((head.status, Limited::new(body, RESPONSE_MAX).collect().await))
-        };
-        let response = tokio::time::timeout(REQUEST_TIMEOUT, exchange)
-            .await
-            .map_err(|timeout| timeout.to_string())?;
-        let (status, body) = response.map_err(|error: hyper::Error| error.to_string())?;
-        let body = body.map(|body| body.to_bytes()).map_err(|error| error.to_string())?;
+
+        let exchange = client::fetch(Box::new(ours), request.map(full), RESPONSE_MAX);
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
+        let response = response.map_err(|timeout| timeout.to_string())?;
+        let response = response.map_err(|error| error.to_string())?;
+
+        let (status, body) = (response.status(), response.into_body());
         match status.is_success() {
             true => Ok(body),
             false => Err(String::from_utf8_lossy(&body).trim().to_owned()),

@@ -8,14 +8,13 @@ use bytes::Bytes;
 use futures::FutureExt;
 use http::header::{ACCEPT, HOST};
 use http::{Method, Request};
-use http_body_util::{BodyExt, Empty, Limited};
 use jiff::Timestamp;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{
     APIService, APIServiceCondition,
 };
 use pontoon_apiserver::Objects;
 use pontoon_backoff::Schedule;
-use pontoon_http::client;
+use pontoon_http::{client, full};
 use pontoon_model::object::time;
 use pontoon_model::resource::API_SERVICES;
 use pontoon_model::status::Status;
@@ -111,20 +110,20 @@ pub(super) async fn call(
     let getting = async {
         let stream = client.connect(endpoint).await?;
         let request = Request::builder().method(method).uri(path).header(HOST, endpoint.host());
-        let request = request.header(ACCEPT, "application/json").body(Empty::<Bytes>::new());
+        let request = request.header(ACCEPT, "application/json").body(full(""));
         let mut request = request.map_err(|e| failed(&e))?;
         let identity = Identity::new("system:kube-aggregator", ["system:masters".to_owned()]);
         set_user(request.headers_mut(), &identity).map_err(|status| failed(&status.message))?;
         let (response, _connection) =
             client::send(stream, request).await.map_err(|e| failed(&e))?;
         let code = response.status();
-        let body = Limited::new(response.into_body(), MAX_BYTES).collect().boxed().await;
+        let body = client::read_body(response.into_body(), MAX_BYTES).await;
         if !code.is_success() {
-            let why = body.ok().and_then(|body| message_of(&body.to_bytes())).unwrap_or_default();
+            let why = body.ok().and_then(|body| message_of(&body)).unwrap_or_default();
             let failure = failed(&format!("bad status {code}{why}"));
             return Err(Unavailable { code: Some(code), ..failure });
         }
-        Ok(body.map_err(|e| failed(&e))?.to_bytes())
+        body.map_err(|e| failed(&e))
     };
     let result = timeout(TIMEOUT, getting.boxed()).await;
     let late = |_| Err(failed(&format!("no response within {} s", TIMEOUT.as_secs())));

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use pontoon_apiserver::Objects;
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_dial::tls::{self, Trust};
-use pontoon_http::{NodeProxy, NodeStream, percent};
+use pontoon_http::{BoxedStream, NodeProxy, percent};
 use pontoon_model::resource::SERVICES;
 use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
@@ -80,7 +80,7 @@ impl Client {
     }
 
     /// Tries the ready pods of the Service until one is reached.
-    pub(crate) async fn connect(&self, endpoint: &Endpoint) -> Result<NodeStream, Unavailable> {
+    pub(crate) async fn connect(&self, endpoint: &Endpoint) -> Result<BoxedStream, Unavailable> {
         let Endpoint { namespace, service, .. } = endpoint;
         let port = endpoint.port.to_string();
         let backends = self.objects.local_service_backends(namespace, service, &port).await;
@@ -128,7 +128,7 @@ impl Client {
         Unavailable::new(reason, format!("service/{service} in {namespace:?} {problem}"))
     }
 
-    async fn connect_pod(&self, endpoint: &Endpoint, pod: SocketAddr) -> io::Result<NodeStream> {
+    async fn connect_pod(&self, endpoint: &Endpoint, pod: SocketAddr) -> io::Result<BoxedStream> {
         let trust = match &endpoint.ca_bundle {
             Some(bundle) => Trust::of_bundle(bundle).await?,
             None => Trust::Any,

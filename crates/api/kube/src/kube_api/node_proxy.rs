@@ -11,7 +11,7 @@ use pontoon_cluster::records::NodeRecord;
 use pontoon_cluster::tags;
 use pontoon_cluster::tls::{ALPN_HTTP1, Tls, allow_stalled_reader};
 use pontoon_gossip::GossipMember;
-use pontoon_http::{NodeProxy, NodeStream};
+use pontoon_http::{BoxedStream, NodeProxy};
 use tokio::sync::watch;
 
 /// The API server's connections to nodes and pods.
@@ -25,7 +25,7 @@ pub struct NodeApiProxy {
 }
 
 impl NodeProxy for NodeApiProxy {
-    fn connect<'a>(&'a self, node: &'a str) -> BoxFuture<'a, io::Result<NodeStream>> {
+    fn connect<'a>(&'a self, node: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
         Box::pin(async move {
             let address = {
                 let records = self.node_records.borrow();
@@ -37,7 +37,7 @@ impl NodeProxy for NodeApiProxy {
             let stream = self.tls.connect(address, &node_dns_name(node), ALPN_HTTP1).await?;
             // A program in a pod may take its input later.
             allow_stalled_reader(stream.get_ref().0);
-            Ok(Box::new(stream) as NodeStream)
+            Ok(Box::new(stream) as BoxedStream)
         })
     }
 

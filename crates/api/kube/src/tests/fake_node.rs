@@ -12,7 +12,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use pontoon_http::{NodeProxy, NodeStream};
+use pontoon_http::{BoxedStream, NodeProxy};
 use pontoon_streaming::{
     CommandClient, CommandHandshake, ConnectPort, ForwardHandshake, RequestedStreams,
 };
@@ -36,7 +36,7 @@ pub(super) struct FakeNodes {
 }
 
 impl NodeProxy for FakeNodes {
-    fn connect<'a>(&'a self, node: &'a str) -> BoxFuture<'a, io::Result<NodeStream>> {
+    fn connect<'a>(&'a self, node: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
         Box::pin(async move {
             if node == "n2" {
                 return Err(io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused"));
@@ -61,7 +61,7 @@ impl NodeProxy for FakeNodes {
                 drop(connection.await);
                 open.send_modify(|count| *count -= 1);
             });
-            Ok(Box::new(ours) as NodeStream)
+            Ok(Box::new(ours) as BoxedStream)
         })
     }
 
@@ -78,14 +78,14 @@ impl NodeProxy for FakeNodes {
         }
     }
 
-    fn connect_pod(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<NodeStream>> {
+    fn connect_pod(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<BoxedStream>> {
         Box::pin(async move {
             if address.ip().to_string() != LOOPBACK_POD {
                 return fake_pod::connect(address);
             }
             let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, address.port())).await?;
             stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as NodeStream)
+            Ok(Box::new(stream) as BoxedStream)
         })
     }
 }
@@ -176,7 +176,7 @@ fn forward_ports(request: Request<Incoming>) -> Response<()> {
 struct FakeLoopback;
 
 impl ConnectPort for FakeLoopback {
-    fn connect(&self, port: u16) -> BoxFuture<'_, io::Result<NodeStream>> {
+    fn connect(&self, port: u16) -> BoxFuture<'_, io::Result<BoxedStream>> {
         Box::pin(async move { fake_pod::connect(SocketAddr::from(([127, 0, 0, 1], port))) })
     }
 }

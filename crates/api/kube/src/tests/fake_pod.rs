@@ -20,14 +20,14 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use pontoon_http::{ByteStream, NodeStream};
+use pontoon_http::{BoxedStream, ByteStream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 
-pub(super) fn connect(address: SocketAddr) -> io::Result<NodeStream> {
+pub(super) fn connect(address: SocketAddr) -> io::Result<BoxedStream> {
     if address.port() == 1 {
         return Err(io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused"));
     }

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use futures::FutureExt;
 use http::header::HOST;
 use http::{HeaderValue, Request, Response, StatusCode};
-use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
 use pontoon_http::percent::encode;
 use pontoon_model::resource::PODS;
@@ -40,7 +39,7 @@ pub(super) async fn log(mut call: ResourceCall) -> Result<Response<Body>, Status
         format!("/logs/{}/{}/{}{query}", encode(namespace), encode(name), encode(&container_name));
     let request = Request::get(uri)
         .header(HOST, "node")
-        .body(Empty::new())
+        .body(())
         .map_err(|error| Status::internal(format!("invalid log request: {error}")))?;
     let (response, connection) = node_client::send(&call, node, request).await?;
     if response.status() != StatusCode::OK {

@@ -5,9 +5,10 @@ use std::io;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use http::{Request, Response};
-use http_body_util::{BodyDataStream, BodyExt, Empty, LengthLimitError, Limited};
+use http_body_util::BodyDataStream;
 use hyper::body::Incoming;
-use pontoon_http::client::{self, ResponseConnection};
+use pontoon_http::client::{self, BodyError, ResponseConnection};
+use pontoon_http::full;
 use pontoon_model::status::Status;
 use tokio_util::sync::CancellationToken;
 
@@ -23,7 +24,7 @@ const MAX_ERROR_BYTES: usize = 64 * 1024;
 pub(super) async fn send(
     call: &ResourceCall,
     node: &str,
-    request: Request<Empty<Bytes>>,
+    request: Request<()>,
 ) -> Result<(Response<Incoming>, ResponseConnection), Status> {
     let failed = |what: &str, error: &dyn std::fmt::Display| {
         let (part, kind) = (call.target.subresource(), call.target.resource.singular);
@@ -33,7 +34,8 @@ pub(super) async fn send(
         ))
     };
     let stream = call.shared.nodes.connect(node).await.map_err(|e| failed("cannot reach", &e))?;
-    client::send(stream, request).await.map_err(|error| failed("no answer from", &error))
+    let sent = client::send(stream, request.map(|()| full(""))).await;
+    sent.map_err(|error| failed("no answer from", &error))
 }
 
 /// The body of a node's response, which is streamed to the client. Dropping it closes the
@@ -94,11 +96,9 @@ pub(super) async fn error_status(
     connection: ResponseConnection,
 ) -> Status {
     let code = response.status().as_u16();
-    let text = match Limited::new(response.into_body(), MAX_ERROR_BYTES).collect().await {
-        Ok(collected) => collected.to_bytes(),
-        Err(error) if error.is::<LengthLimitError>() => {
-            Bytes::from_static(b"the response is too long")
-        }
+    let text = match client::read_body(response.into_body(), MAX_ERROR_BYTES).await {
+        Ok(text) => text,
+        Err(BodyError::TooLarge) => Bytes::from_static(b"the response is too long"),
         Err(_) => Bytes::new(),
     };
     drop(connection);

@@ -1,10 +1,8 @@
 //! The subresource `proxy` of nodes: what monitoring reads from a kubelet. The rest of a node's API
 //! is only for the API server itself.
 
-use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST};
 use http::{HeaderValue, Request, Response, StatusCode};
-use http_body_util::Empty;
 use pontoon_model::resource::NODES;
 use pontoon_model::status::Status;
 use serde_json::Value;
@@ -43,7 +41,7 @@ pub(super) async fn get(mut call: ResourceCall) -> Result<Response<Body>, Status
         if call.query.flag("only_cpu_and_memory") { "?only_cpu_and_memory=true" } else { "" };
     let request = Request::get(format!("{path}{query}"))
         .header(HOST, "node")
-        .body(Empty::<Bytes>::new())
+        .body(())
         .map_err(|error| Status::internal(format!("invalid request to a node: {error}")))?;
     let (mut response, connection) = node_client::send(&call, &node, request).await?;
     if response.status() != StatusCode::OK {

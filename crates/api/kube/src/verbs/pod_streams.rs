@@ -1,14 +1,12 @@
 //! The pod subresources `exec`, `attach` and `portforward`: connects the client with the pod's node
 //! by the protocol that it asks for, a WebSocket or SPDY/3.1.
 
-use bytes::Bytes;
 use http::header::{
     CONNECTION, HOST, HeaderName, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION,
     UPGRADE,
 };
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use http_body::Body as _;
-use http_body_util::Empty;
 use pontoon_http::percent::encode;
 use pontoon_model::resource::PODS;
 use pontoon_model::status::Status;
@@ -146,12 +144,12 @@ fn upgrade_request(
     uri: &str,
     protocol: &HeaderValue,
     headers: &HeaderMap,
-) -> Result<Request<Empty<Bytes>>, Status> {
+) -> Result<Request<()>, Status> {
     let mut request = Request::get(uri)
         .header(HOST, "node")
         .header(CONNECTION, "Upgrade")
         .header(UPGRADE, protocol)
-        .body(Empty::new())
+        .body(())
         .map_err(|error| Status::bad_request(format!("invalid request: {error}")))?;
     for name in REQUEST_HEADERS {
         for value in headers.get_all(&name) {

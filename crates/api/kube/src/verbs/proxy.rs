@@ -20,7 +20,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::BodyDataStream;
 use hyper::body::Incoming;
 use pontoon_dial::tls::Trust;
-use pontoon_http::NodeStream;
+use pontoon_http::BoxedStream;
 use pontoon_http::client::{self, ResponseConnection};
 use pontoon_model::status::Status;
 use tokio_util::sync::CancellationToken;
@@ -82,7 +82,7 @@ pub(super) async fn proxy(mut call: ResourceCall) -> Result<Response<Body>, Stat
     Ok(client_response(response, links, connection, in_flight, cancellation))
 }
 
-async fn connect(call: &ResourceCall, destination: &Destination) -> io::Result<NodeStream> {
+async fn connect(call: &ResourceCall, destination: &Destination) -> io::Result<BoxedStream> {
     let stream = call.shared.nodes.connect_pod(destination.address).await?;
     if !destination.uses_tls {
         return Ok(stream);

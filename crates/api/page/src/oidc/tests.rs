@@ -3,11 +3,10 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::SET_COOKIE;
 use http::{Method, Response};
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_apiserver::{WriteOptions, WrittenPart};
 use pontoon_cluster::listen::serve_http;
@@ -100,7 +99,7 @@ impl Page {
         let connection = Arc::new(PageConnection { address: None, on_signed_in: Box::new(|| ()) });
         let server = Arc::clone(&self.server);
         tokio::spawn(serve_http(far, move |r| Arc::clone(&server).handle(connection.clone(), r)));
-        let body = Full::new(Bytes::from(body.to_string()));
+        let body = pontoon_http::full(body.to_string());
         let request = request.header(HOST, "page.example:6444").body(body).unwrap();
         let (response, _open) = pontoon_http::client::send(Box::new(near), request).await.unwrap();
         let (head, body) = response.into_parts();

@@ -4,12 +4,13 @@ use std::time::{Duration, Instant};
 
 use http::Method;
 use http_body_util::BodyExt;
+use pontoon_http::full;
 use pontoon_http::percent::encode;
 use serde_json::Value;
 
 use super::{application_ingress, pod_problem};
 use crate::cli::RunOptions;
-use crate::client::{DaemonClient, error_for_status, full, request};
+use crate::client::{DaemonClient, error_for_status, request};
 use crate::output::{self, text};
 
 /// The pause between two checks.

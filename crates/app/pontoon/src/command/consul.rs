@@ -5,13 +5,11 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use pontoon_http::client::{self, BodyError, ResponseConnection};
+use pontoon_http::full;
 use serde_json::Value;
 use tokio::net::TcpStream;
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::cli::ConsulApiOptions;
 
@@ -91,10 +89,11 @@ impl ConsulClient {
         let sending = tokio::time::timeout(timeout, self.send(method, path, body));
         let (response, _connection) = sending.await.with_context(timeout_error)??;
         let (head, body) = response.into_parts();
-        let body = Limited::new(body, RESPONSE_MAX).collect();
-        let body = tokio::time::timeout(BODY_TIMEOUT, body).await.with_context(timeout_error)?;
-        let body = body.map_err(|error| anyhow::anyhow!("read the server's response: {error}"))?;
-        let body = body.to_bytes();
+        let body = match client::read_body_within(body, RESPONSE_MAX, BODY_TIMEOUT).await {
+            Ok(body) => body,
+            Err(BodyError::TimedOut) => bail!(timeout_error()),
+            Err(error) => bail!("read the server's response: {error}"),
+        };
         if !head.status.is_success() && head.status != StatusCode::NOT_FOUND {
             bail!("{} ({})", String::from_utf8_lossy(&body).trim(), head.status);
         }
@@ -110,21 +109,18 @@ impl ConsulClient {
         method: Method,
         path: &str,
         body: Vec<u8>,
-    ) -> anyhow::Result<(Response<Incoming>, AbortOnDropHandle<hyper::Result<()>>)> {
+    ) -> anyhow::Result<(Response<Incoming>, ResponseConnection)> {
         let address = &self.address;
         let stream = TcpStream::connect(address).await.with_context(|| {
             format!(
                 "reach Consul's API at {address}; another node's can be given with --http-addr or $CONSUL_HTTP_ADDR"
             )
         })?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        let connection = AbortOnDropHandle::new(tokio::spawn(connection));
         let mut request = Request::builder().method(method).uri(path).header(header::HOST, address);
         if let Some(token) = &self.token {
             request = request.header("x-consul-token", token);
         }
-        let request = request.body(Full::new(Bytes::from(body)))?;
-        Ok((sender.send_request(request).await.context("send the request")?, connection))
+        client::send(Box::new(stream), request.body(full(body))?).await.context("send the request")
     }
 }
 

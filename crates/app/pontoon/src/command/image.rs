@@ -13,12 +13,13 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 use indicatif::ProgressBar;
 use pontoon_http::percent::encode;
+use pontoon_http::{Body, full};
 use serde_json::{Value, json};
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
 use crate::cli::{ImageCommand, OutputFormat};
-use crate::client::{Body, DaemonClient, error_for_status, follow_progress, request};
+use crate::client::{DaemonClient, error_for_status, follow_progress, request};
 use crate::output::{self, Stdout, TextTable, text};
 
 /// The size limit of a password or token.
@@ -153,7 +154,7 @@ async fn save(
     let names: Vec<String> =
         references.iter().map(|r| format!("reference={}", encode(r))).collect();
     let path = format!("/pontoon/v1/images/save?{}", names.join("&"));
-    let archive_request = request(Method::GET, &path, crate::client::full(""))?;
+    let archive_request = request(Method::GET, &path, full(""))?;
     let body = error_for_status(client.send(archive_request).await?).await?.into_body();
     let Some(file) = file else { return copy_archive(body, &mut Stdout).await };
     let action = || format!("write {}", file.display());
@@ -216,7 +217,7 @@ async fn pull(
     credentials: Option<Value>,
 ) -> anyhow::Result<()> {
     let path = format!("/pontoon/v1/images/pull?reference={}", encode(reference));
-    let body = crate::client::full(json!(credentials).to_string());
+    let body = full(json!(credentials).to_string());
     let response =
         error_for_status(client.send(request(Method::POST, &path, body)?).await?).await?;
     let result = follow_progress(response).await?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use http::{Method, StatusCode, header};
 use http_body_util::BodyExt;
+use pontoon_http::full;
 use pontoon_http::percent::encode;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -14,9 +15,7 @@ use tokio::time::Instant;
 use super::logs::Application;
 use super::pod_problem;
 use crate::cli::{Logs, NamespaceOptions, OutputFormat};
-use crate::client::{
-    DaemonClient, error_for_status, explain_not_found, full, is_not_found, request,
-};
+use crate::client::{DaemonClient, error_for_status, explain_not_found, is_not_found, request};
 use crate::output::{self, Stdout};
 
 /// How often the remaining pods of a drained node are looked at.

@@ -11,6 +11,7 @@ use http_body_util::BodyExt;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use pontoon_backup::{CONFIRMED, Restore};
 use pontoon_daemon::dialects;
+use pontoon_http::full;
 use pontoon_machine::with_data_dir;
 use serde_json::{Value, json};
 
@@ -18,7 +19,7 @@ use super::cluster::RETURN_ADVICE;
 use super::daemon::host_name;
 use super::new_file::NewFile;
 use crate::cli::{Global, OutputFormat, SnapshotCommand, StoreCommand};
-use crate::client::{DaemonClient, error_for_status, full, request};
+use crate::client::{DaemonClient, error_for_status, request};
 use crate::output::{self, TextTable, text};
 
 /// Runs a `pontoon store` command.

@@ -6,13 +6,14 @@ use std::path::Path;
 use anyhow::{bail, ensure};
 use http::Method;
 use indicatif::HumanBytes;
+use pontoon_http::full;
 use pontoon_http::percent::encode;
 use serde_json::{Value, json};
 
 use super::image::{copy_archive, upload};
 use super::new_file::NewFile;
 use crate::cli::{NamespaceOptions, OutputFormat, VolumeCommand};
-use crate::client::{DaemonClient, error_for_status, follow_progress, full, request};
+use crate::client::{DaemonClient, error_for_status, follow_progress, request};
 use crate::output::{self, Stdout, TextTable, age, text};
 
 /// Runs a command on the data of volumes.

@@ -6,13 +6,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use bytes::Bytes;
 use http::{Request, StatusCode, header};
-use http_body_util::{BodyExt, Full, Limited};
 use pontoon_dial::tls::Trust;
+use pontoon_http::full;
 use tokio::net::TcpStream;
 
-use super::{RESPONSE_BYTES_MAX, println_now};
+use super::{fetch_text, println_now};
 
 /// Where pods have the token of their service account.
 const ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -46,10 +45,6 @@ async fn request(path: &str) -> anyhow::Result<(StatusCode, String)> {
     let request = Request::get(path)
         .header(header::HOST, &address)
         .header(header::AUTHORIZATION, format!("Bearer {}", token.trim()))
-        .body(Full::new(Bytes::new()))?;
-    let (response, _connection) = pontoon_http::client::send(Box::new(stream), request).await?;
-    let status = response.status();
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-    let body = body.map_err(|e| anyhow!("read the response: {e}"))?.to_bytes();
-    Ok((status, String::from_utf8_lossy(&body).into_owned()))
+        .body(full(""))?;
+    fetch_text(Box::new(stream), request).await
 }

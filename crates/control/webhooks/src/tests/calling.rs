@@ -8,7 +8,7 @@ use super::server::TestWebhook;
 use super::{
     Fixture, assert_refused, config_map, create, eventually, pod, rules, validating, with_notes,
 };
-use crate::pool::MAX_CALLS;
+use crate::client::MAX_CALLS;
 
 /// The fields of a webhook that is only for the ConfigMap with this name.
 fn only_for(name: &str) -> Value {

@@ -6,7 +6,6 @@ use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Request, Response, Uri, header};
-use http_body_util::Full;
 use pontoon_http::ByteStream;
 use thiserror::Error;
 
@@ -100,8 +99,8 @@ async fn get_once(target: &HttpGet) -> Result<Response<Bytes>, GetError> {
     Ok(pontoon_probe::http::send(stream, request, MAX_BODY_BYTES).await?)
 }
 
-fn request(target: &HttpGet) -> Result<Request<Full<Bytes>>, http::Error> {
-    let mut request = Request::get(&target.path).body(Full::default())?;
+fn request(target: &HttpGet) -> Result<Request<Bytes>, http::Error> {
+    let mut request = Request::get(&target.path).body(Bytes::new())?;
     let headers = request.headers_mut();
     for (name, value) in &target.headers {
         headers.append(HeaderName::try_from(name)?, HeaderValue::try_from(value)?);

@@ -7,20 +7,21 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::BoxFuture;
 use http::header::ACCEPT;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use hyper::client::conn::http2::{self, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use pontoon_dial::tls::is_unknown_ca;
+use pontoon_http::client::http2::{self, Http2Settings, KeepAlive, Sender};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::net::TcpStream;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
+use tokio_rustls::client::TlsStream;
 
 use super::lines::KEEPALIVE_INTERVAL;
-use super::{Body, RpcError, RpcReason, full, read_json};
+use super::{RpcError, RpcReason, full, read_json};
 use crate::identity::{ANY_MANAGER, node_dns_name};
 use crate::known_nodes::ManagerAddress;
 use crate::ports::MANAGER_PORT;
@@ -35,10 +36,13 @@ const PING_AFTER: Duration = KEEPALIVE_INTERVAL.saturating_add(Duration::from_mi
 /// The connection is closed if a ping is not answered in this time: after 4.5 s of silence.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The HTTP/2 flow-control window of the connection. It must hold the windows of many streams.
-const CONNECTION_WINDOW: u32 = 1 << 30;
-/// The flow-control window of one stream.
-const STREAM_WINDOW: u32 = 256 << 10;
+/// The connection's window holds those of many streams, so that responses which are not read do not
+/// block the others.
+const HTTP2: Http2Settings = Http2Settings {
+    stream_window: 256 << 10,
+    connection_window: 1 << 30,
+    keep_alive: Some(KeepAlive { ping_after: PING_AFTER, ping_timeout: PING_TIMEOUT }),
+};
 
 /// Advice for a node that does not trust the managers' certificate authority.
 pub(crate) const UNKNOWN_CA_ADVICE: &str = "if the cluster's certificate authority was replaced while this node was off, run \
@@ -68,7 +72,7 @@ struct ConnectionState {
     /// The manager of the current connection or, without one, of the last.
     address: Option<SocketAddr>,
     /// The current connection.
-    sender: Option<SendRequest<Body>>,
+    sender: Option<Sender>,
     /// When all managers failed, and the error.
     failed: Option<(Instant, RpcError)>,
 }
@@ -219,7 +223,7 @@ impl ManagerClient {
     ///
     /// # Errors
     /// That no manager answers, with the reason for each.
-    pub async fn sender(&self) -> Result<(SocketAddr, SendRequest<Body>), RpcError> {
+    pub async fn sender(&self) -> Result<(SocketAddr, Sender), RpcError> {
         let called_at = Instant::now();
         let mut connection = self.shared.connection.lock().await;
         if let (Some(address), Some(sender)) = (connection.address, &connection.sender)
@@ -280,7 +284,7 @@ fn failover_order(
 }
 
 /// Opens an HTTP/2 connection to one manager.
-async fn connect(tls: &Tls, address: SocketAddr) -> std::io::Result<SendRequest<Body>> {
+async fn connect(tls: &Tls, address: SocketAddr) -> std::io::Result<Sender> {
     handshake(tls.connect(address, ANY_MANAGER, ALPN_H2).await?).await
 }
 
@@ -288,31 +292,8 @@ async fn connect(tls: &Tls, address: SocketAddr) -> std::io::Result<SendRequest<
 ///
 /// # Errors
 /// When the peer does not speak HTTP/2.
-pub fn handshake<S>(stream: S) -> BoxFuture<'static, std::io::Result<SendRequest<Body>>>
-where
-    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
-{
-    Box::pin(async move {
-        let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-            .timer(hyper_util::rt::TokioTimer::new())
-            .keep_alive_interval(Some(PING_AFTER))
-            .keep_alive_timeout(PING_TIMEOUT)
-            .keep_alive_while_idle(true)
-            // With such a large window, responses that are not read do not block the others.
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .initial_stream_window_size(STREAM_WINDOW)
-            .handshake(TokioIo::new(stream))
-            .await
-            .map_err(std::io::Error::other)?;
-        // Ends by itself: when the last sender is dropped, or when a keep-alive goes unanswered.
-        let driving = async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "a connection to a manager ended");
-            }
-        };
-        tokio::spawn(driving.boxed());
-        Ok(sender)
-    })
+pub async fn handshake(stream: TlsStream<TcpStream>) -> std::io::Result<Sender> {
+    http2::connect(Box::new(stream), HTTP2).await.map_err(std::io::Error::other)
 }
 
 /// Sends a GET request to the API of a node. The TLS handshake verifies the node's name.

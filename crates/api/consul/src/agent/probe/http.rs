@@ -5,7 +5,6 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
-use http_body_util::Full;
 use pontoon_http::ByteStream;
 
 use super::connect;
@@ -44,11 +43,11 @@ impl HttpProbe<'_> {
     }
 
     /// The request to send on a connection to the URL's host.
-    fn request(&self, uri: &Uri) -> Result<Request<Full<Bytes>>, String> {
+    fn request(&self, uri: &Uri) -> Result<Request<Bytes>, String> {
         let header_value =
             |text: &str| HeaderValue::from_str(text).map_err(|error| self.failed(&error));
         let path = uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
-        let mut request = Request::new(Full::new(Bytes::from(self.body.to_owned())));
+        let mut request = Request::new(Bytes::from(self.body.to_owned()));
         *request.method_mut() =
             Method::from_bytes(self.method.as_bytes()).map_err(|error| self.failed(&error))?;
         *request.uri_mut() = path.parse().map_err(|error| self.failed(&error))?;

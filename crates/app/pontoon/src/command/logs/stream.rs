@@ -6,9 +6,10 @@ use http::Method;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use jiff::Timestamp;
+use pontoon_http::full;
 
 use super::application::LogSource;
-use crate::client::{DaemonClient, error_for_status, full, request};
+use crate::client::{DaemonClient, error_for_status, request};
 
 /// Longer lines are split.
 const LINE_BYTES_MAX: usize = 64 << 10;

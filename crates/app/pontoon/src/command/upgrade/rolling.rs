@@ -11,12 +11,13 @@ use futures::TryStreamExt;
 use http::Method;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
+use pontoon_http::Body;
 use pontoon_http::percent::encode;
 use serde_json::Value;
 use tokio_util::io::ReaderStream;
 
 use super::get_with_timeout;
-use crate::client::{Body, DaemonClient, error_for_status, is_not_found, request};
+use crate::client::{DaemonClient, error_for_status, is_not_found, request};
 use crate::output::text;
 
 /// The interval of checks of another node's upgrade.
