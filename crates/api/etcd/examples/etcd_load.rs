@@ -13,10 +13,11 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use pontoon_api_etcd::client::{CallFailure, EtcdClient};
+use pontoon_api_etcd::client;
 use pontoon_api_etcd::proto::{
     LeaseGrantRequest, LeaseId, LeaseResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
+use pontoon_grpc::client::{GrpcClient, GrpcError};
 use tokio::task::JoinSet;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -83,7 +84,7 @@ impl EtcdLoad {
         // connections.
         let mut pool = Vec::new();
         for number in 0..self.connections.max(1) {
-            pool.push(EtcdClient::connect(self.endpoints[number % self.endpoints.len()]).await?);
+            pool.push(client::connect(self.endpoints[number % self.endpoints.len()]).await?);
         }
         let start = Instant::now();
         let mut clients = JoinSet::new();
@@ -112,10 +113,10 @@ impl EtcdLoad {
     /// point of this sequence, so that their puts do not coincide.
     async fn mixed(
         &self,
-        client: EtcdClient,
+        client: GrpcClient,
         number: u64,
         end: Instant,
-    ) -> Result<EtcdMeasurements, CallFailure> {
+    ) -> Result<EtcdMeasurements, GrpcError> {
         let mut measurements = EtcdMeasurements::default();
         let value = vec![b'x'; self.value_bytes];
         // Xorshift: cheap, and the same keys in every run.
@@ -140,11 +141,7 @@ impl EtcdLoad {
     }
 
     /// Renews one lease, again as soon as each response arrives.
-    async fn lease(
-        &self,
-        client: EtcdClient,
-        end: Instant,
-    ) -> Result<EtcdMeasurements, CallFailure> {
+    async fn lease(&self, client: GrpcClient, end: Instant) -> Result<EtcdMeasurements, GrpcError> {
         let grant = LeaseGrantRequest { ttl: TTL, id: 0 };
         let lease: LeaseResponse = client.call(GRANT, &grant).await?;
         let id = LeaseId { id: lease.id };
@@ -165,7 +162,7 @@ impl EtcdLoad {
     /// Sends one put after the other to a single member, and measures the longest time between two
     /// successful ones.
     async fn gap(&self) -> Res<()> {
-        let client = EtcdClient::connect(self.endpoints[0]).await?;
+        let client = client::connect(self.endpoints[0]).await?;
         let (mut puts, mut gap) = (0_u64, Duration::ZERO);
         let end = Instant::now() + self.duration;
         let mut last_success = Instant::now();
@@ -196,7 +193,7 @@ impl EtcdLoad {
     async fn wait(&self) -> Res<()> {
         let first_read = async {
             loop {
-                if let Ok(client) = EtcdClient::connect(self.endpoints[0]).await
+                if let Ok(client) = client::connect(self.endpoints[0]).await
                     && get(&client, "k0000000".to_owned()).await.is_ok()
                 {
                     return println!("ready");
@@ -240,12 +237,12 @@ impl EtcdMeasurements {
     }
 }
 
-async fn get(client: &EtcdClient, key: String) -> Result<(), CallFailure> {
+async fn get(client: &GrpcClient, key: String) -> Result<(), GrpcError> {
     let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
     client.call::<RangeResponse>(RANGE, &request).await.map(drop)
 }
 
-async fn put(client: &EtcdClient, key: String, value: Vec<u8>) -> Result<(), CallFailure> {
+async fn put(client: &GrpcClient, key: String, value: Vec<u8>) -> Result<(), GrpcError> {
     let request = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
     client.call::<PutResponse>(PUT, &request).await.map(drop)
 }

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pontoon_grpc::{GRPC_STATUS, HttpResponse};
 
-use crate::grpc::HttpResponse;
 use crate::proto::{RequestUnion, TxnRequest};
-use crate::status::GRPC_STATUS;
 
 /// Reports calls to the node's audit log.
 #[derive(Clone)]

@@ -1,10 +1,11 @@
 //! The Auth service. Authentication is always disabled, without users and roles: client
 //! certificates control access.
 
-use crate::grpc::{GrpcCall, HttpResponse, error_response, unary};
+use pontoon_grpc::{Code, GrpcCall, GrpcStatus, HttpResponse, error_response, unary};
+
 use crate::proto::{AuthStatusResponse, EmptyMessage, HeaderResponse};
 use crate::server::{EtcdServer, method_name};
-use crate::status::{AUTH_NOT_ENABLED, Code, GrpcStatus};
+use crate::status::AUTH_NOT_ENABLED;
 
 impl EtcdServer {
     pub(crate) async fn auth(self, call: GrpcCall) -> HttpResponse {

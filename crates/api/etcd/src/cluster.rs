@@ -1,16 +1,16 @@
 //! The Cluster service (`etcdctl member`): the managers of the cluster are the etcd members.
 
 use futures::future::BoxFuture;
+use pontoon_grpc::{Code, GrpcCall, GrpcStatus, HttpResponse, unary};
 use pontoon_store::{Range, Read, StoreRole};
 
-use crate::grpc::{GrpcCall, HttpResponse, unary};
 use crate::proto::{
     Member, MemberAddRequest, MemberAddResponse, MemberIdRequest, MemberListRequest,
     MemberUpdateRequest, MembersResponse,
 };
 use crate::server::{EtcdServer, method_name, unknown_method};
 use crate::status::{
-    Code, GrpcStatus, LEARNER_NOT_READY, MEMBER_EXISTS, MEMBER_NOT_FOUND, MEMBER_URLS, NO_LEADER,
+    IntoStatus, LEARNER_NOT_READY, MEMBER_EXISTS, MEMBER_NOT_FOUND, MEMBER_URLS, NO_LEADER,
     NOT_LEARNER, TOO_FEW_STARTED,
 };
 
@@ -121,7 +121,11 @@ impl EtcdServer {
         if request.linearizable {
             // After a linearizable read, all earlier membership changes are applied here.
             let any_key = Range { count_only: true, ..Range::key(&b"\0"[..]) };
-            self.inner.store.range(any_key, Read::Linearizable).await?;
+            self.inner
+                .store
+                .range(any_key, Read::Linearizable)
+                .await
+                .map_err(IntoStatus::into_status)?;
         }
         self.members().await
     }

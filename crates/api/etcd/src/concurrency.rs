@@ -13,12 +13,13 @@ mod waiter;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pontoon_grpc::{Code, GrpcStatus};
 use pontoon_store::{KeyValue, RESPONSE_MAX, Range, Read, Store};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::keyspace::KeyRange;
 use crate::server::{EtcdServer, EtcdServerInner};
-use crate::status::{Code, GrpcStatus, PERMISSION_DENIED, TOO_MANY_REQUESTS};
+use crate::status::{IntoStatus, PERMISSION_DENIED, TOO_MANY_REQUESTS};
 pub(crate) use shared_key::SharedKeys;
 
 /// The queue for one lock or election: all keys with its prefix.
@@ -97,7 +98,11 @@ impl LockQueue {
     /// Reads all keys of the queue.
     async fn read(&self) -> Result<QueueState, GrpcStatus> {
         let range = Range { keys_only: true, ..Range::prefix(self.prefix.clone()) };
-        let response = self.store.range_within(range, Read::Linearizable, RESPONSE_MAX).await?;
+        let response = self
+            .store
+            .range_within(range, Read::Linearizable, RESPONSE_MAX)
+            .await
+            .map_err(IntoStatus::into_status)?;
         Ok(QueueState { revision: response.revision, keys: response.kvs })
     }
 }

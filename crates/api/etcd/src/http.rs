@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use ::http::{HeaderValue, Method, Response, StatusCode, header};
 use bytes::Bytes;
+use pontoon_grpc::{GrpcCall, GrpcResponseBody, HttpResponse};
 use pontoon_store::{Range, Read};
 
-use crate::grpc::{GrpcCall, GrpcResponseBody, HttpResponse};
 use crate::maintenance::VERSION;
 use crate::server::{ClientAccess, EtcdServer, SERVICES};
 

@@ -7,17 +7,18 @@ mod range_options;
 mod txn;
 
 use bytes::Bytes;
+use pontoon_grpc::GrpcStatus;
 use pontoon_store::{
     DeleteRange, Op, OpResponse, Put, RESPONSE_MAX, Range, RangeResponse, Read, ReadError, Store,
     Txn,
 };
 
-use crate::grpc::{REQUEST_MAX, check_response_size};
 use crate::keyspace::{KeyRange, is_internal_key};
+use crate::limits::{MESSAGES, REQUEST_MAX};
 use crate::proto::{self, RequestUnion};
 use crate::server::{EtcdServer, to_i64, to_revision};
 use crate::status::{
-    COMPACTED, EMPTY_KEY, GrpcStatus, LEASE_PROVIDED, PERMISSION_DENIED, TOO_LARGE, VALUE_PROVIDED,
+    COMPACTED, EMPTY_KEY, IntoStatus, LEASE_PROVIDED, PERMISSION_DENIED, TOO_LARGE, VALUE_PROVIDED,
 };
 use range_options::RangeOptions;
 
@@ -42,9 +43,9 @@ impl EtcdServer {
         let response = match result {
             // The same error as for other responses that are too large.
             Err(ReadError::TooLarge { bytes, .. }) => {
-                return Err(check_response_size(bytes).err().unwrap_or(TOO_LARGE));
+                return Err(MESSAGES.check_response_size(bytes).err().unwrap_or(TOO_LARGE));
             }
-            result => result?,
+            result => result.map_err(IntoStatus::into_status)?,
         };
         let header = self.header(response.revision);
         options.to_response(header, response)
@@ -55,7 +56,7 @@ impl EtcdServer {
         request: proto::PutRequest,
     ) -> Result<proto::PutResponse, GrpcStatus> {
         let txn = Txn::new().then(translate_put(request)?);
-        let mut response = self.inner.store.txn(txn).await?;
+        let mut response = self.inner.store.txn(txn).await.map_err(IntoStatus::into_status)?;
         let header = self.header(response.revision);
         let prev = match response.responses.pop() {
             Some(OpResponse::Put { prev }) => prev,
@@ -73,7 +74,7 @@ impl EtcdServer {
         }
         let mut store_txn = Txn::new();
         store_txn.success.extend(translate_delete(request).into_iter().flatten());
-        let response = self.inner.store.txn(store_txn).await?;
+        let response = self.inner.store.txn(store_txn).await.map_err(IntoStatus::into_status)?;
         let header = self.header(response.revision);
         Ok(txn::delete_response(header, response.responses))
     }
@@ -88,7 +89,8 @@ impl EtcdServer {
         let serializable = txn::is_serializable(&request);
         let read = if serializable { Read::Local } else { self.inner.settings.read };
         let (store_txn, shape) = txn::translate(request)?;
-        let response = self.inner.store.txn_with(store_txn, read).await?;
+        let response =
+            self.inner.store.txn_with(store_txn, read).await.map_err(IntoStatus::into_status)?;
         shape.to_response(self.header(response.revision), response)
     }
 
@@ -98,14 +100,14 @@ impl EtcdServer {
         request: proto::CompactionRequest,
     ) -> Result<proto::HeaderResponse, GrpcStatus> {
         let revision = u64::try_from(request.revision).map_err(|_| COMPACTED)?;
-        self.inner.store.compact(revision).await?;
+        self.inner.store.compact(revision).await.map_err(IntoStatus::into_status)?;
         Ok(proto::HeaderResponse { header: self.current_header() })
     }
 }
 
 /// Transactions with more operations than this are large. Large calls run in a task of their own,
 /// so that they do not block the other calls of the connection
-/// ([`crate::grpc::unary_spawn_large`]).
+/// ([`pontoon_grpc::unary_spawn_large`]).
 const LARGE_TXN_OPS: usize = 16;
 
 /// Whether a read may take long. A range may have many keys, which take time even to count.

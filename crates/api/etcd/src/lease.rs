@@ -2,16 +2,16 @@
 
 use futures::StreamExt;
 use futures::stream::unfold;
+use pontoon_grpc::{GrpcCall, GrpcStatus, HttpResponse, decode, frame, stream_response, unary};
 use pontoon_store::WriteError;
 
-use crate::grpc::{ClientMessages, GrpcCall, HttpResponse, decode, frame, stream_response, unary};
 use crate::keyspace::is_internal_key;
 use crate::proto::{
     EmptyMessage, HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use crate::server::{EtcdServer, method_name, unknown_method};
-use crate::status::{GrpcStatus, PERMISSION_DENIED};
+use crate::status::{IntoStatus, PERMISSION_DENIED};
 
 /// The minimum TTL of a lease in seconds, as in etcd. A lease must outlive the election of a new
 /// leader.
@@ -32,24 +32,29 @@ impl EtcdServer {
     async fn grant(&self, request: LeaseGrantRequest) -> Result<LeaseResponse, GrpcStatus> {
         // 0 means that the store chooses the ID.
         let id = (request.id != 0).then_some(request.id);
-        let lease = self.inner.store.lease_grant(request.ttl.max(TTL_MIN), id).await?;
+        let lease = self
+            .inner
+            .store
+            .lease_grant(request.ttl.max(TTL_MIN), id)
+            .await
+            .map_err(IntoStatus::into_status)?;
         Ok(LeaseResponse { header: self.current_header(), id: lease.id, ttl: lease.ttl })
     }
 
     async fn revoke(&self, request: LeaseId) -> Result<HeaderResponse, GrpcStatus> {
         let store = &self.inner.store;
         // Revoking a lease deletes its keys.
-        let keys = store.lease_status(request.id).await?.keys;
+        let keys = store.lease_status(request.id).await.map_err(IntoStatus::into_status)?.keys;
         if keys.iter().any(|key| is_internal_key(key)) {
             return Err(PERMISSION_DENIED);
         }
-        store.lease_revoke(request.id).await?;
+        store.lease_revoke(request.id).await.map_err(IntoStatus::into_status)?;
         Ok(HeaderResponse { header: self.current_header() })
     }
 
     /// Responds to the keepalive requests of a stream, one after the other.
     fn keep_alive(self, call: GrpcCall) -> HttpResponse {
-        let messages = ClientMessages::new(call);
+        let messages = call.into_messages();
         let responses = unfold(Some((self, messages)), |state| async {
             let (server, mut messages) = state?;
             let next_response = async {
@@ -70,7 +75,7 @@ impl EtcdServer {
         let ttl = match self.inner.store.lease_keepalive(request.id).await {
             Ok(ttl) => ttl,
             Err(WriteError::LeaseNotFound { .. }) => 0,
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(error.into_status()),
         };
         Ok(LeaseResponse { header: self.current_header(), id: request.id, ttl })
     }
@@ -94,7 +99,7 @@ impl EtcdServer {
                 ttl: -1,
                 ..LeaseTimeToLiveResponse::default()
             }),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(error.into_status()),
         }
     }
 

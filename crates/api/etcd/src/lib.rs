@@ -1,8 +1,8 @@
 //! The etcd v3 API over gRPC. It translates requests to the store and keeps no state of its own.
 //!
 //! [`EtcdDialect`] opens the port on a manager, and [`EtcdServer`] serves its connections. The
-//! server lists and changes the members of the cluster through [`ClusterMembers`]. [`client`] is a
-//! small client for tests and benchmarks.
+//! server lists and changes the members of the cluster through [`ClusterMembers`]. [`client`]
+//! connects to it, for tests and benchmarks.
 
 mod audit;
 mod auth;
@@ -11,11 +11,11 @@ pub mod client;
 mod cluster;
 mod concurrency;
 mod dialect;
-mod grpc;
 mod http;
 mod keyspace;
 mod kv;
 mod lease;
+mod limits;
 mod maintenance;
 mod metrics;
 pub mod proto;

@@ -3,15 +3,15 @@
 
 mod snapshot;
 
+use pontoon_grpc::{Code, GrpcCall, GrpcStatus, HttpResponse, error_response, unary};
 use pontoon_store::{MemberStatus, StoreRole};
 
-use crate::grpc::{GrpcCall, HttpResponse, error_response, unary};
 use crate::proto::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, EmptyMessage, HashKvRequest,
     HashKvResponse, HashResponse, HeaderResponse, MoveLeaderRequest, StatusResponse,
 };
 use crate::server::{ClientAccess, EtcdServer, method_name, to_i64, to_revision, unknown_method};
-use crate::status::{BAD_TRANSFEREE, Code, GrpcStatus, NOT_LEADER};
+use crate::status::{BAD_TRANSFEREE, IntoStatus, NOT_LEADER};
 
 /// The version of etcd's API. Clients use it to choose which features to use.
 pub(crate) const VERSION: &str = "3.5.21";
@@ -110,12 +110,17 @@ impl EtcdServer {
 
     async fn hash(&self) -> Result<HashResponse, GrpcStatus> {
         let newest_revision = 0;
-        let hash = self.inner.store.hash(newest_revision).await?;
+        let hash = self.inner.store.hash(newest_revision).await.map_err(IntoStatus::into_status)?;
         Ok(HashResponse { header: self.header(hash.revision), hash: hash.hash })
     }
 
     async fn hash_kv(&self, request: HashKvRequest) -> Result<HashKvResponse, GrpcStatus> {
-        let hash = self.inner.store.hash(to_revision(request.revision)).await?;
+        let hash = self
+            .inner
+            .store
+            .hash(to_revision(request.revision))
+            .await
+            .map_err(IntoStatus::into_status)?;
         Ok(HashKvResponse {
             header: self.current_header(),
             hash: hash.hash,
@@ -139,7 +144,7 @@ impl EtcdServer {
         if !store.members().iter().any(is_target) {
             return Err(BAD_TRANSFEREE);
         }
-        store.transfer_leadership(Some(target)).await?;
+        store.transfer_leadership(Some(target)).await.map_err(IntoStatus::into_status)?;
         Ok(HeaderResponse { header: self.current_header() })
     }
 }

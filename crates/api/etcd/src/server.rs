@@ -1,15 +1,15 @@
 //! The server: serves a connection, and routes each call to the handler of its gRPC method.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
-use pontoon_http::server::{ConnectionLimits, Http2Limits};
-use pontoon_http::{HttpConnection, NewRequests};
+use futures::future::{BoxFuture, FutureExt};
+use pontoon_grpc::{
+    Code, GrpcCall, GrpcStatus, HttpResponse, call_timeout, error_response, unary,
+    unary_spawn_large,
+};
+use pontoon_http::BoxedStream;
 use pontoon_store::{Leadership, Read, Store};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, watch};
@@ -18,28 +18,10 @@ use crate::audit::{self, Audit, EtcdAuditEntry};
 use crate::authority::AuthorityFix;
 use crate::cluster::ClusterMembers;
 use crate::concurrency::SharedKeys;
-use crate::grpc::{self, GrpcCall, HttpResponse, error_response, unary, unary_spawn_large};
-use crate::kv;
 use crate::proto::{self, ResponseHeader};
-use crate::status::{Code, GrpcStatus, NO_LEADER};
+use crate::status::NO_LEADER;
+use crate::{kv, limits};
 
-/// Connection limits. Some clients open one HTTP/2 stream for each watch.
-const LIMITS: ConnectionLimits = ConnectionLimits {
-    head_timeout: Duration::from_secs(30),
-    read_buffer: 16 << 10,
-    http2: Some(Http2Limits {
-        max_streams: 8192,
-        max_header_bytes: 16 << 10,
-        ping_after: Duration::from_secs(30),
-        ping_timeout: Duration::from_secs(20),
-    }),
-};
-/// The HTTP/2 flow-control windows of a call and of the connection: how many bytes a client may
-/// send before the server has read them.
-const STREAM_WINDOW: u32 = 1 << 20;
-const CONNECTION_WINDOW: u32 = 4 << 20;
-/// The bytes buffered for the client per call, before the response body is polled again.
-const SEND_BUFFER: usize = 256 << 10;
 /// The maximum number of watchers of all connections. An idle one takes about a kilobyte.
 pub(crate) const WATCHERS_MAX: usize = 100_000;
 
@@ -152,38 +134,17 @@ impl EtcdServer {
     where
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let service = service_fn(move |call| {
-            let server = self.clone();
-            // Boxed right away, because it is moved several times.
-            let call = Box::new(call);
-            let response = server.respond_boxed(call, access);
-            async move { Ok::<_, Infallible>(response.await) }
-        });
-        let new_requests = NewRequests::default();
-        let mut builder = LIMITS.builder(new_requests.clone());
-        builder
-            .http2()
-            .auto_date_header(false)
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_send_buf_size(SEND_BUFFER);
-        let io = builder.serve_connection(TokioIo::new(AuthorityFix::new(stream)), service);
-        if let Err(error) = HttpConnection::new(Box::pin(io), new_requests).await {
-            tracing::debug!(%error, "the connection of an etcd client failed");
-        }
+        self.serve_boxed(Box::new(AuthorityFix::new(stream)), access).await;
     }
 
-    /// Boxed, so that the future is compiled in this crate and not in the caller's.
-    fn respond_boxed(
-        self,
-        call: GrpcCall,
-        access: ClientAccess,
-    ) -> BoxFuture<'static, HttpResponse> {
-        Box::pin(self.respond(call, access))
+    /// Not generic, so that the handlers are compiled in this crate and not in the caller's.
+    fn serve_boxed(self, stream: BoxedStream, access: ClientAccess) -> BoxFuture<'static, ()> {
+        let handler = move |call| self.clone().respond(call, access).boxed();
+        pontoon_grpc::serve(stream, limits::SERVER, handler).boxed()
     }
 
     async fn respond(self, call: GrpcCall, access: ClientAccess) -> HttpResponse {
-        if !grpc::is_grpc(&call) {
+        if !call.is_grpc() {
             return Box::pin(self.serve_http(call, access)).await;
         }
         if let Some(message) = access.denial() {
@@ -192,7 +153,7 @@ impl EtcdServer {
         if requires_leader(&call) && self.inner.leadership.borrow().leader.is_none() {
             return error_response(&NO_LEADER);
         }
-        match grpc::call_timeout(call.headers()) {
+        match call_timeout(call.headers()) {
             None => self.dispatch(call, access).await,
             Some(timeout) => {
                 match tokio::time::timeout(timeout, self.dispatch(call, access)).await {

@@ -1,55 +1,9 @@
-//! gRPC errors: a status code, and etcd's exact message, which its clients compare.
+//! etcd's errors: a gRPC status code, and the exact message, which clients compare.
 
 use std::borrow::Cow;
 
-use http::{HeaderMap, HeaderName, HeaderValue};
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use pontoon_grpc::{Code, GrpcStatus};
 use pontoon_store::{MemberError, ReadError, SnapshotError, WriteError};
-
-/// The gRPC status codes that this server returns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Code {
-    Unknown = 2,
-    InvalidArgument = 3,
-    DeadlineExceeded = 4,
-    NotFound = 5,
-    PermissionDenied = 7,
-    ResourceExhausted = 8,
-    FailedPrecondition = 9,
-    OutOfRange = 11,
-    Unimplemented = 12,
-    Internal = 13,
-    Unavailable = 14,
-    Unauthenticated = 16,
-}
-
-/// The status of a failed call.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct GrpcStatus {
-    pub(crate) code: Code,
-    pub(crate) message: Cow<'static, str>,
-}
-
-impl GrpcStatus {
-    pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> GrpcStatus {
-        GrpcStatus { code, message: message.into() }
-    }
-
-    /// The status as HTTP/2 trailers, or as headers of a response without messages.
-    pub(crate) fn headers(&self) -> HeaderMap {
-        let mut headers = HeaderMap::with_capacity(2);
-        headers.insert(GRPC_STATUS, HeaderValue::from(self.code as u16));
-        let message = utf8_percent_encode(&self.message, RESERVED).to_string();
-        let message = HeaderValue::try_from(message);
-        headers.insert(GRPC_MESSAGE, message.expect("the escaped text is ASCII"));
-        headers
-    }
-}
-
-pub(crate) const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
-const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
-/// The ASCII characters that are percent-encoded in a message.
-const RESERVED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// Defines errors with etcd's codes and messages.
 macro_rules! statuses {
@@ -91,9 +45,14 @@ statuses! {
     LEARNER_NOT_READY = FailedPrecondition "etcdserver: can only promote a learner member which is in sync with leader";
 }
 
-impl From<WriteError> for GrpcStatus {
-    fn from(error: WriteError) -> GrpcStatus {
-        match error {
+/// An error of the store, for which etcd has a status.
+pub(crate) trait IntoStatus {
+    fn into_status(self) -> GrpcStatus;
+}
+
+impl IntoStatus for WriteError {
+    fn into_status(self) -> GrpcStatus {
+        match self {
             WriteError::NoLeader { .. } | WriteError::NotInCluster => NO_LEADER,
             WriteError::Timeout { .. } | WriteError::ResponseLost => TIMED_OUT,
             WriteError::DiskFull { .. } | WriteError::QuotaExceeded { .. } => NO_SPACE,
@@ -109,24 +68,24 @@ impl From<WriteError> for GrpcStatus {
             WriteError::Future { .. } => FUTURE,
             WriteError::Stopped => STOPPED,
             // etcd has no such errors, so these messages are our own.
-            WriteError::TooDeep { .. } => GrpcStatus::new(Code::InvalidArgument, error.to_string()),
+            WriteError::TooDeep { .. } => GrpcStatus::new(Code::InvalidArgument, self.to_string()),
             WriteError::ResponseTooLarge => {
-                GrpcStatus::new(Code::ResourceExhausted, error.to_string())
+                GrpcStatus::new(Code::ResourceExhausted, self.to_string())
             }
-            WriteError::NotStaged => GrpcStatus::new(Code::Unavailable, error.to_string()),
+            WriteError::NotStaged => GrpcStatus::new(Code::Unavailable, self.to_string()),
         }
     }
 }
 
-impl From<ReadError> for GrpcStatus {
-    fn from(error: ReadError) -> GrpcStatus {
-        WriteError::from(error).into()
+impl IntoStatus for ReadError {
+    fn into_status(self) -> GrpcStatus {
+        WriteError::from(self).into_status()
     }
 }
 
-impl From<MemberError> for GrpcStatus {
-    fn from(error: MemberError) -> GrpcStatus {
-        match error {
+impl IntoStatus for MemberError {
+    fn into_status(self) -> GrpcStatus {
+        match self {
             MemberError::QuorumLost { .. } | MemberError::LastVoter { .. } => TOO_FEW_STARTED,
             MemberError::NotFound { .. } => MEMBER_NOT_FOUND,
             MemberError::Taken { .. } | MemberError::Former { .. } => MEMBER_EXISTS,
@@ -135,31 +94,19 @@ impl From<MemberError> for GrpcStatus {
             MemberError::NoLeader { .. } | MemberError::NotInCluster => NO_LEADER,
             MemberError::Stopped => STOPPED,
             MemberError::InCluster | MemberError::Refused { .. } => {
-                GrpcStatus::new(Code::FailedPrecondition, error.to_string())
+                GrpcStatus::new(Code::FailedPrecondition, self.to_string())
             }
         }
     }
 }
 
-impl From<SnapshotError> for GrpcStatus {
-    fn from(error: SnapshotError) -> GrpcStatus {
-        match error {
+impl IntoStatus for SnapshotError {
+    fn into_status(self) -> GrpcStatus {
+        match self {
             SnapshotError::NotInCluster => NO_LEADER,
             SnapshotError::Stopped => STOPPED,
             SnapshotError::Busy { .. } => TOO_MANY_REQUESTS,
-            error => GrpcStatus::new(Code::Unavailable, error.to_string()),
+            _ => GrpcStatus::new(Code::Unavailable, self.to_string()),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn messages_are_percent_encoded() {
-        let headers = GrpcStatus::new(Code::Internal, "50 % of \"é\"\n").headers();
-        assert_eq!(headers["grpc-status"], "13");
-        assert_eq!(headers["grpc-message"], "50 %25 of \"%C3%A9\"%0A");
     }
 }

@@ -9,14 +9,14 @@ mod watcher;
 
 use futures::StreamExt;
 use futures::stream::unfold;
+use pontoon_grpc::{GrpcCall, HttpResponse, stream_response};
 
-use crate::grpc::{ClientMessages, GrpcCall, HttpResponse, stream_response};
 use crate::server::EtcdServer;
 use stream::WatchStream;
 
 impl EtcdServer {
     pub(crate) fn watch(self, call: GrpcCall, requires_leader: bool) -> HttpResponse {
-        let watch_stream = WatchStream::new(self, ClientMessages::new(call), requires_leader);
+        let watch_stream = WatchStream::new(self, call.into_messages(), requires_leader);
         let responses = unfold(Some(watch_stream), |watch_stream| async {
             let mut watch_stream = watch_stream?;
             match watch_stream.next().await {

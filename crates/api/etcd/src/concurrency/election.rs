@@ -4,22 +4,22 @@ mod observer;
 
 use std::borrow::Cow;
 
+use pontoon_grpc::{
+    Code, GrpcCall, GrpcStatus, HttpResponse, decode, error_response, stream_response, unary,
+};
 use pontoon_store::{Put, Range, Read, Txn};
 
 use super::waiter::{LockWaiter, created_at, delete_if_created_at};
 use super::{LockQueue, to_unknown_code};
-use crate::grpc::{
-    ClientMessages, GrpcCall, HttpResponse, REQUEST_MAX, decode, error_response, stream_response,
-    unary,
-};
 use crate::keyspace::is_internal_key;
 use crate::kv::{copy_bytes, key_value};
+use crate::limits::REQUEST_MAX;
 use crate::proto::{
     CampaignRequest, CampaignResponse, HeaderResponse, LeaderKey, LeaderRequest, LeaderResponse,
     ProclaimRequest, ResignRequest,
 };
 use crate::server::{EtcdServer, method_name, to_i64, to_revision, unknown_method};
-use crate::status::{Code, GrpcStatus, PERMISSION_DENIED, TOO_LARGE};
+use crate::status::{IntoStatus, PERMISSION_DENIED, TOO_LARGE};
 use observer::Observer;
 
 impl EtcdServer {
@@ -70,7 +70,7 @@ impl EtcdServer {
         // leader.
         let put = Put { ignore_lease: lease == 0, ..put };
         let txn = Txn::new().when(created_at(copy_bytes(&key), to_revision(rev))).then(put);
-        let response = self.inner.store.txn(txn).await?;
+        let response = self.inner.store.txn(txn).await.map_err(IntoStatus::into_status)?;
         if !response.succeeded {
             return Err(NOT_ELECTED);
         }
@@ -80,7 +80,7 @@ impl EtcdServer {
     async fn resign(&self, request: ResignRequest) -> Result<HeaderResponse, GrpcStatus> {
         let LeaderKey { key, rev, .. } = validate_leader_key(request.leader)?;
         let txn = delete_if_created_at(copy_bytes(&key), to_revision(rev));
-        let response = self.inner.store.txn(txn).await?;
+        let response = self.inner.store.txn(txn).await.map_err(IntoStatus::into_status)?;
         Ok(HeaderResponse { header: self.header(response.revision) })
     }
 
@@ -101,7 +101,8 @@ impl EtcdServer {
             // The queue was read without values. This second read is newer, so the leader may have
             // changed in between.
             let range = Range::key(owner.key.clone());
-            let response = queue.store.range(range, Read::Local).await?;
+            let response =
+                queue.store.range(range, Read::Local).await.map_err(IntoStatus::into_status)?;
             let kv = response.kvs.first();
             if let Some(kv) = kv.filter(|kv| kv.create_revision == owner.create_revision) {
                 let (header, kv) = (self.header(response.revision), Some(key_value(kv)));
@@ -111,7 +112,7 @@ impl EtcdServer {
     }
 
     async fn observe(self, call: GrpcCall) -> HttpResponse {
-        let mut messages = ClientMessages::new(call);
+        let mut messages = call.into_messages();
         let request = match messages.next().await {
             Ok(message) => decode::<LeaderRequest>(message.unwrap_or_default()),
             Err(status) => Err(status),

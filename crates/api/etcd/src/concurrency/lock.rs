@@ -1,15 +1,15 @@
 //! The Lock service.
 
+use pontoon_grpc::{GrpcCall, GrpcStatus, HttpResponse, unary};
 use pontoon_store::DeleteRange;
 
 use super::waiter::LockWaiter;
 use super::{LockQueue, to_unknown_code};
-use crate::grpc::{GrpcCall, HttpResponse, unary};
 use crate::keyspace::is_internal_key;
 use crate::kv::copy_bytes;
 use crate::proto::{HeaderResponse, LockRequest, LockResponse, UnlockRequest};
 use crate::server::{EtcdServer, method_name, unknown_method};
-use crate::status::{EMPTY_KEY, GrpcStatus, PERMISSION_DENIED};
+use crate::status::{EMPTY_KEY, IntoStatus, PERMISSION_DENIED};
 
 impl EtcdServer {
     pub(crate) async fn lock_service(self, call: GrpcCall) -> HttpResponse {
@@ -44,7 +44,12 @@ impl EtcdServer {
             return Err(PERMISSION_DENIED);
         }
         let delete = DeleteRange::key(copy_bytes(&request.key));
-        let response = self.inner.store.txn(pontoon_store::Txn::new().then(delete)).await?;
+        let response = self
+            .inner
+            .store
+            .txn(pontoon_store::Txn::new().then(delete))
+            .await
+            .map_err(IntoStatus::into_status)?;
         Ok(HeaderResponse { header: self.header(response.revision) })
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use pontoon_grpc::{Code, GrpcStatus};
 use pontoon_store::{
     Compare, CompareOp, DeleteRange, EventKind, OpResponse, Operand, Put, Range, Txn, WatchError,
     WatchRequest,
@@ -11,9 +12,9 @@ use pontoon_store::{
 
 use super::LockQueue;
 use super::shared_key::SharedKey;
-use crate::grpc::REQUEST_MAX;
 use crate::kv::copy_bytes;
-use crate::status::{Code, GrpcStatus, STOPPED, TOO_LARGE};
+use crate::limits::REQUEST_MAX;
+use crate::status::{IntoStatus, STOPPED, TOO_LARGE};
 
 /// The TTL in seconds of the lease that is created if the client provides none, as in etcd.
 const TTL: i64 = 60;
@@ -64,7 +65,7 @@ impl LockWaiter {
         let has_own_lease = lease == 0;
         let lease = if has_own_lease {
             let any_id = None;
-            queue.store.lease_grant(TTL, any_id).await?.id
+            queue.store.lease_grant(TTL, any_id).await.map_err(IntoStatus::into_status)?.id
         } else {
             lease
         };
@@ -89,7 +90,10 @@ impl LockWaiter {
         let _guard = self.shared_key.write_lock.lock().await;
         let put = Put::new(key.clone(), value.clone().unwrap_or_default()).lease(self.lease);
         let create = Txn::new().when(Compare::absent(key.clone())).then(put);
-        let response = store.txn(create.otherwise(Range::key(key.clone()))).await?;
+        let response = store
+            .txn(create.otherwise(Range::key(key.clone())))
+            .await
+            .map_err(IntoStatus::into_status)?;
         // Without a range in the response, the key did not exist, and was created.
         let [OpResponse::Range(existing)] = &response.responses[..] else {
             self.shared_key.set_created(response.revision);
@@ -101,7 +105,10 @@ impl LockWaiter {
         let value = value.unwrap_or_else(|| kv.value.clone());
         let put = Put::new(key.clone(), value).lease(self.lease);
         let is_same_key = created_at(key.clone(), kv.create_revision);
-        let response = store.txn(Txn::new().when(is_same_key).then(put)).await?;
+        let response = store
+            .txn(Txn::new().when(is_same_key).then(put))
+            .await
+            .map_err(IntoStatus::into_status)?;
         if !response.succeeded {
             return Err(session_expired());
         }

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use pontoon_grpc::GrpcStatus;
 use pontoon_store::{KeyValue, Order, OrderBy, Range, RangeResponse, Revisions};
 
 use super::{key_value, key_without_value};
-use crate::grpc::check_response_size;
+use crate::limits::MESSAGES;
 use crate::proto::{self, ResponseHeader, SortOrder, SortTarget};
 use crate::server::to_i64;
-use crate::status::{EMPTY_KEY, GrpcStatus, INVALID_SORT};
+use crate::status::{EMPTY_KEY, INVALID_SORT};
 
 /// The options of a range request.
 #[derive(Clone, Debug)]
@@ -104,7 +105,7 @@ impl RangeOptions {
             kvs.truncate(limit);
         }
         let omitted_bytes = |kv: &KeyValue| if self.keys_only { kv.value.len() } else { 0 };
-        check_response_size(kvs.iter().map(|kv| kv.weight() - omitted_bytes(kv)).sum())?;
+        MESSAGES.check_response_size(kvs.iter().map(|kv| kv.weight() - omitted_bytes(kv)).sum())?;
         let convert = |kv: &Arc<KeyValue>| match self.keys_only {
             true => key_without_value(kv),
             false => key_value(kv),
@@ -151,7 +152,7 @@ fn sort(kvs: &mut [Arc<KeyValue>], target: SortTarget, order: SortOrder) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::Code;
+    use pontoon_grpc::Code;
 
     #[test]
     fn the_maximum_response_size_is_checked_after_the_limit() {

@@ -3,6 +3,7 @@
 //! cluster's own, which are hidden from clients, and one for those after them.
 
 use bytes::Bytes;
+use pontoon_grpc::{Code, GrpcStatus};
 use pontoon_store::TxnResponse;
 use pontoon_store::{Compare, CompareOp, Op, OpResponse, Operand, Range, RangeResponse, Txn};
 
@@ -13,7 +14,7 @@ use crate::proto::{
     self, CompareResult, CompareTarget, RequestUnion, ResponseHeader, ResponseUnion,
 };
 use crate::server::{to_i64, to_revision};
-use crate::status::{Code, EMPTY_KEY, GrpcStatus, KEY_NOT_FOUND, PERMISSION_DENIED, TOO_MANY_OPS};
+use crate::status::{EMPTY_KEY, KEY_NOT_FOUND, PERMISSION_DENIED, TOO_MANY_OPS};
 
 /// The maximum number of operations, including nested ones, as in etcd.
 const OPS_MAX: usize = 128;

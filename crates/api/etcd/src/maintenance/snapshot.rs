@@ -5,13 +5,13 @@
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::unfold;
+use pontoon_grpc::{Code, GrpcStatus, HttpResponse, error_response, frame, stream_response};
 use pontoon_store::SnapshotStream;
 use sha2::{Digest, Sha256};
 
-use crate::grpc::{HttpResponse, error_response, frame, stream_response};
 use crate::proto::SnapshotResponse;
 use crate::server::EtcdServer;
-use crate::status::{Code, GrpcStatus};
+use crate::status::IntoStatus;
 
 const SECTOR: u64 = 512;
 const HASH_BYTES: u64 = 32;
@@ -31,7 +31,7 @@ impl EtcdServer {
     pub(super) async fn snapshot(self) -> HttpResponse {
         let snapshot = match self.inner.store.snapshot_stream().await {
             Ok(snapshot) => snapshot,
-            Err(error) => return error_response(&error.into()),
+            Err(error) => return error_response(&error.into_status()),
         };
         let padding = snapshot.remaining().next_multiple_of(SECTOR) - snapshot.remaining();
         let hasher = Sha256::new();

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use pontoon_grpc::client::{GrpcClient, GrpcError, GrpcStream};
 use prost::Message;
 use tokio::net::TcpStream;
 
@@ -19,27 +20,27 @@ pub(super) const PERMISSION_DENIED: &str = "7";
 pub(super) const RESOURCE_EXHAUSTED: &str = "8";
 pub(super) const UNAVAILABLE: &str = "14";
 
-fn code_and_message(failure: client::CallFailure) -> FailedStatus {
+fn code_and_message(failure: GrpcError) -> FailedStatus {
     match failure {
-        client::CallFailure::Refused { code, message } => (code.to_string(), message),
-        client::CallFailure::Broken(message) => ("broken".to_owned(), message),
+        GrpcError::Status { code, message } => (code.to_string(), message),
+        failure => ("broken".to_owned(), failure.to_string()),
     }
 }
 
 /// A connection to a server of the etcd API.
 #[derive(Clone)]
-pub(super) struct EtcdTestClient(client::EtcdClient);
+pub(super) struct EtcdTestClient(GrpcClient);
 
 impl EtcdTestClient {
     pub(super) async fn connect(address: SocketAddr) -> EtcdTestClient {
-        EtcdTestClient(client::EtcdClient::connect(address).await.unwrap())
+        EtcdTestClient(client::connect(address).await.unwrap())
     }
 
     /// Connects with this HTTP/2 flow-control window for each call: how many bytes the server may
     /// send before the client has read them.
     pub(super) async fn connect_with_window(address: SocketAddr, window: u32) -> EtcdTestClient {
         let stream = TcpStream::connect(address).await.unwrap();
-        EtcdTestClient(client::EtcdClient::from_stream(stream, window).await.unwrap())
+        EtcdTestClient(client::from_stream(Box::new(stream), window).await.unwrap())
     }
 
     /// Makes a unary call.
@@ -67,7 +68,7 @@ impl EtcdTestClient {
 }
 
 /// A bidirectional stream, or the error with which the server rejected it.
-pub(super) struct EtcdTestStream(Result<client::EtcdStream, client::CallFailure>);
+pub(super) struct EtcdTestStream(Result<GrpcStream, GrpcError>);
 
 impl EtcdTestStream {
     pub(super) async fn send(&self, message: &impl Message) {

@@ -1,24 +1,20 @@
 //! Tests that a large call, such as a read of many keys, does not block the other calls of its
 //! connection.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
-use hyper::server::conn::http2;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
-use pontoon_http::{HttpConnection, NewRequests};
+use futures::FutureExt;
+use pontoon_grpc::unary_spawn_large;
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
 use super::client::EtcdTestClient;
-use crate::grpc::unary_spawn_large;
-use crate::kv;
 use crate::proto::{
     DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, RequestUnion,
     TxnRequest,
 };
+use crate::{kv, limits};
 
 /// How long the large call blocks its thread at most, if the test fails.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,7 +33,7 @@ async fn serve(
     unblock: Arc<Mutex<mpsc::Receiver<()>>>,
 ) {
     let (stream, _) = listener.accept().await.unwrap();
-    let service = service_fn(move |call: http::Request<hyper::body::Incoming>| {
+    let handler = move |call| {
         let (started, unblock) = (Arc::clone(&started), Arc::clone(&unblock));
         let serve = |request: RangeRequest| async move {
             let mut response = RangeResponse { count: 1, ..RangeResponse::default() };
@@ -48,14 +44,9 @@ async fn serve(
             }
             Ok(response)
         };
-        async move {
-            Ok::<_, Infallible>(unary_spawn_large(Box::new(call), kv::range_is_large, serve).await)
-        }
-    });
-    let new_requests = NewRequests::default();
-    let io =
-        http2::Builder::new(new_requests.clone()).serve_connection(TokioIo::new(stream), service);
-    HttpConnection::new(io, new_requests).await.ok();
+        unary_spawn_large(call, kv::range_is_large, serve).boxed()
+    };
+    pontoon_grpc::serve(Box::new(stream), limits::SERVER, handler).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

@@ -2,11 +2,11 @@
 //! usable.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use pontoon_grpc::{decode, frame};
 use proptest::prelude::*;
 
 use super::client::{EtcdTestClient, INVALID_ARGUMENT, RESOURCE_EXHAUSTED};
 use super::start_server;
-use crate::grpc::{decode, frame};
 use crate::proto::{
     AlarmRequest, CompactionRequest, DeleteRangeRequest, HashKvRequest, LeaseGrantRequest, LeaseId,
     LeaseTimeToLiveRequest, MemberAddRequest, MemberIdRequest, MemberListRequest,

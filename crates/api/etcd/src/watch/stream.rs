@@ -8,19 +8,20 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::SelectAll;
 use futures::{FutureExt, StreamExt};
+use pontoon_grpc::{ClientMessages, GrpcStatus, decode, frame};
 use pontoon_store::{KeyEvent, Leadership, RESPONSE_MAX};
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use super::watcher::{EtcdWatcher, WatchUpdate, WatcherOptions, event_size};
-use crate::grpc::{ClientMessages, REQUEST_MAX, decode, frame};
 use crate::keyspace::KeyRange;
 use crate::kv::key_value;
+use crate::limits::REQUEST_MAX;
 use crate::proto::{
     self, EventFilter, KeyEventType, WatchCreate, WatchKind, WatchRequest, WatchResponse,
 };
 use crate::server::{EtcdServer, to_i64};
-use crate::status::{GrpcStatus, NO_LEADER, STOPPED};
+use crate::status::{NO_LEADER, STOPPED};
 
 /// The maximum number of watches per stream.
 const STREAM_WATCHERS_MAX: usize = 10_000;

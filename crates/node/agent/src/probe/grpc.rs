@@ -4,7 +4,8 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 
 use http::StatusCode;
-use pontoon_probe::grpc::{self, GrpcError, ServingStatus};
+use pontoon_grpc::client::GrpcError;
+use pontoon_probe::grpc::{self, ServingStatus};
 
 use super::{USER_AGENT, dial_error};
 

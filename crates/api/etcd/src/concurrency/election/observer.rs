@@ -5,15 +5,15 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{BoxStream, unfold};
+use pontoon_grpc::{GrpcStatus, frame};
 use pontoon_store::{EventKind, KeyEvent, StoreWatch, WatchError, WatchRequest};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::LockQueue;
-use crate::grpc::frame;
 use crate::kv::key_value;
 use crate::proto::LeaderResponse;
 use crate::server::EtcdServer;
-use crate::status::{GrpcStatus, STOPPED};
+use crate::status::STOPPED;
 
 /// Observes one election until it is dropped.
 pub(super) struct Observer {

@@ -2,9 +2,9 @@
 //! the limit must succeed. [`ServerPair`] compares the results, so most tests ignore them.
 
 use bytes::Bytes;
+use pontoon_grpc::frame;
 
 use super::{ServerPair, normalize_header, op};
-use crate::grpc::frame;
 use crate::proto::{
     AlarmAction, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, Compare, CompareResult,
     CompareTarget, DeleteRangeRequest, EmptyMessage, HashKvRequest, HashKvResponse, HeaderResponse,

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use pontoon_api_etcd::client::{CallFailure, EtcdClient};
+use pontoon_api_etcd::client;
 use pontoon_api_etcd::proto::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, HeaderResponse,
     KeyValue, LeaseGrantRequest, LeaseId, LeaseResponse, PutRequest, PutResponse, RangeRequest,
     RangeResponse, RequestOp, RequestUnion, ResponseHeader, ResponseUnion, TargetUnion, TxnRequest,
     TxnResponse,
 };
+use pontoon_grpc::client::{GrpcClient, GrpcError};
 use pontoon_linearizability::{
     CallResponse, ClientCall, KeyCondition, KeyOp, ObservedKey, OpEffect,
 };
@@ -51,7 +52,7 @@ pub(super) struct Connector {
 /// One connection to one manager.
 #[derive(Clone)]
 pub(super) struct ManagerConnection {
-    pub(super) client: EtcdClient,
+    pub(super) client: GrpcClient,
     /// Its id in the history, where stale reads are grouped by connection.
     pub(super) id: String,
 }
@@ -106,7 +107,7 @@ impl Connector {
         stream.set_nodelay(true)?;
         let stream = self.tls.connect(ServerName::from(ip), stream).await?;
         let client =
-            EtcdClient::from_stream(stream, WINDOW).await.map_err(std::io::Error::other)?;
+            client::from_stream(Box::new(stream), WINDOW).await.map_err(std::io::Error::other)?;
         let number = self.connection_count.fetch_add(1, Ordering::Relaxed);
         Ok(ManagerConnection { client, id: format!("{manager}.{number}") })
     }
@@ -165,12 +166,10 @@ impl ManagerConnection {
         };
         match response {
             Ok(response) => CallOutcome::Response(response),
-            Err(CallFailure::Refused { message, .. })
-                if LEASE_ERRORS.contains(&message.as_str()) =>
-            {
+            Err(GrpcError::Status { message, .. }) if LEASE_ERRORS.contains(&message.as_str()) => {
                 CallOutcome::Response(CallResponse::NoLease)
             }
-            Err(CallFailure::Refused { message, .. })
+            Err(GrpcError::Status { message, .. })
                 if NOT_APPLIED_ERRORS.contains(&message.as_str()) =>
             {
                 CallOutcome::NotApplied(message)
@@ -180,7 +179,7 @@ impl ManagerConnection {
     }
 
     /// Reads keys.
-    pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, CallFailure> {
+    pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, GrpcError> {
         self.client.call("/etcdserverpb.KV/Range", &request).await
     }
 
@@ -191,7 +190,7 @@ impl ManagerConnection {
         conditions: &[KeyCondition],
         then: &[KeyOp],
         otherwise: &[KeyOp],
-    ) -> Result<CallResponse, CallFailure> {
+    ) -> Result<CallResponse, GrpcError> {
         let (revision, conditions_held, effects) = match (conditions, then) {
             ([], [KeyOp::Get(key)]) => {
                 let request = RangeRequest { key: key.clone().into(), ..Default::default() };
@@ -229,11 +228,7 @@ impl ManagerConnection {
 
     /// Reads keys from the manager's own state, which may be stale: a serializable read in etcd's
     /// terms. The keys must be all those with the same prefix, up to the last slash.
-    async fn read_stale(
-        &self,
-        keys: &[String],
-        revision: u64,
-    ) -> Result<CallResponse, CallFailure> {
+    async fn read_stale(&self, keys: &[String], revision: u64) -> Result<CallResponse, GrpcError> {
         let prefix = keys[0].trim_end_matches(|letter| letter != '/');
         let request = RangeRequest {
             key: prefix.to_owned().into(),
@@ -251,14 +246,14 @@ impl ManagerConnection {
     }
 
     /// Renews a lease once.
-    async fn keep_alive(&self, lease: i64) -> Result<CallResponse, CallFailure> {
+    async fn keep_alive(&self, lease: i64) -> Result<CallResponse, GrpcError> {
         let path = "/etcdserverpb.Lease/LeaseKeepAlive";
         let mut stream = self.client.stream(path, &LeaseId { id: lease }).await?;
         match stream.receive::<LeaseResponse>().await? {
             Some(response) if response.ttl > 0 => Ok(CallResponse::Done),
             // etcd reports a missing lease by a TTL of 0.
             Some(_) => Ok(CallResponse::NoLease),
-            None => Err(CallFailure::Broken("no response".to_owned())),
+            None => Err(GrpcError::Transport("no response".to_owned())),
         }
     }
 }

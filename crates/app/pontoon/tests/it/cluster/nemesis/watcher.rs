@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pontoon_api_etcd::client::EtcdStream;
 use pontoon_api_etcd::proto::{
     EmptyMessage, KeyEventType, WatchCreate, WatchKind, WatchRequest, WatchResponse,
 };
+use pontoon_grpc::client::GrpcStream;
 use pontoon_linearizability::{ObservedEvent, WatchLog};
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -117,7 +117,7 @@ impl NemesisWatcher {
 
 /// Requests a progress notification: a response without events, which has the revision up to which
 /// the watch is complete. Returns whether the request was sent.
-async fn request_progress(stream: &EtcdStream) -> bool {
+async fn request_progress(stream: &GrpcStream) -> bool {
     stream.send(&watch_request(WatchKind::Progress(EmptyMessage {}))).await.is_ok()
 }
 

@@ -9,10 +9,10 @@ use futures::stream::BoxStream;
 use http::{HeaderMap, HeaderValue};
 use http_body::{Body, Frame, SizeHint};
 
-use super::{GRPC_STATUS, GrpcStatus};
+use crate::status::{GRPC_STATUS, GrpcStatus};
 
 /// The body of a response.
-pub(crate) struct GrpcResponseBody(BodyState);
+pub struct GrpcResponseBody(BodyState);
 
 /// What remains to be sent.
 enum BodyState {
@@ -29,23 +29,24 @@ enum BodyState {
 }
 
 impl GrpcResponseBody {
-    pub(super) fn message(frame: Bytes) -> GrpcResponseBody {
+    pub(crate) fn message(frame: Bytes) -> GrpcResponseBody {
         GrpcResponseBody(BodyState::Message(frame))
     }
 
-    pub(super) fn stream(
+    pub(crate) fn stream(
         messages: BoxStream<'static, Result<Bytes, GrpcStatus>>,
     ) -> GrpcResponseBody {
         GrpcResponseBody(BodyState::Stream(messages))
     }
 
     /// The body of a plain HTTP response, not of gRPC.
-    pub(crate) fn plain(body: Bytes) -> GrpcResponseBody {
+    #[must_use]
+    pub fn plain(body: Bytes) -> GrpcResponseBody {
         GrpcResponseBody(BodyState::Plain(body))
     }
 
     /// For a response whose headers contain the status.
-    pub(super) fn empty() -> GrpcResponseBody {
+    pub(crate) fn empty() -> GrpcResponseBody {
         GrpcResponseBody(BodyState::Done)
     }
 }

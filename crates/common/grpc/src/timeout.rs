@@ -6,7 +6,8 @@ use std::time::Duration;
 use http::HeaderMap;
 
 /// The timeout of a call; `None` if the header is missing or invalid.
-pub(crate) fn call_timeout(headers: &HeaderMap) -> Option<Duration> {
+#[must_use]
+pub fn call_timeout(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get("grpc-timeout")?.to_str().ok()?;
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     // The protocol allows at most eight digits.
