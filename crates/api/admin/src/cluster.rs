@@ -44,7 +44,7 @@ pub(crate) async fn init(daemon: &Arc<dyn Daemon>, body: Incoming) -> Result<Val
     Ok(json!({
         "node": membership.node,
         "cluster": membership.cluster,
-        "address": SocketAddr::new(membership.advertise, membership.ports.manager),
+        "address": SocketAddr::new(membership.addresses().public, membership.ports.manager),
         "workerToken": record.worker_token,
         "managerToken": record.manager_token,
     }))
@@ -125,7 +125,7 @@ pub(crate) async fn join_token(
         "role": options.role,
         "token": token,
         "expires": expires.and_then(|end| Timestamp::from_second(end).ok()),
-        "address": SocketAddr::new(membership.advertise, membership.ports.manager),
+        "address": SocketAddr::new(membership.addresses().public, membership.ports.manager),
     }))
 }
 
@@ -169,7 +169,7 @@ pub(crate) async fn kubeconfig(
     let path = daemon.config().kubeconfig();
     let text = tokio::fs::read_to_string(&path).await;
     let text = text.map_err(|e| RpcError::unavailable(format!("read {}: {e}", path.display())))?;
-    let current_host = server.map_or(Ok(membership.advertise.to_string()), |server| {
+    let current_host = server.map_or(Ok(membership.addresses().public.to_string()), |server| {
         kubeconfig::host_of(server, &membership.managers)
     })?;
     let (managers, api_port) = (&membership.managers, membership.cluster_ports.kube);

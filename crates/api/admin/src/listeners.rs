@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
 use pontoon_cluster::rpc::RpcError;
-use pontoon_cluster::rpc::client::get_from_node;
 use pontoon_controllers::ingress::{BackendPod, HostSummary};
-use pontoon_store::Read as Consistency;
 use serde_json::{Value, json};
 
 use crate::member::Member;
@@ -27,12 +25,8 @@ type Listeners = BTreeMap<String, Vec<SocketAddrV4>>;
 
 /// Empty if the node does not answer, or is too old to know the request.
 async fn ask(member: &Member, node: &str) -> Listeners {
-    let request = async {
-        let records = &member.manager().ok()?.records;
-        let address = records.node(node, Consistency::Local).await.ok()??.node_api_address();
-        get_from_node(&member.context.tls, node, address, PATH, TIMEOUT).await.ok()
-    };
-    request.await.unwrap_or_default()
+    let Ok(manager) = member.manager() else { return Listeners::new() };
+    manager.dialer.get(node, PATH, TIMEOUT).await.unwrap_or_default()
 }
 
 /// Says why the port of a pod accepts no connections, and whether another one does. The problem is

@@ -8,6 +8,7 @@ use hyper::body::Incoming;
 use pontoon_api_kube::KubeApi;
 use pontoon_apiserver::Objects;
 use pontoon_backup::schedule::SnapshotSchedule;
+use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::quorum::Quorum;
 use pontoon_cluster::readiness::NodeReadiness;
@@ -60,6 +61,7 @@ pub struct ClockFault {
 pub struct Manager {
     pub store: Store,
     pub records: ClusterRecords,
+    pub dialer: NodeDialer,
     pub objects: Objects,
     pub view: Arc<View>,
     pub quorum: Quorum,

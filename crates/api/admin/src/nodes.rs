@@ -184,8 +184,9 @@ pub(crate) async fn readiness_of(
     if member.membership.node == name {
         return Ok(member.running.readiness());
     }
-    let node = member.manager()?.records.node(name, Read::Local).await?;
-    readiness::request(&member.context.tls, &node.ok_or_else(|| no_such_node(name))?).await
+    let manager = member.manager()?;
+    manager.records.node(name, Read::Local).await?.ok_or_else(|| no_such_node(name))?;
+    readiness::request(&manager.dialer, name).await
 }
 
 #[derive(Deserialize)]

@@ -10,10 +10,8 @@ use futures::FutureExt;
 use http::{Method, Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use pontoon_cluster::identity::node_dns_name;
-use pontoon_cluster::rpc::{Body, RpcError, client, json as json_response};
-use pontoon_cluster::tls::ALPN_H2;
-use pontoon_store::Read as Consistency;
+use pontoon_cluster::dialer::Reader;
+use pontoon_cluster::rpc::{Body, RpcError, json as json_response};
 use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, BufWriter};
 use tokio::process::Command;
@@ -50,19 +48,8 @@ pub(crate) async fn forward(
     method: Method,
     body: Incoming,
 ) -> Result<Response<Body>, RpcError> {
-    let node = member.manager()?.records.node(name, Consistency::Local).await?;
-    let address =
-        node.ok_or_else(|| pontoon_cluster::records::no_such_node(name))?.node_api_address();
-    let unavailable = |error: &dyn std::fmt::Display| {
-        RpcError::unavailable(format!("node {name} does not answer at {address}: {error}"))
-    };
-    let stream = member.context.tls.connect(address, &node_dns_name(name), ALPN_H2).await;
-    let sender = client::handshake(stream.map_err(|e| unavailable(&e))?).await;
-    let mut sender = sender.map_err(|e| unavailable(&e))?;
     let body = body.map_err(io::Error::other).boxed_unsync();
-    let request = Request::builder().method(method).uri(format!("https://{name}{PATH}"));
-    let request = request.body(body).map_err(|e| RpcError::internal(&e))?;
-    let response = sender.send_request(request).await.map_err(|e| unavailable(&e))?;
+    let response = member.manager()?.dialer.send(name, method, PATH, body, Reader::Prompt).await?;
     Ok(response.map(|body| body.map_err(io::Error::other).boxed_unsync()))
 }
 

@@ -72,7 +72,7 @@ async fn add(daemon: &Arc<dyn Daemon>, new: NewUser) -> Result<Value, RpcError> 
     let (managers, api_port) = (&membership.managers, membership.cluster_ports.kube);
     let host = match &server {
         Some(server) => kubeconfig::host_of(server, managers)?,
-        None => membership.advertise.to_string(),
+        None => membership.addresses().public.to_string(),
     };
     check_protocol(manager.records.protocol())?;
     let namespace = namespace.as_deref();
@@ -81,7 +81,7 @@ async fn add(daemon: &Arc<dyn Daemon>, new: NewUser) -> Result<Value, RpcError> 
     }
     let certificates = manager.records.admin_certificates(Read::Linearizable).await?;
     let other_groups = other_groups(&certificates, &user, Timestamp::now().as_second());
-    let config = issue(&manager.records, membership.advertise, &user).await?;
+    let config = issue(&manager.records, membership.addresses().public, &user).await?;
     let config = kubeconfig::with_contexts(&config, &host, managers, api_port, namespace)?;
     Ok(json!({ "user": user.name, "kubeconfig": config, "otherGroups": other_groups }))
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use pontoon_apiserver::Objects;
 use pontoon_cluster::admins::Admins;
+use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::quorum::{LeaderContact, Quorum};
 use pontoon_cluster::records::NodeRecord;
@@ -48,6 +49,8 @@ pub struct ManagerContext {
     pub kube: Arc<dyn KubernetesApi>,
     /// The newest records of all nodes.
     pub node_records: watch::Receiver<Arc<Vec<NodeRecord>>>,
+    /// Reaches nodes at their recorded addresses.
+    pub dialer: NodeDialer,
     pub quorum: Quorum,
     pub leader_contact: LeaderContact,
     pub admins: Admins,

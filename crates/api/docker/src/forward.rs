@@ -11,11 +11,8 @@ use http_body_util::{BodyDataStream, BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use pontoon_cluster::identity::node_dns_name;
-use pontoon_cluster::records::NodeRecord;
+use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::rpc::{Body, RpcError};
-use pontoon_cluster::tls::{ALPN_HTTP1, Tls, allow_stalled_reader};
-use pontoon_dialect::ManagerContext;
 use pontoon_docker_types::error::DockerError;
 use pontoon_http::client::{self, ResponseConnection};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, split};
@@ -42,26 +39,20 @@ pub async fn receive(server: &DockerServer, mut request: Request<Incoming>) -> R
 /// # Errors
 /// If the node is unknown or unreachable.
 pub async fn send(
-    tls: &Tls,
-    manager: &ManagerContext,
+    dialer: &NodeDialer,
     node: &str,
     mut request: Request<Body>,
 ) -> Result<Response<Body>, DockerError> {
     let unreachable = |reason: &dyn std::fmt::Display| {
         DockerError::unavailable(format!("node {node} cannot be reached: {reason}"))
     };
-    let address = {
-        let records = manager.node_records.borrow();
-        records.iter().find(|record| record.name == node).map(NodeRecord::node_api_address)
-    };
-    let address =
-        address.ok_or_else(|| DockerError::not_found(format!("node {node} not found")))?;
-    let stream = tls.connect(address, &node_dns_name(node), ALPN_HTTP1).await;
-    let stream = stream.map_err(|error| unreachable(&error))?;
-    // A program in a container may read its input much later.
-    allow_stalled_reader(stream.get_ref().0);
+    let stream = dialer.connect(node).await.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => DockerError::not_found(error.to_string()),
+        _ => unreachable(&error),
+    })?;
+
     let upgrade = prepare(&mut request)?;
-    let sent = client::send(Box::new(stream), request).await;
+    let sent = client::send(stream, request).await;
     let (response, connection) = sent.map_err(|error| unreachable(&error))?;
     Ok(match (response.status(), upgrade) {
         (StatusCode::SWITCHING_PROTOCOLS, Some(client)) => connect(client, response, connection),

@@ -40,7 +40,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 fn client_url(listen: &EtcdListen, membership: &Membership) -> String {
     let scheme = if listen.insecure { "http" } else { "https" };
     let ip = listen.address.ip();
-    let ip = if ip.is_unspecified() { membership.advertise } else { ip };
+    let ip = if ip.is_unspecified() { membership.addresses().public } else { ip };
     format!("{scheme}://{}", SocketAddr::new(ip, listen.address.port()))
 }
 

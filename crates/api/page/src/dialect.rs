@@ -62,7 +62,7 @@ impl PageDialect {
             address: config
                 .listen
                 .or(config.public_address)
-                .map_or(membership.advertise, IpAddr::V4),
+                .map_or(membership.addresses().public, IpAddr::V4),
             catalog,
             commands: watch::Sender::new(None),
         })

@@ -16,11 +16,10 @@ use std::time::{Duration, Instant};
 use futures::future::{BoxFuture, join_all};
 use http::Response;
 use jiff::Timestamp;
+use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::records::NodeRecord;
-use pontoon_cluster::rpc::client::get_from_node;
 use pontoon_cluster::rpc::{Body, RpcError, json};
-use pontoon_cluster::tls::Tls;
 use pontoon_http::percent::encode;
 use pontoon_metrics::ring::STEP;
 use pontoon_metrics::usage::{History, NodeUsage, PodUsage, Subject, Usage, UsageSource};
@@ -43,7 +42,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub struct ClusterUsage {
     /// The name of this manager.
     name: String,
-    tls: Tls,
+    dialer: NodeDialer,
     view: Arc<View>,
     records: watch::Receiver<Arc<Vec<NodeRecord>>>,
     table: Mutex<NodeTable>,
@@ -54,13 +53,13 @@ impl ClusterUsage {
     /// `name` is that of this manager.
     pub fn new(
         name: &str,
-        tls: &Tls,
+        dialer: &NodeDialer,
         view: &Arc<View>,
         records: &watch::Receiver<Arc<Vec<NodeRecord>>>,
     ) -> Arc<Self> {
         Arc::new(Self {
             name: name.to_owned(),
-            tls: tls.clone(),
+            dialer: dialer.clone(),
             view: view.clone(),
             records: records.clone(),
             table: Mutex::default(),
@@ -130,7 +129,7 @@ impl ClusterUsage {
     }
 
     async fn get<T: DeserializeOwned>(&self, node: &NodeRecord, path: &str) -> Result<T, RpcError> {
-        get_from_node(&self.tls, &node.name, node.node_api_address(), path, TIMEOUT).await
+        self.dialer.get(&node.name, path, TIMEOUT).await
     }
 
     /// The history at a path of a node's API.

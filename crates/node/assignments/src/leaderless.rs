@@ -7,7 +7,6 @@
 //! after a grace period.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,12 +14,13 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use pontoon_agent_state::{Assignments, is_ready};
 use pontoon_cache::Liveness;
+use pontoon_cluster::dialer::{AddressSource, NodeDialer};
 use pontoon_cluster::identity::NodeRole;
+use pontoon_cluster::node_addresses::NodeAddresses;
 use pontoon_cluster::quorum::is_alive;
-use pontoon_cluster::tags;
 use pontoon_cluster::tls::Tls;
 use pontoon_gossip::GossipMember;
-use pontoon_manager::leader::liveness::{LONG_PROBE_TIMEOUT, UNKNOWN_GRACE, api_address, probe};
+use pontoon_manager::leader::liveness::{LONG_PROBE_TIMEOUT, UNKNOWN_GRACE, probe};
 use pontoon_model::load_balancer::without_holders;
 use pontoon_model::names::{LABEL_NETWORK, LABEL_SERVICE_NAME};
 use tokio::sync::watch;
@@ -98,16 +98,25 @@ impl FailureDetector {
         let (findings_sender, findings) = watch::channel(Findings::default());
         let (rebooted_sender, rebooted) = watch::channel(NodeNames::new());
         let (assignments, gossip_members) = (self.assignments.clone(), self.gossip_members.clone());
-        let fetch_boot_id = reboots::boot_id_fetcher(&self.tls);
+        let dialer = self.dialer();
+        let fetch_boot_id = reboots::boot_id_fetcher(&dialer);
         tokio::select! {
             () = forward_assignments(assignments.clone(), findings, rebooted, out) => {}
             () = reboots::detect(assignments, gossip_members, rebooted_sender, fetch_boot_id) => {}
-            () = self.probe_suspects(findings_sender) => {}
+            () = self.probe_suspects(&dialer, findings_sender) => {}
         }
     }
 
+    /// Finds nodes by their last reports, because any node can spread a false address by gossip.
+    fn dialer(&self) -> NodeDialer {
+        let assignments = self.assignments.clone();
+        let find = move |name: &str| assignments.borrow().nodes.get(name).cloned();
+        NodeDialer::new(&self.tls, AddressSource::Reports(Arc::new(find)))
+            .or(AddressSource::Gossip(self.gossip_members.clone()))
+    }
+
     /// Publishes the nodes that this node finds dead; none once a leader has taken over.
-    async fn probe_suspects(mut self, findings: watch::Sender<Findings>) {
+    async fn probe_suspects(mut self, dialer: &NodeDialer, findings: watch::Sender<Findings>) {
         let began = Instant::now();
         let (mut leader_since, mut down_times) = (None, DownTimes::default());
         loop {
@@ -128,7 +137,8 @@ impl FailureDetector {
             // Nothing needs to be probed again until gossip or the contact with the leader changes.
             let is_idle = has_settled_leader || (has_leader && suspects.is_empty());
             let known = findings.borrow().clone();
-            let new = down_times.judge(self.probe_all(suspects).await, &known.dead, Instant::now());
+            let new =
+                down_times.judge(probe_all(dialer, suspects).await, &known.dead, Instant::now());
             if new != known {
                 if new == Findings::default() {
                     tracing::info!("services route to all nodes again");
@@ -149,18 +159,19 @@ impl FailureDetector {
             }
         }
     }
+}
 
-    async fn probe_all(&self, suspects: Vec<(String, SocketAddr)>) -> Vec<(String, Liveness)> {
-        let mut probes = JoinSet::new();
-        for (name, address) in suspects {
-            let tls = self.tls.clone();
-            probes.spawn(async move {
-                let liveness = probe(&tls, address, &name, LONG_PROBE_TIMEOUT).await;
-                (name, liveness)
-            });
-        }
-        probes.join_all().await
+/// Probes the suspects at the same time. Those without a known address are left out.
+async fn probe_all(dialer: &NodeDialer, suspects: Vec<String>) -> Vec<(String, Liveness)> {
+    let mut probes = JoinSet::new();
+    for name in suspects {
+        let dialer = dialer.clone();
+        probes.spawn(async move {
+            let liveness = probe(&dialer, &name, LONG_PROBE_TIMEOUT).await?;
+            Some((name, liveness))
+        });
     }
+    probes.join_all().await.into_iter().flatten().collect()
 }
 
 /// Forwards the assignments without the endpoints on dead and rebooted nodes, after each change.
@@ -201,24 +212,19 @@ fn has_majority(nodes: &Nodes, gossip_members: &[GossipMember]) -> bool {
     alive.len() > dead.len()
 }
 
-/// The nodes that gossip does not see alive, with the addresses to probe. These come from the
-/// nodes' last reports, because any node can spread a false address by gossip. With `is_starting`,
-/// nodes that gossip does not know are not suspects: gossip needs time to learn of all nodes.
+/// The nodes that gossip does not see alive. With `is_starting`, nodes that gossip does not know
+/// are not suspects: gossip needs time to learn of all nodes.
 fn suspects(
     this_node: &str,
     nodes: &Nodes,
     gossip_members: &[GossipMember],
     is_starting: bool,
-) -> Vec<(String, SocketAddr)> {
-    let suspect = |(name, node): (&String, &Arc<Node>)| {
-        let member = gossip_members.iter().find(|member| member.name == *name);
-        let may_be_alive = member.map_or(is_starting, is_alive);
-        let address = api_address(node).or_else(|| member.map(tags::node_api_address));
-        address
-            .filter(|_| !may_be_alive && name != this_node)
-            .map(|address| (name.clone(), address))
+) -> Vec<String> {
+    let is_suspect = |name: &&String| {
+        let member = gossip_members.iter().find(|member| member.name == **name);
+        !member.map_or(is_starting, is_alive) && *name != this_node
     };
-    nodes.iter().filter_map(suspect).collect()
+    nodes.keys().filter(is_suspect).cloned().collect()
 }
 
 /// The assignments without the endpoints on dead and rebooted nodes. A service port that would lose
@@ -230,7 +236,9 @@ fn without_dead_endpoints(
 ) -> Assignments {
     let dead_addresses: BTreeSet<String> = dead
         .iter()
-        .filter_map(|name| Some(api_address(all.nodes.get(name)?)?.ip().to_string()))
+        .filter_map(|name| {
+            Some(NodeAddresses::reported(all.nodes.get(name)?)?.underlay.to_string())
+        })
         .collect();
     let is_dead = |endpoint: &Endpoint| match &endpoint.node_name {
         Some(node) => dead.contains(node) || rebooted.contains(node),
@@ -397,20 +405,11 @@ mod tests {
             member("b", NodeRole::Manager, GossipStatus::Failed),
             member("c", NodeRole::Worker, GossipStatus::Suspect),
         ];
-        let names = |is_starting| -> Vec<String> {
-            suspects("a", &all, &members, is_starting).into_iter().map(|(name, _)| name).collect()
-        };
+        let names = |is_starting| suspects("a", &all, &members, is_starting);
         // The values of the argument `is_starting`.
         let (is_starting, runs_for_a_while) = (true, false);
         assert_eq!(names(is_starting), ["b"]);
         assert_eq!(names(runs_for_a_while), ["b", "d"], "gossip has had time to learn of d");
-        let probed = suspects("a", &all, &members, runs_for_a_while);
-        let probed: Vec<String> = probed.into_iter().map(|(_, at)| at.to_string()).collect();
-        assert_eq!(
-            probed,
-            ["192.0.2.2:10250", "192.0.2.4:10250"],
-            "the addresses come from the reports"
-        );
         let suspects_of_b = suspects("b", &all, &members, is_starting);
         assert!(suspects_of_b.is_empty(), "a node does not suspect itself");
     }

@@ -5,7 +5,6 @@
 //! is not the one in its report. Then the node itself is asked for its boot ID.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,11 +12,10 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use k8s_openapi::api::core::v1::Node;
 use pontoon_agent_state::Assignments;
-use pontoon_cluster::rpc::client;
+use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::tags;
-use pontoon_cluster::tls::Tls;
 use pontoon_gossip::GossipMember;
-use pontoon_manager::leader::liveness::{LONG_PROBE_TIMEOUT, api_address};
+use pontoon_manager::leader::liveness::LONG_PROBE_TIMEOUT;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -36,14 +34,13 @@ pub const PATH: &str = "/boot-id";
 /// Returns a function that asks a node itself for its boot ID. Any node can spread a false one by
 /// gossip.
 pub(crate) fn boot_id_fetcher(
-    tls: &Tls,
-) -> impl Fn(String, SocketAddr) -> BoxFuture<'static, Option<String>> + use<> {
-    let tls = tls.clone();
-    move |name, address| {
-        let tls = tls.clone();
+    dialer: &NodeDialer,
+) -> impl Fn(String) -> BoxFuture<'static, Option<String>> + use<> {
+    let dialer = dialer.clone();
+    move |name| {
+        let dialer = dialer.clone();
         let request = async move {
-            let boot_id =
-                client::get_from_node(&tls, &name, address, PATH, LONG_PROBE_TIMEOUT).await;
+            let boot_id = dialer.get(&name, PATH, LONG_PROBE_TIMEOUT).await;
             boot_id
                 .inspect_err(|error| tracing::debug!(%error, "cannot ask a node for its boot ID"))
                 .ok()
@@ -53,12 +50,12 @@ pub(crate) fn boot_id_fetcher(
 }
 
 /// Publishes the rebooted nodes until the sender of the assignments or of the gossip members is
-/// dropped. `fetch_boot_id` asks a node by its name and API address; `None` if it does not answer.
+/// dropped. `fetch_boot_id` asks a node by its name; `None` if it does not answer.
 pub(crate) async fn detect(
     mut assignments: watch::Receiver<Arc<Assignments>>,
     mut gossip_members: watch::Receiver<Arc<Vec<GossipMember>>>,
     rebooted: watch::Sender<NodeNames>,
-    fetch_boot_id: impl Fn(String, SocketAddr) -> BoxFuture<'static, Option<String>>,
+    fetch_boot_id: impl Fn(String) -> BoxFuture<'static, Option<String>>,
 ) {
     // The rebooted nodes, each with the last time at which it had not reported since its reboot.
     let mut unreported_at: BTreeMap<String, Instant> = BTreeMap::new();
@@ -72,9 +69,8 @@ pub(crate) async fn detect(
             .iter()
             .filter(|suspect| suspect.needs_confirmation(&answers))
             .collect();
-        let boot_ids = join_all(
-            unconfirmed.iter().map(|suspect| fetch_boot_id(suspect.node.clone(), suspect.address)),
-        );
+        let boot_ids =
+            join_all(unconfirmed.iter().map(|suspect| fetch_boot_id(suspect.node.clone())));
         for (suspect, boot_id) in unconfirmed.iter().zip(boot_ids.await) {
             let entry =
                 boot_id.map(|boot_id| (suspect.node.clone(), (suspect.gossiped.clone(), boot_id)));
@@ -117,8 +113,6 @@ struct SuspectedReboot {
     reported: String,
     /// The boot ID in gossip.
     gossiped: String,
-    /// The address of the node's API.
-    address: SocketAddr,
 }
 
 impl SuspectedReboot {
@@ -148,7 +142,6 @@ fn suspected_reboots(
             node: member.name.clone(),
             reported: reported.clone(),
             gossiped: gossiped.to_owned(),
-            address: api_address(node)?,
         })
     };
     gossip_members.iter().filter_map(suspect).collect()
@@ -213,8 +206,7 @@ mod tests {
         let (rebooted, mut found) = watch::channel(NodeNames::new());
         // The node's API answers a moment after its gossip.
         let (boot_id, returned_boot_id) = watch::channel(None);
-        let fetch_boot_id =
-            move |_, _| std::future::ready(returned_boot_id.borrow().clone()).boxed();
+        let fetch_boot_id = move |_| std::future::ready(returned_boot_id.borrow().clone()).boxed();
         let task =
             tokio::spawn(detect(received_assignments, received_members, rebooted, fetch_boot_id));
         // Gossip announces a reboot.
@@ -241,8 +233,8 @@ mod tests {
             watch::channel(Arc::new(vec![member("w", Some("forged"))]));
         let (rebooted, mut found) = watch::channel(NodeNames::new());
         let (count, requests) = watch::channel(0);
-        let fetch_boot_id = move |name: String, address: SocketAddr| {
-            assert_eq!((name.as_str(), address.to_string().as_str()), ("w", "192.0.2.7:10250"));
+        let fetch_boot_id = move |name: String| {
+            assert_eq!(name, "w");
             count.send_modify(|count| *count += 1);
             std::future::ready(Some("1".to_owned())).boxed()
         };

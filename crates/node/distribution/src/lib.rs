@@ -242,6 +242,7 @@ mod tests {
     use std::io;
     use std::net::Ipv4Addr;
 
+    use pontoon_cluster::dialer::{AddressSource, NodeDialer};
     use pontoon_cluster::identity::NodeRole;
     use pontoon_cluster::identity::ca::{CertificateAuthority, Subject};
     use pontoon_cluster::identity::certificate::{CertificateRequest, NodeCredentials};
@@ -305,11 +306,12 @@ mod tests {
                 })
             },
         ));
-        let client = tls(&ca, "n1", 4);
+        let source = AddressSource::Managers([("n2".to_owned(), address)].into());
+        let dialer = NodeDialer::new(&tls(&ca, "n1", 4), source);
         // The server's certificate has the node id 5. `node_id` is that of the cluster's node `n2`.
         let peer = |node_id| {
             let node = KnownNode { name: "n2".to_owned(), node_id };
-            BlobPeer { tls: client.clone(), node, is_manager: false, address }
+            BlobPeer { dialer: dialer.clone(), node, is_manager: false }
         };
         // Another node has taken over the name.
         let error = peer(6).manifest(&reference).await.unwrap_err();

@@ -1,7 +1,6 @@
 //! Other nodes as image sources.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,19 +10,18 @@ use futures::{Stream, StreamExt};
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use pontoon_cluster::identity::{NodeRole, certificate, node_dns_name};
+use pontoon_cluster::dialer::{AddressSource, NodeDialer};
+use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::{KnownNode, KnownNodes};
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::tags;
-use pontoon_cluster::tls::{ALPN_HTTP1, Tls};
+use pontoon_cluster::tls::Tls;
 use pontoon_config::FIRST_PROTOCOL;
 use pontoon_gossip::{GossipMember, GossipStatus};
-use pontoon_http::{client, full, percent};
+use pontoon_http::{BoxedStream, client, full, percent};
 use pontoon_image::{BlobSource, Digest, ImageReference};
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio_rustls::client::TlsStream;
 use tokio_util::io::StreamReader;
 
 use crate::records::SharedImages;
@@ -41,7 +39,7 @@ pub(crate) const INDEX_TYPE: &str = "application/vnd.oci.image.index.v1+json";
 pub struct Peers {
     /// The name of this node.
     pub(crate) this_node: String,
-    tls: Tls,
+    dialer: NodeDialer,
     members: watch::Receiver<Arc<Vec<GossipMember>>>,
     /// The nodes of the cluster, by their certificates.
     known_nodes: watch::Receiver<Arc<KnownNodes>>,
@@ -58,8 +56,9 @@ impl Peers {
         members: watch::Receiver<Arc<Vec<GossipMember>>>,
         known_nodes: watch::Receiver<Arc<KnownNodes>>,
     ) -> Self {
-        let (this_node, tls) = (this_node.to_owned(), tls.clone());
-        Self { this_node, tls, members, known_nodes, shared: watch::Sender::default() }
+        let this_node = this_node.to_owned();
+        let dialer = NodeDialer::new(tls, AddressSource::Gossip(members.clone()));
+        Self { this_node, dialer, members, known_nodes, shared: watch::Sender::default() }
     }
 
     /// The live members of the cluster, managers first.
@@ -71,8 +70,7 @@ impl Peers {
         let peer = |member: &GossipMember| {
             let (node, role) = known_nodes.find(&member.name)?;
             let is_manager = role == NodeRole::Manager;
-            let address = tags::node_api_address(member);
-            Some(BlobPeer { tls: self.tls.clone(), node: node.clone(), is_manager, address })
+            Some(BlobPeer { dialer: self.dialer.clone(), node: node.clone(), is_manager })
         };
         let mut peers: Vec<BlobPeer> = alive.filter_map(peer).collect();
         peers.sort_by_key(|peer| !peer.is_manager);
@@ -83,10 +81,10 @@ impl Peers {
     ///
     /// # Errors
     /// When it is unknown, dead or unreachable.
-    pub async fn connect(&self, node: &str) -> io::Result<TlsStream<TcpStream>> {
+    pub async fn connect(&self, node: &str) -> io::Result<BoxedStream> {
         let peer = self.reachable().into_iter().find(|peer| peer.node.name == node);
         let peer = peer.ok_or_else(|| io::Error::other(format!("node {node} is not alive")))?;
-        peer.connect().await
+        self.dialer.connect_exactly(&peer.node).await
     }
 
     /// Whether this node knows all loaded images. Managers of protocol version 1 do not send the
@@ -113,31 +111,15 @@ impl Peers {
 /// One other node as a source of blobs.
 #[derive(Clone)]
 pub(crate) struct BlobPeer {
-    pub(crate) tls: Tls,
+    pub(crate) dialer: NodeDialer,
     pub(crate) node: KnownNode,
     pub(crate) is_manager: bool,
-    pub(crate) address: SocketAddr,
 }
 
 impl BlobPeer {
-    /// Connects to the node's API. Fails if the server has the node's name but another node id:
-    /// then the node was replaced by another of the same name.
-    async fn connect(&self) -> io::Result<TlsStream<TcpStream>> {
-        let name = &self.node.name;
-        let stream = self.tls.connect(self.address, &node_dns_name(name), ALPN_HTTP1).await?;
-        let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let peer =
-            leaf.map(certificate::CertifiedPeer::of).transpose().map_err(io::Error::other)?;
-        if !peer.is_some_and(|peer| self.node.matches_certificate(&peer)) {
-            let message = format!("{name} is not the node that the cluster has under this name");
-            return Err(io::Error::other(message));
-        }
-        Ok(stream)
-    }
-
     /// Sends a GET request to the node.
     async fn get(&self, path: &str) -> io::Result<Response<Incoming>> {
-        let (name, stream) = (&self.node.name, self.connect().await?);
+        let (name, stream) = (&self.node.name, self.dialer.connect_exactly(&self.node).await?);
         let request = Request::builder()
             .uri(path)
             .header(http::header::HOST, name)
@@ -146,7 +128,7 @@ impl BlobPeer {
             .body(full(""))
             .map_err(io::Error::other)?;
 
-        let sent = tokio::time::timeout(READ_TIMEOUT, client::send(Box::new(stream), request));
+        let sent = tokio::time::timeout(READ_TIMEOUT, client::send(stream, request));
         let (response, connection) = sent.await?.map_err(io::Error::other)?;
         connection.detach();
         Ok(response)

@@ -4,19 +4,15 @@ use std::io;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use http::{Request, Response};
+use http::{Method, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_apiserver::VOLUMES_PROTOCOL;
-use pontoon_cluster::identity::node_dns_name;
+use pontoon_cluster::dialer::Reader;
 use pontoon_cluster::quorum::is_alive;
-use pontoon_cluster::records::no_such_node;
-use pontoon_cluster::rpc::client::handshake;
 use pontoon_cluster::rpc::lines::JsonLines;
 use pontoon_cluster::rpc::{Body, RpcError, full, read_json};
 use pontoon_cluster::tags;
-use pontoon_cluster::tls::{ALPN_H2, allow_stalled_reader};
-use pontoon_store::Read;
 use pontoon_tree::CopyTotals;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -60,19 +56,10 @@ impl VolumeCoordinator {
         body: Body,
     ) -> BoxFuture<'a, Result<Response<Incoming>, RpcError>> {
         Box::pin(async move {
-            let record = self.records.node(node, Read::Local).await?;
-            let address = record.ok_or_else(|| no_such_node(node))?.node_api_address();
-            let unavailable = |error: &dyn std::fmt::Display| {
-                RpcError::unavailable(format!("node {node} does not answer at {address}: {error}"))
-            };
-            let stream = self.tls.connect(address, &node_dns_name(node), ALPN_H2).await;
-            let stream = stream.map_err(|e| unavailable(&e))?;
-            // Its disk may be slower than the network.
-            allow_stalled_reader(stream.get_ref().0);
-            let mut sender = handshake(stream).await.map_err(|e| unavailable(&e))?;
-            let request = Request::post(format!("https://{node}{PREFIX}{request}")).body(body);
-            let request = request.map_err(|e| RpcError::internal(&e))?;
-            let response = sender.send_request(request).await.map_err(|e| unavailable(&e))?;
+            // The node's disk may be slower than the network.
+            let (path, reader) = (format!("{PREFIX}{request}"), Reader::MayStall);
+            let response = self.dialer.send(node, Method::POST, &path, body, reader).await?;
+
             let status = response.status();
             if status.is_success() {
                 return Ok(response);

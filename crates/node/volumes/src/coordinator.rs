@@ -9,9 +9,9 @@ use futures::future::{BoxFuture, join_all};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use pontoon_apiserver::{ListOptions, Objects, VOLUMES_PROTOCOL};
+use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_cluster::tls::Tls;
 use pontoon_gossip::GossipMember;
 use pontoon_manager::view::View;
 use pontoon_model::volumes::{claim_names, is_provisioned_here, only_node};
@@ -42,7 +42,7 @@ pub struct VolumeCoordinator {
     pub objects: Objects,
     pub view: Arc<View>,
     pub records: ClusterRecords,
-    pub tls: Tls,
+    pub dialer: NodeDialer,
     /// All nodes, as gossip sees them.
     pub gossip_members: watch::Receiver<Arc<Vec<GossipMember>>>,
 }

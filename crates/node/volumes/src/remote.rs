@@ -37,7 +37,7 @@ impl RemoteSource {
             .body(full(body))
             .map_err(io::Error::other)?;
 
-        let sent = tokio::time::timeout(RESPONSE_TIMEOUT, client::send(Box::new(stream), request));
+        let sent = tokio::time::timeout(RESPONSE_TIMEOUT, client::send(stream, request));
         let (response, connection) = sent.await?.map_err(io::Error::other)?;
         connection.detach();
 

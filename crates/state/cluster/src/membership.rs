@@ -13,6 +13,7 @@ use crate::gossip_keys::GossipKey;
 use crate::identity::NodeRole;
 use crate::identity::certificate::{CertificateRequest, NodeCredentials};
 use crate::known_nodes::ManagerAddress;
+use crate::node_addresses::NodeAddresses;
 use crate::ports::{ClusterPorts, Ports};
 use crate::records::{ClusterRecord, NodeRecord};
 use crate::rpc::RpcError;
@@ -45,7 +46,7 @@ pub struct Membership {
     /// This node's raft id while it is a manager. A new one each time it becomes a manager.
     #[serde(rename = "store")]
     pub raft_id: u64,
-    /// The advertised address, shared by all ports.
+    /// The advertised address, as in the node's record. See [`Self::addresses`].
     pub advertise: std::net::IpAddr,
     /// This node's ports. They come from the daemon's flags, not from the file.
     #[serde(skip)]
@@ -91,6 +92,12 @@ pub enum MembershipError {
 }
 
 impl Membership {
+    /// This node's public, tunnel and underlay addresses.
+    #[must_use]
+    pub fn addresses(&self) -> NodeAddresses {
+        NodeAddresses::advertised(self.advertise)
+    }
+
     /// The node's record, according to this membership.
     #[must_use]
     pub fn record(&self) -> NodeRecord {

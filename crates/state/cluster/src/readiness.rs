@@ -5,9 +5,8 @@ use std::time::Duration;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-use crate::records::NodeRecord;
-use crate::rpc::{RpcError, client};
-use crate::tls::Tls;
+use crate::dialer::NodeDialer;
+use crate::rpc::RpcError;
 
 /// The path in the node API.
 pub const PATH: &str = "/ready";
@@ -32,8 +31,8 @@ pub struct NodeReadiness {
 ///
 /// # Errors
 /// When it does not respond, or rejects this node's certificate.
-pub async fn request(tls: &Tls, node: &NodeRecord) -> Result<NodeReadiness, RpcError> {
-    match client::get_from_node(tls, &node.name, node.node_api_address(), PATH, TIMEOUT).await {
+pub async fn request(dialer: &NodeDialer, node: &str) -> Result<NodeReadiness, RpcError> {
+    match dialer.get(node, PATH, TIMEOUT).await {
         // An old version does not know this request.
         Err(error) if error.status == StatusCode::NOT_FOUND.as_u16() => {
             let (version, protocol) = (None, None);

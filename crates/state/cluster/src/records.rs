@@ -101,6 +101,8 @@ pub struct NodeRecord {
     /// again.
     #[serde(default)]
     pub learner: bool,
+    /// The advertised address, which is unique in the cluster. To reach the node or to tell others
+    /// where it is, choose one of [`Self::addresses`].
     pub address: IpAddr,
     /// Managers that speak protocol version 1 drop them when they write the record.
     #[serde(default, skip_serializing_if = "Ports::are_default")]

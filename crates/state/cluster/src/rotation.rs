@@ -5,6 +5,7 @@ use futures::future::join_all;
 use pontoon_store::Read;
 use serde::Serialize;
 
+use crate::dialer::{AddressSource, NodeDialer};
 use crate::identity::NodeRole;
 use crate::identity::certificate::{CertificateRequest, NodeCredentials};
 use crate::readiness;
@@ -86,16 +87,19 @@ pub async fn progress(
         ca_pem: cluster.ca.certificate_pem.clone(),
     };
     let tls_after_rotation = Tls::new(credentials).map_err(|e| RpcError::internal(&e))?;
+    let dialer = |tls| NodeDialer::new(tls, AddressSource::Records(records.clone()));
+    let (before_rotation, after_rotation) = (dialer(tls), dialer(&tls_after_rotation));
+
     let check = async |node: NodeRecord| {
-        let state = match readiness::request(&tls_after_rotation, &node).await {
+        let state = match readiness::request(&after_rotation, &node.name).await {
             Ok(_) => RotationState::Ready,
             Err(_) => {
-                let readiness = readiness::request(tls, &node).await.ok();
+                let readiness = readiness::request(&before_rotation, &node.name).await.ok();
                 // A version that does not report its protocol version counts as 0.
                 let protocol = readiness.map(|readiness| readiness.protocol.unwrap_or(0));
                 // The first request may have failed because the node was busy.
                 let is_ready = protocol.is_some()
-                    && readiness::request(&tls_after_rotation, &node).await.is_ok();
+                    && readiness::request(&after_rotation, &node.name).await.is_ok();
                 match is_ready {
                     true => RotationState::Ready,
                     false => RotationState::of_unready(protocol),

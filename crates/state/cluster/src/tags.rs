@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use pontoon_gossip::GossipMember;
 use pontoon_store::FIRST_PROTOCOL;
 
+use crate::node_addresses::NodeAddresses;
 use crate::ports::Ports;
 
 const PROTOCOL: &str = "protocol";
@@ -48,9 +49,9 @@ pub fn manager_address(member: &GossipMember) -> SocketAddr {
 }
 
 /// The address of a node's own API.
-pub fn node_api_address(member: &GossipMember) -> SocketAddr {
+pub(crate) fn node_api_address(member: &GossipMember) -> SocketAddr {
     let port = number(member, NODE_API_PORT).unwrap_or(Ports::default().node_api);
-    SocketAddr::new(member.address.ip(), port)
+    SocketAddr::new(NodeAddresses::advertised(member.address.ip()).tunnel, port)
 }
 
 fn number<T: std::str::FromStr>(member: &GossipMember, tag: &str) -> Option<T> {

@@ -231,7 +231,7 @@ impl Tls {
     ///
     /// # Errors
     /// When the connection times out, or the server's certificate is not valid for `name`.
-    pub async fn connect(
+    pub(crate) async fn connect(
         &self,
         address: SocketAddr,
         name: &str,
@@ -247,7 +247,7 @@ impl Tls {
     ///
     /// # Errors
     /// When nothing answers at the address, or its certificate is invalid for another reason.
-    pub async fn has_other_ca(
+    pub(crate) async fn has_other_ca(
         &self,
         address: SocketAddr,
         node: &str,

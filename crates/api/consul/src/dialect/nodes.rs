@@ -50,8 +50,8 @@ impl CatalogedNode {
 
     /// The catalog node, with the metadata from its command line.
     pub(super) fn node(&self, cluster: &str, meta: &NodeMeta) -> ConsulNode {
-        let address = self.record.address.to_string();
-        let family = match self.record.address {
+        let address = self.record.addresses().public.to_string();
+        let family = match self.record.addresses().public {
             IpAddr::V4(_) => "ipv4",
             IpAddr::V6(_) => "ipv6",
         };

@@ -292,7 +292,7 @@ impl UrlHost {
     /// Whether this is the host of the node.
     fn is(&self, node: &NodeRecord) -> bool {
         match self {
-            UrlHost::Ip(ip) => *ip == node.address,
+            UrlHost::Ip(ip) => *ip == node.addresses().public,
             UrlHost::Name(name) => *name == node.name,
         }
     }

@@ -40,7 +40,7 @@ impl ManagerBackend {
         let records = Arc::clone(&self.manager.node_records.borrow());
         let inside = |(name, public): (String, SocketAddr)| {
             let record = records.iter().find(|record| record.name == name)?;
-            Some(SocketAddr::new(record.address, public.port()))
+            Some(SocketAddr::new(record.addresses().underlay, public.port()))
         };
         self.live_managers(ledger).into_iter().filter_map(inside).collect()
     }

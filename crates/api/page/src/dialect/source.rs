@@ -73,7 +73,7 @@ impl Source for ManagerSource {
             objects: manager.objects.clone(),
             view: manager.view.clone(),
             records: ClusterRecords::new(manager.store.clone()),
-            tls: context.tls.clone(),
+            dialer: manager.dialer.clone(),
             gossip_members: context.gossip.members(),
         };
         Box::pin(async move {

@@ -143,7 +143,7 @@ impl DockerHost for DockerNode {
             let context = member.context();
             let manager = context.manager.as_ref();
             let manager = manager.ok_or_else(|| member.swarm_membership().not_a_manager())?;
-            forward::send(&context.tls, manager, node, request).await
+            forward::send(&manager.dialer, node, request).await
         })
     }
 

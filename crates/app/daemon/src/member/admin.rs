@@ -15,6 +15,7 @@ impl ClusterMember {
             Ok(Manager {
                 store: manager.store.clone(),
                 records: manager.records.clone(),
+                dialer: manager.dialer.clone(),
                 objects: manager.objects.with_reserve().as_user(user.into()),
                 view: manager.view.clone(),
                 quorum: manager.quorum.clone(),

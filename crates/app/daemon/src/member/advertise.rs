@@ -13,13 +13,13 @@ use pontoon_cluster::address::{check_node_ports, claim_endpoint};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::ManagerAddress;
 use pontoon_cluster::membership::Membership;
+use pontoon_cluster::node_addresses::NodeAddresses;
 use pontoon_cluster::records::{NodeEndpoint, NodeRecord};
 use pontoon_cluster::rpc::{RpcError, RpcReason};
 use pontoon_cluster::transport::gossiped_manager_address;
 use pontoon_config::GOSSIP_PORT;
 use pontoon_gossip::GossipMember;
 use pontoon_join::host;
-use pontoon_manager::leader::liveness::api_address;
 use pontoon_store::{FIRST_PROTOCOL, Read};
 
 use super::manager::Manager;
@@ -259,8 +259,8 @@ fn other_gossip_addresses(
     port: u16,
 ) -> Vec<SocketAddr> {
     let others = nodes.iter().filter(|(name, _)| *name != this_node);
-    let addresses = others.filter_map(|(_, node)| api_address(node));
-    addresses.take(GOSSIP_SEEDS_MAX).map(|address| SocketAddr::new(address.ip(), port)).collect()
+    let addresses = others.filter_map(|(_, node)| NodeAddresses::reported(node));
+    addresses.take(GOSSIP_SEEDS_MAX).map(|node| SocketAddr::new(node.public, port)).collect()
 }
 
 impl ClusterMember {

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use jiff::SignedDuration;
 use pontoon_admin::ClockFault;
 use pontoon_cluster::clock;
+use pontoon_cluster::dialer::{AddressSource, NodeDialer};
 
 use super::ClusterMember;
 
@@ -23,16 +24,19 @@ impl ClusterMember {
     pub(super) async fn compare_clocks(&self) -> Option<ClockFault> {
         let membership = self.membership();
         let managers = super::other_managers(&membership).into_iter();
-        let mut nodes: Vec<_> = managers.map(|manager| (manager.name, manager.address)).collect();
+        let managers: Vec<_> = managers.map(|manager| (manager.name, manager.address)).collect();
+        let mut nodes: Vec<String> = managers.iter().map(|(name, _)| name.clone()).collect();
         let manager_count = nodes.len();
+        let mut dialer = NodeDialer::new(&self.inner.tls, AddressSource::Managers(managers.into()));
         if let Ok(manager) = self.manager() {
             let mut lost = self.dead_nodes(manager);
-            lost.retain(|(name, _)| membership.managers.iter().all(|other| other.name != *name));
+            lost.retain(|name| membership.managers.iter().all(|other| other.name != *name));
             nodes.extend(lost);
+            dialer = dialer.or(AddressSource::Records(manager.records.clone()));
         }
 
-        let ask = async |(name, address)| {
-            let ahead = tokio::time::timeout(TIMEOUT, clock::ahead_of(address)).await;
+        let ask = async |name: String| {
+            let ahead = tokio::time::timeout(TIMEOUT, dialer.clock_ahead_of(&name)).await;
             Some((name, ahead.ok()??))
         };
         let answers = join_all(nodes.into_iter().take(NODES_MAX).map(ask)).await;

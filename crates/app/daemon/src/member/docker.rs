@@ -98,7 +98,7 @@ impl ClusterMember {
             error: quorum_problem.unwrap_or_default(),
             warnings,
             uid: node_uid(&assignments, &membership.node),
-            address: Some((membership.advertise, membership.ports.manager).into()),
+            address: Some((membership.addresses().public, membership.ports.manager).into()),
             data_path_port: membership.cluster_ports.vxlan,
             managers,
             trust: SwarmTrust {

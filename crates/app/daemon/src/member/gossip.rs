@@ -34,7 +34,7 @@ pub(super) async fn start(
     };
     let config = GossipConfig {
         name: membership.node.clone(),
-        advertise: SocketAddr::new(membership.advertise, membership.ports.gossip),
+        advertise: SocketAddr::new(membership.addresses().public, membership.ports.gossip),
         bind: SocketAddr::new(config.listen_ip(), membership.ports.gossip),
         key,
         meta,

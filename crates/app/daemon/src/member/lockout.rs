@@ -3,11 +3,11 @@
 //! does not respond.
 
 use std::io::ErrorKind;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::future::join_all;
 use pontoon_cache::node_state::is_recorded_lost;
+use pontoon_cluster::dialer::{AddressSource, NodeDialer};
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::records::NodeRecord;
 use pontoon_cluster::rotation::REJOIN_ADVICE;
@@ -38,7 +38,10 @@ impl ClusterMember {
             let managers = self.inner.client.managers().into_iter();
             others = managers.map(|manager| (manager.name, manager.address)).collect();
         }
-        let untrusted = self.with_other_ca(others, TIMEOUT).await;
+
+        let names = others.iter().map(|(name, _)| name.clone()).collect();
+        let dialer = NodeDialer::new(&self.inner.tls, AddressSource::Managers(others.into()));
+        let untrusted = self.with_other_ca(&dialer, names, TIMEOUT).await;
         manager.quorum.set_untrusted(Some(untrusted));
     }
 
@@ -57,7 +60,8 @@ impl ClusterMember {
             .manager()
             .ok()
             .filter(|manager| *manager.assignment_source.leader_contact.borrow())?;
-        let locked_out = self.with_other_ca(self.dead_nodes(manager), STATUS_TIMEOUT).await;
+        let locked_out =
+            self.with_other_ca(&manager.dialer, self.dead_nodes(manager), STATUS_TIMEOUT).await;
         (!locked_out.is_empty()).then(|| {
             format!(
                 "these nodes were off while the certificate authority was replaced, and cannot return: {}; {REJOIN_ADVICE}",
@@ -66,9 +70,8 @@ impl ClusterMember {
         })
     }
 
-    /// The nodes that gossip does not see alive or that the leader has lost, and the addresses of
-    /// their node APIs.
-    pub(super) fn dead_nodes(&self, manager: &Manager) -> Vec<(String, SocketAddr)> {
+    /// The nodes that gossip does not see alive or that the leader has lost.
+    pub(super) fn dead_nodes(&self, manager: &Manager) -> Vec<String> {
         let gossip_members = self.gossip().members();
         let gossip_members = gossip_members.borrow();
         let cache = manager.view.read();
@@ -81,30 +84,30 @@ impl ClusterMember {
         };
         let records = manager.assignment_source.node_records.borrow();
         let dead = records.iter().filter(is_dead);
-        dead.map(|record| (record.name.clone(), record.node_api_address())).collect()
+        dead.map(|record| record.name.clone()).collect()
     }
 
     /// The names of those nodes of this cluster that have a certificate of another CA.
     async fn with_other_ca(
         &self,
-        nodes: Vec<(String, SocketAddr)>,
+        dialer: &NodeDialer,
+        nodes: Vec<String>,
         timeout: Duration,
     ) -> Vec<String> {
         let cluster = self.membership().cluster;
-        let checks =
-            nodes.into_iter().take(NODES_MAX).map(async |(name, address): (String, SocketAddr)| {
-                let check = async {
-                    loop {
-                        match self.inner.tls.has_other_ca(address, &name, &cluster).await {
-                            // A busy machine may need more than one attempt.
-                            Err(error) if error.kind() == ErrorKind::TimedOut => {}
-                            result => return result.unwrap_or(false),
-                        }
+        let checks = nodes.into_iter().take(NODES_MAX).map(async |name: String| {
+            let check = async {
+                loop {
+                    match dialer.has_other_ca(&name, &cluster).await {
+                        // A busy machine may need more than one attempt.
+                        Err(error) if error.kind() == ErrorKind::TimedOut => {}
+                        result => return result.unwrap_or(false),
                     }
-                };
-                let has_other_ca = tokio::time::timeout(timeout, check).await.unwrap_or(false);
-                has_other_ca.then_some(name)
-            });
+                }
+            };
+            let has_other_ca = tokio::time::timeout(timeout, check).await.unwrap_or(false);
+            has_other_ca.then_some(name)
+        });
         join_all(checks).await.into_iter().flatten().collect()
     }
 }

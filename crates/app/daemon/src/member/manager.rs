@@ -12,6 +12,7 @@ use pontoon_assignments::dispatch::AssignmentSource;
 use pontoon_backup::schedule::SnapshotSchedule;
 use pontoon_cache::ClusterSettings;
 use pontoon_cluster::admins::Admins;
+use pontoon_cluster::dialer::{AddressSource, NodeDialer};
 use pontoon_cluster::gossip_keys::GossipKeys;
 use pontoon_cluster::listen;
 use pontoon_cluster::membership::Membership;
@@ -55,6 +56,8 @@ pub(crate) struct Bootstrap {
 pub(crate) struct Manager {
     pub store: Store,
     pub records: ClusterRecords,
+    /// Reaches nodes at their recorded addresses.
+    pub dialer: NodeDialer,
     pub objects: Objects,
     /// The keys that encrypt Secrets.
     pub(crate) secrets_keys: SecretsKeys,
@@ -93,13 +96,14 @@ impl Manager {
         let threads = Arc::new(StoreThreads::start()?);
         let store = open_store(config, membership, tls, gossip_members.clone(), &threads).await?;
         let records = ClusterRecords::new(store.clone());
+        let dialer = NodeDialer::new(tls, AddressSource::Records(records.clone()));
         let objects = objects(&store, membership, dialects).with_pod_security(config.pod_security);
         let secrets_keys = SecretsKeys::new(config.secrets_keys_file(), encryption_keys, &objects);
         if let Some(bootstrap) = bootstrap {
             bootstrap_store(&records, &objects, membership, &bootstrap).await?;
         }
         let (records_sender, node_records) = watch::channel(Arc::new(Vec::<NodeRecord>::new()));
-        let proxy = || node_proxy(context, &node_records);
+        let proxy = || node_proxy(context, &dialer, &node_records);
         let objects = pontoon_webhooks::start(&objects, Arc::new(proxy()), stop);
         let view = View::new(settings(config, membership, dialects));
         let recorder = Arc::new(Recorder::new(objects.clone()));
@@ -120,7 +124,7 @@ impl Manager {
             leader_contact,
             shared: Arc::default(),
         };
-        let usage = ClusterUsage::new(&membership.node, tls, &view, &node_records);
+        let usage = ClusterUsage::new(&membership.node, &dialer, &view, &node_records);
         let kube = KubeApi::new(objects.clone(), proxy(), token_keys.clone(), &quorum, stop);
         let access = Access::new(&records, &kube, &token_keys, context);
         let senders = RecordSenders {
@@ -130,10 +134,11 @@ impl Manager {
             token_keys: token_keys_sender,
             admins: access.admins.clone(),
         };
-        let snapshots = SnapshotSchedule::new(config, &membership.cluster);
+
         let manager = Self {
             store,
             records,
+            dialer,
             removal: NodeRemoval::new(objects.clone(), dialects::keys_of_node),
             objects,
             secrets_keys,
@@ -144,7 +149,7 @@ impl Manager {
             report_handler: reports,
             threads,
             access,
-            snapshots,
+            snapshots: SnapshotSchedule::new(config, &membership.cluster),
             usage,
         };
         manager.follow_store(context, senders, contact_sender);
@@ -200,7 +205,7 @@ impl Manager {
             recorder,
             usage: self.usage.clone(),
             gossip_members: context.gossip.members(),
-            tls: context.tls.clone(),
+            dialer: self.dialer.clone(),
             records: self.records.clone(),
             gossip_keys,
             token_keys,
@@ -215,6 +220,7 @@ impl Manager {
             view: self.view.clone(),
             kube: Arc::new(self.kube.clone()),
             node_records: self.assignment_source.node_records.clone(),
+            dialer: self.dialer.clone(),
             quorum: self.quorum.clone(),
             leader_contact: LeaderContact(self.assignment_source.leader_contact.clone()),
             admins: self.admins().clone(),
@@ -293,10 +299,11 @@ fn objects(store: &Store, membership: &Membership, dialects: &Dialects) -> Objec
 /// The way to nodes, and to the pods behind proxies and webhooks.
 fn node_proxy(
     context: &DialectContext,
+    dialer: &NodeDialer,
     node_records: &watch::Receiver<Arc<Vec<NodeRecord>>>,
 ) -> NodeApiProxy {
     NodeApiProxy {
-        tls: context.tls.clone(),
+        dialer: dialer.clone(),
         node_records: node_records.clone(),
         members: context.gossip.members(),
         cluster_cidr: context.membership.cluster_cidr,
@@ -354,7 +361,7 @@ async fn bootstrap_store(
     let me = StoreMember {
         id: membership.raft_id,
         name: membership.node.clone(),
-        address: SocketAddr::new(membership.advertise, membership.ports.manager),
+        address: SocketAddr::new(membership.addresses().public, membership.ports.manager),
     };
     let store = objects.store();
     store.bootstrap(me).await.map_err(|e| RpcError::internal(&e))?;

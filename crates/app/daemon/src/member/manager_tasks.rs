@@ -123,7 +123,7 @@ impl Manager {
                 false => self.records.add_admin_certificate(&usable, now).await,
             };
         }
-        let new = kubeconfig::create(&cluster, member.membership().advertise)?;
+        let new = kubeconfig::create(&cluster, member.membership().addresses().public)?;
         let certificate = kubeconfig::certificate(&new, &node, now);
         let certificate = certificate.ok_or_else(|| {
             RpcError::unavailable("a new certificate has already expired: is the clock right?")

@@ -71,8 +71,8 @@ fn cluster_settings(
         let agent = AgentConfig::new(&config.node_name, Ipv4Addr::LOCALHOST, data_dir, run_dir);
         return Ok(agent.without_cluster());
     };
-    let IpAddr::V4(address) = membership.advertise else {
-        return Err(address::not_ipv4_error(membership.advertise));
+    let IpAddr::V4(address) = membership.addresses().underlay else {
+        return Err(address::not_ipv4_error(membership.addresses().underlay));
     };
     let mut agent = AgentConfig::new(&membership.node, address, data_dir, run_dir);
     agent.network.cluster_cidr = membership.cluster_cidr;

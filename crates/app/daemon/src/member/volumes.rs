@@ -22,7 +22,7 @@ impl ClusterMember {
             objects: manager.objects.without_plugins(),
             view: manager.view.clone(),
             records: manager.records.clone(),
-            tls: self.inner.tls.clone(),
+            dialer: manager.dialer.clone(),
             gossip_members: self.inner.gossip.members(),
         })
     }

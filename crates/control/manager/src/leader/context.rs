@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use pontoon_apiserver::Objects;
+use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::gossip_keys::GossipKeys;
 use pontoon_cluster::records::ClusterRecords;
-use pontoon_cluster::tls::Tls;
 use pontoon_gossip::GossipMember;
 use pontoon_metrics::usage::UsageSource;
 use pontoon_tokens::TokenKeys;
@@ -28,7 +28,7 @@ pub struct Leader {
     pub usage: Arc<dyn UsageSource>,
     /// All nodes, as gossip sees them.
     pub gossip_members: watch::Receiver<Arc<Vec<GossipMember>>>,
-    pub tls: Tls,
+    pub dialer: NodeDialer,
     pub records: ClusterRecords,
     /// The keys in the cluster's record, or `None` until it has been read.
     pub gossip_keys: watch::Receiver<Option<Arc<GossipKeys>>>,

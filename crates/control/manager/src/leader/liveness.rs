@@ -3,23 +3,17 @@
 //! that was locked out by a rotation of the certificate authority (CA) counts as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{FutureExt, select_ok};
+use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_cache::Liveness;
-use pontoon_cluster::identity::node_dns_name;
-use pontoon_cluster::ports::NODE_PORT;
-use pontoon_cluster::records::ClusterRecords;
-use pontoon_cluster::tls::{ALPN_HTTP1, Tls};
+use pontoon_cluster::dialer::{AddressSource, NodeDialer, PROBE_TIMEOUT, Reachability};
 use pontoon_gossip::{GossipMember, GossipStatus};
 use pontoon_model::names::ANNOTATION_VOLUMES_DIRECTORY;
 use pontoon_model::node_state::NodeExt;
-use pontoon_store::Read;
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -30,12 +24,6 @@ use crate::view::View;
 
 /// How often all nodes are checked, even without a change in gossip.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout of connecting, and then of the TLS handshake, in the probe of a node that gossip has
-/// declared dead. It is short, so that the node's pods are soon replaced.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
-/// When a probe tries to connect, in milliseconds after its start. TCP repeats a lost packet only
-/// after a second, and gossip may be forged: a single lost packet must not cost a node its pods.
-const CONNECT_AT_MS: [u64; 3] = [0, 80, 160];
 /// The timeout of connecting while only the daemon is known to be down. That explains why gossip
 /// hears nothing, so the probe alone decides whether the machine is still there. This timeout
 /// covers one TCP retransmission, which takes a second: a single lost packet must not cost the node
@@ -58,6 +46,9 @@ pub(super) async fn run(mut leader: Leader, stop: CancellationToken) {
     let mut heartbeats = Heartbeats::default();
     let mut pod_leases = PodLeases::default();
     let mut verified = VerifiedNodes::default();
+    let view = leader.view.clone();
+    let reports = AddressSource::Reports(Arc::new(move |name| view.read().node(name).cloned()));
+    let prober = leader.dialer.or(reports);
     let mut tick = tokio::time::interval(CHECK_INTERVAL);
     loop {
         tokio::select! {
@@ -72,8 +63,8 @@ pub(super) async fn run(mut leader: Leader, stop: CancellationToken) {
         let check = LivenessCheck {
             cluster: &leader.cluster,
             view: &leader.view,
-            records: &leader.records,
-            tls: &leader.tls,
+            dialer: &leader.dialer,
+            prober: &prober,
             heartbeats: &heartbeats,
             started_at,
             probe_timeout: PROBE_TIMEOUT * leader.slowdown,
@@ -90,8 +81,9 @@ struct LivenessCheck<'a> {
     /// The id of the cluster.
     cluster: &'a str,
     view: &'a View,
-    records: &'a ClusterRecords,
-    tls: &'a Tls,
+    dialer: &'a NodeDialer,
+    /// Also finds a node without a record, at the address that the node has reported.
+    prober: &'a NodeDialer,
     heartbeats: &'a Heartbeats,
     /// When this manager began to check the nodes, as the leader of this term.
     started_at: Instant,
@@ -112,8 +104,6 @@ pub(super) struct NodeState {
     /// Whether the node has a lease on pods that must not run on two nodes. Versions without
     /// volumes do not support that.
     pub(super) has_lease: bool,
-    /// The address of the node's API in its last report.
-    pub(super) reported_address: Option<SocketAddr>,
 }
 
 impl NodeState {
@@ -127,7 +117,7 @@ impl NodeState {
 /// another key, so a node that was locked out still seems to be alive for a while.
 #[derive(Default)]
 struct VerifiedNodes {
-    /// The [`Tls::trust_generation`] of the checks.
+    /// The [`NodeDialer::trust_generation`] of the checks.
     trust_generation: u64,
     names: BTreeSet<String>,
     /// How often each of the other nodes has not answered.
@@ -182,29 +172,19 @@ impl VerifiedNodes {
 /// The state of all nodes in the watch cache.
 fn nodes(leader: &Leader) -> Vec<NodeState> {
     let cache = leader.view.read();
-    let state = |node: &std::sync::Arc<Node>| {
+    let state = |node: &Arc<Node>| {
         let name = node.metadata.name.clone()?;
         let conditions = node.conditions().iter();
         let annotations = node.metadata.annotations.as_ref();
         Some(NodeState {
             liveness: cache.liveness(&name),
             is_recorded_lost: node.is_recorded_lost(),
-            reported_address: api_address(node),
             has_lease: annotations.is_some_and(|a| a.contains_key(ANNOTATION_VOLUMES_DIRECTORY)),
             heartbeat: conditions.filter_map(|c| Some(c.last_heartbeat_time.as_ref()?.0)).max(),
             name,
         })
     };
     cache.list::<Node>(None).filter_map(state).collect()
-}
-
-/// The address of a node's API in the node's status.
-pub fn api_address(node: &Node) -> Option<SocketAddr> {
-    let status = node.status.as_ref()?;
-    let address = status.addresses.as_ref()?.iter().find(|a| a.type_ == "InternalIP")?;
-    let endpoint = status.daemon_endpoints.as_ref().and_then(|all| all.kubelet_endpoint.as_ref());
-    let port = endpoint.and_then(|endpoint| u16::try_from(endpoint.port).ok());
-    Some(SocketAddr::new(address.address.parse().ok()?, port.unwrap_or(NODE_PORT)))
 }
 
 impl LivenessCheck<'_> {
@@ -216,7 +196,7 @@ impl LivenessCheck<'_> {
         gossip_members: &[GossipMember],
         verified: &mut VerifiedNodes,
     ) {
-        verified.update(self.tls.trust_generation(), nodes);
+        verified.update(self.dialer.trust_generation(), nodes);
         let gossip_statuses: BTreeMap<&str, GossipStatus> =
             gossip_members.iter().map(|member| (member.name.as_str(), member.status)).collect();
         let (mut probes, mut unverified) = (JoinSet::new(), Vec::new());
@@ -278,15 +258,12 @@ impl LivenessCheck<'_> {
     /// it is alive, or lost if a former CA has signed its certificate: then it cannot talk to the
     /// managers any more. `None` if it did not answer; the next check asks again.
     fn verify_node(&self, name: &str) -> impl Future<Output = (String, Option<Liveness>)> + use<> {
-        let (tls, records) = (self.tls.clone(), self.records.clone());
+        let dialer = self.dialer.clone();
         let (name, cluster) = (name.to_owned(), self.cluster.to_owned());
         let check_timeout = 2 * self.probe_timeout;
         async move {
-            let check = async {
-                let address = records.node(&name, Read::Local).await.ok()??.node_api_address();
-                tls.has_other_ca(address, &name, &cluster).await.ok()
-            };
-            let is_locked_out = timeout(check_timeout, check).await.ok().flatten();
+            let check = timeout(check_timeout, dialer.has_other_ca(&name, &cluster));
+            let is_locked_out = check.await.ok().and_then(Result::ok);
             let liveness = is_locked_out.map(|is_locked_out| match is_locked_out {
                 true => Liveness::Lost,
                 false => Liveness::Alive,
@@ -300,17 +277,12 @@ impl LivenessCheck<'_> {
         &self,
         node: &NodeState,
     ) -> impl Future<Output = (String, Option<Liveness>)> + use<> {
-        let (tls, records) = (self.tls.clone(), self.records.clone());
-        let (name, reported_address) = (node.name.clone(), node.reported_address);
+        let (dialer, name) = (self.prober.clone(), node.name.clone());
         let was_down = node.liveness == Some(Liveness::DaemonDown);
         let connect_timeout = if was_down { LONG_PROBE_TIMEOUT } else { self.probe_timeout };
         let was_lost = node.was_lost();
         async move {
-            // The address in the record was verified; the reported one is the node's claim.
-            let record = records.node(&name, Read::Local).await.ok().flatten();
-            let address = record.map(|record| record.node_api_address()).or(reported_address);
-            let Some(address) = address else { return (name, Some(Liveness::Lost)) };
-            let liveness = probe(&tls, address, &name, connect_timeout).await;
+            let liveness = probe(&dialer, &name, connect_timeout).await.unwrap_or(Liveness::Lost);
             // A lost node whose machine answers again, but not its daemon, has rebooted. Its
             // containers are still gone.
             let has_rebooted = was_lost && liveness == Liveness::DaemonDown;
@@ -319,56 +291,13 @@ impl LivenessCheck<'_> {
     }
 }
 
-/// Probes the API of a node. If the machine refuses the connection or does not finish the TLS
-/// handshake, only the daemon is down. If nothing or another node answers, the node is lost.
-pub async fn probe(
-    tls: &Tls,
-    address: SocketAddr,
-    node: &str,
-    connect_timeout: Duration,
-) -> Liveness {
-    let began = Instant::now();
-    match is_accepted(connect_timeout, move || TcpStream::connect(address)).await {
-        Ok(true) => {}
-        Ok(false) => return Liveness::DaemonDown,
-        Err(_) => return Liveness::Lost,
-    }
-    let name = node_dns_name(node);
-    // TCP and TLS take a round trip each.
-    let handshake_timeout = PROBE_TIMEOUT + 2 * began.elapsed();
-    match timeout(handshake_timeout, tls.connect(address, &name, ALPN_HTTP1)).await {
-        Ok(Ok(_)) => Liveness::Alive,
-        // The certificate belongs to another node.
-        Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => Liveness::Lost,
-        Ok(Err(_)) | Err(_) => Liveness::DaemonDown,
-    }
-}
-
-/// Calls `connect` at the times of [`CONNECT_AT_MS`] until the machine answers or `connect_timeout`
-/// has passed. Returns whether the machine accepts the connection; false if it refuses.
-///
-/// Each attempt has a timeout of its own, which starts with the attempt. With a single timeout, a
-/// leader that the kernel did not schedule for a while would not have waited for any answer, and
-/// would consider a live node lost.
-async fn is_accepted<T, F>(
-    connect_timeout: Duration,
-    connect: impl Fn() -> F + Copy,
-) -> io::Result<bool>
-where
-    F: Future<Output = io::Result<T>>,
-{
-    let attempts = CONNECT_AT_MS.map(|delay| {
-        Box::pin(async move {
-            let delay = Duration::from_millis(delay);
-            tokio::time::sleep(delay).await;
-            match timeout(connect_timeout.saturating_sub(delay), connect()).await? {
-                Ok(_) => Ok(true),
-                Err(error) if error.kind() == ErrorKind::ConnectionRefused => Ok(false),
-                Err(error) => Err(error),
-            }
-        })
-    });
-    Ok(select_ok(attempts).await?.0)
+/// Probes the API of a node. `None` if the dialer knows no address of it.
+pub async fn probe(dialer: &NodeDialer, node: &str, connect_timeout: Duration) -> Option<Liveness> {
+    Some(match dialer.probe(node, connect_timeout).await? {
+        Reachability::Answers => Liveness::Alive,
+        Reachability::DaemonDown => Liveness::DaemonDown,
+        Reachability::Gone => Liveness::Lost,
+    })
 }
 
 /// Updates a node's liveness in the watch cache, and logs a failure once.

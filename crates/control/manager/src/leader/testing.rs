@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pontoon_apiserver::Objects;
 use pontoon_cache::ClusterSettings;
+use pontoon_cluster::dialer::{AddressSource, NodeDialer};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::ca::CertificateAuthority;
 use pontoon_cluster::records::ClusterRecords;
@@ -43,6 +44,8 @@ pub(super) async fn leader() -> (Leader, TempDir) {
     let objects = Objects::new(store.clone());
     objects.bootstrap().await.unwrap();
     let ca = CertificateAuthority::create("c").unwrap();
+    let tls = Tls::new(testing::credentials(&ca, &ca, NodeRole::Manager)).unwrap();
+    let records = ClusterRecords::new(store);
     let leader = Leader {
         slowdown: 1,
         cluster: "c".to_owned(),
@@ -51,8 +54,8 @@ pub(super) async fn leader() -> (Leader, TempDir) {
         usage: Arc::new(NoSamples),
         objects,
         gossip_members: watch::channel(Arc::default()).1,
-        tls: Tls::new(testing::credentials(&ca, &ca, NodeRole::Manager)).unwrap(),
-        records: ClusterRecords::new(store),
+        dialer: NodeDialer::new(&tls, AddressSource::Records(records.clone())),
+        records,
         gossip_keys: watch::channel(None).1,
         token_keys: watch::channel(None).1,
     };

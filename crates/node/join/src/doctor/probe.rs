@@ -90,7 +90,7 @@ pub async fn handle(
     }
     let nodes = records.nodes(Read::Local).await?.into_iter().map(|node| {
         let ports = tcp_ports(node.role, node.ports, cluster.ports);
-        ProbedNode { name: node.name, address: node.address, ports }
+        ProbedNode { address: node.addresses().public, name: node.name, ports }
     });
     let time_ms = Timestamp::now().as_millisecond();
     Ok(ProbeResponse {

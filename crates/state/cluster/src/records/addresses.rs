@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{ClusterRecords, NodeRecord, encode, no_such_node, node_key};
 use crate::identity::NodeRole;
 use crate::known_nodes::ManagerAddress;
+use crate::node_addresses::NodeAddresses;
 use crate::ports::Ports;
 use crate::rpc::RpcError;
 
@@ -25,22 +26,22 @@ pub struct NodeEndpoint {
 }
 
 impl NodeRecord {
+    /// Its public, tunnel and underlay addresses.
+    #[must_use]
+    pub fn addresses(&self) -> NodeAddresses {
+        NodeAddresses::advertised(self.address)
+    }
+
     /// The address of its manager port.
     #[must_use]
     pub fn manager_address(&self) -> SocketAddr {
-        SocketAddr::new(self.address, self.ports.manager)
-    }
-
-    /// The address of its node API.
-    #[must_use]
-    pub fn node_api_address(&self) -> SocketAddr {
-        SocketAddr::new(self.address, self.ports.node_api)
+        SocketAddr::new(self.addresses().public, self.ports.manager)
     }
 
     /// The address of its gossip port.
     #[must_use]
     pub fn gossip_address(&self) -> SocketAddr {
-        SocketAddr::new(self.address, self.ports.gossip)
+        SocketAddr::new(self.addresses().public, self.ports.gossip)
     }
 
     /// Its address and ports.

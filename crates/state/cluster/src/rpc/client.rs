@@ -1,6 +1,5 @@
-//! Clients of other nodes: [`ManagerClient`] keeps one HTTP/2 connection to any manager, with
-//! failover to the next. Functions send single requests to a node's API, and to a manager without a
-//! client certificate.
+//! Clients of managers: [`ManagerClient`] keeps one HTTP/2 connection to any manager, with failover
+//! to the next. [`call_without_certificate`] sends a single request for a node that is no member.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -22,7 +21,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::lines::KEEPALIVE_INTERVAL;
 use super::{RpcError, RpcReason, full, read_json};
-use crate::identity::{ANY_MANAGER, node_dns_name};
+use crate::identity::ANY_MANAGER;
 use crate::known_nodes::ManagerAddress;
 use crate::ports::MANAGER_PORT;
 use crate::tls::{ALPN_H2, Tls, connect_anonymous};
@@ -292,40 +291,8 @@ async fn connect(tls: &Tls, address: SocketAddr) -> std::io::Result<Sender> {
 ///
 /// # Errors
 /// When the peer does not speak HTTP/2.
-pub async fn handshake(stream: TlsStream<TcpStream>) -> std::io::Result<Sender> {
+pub(crate) async fn handshake(stream: TlsStream<TcpStream>) -> std::io::Result<Sender> {
     http2::connect(Box::new(stream), HTTP2).await.map_err(std::io::Error::other)
-}
-
-/// Sends a GET request to the API of a node. The TLS handshake verifies the node's name.
-///
-/// # Errors
-/// The node's error, or that it does not answer.
-pub async fn get_from_node<A: DeserializeOwned>(
-    tls: &Tls,
-    name: &str,
-    address: SocketAddr,
-    path: &str,
-    timeout: Duration,
-) -> Result<A, RpcError> {
-    let unavailable = |error: &dyn std::fmt::Display| {
-        RpcError::unavailable(format!("node {name} does not answer at {address}: {error}"))
-    };
-    let exchange = async {
-        let stream = tls.connect(address, &node_dns_name(name), ALPN_H2).await;
-        let sender = handshake(stream.map_err(|e| unavailable(&e))?).await;
-        let mut sender = sender.map_err(|e| unavailable(&e))?;
-        let request = Request::get(format!("https://{name}{path}")).body(full(""));
-        let request = request.map_err(|e| RpcError::internal(&e))?;
-        let (parts, body) =
-            sender.send_request(request).await.map_err(|e| unavailable(&e))?.into_parts();
-        if parts.status.is_success() {
-            return read_json(body).await;
-        }
-        let message = format!("node {name} answered {} to {path}", parts.status);
-        Err(RpcError::new(parts.status, message))
-    };
-    let timed_out = |_| unavailable(&"no answer in time");
-    tokio::time::timeout(timeout, exchange).await.map_err(timed_out)?
 }
 
 /// Sends one request without a client certificate. With `ca_pem`, the server must have a

@@ -1,13 +1,15 @@
 //! Tests of the checks of nodes.
 
+use std::net::SocketAddr;
+
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::ca::CertificateAuthority;
 use pontoon_cluster::listen;
 use pontoon_cluster::ports::Ports;
-use pontoon_cluster::records::NodeRecord;
+use pontoon_cluster::records::{ClusterRecords, NodeRecord};
 use pontoon_cluster::testing;
 use pontoon_cluster::testing::credentials;
-use pontoon_cluster::tls::ALPN_H2;
+use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, Tls};
 use pontoon_gossip::MemberMeta;
 use pontoon_store::StoreConfig;
 use rustls::crypto::CryptoProvider;
@@ -35,48 +37,6 @@ fn an_agent_without_new_heartbeats_counts_as_silent() {
     assert!(!heartbeats.is_silent("n", at(201)), "its daemon was down");
     heartbeats.update(&[], at(300));
     assert!(!heartbeats.is_silent("n", at(300)), "its Node object was deleted");
-}
-
-/// Probes a machine that does not get the first packet, and accepts the next connection soon.
-/// Returns the answer, and the number of attempts.
-async fn probe_with_a_lost_packet() -> (io::Result<bool>, u32) {
-    let attempts = std::cell::Cell::new(0);
-    let connect = || {
-        attempts.set(attempts.get() + 1);
-        let is_lost = attempts.get() == 1;
-        async move {
-            if is_lost {
-                std::future::pending::<()>().await;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-            io::Result::Ok(())
-        }
-    };
-    let answer = is_accepted(PROBE_TIMEOUT, connect).await;
-    (answer, attempts.get())
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_single_lost_packet_does_not_make_a_node_lost() {
-    let (answer, attempts) = probe_with_a_lost_packet().await;
-    assert!(answer.unwrap());
-    assert_eq!(attempts, 2);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_leader_that_does_not_run_in_time_does_not_make_a_node_lost() {
-    // The kernel runs this process again after a second.
-    let pause = tokio::time::advance(Duration::from_secs(1));
-    let ((answer, _), ()) = tokio::join!(probe_with_a_lost_packet(), pause);
-    assert!(answer.unwrap());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_silent_machine_is_lost_when_the_time_is_over() {
-    let probe = is_accepted(PROBE_TIMEOUT, std::future::pending::<io::Result<()>>);
-    let rounding = Duration::from_millis(10);
-    let answer = timeout(PROBE_TIMEOUT + rounding, probe).await.unwrap();
-    assert_eq!(answer.unwrap_err().kind(), ErrorKind::TimedOut);
 }
 
 /// The only node, `n`: its API on loopback, and its record.
@@ -138,13 +98,14 @@ async fn a_node_that_responds_at_its_recorded_address_is_alive() {
     let ca = CertificateAuthority::create("c").unwrap();
     let tls = Tls::new(credentials(&ca, &ca, NodeRole::Worker)).unwrap();
     let node = TestNode::start(&tls).await;
+    let dialer = NodeDialer::new(&tls, AddressSource::Records(node.records.clone()));
     let view = View::new(pontoon_cache::ClusterSettings::default());
     let check = LivenessCheck {
         probe_timeout: PROBE_TIMEOUT,
         cluster: "c",
         view: &view,
-        records: &node.records,
-        tls: &tls,
+        dialer: &dialer,
+        prober: &dialer,
         heartbeats: &Heartbeats::default(),
         started_at: Instant::now(),
     };
@@ -163,13 +124,14 @@ async fn a_node_that_a_ca_rotation_has_locked_out_is_lost_at_once() {
     let tls_with = |ca| Tls::new(credentials(ca, ca, NodeRole::Manager)).unwrap();
     let (node_tls, leader_tls) = (tls_with(&former), tls_with(&former));
     let node = TestNode::start(&node_tls).await;
+    let dialer = NodeDialer::new(&leader_tls, AddressSource::Records(node.records.clone()));
     let view = View::new(pontoon_cache::ClusterSettings::default());
     let check = LivenessCheck {
         probe_timeout: PROBE_TIMEOUT,
         cluster: "c",
         view: &view,
-        records: &node.records,
-        tls: &leader_tls,
+        dialer: &dialer,
+        prober: &dialer,
         heartbeats: &Heartbeats::default(),
         started_at: Instant::now(),
     };
