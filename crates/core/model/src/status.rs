@@ -45,6 +45,8 @@ pub enum InnerReason {
     /// A webhook has denied the request. It chooses code and reason, so they say nothing about the
     /// object.
     Denied,
+    /// This manager does not have the key that encrypts a Secret. Another one may have it.
+    MissingSecretsKey,
 }
 
 /// A response without an object: an error, or with code 200 a success.

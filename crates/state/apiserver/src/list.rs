@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use pontoon_model::object::Object;
 use pontoon_model::resource::Resource;
-use pontoon_model::status::Status;
+use pontoon_model::status::{InnerReason, Status};
 use pontoon_store::{Range, RangeResponse, Read, ReadError, prefix_end};
 
 use crate::error::{EXPIRED, read_error, selector_error};
@@ -94,10 +94,10 @@ impl Objects {
                 pages.after = Some(kv.key.clone());
                 let object = match object {
                     Ok(object) => object,
-                    // The key of a Secret was removed after this revision.
-                    Err(status) if status.code == 503 && is_past => return Err(expired(options)),
-                    // Another manager may have the key.
-                    Err(status) if status.code == 503 => return Err(status),
+                    Err(status) if status.inner_reason == Some(InnerReason::MissingSecretsKey) => {
+                        // In a list of the past, the key may have been removed since.
+                        return Err(if is_past { expired(options) } else { status });
+                    }
                     Err(status) => {
                         damaged.push((kv.key.clone(), status));
                         continue;

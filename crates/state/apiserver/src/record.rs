@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use pontoon_model::object::{Meta, Object};
 use pontoon_model::resource::{Resource, SECRETS};
-use pontoon_model::status::Status;
+use pontoon_model::status::{InnerReason, Status};
 use pontoon_store::{Compare, CompareOp, KeyValue, Operand, Range, Read, prefix_end};
 
 use crate::definitions::StoredDefinition;
@@ -62,8 +62,10 @@ pub(crate) fn decode(
 pub(crate) fn encryption_error(kv: &KeyValue, error: &EncryptionError) -> Status {
     let message = format!("the Secret {}: {error}", String::from_utf8_lossy(&kv.key));
     match error {
-        // Another manager may have the key.
-        EncryptionError::MissingKey(_) => Status::service_unavailable(message),
+        EncryptionError::MissingKey(_) => Status {
+            inner_reason: Some(InnerReason::MissingSecretsKey),
+            ..Status::service_unavailable(message)
+        },
         EncryptionError::Damaged | EncryptionError::NoRandomBytes => Status::internal(message),
     }
 }
