@@ -20,10 +20,10 @@ use pontoon_dialect::{Dialect, DialectContext, ManagerContext, Requester, no_suc
 use pontoon_docker_swarm::{ClusterAccess, limit_availability};
 use pontoon_docker_types::error::{DockerError, ErrorReason};
 use pontoon_engine::{OwnPodRequest, PodIdentity};
+use pontoon_model::codec::{Codec, Embedded};
 use pontoon_model::names::{LABEL_DOCKER_CONTAINER, NAMESPACE_DEFAULT};
 use pontoon_model::object::Object;
 use pontoon_model::resource::PODS;
-use pontoon_model::status::Status;
 use serde_json::{Map, Value};
 
 use crate::host::OwnNetworkRequest;
@@ -66,7 +66,7 @@ impl Dialect for DockerDialect {
             match (request.method(), request.uri().path()) {
                 (&Method::POST, PODS_PATH) => {
                     let request: OwnPodRequest = read_json(request.into_body()).await?;
-                    Ok(json(&handle(access, &node.name, request).await?))
+                    Ok(json(&handle(access, &node.name, request).await?.map(Embedded)))
                 }
                 (&Method::POST, NETWORKS_PATH) => {
                     let request: OwnNetworkRequest = read_json(request.into_body()).await?;
@@ -139,8 +139,7 @@ async fn create(access: &ClusterAccess, node: &str, mut pod: Pod) -> Result<Obje
     // Containers of `docker run` are never evicted from their node.
     let all = Toleration { operator: Some("Exists".to_owned()), ..Toleration::default() };
     spec.tolerations = Some(vec![all]);
-    let value = pontoon_model::object::value_of(&pod);
-    let value = value.map_err(|error| RpcError::from(Status::internal(error.to_string())))?;
+    let value = pod.to_json_value();
     let options = WriteOptions::by("docker");
     access
         .objects
@@ -227,7 +226,11 @@ pub async fn request(
 ) -> Result<Option<Pod>, RpcError> {
     match &context.manager {
         Some(manager) => handle(&access_of_nodes(manager), &context.membership.node, request).await,
-        None => context.client.call(Method::POST, PODS_PATH, &request).await,
+        None => {
+            let pod: Option<Embedded<Pod>> =
+                context.client.call(Method::POST, PODS_PATH, &request).await?;
+            Ok(pod.map(|Embedded(pod)| pod))
+        }
     }
 }
 

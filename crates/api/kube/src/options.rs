@@ -231,7 +231,7 @@ struct Preconditions {
 /// The options of a delete request. The body takes precedence over the query. The body is optional.
 pub(crate) fn delete(body: Option<Value>, query: &KubeQuery) -> Result<DeleteOptions, Status> {
     let body: DeleteBody = match body {
-        Some(value) => validate::read(&value)
+        Some(value) => validate::read_with(&value, |value| DeleteBody::deserialize(value))
             .map_err(|wrong| Status::bad_request(format!("DeleteOptions: {wrong}")))?,
         None => DeleteBody::default(),
     };

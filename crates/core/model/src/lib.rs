@@ -5,6 +5,7 @@ pub mod account_token;
 mod api_enum;
 pub mod autoscale_label;
 pub mod certificate_request;
+pub mod codec;
 pub mod completion_indexes;
 pub mod conditions;
 pub mod cron_schedule;

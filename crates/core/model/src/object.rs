@@ -18,9 +18,9 @@ use bytes::Bytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::Value;
 
+use crate::codec::from_bytes;
 use crate::defaults::remove_nulls;
 use crate::resource::{Resource, Typed};
-use crate::validate::from_json;
 
 pub use edit::ObjectEdit;
 pub use encoding::timestamp;
@@ -267,9 +267,9 @@ impl Object {
         let stored = &self.json.stored;
         let decoded = match self.managed_fields_range() {
             Some(range) => {
-                from_json(&encoding::without_managed_fields(self.resource, stored, &range))
+                from_bytes(&encoding::without_managed_fields(self.resource, stored, &range))
             }
-            None => from_json(stored),
+            None => from_bytes(stored),
         };
         let mut typed: K = decoded.map_err(|e| self.decode_error(&e))?;
         typed.metadata_mut().resource_version = self.resource_version();
@@ -365,11 +365,6 @@ pub fn newest_marked<'m>(
         .filter(is_marked)
         .min_by_key(|object| (Reverse(object.creation_timestamp), object.name.as_str()));
     newest.map(|object| object.name.as_str())
-}
-
-/// The JSON value of a typed object, to be created or updated.
-pub fn value_of<K: Typed>(typed: &K) -> Result<Value, BadObject> {
-    serde_json::to_value(typed).map_err(|e| BadObject::new(K::RESOURCE, &[], e))
 }
 
 /// A timestamp for a field of a typed object. It is encoded in whole seconds.

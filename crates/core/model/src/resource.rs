@@ -14,10 +14,9 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::codec::Codec;
 use crate::limit_range::LimitRanger;
 use crate::patch::MergeType;
 use crate::printer::Printer;
@@ -302,9 +301,7 @@ impl fmt::Debug for Resource {
 
 /// The Rust type of a resource, and the strategy for its objects. [`Strategy`], the same without
 /// the type, documents the functions.
-pub trait Typed:
-    k8s_openapi::Metadata<Ty = ObjectMeta> + Serialize + DeserializeOwned + Send + Sync + 'static
-{
+pub trait Typed: k8s_openapi::Metadata<Ty = ObjectMeta> + Codec + Send + Sync + 'static {
     const RESOURCE: &'static Resource;
 
     fn set_defaults(_object: &mut Value) {}

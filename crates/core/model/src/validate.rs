@@ -39,8 +39,8 @@ use crate::status::StatusCause;
 
 pub(crate) use container::PROTOCOLS;
 pub use create_only::create_only;
-pub use decode::{BadValue, read};
-pub(crate) use decode::{from_json, text_of};
+pub(crate) use decode::text_of;
+pub use decode::{BadValue, read, read_with};
 pub use error_list::ErrorList;
 pub use path::FieldPath;
 pub(crate) use path::SPEC;

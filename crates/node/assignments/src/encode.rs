@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_apiserver::{DOCKER_PROTOCOL, TOKENS_PROTOCOL, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL};
 use pontoon_cache::CachedObject;
+use pontoon_model::codec::Codec;
 use pontoon_model::names::ANNOTATION_LAST_APPLIED;
-use pontoon_model::object::value_of;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -103,7 +103,7 @@ fn assigned_json(
 /// The JSON of [`other_node`], without the fields that its type requires but that have no content.
 /// They would be half of it, and each node gets all others.
 fn other_node_json(node: &Node) -> Option<Arc<RawValue>> {
-    let mut json = value_of(&other_node(node)).ok()?;
+    let mut json = other_node(node).to_json_value();
     if let Some(Value::Object(info)) = json.pointer_mut("/status/nodeInfo") {
         info.retain(|_, text| text != "");
     }
@@ -116,7 +116,7 @@ fn ingress_json(entry: &CachedObject) -> Option<Arc<RawValue>> {
     let meta = &mut ingress.metadata;
     (meta.labels, meta.managed_fields, meta.owner_references) = (None, None, None);
     meta.annotations.as_mut().map(|all| all.remove(ANNOTATION_LAST_APPLIED));
-    raw(&serde_json::to_vec(&ingress).ok()?)
+    Some(ingress.to_json_text().into())
 }
 
 fn whole(entry: &CachedObject) -> Option<Arc<RawValue>> {

@@ -11,8 +11,8 @@ use pontoon_cluster::gossip_keys::GossipKey;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::{KnownNode, ManagerAddress};
 use pontoon_cluster::records::CaBundle;
+use pontoon_model::codec::Codec;
 use pontoon_routes::gateway::Served;
-use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
 
@@ -124,7 +124,8 @@ fn put(all: &mut Assignments, this_node: &str, kind: AssignedKind, raw: &RawValu
         AssignedKind::Ingress => insert(&mut all.ingresses, read(raw)),
         AssignedKind::IngressSecret => insert(&mut all.ingress_secrets, read(raw)),
         AssignedKind::Gateway => {
-            all.gateways.extend(read::<Served>(raw).map(|served| (served.key(), served)));
+            let served = shared::<Served>(serde_json::from_str(raw.get()));
+            all.gateways.extend(served.map(|served| (served.key(), served)));
         }
         AssignedKind::Node => {
             let Some(object) = read::<Node>(raw) else { return };
@@ -147,8 +148,13 @@ where
     map.insert(key, object);
 }
 
-fn read<K: DeserializeOwned>(raw: &RawValue) -> Option<Arc<K>> {
-    serde_json::from_str(raw.get())
+fn read<K: Codec>(raw: &RawValue) -> Option<Arc<K>> {
+    shared(K::from_json_text(raw.get()))
+}
+
+/// Shares a decoded object, or logs why there is none.
+fn shared<K>(decoded: serde_json::Result<K>) -> Option<Arc<K>> {
+    decoded
         .map(Arc::new)
         .inspect_err(
             |error| tracing::warn!(%error, "skipped an assigned object that cannot be decoded"),

@@ -265,7 +265,7 @@ impl Objects {
     /// [`Objects::create`], typed, in the object's namespace.
     pub async fn create_as<K: Typed>(&self, object: &K) -> Result<K, Status> {
         let namespace = object.metadata().namespace.clone();
-        let body = value(object)?;
+        let body = object.to_json_value();
         let options = WriteOptions::default();
         typed(&self.create(K::RESOURCE, namespace.as_deref(), body, &options).await?)
     }
@@ -286,7 +286,11 @@ impl Objects {
         let namespace = meta.namespace.as_deref();
         let name = meta.name.as_deref().unwrap_or_default();
         let options = WriteOptions::default();
-        typed(&self.update(K::RESOURCE, namespace, name, value(object)?, sub, &options).await?)
+        typed(
+            &self
+                .update(K::RESOURCE, namespace, name, object.to_json_value(), sub, &options)
+                .await?,
+        )
     }
 }
 
@@ -305,8 +309,4 @@ impl Default for ServiceRanges {
 
 fn typed<K: Typed>(object: &Object) -> Result<K, Status> {
     object.typed().map_err(|e| Status::internal(e.to_string()))
-}
-
-fn value<K: Typed>(object: &K) -> Result<Value, Status> {
-    pontoon_model::object::value_of(object).map_err(|e| Status::internal(e.to_string()))
 }

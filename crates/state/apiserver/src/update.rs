@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use k8s_openapi::api::core::v1::PodStatus;
 use pontoon_admission::Operation;
+use pontoon_model::codec::Codec;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{Admission, Resource};
 use pontoon_model::status::Status;
@@ -103,14 +104,15 @@ impl Objects {
             Box::pin(async move {
                 if current.meta.uid == pod.meta.uid
                     && is_plain_status(chain)
-                    && let Some(updated) = replace_status(&current, json!(status), options)?
+                    && let Some(updated) =
+                        replace_status(&current, status.to_json_value(), options)?
                 {
                     return Ok(ObjectWrite::Replace(updated));
                 }
                 let meta = &pod.meta;
                 let value = json!({
                     "metadata": {"namespace": meta.namespace, "name": meta.name, "uid": meta.uid},
-                    "apiVersion": "v1", "kind": "Pod", "status": status,
+                    "apiVersion": "v1", "kind": "Pod", "status": status.to_json_value(),
                 });
                 let old = StoredVersion::decode(&current)?;
                 let new =

@@ -68,8 +68,9 @@ fn served_ingresses(listed: &Value) -> BTreeSet<String> {
 async fn list<K: Typed>(client: &DaemonClient) -> anyhow::Result<ObjectMap<K>> {
     let (group, version, plural) = (K::RESOURCE.group, K::RESOURCE.version, K::RESOURCE.plural);
     let root = if group.is_empty() { "/api".to_owned() } else { format!("/apis/{group}") };
-    let mut list = client.get(&format!("{root}/{version}/{plural}")).await?;
-    let items: Vec<K> = serde_json::from_value(list["items"].take())?;
+    let list = client.get(&format!("{root}/{version}/{plural}")).await?;
+    let items = list["items"].as_array().context("the list has no items")?;
+    let items = items.iter().map(K::from_json_value).collect::<Result<Vec<_>, _>>()?;
     let with_key = |object: K| {
         let meta = object.metadata();
         let key = [&meta.namespace, &meta.name].map(|part| part.clone().unwrap_or_default());

@@ -1,12 +1,12 @@
 //! Kubernetes' mandatory and suggested FlowSchemas and priority levels. Those of its controller
 //! manager and scheduler are left out: here these send no requests.
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{CATCH_ALL, EXEMPT, FlowSchemaSpec, LAST_PRECEDENCE, PriorityLevelConfigurationSpec};
 use crate::names::NAMESPACE_SYSTEM;
 use crate::resource::{FLOW_SCHEMAS, PRIORITY_LEVEL_CONFIGURATIONS, Resource};
-use crate::validate::read;
 
 /// An administrator sets it to `false` on a default object that is to keep another `spec`.
 pub(super) const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
@@ -30,12 +30,12 @@ pub fn reconcile(existing: &Value, wanted: &Value) -> Option<Value> {
 
 /// The `spec` of the schema with this name, if it is mandatory.
 pub fn mandatory_schema(name: &str) -> Option<FlowSchemaSpec> {
-    read(&mandatory(schemas, name)?).ok()
+    Deserialize::deserialize(&mandatory(schemas, name)?).ok()
 }
 
 /// The `spec` of the level with this name, if it is mandatory.
 pub fn mandatory_level(name: &str) -> Option<PriorityLevelConfigurationSpec> {
-    read(&mandatory(levels, name)?).ok()
+    Deserialize::deserialize(&mandatory(levels, name)?).ok()
 }
 
 /// The names and the `spec` of objects.

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec};
 
 use super::scan::{MemberPosition, position};
 use super::{BadObject, Object};
-use crate::validate::from_json;
+use crate::codec::from_bytes;
 
 /// How the member with a pod's node begins.
 const NODE_NAME: &[u8] = br#""nodeName":"#;
@@ -38,7 +38,7 @@ impl Object {
         } else {
             PodSpec { node_name: Some(added_node_name(old.spec, new.spec)?), ..old_spec.clone() }
         };
-        let status = from_json(new.status).ok()?;
+        let status = Some(from_bytes(new.status).ok()?);
         let mut metadata = old_pod.metadata.clone();
         metadata.resource_version = self.resource_version();
         Some(Pod { metadata, spec: Some(spec), status })
@@ -71,7 +71,7 @@ fn added_node_name(old: &[u8], new: &[u8]) -> Option<String> {
     if old.strip_prefix(before)? != after {
         return None;
     }
-    from_json(&new[value]).ok()
+    serde_json::from_slice(&new[value]).ok()
 }
 
 #[cfg(test)]

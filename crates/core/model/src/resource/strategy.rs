@@ -4,10 +4,11 @@
 use std::marker::PhantomData;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Resource, Typed};
-use crate::validate::{BadValue, ErrorList, FieldPath, meta, read, unknown_members};
+use crate::validate::{BadValue, ErrorList, FieldPath, meta, read, read_with, unknown_members};
 
 /// The behaviour of a kind. Kinds with a Rust type implement [`Typed`] instead.
 ///
@@ -76,12 +77,12 @@ pub struct Untyped;
 
 impl Untyped {
     fn metadata(object: &Value) -> Result<ObjectMeta, BadValue> {
-        #[derive(serde::Deserialize)]
+        #[derive(Deserialize)]
         struct WithMetadata {
             #[serde(default)]
             metadata: ObjectMeta,
         }
-        read::<WithMetadata>(object).map(|object| object.metadata)
+        read_with(object, |object| WithMetadata::deserialize(object)).map(|object| object.metadata)
     }
 }
 
@@ -214,7 +215,7 @@ impl<K: Typed> Strategy for TypedStrategy<K> {
     }
 
     fn unknown_fields(&self, object: &Value) -> Result<Vec<String>, BadValue> {
-        let known = serde_json::to_vec(&read::<K>(object)?).unwrap_or_default();
-        Ok(unknown_members(object, &known, &FieldPath::WHOLE))
+        let known = read::<K>(object)?.to_json_text();
+        Ok(unknown_members(object, known.get().as_bytes(), &FieldPath::WHOLE))
     }
 }

@@ -12,7 +12,7 @@ use k8s_openapi::api::policy::v1::Eviction;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{BadValue, WrongType, read};
+use super::{BadValue, WrongType, read_with};
 
 /// Decodes an object as its kind.
 type KindCheck = fn(&Value) -> Result<(), BadValue>;
@@ -21,7 +21,7 @@ type KindCheck = fn(&Value) -> Result<(), BadValue>;
 pub fn create_only(kind_name: &str, object: &Value) -> Result<(), WrongType> {
     /// The name and version of a kind, and its check.
     const fn kind<K: Resource + DeserializeOwned>() -> (&'static str, &'static str, KindCheck) {
-        (K::KIND, K::VERSION, |value| read::<K>(value).map(drop))
+        (K::KIND, K::VERSION, |value| read_with(value, |value| K::deserialize(value)).map(drop))
     }
     const KINDS: &[(&str, &str, KindCheck)] = &[
         kind::<Binding>(),

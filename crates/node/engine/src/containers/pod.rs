@@ -14,6 +14,7 @@ use pontoon_docker_types::spec::{
     BareContainer, ContainerPrivileges, DnsSettings, DockerContainerSpec, ResourceAmounts,
     SecurityMode, TaskResources, bare_pod,
 };
+use pontoon_model::codec::Codec;
 use pontoon_model::docker::{RunOptions, TaskRestartCondition, TaskRestartPolicy};
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::PODS;
@@ -141,7 +142,7 @@ fn with_defaults(mut pod: Pod, node: String) -> DockerResult<Pod> {
     spec.node_name = Some(node);
     spec.automount_service_account_token = Some(false);
     spec.enable_service_links = Some(false);
-    let mut value = serde_json::to_value(&pod).map_err(DockerError::internal)?;
+    let mut value = pod.to_json_value();
     PODS.strategy.set_defaults(&mut value);
     let errors = validate::create(PODS, &value).map_err(DockerError::internal)?;
     if !errors.is_empty() {

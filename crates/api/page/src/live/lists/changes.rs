@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{Container, NodeCondition, PodTemplateSpec};
 use pontoon_cache::{CachedObject, Key};
+use pontoon_model::codec::Codec;
 use pontoon_model::docker::annotation;
 use pontoon_model::names::{
     ANNOTATION_CONFIG_HASH, ANNOTATION_FORCE_UPDATE, ANNOTATION_OUTAGES, ANNOTATION_REVISION,
@@ -177,7 +178,7 @@ fn template_of(revision: &CachedObject) -> Option<PodTemplateSpec> {
         Some(set) => set.spec.template.clone(),
         None => {
             let data = &revision.get::<ControllerRevision>()?.data.0;
-            PodTemplateSpec::deserialize(data.pointer("/spec/template")?).ok()
+            PodTemplateSpec::from_json_value(data.pointer("/spec/template")?).ok()
         }
     }
 }
