@@ -59,7 +59,7 @@ impl Aggregator {
         let client = Arc::new(Client::new(&objects, nodes));
         let remotes = watch::Sender::new(None);
         let aggregator = Arc::new(Self { objects, client, remotes, shutdown: shutdown.clone() });
-        aggregator.objects.set_aggregated(Arc::<Self>::downgrade(&aggregator));
+        aggregator.objects.aggregated().set(Arc::<Self>::downgrade(&aggregator));
         aggregator.spawn(Arc::clone(&aggregator).follow());
         aggregator
     }

@@ -18,7 +18,7 @@ pub(crate) struct CustomVersion {
 impl CustomVersion {
     /// `None` for a built-in resource, and for one whose definition has just been deleted.
     pub(crate) fn of(objects: &Objects, resource: &'static Resource) -> Option<CustomVersion> {
-        let definition = objects.definition(resource)?;
+        let definition = objects.kinds().definition(resource)?;
         let index = definition.versions.iter().position(|one| one.name == resource.version)?;
         Some(CustomVersion { resource, definition, index })
     }

@@ -189,7 +189,7 @@ impl ApiServer {
     ) -> BoxFuture<'static, Response<Body>> {
         Box::pin(async move {
             let began = Instant::now();
-            let routed = Routed::by(self.shared.objects.registry(), request.uri().path());
+            let routed = Routed::by(self.shared.objects.kinds().registry(), request.uri().path());
             let kind = RequestKind::of(routed.route.as_ref(), &request);
             let response = self.dispatch(identity, routed, request).await;
             let response = response.unwrap_or_else(|status| respond::status(&status));
@@ -200,7 +200,7 @@ impl ApiServer {
 
     /// Counts a request that was refused with 503 before it got here.
     pub fn count_unavailable<B>(&self, request: &Request<B>) {
-        let route = path::parse(&self.shared.objects.registry(), request.uri().path());
+        let route = path::parse(&self.shared.objects.kinds().registry(), request.uri().path());
         let kind = RequestKind::of(route.as_ref(), request);
         kind.count(StatusCode::SERVICE_UNAVAILABLE, Duration::ZERO);
     }

@@ -110,7 +110,7 @@ impl Encryption<'_> {
 
     /// Whether neither this manager nor another one has the key.
     async fn is_lost(&self, id: &str) -> Result<bool, RpcError> {
-        let keyring = self.objects.secrets_keyring();
+        let keyring = self.objects.key_rotation().keyring();
         if !keyring.contains(id) {
             let nodes = self.records.nodes(Read::Linearizable).await?;
             let found = self.ask_managers::<_, Vec<SecretsKey>>(&nodes, &Method::GET, &()).await?;
@@ -142,9 +142,9 @@ impl Encryption<'_> {
         self.quorum.check()?;
         let objects = self.objects;
         for _ in 0..ATTEMPTS {
-            let read = objects.secrets_encryption(Read::Linearizable).await;
+            let read = objects.key_rotation().encryption(Read::Linearizable).await;
             let (mut encryption, revision) = read?;
-            let used = objects.count_secrets_by_key().await?;
+            let used = objects.key_rotation().count_secrets_by_key().await?;
             let known = self.keys.all().into_iter().map(|key| key.id);
             let known: BTreeSet<String> = known.chain(used.keys().flatten().cloned()).collect();
             let id = complete_id(&known, id)?;
@@ -159,13 +159,14 @@ impl Encryption<'_> {
                 if !is_lost || !delete_secrets {
                     return Err(key_in_use(id, secrets, is_lost));
                 }
-                let deleted = objects.delete_secrets_of_key(id).await?;
+                let deleted = objects.key_rotation().delete_secrets_of_key(id).await?;
                 tracing::warn!(key = id, secrets = deleted, "deleted Secrets whose key is lost");
             }
             encryption.removed.push(id.clone());
             let excess = encryption.removed.len().saturating_sub(REMOVED_MAX);
             encryption.removed.drain(..excess);
-            let written = objects.set_secrets_encryption(&encryption, revision, Vec::new()).await;
+            let written =
+                objects.key_rotation().set_encryption(&encryption, revision, Vec::new()).await;
             if written? {
                 return Ok(id.clone());
             }
@@ -179,9 +180,9 @@ impl Encryption<'_> {
     /// # Errors
     /// When the store cannot be read.
     pub async fn status(&self, read: Read) -> Result<Value, RpcError> {
-        let read = self.objects.secrets_encryption(read).await;
+        let read = self.objects.key_rotation().encryption(read).await;
         let (encryption, _) = read?;
-        let mut used = self.objects.count_secrets_by_key().await?;
+        let mut used = self.objects.key_rotation().count_secrets_by_key().await?;
         let plain = used.remove(&None).unwrap_or_default();
         let mut keys = Vec::new();
         for key in self.keys.all() {
@@ -208,7 +209,7 @@ impl Encryption<'_> {
     /// Whether new Secrets are encrypted; `None` if this manager cannot tell.
     pub async fn is_enabled(&self) -> Option<bool> {
         let objects = self.objects;
-        let (encryption, _) = objects.secrets_encryption(Read::Local).await.ok()?;
+        let (encryption, _) = objects.key_rotation().encryption(Read::Local).await.ok()?;
         Some(encryption.current.is_some())
     }
 
@@ -219,13 +220,13 @@ impl Encryption<'_> {
             return Some(error.message);
         }
         let objects = self.objects;
-        let (encryption, revision) = objects.secrets_encryption(Read::Local).await.ok()?;
+        let (encryption, revision) = objects.key_rotation().encryption(Read::Local).await.ok()?;
         if revision == 0 {
             // Secrets were never encrypted.
             return None;
         }
-        let used = objects.count_secrets_by_key().await.ok()?;
-        let is_missing = |id: &&String| !objects.secrets_keyring().contains(id);
+        let used = objects.key_rotation().count_secrets_by_key().await.ok()?;
+        let is_missing = |id: &&String| !objects.key_rotation().keyring().contains(id);
         let missing = used.keys().flatten().chain(&encryption.current).filter(is_missing);
         let missing: BTreeSet<&str> = missing.map(String::as_str).collect();
         let missing: Vec<&str> = missing.into_iter().collect();
@@ -247,14 +248,18 @@ async fn set_current(
     id: Option<&str>,
     conditions: Vec<Compare>,
 ) -> Result<bool, RpcError> {
-    let read = objects.secrets_encryption(Read::Linearizable).await;
+    let read = objects.key_rotation().encryption(Read::Linearizable).await;
     let (encryption, revision) = read?;
     if id.is_some_and(|id| encryption.removed.iter().any(|removed| removed == id)) {
         // An administrator has removed the new key, and managers may have deleted it already.
         return Err(changed_meanwhile());
     }
     let encryption = SecretsEncryption { current: id.map(str::to_owned), ..encryption };
-    objects.set_secrets_encryption(&encryption, revision, conditions).await.map_err(RpcError::from)
+    objects
+        .key_rotation()
+        .set_encryption(&encryption, revision, conditions)
+        .await
+        .map_err(RpcError::from)
 }
 
 fn check_protocol(protocol: u32) -> Result<(), RpcError> {

@@ -97,7 +97,7 @@ pub struct SecretsKeys {
 impl SecretsKeys {
     /// Gives `objects` the keys, which are the content of the file.
     pub fn new(file: PathBuf, keys: Vec<SecretsKey>, objects: &Objects) -> Self {
-        objects.secrets_keyring().set(&keys);
+        objects.key_rotation().keyring().set(&keys);
         Self { file, objects: objects.clone(), keys: Arc::new(Mutex::new(keys)) }
     }
 
@@ -139,7 +139,7 @@ impl SecretsKeys {
             save(&self.file, &changed)?;
         }
         if changed != *keys {
-            self.objects.secrets_keyring().set(&changed);
+            self.objects.key_rotation().keyring().set(&changed);
             *keys = changed;
         }
         Ok(())
@@ -176,7 +176,7 @@ impl SecretsKeys {
         client: &ManagerClient,
         complete_at: &mut Option<u64>,
     ) -> Result<(), RpcError> {
-        let (encryption, revision) = self.objects.secrets_encryption(Read::Local).await?;
+        let (encryption, revision) = self.objects.key_rotation().encryption(Read::Local).await?;
         self.remove(&encryption.removed)?;
         if *complete_at == Some(revision) {
             return Ok(());
@@ -197,11 +197,11 @@ impl SecretsKeys {
     /// Whether this manager has the current key and those of all Secrets. After a rotation, or
     /// while the encryption is being disabled, some Secrets still need a former key.
     async fn is_complete(&self, encryption: &SecretsEncryption) -> Result<bool, RpcError> {
-        let keyring = self.objects.secrets_keyring();
+        let keyring = self.objects.key_rotation().keyring();
         if encryption.current.as_ref().is_some_and(|current| !keyring.contains(current)) {
             return Ok(false);
         }
-        let used = self.objects.count_secrets_by_key().await?;
+        let used = self.objects.key_rotation().count_secrets_by_key().await?;
         Ok(used.keys().flatten().all(|id| keyring.contains(id)))
     }
 }
@@ -231,7 +231,7 @@ mod tests {
         save(&path, std::slice::from_ref(&old)).unwrap();
         keys.remove(&[]).unwrap();
         assert!(load(&path).unwrap() == [old.clone(), new.clone()] && keys.all().len() == 2);
-        assert!(objects.secrets_keyring().contains(&old.id));
+        assert!(objects.key_rotation().keyring().contains(&old.id));
         fs::remove_file(&path).unwrap();
         keys.remove(&[old.id]).unwrap();
         assert!(load(&path).unwrap() == [new]);
@@ -247,7 +247,7 @@ mod tests {
         let key = SecretsKey::create(7).unwrap();
         keys.add(vec![key.clone()]).unwrap();
         let enabled = SecretsEncryption { current: Some(key.id), ..SecretsEncryption::default() };
-        assert!(objects.set_secrets_encryption(&enabled, 0, Vec::new()).await.unwrap());
+        assert!(objects.key_rotation().set_encryption(&enabled, 0, Vec::new()).await.unwrap());
         let (secret, options) = (json!({"metadata": {"name": "s"}}), WriteOptions::default());
         objects.create(SECRETS, Some("default"), secret, &options).await.unwrap();
         let disabled = SecretsEncryption::default();

@@ -88,7 +88,7 @@ impl View {
 
     /// Begins a term of this manager as the leader, which then has to [catch up](View::catch_up).
     pub fn begin_term(&self, term: u64, objects: &Objects) {
-        self.unlisted.send_replace(objects.registry().cached().collect());
+        self.unlisted.send_replace(objects.kinds().registry().cached().collect());
         self.write().begin_term(term);
     }
 
@@ -133,7 +133,7 @@ impl View {
     /// Adds the custom kinds that the former leader has established to the unlisted resources, and
     /// removes those that are gone.
     async fn note_custom_kinds(&self, objects: &Objects) -> Result<(), Status> {
-        let registry = objects.newest_registry().await?;
+        let registry = objects.kinds().newest_registry().await?;
         self.unlisted.send_modify(|unlisted| {
             unlisted.retain(|resource| !resource.is_custom || registry.has_custom(resource));
             // No definition is established in this term before they are listed.
@@ -339,7 +339,7 @@ mod tests {
         let definitions = resource::CUSTOM_RESOURCE_DEFINITIONS;
         objects.create(definitions, None, definition, &options).await.unwrap();
         objects.establish(name).await.unwrap();
-        let widgets = objects.registry().find("example.com", "widgets").unwrap();
+        let widgets = objects.kinds().registry().find("example.com", "widgets").unwrap();
         let widget = json!({"metadata": {"name": "w"}});
         let widget = objects.create(widgets, None, widget, &options).await.unwrap();
         assert!(!view.catch_up(&objects).await);

@@ -135,7 +135,8 @@ impl Mutation<'_, '_> {
         }
         for index in 0..policy.mutation_count() {
             let input = Input { request: self.subject.in_version(version).await?, ..input.clone() };
-            let (evaluated, definition) = (Arc::clone(policy), shared.objects.definition(version));
+            let (evaluated, definition) =
+                (Arc::clone(policy), shared.objects.kinds().definition(version));
             let mutated = shared.computer.run(move |meter| {
                 let schema = definition.as_ref().and_then(|one| one.version(version.version));
                 let rules =

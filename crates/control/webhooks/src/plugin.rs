@@ -49,7 +49,7 @@ pub fn start(
         roles: FollowedRoles::new(objects, shutdown),
         metrics: Metrics::register(),
     });
-    objects.set_conversion_webhooks(Arc::new(Conversions(Arc::downgrade(&shared))));
+    objects.kinds().set_conversion_webhooks(Arc::new(Conversions(Arc::downgrade(&shared))));
     let configurations = FollowedConfigurations::start(objects, shutdown);
     objects.with_plugin(Arc::new(Admission { shared, configurations }))
 }
@@ -141,7 +141,8 @@ impl Admission {
                 (&stored["spec"], Some(spec))
             }
         };
-        let (roles, registry) = (self.shared.roles.get().await?, objects.loaded_registry().await?);
+        let (roles, registry) =
+            (self.shared.roles.get().await?, objects.kinds().loaded_registry().await?);
         let mut errors = ErrorList::default();
         check_access_to_parameters(request.user, &roles, &registry, policy, binding, &mut errors);
         match errors.into_causes() {

@@ -102,7 +102,7 @@ impl<'a> Subject<'a> {
         {
             return Ok(None);
         }
-        let version = matcher.version(self.attributes(), &self.shared.objects.registry());
+        let version = matcher.version(self.attributes(), &self.shared.objects.kinds().registry());
         let Some(selector) = matcher.namespace_selector().filter(|_| version.is_some()) else {
             return Ok(version);
         };
@@ -132,7 +132,8 @@ impl<'a> Subject<'a> {
         }
         let Request { attributes, object, old, .. } = self.request.clone();
         let values = Vec::from_iter(object.iter().chain(&old).map(|value| Value::clone(value)));
-        let mut values = self.shared.objects.convert_values(resource, values).await?.into_iter();
+        let mut values =
+            self.shared.objects.kinds().convert_values(resource, values).await?.into_iter();
         let [object, old] =
             [object, old].map(|given| given.and_then(|_| values.next()).map(Arc::new));
         let request = Request { attributes, resource, object, old };
@@ -150,7 +151,14 @@ impl<'a> Subject<'a> {
         if version == own || !self.attributes().has_own_kind() {
             return Ok(object);
         }
-        Ok(self.shared.objects.convert_values(own, vec![object]).await?.pop().unwrap_or_default())
+        Ok(self
+            .shared
+            .objects
+            .kinds()
+            .convert_values(own, vec![object])
+            .await?
+            .pop()
+            .unwrap_or_default())
     }
 
     /// Replaces the object by a patched one, and returns whether that changed it.
@@ -219,7 +227,7 @@ impl<'a> Subject<'a> {
         let objects = &self.shared.objects;
         let mut kind = None;
         if let Some(named) = &policy.param_kind {
-            let registry = objects.loaded_registry().await.map_err(of_policy)?;
+            let registry = objects.kinds().loaded_registry().await.map_err(of_policy)?;
             kind = Some(named.resource(&registry).map_err(Misconfigured::Policy)?);
         }
         let of_binding = |status: Status| Misconfigured::Binding(status.message);

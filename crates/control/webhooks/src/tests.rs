@@ -80,7 +80,7 @@ impl Fixture {
 /// Creates an object of any kind, in `default` unless it names a namespace.
 async fn create(objects: &Objects, object: &Value) -> Result<Value, Status> {
     let [api_version, kind] = ["apiVersion", "kind"].map(|name| object[name].as_str().unwrap());
-    let resource = objects.registry().of_kind(api_version, kind).unwrap();
+    let resource = objects.kinds().registry().of_kind(api_version, kind).unwrap();
     let namespace = object["metadata"]["namespace"].as_str().unwrap_or("default");
     let namespace = resource.namespaced.then_some(namespace);
     let created =

@@ -89,7 +89,7 @@ impl VolumeHold {
         };
         let started = Instant::now();
         loop {
-            match objects.relocate_volumes(&names, release).await {
+            match objects.relocate_volumes(&names, &release).await {
                 Err(status) if status.code >= 500 && started.elapsed() < EXPIRES_AFTER => {
                     let error = status.message;
                     tracing::warn!(volumes = ?names, error, "cannot end a volume's hold; retrying");

@@ -9,20 +9,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ipnet::Ipv4Net;
 use pontoon_model::names;
-use pontoon_model::resource::{Admission, Resource};
 use pontoon_model::status::Status;
 use pontoon_store::{Compare, DeleteRange, KeyValue, Op, OpResponse, Put, Range, Read};
 use serde_json::Value;
 use uuid::Uuid;
 
-use crate::clock;
 use crate::error::read_error;
-use crate::objects::Objects;
+use crate::storage::Storage;
 
 /// The key prefixes of allocations.
 pub(crate) const PREFIX: &str = "/pontoon/reservations/";
-const ADDRESS_PREFIX: &str = "/pontoon/reservations/service-address/";
-const PORT_PREFIX: &str = "/pontoon/reservations/node-port/";
+pub(crate) const ADDRESS_PREFIX: &str = "/pontoon/reservations/service-address/";
+pub(crate) const PORT_PREFIX: &str = "/pontoon/reservations/node-port/";
 const NETWORK_PREFIX: &str = "/pontoon/reservations/network-address/";
 const RANGE_PREFIX: &str = "/pontoon/reservations/pod-range/";
 /// How many candidates are looked up one by one before all allocations are listed, which is slow if
@@ -143,120 +141,53 @@ impl AllocationChanges {
     }
 }
 
-/// Whether [`Objects::allocate`] has anything to do for a new object.
-pub(crate) fn may_allocate(resource: &Resource, object: &Value) -> bool {
-    let always = [Admission::ServiceAllocation, Admission::PodRange, Admission::NetworkAllocation];
-    always.into_iter().any(|admission| resource.admits(admission))
-        || (resource.admits(Admission::Networks)
-            && !object["metadata"]["annotations"][names::ANNOTATION_NETWORKS].is_null())
+/// The keys of all allocations with this prefix.
+async fn allocated(storage: &Storage, prefix: &str) -> Result<BTreeSet<Bytes>, Status> {
+    let range = Range { keys_only: true, ..Range::prefix(prefix.to_owned()) };
+    let response = storage.store().range(range, Read::Local).await.map_err(|e| read_error(&e))?;
+    Ok(response.kvs.iter().map(|kv| kv.key.clone()).collect())
 }
 
-impl Objects {
-    /// Allocates what a new or updated object lacks, and returns the changes to write. Most kinds
-    /// have no allocations. `old` is the stored object that `new` replaces, if any; `read` says how
-    /// others are read.
-    pub(crate) async fn allocate(
-        &self,
-        resource: &'static Resource,
-        name: &str,
-        new: &mut Value,
-        old: Option<&Value>,
-        read: Read,
-    ) -> Result<AllocationChanges, Status> {
-        let mut changes = AllocationChanges::default();
-        if resource.admits(Admission::ServiceAllocation) {
-            changes = self.allocate_to_service(name, new, old).await?;
-        }
-        if resource.admits(Admission::PodRange) {
-            let range =
-                |node: &Value| -> BTreeSet<Allocation> { pod_range(node).into_iter().collect() };
-            let old_range = old.map(range).unwrap_or_default();
-            changes = AllocationChanges::between(&old_range, &range(new));
-        }
-        // A network keeps what it has got.
-        if resource.admits(Admission::NetworkAllocation) && old.is_none() {
-            changes = self.allocate_to_network(name, new, read).await?;
-        }
-        if resource.admits(Admission::Networks) {
-            changes.extend(self.join_networks(resource, name, new, old, read).await?);
-        }
-        Ok(changes)
+/// The stored allocations that exclude this one.
+pub(crate) async fn conflicting_allocations(
+    storage: &Storage,
+    allocation: Allocation,
+    read: Read,
+) -> Result<Vec<Arc<KeyValue>>, Status> {
+    let mut stored = Vec::new();
+    for range in allocation.conflicting_keys() {
+        let response = storage.store().range(range, read).await.map_err(|e| read_error(&e))?;
+        stored.extend(response.kvs);
     }
+    Ok(stored)
+}
 
-    /// The keys of all allocations with this prefix.
-    async fn allocated(&self, prefix: &str) -> Result<BTreeSet<Bytes>, Status> {
-        let range = Range { keys_only: true, ..Range::prefix(prefix.to_owned()) };
-        let response = self.store().range(range, Read::Local).await.map_err(|e| read_error(&e))?;
-        Ok(response.kvs.iter().map(|kv| kv.key.clone()).collect())
-    }
-
-    /// The stored allocations that exclude this one.
-    pub(crate) async fn conflicting_allocations(
-        &self,
-        allocation: Allocation,
-        read: Read,
-    ) -> Result<Vec<Arc<KeyValue>>, Status> {
-        let mut stored = Vec::new();
-        for range in allocation.conflicting_keys() {
-            let response = self.store().range(range, read).await.map_err(|e| read_error(&e))?;
-            stored.extend(response.kvs);
+/// The first candidate that is not allocated, as far as this member knows. `allocation` makes
+/// the [`Allocation`] of a candidate, whose key begins with `prefix`.
+pub(crate) async fn first_free<T: Copy + Send>(
+    storage: &Storage,
+    prefix: &str,
+    candidates: impl Iterator<Item = T> + Clone + Send,
+    allocation: impl Fn(T) -> Allocation + Send,
+) -> Result<Option<T>, Status> {
+    for candidate in candidates.clone().take(LOOKUPS) {
+        if conflicting_allocations(storage, allocation(candidate), Read::Local).await?.is_empty() {
+            return Ok(Some(candidate));
         }
-        Ok(stored)
     }
-
-    /// The first candidate that is not allocated, as far as this member knows. `allocation` makes
-    /// the [`Allocation`] of a candidate, whose key begins with `prefix`.
-    pub(crate) async fn first_free<T: Copy + Send>(
-        &self,
-        prefix: &str,
-        candidates: impl Iterator<Item = T> + Clone + Send,
-        allocation: impl Fn(T) -> Allocation + Send,
-    ) -> Result<Option<T>, Status> {
-        for candidate in candidates.clone().take(LOOKUPS) {
-            if self.conflicting_allocations(allocation(candidate), Read::Local).await?.is_empty() {
-                return Ok(Some(candidate));
-            }
-        }
-        let allocated = self.allocated(prefix).await?;
-        let is_free = |candidate: &T| {
-            allocation(*candidate)
-                .conflicting_keys()
-                .iter()
-                .all(|range| !allocated.contains(&range.key))
-        };
-        Ok(candidates.skip(LOOKUPS).find(is_free))
-    }
-
-    /// A free cluster IP, as far as this member knows.
-    pub(crate) async fn free_address(&self) -> Result<Option<Ipv4Addr>, Status> {
-        let candidates = address_candidates(&self.config().service_cidr, clock::random());
-        self.first_free(ADDRESS_PREFIX, candidates, Allocation::Address).await
-    }
-
-    /// A free node port for this protocol, as far as this member knows, that is not in `used`
-    /// either: those that the service has, or is about to get.
-    pub(crate) async fn free_port(
-        &self,
-        protocol: Option<&'static str>,
-        used: &BTreeSet<u16>,
-    ) -> Result<Option<u16>, Status> {
-        let (first, last) = self.config().node_ports;
-        let count = u64::from(last.saturating_sub(first)) + 1;
-        let start = clock::random() % count;
-        // All ports of the range, beginning at a random one.
-        let port = |i: u64| first + u16::try_from((start + i) % count).unwrap_or(0);
-        let is_used = |port: &u16| {
-            used.contains(port)
-                || self.config().listeners.iter().any(|listener| listener.port == *port)
-        };
-        let candidates = (0..count).map(port).filter(|port| !is_used(port));
-        self.first_free(PORT_PREFIX, candidates, |port| Allocation::NodePort(port, protocol)).await
-    }
+    let allocated = allocated(storage, prefix).await?;
+    let is_free = |candidate: &T| {
+        allocation(*candidate)
+            .conflicting_keys()
+            .iter()
+            .all(|range| !allocated.contains(&range.key))
+    };
+    Ok(candidates.skip(LOOKUPS).find(is_free))
 }
 
 /// The order in which addresses are tried: all of the upper band, beginning at a random one, then
 /// the lower band. A small range has no lower band.
-fn address_candidates(
+pub(crate) fn address_candidates(
     range: &Ipv4Net,
     random: u64,
 ) -> impl Iterator<Item = Ipv4Addr> + Clone + use<> {
@@ -274,6 +205,15 @@ fn address_candidates(
     offsets
         .filter(move |offset| *offset < broadcast && !reserved.contains(offset))
         .map(move |offset| Ipv4Addr::from(network + offset))
+}
+
+/// The protocol of one of a service's ports.
+pub(crate) fn protocol(port: &Value) -> &'static str {
+    match port["protocol"].as_str() {
+        Some("UDP") => "UDP",
+        Some("SCTP") => "SCTP",
+        _ => "TCP",
+    }
 }
 
 #[cfg(test)]

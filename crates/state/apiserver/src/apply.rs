@@ -1,5 +1,6 @@
 //! Server-side apply.
 
+use futures::future::BoxFuture;
 use pontoon_admission::Operation;
 use pontoon_model::managed_fields::{AppliedObject, LiveObject, apply};
 use pontoon_model::object::Object;
@@ -9,40 +10,42 @@ use serde_json::{Value, json};
 
 use crate::body::check_kind;
 use crate::chain::Chain;
-use crate::change::ObjectRef;
 use crate::clock;
 use crate::create::name_missing;
 use crate::error::apply_error;
-use crate::kind::Kind;
+use crate::kind::{Kind, scale_of};
+use crate::next_version::NewVersion;
+use crate::object_ref::ObjectRef;
 use crate::objects::Objects;
 use crate::options::{Configuration, WriteOptions, WrittenPart};
 use crate::ownership::{Ownership, StoredVersion, writer};
-use crate::scale::{check_scale, scale_of};
-use crate::update::NewVersion;
+use crate::scale::check_scale;
 
 impl Objects {
     /// Creates the object of a configuration that was applied to a free name.
     /// [`Objects::patch`] applies one to an existing object.
-    pub async fn create_applied(
-        &self,
+    pub fn create_applied<'a>(
+        &'a self,
         resource: &'static Resource,
-        namespace: Option<&str>,
-        name: &str,
-        configuration: &Configuration,
-        options: &WriteOptions,
-    ) -> Result<Object, Status> {
-        let target = ObjectRef { resource, namespace, name };
-        let write = self.under_one_definition(resource, (), move |objects, ()| async move {
-            let chain = objects.chain(target, Operation::Create, WrittenPart::None, options)?;
-            let no_object = json!({});
-            let mut body = check_configuration(&*chain.kind, &configuration.value, &no_object)?;
-            name_missing(resource, name, &mut body)?;
-            let live = LiveObject { object: &no_object, managed_fields: None };
-            let applied = apply_to(&chain, live, &body, configuration.force)?;
-            let ownership = Ownership::Determined(applied.managed_fields);
-            Box::pin(objects.create_owned(&chain, namespace, applied.object, ownership)).await
-        });
-        write.await
+        namespace: Option<&'a str>,
+        name: &'a str,
+        configuration: &'a Configuration,
+        options: &'a WriteOptions,
+    ) -> BoxFuture<'a, Result<Object, Status>> {
+        Box::pin(async move {
+            let target = ObjectRef { resource, namespace, name };
+            let write = self.under_one_definition(resource, (), move |objects, ()| async move {
+                let chain = objects.chain(target, Operation::Create, WrittenPart::None, options)?;
+                let no_object = json!({});
+                let mut body = check_configuration(&*chain.kind, &configuration.value, &no_object)?;
+                name_missing(resource, name, &mut body)?;
+                let live = LiveObject { object: &no_object, managed_fields: None };
+                let applied = apply_to(&chain, live, &body, configuration.force)?;
+                let ownership = Ownership::Determined(applied.managed_fields);
+                Box::pin(objects.create_owned(&chain, namespace, applied.object, ownership)).await
+            });
+            write.await
+        })
     }
 }
 

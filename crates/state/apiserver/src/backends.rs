@@ -4,6 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures::future::BoxFuture;
 use pontoon_model::resource::{ENDPOINTS, PODS, Resource, SERVICES};
 use pontoon_model::status::Status;
 use pontoon_store::Read;
@@ -11,13 +12,14 @@ use serde_json::Value;
 
 use crate::error::object_error;
 use crate::objects::Objects;
+use crate::storage::Storage;
 
 /// Whether a pod on the named node, in its host's network or not, can have an address.
 pub type AddressCheck<'c> = &'c (dyn Fn(&str, bool, IpAddr) -> bool + Sync);
 
 /// The ready endpoints of a Service's port, beginning with another one each time.
 pub struct ServiceBackends<'a> {
-    objects: &'a Objects,
+    storage: &'a Storage,
     namespace: &'a str,
     service: &'a str,
     read: Read,
@@ -33,35 +35,36 @@ struct Backend {
 
 impl Objects {
     /// The backends of a Service's port, which is a number or a name.
-    pub async fn service_backends<'a>(
+    pub fn service_backends<'a>(
         &'a self,
         namespace: &'a str,
         service: &'a str,
-        port: &str,
-    ) -> Result<ServiceBackends<'a>, Status> {
-        self.read_backends(namespace, service, port, Read::Linearizable).await
+        port: &'a str,
+    ) -> BoxFuture<'a, Result<ServiceBackends<'a>, Status>> {
+        Box::pin(ServiceBackends::find(&self.storage, namespace, service, port, Read::Linearizable))
     }
 
     /// The same from this member's copy of the state, which may be behind.
-    pub async fn local_service_backends<'a>(
+    pub fn local_service_backends<'a>(
         &'a self,
         namespace: &'a str,
         service: &'a str,
-        port: &str,
-    ) -> Result<ServiceBackends<'a>, Status> {
-        self.read_backends(namespace, service, port, Read::Local).await
+        port: &'a str,
+    ) -> BoxFuture<'a, Result<ServiceBackends<'a>, Status>> {
+        Box::pin(ServiceBackends::find(&self.storage, namespace, service, port, Read::Local))
     }
+}
 
-    async fn read_backends<'a>(
-        &'a self,
+impl<'a> ServiceBackends<'a> {
+    async fn find(
+        storage: &'a Storage,
         namespace: &'a str,
         service: &'a str,
         port: &str,
         read: Read,
-    ) -> Result<ServiceBackends<'a>, Status> {
+    ) -> Result<Self, Status> {
         static TURN: AtomicUsize = AtomicUsize::new(0);
-        let mut found =
-            ServiceBackends { objects: self, namespace, service, read, remaining: Vec::new() };
+        let mut found = Self { storage, namespace, service, read, remaining: Vec::new() };
         let port = port_name(&found.get(SERVICES, service).await?, service, port)?;
         found.remaining = match found.get(ENDPOINTS, service).await {
             Ok(endpoints) => backends(&endpoints, &port),
@@ -72,23 +75,28 @@ impl Objects {
         found.remaining.rotate_left(first.unwrap_or_default());
         Ok(found)
     }
-}
 
-impl ServiceBackends<'_> {
     /// The address of the next pod.
     ///
     /// # Errors
     /// 503 if there is none, and those of [`pod_address`].
-    pub async fn next(&mut self, check: AddressCheck<'_>) -> Result<SocketAddr, Status> {
-        while let Some(Backend { address, pod }) = self.remaining.pop() {
-            // An endpoint with another address than its pod could be any host.
-            let pod = self.get(PODS, &pod).await.unwrap_or_default();
-            if reported_address(&pod) == Some(address.ip()) {
-                return pod_address(&pod, check).map(|_| address);
+    pub fn next<'n>(
+        &'n mut self,
+        check: AddressCheck<'n>,
+    ) -> BoxFuture<'n, Result<SocketAddr, Status>> {
+        Box::pin(async move {
+            while let Some(Backend { address, pod }) = self.remaining.pop() {
+                // An endpoint with another address than its pod could be any host.
+                let pod = self.get(PODS, &pod).await.unwrap_or_default();
+                if reported_address(&pod) == Some(address.ip()) {
+                    return pod_address(&pod, check).map(|_| address);
+                }
             }
-        }
-        let name = self.service;
-        Err(Status::service_unavailable(format!("no endpoints available for service \"{name}\"")))
+            let name = self.service;
+            Err(Status::service_unavailable(format!(
+                "no endpoints available for service \"{name}\""
+            )))
+        })
     }
 
     /// Whether there is no other endpoint to try.
@@ -97,7 +105,7 @@ impl ServiceBackends<'_> {
     }
 
     async fn get(&self, resource: &'static Resource, name: &str) -> Result<Value, Status> {
-        let object = self.objects.load(resource, Some(self.namespace), name, self.read).await?;
+        let object = self.storage.load(resource, Some(self.namespace), name, self.read).await?;
         object.value().map_err(|error| object_error(&error))
     }
 }

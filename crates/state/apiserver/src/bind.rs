@@ -1,5 +1,6 @@
 //! Binds pods to nodes.
 
+use futures::future::BoxFuture;
 use pontoon_admission::Operation;
 use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_RUNTIME_HANDLER};
 use pontoon_model::object::Object;
@@ -9,12 +10,12 @@ use pontoon_model::validate;
 use pontoon_store::Read;
 use serde_json::{Value, json};
 
-use crate::change::{FirstVersion, ObjectRef, ObjectWrite, at_once};
-use crate::clock;
+use crate::change::{FirstVersion, ObjectWrite, at_once};
 use crate::error::{object_error, reject_invalid, type_error};
-use crate::networks;
+use crate::object_ref::ObjectRef;
 use crate::objects::Objects;
 use crate::status::only_status;
+use crate::{clock, networks};
 
 /// The subresource of a pod.
 const BINDING: &str = "binding";
@@ -31,35 +32,45 @@ pub struct PodBinding<'b> {
 
 impl Objects {
     /// Binds a pod to a node. With `uid` it fails if another pod has taken the name.
-    pub async fn bind(
-        &self,
-        namespace: &str,
-        pod: &str,
-        uid: Option<&str>,
-        node: &str,
-    ) -> Result<Object, Status> {
-        let binding = PodBinding { node, uid, metadata: &Value::Null };
-        let dry_run = false;
-        self.create_binding(namespace, pod, &binding, dry_run).await
+    pub fn bind<'a>(
+        &'a self,
+        namespace: &'a str,
+        pod: &'a str,
+        uid: Option<&'a str>,
+        node: &'a str,
+    ) -> BoxFuture<'a, Result<Object, Status>> {
+        Box::pin(async move {
+            let binding = PodBinding { node, uid, metadata: &Value::Null };
+            let dry_run = false;
+            self.create_binding(namespace, pod, &binding, dry_run).await
+        })
     }
 
     /// [`Objects::bind`] for the pod with the UID of this cached version, which saves reading it.
-    pub async fn bind_cached(&self, pod: &Object, node: &str) -> Result<Object, Status> {
-        let binding = PodBinding { node, uid: Some(&pod.meta.uid), metadata: &Value::Null };
-        let (first, dry_run) = (FirstVersion::Cached(pod.clone()), false);
-        self.bind_from(first, ObjectRef::of(pod), binding, dry_run).await
+    pub fn bind_cached<'a>(
+        &'a self,
+        pod: &'a Object,
+        node: &'a str,
+    ) -> BoxFuture<'a, Result<Object, Status>> {
+        Box::pin(async move {
+            let binding = PodBinding { node, uid: Some(&pod.meta.uid), metadata: &Value::Null };
+            let (first, dry_run) = (FirstVersion::Cached(pod.clone()), false);
+            self.bind_from(first, ObjectRef::of(pod), binding, dry_run).await
+        })
     }
 
     /// Carries out a binding, or only checks whether it is possible.
-    pub async fn create_binding(
-        &self,
-        namespace: &str,
-        pod: &str,
-        binding: &PodBinding<'_>,
+    pub fn create_binding<'a>(
+        &'a self,
+        namespace: &'a str,
+        pod: &'a str,
+        binding: &'a PodBinding<'a>,
         dry_run: bool,
-    ) -> Result<Object, Status> {
-        let target = ObjectRef { resource: PODS, namespace: Some(namespace), name: pod };
-        self.bind_from(FirstVersion::Read(Read::Local), target, *binding, dry_run).await
+    ) -> BoxFuture<'a, Result<Object, Status>> {
+        Box::pin(async move {
+            let target = ObjectRef { resource: PODS, namespace: Some(namespace), name: pod };
+            self.bind_from(FirstVersion::Read(Read::Local), target, *binding, dry_run).await
+        })
     }
 
     async fn bind_from(
@@ -70,7 +81,7 @@ impl Objects {
         dry_run: bool,
     ) -> Result<Object, Status> {
         let admitted;
-        let binding = if self.intercepts(PODS, BINDING, Operation::Create) {
+        let binding = if self.caller.intercepts(PODS, BINDING, Operation::Create) {
             let object = binding.to_value();
             admitted =
                 self.admit_subresource(target, BINDING, Operation::Create, object, dry_run).await?;
@@ -90,7 +101,7 @@ impl Objects {
             }
         }
         let decide = at_once(move |current| bound_pod(current, &binding));
-        self.change(target, first, dry_run, decide).await
+        self.writer().change(target, first, dry_run, decide).await
     }
 }
 

@@ -22,46 +22,47 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use crate::body::{check_depth, meta_text, metadata_mut, strict_decoding_error};
-use crate::change::ObjectRef;
+use crate::caller::Caller;
 use crate::error::{mutation_error, type_error};
 use crate::held::may_hold;
 use crate::interception::{Interception, NotStored};
-use crate::kind::Kind;
-use crate::objects::Objects;
+use crate::kind::{Kind, scale_of};
+use crate::kinds::kind_of;
+use crate::object_ref::ObjectRef;
 use crate::options::{FieldValidation, WriteOptions, WrittenPart};
 use crate::plugin::BuiltInMutation;
-use crate::scale::scale_of;
 use crate::steps::{self, Subject};
+use crate::storage::Storage;
 
 /// The validations that run on threads of their own. More would take the cores from the store.
 static SLOW_VALIDATIONS: Semaphore = Semaphore::const_new(2);
 
 /// The chain of one request.
 pub(crate) struct Chain<'c> {
-    objects: &'c Objects,
+    storage: &'c Storage,
+    caller: &'c Caller,
     pub(crate) kind: Arc<dyn Kind>,
     pub(crate) sub: WrittenPart,
     pub(crate) options: &'c WriteOptions,
     plugins: Option<Interception<'c>>,
 }
 
-impl Objects {
+impl<'c> Chain<'c> {
     /// The chain of a write to this part of an object. The name in `target` is not used.
-    pub(crate) fn chain<'c>(
-        &'c self,
+    pub(crate) fn new(
+        storage: &'c Storage,
+        caller: &'c Caller,
         target: ObjectRef<'c>,
         operation: Operation,
         sub: WrittenPart,
         options: &'c WriteOptions,
-    ) -> Result<Chain<'c>, Status> {
-        let kind = self.kind(target.resource)?;
+    ) -> Result<Self, Status> {
+        let kind = kind_of(storage, target.resource)?;
         let plugins =
-            self.interception(target, sub.name(), operation, || options.to_value(operation));
-        Ok(Chain { objects: self, kind, sub, options, plugins })
+            caller.interception(target, sub.name(), operation, || options.to_value(operation));
+        Ok(Self { storage, caller, kind, sub, options, plugins })
     }
-}
 
-impl Chain<'_> {
     pub(crate) fn resource(&self) -> &'static Resource {
         self.kind.resource()
     }
@@ -184,12 +185,12 @@ impl Chain<'_> {
         old: Option<&'s Value>,
         namespace: Option<&'s Object>,
     ) -> Subject<'s> {
-        let (objects, resource, sub) = (self.objects, self.resource(), self.sub);
-        Subject { objects, resource, sub, name, old, namespace }
+        let (resource, sub) = (self.resource(), self.sub);
+        Subject { storage: self.storage, caller: self.caller, resource, sub, name, old, namespace }
     }
 
     fn warn(&self, warnings: Vec<String>) {
-        if let Some(client) = self.objects.client() {
+        if let Some(client) = self.caller.client() {
             warnings.into_iter().for_each(|warning| client.warn(warning));
         }
     }

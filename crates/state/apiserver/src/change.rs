@@ -6,36 +6,23 @@ use std::collections::BTreeSet;
 use futures::future::BoxFuture;
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::object::Object;
-use pontoon_model::resource::{Admission, NAMESPACES, Resource};
+use pontoon_model::resource::{Admission, NAMESPACES};
 use pontoon_model::status::Status;
-use pontoon_store::{Allowance, Compare, DeleteRange, Op, Put, Read, Txn};
+use pontoon_store::{Allowance, Compare, DeleteRange, Put, Read, Txn};
 use serde_json::Value;
-use tokio::sync::MutexGuard;
 
+use crate::additions::TxnAdditions;
 use crate::allocation::{Allocation, AllocationChanges, lookups, taken};
+use crate::allocator::Allocator;
 use crate::error::object_error;
-use crate::networks;
-use crate::objects::Objects;
-use crate::record::{StoredValue, check_size};
-use crate::service;
+use crate::object_ref::ObjectRef;
+use crate::quota::Quotas;
+use crate::record::check_size;
+use crate::storage::Storage;
+use crate::{networks, service};
 
 /// Attempts before a conflict is returned.
 pub(crate) const ATTEMPTS: usize = 32;
-
-/// Identifies an object.
-#[derive(Clone, Copy, Debug)]
-pub struct ObjectRef<'t> {
-    pub resource: &'static Resource,
-    pub namespace: Option<&'t str>,
-    pub name: &'t str,
-}
-
-impl<'t> ObjectRef<'t> {
-    pub(crate) fn of(object: &'t Object) -> Self {
-        let meta = &object.meta;
-        Self { resource: object.resource, namespace: meta.namespace.as_deref(), name: &meta.name }
-    }
-}
 
 /// The write that a request results in.
 pub(crate) enum ObjectWrite {
@@ -47,33 +34,6 @@ pub(crate) enum ObjectWrite {
     Delete,
     /// Removes the object because its last finalizer was removed. This is its last version.
     DeleteFinalized(Value),
-}
-
-/// What the transaction of a write contains in addition: conditions on other objects, such as the
-/// quotas of the namespace, and writes to them.
-#[derive(Debug, Default)]
-pub(crate) struct TxnAdditions<'t> {
-    pub(crate) conditions: Vec<Compare>,
-    pub(crate) writes: Vec<Op>,
-    /// Is held until the transaction is committed.
-    pub(crate) _guard: Option<MutexGuard<'t, ()>>,
-}
-
-impl TxnAdditions<'_> {
-    /// Writes the new version of another object, unless that was changed or deleted meanwhile.
-    pub(crate) fn replace(&mut self, object: &Object) {
-        let revision = object.meta.resource_version;
-        self.conditions.push(Compare::unchanged(object.key(), revision));
-        self.writes.push(Op::Put(Put::new(object.key(), object.stored())));
-    }
-
-    /// Adds them to a transaction. A dry run only checks the conditions.
-    pub(crate) fn add_to(&self, txn: &mut Txn, dry_run: bool) {
-        txn.compare.extend(self.conditions.iter().cloned());
-        if !dry_run {
-            txn.success.extend(self.writes.iter().cloned());
-        }
-    }
 }
 
 /// A write as a transaction, which fails if the object has changed.
@@ -122,7 +82,16 @@ pub(crate) enum WriteOutcome {
     Allocated(Allocation, Object),
 }
 
-impl Objects {
+/// Commits the writes that admission has let pass, each in one transaction with its allocations and
+/// its share of the quotas.
+#[derive(Clone, Copy)]
+pub(crate) struct Writer<'s> {
+    pub(crate) storage: &'s Storage,
+    pub(crate) allocator: Allocator<'s>,
+    pub(crate) quotas: Quotas<'s>,
+}
+
+impl<'s> Writer<'s> {
     /// Reads the object, lets `decide` choose the write, and commits it if the object is still
     /// unchanged, else starts again. The first version may be stale, so errors, and writes that
     /// change nothing, are only returned after a linearizable read.
@@ -143,7 +112,11 @@ impl Objects {
             for _ in 0..ATTEMPTS {
                 let current = match cached.take() {
                     Some(cached) => Ok(cached),
-                    None => self.load(target.resource, target.namespace, target.name, read).await,
+                    None => {
+                        self.storage
+                            .load(target.resource, target.namespace, target.name, read)
+                            .await
+                    }
                 };
                 if unchanged.is_some() && unchanged.take().as_ref() == current.as_ref().ok() {
                     return current;
@@ -169,7 +142,7 @@ impl Objects {
                     WriteOutcome::Conflict | WriteOutcome::Allocated(Allocation::Member(..), _) => {
                     }
                     WriteOutcome::Allocated(allocation, new) => {
-                        if !self.release_for(&new.key(), allocation).await? {
+                        if !self.allocator.release_for(&new.key(), allocation).await? {
                             let value = new.value().map_err(|e| object_error(&e))?;
                             return Err(service::already_allocated(
                                 target.name,
@@ -211,7 +184,11 @@ impl Objects {
     fn allowance_for(&self, old: &Object, new: &Object) -> Allowance {
         let begins_deletion = new.meta.is_terminating() && !old.meta.is_terminating();
         let has_settings = old.resource == NAMESPACES && old.meta.name == NAMESPACE_SYSTEM;
-        if begins_deletion || has_settings { Allowance::Unlimited } else { self.allowance() }
+        if begins_deletion || has_settings {
+            Allowance::Unlimited
+        } else {
+            self.storage.allowance()
+        }
     }
 
     /// The transaction for a write. `read` says how the object was read; its quotas are read in the
@@ -221,7 +198,7 @@ impl Objects {
         current: &Object,
         write: ObjectWrite,
         read: Read,
-    ) -> Result<PreparedWrite<'_>, Status> {
+    ) -> Result<PreparedWrite<'s>, Status> {
         let (target, revision) = (ObjectRef::of(current), current.meta.resource_version);
         match write {
             ObjectWrite::Unchanged => Ok(PreparedWrite::new(current.clone(), None)),
@@ -233,7 +210,7 @@ impl Objects {
                     self.put(current, object.map_err(|e| object_error(&e))?).await?;
                 let Some(mut txn) = txn else { return Ok(PreparedWrite::new(object, None)) };
                 // After `put`, which may call a webhook: the quotas take a lock.
-                let quotas = self.charge(target, Some(current), Some(&value), read).await?;
+                let quotas = self.quotas.charge(target, Some(current), Some(&value), read).await?;
                 txn.compare.extend(allocations.compares());
                 txn.success.extend(allocations.writes(&current.key()));
                 let new_allocations = allocations.added;
@@ -258,17 +235,17 @@ impl Objects {
         current: &Object,
         last: Object,
         read: Read,
-    ) -> Result<PreparedWrite<'_>, Status> {
+    ) -> Result<PreparedWrite<'s>, Status> {
         let key = current.key();
         let unchanged = Compare::unchanged(key.clone(), current.meta.resource_version);
         let mut txn = Txn::new().when(unchanged).then(DeleteRange::key(key.clone()));
-        let released = self.all_allocations(current).map_err(|e| object_error(&e))?;
+        let released = self.allocator.all_allocations(current).map_err(|e| object_error(&e))?;
         if current.resource.admits(Admission::NetworkAllocation) {
             txn.compare.push(networks::no_members(&current.meta.uid));
         }
         let release = AllocationChanges { released, ..AllocationChanges::default() };
         txn.success.extend(release.writes(&key));
-        let quotas = self.charge(ObjectRef::of(current), Some(current), None, read).await?;
+        let quotas = self.quotas.charge(ObjectRef::of(current), Some(current), None, read).await?;
         Ok(PreparedWrite { quotas, ..PreparedWrite::new(last, Some(txn)) })
     }
 
@@ -279,7 +256,7 @@ impl Objects {
         if object == *current {
             return Ok((object, None));
         }
-        let (object, stored) = self.encode_written(object).await?;
+        let (object, stored) = self.storage.encode_written(object).await?;
         if object == *current {
             return Ok((object, None));
         }
@@ -288,24 +265,6 @@ impl Objects {
         let mut txn = Txn::new().when(unchanged).then(put);
         txn.compare.extend(stored.condition);
         Ok((object, Some(txn)))
-    }
-
-    /// Encodes an object for the store, and returns it as a read will. That differs for a custom
-    /// object whose storage version lacks some of its fields, or has other defaults.
-    pub(crate) async fn encode_written(
-        &self,
-        object: Object,
-    ) -> Result<(Object, StoredValue), Status> {
-        let (stored, resource) = (self.encode(&object).await?, object.resource);
-        let Some(unversioned) = resource.stored_as.filter(|_| stored.value != object.stored())
-        else {
-            return Ok((object, stored));
-        };
-        let revision = object.meta.resource_version;
-        let converted = Object::from_stored(unversioned, stored.value.clone(), revision);
-        let mut served =
-            self.serve(resource, vec![converted.map_err(|e| object_error(&e))?]).await?;
-        Ok((served.pop().unwrap_or(object), stored))
     }
 
     /// Commits the transaction. If it fails, the same round trip tells whether one of the new
@@ -318,7 +277,7 @@ impl Objects {
         allowance: Allowance,
     ) -> Result<WriteOutcome, Status> {
         txn.failure = lookups(new_allocations).collect();
-        let response = self.commit_with(allowance, txn).await?;
+        let response = self.storage.commit_with(allowance, txn).await?;
         if response.succeeded {
             return Ok(WriteOutcome::Done(object.at(response.revision)));
         }

@@ -2,48 +2,64 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use pontoon_crd::Definition;
-use pontoon_model::object::Object;
-use pontoon_model::resource::{CUSTOM_RESOURCE_DEFINITIONS, Resource, ResourceRegistry};
+use pontoon_model::resource::{Resource, ResourceRegistry};
 use pontoon_model::status::Status;
-use pontoon_store::Read;
+use pontoon_store::{Read, Store};
 use serde_json::Value;
 use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::clock;
-use crate::conversion::ConversionWebhooks;
-use crate::error::object_error;
-use crate::objects::Objects;
-use crate::options::{WriteOptions, WrittenPart};
-use crate::record::check_creation;
+use crate::conversion::{ConversionWebhooks, Converter};
+use crate::definitions::{Definitions, check_creation};
 
-impl Objects {
+/// The kinds that are served: the built-in ones, and those of established definitions.
+pub struct Kinds {
+    converter: Converter,
+    /// Stops the task that follows the definitions.
+    _stop: DropGuard,
+}
+
+impl Kinds {
+    /// Follows the definitions in the store. Requires a tokio runtime.
+    pub(crate) fn start(store: Store) -> Self {
+        let (definitions, stop) = (Definitions::new(store), CancellationToken::new());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&definitions).follow()));
+        let converter = Converter { definitions, webhooks: Arc::default() };
+        Self { converter, _stop: stop.drop_guard() }
+    }
+
+    pub(crate) fn converter(&self) -> &Converter {
+        &self.converter
+    }
+
     /// The served resources as they were last read. Just after the start, that is the built-in
     /// ones.
     pub fn registry(&self) -> ResourceRegistry {
-        self.converter().definitions.registry.borrow().clone()
+        self.converter.definitions.registry.borrow().clone()
     }
 
-    /// [`Objects::registry`], and its changes.
+    /// [`Kinds::registry`], and its changes.
     pub fn watch_registry(&self) -> watch::Receiver<ResourceRegistry> {
-        self.converter().definitions.registry.subscribe()
+        self.converter.definitions.registry.subscribe()
     }
 
     /// The served resources by this manager's copy of the store. Needs no quorum.
-    pub async fn loaded_registry(&self) -> Result<ResourceRegistry, Status> {
-        self.converter().definitions.refresh(Read::Local).await
+    pub fn loaded_registry(&self) -> BoxFuture<'_, Result<ResourceRegistry, Status>> {
+        Box::pin(self.converter.definitions.refresh(Read::Local))
     }
 
     /// The served resources after a linearizable read. Ask this before answering 404: the
     /// definition may just have been established through another manager.
-    pub async fn newest_registry(&self) -> Result<ResourceRegistry, Status> {
-        self.converter().definitions.refresh(Read::Linearizable).await
+    pub fn newest_registry(&self) -> BoxFuture<'_, Result<ResourceRegistry, Status>> {
+        Box::pin(self.converter.definitions.refresh(Read::Linearizable))
     }
 
     /// The definition of a version of a custom kind; `None` for other resources, and once it is
     /// deleted. It is kept while only metadata and conditions change, so don't read those from it.
     pub fn definition(&self, resource: &Resource) -> Option<Arc<Definition>> {
-        let kind = self.converter().definitions.known(resource.stored_as?).kind?;
+        let kind = self.converter.definitions.known(resource.stored_as?).kind?;
         Some(Arc::clone(&kind.definition))
     }
 
@@ -56,51 +72,39 @@ impl Objects {
         if !resource.is_custom {
             return Ok(());
         }
-        check_creation(resource, name, &self.converter().definitions.current(resource).await?)
+        check_creation(resource, name, &self.converter.definitions.current(resource).await?)
     }
 
     /// Sets what calls conversion webhooks, for all clones. Only the first call counts.
     pub fn set_conversion_webhooks(&self, webhooks: Arc<dyn ConversionWebhooks>) {
-        self.converter().webhooks.get_or_init(|| webhooks);
+        self.converter.webhooks.get_or_init(|| webhooks);
     }
 
     /// Converts objects from any version of a kind to this one.
-    pub async fn convert_values(
-        &self,
+    pub fn convert_values<'a>(
+        &'a self,
         to: &'static Resource,
         mut values: Vec<Value>,
-    ) -> Result<Vec<Value>, Status> {
-        if !values.iter().all(Value::is_object) {
-            return Err(Status::internal(format!("convert to {to}: a value is no JSON object")));
-        }
-        if !to.is_custom {
-            let registry = self.registry();
-            return Ok(values.into_iter().map(|value| built_in(&registry, to, value)).collect());
-        }
-        let kind = self.converter().kind(to).await?;
-        self.converter()
-            .convert(&kind.definition, to, to.version, values.iter_mut().collect())
-            .await?;
-        Ok(values)
-    }
-
-    /// Writes the status of a definition as the leader's controller does, and serves its kind if
-    /// its names are free. For servers without controllers, as in tests.
-    pub async fn establish(&self, name: &str) -> Result<(), Status> {
-        let resource = CUSTOM_RESOURCE_DEFINITIONS;
-        let parse = |object: &Object| {
-            Definition::parse(&object.stored()).map_err(|e| Status::internal(e.to_string()))
-        };
-        let all = self.load_all(resource, None, Read::Linearizable).await?.objects;
-        let all = all.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-        let object = self.load(resource, None, name, Read::Local).await?;
-        if let Some(status) = pontoon_crd::next_status(&parse(&object)?, &all, &clock::now()) {
-            let mut value = object.value().map_err(|e| object_error(&e))?;
-            value["status"] = status;
-            let options = WriteOptions::default();
-            self.update(resource, None, name, value, WrittenPart::Status, &options).await?;
-        }
-        self.newest_registry().await.map(drop)
+    ) -> BoxFuture<'a, Result<Vec<Value>, Status>> {
+        Box::pin(async move {
+            if !values.iter().all(Value::is_object) {
+                return Err(Status::internal(format!(
+                    "convert to {to}: a value is no JSON object"
+                )));
+            }
+            if !to.is_custom {
+                let registry = self.registry();
+                return Ok(values
+                    .into_iter()
+                    .map(|value| built_in(&registry, to, value))
+                    .collect());
+            }
+            let kind = self.converter.kind(to).await?;
+            self.converter
+                .convert(&kind.definition, to, to.version, values.iter_mut().collect())
+                .await?;
+            Ok(values)
+        })
     }
 }
 

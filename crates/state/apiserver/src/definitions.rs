@@ -245,3 +245,19 @@ fn names_of(definition: &Definition) -> CustomNames {
         versions: versions.collect(),
     }
 }
+
+/// Refuses a new custom object if its definition is gone, or is being deleted.
+pub(crate) fn check_creation(
+    resource: &Resource,
+    name: &str,
+    definition: &StoredDefinition,
+) -> Result<(), Status> {
+    if definition.kind.is_none() {
+        return Err(Status::no_such_path());
+    }
+    if definition.is_terminating {
+        let why = "create not allowed while custom resource definition is terminating";
+        return Err(Status::forbidden(resource, name, why));
+    }
+    Ok(())
+}

@@ -11,13 +11,16 @@ use pontoon_model::status::Status;
 use pontoon_store::{Compare, Read};
 use serde_json::{Value, json};
 
+use crate::additions::TxnAdditions;
 use crate::allocation::AllocationChanges;
-use crate::change::{Decision, FirstVersion, ObjectRef, ObjectWrite, TxnAdditions, WriteOutcome};
+use crate::change::{Decision, FirstVersion, ObjectWrite, WriteOutcome};
 use crate::clock;
 use crate::error::object_error;
-use crate::interception::as_requested;
+use crate::interception::{as_requested, in_intercepted_version};
 use crate::list::List;
 use crate::merge::increment_generation;
+use crate::networks::finalizer_of_network;
+use crate::object_ref::ObjectRef;
 use crate::objects::Objects;
 use crate::options::{DeleteOptions, ListOptions, Propagation};
 
@@ -27,38 +30,46 @@ const CONCURRENCY: usize = 32;
 impl Objects {
     /// Deletes an object. Running pods, objects with finalizers and namespaces only get a
     /// `deletionTimestamp`, and are removed later. Returns the new or last state.
-    pub async fn delete(
-        &self,
+    pub fn delete<'a>(
+        &'a self,
         resource: &'static Resource,
-        namespace: Option<&str>,
-        name: &str,
-        options: &DeleteOptions,
-    ) -> Result<Object, Status> {
-        if resource.protected_names.contains(&name) {
-            let why = format!("this {} may not be deleted", resource.singular);
-            return Err(Status::forbidden(resource, name, &why));
-        }
-        let target = ObjectRef { resource, namespace, name };
-        let target = self.in_intercepted_version(target, Operation::Delete).await?;
-        let plugins = self.intercept_deletion(target, options);
-        let (plugins, is_network) =
-            (plugins.as_ref(), resource.admits(Admission::NetworkAllocation));
-        let decide = move |current: Object| -> Decision<'_> {
-            Box::pin(async move {
-                let finalizer = match is_network {
-                    true => Box::pin(self.finalizer_of_network(&current)).await?,
-                    false => None,
-                };
-                let write = deletion_with(&current, options, finalizer)?;
-                if let Some(plugins) = plugins {
-                    Box::pin(plugins.admit_deletion(&current)).await?;
-                }
-                Ok(write)
-            })
-        };
-        let read = if is_network || plugins.is_some() { Read::Linearizable } else { Read::Local };
-        let first = FirstVersion::Read(read);
-        as_requested(resource, self.change(target, first, options.dry_run, Box::new(decide)).await?)
+        namespace: Option<&'a str>,
+        name: &'a str,
+        options: &'a DeleteOptions,
+    ) -> BoxFuture<'a, Result<Object, Status>> {
+        Box::pin(async move {
+            if resource.protected_names.contains(&name) {
+                let why = format!("this {} may not be deleted", resource.singular);
+                return Err(Status::forbidden(resource, name, &why));
+            }
+            let target = ObjectRef { resource, namespace, name };
+            let target =
+                in_intercepted_version(&self.storage, &self.caller, target, Operation::Delete)
+                    .await?;
+            let plugins = self.caller.intercept_deletion(target, options);
+            let (plugins, is_network) =
+                (plugins.as_ref(), resource.admits(Admission::NetworkAllocation));
+            let decide = move |current: Object| -> Decision<'_> {
+                Box::pin(async move {
+                    let finalizer = match is_network {
+                        true => Box::pin(finalizer_of_network(&self.storage, &current)).await?,
+                        false => None,
+                    };
+                    let write = deletion_with(&current, options, finalizer)?;
+                    if let Some(plugins) = plugins {
+                        Box::pin(plugins.admit_deletion(&current)).await?;
+                    }
+                    Ok(write)
+                })
+            };
+            let read =
+                if is_network || plugins.is_some() { Read::Linearizable } else { Read::Local };
+            let first = FirstVersion::Read(read);
+            as_requested(
+                resource,
+                self.writer().change(target, first, options.dry_run, Box::new(decide)).await?,
+            )
+        })
     }
 
     /// Deletes an object if another one still has this resourceVersion, in one transaction. This is
@@ -75,12 +86,13 @@ impl Objects {
     ) -> BoxFuture<'a, Result<Object, Status>> {
         Box::pin(async move {
             let read = Read::Linearizable;
-            let current = self.load(target.resource, target.namespace, target.name, read).await?;
+            let current =
+                self.storage.load(target.resource, target.namespace, target.name, read).await?;
             let write = deletion(&current, options)?;
             let other_key = other.resource.key(other.namespace, other.name);
             let conditions = vec![Compare::unchanged(other_key, resource_version)];
             let additions = TxnAdditions { conditions, ..TxnAdditions::default() };
-            match self.write(&current, write, additions, read, options.dry_run).await? {
+            match self.writer().write(&current, write, additions, read, options.dry_run).await? {
                 WriteOutcome::Done(deleted) => Ok(deleted),
                 WriteOutcome::Conflict | WriteOutcome::Allocated(..) => {
                     Err(Status::stale(other.resource, other.name))
@@ -90,26 +102,29 @@ impl Objects {
     }
 
     /// Deletes the selected objects and returns them. Plugins are asked about each.
-    pub async fn delete_collection(
-        &self,
+    pub fn delete_collection<'a>(
+        &'a self,
         resource: &'static Resource,
-        namespace: Option<&str>,
-        selection: &ListOptions,
-        options: &DeleteOptions,
-    ) -> Result<List, Status> {
-        let list = self.list(resource, namespace, selection).await?;
-        let deletions = futures::stream::iter(list.items.clone()).map(|object| async move {
-            let (namespace, name) = (object.meta.namespace.as_deref(), object.meta.name.as_str());
-            match self.delete(resource, namespace, name, options).await {
-                Err(status) if !status.is_not_found() => Err(status),
-                _ => Ok(()),
+        namespace: Option<&'a str>,
+        selection: &'a ListOptions,
+        options: &'a DeleteOptions,
+    ) -> BoxFuture<'a, Result<List, Status>> {
+        Box::pin(async move {
+            let list = self.list(resource, namespace, selection).await?;
+            let deletions = futures::stream::iter(list.items.clone()).map(|object| async move {
+                let (namespace, name) =
+                    (object.meta.namespace.as_deref(), object.meta.name.as_str());
+                match self.delete(resource, namespace, name, options).await {
+                    Err(status) if !status.is_not_found() => Err(status),
+                    _ => Ok(()),
+                }
+            });
+            let mut deletions = deletions.buffer_unordered(CONCURRENCY);
+            while let Some(done) = deletions.next().await {
+                done?;
             }
-        });
-        let mut deletions = deletions.buffer_unordered(CONCURRENCY);
-        while let Some(done) = deletions.next().await {
-            done?;
-        }
-        Ok(list)
+            Ok(list)
+        })
     }
 }
 

@@ -26,6 +26,21 @@ const KEY_LEN: usize = 32;
 const SALT_LEN: usize = 32;
 const TAG_LEN: usize = 16;
 
+/// The key of [`SecretsEncryption`] in the store. Clients of etcd's API have no access to it.
+pub const SECRETS_ENCRYPTION: &str = "/pontoon/secrets-key";
+
+/// Which key encrypts Secrets. It has IDs only; the keys are in the managers' files.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretsEncryption {
+    /// The key that encrypts Secrets; `None` stores them as plain text.
+    #[serde(default)]
+    pub current: Option<String>,
+    /// The keys that an administrator has removed, the oldest first. Managers delete them from
+    /// their files.
+    #[serde(default)]
+    pub removed: Vec<String>,
+}
+
 /// Why a Secret cannot be encrypted or decrypted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncryptionError {

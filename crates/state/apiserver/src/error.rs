@@ -97,3 +97,10 @@ pub(crate) fn invalid_value(field: &str, value: &str, why: &str) -> FieldError {
     let detail = format!("Invalid value: {value}: {why}");
     FieldError { field: field.to_owned(), reason: FieldErrorType::Invalid, detail }
 }
+
+/// The error for a write whose kind got another definition meanwhile.
+pub(crate) fn redefined() -> Status {
+    Status::service_unavailable(
+        "the custom resource definition changed during the write; try again",
+    )
+}

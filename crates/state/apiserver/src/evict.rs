@@ -15,12 +15,14 @@ use pontoon_model::status::Status;
 use pontoon_store::Read;
 use serde_json::json;
 
+use crate::additions::TxnAdditions;
 use crate::bind::set_condition;
-use crate::change::{ObjectRef, ObjectWrite, TxnAdditions, WriteOutcome};
+use crate::change::{ObjectWrite, WriteOutcome};
 use crate::clock;
 use crate::delete::deletion;
 use crate::error::object_error;
 use crate::interception::Interception;
+use crate::object_ref::ObjectRef;
 use crate::objects::Objects;
 use crate::options::EvictOptions;
 
@@ -42,7 +44,7 @@ impl Objects {
         Box::pin(async move {
             let target = ObjectRef { resource: PODS, namespace: Some(namespace), name };
             let (options, plugins) = match options.overrides_budget {
-                true => (options.clone(), self.intercept_deletion(target, &options.delete)),
+                true => (options.clone(), self.caller.intercept_deletion(target, &options.delete)),
                 false => (self.admit_eviction(target, options.clone()).await?, None),
             };
             let attempt = |read| self.try_evict(target, &options, plugins.as_ref(), read);
@@ -71,7 +73,7 @@ impl Objects {
         mut options: EvictOptions,
     ) -> Result<EvictOptions, Status> {
         let (subresource, operation) = ("eviction", Operation::Create);
-        if self.intercepts(PODS, subresource, operation) {
+        if self.caller.intercepts(PODS, subresource, operation) {
             let eviction = json!({"deleteOptions": options.delete.to_value()});
             let dry_run = options.delete.dry_run;
             let eviction = self.admit_subresource(pod, subresource, operation, eviction, dry_run);
@@ -89,7 +91,7 @@ impl Objects {
         read: Read,
     ) -> Result<Option<Object>, Status> {
         let (namespace, name) = (pod.namespace.unwrap_or_default(), pod.name);
-        let current = self.load(PODS, Some(namespace), name, read).await?;
+        let current = self.storage.load(PODS, Some(namespace), name, read).await?;
         let write = match deletion(&current, &options.delete)? {
             // A pod that has ended was not disrupted: its Job would ignore the failure.
             ObjectWrite::Put(mut value, managed_fields, allocations)
@@ -112,7 +114,7 @@ impl Objects {
         }
         let additions = self.take_disruption(&current, namespace, options, read).await?;
         let dry_run = options.delete.dry_run;
-        match self.write(&current, write, additions, read, dry_run).await? {
+        match self.writer().write(&current, write, additions, read, dry_run).await? {
             WriteOutcome::Done(evicted) => Ok(Some(evicted)),
             WriteOutcome::Conflict | WriteOutcome::Allocated(..) => Ok(None),
         }
@@ -126,7 +128,7 @@ impl Objects {
         options: &EvictOptions,
         read: Read,
     ) -> Result<TxnAdditions<'static>, Status> {
-        let budgets = self.load_all(POD_DISRUPTION_BUDGETS, Some(namespace), read).await?;
+        let budgets = self.storage.load_all(POD_DISRUPTION_BUDGETS, Some(namespace), read).await?;
         let typed = budgets.objects.iter().map(Object::typed::<PodDisruptionBudget>);
         let typed = typed.collect::<Result<Vec<_>, _>>().map_err(|e| object_error(&e))?;
         let pod: Pod = pod.typed().map_err(|e| object_error(&e))?;

@@ -17,7 +17,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::objects::Objects;
 use crate::options::{ListOptions, WatchOptions};
-use crate::watch::{CHANGES_PER_RECEIVE, WatchEvent};
+use crate::storage::Storage;
+use crate::watch::{CHANGES_PER_RECEIVE, ObjectWatch, WatchEvent};
 use crate::watch_cache::WatchCache;
 
 /// A change of an object.
@@ -95,7 +96,7 @@ impl Informer {
 
 /// The reflectors of all served resources, each in its own task.
 struct Reflectors {
-    objects: Objects,
+    storage: Storage,
     updates: mpsc::Sender<InformerUpdate>,
     stop: CancellationToken,
     running: Vec<RunningReflector>,
@@ -113,16 +114,16 @@ impl Reflectors {
         updates: mpsc::Sender<InformerUpdate>,
         stop: CancellationToken,
     ) -> Self {
-        Self { objects: objects.clone(), updates, stop, running: Vec::new() }
+        Self { storage: objects.storage.clone(), updates, stop, running: Vec::new() }
     }
 
     /// Runs the reflectors of the served resources until the informer is dropped.
     async fn follow_registry(mut self) -> Result<(), ReceiverDropped> {
         let mut backoff = BACKOFF.start();
-        while self.objects.loaded_registry().await.is_err() {
+        while self.storage.kinds().loaded_registry().await.is_err() {
             tokio::time::sleep(backoff.next_delay()).await;
         }
-        let mut registry = self.objects.watch_registry();
+        let mut registry = self.storage.kinds().watch_registry();
         let served = registry.borrow_and_update().clone();
         self.send_registry(&served).await?;
         self.start_all(&served.cached().collect::<Vec<_>>());
@@ -148,9 +149,9 @@ impl Reflectors {
     }
 
     fn start(&mut self, resource: &'static Resource, unlisted_count: Option<Arc<AtomicUsize>>) {
-        let (objects, updates) = (self.objects.clone(), self.updates.clone());
+        let (storage, updates) = (self.storage.clone(), self.updates.clone());
         let reflector =
-            Reflector { objects, resource, updates, known: HashMap::new(), unlisted_count };
+            Reflector { storage, resource, updates, known: HashMap::new(), unlisted_count };
         let removed = CancellationToken::new();
         let run = reflector.run(removed.clone());
         let task = tokio::spawn(self.stop.clone().run_until_cancelled_owned(run).boxed());
@@ -189,7 +190,7 @@ type ObjectName = (Option<String>, String);
 
 /// Lists and watches one resource.
 struct Reflector {
-    objects: Objects,
+    storage: Storage,
     resource: &'static Resource,
     updates: mpsc::Sender<InformerUpdate>,
     /// The revisions of all objects that were reported as existing.
@@ -211,7 +212,7 @@ impl Reflector {
     async fn list_and_watch(&mut self) {
         let mut backoff = BACKOFF.start();
         // Start the cache before the list, so that it has all later changes.
-        let cache = self.objects.cache(self.resource);
+        let cache = self.storage.cache(self.resource);
         loop {
             let listed = match self.list(&cache).await {
                 Ok(listed) => listed,
@@ -235,7 +236,7 @@ impl Reflector {
     /// Lists the objects and reports the differences to what is known. Returns the revision of the
     /// list, or why the store could not be read.
     async fn list(&mut self, cache: &WatchCache) -> Result<Result<u64, Status>, ReceiverDropped> {
-        let list = self.objects.list_intact(self.resource, None, &ListOptions::default()).await;
+        let list = self.storage.list_intact(self.resource, None, &ListOptions::default()).await;
         let (list, damaged) = match list {
             Ok(listed) => listed,
             Err(status) => return Ok(Err(status)),
@@ -291,7 +292,8 @@ impl Reflector {
     /// Reports changes until the watch ends.
     async fn watch(&mut self, revision: u64) -> Result<(), ReceiverDropped> {
         let options = WatchOptions { resource_version: Some(revision), ..WatchOptions::default() };
-        let mut watch = match self.objects.watch(self.resource, None, options).await {
+        let mut watch = match ObjectWatch::start(&self.storage, self.resource, None, options).await
+        {
             Ok(watch) => watch,
             Err(status) => {
                 tracing::debug!(resource = %self.resource, %status, "cannot watch objects, will list them again");

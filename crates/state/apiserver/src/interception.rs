@@ -8,20 +8,21 @@ use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 use pontoon_model::validate;
 use pontoon_store::Read;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::body::{check_depth, metadata_mut};
-use crate::change::ObjectRef;
+use crate::body::check_depth;
+use crate::caller::Caller;
 use crate::client::ClientRequest;
 use crate::error::{mutation_error, object_error, type_error};
 use crate::held::may_hold;
-use crate::objects::Objects;
-use crate::options::{DeleteOptions, WriteOptions};
+use crate::object_ref::ObjectRef;
+use crate::options::DeleteOptions;
 use crate::plugin::{AdmissionPlugin, AdmissionRequest, BuiltInMutation};
+use crate::storage::Storage;
 
 /// A request, and the plugins that intercept it: at least one.
 pub(crate) struct Interception<'i> {
-    objects: &'i Objects,
+    caller: &'i Caller,
     plugins: Vec<&'i dyn AdmissionPlugin>,
     target: ObjectRef<'i>,
     subresource: &'i str,
@@ -31,7 +32,7 @@ pub(crate) struct Interception<'i> {
     unread: ClientRequest,
 }
 
-impl Objects {
+impl Caller {
     /// Whether a plugin may have something to say about such a request.
     pub(crate) fn intercepts(
         &self,
@@ -57,7 +58,7 @@ impl Objects {
         let plugins = plugins.filter(|one| one.intercepts(target.resource, subresource, operation));
         let plugins: Vec<_> = plugins.collect();
         (!plugins.is_empty()).then(|| Interception {
-            objects: self,
+            caller: self,
             plugins,
             target,
             subresource,
@@ -67,7 +68,7 @@ impl Objects {
         })
     }
 
-    /// [`Objects::interception`] of a deletion.
+    /// [`Caller::interception`] of a deletion.
     pub(crate) fn intercept_deletion<'i>(
         &'i self,
         target: ObjectRef<'i>,
@@ -75,72 +76,34 @@ impl Objects {
     ) -> Option<Interception<'i>> {
         self.interception(target, "", Operation::Delete, || options.to_value())
     }
+}
 
-    /// The target of a write in the version that plugins are to see. The garbage collector names
-    /// custom objects without a version: if a plugin intercepts it, it writes in the object's own.
-    pub(crate) async fn in_intercepted_version<'t>(
-        &self,
-        target: ObjectRef<'t>,
-        operation: Operation,
-    ) -> Result<ObjectRef<'t>, Status> {
-        let ObjectRef { resource, namespace, name } = target;
-        if !resource.is_unversioned() {
-            return Ok(target);
-        }
-        let (registry, group, plural) = (self.registry(), resource.group, resource.plural);
-        let preferred = registry.find(group, plural);
-        let Some(preferred) = preferred.filter(|one| self.intercepts(one, "", operation)) else {
-            return Ok(target);
-        };
-        let stored = self.load(resource, namespace, name, Read::Linearizable).await?;
-        let api_version = stored.api_version();
-        let version = api_version.rsplit('/').next().unwrap_or_default();
-        let resource = registry.find_version(group, version, plural).unwrap_or(preferred);
-        Ok(ObjectRef { resource, namespace, name })
+/// The target of a write in the version that plugins are to see. The garbage collector names
+/// custom objects without a version: if a plugin intercepts it, it writes in the object's own.
+pub(crate) async fn in_intercepted_version<'t>(
+    storage: &Storage,
+    caller: &Caller,
+    target: ObjectRef<'t>,
+    operation: Operation,
+) -> Result<ObjectRef<'t>, Status> {
+    let ObjectRef { resource, namespace, name } = target;
+    if !resource.is_unversioned() {
+        return Ok(target);
     }
-
-    /// Admits a request for a subresource whose object is not stored, such as a `TokenRequest` or
-    /// the options of an `exec`. Returns the object, which a plugin may have changed.
-    pub fn admit_subresource<'a>(
-        &'a self,
-        target: ObjectRef<'a>,
-        subresource: &'a str,
-        operation: Operation,
-        mut object: Value,
-        dry_run: bool,
-    ) -> BoxFuture<'a, Result<Value, Status>> {
-        Box::pin(async move {
-            let options = || match operation {
-                Operation::Connect => Value::Null,
-                _ => WriteOptions { dry_run, ..WriteOptions::default() }.to_value(operation),
-            };
-            let Some(plugins) = self.interception(target, subresource, operation, options) else {
-                return Ok(object);
-            };
-            let of_subresource = target.resource.subresource(subresource);
-            let of_subresource = of_subresource.ok_or_else(Status::no_such_path)?;
-            let built_in = NotStored { kind: of_subresource.kind };
-            built_in.check(&object)?;
-            object["kind"] = json!(of_subresource.kind);
-            object["apiVersion"] = match of_subresource.group {
-                "" => json!(of_subresource.version),
-                group => json!(format!("{group}/{}", of_subresource.version)),
-            };
-            if operation == Operation::Create {
-                let meta = metadata_mut(&mut object);
-                meta.insert("name".to_owned(), json!(target.name));
-                meta.extend(target.namespace.map(|name| ("namespace".to_owned(), json!(name))));
-            }
-            plugins.mutate(target.name, Some(&mut object), None, &built_in).await?;
-            built_in.set_defaults(&mut object)?;
-            plugins.validate(target.name, Some(&object), None).await?;
-            Ok(object)
-        })
-    }
+    let (registry, group, plural) = (storage.kinds().registry(), resource.group, resource.plural);
+    let preferred = registry.find(group, plural);
+    let Some(preferred) = preferred.filter(|one| caller.intercepts(one, "", operation)) else {
+        return Ok(target);
+    };
+    let stored = storage.load(resource, namespace, name, Read::Linearizable).await?;
+    let api_version = stored.api_version();
+    let version = api_version.rsplit('/').next().unwrap_or_default();
+    let resource = registry.find_version(group, version, plural).unwrap_or(preferred);
+    Ok(ObjectRef { resource, namespace, name })
 }
 
 /// The result of a write for a caller that has named `resource`; see
-/// [`Objects::in_intercepted_version`].
+/// [`in_intercepted_version`].
 pub(crate) fn as_requested(resource: &'static Resource, written: Object) -> Result<Object, Status> {
     if written.resource == resource {
         return Ok(written);
@@ -153,7 +116,7 @@ impl Interception<'_> {
     fn request<'r>(&'r self, name: &'r str, old: Option<&'r Value>) -> AdmissionRequest<'r> {
         let resource = self.target.resource;
         AdmissionRequest {
-            user: self.objects.user(),
+            user: self.caller.user(),
             operation: self.operation,
             resource,
             subresource: self.subresource,
@@ -162,7 +125,7 @@ impl Interception<'_> {
             dry_run: !self.options["dryRun"].is_null(),
             options: &self.options,
             old,
-            client: self.objects.client().unwrap_or(&self.unread),
+            client: self.caller.client().unwrap_or(&self.unread),
         }
     }
 
@@ -210,7 +173,7 @@ pub(crate) struct NotStored {
 }
 
 impl NotStored {
-    fn check(&self, object: &Value) -> Result<(), Status> {
+    pub(crate) fn check(&self, object: &Value) -> Result<(), Status> {
         if !object.is_object() {
             return Err(Status::bad_request("the object provided is not a JSON object"));
         }

@@ -6,10 +6,13 @@ use pontoon_model::managed_fields::MergeRules;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::{Status, StatusCause};
 use pontoon_model::validate::{FieldError, WrongType};
-use serde_json::Value;
+use serde_json::{Map, Value, json};
 
 use crate::error::type_error;
 use crate::options::{FieldValidation, Patch, WrittenPart};
+
+/// The metadata that a Scale has of its object.
+const METADATA: [&str; 5] = ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"];
 
 /// What is particular to a kind in a write. The steps are in the order of a write.
 pub(crate) trait Kind: Send + Sync {
@@ -117,4 +120,22 @@ pub(crate) fn both(mut first: Findings, second: Findings) -> Findings {
     first.causes.extend(second.causes);
     first.warnings.extend(second.warnings);
     first
+}
+
+/// The Scale of an object.
+pub(crate) fn scale_of(kind: &dyn Kind, object: &Value) -> Result<Value, Status> {
+    let Replicas { wanted, observed, selector } = kind.replicas(object)?;
+    let member = |field: &str| Some((field.to_owned(), object["metadata"].get(field)?.clone()));
+    let metadata: Map<String, Value> = METADATA.into_iter().filter_map(member).collect();
+    let mut scale = json!({
+        "apiVersion": "autoscaling/v1",
+        "kind": "Scale",
+        "metadata": metadata,
+        "spec": wanted.map_or_else(|| json!({}), |replicas| json!({"replicas": replicas})),
+        "status": {"replicas": observed},
+    });
+    if !selector.is_empty() {
+        scale["status"]["selector"] = Value::String(selector);
+    }
+    Ok(scale)
 }

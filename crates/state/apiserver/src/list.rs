@@ -1,4 +1,4 @@
-//! Gets and lists objects.
+//! Lists objects, page by page.
 
 use bytes::Bytes;
 use pontoon_model::object::Object;
@@ -7,8 +7,8 @@ use pontoon_model::status::{InnerReason, Status};
 use pontoon_store::{Range, RangeResponse, Read, ReadError, prefix_end};
 
 use crate::error::{EXPIRED, read_error, selector_error};
-use crate::objects::Objects;
 use crate::options::{ListOptions, VersionMatch};
+use crate::storage::Storage;
 use crate::token::ContinueToken;
 
 /// A list of objects at one revision, ordered by namespace and name.
@@ -28,29 +28,9 @@ pub type DamagedObject = (Bytes, Status);
 
 const TOKEN_EXPIRED: &str = "The provided continue parameter is too old to display a consistent list result. You can start a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were created, modified, or deleted between the time the first chunk was returned and now may show up in the list.";
 
-impl Objects {
-    /// Gets the newest state of an object (linearizable).
-    pub async fn get(
-        &self,
-        resource: &'static Resource,
-        namespace: Option<&str>,
-        name: &str,
-    ) -> Result<Object, Status> {
-        self.load(resource, namespace, name, Read::Linearizable).await
-    }
-
-    /// Gets an object from this member's copy of the state, which may be behind.
-    pub async fn get_local(
-        &self,
-        resource: &'static Resource,
-        namespace: Option<&str>,
-        name: &str,
-    ) -> Result<Object, Status> {
-        self.load(resource, namespace, name, Read::Local).await
-    }
-
+impl Storage {
     /// Lists a resource in one namespace or in all.
-    pub async fn list(
+    pub(crate) async fn list(
         &self,
         resource: &'static Resource,
         namespace: Option<&str>,
@@ -63,8 +43,8 @@ impl Objects {
         }
     }
 
-    /// [`Objects::list`], but separates the objects whose stored values are damaged.
-    pub async fn list_intact(
+    /// [`Storage::list`], but separates the objects whose stored values are damaged.
+    pub(crate) async fn list_intact(
         &self,
         resource: &'static Resource,
         namespace: Option<&str>,
@@ -116,19 +96,6 @@ impl Objects {
                 return Ok((list, damaged));
             }
         }
-    }
-
-    /// The stored resources that have objects in a namespace. It takes one linearizable read,
-    /// however many kinds there are.
-    pub async fn resources_in(&self, namespace: &str) -> Result<Vec<&'static Resource>, Status> {
-        let registry = self.newest_registry().await?;
-        let mut found: Vec<&'static Resource> = Vec::new();
-        for resource in Vec::from_iter(registry.stored().filter(|resource| resource.namespaced)) {
-            let all = Range { count_only: true, ..Range::prefix(resource.prefix(Some(namespace))) };
-            let all = self.store().range(all, Read::Local).await.map_err(|e| read_error(&e))?;
-            found.extend((all.count > 0).then_some(resource));
-        }
-        Ok(found)
     }
 
     async fn page(

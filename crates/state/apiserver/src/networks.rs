@@ -10,10 +10,13 @@ use pontoon_model::resource::Resource;
 use pontoon_model::status::{Status, StatusCause};
 use serde_json::Value;
 
-use crate::objects::Objects;
+use crate::storage::Storage;
 
-pub(crate) use deletion::no_members;
-pub(crate) use member::{attachments_of, keep_attachments, leave_ended, strip_attachments};
+pub(crate) use deletion::{finalizer_of_network, no_members};
+pub(crate) use member::{
+    attachments_of, join_networks, keep_attachments, leave_ended, strip_attachments,
+};
+pub(crate) use range::allocate_to_network;
 
 /// The first protocol version in which managers and nodes serve `Network`s, node ports outside of
 /// the usual range, and Docker's API.
@@ -29,22 +32,20 @@ pub(crate) fn is_of_docker(object: &Value) -> bool {
     [LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE].iter().any(|label| !labels[*label].is_null())
 }
 
-impl Objects {
-    /// Rejects objects that managers of the previous version could not handle. `what` is plural.
-    pub(crate) fn check_docker_protocol(
-        &self,
-        resource: &'static Resource,
-        name: &str,
-        what: &str,
-    ) -> Result<(), Status> {
-        if self.store().protocol() >= DOCKER_PROTOCOL {
-            return Ok(());
-        }
-        let why = format!(
-            "{what} are served once all managers have run a version that supports them for an hour"
-        );
-        Err(Status::forbidden(resource, name, &why))
+/// Rejects objects that managers of the previous version could not handle. `what` is plural.
+pub(crate) fn check_docker_protocol(
+    storage: &Storage,
+    resource: &'static Resource,
+    name: &str,
+    what: &str,
+) -> Result<(), Status> {
+    if storage.protocol() >= DOCKER_PROTOCOL {
+        return Ok(());
     }
+    let why = format!(
+        "{what} are served once all managers have run a version that supports them for an hour"
+    );
+    Err(Status::forbidden(resource, name, &why))
 }
 
 /// A 403 with a cause, by which programs can distinguish the errors.

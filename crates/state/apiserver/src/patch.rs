@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use futures::future::BoxFuture;
 use pontoon_admission::Operation;
 use pontoon_model::object::Object;
 use pontoon_model::patch;
@@ -11,14 +12,17 @@ use pontoon_model::status::Status;
 use crate::apply::applied_version;
 use crate::body::{check_depth, meta_text, metadata_mut};
 use crate::chain::Chain;
-use crate::change::{Decision, FirstVersion, ObjectRef};
+use crate::change::{Decision, FirstVersion};
 use crate::error::{object_error, patch_error};
-use crate::interception::as_requested;
+use crate::interception::{as_requested, in_intercepted_version};
+use crate::kind::scale_of;
+use crate::next_version::{NewVersion, next_version};
+use crate::object_ref::ObjectRef;
 use crate::objects::Objects;
 use crate::options::{Patch, WriteOptions, WrittenPart};
 use crate::ownership::{Ownership, StoredVersion};
-use crate::scale::{check_scale, scale_of};
-use crate::update::{NewVersion, check_subresource};
+use crate::scale::check_scale;
+use crate::update::check_subresource;
 
 impl Objects {
     /// Patches an object, its status or its scale, or applies a configuration to it. Retries after
@@ -27,24 +31,29 @@ impl Objects {
         clippy::too_many_arguments,
         reason = "the parameters of an API request; a struct would only rename them"
     )]
-    pub async fn patch(
-        &self,
+    pub fn patch<'a>(
+        &'a self,
         resource: &'static Resource,
-        namespace: Option<&str>,
-        name: &str,
-        patch: &Patch,
+        namespace: Option<&'a str>,
+        name: &'a str,
+        patch: &'a Patch,
         sub: WrittenPart,
-        options: &WriteOptions,
-    ) -> Result<Object, Status> {
-        if sub == WrittenPart::Scale || resource.is_custom {
-            check_subresource(resource, sub)?;
-        }
-        let target = ObjectRef { resource, namespace, name };
-        let target = self.in_intercepted_version(target, Operation::Update).await?;
-        let write = self.under_one_definition(target.resource, (), move |objects, ()| async move {
-            objects.patch_pinned(target, patch, sub, options).await
-        });
-        as_requested(resource, write.await?)
+        options: &'a WriteOptions,
+    ) -> BoxFuture<'a, Result<Object, Status>> {
+        Box::pin(async move {
+            if sub == WrittenPart::Scale || resource.is_custom {
+                check_subresource(resource, sub)?;
+            }
+            let target = ObjectRef { resource, namespace, name };
+            let target =
+                in_intercepted_version(&self.storage, &self.caller, target, Operation::Update)
+                    .await?;
+            let write =
+                self.under_one_definition(target.resource, (), move |objects, ()| async move {
+                    objects.patch_pinned(target, patch, sub, options).await
+                });
+            as_requested(resource, write.await?)
+        })
     }
 
     async fn patch_pinned(
@@ -59,11 +68,11 @@ impl Objects {
         let decide = move |current: Object| -> Decision<'_> {
             Box::pin(async move {
                 let new = patched_version(chain, &current, patch)?;
-                self.next_version(chain, &current, new).await
+                next_version(self.allocator(), chain, &current, new).await
             })
         };
         let first = FirstVersion::Read(chain.first_read());
-        self.change(target, first, options.dry_run, Box::new(decide)).await
+        self.writer().change(target, first, options.dry_run, Box::new(decide)).await
     }
 }
 

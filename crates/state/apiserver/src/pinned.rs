@@ -2,20 +2,18 @@
 //! with, so under a newer one it would drop the stored fields that only the newer one declares.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 
-use crate::definitions::DefinedKind;
+use crate::error::redefined;
 use crate::objects::Objects;
 
 /// How often a write begins, if the definition changes each time.
 const ATTEMPTS: usize = 8;
 
 impl Objects {
-    /// The same objects, but reading or encoding one of this resource fails once its definition
-    /// serves something else than now. An encoded object is written only under its definition.
+    /// The same objects, with their storage pinned to the present definition of a custom kind.
     pub(crate) async fn pinned(
         &self,
         resource: &'static Resource,
@@ -23,20 +21,9 @@ impl Objects {
         if resource.stored_as.is_none() {
             return Ok(Cow::Borrowed(self));
         }
-        let kind = self.converter().kind(resource).await?;
-        Ok(Cow::Owned(self.with_pin(resource, kind)))
-    }
-
-    /// Fails if the resource is pinned to another definition than this one.
-    pub(crate) fn check_pin(
-        &self,
-        resource: &Resource,
-        kind: &Arc<DefinedKind>,
-    ) -> Result<(), Status> {
-        match self.pin() {
-            Some((of, pinned)) if *of == resource && !Arc::ptr_eq(pinned, kind) => Err(redefined()),
-            _ => Ok(()),
-        }
+        let mut pinned = self.clone();
+        pinned.storage = self.storage.pinned(resource).await?;
+        Ok(Cow::Owned(pinned))
     }
 
     /// Runs a write with [`Objects::pinned`], and again from its start if the definition changes.
@@ -52,7 +39,7 @@ impl Objects {
         if resource.stored_as.is_none() {
             return write(Cow::Borrowed(self), body).await;
         }
-        let warnings = self.client().map(|client| (client, client.notes().warnings.len()));
+        let warnings = self.caller.client().map(|client| (client, client.notes().warnings.len()));
         for _ in 0..ATTEMPTS {
             let objects = Box::pin(self.pinned(resource)).await?;
             match write(objects, body.clone()).await {
@@ -66,10 +53,4 @@ impl Objects {
         }
         Err(redefined())
     }
-}
-
-fn redefined() -> Status {
-    Status::service_unavailable(
-        "the custom resource definition changed during the write; try again",
-    )
 }

@@ -14,8 +14,9 @@ use pontoon_store::Read;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::objects::Objects;
+use crate::caller::Caller;
 use crate::options::{ListOptions, WrittenPart};
+use crate::storage::Storage;
 
 /// How many pods are checked when a namespace gets a stricter level.
 const CHECKED_PODS_MAX: u64 = 3000;
@@ -25,9 +26,15 @@ pub(crate) fn applies_to(resource: &Resource) -> bool {
     resource.pod_spec.is_some() || resource == NAMESPACES
 }
 
-impl Objects {
+/// Pod Security for the writes of one caller.
+pub(crate) struct PodSecurity<'s> {
+    pub(crate) storage: &'s Storage,
+    pub(crate) caller: &'s Caller,
+}
+
+impl PodSecurity<'_> {
     /// Admits a valid new object in this namespace.
-    pub(crate) fn admit_new_by_level(
+    pub(crate) fn admit_new(
         &self,
         resource: &'static Resource,
         object: &Value,
@@ -35,9 +42,9 @@ impl Objects {
     ) -> Result<(), Status> {
         if is_mirror(resource, object) {
             // A node runs its containers whatever the level is, and no node runs a mirror.
-            let is_of_node = self.client().is_none() && !has_controller(object);
+            let is_of_node = self.caller.client().is_none() && !has_controller(object);
             if is_of_node { Ok(()) } else { Err(reserved_label(object)) }
-        } else if !self.has_pod_security() {
+        } else if !self.caller.has_pod_security {
             Ok(())
         } else if resource == NAMESPACES {
             check_labels(object, &policy_of(object), &Policy::default())
@@ -49,7 +56,7 @@ impl Objects {
     }
 
     /// Admits a valid update.
-    pub(crate) async fn admit_update_by_level(
+    pub(crate) async fn admit_update(
         &self,
         resource: &'static Resource,
         sub: WrittenPart,
@@ -59,10 +66,10 @@ impl Objects {
         match (is_mirror(resource, old), is_mirror(resource, new)) {
             (false, true) => return Err(reserved_label(new)),
             // A client's ephemeral container does run.
-            (true, true) if self.client().is_none() => return Ok(()),
+            (true, true) if self.caller.client().is_none() => return Ok(()),
             _ => {}
         }
-        if !self.has_pod_security() || sub == WrittenPart::Status {
+        if !self.caller.has_pod_security || sub == WrittenPart::Status {
             return Ok(());
         }
         if resource == NAMESPACES {
@@ -71,7 +78,9 @@ impl Objects {
         let is_checked = match resource == PODS {
             true => is_significant_update(new, old),
             false => {
-                resource.pod_spec.is_some() && sub == WrittenPart::None && self.client().is_some()
+                resource.pod_spec.is_some()
+                    && sub == WrittenPart::None
+                    && self.caller.client().is_some()
             }
         };
         if !is_checked {
@@ -79,7 +88,7 @@ impl Objects {
         }
         // The transaction of an update does not depend on the namespace.
         let namespace = new["metadata"]["namespace"].as_str().unwrap_or_default();
-        match self.load(NAMESPACES, None, namespace, Read::Linearizable).await {
+        match self.storage.load(NAMESPACES, None, namespace, Read::Linearizable).await {
             Ok(namespace) => {
                 self.check_pod(resource, new, Some(old), &Policy::of(&namespace.meta.labels))
             }
@@ -101,13 +110,14 @@ impl Objects {
         let Some(pod) = pod.filter(|_| !policy.allows_everything()) else { return Ok(()) };
         // Within the cluster, whatever no controller writes comes from a node or from Docker's API.
         let refuses_templates = self
+            .caller
             .client()
             .map_or_else(|| !has_controller(object), |client| client.refuses_templates);
         let is_enforced = resource == PODS
             || (refuses_templates
                 && old.and_then(|old| CheckedPod::in_object(resource, old)) != Some(pod));
         let refusal = is_enforced.then(|| policy.enforce.violated_by(&pod)).flatten();
-        if let Some(client) = self.client() {
+        if let Some(client) = self.caller.client() {
             let would_violate = |violations: String| format!("would violate {violations}");
             let enforced = is_enforced.then(|| (AUDIT_ENFORCED, policy.enforce.to_string()));
             let audited = policy.audit.violated_by(&pod).map(would_violate);
@@ -128,9 +138,9 @@ impl Objects {
         let (policy, old_policy) = (policy_of(new), policy_of(old));
         check_labels(new, &policy, &old_policy)?;
         let is_stricter = policy.enforce.may_be_stricter_than(old_policy.enforce);
-        let Some(client) = self.client().filter(|_| is_stricter) else { return Ok(()) };
+        let Some(client) = self.caller.client().filter(|_| is_stricter) else { return Ok(()) };
         let options = ListOptions { limit: CHECKED_PODS_MAX, ..ListOptions::default() };
-        let pods = self.list(PODS, Some(name_of(new)), &options).await?;
+        let pods = self.storage.list(PODS, Some(name_of(new)), &options).await?;
         let values = pods.items.iter().filter_map(|pod| pod.value_and_managed_fields().ok());
         let mut warnings = policy.enforce.warnings_about(name_of(new), values.map(|(pod, _)| pod));
         if pods.continue_token.is_some() {

@@ -11,12 +11,14 @@ use pontoon_model::status::Status;
 use pontoon_store::{Compare, Put, Range, Read, Txn};
 use serde_json::{Map, Value, json};
 
-use crate::change::{ObjectRef, TxnAdditions};
+use crate::additions::TxnAdditions;
 use crate::clock;
 use crate::error::{object_error, read_error};
-use crate::objects::Objects;
+use crate::object_ref::ObjectRef;
 use crate::options::{ListOptions, VersionMatch};
+use crate::quota_locks::QuotaLocks;
 use crate::record::check_size;
+use crate::storage::Storage;
 
 /// How often a quota is counted before the conflict is returned.
 const COUNT_ATTEMPTS: usize = 32;
@@ -27,12 +29,19 @@ struct UsageChange {
     new: Option<ObjectUsage>,
 }
 
-impl Objects {
+/// Charges writes to the ResourceQuotas of their namespace, and counts what is used.
+#[derive(Clone, Copy)]
+pub struct Quotas<'s> {
+    pub(crate) storage: &'s Storage,
+    pub(crate) locks: &'s QuotaLocks,
+}
+
+impl<'s> Quotas<'s> {
     /// Checks the quotas for a write that replaces the object `old` by `new`, and returns their new
     /// versions. `None` means that there is no such version. The first attempt of a write reads
     /// this member's copy of the quotas.
-    pub(crate) fn charge<'s: 'a, 'a>(
-        &'s self,
+    pub(crate) fn charge<'a>(
+        &'a self,
         target: ObjectRef<'a>,
         old: Option<&'a Object>,
         new: Option<&'a Value>,
@@ -46,7 +55,7 @@ impl Objects {
             let Some(namespace) = namespace.filter(|_| may_charge) else {
                 return Ok(TxnAdditions::default());
             };
-            let quotas = self.load_all(RESOURCE_QUOTAS, Some(namespace), read).await?;
+            let quotas = self.storage.load_all(RESOURCE_QUOTAS, Some(namespace), read).await?;
             if quotas.objects.is_empty() {
                 // An update is counted when the new quota is counted next.
                 let conditions = if is_update { Vec::new() } else { vec![quotas.unchanged] };
@@ -64,7 +73,7 @@ impl Objects {
             if is_update && !change.is_counted_by(&quotas.objects)? {
                 return Ok(TxnAdditions::default());
             }
-            let guard = self.quota_locks().lock(namespace).await;
+            let guard = self.locks.lock(namespace).await;
             let charged = match self.charge_quotas(target, namespace, &change, read).await {
                 // This member's copy may be stale.
                 Err(_) if read == Read::Local => {
@@ -84,7 +93,7 @@ impl Objects {
         change: &UsageChange,
         read: Read,
     ) -> Result<TxnAdditions<'static>, Status> {
-        let load = |read| self.load_all(RESOURCE_QUOTAS, Some(namespace), read);
+        let load = |read| self.storage.load_all(RESOURCE_QUOTAS, Some(namespace), read);
         let mut quotas = load(read).await?;
         if change.new.is_some() && self.count_new(&quotas.objects).await? {
             quotas = load(Read::Linearizable).await?;
@@ -106,7 +115,7 @@ impl Objects {
         for quota in quotas {
             if !rules(quota)?.is_counted() {
                 let namespace = quota.meta.namespace.as_deref().unwrap_or_default();
-                self.count(namespace, &quota.meta.name).await?;
+                self.count_locked(namespace, &quota.meta.name).await?;
                 has_counted = true;
             }
         }
@@ -117,30 +126,35 @@ impl Objects {
     ///
     /// # Errors
     /// When the store cannot be read or written, or other writes of the quota are always faster.
-    pub fn count_quota<'a>(
+    pub fn count<'a>(
         &'a self,
         namespace: &'a str,
         name: &'a str,
     ) -> BoxFuture<'a, Result<(), Status>> {
         Box::pin(async move {
-            let _guard = self.quota_locks().lock(namespace).await;
-            self.count(namespace, name).await
+            let _guard = self.locks.lock(namespace).await;
+            self.count_locked(namespace, name).await
         })
     }
 
-    /// [`Objects::count_quota`], after other writes in the namespace.
-    async fn count(&self, namespace: &str, name: &str) -> Result<(), Status> {
+    /// [`Quotas::count`] for a caller that holds the lock of the namespace.
+    async fn count_locked(&self, namespace: &str, name: &str) -> Result<(), Status> {
         let mut read = Read::Local;
         for _ in 0..COUNT_ATTEMPTS {
-            let revision = self.store().revision();
-            let quota = self.load(RESOURCE_QUOTAS, Some(namespace), name, read).await?;
+            let revision = self.storage.store().revision();
+            let quota = self.storage.load(RESOURCE_QUOTAS, Some(namespace), name, read).await?;
             read = Read::Linearizable;
             // The objects are read as they were when the quota was, or later.
             let revision = revision.max(quota.meta.resource_version);
             let rules = rules(&quota)?;
             let mut usages = Vec::new();
-            let limited: Vec<&'static Resource> =
-                self.registry().stored().filter(|resource| rules.limits(resource)).collect();
+            let limited: Vec<&'static Resource> = self
+                .storage
+                .kinds()
+                .registry()
+                .stored()
+                .filter(|resource| rules.limits(resource))
+                .collect();
             for resource in limited {
                 usages.extend(self.usages(resource, namespace, revision).await?);
             }
@@ -148,7 +162,7 @@ impl Objects {
             let counted = with_used(&quota, &used, Some(&clock::now()))?;
             let unchanged = Compare::unchanged(quota.key(), quota.meta.resource_version);
             let put = Put::new(quota.key(), counted.stored());
-            if self.commit(Txn::new().when(unchanged).then(put)).await?.succeeded {
+            if self.storage.commit(Txn::new().when(unchanged).then(put)).await?.succeeded {
                 return Ok(());
             }
         }
@@ -166,7 +180,7 @@ impl Objects {
             // All objects of this kind have the same usage, so they need not be read.
             let prefix = resource.prefix(Some(namespace));
             let range = Range { count_only: true, ..Range::prefix(prefix).at(revision) };
-            let response = self.store().range(range, Read::Local).await;
+            let response = self.storage.store().range(range, Read::Local).await;
             let count = response.map_err(|e| read_error(&e))?.count;
             let usage = ObjectUsage::of(resource, &Value::Null);
             return Ok(usage.map(|usage| (usage, count)).into_iter().collect());
@@ -176,7 +190,7 @@ impl Objects {
             resource_version_match: Some(VersionMatch::Exact),
             ..ListOptions::default()
         };
-        let items = self.list(resource, Some(namespace), &options).await?.items;
+        let items = self.storage.list(resource, Some(namespace), &options).await?.items;
         let mut usages = Vec::with_capacity(items.len());
         for object in &items {
             let object = object.value().map_err(|e| object_error(&e))?;

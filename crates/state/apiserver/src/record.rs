@@ -10,11 +10,10 @@ use pontoon_model::resource::{Resource, SECRETS};
 use pontoon_model::status::{InnerReason, Status};
 use pontoon_store::{Compare, CompareOp, KeyValue, Operand, Range, Read, prefix_end};
 
-use crate::definitions::StoredDefinition;
-use crate::encryption::{EncryptionError, SecretsKeyring};
+use crate::definitions::check_creation;
+use crate::encryption::{EncryptionError, SECRETS_ENCRYPTION, SecretsEncryption, SecretsKeyring};
 use crate::error::{object_error, read_error};
-use crate::objects::Objects;
-use crate::secrets::SECRETS_ENCRYPTION;
+use crate::storage::Storage;
 
 /// The largest stored object: 1.5 MiB of JSON.
 const MAX_BYTES: usize = 3 << 19;
@@ -84,26 +83,42 @@ fn check_length(bytes: usize) -> Result<(), Status> {
     Ok(())
 }
 
-/// Refuses a new custom object if its definition is gone, or is being deleted.
-pub(crate) fn check_creation(
-    resource: &Resource,
-    name: &str,
-    definition: &StoredDefinition,
-) -> Result<(), Status> {
-    if definition.kind.is_none() {
-        return Err(Status::no_such_path());
-    }
-    if definition.is_terminating {
-        let why = "create not allowed while custom resource definition is terminating";
-        return Err(Status::forbidden(resource, name, why));
-    }
-    Ok(())
-}
-
 /// The objects in some values of the store, or why they are damaged.
 type Decoded<'d> = Box<dyn Iterator<Item = Result<Object, Status>> + Send + 'd>;
 
-impl Objects {
+impl Storage {
+    /// Encodes an object for the store, and returns it as a read will. That differs for a custom
+    /// object whose storage version lacks some of its fields, or has other defaults.
+    pub(crate) async fn encode_written(
+        &self,
+        object: Object,
+    ) -> Result<(Object, StoredValue), Status> {
+        let (stored, resource) = (self.encode(&object).await?, object.resource);
+        let Some(unversioned) = resource.stored_as.filter(|_| stored.value != object.stored())
+        else {
+            return Ok((object, stored));
+        };
+        let revision = object.meta.resource_version;
+        let converted = Object::from_stored(unversioned, stored.value.clone(), revision);
+        let mut served =
+            self.serve(resource, vec![converted.map_err(|e| object_error(&e))?]).await?;
+        Ok((served.pop().unwrap_or(object), stored))
+    }
+
+    /// Which key encrypts Secrets, and the revision of that record; 0 if there is none.
+    pub(crate) async fn secrets_encryption(
+        &self,
+        read: Read,
+    ) -> Result<(SecretsEncryption, u64), Status> {
+        let Some(kv) = self.key_value(SECRETS_ENCRYPTION.to_owned(), read).await? else {
+            return Ok((SecretsEncryption::default(), 0));
+        };
+        let record = serde_json::from_slice(&kv.value).map_err(|error| {
+            Status::internal(format!("read the value of {SECRETS_ENCRYPTION}: {error}"))
+        })?;
+        Ok((record, kv.mod_revision))
+    }
+
     /// Encodes an object for the store. A Secret is encrypted with the current key, on condition
     /// that no other manager has changed the key meanwhile.
     pub(crate) async fn encode(&self, object: &Object) -> Result<StoredValue, Status> {
@@ -119,7 +134,7 @@ impl Objects {
             None => plain,
             Some(id) => {
                 let key = object.key();
-                self.secrets_keyring().encrypt(id, key.as_bytes(), &plain).map_err(|error| {
+                self.keyring().encrypt(id, key.as_bytes(), &plain).map_err(|error| {
                     Status::service_unavailable(format!("encrypt the Secret {key}: {error}"))
                 })?
             }
@@ -132,13 +147,13 @@ impl Objects {
     /// same. That may call a webhook.
     async fn encode_custom(&self, object: &Object) -> Result<StoredValue, Status> {
         let resource = object.resource;
-        let definition = self.converter().definitions.current(resource).await?;
+        let definition = self.kinds().converter().definitions.current(resource).await?;
         if object.meta.resource_version == 0 {
             check_creation(resource, &object.meta.name, &definition)?;
         }
         let kind = definition.kind.as_ref().ok_or_else(Status::no_such_path)?;
         self.check_pin(resource, kind)?;
-        let value = self.converter().store(kind, object).await?;
+        let value = self.kinds().converter().store(kind, object).await?;
         check_length(value.len())?;
         Ok(StoredValue { value, condition: Some(definition.unchanged(resource)) })
     }
@@ -152,13 +167,13 @@ impl Objects {
         self.decoder(resource)(kv)
     }
 
-    /// [`Objects::decode`] for many objects of a resource.
+    /// [`Storage::decode`] for many objects of a resource.
     fn decoder(&self, resource: &'static Resource) -> impl Fn(&KeyValue) -> Result<Object, Status> {
         let resource = resource.stored_as.unwrap_or(resource);
         let cache = self.started_cache(resource);
         move |kv| {
             let known = cache.as_ref().and_then(|cache| cache.meta(kv));
-            decode(resource, self.secrets_keyring(), known, kv)
+            decode(resource, self.keyring(), known, kv)
         }
     }
 
@@ -184,9 +199,9 @@ impl Objects {
         stored: Vec<Object>,
     ) -> BoxFuture<'_, Result<Vec<Object>, Status>> {
         Box::pin(async move {
-            let kind = self.converter().kind(resource).await?;
+            let kind = self.kinds().converter().kind(resource).await?;
             self.check_pin(resource, &kind)?;
-            self.converter().serve(&kind, resource, stored).await
+            self.kinds().converter().serve(&kind, resource, stored).await
         })
     }
 

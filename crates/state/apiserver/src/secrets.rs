@@ -4,20 +4,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use pontoon_model::resource::SECRETS;
 use pontoon_model::status::Status;
 use pontoon_store::{
     Compare, DeleteRange, KeyValue, Put, Range, RangeResponse, Read, Txn, WatchRequest, prefix_end,
 };
-use serde::{Deserialize, Serialize};
 
-use crate::encryption::{EncryptionError, key_id_of};
+use crate::encryption::{
+    EncryptionError, SECRETS_ENCRYPTION, SecretsEncryption, SecretsKeyring, key_id_of,
+};
 use crate::error::read_error;
-use crate::objects::Objects;
 use crate::record::encryption_error;
-
-/// The key of [`SecretsEncryption`] in the store. Clients of etcd's API have no access to it.
-pub const SECRETS_ENCRYPTION: &str = "/pontoon/secrets-key";
+use crate::storage::Storage;
 
 /// How many Secrets are read in one request.
 const PAGE: u64 = 100;
@@ -26,19 +25,7 @@ const PAGE_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after an error.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// Which key encrypts Secrets. It has IDs only; the keys are in the managers' files.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SecretsEncryption {
-    /// The key that encrypts Secrets; `None` stores them as plain text.
-    #[serde(default)]
-    pub current: Option<String>,
-    /// The keys that an administrator has removed, the oldest first. Managers delete them from
-    /// their files.
-    #[serde(default)]
-    pub removed: Vec<String>,
-}
-
-/// What [`Objects::reencrypt`] has done with a Secret.
+/// What [`KeyRotation::reencrypt`] has done with a Secret.
 enum Reencryption {
     Written,
     /// The current key encrypts it already, or another write was faster.
@@ -47,19 +34,24 @@ enum Reencryption {
     MissingKey,
 }
 
-impl Objects {
+/// Changes the key that encrypts Secrets, and brings the stored ones up to date.
+#[derive(Clone, Copy)]
+pub struct KeyRotation<'s> {
+    pub(crate) storage: &'s Storage,
+}
+
+impl<'s> KeyRotation<'s> {
+    /// The keys with which this manager encrypts and decrypts Secrets.
+    pub fn keyring(self) -> &'s SecretsKeyring {
+        self.storage.keyring()
+    }
+
     /// Which key encrypts Secrets, and the revision of that record; 0 if there is none.
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub async fn secrets_encryption(&self, read: Read) -> Result<(SecretsEncryption, u64), Status> {
-        let Some(kv) = self.key_value(SECRETS_ENCRYPTION.to_owned(), read).await? else {
-            return Ok((SecretsEncryption::default(), 0));
-        };
-        let record = serde_json::from_slice(&kv.value).map_err(|error| {
-            Status::internal(format!("read the value of {SECRETS_ENCRYPTION}: {error}"))
-        })?;
-        Ok((record, kv.mod_revision))
+    pub fn encryption(self, read: Read) -> BoxFuture<'s, Result<(SecretsEncryption, u64), Status>> {
+        Box::pin(self.storage.secrets_encryption(read))
     }
 
     /// Writes the record, if it still has this revision and the other conditions hold. Returns
@@ -67,36 +59,42 @@ impl Objects {
     ///
     /// # Errors
     /// When the store cannot be written.
-    pub async fn set_secrets_encryption(
-        &self,
-        record: &SecretsEncryption,
+    pub fn set_encryption<'a>(
+        &'a self,
+        record: &'a SecretsEncryption,
         revision: u64,
         conditions: Vec<Compare>,
-    ) -> Result<bool, Status> {
-        let value = serde_json::to_vec(record).expect("plain data becomes JSON");
-        let mut txn = Txn::new()
-            .when(Compare::unchanged(SECRETS_ENCRYPTION, revision))
-            .then(Put::new(SECRETS_ENCRYPTION, value));
-        txn.compare.extend(conditions);
-        Ok(self.commit(txn).await?.succeeded)
+    ) -> BoxFuture<'a, Result<bool, Status>> {
+        Box::pin(async move {
+            let value = serde_json::to_vec(record).expect("plain data becomes JSON");
+            let mut txn = Txn::new()
+                .when(Compare::unchanged(SECRETS_ENCRYPTION, revision))
+                .then(Put::new(SECRETS_ENCRYPTION, value));
+            txn.compare.extend(conditions);
+            Ok(self.storage.commit(txn).await?.succeeded)
+        })
     }
 
     /// How many Secrets each key encrypts. `None` is the key for Secrets in plain text.
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub async fn count_secrets_by_key(&self) -> Result<BTreeMap<Option<String>, u64>, Status> {
-        let (mut counts, mut last_key) = (BTreeMap::new(), Bytes::new());
-        loop {
-            let page = self.stored_secrets(&last_key).await?;
-            for kv in &page.kvs {
-                *counts.entry(key_id_of(&kv.value).map(str::to_owned)).or_default() += 1;
-                last_key = kv.key.clone();
+    pub fn count_secrets_by_key(
+        &self,
+    ) -> BoxFuture<'_, Result<BTreeMap<Option<String>, u64>, Status>> {
+        Box::pin(async move {
+            let (mut counts, mut last_key) = (BTreeMap::new(), Bytes::new());
+            loop {
+                let page = self.stored_secrets(&last_key).await?;
+                for kv in &page.kvs {
+                    *counts.entry(key_id_of(&kv.value).map(str::to_owned)).or_default() += 1;
+                    last_key = kv.key.clone();
+                }
+                if !page.more {
+                    return Ok(counts);
+                }
             }
-            if !page.more {
-                return Ok(counts);
-            }
-        }
+        })
     }
 
     /// Deletes the Secrets that this key encrypts, for an administrator who has lost the key.
@@ -104,43 +102,48 @@ impl Objects {
     ///
     /// # Errors
     /// When the store cannot be read or written.
-    pub async fn delete_secrets_of_key(&self, id: &str) -> Result<u64, Status> {
-        let (mut deleted, mut last_key) = (0, Bytes::new());
-        loop {
-            let page = self.stored_secrets(&last_key).await?;
-            for kv in &page.kvs {
-                last_key = kv.key.clone();
-                if key_id_of(&kv.value) == Some(id) {
-                    let unchanged = Compare::unchanged(kv.key.clone(), kv.mod_revision);
-                    let delete = DeleteRange::key(kv.key.clone());
-                    let response = self.commit(Txn::new().when(unchanged).then(delete)).await?;
-                    deleted += u64::from(response.succeeded);
+    pub fn delete_secrets_of_key<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<u64, Status>> {
+        Box::pin(async move {
+            let (mut deleted, mut last_key) = (0, Bytes::new());
+            loop {
+                let page = self.stored_secrets(&last_key).await?;
+                for kv in &page.kvs {
+                    last_key = kv.key.clone();
+                    if key_id_of(&kv.value) == Some(id) {
+                        let unchanged = Compare::unchanged(kv.key.clone(), kv.mod_revision);
+                        let delete = DeleteRange::key(kv.key.clone());
+                        let response =
+                            self.storage.commit(Txn::new().when(unchanged).then(delete)).await?;
+                        deleted += u64::from(response.succeeded);
+                    }
+                }
+                if !page.more {
+                    return Ok(deleted);
                 }
             }
-            if !page.more {
-                return Ok(deleted);
-            }
-        }
+        })
     }
 
     /// Makes sure that the current key encrypts all Secrets, now and after each change of the key.
     /// Never returns. The leader runs this; it can be stopped at any time.
-    pub async fn keep_secrets_encrypted(&self) {
-        loop {
-            if let Err(status) = self.reencrypt_after_changes().await {
-                tracing::warn!(
-                    error = status.message,
-                    "cannot rewrite Secrets after a change of their key"
-                );
+    pub fn keep_secrets_encrypted(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            loop {
+                if let Err(status) = self.reencrypt_after_changes().await {
+                    tracing::warn!(
+                        error = status.message,
+                        "cannot rewrite Secrets after a change of their key"
+                    );
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
+        })
     }
 
     /// Returns when the watch of the key's record ends, or some Secrets must be tried again.
     async fn reencrypt_after_changes(&self) -> Result<(), Status> {
         // Watch before reading: a change in between causes another pass.
-        let changes = self.store().watch(WatchRequest::key(SECRETS_ENCRYPTION));
+        let changes = self.storage.store().watch(WatchRequest::key(SECRETS_ENCRYPTION));
         let mut changes = changes.map_err(|error| Status::internal(error.to_string()))?;
         while self.reencrypt_all().await? {
             match changes.next().await {
@@ -180,11 +183,11 @@ impl Objects {
 
     /// Writes a Secret again, unless the current key encrypts it already.
     async fn reencrypt(&self, kv: &KeyValue) -> Result<Reencryption, Status> {
-        let (encryption, revision) = self.secrets_encryption(Read::Local).await?;
+        let (encryption, revision) = self.storage.secrets_encryption(Read::Local).await?;
         if key_id_of(&kv.value) == encryption.current.as_deref() {
             return Ok(Reencryption::NotNeeded);
         }
-        let plain = match self.secrets_keyring().decrypt(&kv.key, &kv.value) {
+        let plain = match self.keyring().decrypt(&kv.key, &kv.value) {
             Ok(plain) => plain,
             Err(EncryptionError::MissingKey(_)) => return Ok(Reencryption::MissingKey),
             Err(error) => {
@@ -193,7 +196,7 @@ impl Objects {
             }
         };
         let value = match &encryption.current {
-            Some(id) => self.secrets_keyring().encrypt(id, &kv.key, &plain),
+            Some(id) => self.keyring().encrypt(id, &kv.key, &plain),
             None => Ok(plain),
         };
         let value = value.map_err(|error| encryption_error(kv, &error))?;
@@ -203,7 +206,7 @@ impl Objects {
             .when(Compare::unchanged(kv.key.clone(), kv.mod_revision))
             .when(Compare::unchanged(SECRETS_ENCRYPTION, revision))
             .then(Put { ignore_lease: true, ..Put::new(kv.key.clone(), value) });
-        let is_written = self.commit(txn).await?.succeeded;
+        let is_written = self.storage.commit(txn).await?.succeeded;
         Ok(if is_written { Reencryption::Written } else { Reencryption::NotNeeded })
     }
 
@@ -217,16 +220,18 @@ impl Objects {
             last_key => Bytes::from([last_key, &[0]].concat()),
         };
         let range = Range { key, end, limit: PAGE, ..Range::default() };
-        self.store().range(range, Read::Local).await.map_err(|error| read_error(&error))
+        self.storage.store().range(range, Read::Local).await.map_err(|error| read_error(&error))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::status::InnerReason;
     use serde_json::json;
 
     use super::*;
     use crate::encryption::SecretsKey;
+    use crate::objects::Objects;
     use crate::options::{ListOptions, VersionMatch, WatchOptions, WriteOptions};
     use crate::tests::fixture;
     use crate::watch::WatchEvent;
@@ -236,10 +241,12 @@ mod tests {
         let key = SecretsKey::create(7).unwrap();
         let id = key.id.clone();
         keys.push(key);
-        objects.secrets_keyring().set(keys);
-        let (_, revision) = objects.secrets_encryption(Read::Linearizable).await.unwrap();
+        objects.key_rotation().keyring().set(keys);
+        let (_, revision) = objects.key_rotation().encryption(Read::Linearizable).await.unwrap();
         let record = SecretsEncryption { current: Some(id.clone()), removed: Vec::new() };
-        assert!(objects.set_secrets_encryption(&record, revision, Vec::new()).await.unwrap());
+        assert!(
+            objects.key_rotation().set_encryption(&record, revision, Vec::new()).await.unwrap()
+        );
         id
     }
 
@@ -252,7 +259,7 @@ mod tests {
     async fn wait_until_all_use(objects: &Objects, id: &str, secrets: u64) {
         let expected = BTreeMap::from([(Some(id.to_owned()), secrets)]);
         let all_use_it = async {
-            while objects.count_secrets_by_key().await.unwrap() != expected {
+            while objects.key_rotation().count_secrets_by_key().await.unwrap() != expected {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
@@ -268,21 +275,25 @@ mod tests {
         let first_id = rotate(&objects, &mut keys).await;
         let new = create(&objects, "new").await;
         let expected = BTreeMap::from([(None, 1), (Some(first_id.clone()), 1)]);
-        assert_eq!(objects.count_secrets_by_key().await.unwrap(), expected);
-        let stored = objects.key_value(new.key(), Read::Local).await.unwrap().unwrap();
+        assert_eq!(objects.key_rotation().count_secrets_by_key().await.unwrap(), expected);
+        let stored = objects.storage.key_value(new.key(), Read::Local).await.unwrap().unwrap();
         let stored = String::from_utf8_lossy(&stored.value);
         assert!(!stored.contains("password") && !stored.contains("YjFnczNjcjN0"), "{stored}");
 
         // The leader encrypts the others, and all of them again after a rotation.
         let leader = objects.clone();
-        let leader = tokio::spawn(async move { leader.keep_secrets_encrypted().await });
+        let leader =
+            tokio::spawn(async move { leader.key_rotation().keep_secrets_encrypted().await });
         wait_until_all_use(&objects, &first_id, 2).await;
-        let outdated = objects.encode(&new).await.unwrap();
+        let outdated = objects.storage.encode(&new).await.unwrap();
         let second_id = rotate(&objects, &mut keys).await;
         wait_until_all_use(&objects, &second_id, 2).await;
         leader.abort();
         let txn = Txn::new().when(outdated.condition.unwrap()).then(Put::new("x", outdated.value));
-        assert!(!objects.commit(txn).await.unwrap().succeeded, "a manager with the former key");
+        assert!(
+            !objects.storage.commit(txn).await.unwrap().succeeded,
+            "a manager with the former key"
+        );
 
         // Clients see only plain text, also in the history.
         let after = Some(new.meta.resource_version - 1);
@@ -305,6 +316,8 @@ mod tests {
         let new_id = rotate(&fixture, &mut Vec::new()).await;
         let error = fixture.get(SECRETS, Some("default"), "lost").await.unwrap_err();
         assert!(error.code == 503 && error.message.contains(&lost_id), "{error:?}");
+        let error = fixture.list(SECRETS, None, &ListOptions::default()).await.unwrap_err();
+        assert_eq!((error.code, error.inner_reason), (503, Some(InnerReason::MissingSecretsKey)));
         // No client takes the history without the Secret for the whole one.
         let revision = Some(lost.meta.resource_version);
         let options = ListOptions {
@@ -319,10 +332,10 @@ mod tests {
         let mut watch = fixture.watch(SECRETS, Some("default"), options).await.unwrap();
         assert_eq!(watch.next().await.unwrap().unwrap_err().code, 410);
 
-        assert!(!fixture.reencrypt_all().await.unwrap(), "the key may come back");
-        assert_eq!(fixture.delete_secrets_of_key(&lost_id).await.unwrap(), 1);
-        assert!(fixture.reencrypt_all().await.unwrap());
-        let remaining = fixture.count_secrets_by_key().await.unwrap();
+        assert!(!fixture.key_rotation().reencrypt_all().await.unwrap(), "the key may come back");
+        assert_eq!(fixture.key_rotation().delete_secrets_of_key(&lost_id).await.unwrap(), 1);
+        assert!(fixture.key_rotation().reencrypt_all().await.unwrap());
+        let remaining = fixture.key_rotation().count_secrets_by_key().await.unwrap();
         assert_eq!(remaining, BTreeMap::from([(Some(new_id), 1)]));
     }
 }

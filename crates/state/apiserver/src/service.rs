@@ -9,10 +9,16 @@ use pontoon_model::status::Status;
 use pontoon_model::validate::FieldError;
 use serde_json::{Map, Value, json};
 
-use crate::allocation::{Allocation, AllocationChanges};
+use crate::allocation::{
+    ADDRESS_PREFIX, Allocation, AllocationChanges, PORT_PREFIX, address_candidates, first_free,
+    protocol,
+};
+use crate::clock;
 use crate::error::{invalid_value, reject_invalid};
-use crate::networks::{self, DOCKER_PROTOCOL};
-use crate::objects::Objects;
+use crate::external_ips::admit_external_ips;
+use crate::networks::{self, DOCKER_PROTOCOL, check_docker_protocol};
+use crate::ranges::ServiceRanges;
+use crate::storage::Storage;
 
 type Spec = Map<String, Value>;
 
@@ -36,15 +42,6 @@ fn needs_node_ports(spec: &Spec) -> bool {
 fn node_port(port: &Value) -> Option<u16> {
     let number = port.get("nodePort")?.as_u64()?;
     u16::try_from(number).ok().filter(|n| *n != 0)
-}
-
-/// The protocol of one of a service's ports.
-pub(crate) fn protocol(port: &Value) -> &'static str {
-    match port["protocol"].as_str() {
-        Some("UDP") => "UDP",
-        Some("SCTP") => "SCTP",
-        _ => "TCP",
-    }
 }
 
 /// Copies the allocated cluster IP and node ports to an update that does not mention them.
@@ -120,7 +117,14 @@ fn clear_obsolete_fields(new: &mut Spec, old: &Spec) {
     }
 }
 
-impl Objects {
+/// Allocates the cluster IPs and node ports of Services.
+#[derive(Clone, Copy)]
+pub(crate) struct ServiceAllocator<'s> {
+    pub(crate) storage: &'s Storage,
+    pub(crate) ranges: &'s ServiceRanges,
+}
+
+impl ServiceAllocator<'_> {
     /// The cluster IP and the node ports in a service.
     pub(crate) fn allocations_of(&self, service: &Value) -> BTreeSet<Allocation> {
         let Some(spec) = service["spec"].as_object() else { return BTreeSet::new() };
@@ -137,12 +141,12 @@ impl Objects {
     /// The protocol for which a node port is allocated. Managers of former versions only know
     /// allocations for all protocols.
     fn allocated_protocol(&self, port: &Value) -> Option<&'static str> {
-        (self.store().protocol() >= DOCKER_PROTOCOL).then(|| protocol(port))
+        (self.storage.protocol() >= DOCKER_PROTOCOL).then(|| protocol(port))
     }
 
     /// Allocates the cluster IP and node ports that the Service lacks, and returns the changes to
     /// write. `old` is the stored Service that `new` replaces, if any.
-    pub(crate) async fn allocate_to_service(
+    pub(crate) async fn allocate(
         &self,
         name: &str,
         new: &mut Value,
@@ -154,9 +158,14 @@ impl Objects {
             (namespace, name) == (Some(names::NAMESPACE_DEFAULT), names::API_SERVICE);
         let any_port = new["metadata"]["annotations"][names::ANNOTATION_ANY_PORT] == "true";
         if any_port {
-            self.check_docker_protocol(SERVICES, name, "ports outside of the range of node ports")?;
+            check_docker_protocol(
+                self.storage,
+                SERVICES,
+                name,
+                "ports outside of the range of node ports",
+            )?;
         }
-        self.admit_external_ips(name, new, old).await?;
+        admit_external_ips(self.storage, self.ranges, name, new, old).await?;
         if let Some(spec) = new.get_mut("spec").and_then(Value::as_object_mut) {
             let address = self.check_address(spec, &old_allocations, is_api_service);
             let ports = self.check_node_ports(spec, &old_allocations, any_port);
@@ -214,6 +223,35 @@ impl Objects {
         Ok(())
     }
 
+    /// A free cluster IP, as far as this member knows.
+    async fn free_address(&self) -> Result<Option<Ipv4Addr>, Status> {
+        let candidates = address_candidates(&self.ranges.service_cidr, clock::random());
+        first_free(self.storage, ADDRESS_PREFIX, candidates, Allocation::Address).await
+    }
+
+    /// A free node port for this protocol, as far as this member knows, that is not in `used`
+    /// either: those that the service has, or is about to get.
+    async fn free_port(
+        &self,
+        protocol: Option<&'static str>,
+        used: &BTreeSet<u16>,
+    ) -> Result<Option<u16>, Status> {
+        let (first, last) = self.ranges.node_ports;
+        let count = u64::from(last.saturating_sub(first)) + 1;
+        let start = clock::random() % count;
+        // All ports of the range, beginning at a random one.
+        let port = |i: u64| first + u16::try_from((start + i) % count).unwrap_or(0);
+        let is_used = |port: &u16| {
+            used.contains(port)
+                || self.ranges.listeners.iter().any(|listener| listener.port == *port)
+        };
+        let candidates = (0..count).map(port).filter(|port| !is_used(port));
+        first_free(self.storage, PORT_PREFIX, candidates, |port| {
+            Allocation::NodePort(port, protocol)
+        })
+        .await
+    }
+
     /// Checks that a requested address is in the range, and not reserved for the API's Service.
     fn check_address(
         &self,
@@ -221,7 +259,7 @@ impl Objects {
         old_allocations: &BTreeSet<Allocation>,
         is_api_service: bool,
     ) -> Option<FieldError> {
-        let range = self.config().service_cidr;
+        let range = self.ranges.service_cidr;
         let address: Ipv4Addr = text(spec, "clusterIP").parse().ok()?;
         if old_allocations.contains(&Allocation::Address(address)) {
             return None;
@@ -251,7 +289,7 @@ impl Objects {
         old_allocations: &BTreeSet<Allocation>,
         any_port: bool,
     ) -> Vec<FieldError> {
-        let (first, last) = self.config().node_ports;
+        let (first, last) = self.ranges.node_ports;
         let ports = spec.get("ports").and_then(Value::as_array).into_iter().flatten();
         let mut errors = Vec::new();
         for (i, port) in ports.enumerate() {
@@ -263,7 +301,7 @@ impl Objects {
                     "provided port is not in the valid range. The range of valid ports is {first}-{last}; a Service with the annotation {}=true can have others",
                     names::ANNOTATION_ANY_PORT
                 )
-            } else if let Some(listener) = self.config().listener(number, protocol(port)) {
+            } else if let Some(listener) = self.ranges.listener(number, protocol(port)) {
                 format!("provided port is used by the cluster itself, for {}", listener.purpose)
             } else {
                 continue;

@@ -5,10 +5,11 @@ use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource::{NAMESPACES, Resource};
 use pontoon_model::settings::{ALL, Setting};
 use pontoon_model::status::Status;
+use pontoon_rbac::Identity;
 use serde_json::Value;
 
 use crate::admission::TRAFFIC_PROTOCOL;
-use crate::objects::Objects;
+use crate::storage::Storage;
 
 pub(crate) fn applies_to(resource: &Resource, name: &str) -> bool {
     name == NAMESPACE_SYSTEM && resource == NAMESPACES
@@ -16,7 +17,8 @@ pub(crate) fn applies_to(resource: &Resource, name: &str) -> bool {
 
 /// Rejects a change of such a setting, unless an administrator makes it and all managers know it.
 pub(crate) async fn check(
-    objects: &Objects,
+    storage: &Storage,
+    user: &Identity,
     new: &Value,
     old: Option<&Value>,
 ) -> Result<(), Status> {
@@ -28,9 +30,9 @@ pub(crate) async fn check(
     };
     let changed = ALL.into_iter().filter(Setting::is_of_sign_in).find(is_changed);
     let Some(Setting { name, .. }) = changed else { return Ok(()) };
-    let why = if !objects.user().is_master() {
+    let why = if !user.is_master() {
         format!("only administrators (the group system:masters) can change the setting {name}")
-    } else if objects.store().protocol() < TRAFFIC_PROTOCOL {
+    } else if storage.protocol() < TRAFFIC_PROTOCOL {
         format!("{name} can be set once all managers have run a version that has it for an hour")
     } else {
         return Ok(());

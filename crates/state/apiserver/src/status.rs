@@ -73,11 +73,12 @@ mod tests {
 
     use super::*;
     use crate::Operation;
-    use crate::change::{ObjectRef, ObjectWrite};
+    use crate::change::ObjectWrite;
+    use crate::next_version::{NewVersion, next_version};
+    use crate::object_ref::ObjectRef;
     use crate::objects::Objects;
     use crate::ownership::{Ownership, StoredVersion};
     use crate::tests::fixture;
-    use crate::update::NewVersion;
 
     /// Writes a status with and without decoding the object, and checks that the results are the
     /// same.
@@ -88,7 +89,7 @@ mod tests {
         let new = NewVersion { old, value: body, ownership: Ownership::changed_by(&options, None) };
         let (target, sub) = (ObjectRef::of(current), WrittenPart::Status);
         let chain = objects.chain(target, Operation::Update, sub, &options).unwrap();
-        let write = objects.next_version(&chain, current, new).await.unwrap();
+        let write = next_version(objects.allocator(), &chain, current, new).await.unwrap();
         let ObjectWrite::Put(value, managed_fields, _) = write else { panic!("it is not deleted") };
         let (edited_value, edited_fields) = edited.value_and_managed_fields().unwrap();
         assert_eq!(edited_value, value);

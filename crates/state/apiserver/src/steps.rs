@@ -10,14 +10,17 @@ use pontoon_model::status::Status;
 use serde_json::Value;
 
 use crate::admission::TRAFFIC_PROTOCOL;
+use crate::caller::Caller;
 use crate::error::reject_invalid;
-use crate::objects::Objects;
 use crate::options::WrittenPart;
-use crate::{clock, networks, sign_in_settings, time_zone};
+use crate::pod_security::PodSecurity;
+use crate::storage::Storage;
+use crate::{account, admission, clock, networks, sign_in_settings, time_zone, volumes};
 
 /// The write that a step is about.
 pub(crate) struct Subject<'s> {
-    pub(crate) objects: &'s Objects,
+    pub(crate) storage: &'s Storage,
+    pub(crate) caller: &'s Caller,
     pub(crate) resource: &'static Resource,
     pub(crate) sub: WrittenPart,
     /// The object's name, or its `generateName` while it has none.
@@ -43,27 +46,29 @@ struct Step<Run> {
 const MUTATIONS: &[Step<Mutate>] = &[
     Step {
         applies: |write| write.resource.admits(Admission::ServiceAccount),
-        run: |write, pod| Box::pin(write.objects.admit_account(write.name, pod)),
+        run: |write, pod| Box::pin(account::admit_account(write.storage, write.name, pod)),
     },
     Step {
         applies: |write| write.resource.admits(Admission::StorageClass),
-        run: |write, claim| Box::pin(write.objects.set_default_class(claim)),
+        run: |write, claim| Box::pin(volumes::set_default_class(write.storage, claim)),
     },
     Step {
         applies: |write| write.resource.admits(Admission::IngressClass),
-        run: |write, ingress| Box::pin(write.objects.set_ingress_class(ingress)),
+        run: |write, ingress| Box::pin(admission::set_ingress_class(write.storage, ingress)),
     },
     Step {
         applies: |write| write.resource.admits(Admission::RuntimeClass),
-        run: |write, pod| Box::pin(write.objects.apply_runtime_class(write.name, pod)),
+        run: |write, pod| Box::pin(admission::apply_runtime_class(write.storage, write.name, pod)),
     },
     Step {
         applies: |write| write.resource.admits(Admission::Priority),
-        run: |write, pod| Box::pin(write.objects.set_priority(write.name, pod)),
+        run: |write, pod| Box::pin(admission::set_priority(write.storage, write.name, pod)),
     },
     Step {
         applies: |write| write.resource.limit_ranger.is_some(),
-        run: |write, object| Box::pin(write.objects.set_default_limits(write.resource, object)),
+        run: |write, object| {
+            Box::pin(admission::set_default_limits(write.storage, write.resource, object))
+        },
     },
 ];
 
@@ -71,7 +76,9 @@ const MUTATIONS: &[Step<Mutate>] = &[
 const CHECKS: &[Step<Check>] = &[
     Step {
         applies: |write| write.resource.admits(Admission::DefaultPriorityClass),
-        run: |write, class| Box::pin(write.objects.check_default_class(write.name, class)),
+        run: |write, class| {
+            Box::pin(admission::check_default_class(write.storage, write.name, class))
+        },
     },
     Step {
         applies: |write| {
@@ -79,7 +86,13 @@ const CHECKS: &[Step<Check>] = &[
         },
         run: |write, claim| {
             let old = write.old.unwrap_or(claim);
-            Box::pin(write.objects.admit_expansion(write.resource, write.name, old, claim))
+            Box::pin(volumes::admit_expansion(
+                write.storage,
+                write.resource,
+                write.name,
+                old,
+                claim,
+            ))
         },
     },
     Step {
@@ -88,7 +101,7 @@ const CHECKS: &[Step<Check>] = &[
             ranger.is_some_and(|one| write.old.is_none() || one.changed_by == write.sub.name())
         },
         run: |write, object| {
-            Box::pin(write.objects.check_limits(write.resource, write.name, object))
+            Box::pin(admission::check_limits(write.storage, write.resource, write.name, object))
         },
     },
     Step {
@@ -97,7 +110,9 @@ const CHECKS: &[Step<Check>] = &[
     },
     Step {
         applies: |write| sign_in_settings::applies_to(write.resource, write.name),
-        run: |write, new| Box::pin(sign_in_settings::check(write.objects, new, write.old)),
+        run: |write, new| {
+            Box::pin(sign_in_settings::check(write.storage, write.caller.user(), new, write.old))
+        },
     },
     Step {
         applies: |write| crate::pod_security::applies_to(write.resource),
@@ -116,11 +131,18 @@ pub(crate) async fn mutate(write: &Subject<'_>, object: &mut Value) -> Result<()
     Ok(())
 }
 
+/// Removes from a new object the allocations that neither a client nor a plugin can choose.
+pub(crate) fn strip_allocations(resource: &Resource, object: &mut Value) {
+    if resource.admits(Admission::Networks) {
+        networks::strip_attachments(object);
+    }
+}
+
 /// Sets what only the server can, after all mutation.
 pub(crate) fn complete(write: &Subject<'_>, object: &mut Value) -> Result<(), Status> {
     let resource = write.resource;
-    if write.old.is_none() && resource.admits(Admission::Networks) {
-        networks::strip_attachments(object);
+    if write.old.is_none() {
+        strip_allocations(resource, object);
     }
     if let Some(old) = write.old.filter(|_| resource.admits(Admission::RuntimeClass)) {
         runtime_class::keep_handler(object, old);
@@ -131,7 +153,7 @@ pub(crate) fn complete(write: &Subject<'_>, object: &mut Value) -> Result<(), St
     let is_approval = write.sub == WrittenPart::Approval;
     match write.old {
         None => {
-            let user = write.objects.user();
+            let user = write.caller.user();
             let (name, uid, groups, extra) = (&user.user, &user.uid, &user.groups, &user.extra);
             certificate_request::set_requester(object, Requester { name, uid, groups, extra });
             Ok(())
@@ -157,13 +179,17 @@ pub(crate) async fn check(write: &Subject<'_>, object: &Value) -> Result<(), Sta
 
 /// Rejects a new object that managers of an earlier protocol version could not handle.
 fn check_protocol(write: &Subject<'_>, object: &Value) -> Result<(), Status> {
-    let Subject { objects, resource, name, .. } = *write;
+    let Subject { storage, resource, name, .. } = *write;
     if networks::is_of_docker(object) {
-        objects.check_docker_protocol(resource, name, "Docker's services and containers")?;
+        networks::check_docker_protocol(
+            storage,
+            resource,
+            name,
+            "Docker's services and containers",
+        )?;
     }
-    objects.check_volumes_protocol(resource, name, object)?;
-    if resource.admits(Admission::TrafficProtocol) && objects.store().protocol() < TRAFFIC_PROTOCOL
-    {
+    volumes::check_volumes_protocol(storage, resource, name, object)?;
+    if resource.admits(Admission::TrafficProtocol) && storage.protocol() < TRAFFIC_PROTOCOL {
         let why = "this kind is served once all managers have run a version that supports it for \
                    an hour";
         return Err(Status::forbidden(resource, name, why));
@@ -172,8 +198,9 @@ fn check_protocol(write: &Subject<'_>, object: &Value) -> Result<(), Status> {
 }
 
 async fn check_pod_security(write: &Subject<'_>, new: &Value) -> Result<(), Status> {
+    let security = PodSecurity { storage: write.storage, caller: write.caller };
     match write.old {
-        None => write.objects.admit_new_by_level(write.resource, new, write.namespace),
-        Some(old) => write.objects.admit_update_by_level(write.resource, write.sub, new, old).await,
+        None => security.admit_new(write.resource, new, write.namespace),
+        Some(old) => security.admit_update(write.resource, write.sub, new, old).await,
     }
 }

@@ -8,7 +8,8 @@ use pontoon_model::status::Status;
 use pontoon_store::{Compare, Read, Txn};
 use serde_json::Value;
 
-use crate::change::ObjectRef;
+use crate::next_version::next_version;
+use crate::object_ref::ObjectRef;
 use crate::objects::Objects;
 use crate::options::{Patch, WriteOptions, WrittenPart};
 use crate::patch::patched_version;
@@ -24,7 +25,7 @@ impl Objects {
     ) -> BoxFuture<'a, Result<Vec<Object>, Status>> {
         Box::pin(async move {
             let is_intercepted = patches.iter().any(|(target, sub, _)| {
-                self.intercepts(target.resource, sub.name(), Operation::Update)
+                self.caller.intercepts(target.resource, sub.name(), Operation::Update)
             });
             // A local read may be stale, and plugins are not asked about such a version.
             if !is_intercepted
@@ -52,9 +53,9 @@ impl Objects {
             let objects = self.pinned(target.resource).await?;
             let chain = objects.chain(*target, Operation::Update, *sub, options)?;
             let current =
-                objects.load(target.resource, target.namespace, target.name, read).await?;
+                objects.storage.load(target.resource, target.namespace, target.name, read).await?;
             let new = patched_version(&chain, &current, &Patch::Merge(patch.clone()))?;
-            let write = objects.next_version(&chain, &current, new).await?;
+            let write = next_version(objects.allocator(), &chain, &current, new).await?;
             drop(chain);
             pinned.push(objects);
             writes.push((current, write));
@@ -63,7 +64,7 @@ impl Objects {
         let mut quotas = Vec::new();
         let mut patched = Vec::with_capacity(patches.len());
         for (objects, (current, write)) in pinned.iter().zip(writes) {
-            let prepared = objects.prepare_write(&current, write, read).await?;
+            let prepared = objects.writer().prepare_write(&current, write, read).await?;
             let is_changed = prepared.txn.is_some();
             if let Some(part) = prepared.txn {
                 txn.compare.extend(part.compare);
@@ -76,7 +77,7 @@ impl Objects {
             }
             patched.push((prepared.object, is_changed));
         }
-        let response = self.commit(txn).await?;
+        let response = self.storage.commit(txn).await?;
         if let Some((target, ..)) = patches.first().filter(|_| !response.succeeded) {
             return Err(Status::stale(target.resource, target.name));
         }

@@ -9,79 +9,77 @@ use pontoon_store::Read;
 use serde_json::Value;
 
 use crate::error::object_error;
-use crate::objects::Objects;
 use crate::options::ListOptions;
+use crate::storage::Storage;
 
 /// The first protocol version in which managers and nodes serve PersistentVolumes, NFS volumes,
 /// mount propagation, StatefulSets and Jobs.
 pub const VOLUMES_PROTOCOL: u32 = 5;
 
-impl Objects {
-    /// Rejects what managers of the previous version could not handle.
-    pub(crate) fn check_volumes_protocol(
-        &self,
-        resource: &'static Resource,
-        name: &str,
-        object: &Value,
-    ) -> Result<(), Status> {
-        if self.store().protocol() >= VOLUMES_PROTOCOL {
-            return Ok(());
-        }
-        let is_new = resource.admits(Admission::Volumes)
-            || (resource.admits(Admission::PodVolumes) && has_volumes(object));
-        if !is_new {
-            return Ok(());
-        }
-        let why = "PersistentVolumes, NFS volumes, mount propagation, StatefulSets and Jobs are \
-                   served once all managers have run a version that supports them for an hour";
-        Err(Status::forbidden(resource, name, why))
+/// Rejects what managers of the previous version could not handle.
+pub(crate) fn check_volumes_protocol(
+    storage: &Storage,
+    resource: &'static Resource,
+    name: &str,
+    object: &Value,
+) -> Result<(), Status> {
+    if storage.protocol() >= VOLUMES_PROTOCOL {
+        return Ok(());
     }
+    let is_new = resource.admits(Admission::Volumes)
+        || (resource.admits(Admission::PodVolumes) && has_volumes(object));
+    if !is_new {
+        return Ok(());
+    }
+    let why = "PersistentVolumes, NFS volumes, mount propagation, StatefulSets and Jobs are \
+               served once all managers have run a version that supports them for an hour";
+    Err(Status::forbidden(resource, name, why))
+}
 
-    /// Gives a claim without a class the default one.
-    pub(crate) async fn set_default_class(&self, object: &mut Value) -> Result<(), Status> {
-        if class_of(object).is_none()
-            && let Some(class) = self.default_class().await?
-            && let Some(Value::Object(spec)) = object.get_mut("spec")
-        {
-            spec.insert("storageClassName".to_owned(), Value::String(class));
-        }
-        Ok(())
+/// Gives a claim without a class the default one.
+pub(crate) async fn set_default_class(storage: &Storage, object: &mut Value) -> Result<(), Status> {
+    if class_of(object).is_none()
+        && let Some(class) = default_class(storage).await?
+        && let Some(Value::Object(spec)) = object.get_mut("spec")
+    {
+        spec.insert("storageClassName".to_owned(), Value::String(class));
     }
+    Ok(())
+}
 
-    /// The newest of the StorageClasses that are marked as default.
-    async fn default_class(&self) -> Result<Option<String>, Status> {
-        let classes = self.list(STORAGE_CLASSES, None, &ListOptions::default()).await?;
-        let classes = classes.items.iter().map(|class| &*class.meta);
-        Ok(volumes::default_class(classes).map(str::to_owned))
-    }
+/// The newest of the StorageClasses that are marked as default.
+async fn default_class(storage: &Storage) -> Result<Option<String>, Status> {
+    let classes = storage.list(STORAGE_CLASSES, None, &ListOptions::default()).await?;
+    let classes = classes.items.iter().map(|class| &*class.meta);
+    Ok(volumes::default_class(classes).map(str::to_owned))
+}
 
-    /// Rejects another size of a claim whose class does not allow that.
-    pub(crate) async fn admit_expansion(
-        &self,
-        resource: &'static Resource,
-        name: &str,
-        old: &Value,
-        new: &Value,
-    ) -> Result<(), Status> {
-        if old.pointer("/spec/resources") == new.pointer("/spec/resources") {
-            return Ok(());
-        }
-        let class = class_of(new).unwrap_or_default();
-        let can_grow = match self.load(STORAGE_CLASSES, None, class, Read::Linearizable).await {
-            Ok(class) => {
-                let class = class.value().map_err(|e| object_error(&e))?;
-                class["allowVolumeExpansion"] == true
-            }
-            Err(status) if status.is_not_found() => false,
-            Err(status) => return Err(status),
-        };
-        if can_grow {
-            return Ok(());
-        }
-        let why = "only dynamically provisioned pvc can be resized and the storageclass that \
-                   provisions the pvc must support resize";
-        Err(Status::forbidden(resource, name, why))
+/// Rejects another size of a claim whose class does not allow that.
+pub(crate) async fn admit_expansion(
+    storage: &Storage,
+    resource: &'static Resource,
+    name: &str,
+    old: &Value,
+    new: &Value,
+) -> Result<(), Status> {
+    if old.pointer("/spec/resources") == new.pointer("/spec/resources") {
+        return Ok(());
     }
+    let class = class_of(new).unwrap_or_default();
+    let can_grow = match storage.load(STORAGE_CLASSES, None, class, Read::Linearizable).await {
+        Ok(class) => {
+            let class = class.value().map_err(|e| object_error(&e))?;
+            class["allowVolumeExpansion"] == true
+        }
+        Err(status) if status.is_not_found() => false,
+        Err(status) => return Err(status),
+    };
+    if can_grow {
+        return Ok(());
+    }
+    let why = "only dynamically provisioned pvc can be resized and the storageclass that \
+               provisions the pvc must support resize";
+    Err(Status::forbidden(resource, name, why))
 }
 
 /// Whether a pod has volumes or mounts that need [`VOLUMES_PROTOCOL`].

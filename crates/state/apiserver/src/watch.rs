@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::selector_error;
 use crate::list::matches_selectors;
-use crate::objects::Objects;
 use crate::options::{ListOptions, VersionMatch, WatchOptions};
+use crate::storage::Storage;
 use crate::watch_cache::{
     CacheEvent, CacheEvents, CacheSubscription, Converting, WatchCache, WatchedVersion,
 };
@@ -93,73 +93,15 @@ enum SourceItem {
     Failed(WatchError),
 }
 
-impl Objects {
-    /// Watches a resource in one namespace or in all.
-    pub async fn watch(
-        &self,
-        resource: &'static Resource,
-        namespace: Option<&str>,
-        options: WatchOptions,
-    ) -> Result<ObjectWatch, Status> {
-        if let Some(fields) = &options.fields {
-            fields.check(resource).map_err(|e| selector_error(&e))?;
-        }
-        let version = self.watched_version(resource).await?;
-        // The cache is started before the list, so that it has all later changes.
-        let cache = self.cache(resource);
-        let filter = WatchFilter::new(resource, namespace, &options);
-        let mut queued = VecDeque::new();
-        let start_revision = options.resource_version.unwrap_or(0);
-        let received = if options.send_initial.unwrap_or(start_revision == 0) {
-            let list = self.list(resource, namespace, &initial_list(&options)).await?;
-            queued.extend(list.items.into_iter().map(WatchEvent::Added));
-            if options.send_initial == Some(true) && options.bookmarks {
-                let initial_events_end = true;
-                let end = Object::bookmark(resource, list.revision, initial_events_end);
-                queued.push_back(WatchEvent::Bookmark(end));
-            }
-            list.revision
-        } else if start_revision == 0 {
-            // The list is only there for its revision.
-            let resource_version = options.resource_version;
-            let one_object = ListOptions { limit: 1, resource_version, ..ListOptions::default() };
-            self.list(resource, namespace, &one_object).await?.revision
-        } else {
-            start_revision
-        };
-        let source = EventSource::begin(&cache, self.store(), resource, &filter, received)?;
-        let bookmarks = options
-            .bookmarks
-            .then(|| interval_at(Instant::now() + BOOKMARK_INTERVAL, BOOKMARK_INTERVAL));
-        Ok(ObjectWatch {
-            resource,
-            store: self.store().clone(),
-            cache,
-            filter,
-            source,
-            replaced: version.as_ref().map(|version| version.kind.replaced.clone()),
-            version,
-            converting: VecDeque::new(),
-            queued,
-            received,
-            sent: received,
-            // An overflow means no deadline.
-            deadline: options.timeout.and_then(|t| Instant::now().checked_add(t)),
-            bookmarks,
-            ended: false,
-        })
+async fn watched_version(
+    storage: &Storage,
+    resource: &'static Resource,
+) -> Result<Option<WatchedVersion>, Status> {
+    if resource.stored_as.is_none() {
+        return Ok(None);
     }
-
-    async fn watched_version(
-        &self,
-        resource: &'static Resource,
-    ) -> Result<Option<WatchedVersion>, Status> {
-        if resource.stored_as.is_none() {
-            return Ok(None);
-        }
-        let kind = self.converter().kind(resource).await?;
-        Ok(Some(WatchedVersion { converter: self.converter().clone(), kind, resource }))
-    }
+    let kind = storage.kinds().converter().kind(resource).await?;
+    Ok(Some(WatchedVersion { converter: storage.kinds().converter().clone(), kind, resource }))
 }
 
 /// The options of the list with which a watch starts.
@@ -273,6 +215,62 @@ fn too_old(after: u64) -> Status {
 }
 
 impl ObjectWatch {
+    /// Watches a resource in one namespace or in all.
+    pub(crate) async fn start(
+        storage: &Storage,
+        resource: &'static Resource,
+        namespace: Option<&str>,
+        options: WatchOptions,
+    ) -> Result<Self, Status> {
+        if let Some(fields) = &options.fields {
+            fields.check(resource).map_err(|e| selector_error(&e))?;
+        }
+        let version = watched_version(storage, resource).await?;
+        // The cache is started before the list, so that it has all later changes.
+        let cache = storage.cache(resource);
+        let filter = WatchFilter::new(resource, namespace, &options);
+        let mut queued = VecDeque::new();
+        let start_revision = options.resource_version.unwrap_or(0);
+        let received = if options.send_initial.unwrap_or(start_revision == 0) {
+            let list = storage.list(resource, namespace, &initial_list(&options)).await?;
+            queued.extend(list.items.into_iter().map(WatchEvent::Added));
+            if options.send_initial == Some(true) && options.bookmarks {
+                let initial_events_end = true;
+                let end = Object::bookmark(resource, list.revision, initial_events_end);
+                queued.push_back(WatchEvent::Bookmark(end));
+            }
+            list.revision
+        } else if start_revision == 0 {
+            // The list is only there for its revision.
+            let resource_version = options.resource_version;
+            let one_object = ListOptions { limit: 1, resource_version, ..ListOptions::default() };
+            storage.list(resource, namespace, &one_object).await?.revision
+        } else {
+            start_revision
+        };
+        let source = EventSource::begin(&cache, storage.store(), resource, &filter, received)?;
+        let bookmarks = options
+            .bookmarks
+            .then(|| interval_at(Instant::now() + BOOKMARK_INTERVAL, BOOKMARK_INTERVAL));
+        Ok(Self {
+            resource,
+            store: storage.store().clone(),
+            cache,
+            filter,
+            source,
+            replaced: version.as_ref().map(|version| version.kind.replaced.clone()),
+            version,
+            converting: VecDeque::new(),
+            queued,
+            received,
+            sent: received,
+            // An overflow means no deadline.
+            deadline: options.timeout.and_then(|t| Instant::now().checked_add(t)),
+            bookmarks,
+            ended: false,
+        })
+    }
+
     /// The next event, or `None` after the timeout. An error ends the watch; 410 means that the
     /// history was compacted and the client must list again. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<WatchEvent, Status>> {

@@ -48,7 +48,8 @@ pub(super) async fn keep_local(
     objects: Objects,
     mut stored: watch::Receiver<Option<Arc<Remotes>>>,
 ) {
-    let (mut registry, mut leadership) = (objects.watch_registry(), objects.store().leadership());
+    let (mut registry, mut leadership) =
+        (objects.kinds().watch_registry(), objects.store().leadership());
     loop {
         sleep(PAUSE).await;
         be_in_charge(&objects).await;
@@ -68,7 +69,7 @@ pub(super) async fn keep_local(
 async fn register(objects: &Objects) -> Result<(), Status> {
     let (stored, _damaged) =
         objects.list_intact(API_SERVICES, None, &ListOptions::default()).await?;
-    let mut missing = local_services(&objects.newest_registry().await?);
+    let mut missing = local_services(&objects.kinds().newest_registry().await?);
     for object in stored.items {
         let (meta, typed) = (&object.meta, object.typed::<APIService>().ok());
         let is_served = missing.remove(&meta.name).is_some();

@@ -37,7 +37,7 @@ impl ApiServer {
     /// Whether a path leads to the subresource `proxy` of a pod, Service or node.
     #[must_use]
     pub fn is_proxy_path(&self, path: &str) -> bool {
-        let route = path::parse(&self.shared.objects.registry(), path);
+        let route = path::parse(&self.shared.objects.kinds().registry(), path);
         matches!(route, Some(ApiRoute::Objects(target)) if target.subresource() == "proxy")
     }
 }

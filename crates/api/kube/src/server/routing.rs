@@ -70,12 +70,12 @@ impl Routed {
         if !self.depends_on_definitions(path) {
             return Ok(self);
         }
-        let registry = objects.loaded_registry().await?;
+        let registry = objects.kinds().loaded_registry().await?;
         let local = if registry.ptr_eq(&self.registry) { self } else { Routed::by(registry, path) };
         if local.is_found() {
             return Ok(local);
         }
-        Ok(Routed::by(objects.newest_registry().await?, path))
+        Ok(Routed::by(objects.kinds().newest_registry().await?, path))
     }
 
     fn depends_on_definitions(&self, path: &str) -> bool {

@@ -275,7 +275,7 @@ async fn the_manager_reads_from_the_available_version() {
     let (segments, parameters) = (["a b".to_owned(), "c".to_owned()], [("x", "y=&z".to_owned())]);
     let read =
         AggregatedRead { group: "wardle.test", segments: &segments, parameters: &parameters };
-    let refusal = cluster.objects.read_aggregated(read).await.unwrap_err();
+    let refusal = cluster.objects.aggregated().read(read).await.unwrap_err();
     assert!(refusal.starts_with("no APIService for wardle.test is available"), "{refusal}");
     let (server, _) = serve_wardle(&cluster).await;
     let mut unavailable = server.api_service("wardle.test", "v2");
@@ -283,7 +283,7 @@ async fn the_manager_reads_from_the_available_version() {
     unavailable["spec"]["service"]["name"] = json!("missing");
     cluster.create(API_SERVICES, unavailable).await;
     eventually("both", async || versions(&cluster, "wardle.test").await.len() == 2).await;
-    let seen = cluster.objects.read_aggregated(read).await.unwrap();
+    let seen = cluster.objects.aggregated().read(read).await.unwrap();
     assert_eq!(seen["request"], "GET /apis/wardle.test/v1/a%20b/c?x=y%3D%26z ");
 }
 
@@ -351,14 +351,14 @@ async fn a_namespace_is_not_empty_until_its_aggregated_objects_are_gone() {
     cluster.create(API_SERVICES, never_up).await;
     eventually("metrics", async || cluster.get("/apis/external.metrics.k8s.io").await.code == 200)
         .await;
-    cluster.objects.delete_aggregated("doomed").await.unwrap();
+    cluster.objects.aggregated().delete_in("doomed").await.unwrap();
     assert!(!server.has_object.load(Ordering::SeqCst));
     server.is_broken.store(true, Ordering::SeqCst);
     wait_for_reason(&cluster, "FailedDiscoveryCheck").await;
     eventually("503", async || cluster.get(FLUNDERS).await.code == 503).await;
-    let refusal = cluster.objects.delete_aggregated("doomed").await.unwrap_err().message;
+    let refusal = cluster.objects.aggregated().delete_in("doomed").await.unwrap_err().message;
     assert!(refusal.ends_with("APIService v1.wardle.test: it is not available"), "{refusal}");
     let namespace = cluster.get("/api/v1/namespaces/doomed").await.json();
     assert_eq!(namespace["status"]["conditions"][0]["message"], refusal);
-    cluster.objects.delete_aggregated("default").await.expect("the server's own namespace");
+    cluster.objects.aggregated().delete_in("default").await.expect("the server's own namespace");
 }

@@ -110,7 +110,7 @@ async fn all_refused(
     selects: impl Fn(&Resource, &Request<String>) -> bool,
 ) {
     let mut refused = 0;
-    for resource in cluster.objects.registry().iter() {
+    for resource in cluster.objects.kinds().registry().iter() {
         for request in requests(resource, namespace) {
             if !selects(resource, &request) {
                 continue;

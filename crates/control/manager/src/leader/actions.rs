@@ -55,7 +55,7 @@ pub(super) async fn delete_all(leader: &Leader, namespace: &str) -> Result<(), S
             return Err(Status::conflict(NAMESPACES, namespace, reason));
         }
     }
-    leader.objects.delete_aggregated(namespace).await
+    leader.objects.aggregated().delete_in(namespace).await
 }
 
 /// Fails if a custom kind has objects.
@@ -64,7 +64,8 @@ pub(super) async fn check_no_objects(
     group: &str,
     plural: &str,
 ) -> Result<(), Status> {
-    let Some(resource) = leader.objects.newest_registry().await?.custom(group, plural) else {
+    let Some(resource) = leader.objects.kinds().newest_registry().await?.custom(group, plural)
+    else {
         return Ok(());
     };
     let one = ListOptions { limit: 1, ..ListOptions::default() };

@@ -212,7 +212,7 @@ async fn ask_adapters(leader: &Leader, key: &Key) -> MetricAnswers {
     let asking = queries.clone().into_iter().map(|(index, query)| async move {
         let answer = async {
             let MetricQuery { group, segments, parameters } = &query?;
-            leader.objects.read_aggregated(AggregatedRead { group, segments, parameters }).await
+            leader.objects.aggregated().read(AggregatedRead { group, segments, parameters }).await
         };
         (index, answer.await)
     });
@@ -269,7 +269,7 @@ mod tests {
     async fn an_adapter_is_asked_for_an_external_metric() {
         let (leader, _dir) = crate::leader::testing::leader().await;
         let adapter: Arc<dyn AggregatedObjects> = Arc::new(Adapter);
-        leader.objects.set_aggregated(Arc::downgrade(&adapter));
+        leader.objects.aggregated().set(Arc::downgrade(&adapter));
         let template = json!({"metadata": {"labels": {"a": "b"}},
             "spec": {"containers": [{"name": "c", "image": "i"}]}});
         let deployment = json!({"selector": {"matchLabels": {"a": "b"}}, "template": template});

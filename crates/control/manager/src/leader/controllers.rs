@@ -303,7 +303,7 @@ async fn execute_action(
             return deleted(leader, objects.evict(key.namespace(), &key.name, &options).await);
         }
         PlanAction::CountQuota { key } => {
-            match objects.count_quota(key.namespace(), &key.name).await {
+            match objects.quotas().count(key.namespace(), &key.name).await {
                 Err(status) if status.is_not_found() => return Ok(ActionOutcome::NothingToDo),
                 result => result?,
             }

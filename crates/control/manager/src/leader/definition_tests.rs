@@ -98,7 +98,7 @@ async fn define(objects: &Objects) -> (Object, &'static Resource) {
     });
     let body = json!({"metadata": {"name": NAME}, "spec": spec});
     let definition = create(objects, CUSTOM_RESOURCE_DEFINITIONS, body).await;
-    let served = || objects.registry().find_version("example.com", "v1", "widgets");
+    let served = || objects.kinds().registry().find_version("example.com", "v1", "widgets");
     until("the definition is established", async || served().is_some()).await;
     (definition, served().unwrap())
 }
@@ -143,6 +143,6 @@ async fn custom_objects_are_collected_without_conversion() {
     patch(objects, widgets.stored_as.unwrap(), &held, json!({"metadata": {"finalizers": []}}))
         .await;
     until("the definition is gone", async || is_gone(&definition).await).await;
-    assert!(objects.newest_registry().await.unwrap().versions("example.com").is_empty());
+    assert!(objects.kinds().newest_registry().await.unwrap().versions("example.com").is_empty());
     assert!(stored(objects, &kept).await.unwrap().meta.owner_references.is_empty());
 }

@@ -14,7 +14,7 @@ pub(super) async fn run(leader: Leader, stop: CancellationToken) {
     let releasing = async {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            match leader.objects.release_orphans().await {
+            match leader.objects.allocator().release_orphans().await {
                 Ok(0) => {}
                 Ok(released) => {
                     tracing::info!(released, "released addresses and ports that no object uses");

@@ -6,5 +6,5 @@ use super::context::Leader;
 
 /// Runs until `stop` is cancelled. The next leader continues.
 pub(super) async fn run(leader: Leader, stop: CancellationToken) {
-    stop.run_until_cancelled(leader.objects.keep_secrets_encrypted()).await;
+    stop.run_until_cancelled(leader.objects.key_rotation().keep_secrets_encrypted()).await;
 }

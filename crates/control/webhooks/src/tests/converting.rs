@@ -45,7 +45,7 @@ async fn webhooks_and_policies_get_the_version_of_their_rule() {
     assert_eq!(create(&objects, &widget).await.unwrap()["spec"], json!({"count": 7}));
     let (_, request) = server.take_calls().into_iter().find(|(path, _)| path == "size").unwrap();
     assert_eq!([&request["kind"]["version"], &request["requestKind"]["version"]], ["v1", "v2"]);
-    let v1 = objects.registry().of_kind("example.com/v1", "Widget").unwrap();
+    let v1 = objects.kinds().registry().of_kind("example.com/v1", "Widget").unwrap();
     let stored = objects.get(v1, Some("default"), "w").await.unwrap().value().unwrap();
     assert_eq!(stored["spec"], json!({"size": 7}));
 }

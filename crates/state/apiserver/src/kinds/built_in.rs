@@ -1,7 +1,7 @@
 //! The kinds of `pontoon_model`. Their unknown fields are stored, and their nulls are not.
 
 use pontoon_crd::Findings;
-use pontoon_model::resource::{Admission, Resource};
+use pontoon_model::resource::{Admission, NAMESPACES, Resource};
 use pontoon_model::status::Status;
 use pontoon_model::{defaults, quantity, times, validate};
 use pontoon_store::FIRST_PROTOCOL;
@@ -99,6 +99,10 @@ impl Kind for BuiltIn {
     }
 
     fn prepare_for_create(&self, object: &mut Value) {
+        if self.resource == NAMESPACES {
+            // A namespace has its name in a label, and the name may just have been generated.
+            self.set_defaults(object);
+        }
         self.resource.strategy.prepare_for_create(object);
     }
 

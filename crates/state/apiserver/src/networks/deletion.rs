@@ -12,7 +12,7 @@ use pontoon_store::{Compare, CompareOp, Operand, Range, Read, prefix_end};
 use super::refused;
 use crate::allocation::members_prefix;
 use crate::error::{object_error, read_error};
-use crate::objects::Objects;
+use crate::storage::Storage;
 
 /// The longest chain of owners of a pod, such as a Job and its CronJob.
 const OWNERS_MAX: usize = 4;
@@ -45,122 +45,121 @@ pub(crate) fn describe(key: &str) -> String {
     }
 }
 
-impl Objects {
-    /// The finalizer that a deleted network needs: it stays while its members are being deleted.
-    pub(crate) async fn finalizer_of_network(
-        &self,
-        network: &Object,
-    ) -> Result<Option<&'static str>, Status> {
-        Ok(self.check_unused(network).await?.then_some(FINALIZER_NETWORK))
-    }
+/// The finalizer that a deleted network needs: it stays while its members are being deleted.
+pub(crate) async fn finalizer_of_network(
+    storage: &Storage,
+    network: &Object,
+) -> Result<Option<&'static str>, Status> {
+    Ok(check_unused(storage, network).await?.then_some(FINALIZER_NETWORK))
+}
 
-    /// Rejects the deletion of a network that is in use. Returns whether it still has members.
-    async fn check_unused(&self, network: &Object) -> Result<bool, Status> {
-        let range = Range::prefix(members_prefix(&network.meta.uid));
-        let response = self.store().range(range, Read::Linearizable).await;
-        let members = response.map_err(|e| read_error(&e))?.kvs;
-        let namespace = network.meta.namespace.as_deref().unwrap_or_default();
-        // All members in a terminating namespace will be deleted.
-        let namespace = self.load(NAMESPACES, None, namespace, Read::Local).await;
-        if namespace.is_ok_and(|namespace| namespace.meta.is_terminating()) {
-            return Ok(!members.is_empty());
-        }
-        let mut users = Vec::new();
-        for member in &members {
-            let key = String::from_utf8_lossy(&member.value);
-            if self.is_staying(&key).await? {
-                users.push(describe(&key));
-            }
-            if users.len() > NAMED_MAX {
-                break;
-            }
-        }
-        if users.is_empty() {
-            users = self.headless_users(network).await?;
-        }
-        if users.is_empty() {
-            return Ok(!members.is_empty());
-        }
-        let others = if users.len() > NAMED_MAX { " and others" } else { "" };
-        users.sort_unstable();
-        users.truncate(NAMED_MAX);
-        let why = format!("it is in use by {}{others}", users.join(", "));
-        Err(refused(NETWORKS, &network.meta.name, "", "NetworkInUse", &why))
+/// Rejects the deletion of a network that is in use. Returns whether it still has members.
+async fn check_unused(storage: &Storage, network: &Object) -> Result<bool, Status> {
+    let range = Range::prefix(members_prefix(&network.meta.uid));
+    let response = storage.store().range(range, Read::Linearizable).await;
+    let members = response.map_err(|e| read_error(&e))?.kvs;
+    let namespace = network.meta.namespace.as_deref().unwrap_or_default();
+    // All members in a terminating namespace will be deleted.
+    let namespace = storage.load(NAMESPACES, None, namespace, Read::Local).await;
+    if namespace.is_ok_and(|namespace| namespace.meta.is_terminating()) {
+        return Ok(!members.is_empty());
     }
+    let mut users = Vec::new();
+    for member in &members {
+        let key = String::from_utf8_lossy(&member.value);
+        if is_staying(storage, &key).await? {
+            users.push(describe(&key));
+        }
+        if users.len() > NAMED_MAX {
+            break;
+        }
+    }
+    if users.is_empty() {
+        users = headless_users(storage, network).await?;
+    }
+    if users.is_empty() {
+        return Ok(!members.is_empty());
+    }
+    let others = if users.len() > NAMED_MAX { " and others" } else { "" };
+    users.sort_unstable();
+    users.truncate(NAMED_MAX);
+    let why = format!("it is in use by {}{others}", users.join(", "));
+    Err(refused(NETWORKS, &network.meta.name, "", "NetworkInUse", &why))
+}
 
-    /// Whether the pod or Service with this key is not being deleted, directly or through an owner.
-    async fn is_staying(&self, key: &str) -> Result<bool, Status> {
-        let Some((resource, namespace, name)) = parse_holder(key) else { return Ok(false) };
-        let Some(mut object) = self.find(resource, namespace, name).await? else {
+/// Whether the pod or Service with this key is not being deleted, directly or through an owner.
+async fn is_staying(storage: &Storage, key: &str) -> Result<bool, Status> {
+    let Some((resource, namespace, name)) = parse_holder(key) else { return Ok(false) };
+    let Some(mut object) = find(storage, resource, namespace, name).await? else {
+        return Ok(false);
+    };
+    for _ in 0..OWNERS_MAX {
+        let meta = &object.meta;
+        // If the workload was deleted with the propagation policy `Orphan`, its pods stay.
+        let is_orphaning = meta.finalizers.iter().any(|f| f == FINALIZER_ORPHAN);
+        if meta.is_terminating() && !is_orphaning {
             return Ok(false);
-        };
-        for _ in 0..OWNERS_MAX {
-            let meta = &object.meta;
-            // If the workload was deleted with the propagation policy `Orphan`, its pods stay.
-            let is_orphaning = meta.finalizers.iter().any(|f| f == FINALIZER_ORPHAN);
-            if meta.is_terminating() && !is_orphaning {
-                return Ok(false);
-            }
-            let Some(owner) = meta.controller().cloned() else { return Ok(true) };
-            match self.owner(&owner, namespace).await? {
-                ControllerLookup::Exists(found) => object = found,
-                // The garbage collector will delete the object.
-                ControllerLookup::Gone => return Ok(false),
-                ControllerLookup::Unknown => return Ok(true),
-            }
         }
-        Ok(true)
-    }
-
-    /// Looks up the controller of an object.
-    async fn owner(
-        &self,
-        owner: &OwnerReference,
-        namespace: &str,
-    ) -> Result<ControllerLookup, Status> {
-        let Some(resource) = self.registry().stored_of_kind(&owner.api_version, &owner.kind) else {
-            return Ok(ControllerLookup::Unknown);
-        };
-        let found = self.find(resource, namespace, &owner.name).await?;
-        Ok(match found.filter(|found| found.meta.uid == owner.uid) {
-            Some(found) => ControllerLookup::Exists(found),
-            None => ControllerLookup::Gone,
-        })
-    }
-
-    /// Reads an object, as it was when the members were listed or later: that was a linearizable
-    /// read, and there can be thousands of them.
-    async fn find(
-        &self,
-        resource: &'static Resource,
-        namespace: &str,
-        name: &str,
-    ) -> Result<Option<Object>, Status> {
-        match self.load(resource, Some(namespace), name, Read::Local).await {
-            Ok(found) => Ok(Some(found)),
-            Err(status) if status.is_not_found() => Ok(None),
-            Err(status) => Err(status),
+        let Some(owner) = meta.controller().cloned() else { return Ok(true) };
+        match find_owner(storage, &owner, namespace).await? {
+            ControllerLookup::Exists(found) => object = found,
+            // The garbage collector will delete the object.
+            ControllerLookup::Gone => return Ok(false),
+            ControllerLookup::Unknown => return Ok(true),
         }
     }
+    Ok(true)
+}
 
-    /// The headless Services in the network. They have no address there.
-    async fn headless_users(&self, network: &Object) -> Result<Vec<String>, Status> {
-        let own_namespace = network.meta.namespace.as_deref().unwrap_or_default();
-        let mut users = Vec::new();
-        for service in self.load_all(SERVICES, None, Read::Local).await?.objects {
-            let Some(text) = service.meta.annotations.get(ANNOTATION_NETWORKS) else { continue };
-            let namespace = service.meta.namespace.as_deref().unwrap_or_default();
-            let is_user = parse_requests(text).unwrap_or_default().iter().any(|request| {
-                request.name == network.meta.name
-                    && request.namespace.as_deref().unwrap_or(namespace) == own_namespace
-            });
-            let value = service.value().map_err(|e| object_error(&e))?;
-            if is_user && value["spec"]["clusterIP"] == "None" && !service.meta.is_terminating() {
-                users.push(describe(&service.key()));
-            }
-        }
-        Ok(users)
+/// Looks up the controller of an object.
+async fn find_owner(
+    storage: &Storage,
+    owner: &OwnerReference,
+    namespace: &str,
+) -> Result<ControllerLookup, Status> {
+    let Some(resource) = storage.kinds().registry().stored_of_kind(&owner.api_version, &owner.kind)
+    else {
+        return Ok(ControllerLookup::Unknown);
+    };
+    let found = find(storage, resource, namespace, &owner.name).await?;
+    Ok(match found.filter(|found| found.meta.uid == owner.uid) {
+        Some(found) => ControllerLookup::Exists(found),
+        None => ControllerLookup::Gone,
+    })
+}
+
+/// Reads an object, as it was when the members were listed or later: that was a linearizable
+/// read, and there can be thousands of them.
+async fn find(
+    storage: &Storage,
+    resource: &'static Resource,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<Object>, Status> {
+    match storage.load(resource, Some(namespace), name, Read::Local).await {
+        Ok(found) => Ok(Some(found)),
+        Err(status) if status.is_not_found() => Ok(None),
+        Err(status) => Err(status),
     }
+}
+
+/// The headless Services in the network. They have no address there.
+async fn headless_users(storage: &Storage, network: &Object) -> Result<Vec<String>, Status> {
+    let own_namespace = network.meta.namespace.as_deref().unwrap_or_default();
+    let mut users = Vec::new();
+    for service in storage.load_all(SERVICES, None, Read::Local).await?.objects {
+        let Some(text) = service.meta.annotations.get(ANNOTATION_NETWORKS) else { continue };
+        let namespace = service.meta.namespace.as_deref().unwrap_or_default();
+        let is_user = parse_requests(text).unwrap_or_default().iter().any(|request| {
+            request.name == network.meta.name
+                && request.namespace.as_deref().unwrap_or(namespace) == own_namespace
+        });
+        let value = service.value().map_err(|e| object_error(&e))?;
+        if is_user && value["spec"]["clusterIP"] == "None" && !service.meta.is_terminating() {
+            users.push(describe(&service.key()));
+        }
+    }
+    Ok(users)
 }
 
 /// The controller of an object.

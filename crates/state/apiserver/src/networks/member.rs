@@ -19,12 +19,12 @@ use pontoon_store::{Compare, Read};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::{FIELD, refused};
-use crate::allocation::{Allocation, AllocationChanges, members_prefix};
+use super::{FIELD, check_docker_protocol, refused};
+use crate::allocation::{Allocation, AllocationChanges, first_free, members_prefix};
 use crate::body::metadata_mut;
 use crate::clock;
 use crate::error::{invalid_value, object_error};
-use crate::objects::Objects;
+use crate::storage::Storage;
 
 /// The networks that an object requests.
 #[derive(PartialEq)]
@@ -121,157 +121,154 @@ struct TargetNetwork {
     gateway: Ipv4Addr,
 }
 
-impl Objects {
-    /// Allocates an address for a pod or Service in each requested network, and releases those in
-    /// other networks. Keeps existing addresses if possible.
-    pub(crate) async fn join_networks(
-        &self,
-        resource: &'static Resource,
-        name: &str,
-        new: &mut Value,
-        old: Option<&Value>,
-        read: Read,
-    ) -> Result<AllocationChanges, Status> {
-        let asked = requested_networks(resource, new);
-        if asked == old.and_then(|old| requested_networks(resource, old)) {
-            return Ok(AllocationChanges::default());
-        }
-        let with_addresses = asked.as_ref().is_some_and(|asked| asked.with_addresses);
-        let requests = match &asked {
-            None => Vec::new(),
-            Some(asked) => {
-                self.check_docker_protocol(resource, name, "networks")?;
-                parse_requests(asked.text)
-                    .map_err(|why| invalid(resource, name, asked.text, &why))?
-            }
-        };
-        let before = old.map(attachments_in).unwrap_or_default();
-        let member = NewMember { resource, name, object: new, with_addresses, read };
-        let (after, conditions) = self.attach(&member, &requests, &before).await?;
-        let text = (!after.is_empty()).then(|| serde_json::to_string(&after)).transpose();
-        let text = text.map_err(|error| Status::internal(error.to_string()))?;
-        set_attachments(new, text.as_deref());
-        let changes = AllocationChanges::between(&allocations(&before), &allocations(&after));
-        Ok(AllocationChanges { conditions, ..changes })
+/// Allocates an address for a pod or Service in each requested network, and releases those in
+/// other networks. Keeps existing addresses if possible.
+pub(crate) async fn join_networks(
+    storage: &Storage,
+    resource: &'static Resource,
+    name: &str,
+    new: &mut Value,
+    old: Option<&Value>,
+    read: Read,
+) -> Result<AllocationChanges, Status> {
+    let asked = requested_networks(resource, new);
+    if asked == old.and_then(|old| requested_networks(resource, old)) {
+        return Ok(AllocationChanges::default());
     }
+    let with_addresses = asked.as_ref().is_some_and(|asked| asked.with_addresses);
+    let requests = match &asked {
+        None => Vec::new(),
+        Some(asked) => {
+            check_docker_protocol(storage, resource, name, "networks")?;
+            parse_requests(asked.text).map_err(|why| invalid(resource, name, asked.text, &why))?
+        }
+    };
+    let before = old.map(attachments_in).unwrap_or_default();
+    let member = NewMember { resource, name, object: new, with_addresses, read };
+    let (after, conditions) = attach(storage, &member, &requests, &before).await?;
+    let text = (!after.is_empty()).then(|| serde_json::to_string(&after)).transpose();
+    let text = text.map_err(|error| Status::internal(error.to_string()))?;
+    set_attachments(new, text.as_deref());
+    let changes = AllocationChanges::between(&allocations(&before), &allocations(&after));
+    Ok(AllocationChanges { conditions, ..changes })
+}
 
-    /// The attachments for these requests, and the conditions that the joined networks have not
-    /// changed. `before` are the present attachments.
-    async fn attach(
-        &self,
-        member: &NewMember<'_>,
-        requests: &[NetworkRequest],
-        before: &[NetworkAttachment],
-    ) -> Result<(Vec<NetworkAttachment>, Vec<Compare>), Status> {
-        let (mut attachments, mut conditions) = (Vec::new(), Vec::new());
-        let mut joined = BTreeSet::new();
-        if !requests.is_empty() {
-            member.check_network()?;
-        }
-        for request in requests {
-            let network = self.requested_network(member, request).await?;
-            if !joined.insert(network.uid) {
-                return Err(member.invalid(request, "the network is named twice"));
-            }
-            let uid = &network.object.meta.uid;
-            let present = before.iter().find(|attachment| attachment.uid == *uid);
-            if present.is_none() {
-                member.check_admission(&network)?;
-                let revision = network.object.meta.resource_version;
-                conditions.push(Compare::unchanged(network.object.key(), revision));
-            }
-            if member.with_addresses {
-                let address = self.member_address(member, request, &network, present).await?;
-                attachments.push(network.attachment(request, address));
-            }
-        }
-        Ok((attachments, conditions))
+/// The attachments for these requests, and the conditions that the joined networks have not
+/// changed. `before` are the present attachments.
+async fn attach(
+    storage: &Storage,
+    member: &NewMember<'_>,
+    requests: &[NetworkRequest],
+    before: &[NetworkAttachment],
+) -> Result<(Vec<NetworkAttachment>, Vec<Compare>), Status> {
+    let (mut attachments, mut conditions) = (Vec::new(), Vec::new());
+    let mut joined = BTreeSet::new();
+    if !requests.is_empty() {
+        member.check_network()?;
     }
+    for request in requests {
+        let network = requested_network(storage, member, request).await?;
+        if !joined.insert(network.uid) {
+            return Err(member.invalid(request, "the network is named twice"));
+        }
+        let uid = &network.object.meta.uid;
+        let present = before.iter().find(|attachment| attachment.uid == *uid);
+        if present.is_none() {
+            member.check_admission(&network)?;
+            let revision = network.object.meta.resource_version;
+            conditions.push(Compare::unchanged(network.object.key(), revision));
+        }
+        if member.with_addresses {
+            let address = member_address(storage, member, request, &network, present).await?;
+            attachments.push(network.attachment(request, address));
+        }
+    }
+    Ok((attachments, conditions))
+}
 
-    /// Reads a requested network, if the namespace may use it.
-    async fn requested_network(
-        &self,
-        member: &NewMember<'_>,
-        request: &NetworkRequest,
-    ) -> Result<TargetNetwork, Status> {
-        let own_namespace = member.object["metadata"]["namespace"].as_str().unwrap_or_default();
-        let namespace = request.namespace.as_deref().unwrap_or(own_namespace);
-        let label = format!("{namespace}/{}", request.name);
-        let not_shared = || {
-            let why = format!(
-                "cannot join the network {label}: pods and Services can only join networks of their own namespace, and those of the namespace {NAMESPACE_DEFAULT} with the annotation {ANNOTATION_SHARED}=true"
-            );
-            member.refused("NetworkNotShared", &why)
-        };
-        let is_own = namespace == own_namespace;
-        if !is_own && namespace != NAMESPACE_DEFAULT {
-            return Err(not_shared());
-        }
-        let load = |read| self.load(NETWORKS, Some(namespace), &request.name, read);
-        let found = match load(member.read).await {
-            // This member's copy of the store may be stale.
-            Err(status) if status.is_not_found() && member.read == Read::Local => {
-                load(Read::Linearizable).await
-            }
-            found => found,
-        };
-        let object = match found {
-            Ok(object) => object,
-            Err(status) if status.is_not_found() => {
-                let why = format!("the network {label} was not found");
-                return Err(member.refused("NetworkNotFound", &why));
-            }
-            Err(status) => return Err(status),
-        };
-        let is_shared = object.meta.annotations.get(ANNOTATION_SHARED).is_some_and(|v| v == "true");
-        if !is_own && !is_shared {
-            return Err(not_shared());
-        }
-        TargetNetwork::read(object)
+/// Reads a requested network, if the namespace may use it.
+async fn requested_network(
+    storage: &Storage,
+    member: &NewMember<'_>,
+    request: &NetworkRequest,
+) -> Result<TargetNetwork, Status> {
+    let own_namespace = member.object["metadata"]["namespace"].as_str().unwrap_or_default();
+    let namespace = request.namespace.as_deref().unwrap_or(own_namespace);
+    let label = format!("{namespace}/{}", request.name);
+    let not_shared = || {
+        let why = format!(
+            "cannot join the network {label}: pods and Services can only join networks of their own namespace, and those of the namespace {NAMESPACE_DEFAULT} with the annotation {ANNOTATION_SHARED}=true"
+        );
+        member.refused("NetworkNotShared", &why)
+    };
+    let is_own = namespace == own_namespace;
+    if !is_own && namespace != NAMESPACE_DEFAULT {
+        return Err(not_shared());
     }
+    let load = |read| storage.load(NETWORKS, Some(namespace), &request.name, read);
+    let found = match load(member.read).await {
+        // This member's copy of the store may be stale.
+        Err(status) if status.is_not_found() && member.read == Read::Local => {
+            load(Read::Linearizable).await
+        }
+        found => found,
+    };
+    let object = match found {
+        Ok(object) => object,
+        Err(status) if status.is_not_found() => {
+            let why = format!("the network {label} was not found");
+            return Err(member.refused("NetworkNotFound", &why));
+        }
+        Err(status) => return Err(status),
+    };
+    let is_shared = object.meta.annotations.get(ANNOTATION_SHARED).is_some_and(|v| v == "true");
+    if !is_own && !is_shared {
+        return Err(not_shared());
+    }
+    TargetNetwork::read(object)
+}
 
-    /// The address of a member: the requested one, the present one, or a free one.
-    async fn member_address(
-        &self,
-        member: &NewMember<'_>,
-        request: &NetworkRequest,
-        network: &TargetNetwork,
-        present: Option<&NetworkAttachment>,
-    ) -> Result<Ipv4Addr, Status> {
-        let present = present.map(|attachment| attachment.address);
-        if let Some(requested) = request.address().map_err(|why| member.invalid(request, &why))? {
-            if present == Some(requested) {
-                return Ok(requested);
-            }
-            if !network.is_member_address(requested) {
-                let why = format!("{requested} is not an address for pods in {}", network.subnet);
-                return Err(member.invalid(request, &why));
-            }
-            let key = Allocation::Member(network.uid, requested).key();
-            return match self.key_value(key, Read::Linearizable).await? {
-                None => Ok(requested),
-                Some(holder) => {
-                    let holder = super::deletion::describe(&String::from_utf8_lossy(&holder.value));
-                    let why = format!("the address {requested} is that of {holder}");
-                    Err(member.refused("AddressInUse", &why))
-                }
-            };
+/// The address of a member: the requested one, the present one, or a free one.
+async fn member_address(
+    storage: &Storage,
+    member: &NewMember<'_>,
+    request: &NetworkRequest,
+    network: &TargetNetwork,
+    present: Option<&NetworkAttachment>,
+) -> Result<Ipv4Addr, Status> {
+    let present = present.map(|attachment| attachment.address);
+    if let Some(requested) = request.address().map_err(|why| member.invalid(request, &why))? {
+        if present == Some(requested) {
+            return Ok(requested);
         }
-        if let Some(present) = present {
-            return Ok(present);
+        if !network.is_member_address(requested) {
+            let why = format!("{requested} is not an address for pods in {}", network.subnet);
+            return Err(member.invalid(request, &why));
         }
-        let uid = network.uid;
-        let prefix = members_prefix(&network.object.meta.uid);
-        let candidates = network.candidates(clock::random());
-        let allocation = move |address| Allocation::Member(uid, address);
-        self.first_free(&prefix, candidates, allocation).await?.ok_or_else(|| {
-            let (label, larger) = (network.label(), network.subnet.prefix_len().saturating_sub(2));
-            let why = format!(
-                "all addresses of the network {label} are in use; create it anew with a larger subnet: 0.0.0.0/{larger} is any free one of four times the size (in a Compose file, `ipam: {{config: [{{subnet: 0.0.0.0/{larger}}}]}}`)"
-            );
-            member.refused("NetworkFull", &why)
-        })
+        let key = Allocation::Member(network.uid, requested).key();
+        return match storage.key_value(key, Read::Linearizable).await? {
+            None => Ok(requested),
+            Some(holder) => {
+                let holder = super::deletion::describe(&String::from_utf8_lossy(&holder.value));
+                let why = format!("the address {requested} is that of {holder}");
+                Err(member.refused("AddressInUse", &why))
+            }
+        };
     }
+    if let Some(present) = present {
+        return Ok(present);
+    }
+    let uid = network.uid;
+    let prefix = members_prefix(&network.object.meta.uid);
+    let candidates = network.candidates(clock::random());
+    let allocation = move |address| Allocation::Member(uid, address);
+    first_free(storage, &prefix, candidates, allocation).await?.ok_or_else(|| {
+        let (label, larger) = (network.label(), network.subnet.prefix_len().saturating_sub(2));
+        let why = format!(
+            "all addresses of the network {label} are in use; create it anew with a larger subnet: 0.0.0.0/{larger} is any free one of four times the size (in a Compose file, `ipam: {{config: [{{subnet: 0.0.0.0/{larger}}}]}}`)"
+        );
+        member.refused("NetworkFull", &why)
+    })
 }
 
 impl NewMember<'_> {

@@ -12,10 +12,12 @@ use pontoon_model::status::{InnerReason, Status};
 use pontoon_store::Read;
 use serde_json::{Value, json};
 
+use super::check_docker_protocol;
 use crate::allocation::AllocationChanges;
 use crate::clock;
 use crate::error::{invalid_value, object_error};
-use crate::objects::Objects;
+use crate::ranges::ServiceRanges;
+use crate::storage::Storage;
 
 /// The pool from which subnets are chosen, as in Docker Swarm.
 const POOL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8);
@@ -30,74 +32,71 @@ struct UsedRange {
     user: String,
 }
 
-impl Objects {
-    /// Sets the missing fields of a new network: its subnet, gateway and identifier. Subnets and
-    /// identifiers are unique in the cluster, because the network is written on condition that no
-    /// other one was created meanwhile.
-    pub(crate) async fn allocate_to_network(
-        &self,
-        name: &str,
-        network: &mut Value,
-        read: Read,
-    ) -> Result<AllocationChanges, Status> {
-        self.check_docker_protocol(NETWORKS, name, "networks")?;
-        let stored = self.load_all(NETWORKS, None, read).await?;
-        let others = stored.objects.iter().map(Object::typed::<OverlayNetwork>);
-        let others: Vec<OverlayNetwork> =
-            others.collect::<Result<_, _>>().map_err(|e| object_error(&e))?;
-        let used = self.used_ranges(&others);
-        let mut spec: OverlayNetworkSpec = serde_json::from_value(network["spec"].clone())
-            .map_err(|e| Status::internal(e.to_string()))?;
-        // `0.0.0.0/22` asks for any subnet of that size, as in Docker.
-        if let Some(subnet) = spec.range().filter(|range| !range.addr().is_unspecified()) {
-            check_overlap(name, subnet, &used)?;
-        } else {
-            let nodes = self.node_addresses(read).await?;
-            let size = spec.range().map_or(SUBNET_PREFIX, |range| range.prefix_len());
-            let subnet = free_subnet(size, &used, &nodes).ok_or_else(|| {
-                let why =
-                    format!("all subnets of {POOL} of that size are in use; specify another one");
-                Status::forbidden(NETWORKS, name, &why)
-            })?;
-            spec.subnet = Some(subnet.to_string());
-        }
-        let gateway = spec.gateway_address().map(|gateway| gateway.to_string());
-        let vni = choose_vni(name, spec.vni, &others)?;
-        network["spec"]["subnet"] = json!(spec.subnet);
-        network["spec"]["gateway"] = json!(gateway);
-        network["spec"]["vni"] = json!(vni);
-        let conditions = vec![stored.unchanged];
-        Ok(AllocationChanges { conditions, ..AllocationChanges::default() })
+/// Sets the missing fields of a new network: its subnet, gateway and identifier. Subnets and
+/// identifiers are unique in the cluster, because the network is written on condition that no
+/// other one was created meanwhile.
+pub(crate) async fn allocate_to_network(
+    storage: &Storage,
+    ranges: &ServiceRanges,
+    name: &str,
+    network: &mut Value,
+    read: Read,
+) -> Result<AllocationChanges, Status> {
+    check_docker_protocol(storage, NETWORKS, name, "networks")?;
+    let stored = storage.load_all(NETWORKS, None, read).await?;
+    let others = stored.objects.iter().map(Object::typed::<OverlayNetwork>);
+    let others: Vec<OverlayNetwork> =
+        others.collect::<Result<_, _>>().map_err(|e| object_error(&e))?;
+    let used = used_ranges(ranges, &others);
+    let mut spec: OverlayNetworkSpec = serde_json::from_value(network["spec"].clone())
+        .map_err(|e| Status::internal(e.to_string()))?;
+    // `0.0.0.0/22` asks for any subnet of that size, as in Docker.
+    if let Some(subnet) = spec.range().filter(|range| !range.addr().is_unspecified()) {
+        check_overlap(name, subnet, &used)?;
+    } else {
+        let nodes = node_addresses(storage, read).await?;
+        let size = spec.range().map_or(SUBNET_PREFIX, |range| range.prefix_len());
+        let subnet = free_subnet(size, &used, &nodes).ok_or_else(|| {
+            let why = format!("all subnets of {POOL} of that size are in use; specify another one");
+            Status::forbidden(NETWORKS, name, &why)
+        })?;
+        spec.subnet = Some(subnet.to_string());
     }
+    let gateway = spec.gateway_address().map(|gateway| gateway.to_string());
+    let vni = choose_vni(name, spec.vni, &others)?;
+    network["spec"]["subnet"] = json!(spec.subnet);
+    network["spec"]["gateway"] = json!(gateway);
+    network["spec"]["vni"] = json!(vni);
+    let conditions = vec![stored.unchanged];
+    Ok(AllocationChanges { conditions, ..AllocationChanges::default() })
+}
 
-    /// The ranges of the cluster and of its networks.
-    fn used_ranges(&self, networks: &[OverlayNetwork]) -> Vec<UsedRange> {
-        let config = self.config();
-        let own = [
-            UsedRange { range: config.cluster_cidr, user: "the cluster's pods".to_owned() },
-            UsedRange { range: config.service_cidr, user: "the cluster's Services".to_owned() },
-        ];
-        let of_network = |network: &OverlayNetwork| {
-            let name = network.metadata.name.as_deref().unwrap_or_default();
-            let namespace = network.metadata.namespace.as_deref().unwrap_or_default();
-            Some(UsedRange {
-                range: network.spec.range()?,
-                user: format!("the network {namespace}/{name}"),
-            })
-        };
-        own.into_iter().chain(networks.iter().filter_map(of_network)).collect()
-    }
+/// The ranges of the cluster and of its networks.
+fn used_ranges(ranges: &ServiceRanges, networks: &[OverlayNetwork]) -> Vec<UsedRange> {
+    let own = [
+        UsedRange { range: ranges.cluster_cidr, user: "the cluster's pods".to_owned() },
+        UsedRange { range: ranges.service_cidr, user: "the cluster's Services".to_owned() },
+    ];
+    let of_network = |network: &OverlayNetwork| {
+        let name = network.metadata.name.as_deref().unwrap_or_default();
+        let namespace = network.metadata.namespace.as_deref().unwrap_or_default();
+        Some(UsedRange {
+            range: network.spec.range()?,
+            user: format!("the network {namespace}/{name}"),
+        })
+    };
+    own.into_iter().chain(networks.iter().filter_map(of_network)).collect()
+}
 
-    /// The nodes' addresses outside of the cluster.
-    async fn node_addresses(&self, read: Read) -> Result<Vec<Ipv4Addr>, Status> {
-        let mut addresses = Vec::new();
-        for node in self.load_all(NODES, None, read).await?.objects {
-            let node: Node = node.typed().map_err(|e| object_error(&e))?;
-            let all = node.status.into_iter().flat_map(|status| status.addresses).flatten();
-            addresses.extend(all.filter_map(|address| address.address.parse::<Ipv4Addr>().ok()));
-        }
-        Ok(addresses)
+/// The nodes' addresses outside of the cluster.
+async fn node_addresses(storage: &Storage, read: Read) -> Result<Vec<Ipv4Addr>, Status> {
+    let mut addresses = Vec::new();
+    for node in storage.load_all(NODES, None, read).await?.objects {
+        let node: Node = node.typed().map_err(|e| object_error(&e))?;
+        let all = node.status.into_iter().flat_map(|status| status.addresses).flatten();
+        addresses.extend(all.filter_map(|address| address.address.parse::<Ipv4Addr>().ok()));
     }
+    Ok(addresses)
 }
 
 fn overlap(one: &Ipv4Net, other: &Ipv4Net) -> bool {

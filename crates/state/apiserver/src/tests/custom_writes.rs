@@ -71,7 +71,7 @@ pub(super) async fn with_widgets() -> (ObjectsFixture, &'static Resource) {
     let fixture = fixture().await;
     fixture.make(CUSTOM_RESOURCE_DEFINITIONS, definition()).await.unwrap();
     fixture.establish(NAME).await.unwrap();
-    let widgets = fixture.registry().find_version("example.com", "v1", "widgets").unwrap();
+    let widgets = fixture.kinds().registry().find_version("example.com", "v1", "widgets").unwrap();
     (fixture, widgets)
 }
 
@@ -173,7 +173,8 @@ async fn updates_need_a_version_and_each_part_changes_only_its_own() {
         assert_refused(invalid.await, 422, "Unsupported value");
     }
     // Without the subresource, the status is a field like any other.
-    let beta = fixture.registry().find_version("example.com", "v1beta1", "widgets").unwrap();
+    let beta =
+        fixture.kinds().registry().find_version("example.com", "v1beta1", "widgets").unwrap();
     assert_eq!(merge(beta, WrittenPart::None, all.clone()).await, json!([3, "b", 2, "Ready"]));
     assert_refused(fixture.merge(beta, status, all).await, 404, "");
     // The storage version lacks the field, and the response shows that.
@@ -241,7 +242,7 @@ async fn an_object_can_be_finalized_under_a_stricter_and_terminating_definition(
     let deleted = fixture.remove(definitions, NAME, &DeleteOptions::default()).await.unwrap();
     assert_eq!(deleted.meta.finalizers, [pontoon_crd::CLEANUP_FINALIZER]);
     assert_eq!(deleted.value().unwrap()["metadata"]["generation"], 2);
-    fixture.newest_registry().await.unwrap();
+    fixture.kinds().newest_registry().await.unwrap();
 
     for dry_run in [false, true] {
         let (body, options) =

@@ -91,7 +91,7 @@ impl ObjectsFixture {
     }
 
     fn widgets_in(&self, version: &str) -> &'static Resource {
-        self.registry().find_version(GROUP, version, "widgets").unwrap()
+        self.kinds().registry().find_version(GROUP, version, "widgets").unwrap()
     }
 
     async fn merge_into(&self, resource: &'static Resource, name: &str, patch: Value) -> Object {
@@ -112,7 +112,7 @@ impl ObjectsFixture {
 
     async fn stored_widget(&self, name: &str) -> Value {
         let key = self.widgets_in("v1").key(Some("default"), name);
-        let stored = self.key_value(key, Read::Local).await.unwrap().unwrap();
+        let stored = self.storage.key_value(key, Read::Local).await.unwrap().unwrap();
         serde_json::from_slice(&stored.value).unwrap()
     }
 
@@ -131,7 +131,7 @@ async fn with_one_version() -> ObjectsFixture {
 async fn with_webhook() -> (ObjectsFixture, Arc<Renamer>) {
     let fixture = fixture().await;
     let renamer = Arc::new(Renamer { reviews: Mutex::default(), fault: Mutex::default() });
-    fixture.set_conversion_webhooks(renamer.clone());
+    fixture.kinds().set_conversion_webhooks(renamer.clone());
     let config = json!({"url": "https://renamer.invalid/"});
     let webhook = json!({"clientConfig": config, "conversionReviewVersions": ["v9", "v1"]});
     let versions = [version("v1", "color", true), version("v2", "colour", false)];
@@ -159,14 +159,14 @@ async fn every_manager_serves_what_is_established() {
     let fixture = fixture().await;
     let running = Objects::new(fixture.store().clone());
     fixture.define_widgets(&[version("v1", "color", true)], json!({"strategy": "None"})).await;
-    let mut changes = running.watch_registry();
+    let mut changes = running.kinds().watch_registry();
     changes.wait_for(|registry| registry.find(GROUP, "widgets").is_some()).await.unwrap();
     let started = Objects::new(fixture.store().clone());
-    let registry = started.loaded_registry().await.unwrap();
-    assert!(started.definition(registry.find(GROUP, "widgets").unwrap()).is_some());
+    let registry = started.kinds().loaded_registry().await.unwrap();
+    assert!(started.kinds().definition(registry.find(GROUP, "widgets").unwrap()).is_some());
     let widgets = fixture.widgets_in("v1");
     fixture.remove_widgets_by_force().await;
-    let registry = started.loaded_registry().await.unwrap();
+    let registry = started.kinds().loaded_registry().await.unwrap();
     assert!(registry.versions(GROUP).is_empty());
     assert_eq!(fixture.make(widgets, widget("a", json!({}))).await.unwrap_err().code, 404);
 }
@@ -183,7 +183,7 @@ async fn a_forged_definition_does_not_get_the_keys_of_a_built_in_kind() {
         fixture.store().put(key, forged).await.unwrap();
     }
     fixture.store().put(CUSTOM_RESOURCE_DEFINITIONS.key(None, "x.y.z"), "not JSON").await.unwrap();
-    let registry = fixture.newest_registry().await.unwrap();
+    let registry = fixture.kinds().newest_registry().await.unwrap();
     assert!(registry.iter().filter(|r| r.is_custom).map(|r| r.plural).eq(["cs", "widgets"]));
 }
 
@@ -194,9 +194,11 @@ async fn a_terminating_definition_gets_no_new_objects() {
     fixture.make(widgets, widget("a", json!({}))).await.unwrap();
     // A creation that has passed its checks, and is about to be committed.
     let late = Object::from_value(widgets, widget("late", json!({})), 0).unwrap();
-    let condition = fixture.encode(&late).await.unwrap().condition.unwrap();
+    let condition = fixture.storage.encode(&late).await.unwrap().condition.unwrap();
     fixture.remove(CUSTOM_RESOURCE_DEFINITIONS, NAME, &DeleteOptions::default()).await.unwrap();
-    assert!(!fixture.commit(pontoon_store::Txn::new().when(condition)).await.unwrap().succeeded);
+    assert!(
+        !fixture.storage.commit(pontoon_store::Txn::new().when(condition)).await.unwrap().succeeded
+    );
     assert_refused(fixture.make(widgets, widget("b", json!({}))).await, 403, "is terminating");
     fixture.merge_into(widgets, "a", json!({"spec": {"color": "red"}})).await;
 }
@@ -218,7 +220,7 @@ async fn stored_objects_get_new_defaults_and_migrate_when_they_are_written() {
         ..Default::default()
     };
     // The registry learns of a version a moment after the definition is known.
-    fixture.newest_registry().await.unwrap();
+    fixture.kinds().newest_registry().await.unwrap();
     let listed = fixture.list(fixture.widgets_in("v2"), None, &red).await.unwrap();
     assert_eq!(listed.items[0].api_version(), "example.com/v2");
     assert_eq!(fixture.stored_widget("a").await["apiVersion"], "example.com/v1");
@@ -350,14 +352,15 @@ async fn only_a_change_of_the_spec_ends_watches() {
     let fixture = with_one_version().await;
     let widgets = fixture.widgets_in("v1");
     let mut watch = fixture.watch(widgets, None, WatchOptions::default()).await.unwrap();
-    let (registry, kind) = (fixture.registry(), fixture.converter().kind(widgets).await.unwrap());
+    let (registry, kind) =
+        (fixture.kinds().registry(), fixture.kinds().converter().kind(widgets).await.unwrap());
     let labels = json!({"metadata": {"labels": {"a": "b"}}});
     fixture.merge_into(CUSTOM_RESOURCE_DEFINITIONS, NAME, labels).await;
-    assert!(fixture.newest_registry().await.unwrap().ptr_eq(&registry));
+    assert!(fixture.kinds().newest_registry().await.unwrap().ptr_eq(&registry));
     assert!(!kind.replaced.is_cancelled());
 
     fixture.redefine_widgets(&[version("v1", "shade", true)]).await;
-    assert!(!fixture.newest_registry().await.unwrap().ptr_eq(&registry));
+    assert!(!fixture.kinds().newest_registry().await.unwrap().ptr_eq(&registry));
     fixture.make(fixture.widgets_in("v1"), widget("a", json!({"shade": "dark"}))).await.unwrap();
     // Until the watch ends, it must not prune what only the new schema has.
     while let Some(event) = watch.next().await {

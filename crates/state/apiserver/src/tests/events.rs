@@ -21,8 +21,12 @@ async fn events_expire_with_their_lease() {
     let patch = Patch::Merge(json!({"count": 2}));
     let options = WriteOptions::default();
     fixture.patch(EVENTS, Some("default"), "e", &patch, WrittenPart::None, &options).await.unwrap();
-    let kv =
-        fixture.key_value(created.key(), pontoon_store::Read::Linearizable).await.unwrap().unwrap();
+    let kv = fixture
+        .storage
+        .key_value(created.key(), pontoon_store::Read::Linearizable)
+        .await
+        .unwrap()
+        .unwrap();
     assert_ne!(kv.lease, 0);
     let lease = fixture.store().lease_status(kv.lease).await.unwrap();
     assert_eq!(lease.keys, std::slice::from_ref(&kv.key));

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{assert_refused, deployment, fixture, fixture_with_protocol, pod};
 use crate::VOLUMES_PROTOCOL;
-use crate::change::ObjectRef;
+use crate::object_ref::ObjectRef;
 use crate::options::{DeleteOptions, WriteOptions, WrittenPart};
 
 fn job(name: &str) -> Value {

@@ -352,15 +352,19 @@ async fn allocations_of_lost_objects_are_released() {
         fixture.make(PODS, in_networks(pod(name), "n")).await.unwrap();
         fixture.make(SERVICES, in_networks(service(name), "n")).await.unwrap();
     }
-    assert_eq!(fixture.release_orphans().await.unwrap(), 0);
+    assert_eq!(fixture.allocator().release_orphans().await.unwrap(), 0);
     // As with `etcdctl del`.
     for resource in [PODS, SERVICES] {
         let key = resource.key(Some("default"), "a");
         fixture.store().txn(Txn::new().then(DeleteRange::key(key))).await.unwrap();
     }
-    assert_eq!(fixture.release_orphans().await.unwrap(), 3, "two addresses and a cluster IP");
+    assert_eq!(
+        fixture.allocator().release_orphans().await.unwrap(),
+        3,
+        "two addresses and a cluster IP"
+    );
     check_addresses(&fixture).await;
-    assert_eq!(fixture.release_orphans().await.unwrap(), 0);
+    assert_eq!(fixture.allocator().release_orphans().await.unwrap(), 0);
 }
 
 /// What happens to one of a few objects.

@@ -9,7 +9,7 @@ use pontoon_store::{DeleteRange, Read, Txn};
 use serde_json::{Value, json};
 
 use super::{ObjectsFixture, assert_refused, fixture, pod, service};
-use crate::change::ObjectRef;
+use crate::object_ref::ObjectRef;
 use crate::options::{DeleteOptions, EvictOptions, Patch, WriteOptions, WrittenPart};
 
 /// Creates a pod that runs on a node and is ready.
@@ -96,7 +96,7 @@ async fn concurrent_creations_stay_within_the_quota() {
         .await
         .unwrap();
     assert_eq!(used(&fixture).await, json!({"pods": "4"}));
-    fixture.count_quota("default", "q").await.unwrap();
+    fixture.quotas().count("default", "q").await.unwrap();
     assert_eq!(used(&fixture).await, json!({"pods": "4"}), "an exact count finds the same");
 }
 
@@ -105,13 +105,14 @@ async fn a_quota_that_was_deleted_meanwhile_does_not_return() {
     let fixture = fixture().await;
     create_quota(&fixture, json!({"pods": "5"})).await;
     let target = ObjectRef { resource: PODS, namespace: Some("default"), name: "a" };
-    let charged = fixture.charge(target, None, Some(&pod("a")), Read::Local).await.unwrap();
+    let charged =
+        fixture.quotas().charge(target, None, Some(&pod("a")), Read::Local).await.unwrap();
     let key = RESOURCE_QUOTAS.key(Some("default"), "q");
-    fixture.commit(Txn::new().then(DeleteRange::key(key))).await.unwrap();
+    fixture.storage.commit(Txn::new().then(DeleteRange::key(key))).await.unwrap();
     let (mut txn, dry_run) = (Txn::new(), false);
     charged.add_to(&mut txn, dry_run);
     assert!(!txn.success.is_empty(), "the quota counts the pod");
-    assert!(!fixture.commit(txn).await.unwrap().succeeded);
+    assert!(!fixture.storage.commit(txn).await.unwrap().succeeded);
 }
 
 #[tokio::test(flavor = "multi_thread")]

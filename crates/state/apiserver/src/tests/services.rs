@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 
 use super::{ObjectsFixture, assert_refused, fixture, fixture_with_protocol, service};
 use crate::networks::DOCKER_PROTOCOL;
-use crate::objects::{ClusterListener, Objects, ServiceRanges};
+use crate::objects::Objects;
 use crate::options::{DeleteOptions, Patch, WriteOptions, WrittenPart};
+use crate::ranges::{ClusterListener, ServiceRanges};
 
 /// A service with one port, 80, and with these fields of `spec`.
 fn service_with(name: &str, spec: Value) -> Value {
@@ -249,7 +250,7 @@ async fn node_ports_are_for_all_protocols_until_all_managers_know_others() {
     assert_eq!(allocated_ports(&fixture).await, ["30053"]);
     let taken = fixture.make(SERVICES, service_at("b", "TCP", 30053)).await;
     assert_refused(taken, 422, "provided port is already allocated");
-    assert_eq!(fixture.release_orphans().await.unwrap(), 0);
+    assert_eq!(fixture.allocator().release_orphans().await.unwrap(), 0);
     fixture.remove(SERVICES, "a", &DeleteOptions::default()).await.unwrap();
     assert!(allocated_ports(&fixture).await.is_empty());
 }
@@ -273,7 +274,7 @@ async fn node_ports_of_former_versions_keep_only_their_protocol() {
     // The port of `b` is free after its deletion.
     fixture.remove(SERVICES, "b", &DeleteOptions::default()).await.unwrap();
     fixture.make(SERVICES, service_at("e", "UDP", 30052)).await.unwrap();
-    assert_eq!(fixture.release_orphans().await.unwrap(), 1, "the port of `c`");
+    assert_eq!(fixture.allocator().release_orphans().await.unwrap(), 1, "the port of `c`");
     let allocated = ["30051/TCP", "30051/UDP", "30052/UDP", "30053/UDP"];
     assert_eq!(allocated_ports(&fixture).await, allocated);
 }
@@ -294,5 +295,5 @@ async fn a_pod_range_belongs_to_one_node() {
     assert_refused(assign("b").await, 422, "spec.podCIDR: Invalid value: \"10.244.1.0/24\"");
     fixture.remove(NODES, "a", &DeleteOptions::default()).await.unwrap();
     assign("b").await.unwrap();
-    assert_eq!(fixture.release_orphans().await.unwrap(), 0);
+    assert_eq!(fixture.allocator().release_orphans().await.unwrap(), 0);
 }

@@ -260,7 +260,7 @@ async fn an_informer_skips_a_damaged_object() {
     create_config_map(&fixture, "a").await;
     // `etcdctl put` can write any value.
     let key = CONFIG_MAPS.key(Some("default"), "damaged");
-    fixture.commit(Txn::new().then(Put::new(key, "not JSON"))).await.unwrap();
+    fixture.storage.commit(Txn::new().then(Put::new(key, "not JSON"))).await.unwrap();
     let list = fixture.list(CONFIG_MAPS, None, &ListOptions::default()).await;
     assert_eq!(list.unwrap_err().code, 500, "clients must know that the list is incomplete");
     let mut informer = Informer::of(&fixture, &[CONFIG_MAPS], &CancellationToken::new());
