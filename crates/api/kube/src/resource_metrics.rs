@@ -9,6 +9,7 @@ use std::sync::Arc;
 use http::{HeaderMap, Response, StatusCode};
 use pontoon_metrics::usage::UsageSource;
 use pontoon_model::object::Object;
+use pontoon_model::pod_state::PodPhase;
 use pontoon_model::resource::{NODES, Resource};
 use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
@@ -105,7 +106,7 @@ async fn measure(
     }
     let nodes: BTreeSet<String> = objects
         .iter()
-        .filter(|pod| !matches!(&*pod.field("status.phase"), "Succeeded" | "Failed"))
+        .filter(|pod| !PodPhase::parse(&pod.field("status.phase")).is_finished())
         .map(|pod| pod.field("spec.nodeName").into_owned())
         .collect();
     let pods = source.pods(nodes.into_iter().collect()).await;

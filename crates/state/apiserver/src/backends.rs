@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
+use pontoon_model::pod_state::PodPhase;
 use pontoon_model::resource::{ENDPOINTS, PODS, Resource, SERVICES};
 use pontoon_model::status::Status;
 use pontoon_store::Read;
@@ -134,7 +135,7 @@ pub fn pod_address(pod: &Value, check: AddressCheck<'_>) -> Result<IpAddr, Statu
 /// A completed pod has no address: its status still has the old one, which another pod may have
 /// got.
 fn reported_address(pod: &Value) -> Option<IpAddr> {
-    if matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed")) {
+    if PodPhase::of_json(pod).is_finished() {
         return None;
     }
     pod["status"]["podIP"].as_str()?.parse().ok()

@@ -2,8 +2,10 @@
 
 use futures::future::BoxFuture;
 use pontoon_admission::Operation;
+use pontoon_model::conditions::ConditionStatus;
 use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_RUNTIME_HANDLER};
 use pontoon_model::object::Object;
+use pontoon_model::pod_state::PodConditionType;
 use pontoon_model::resource::PODS;
 use pontoon_model::status::Status;
 use pontoon_model::validate;
@@ -146,11 +148,11 @@ fn bound_pod(current: &Object, binding: &PodBinding<'_>) -> Result<ObjectWrite, 
         status.remove("nominatedNodeName");
     }
     let scheduled = json!({
-        "type": "PodScheduled",
-        "status": "True",
+        "type": PodConditionType::Scheduled,
+        "status": ConditionStatus::True,
         "lastTransitionTime": clock::now(),
     });
-    set_condition(&mut pod, scheduled);
+    append_condition(&mut pod, scheduled);
     bound.set(&["status"], &pod["status"]);
     with_metadata(bound.finish(), metadata).map(ObjectWrite::Replace)
 }
@@ -175,8 +177,8 @@ fn with_metadata(pod: Object, metadata: &Value) -> Result<Object, Status> {
     Object::from_value(PODS, new, pod.meta.resource_version).map_err(|e| object_error(&e))
 }
 
-/// Sets a condition in an object's status, and replaces the one with the same type.
-pub(crate) fn set_condition(object: &mut Value, condition: Value) {
+/// Appends a condition to an object's status, and removes any other with the same type.
+pub(crate) fn append_condition(object: &mut Value, condition: Value) {
     let mut conditions = match object["status"]["conditions"].take() {
         Value::Array(conditions) => conditions,
         _ => Vec::new(),

@@ -16,7 +16,7 @@ use pontoon_store::Read;
 use serde_json::json;
 
 use crate::additions::TxnAdditions;
-use crate::bind::set_condition;
+use crate::bind::append_condition;
 use crate::change::{ObjectWrite, WriteOutcome};
 use crate::clock;
 use crate::delete::deletion;
@@ -104,7 +104,7 @@ impl Objects {
                     "message": options.message,
                     "lastTransitionTime": clock::now(),
                 });
-                set_condition(&mut value, condition);
+                append_condition(&mut value, condition);
                 ObjectWrite::Put(value, managed_fields, allocations)
             }
             write => write,

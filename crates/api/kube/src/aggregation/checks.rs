@@ -15,6 +15,7 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{
 use pontoon_apiserver::Objects;
 use pontoon_backoff::Schedule;
 use pontoon_http::{client, full};
+use pontoon_model::conditions::{self, ConditionExt, ConditionStatus};
 use pontoon_model::object::time;
 use pontoon_model::resource::API_SERVICES;
 use pontoon_model::status::Status;
@@ -156,9 +157,7 @@ async fn report(
     };
     let has_reason = |reason: &str| {
         let mut conditions = typed.status.iter().flat_map(|s| s.conditions.iter().flatten());
-        conditions.any(|one| {
-            one.type_ == AVAILABLE && one.status == "False" && one.reason.as_deref() == Some(reason)
-        })
+        conditions.any(|found| found.is(AVAILABLE) && found.is_false() && found.reason() == reason)
     };
     match result {
         Err(why)
@@ -166,33 +165,38 @@ async fn report(
         {
             Ok(())
         }
-        Ok(()) => set_condition(objects, typed, ["True", "Passed", "all checks passed"]).await,
-        Err(why) => set_condition(objects, typed, ["False", why.reason, &why.message]).await,
+        Ok(()) => {
+            set_available(objects, typed, ConditionStatus::True, "Passed", "all checks passed")
+                .await
+        }
+        Err(why) => {
+            set_available(objects, typed, ConditionStatus::False, why.reason, &why.message).await
+        }
     }
 }
 
 /// Writes the condition `Available` if it differs, and keeps the others.
-pub(super) async fn set_condition(
+pub(super) async fn set_available(
     objects: &Objects,
     mut object: APIService,
-    [status, reason, message]: [&str; 3],
+    status: ConditionStatus,
+    reason: &str,
+    message: &str,
 ) -> Result<(), Status> {
-    let conditions = object.status.get_or_insert_default().conditions.get_or_insert_default();
-    let own = conditions.iter_mut().find(|condition| condition.type_ == AVAILABLE);
-    let unchanged = own.as_ref().filter(|own| own.status == status);
-    let since = unchanged.and_then(|own| own.last_transition_time.clone());
+    let all = object.status.get_or_insert_default().conditions.get_or_insert_default();
     let new = APIServiceCondition {
         type_: AVAILABLE.to_owned(),
-        status: status.to_owned(),
+        status: status.to_string(),
         reason: Some(reason.to_owned()),
         message: Some(message.to_owned()),
-        last_transition_time: since.or_else(|| Some(time(Timestamp::now()))),
+        last_transition_time: Some(time(Timestamp::now())),
     };
-    match own {
-        Some(own) if *own == new => return Ok(()),
-        Some(own) => *own = new,
-        None => conditions.push(new),
+    let new = conditions::keep_transition_time(new, all.iter());
+    if conditions::find(all.iter(), AVAILABLE) == Some(&new) {
+        return Ok(());
     }
+
+    conditions::replace(all, new);
     objects.update_status_as(&object).await.map(drop)
 }
 

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition};
 use pontoon_apiserver::Objects;
 use pontoon_http::percent;
+use pontoon_model::conditions::ConditionStatus;
 use pontoon_model::object::time;
 use pontoon_model::resource::NAMESPACES;
 use pontoon_model::status::Status;
@@ -127,7 +128,7 @@ async fn report(objects: &Objects, namespace: &str, message: &str) -> Result<(),
     conditions.retain(|own| own.type_ != FAILURE);
     conditions.push(NamespaceCondition {
         type_: FAILURE.to_owned(),
-        status: "True".to_owned(),
+        status: ConditionStatus::True.to_string(),
         reason: Some("ContentDeletionFailed".to_owned()),
         message: Some(message.to_owned()),
         last_transition_time: Some(time(Timestamp::now())),

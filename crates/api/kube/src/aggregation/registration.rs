@@ -10,6 +10,7 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use pontoon_apiserver::{DeleteOptions, ListOptions, Objects, TRAFFIC_PROTOCOL};
 use pontoon_backoff::Schedule;
 use pontoon_cluster::records::{CLUSTER_KEY, ClusterRecords, PROXY_CLIENT};
+use pontoon_model::conditions::ConditionStatus;
 use pontoon_model::names::{CONFIG_MAP_EXTENSION_TRUST, LABEL_AUTOMANAGED, NAMESPACE_SYSTEM};
 use pontoon_model::resource::{API_SERVICES, CONFIG_MAPS, ResourceRegistry};
 use pontoon_model::status::Status;
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::checks::set_condition;
+use super::checks::set_available;
 use super::client::{EXTRA_PREFIX, GROUP, UID, USER};
 use super::merge::CUSTOM_PRIORITIES;
 use super::remote::{Endpoint, Remotes};
@@ -75,8 +76,8 @@ async fn register(objects: &Objects) -> Result<(), Status> {
         let is_served = missing.remove(&meta.name).is_some();
         let Some(local) = typed.filter(|typed| Endpoint::of(typed).is_none()) else { continue };
         if is_served || !meta.labels.contains_key(LABEL_AUTOMANAGED) || meta.is_terminating() {
-            let condition = ["True", "Local", "Local APIServices are always available"];
-            set_condition(objects, local, condition).await?;
+            let message = "Local APIServices are always available";
+            set_available(objects, local, ConditionStatus::True, "Local", message).await?;
         } else {
             let resource_version = Some(meta.resource_version);
             let unchanged = DeleteOptions { resource_version, ..DeleteOptions::default() };

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use pontoon_model::conditions::ConditionExt;
 use serde_json::Value;
 use tokio::sync::Notify;
 use tokio_util::sync::DropGuard;
@@ -98,7 +99,7 @@ impl Remote {
         let spec = object.spec.as_ref();
         Self {
             checked,
-            is_available: conditions.any(|one| one.type_ == AVAILABLE && one.status == "True"),
+            is_available: conditions.any(|found| found.is(AVAILABLE) && found.is_true()),
             group_priority: spec.map_or(0, |spec| spec.group_priority_minimum),
             version_priority: spec.map_or(0, |spec| spec.version_priority),
             revision,

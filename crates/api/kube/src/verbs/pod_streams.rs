@@ -8,6 +8,7 @@ use http::header::{
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use http_body::Body as _;
 use pontoon_http::percent::encode;
+use pontoon_model::pod_state::PodPhase;
 use pontoon_model::resource::PODS;
 use pontoon_model::status::Status;
 use pontoon_streaming::STREAM_PROTOCOL_VERSION;
@@ -49,8 +50,8 @@ pub(super) async fn port_forward(call: ResourceCall) -> Result<Response<Body>, S
 
 /// The node of the pod; rejects a pod that has ended or is not scheduled.
 fn running_node<'p>(pod: &'p Value, call: &ResourceCall) -> Result<&'p str, Status> {
-    let phase = pod.pointer("/status/phase").and_then(Value::as_str).unwrap_or_default();
-    if matches!(phase, "Succeeded" | "Failed") {
+    let phase = PodPhase::of_json(pod);
+    if phase.is_finished() {
         let action = match call.target.subresource() {
             "exec" => "exec into a container in",
             "attach" => "attach to a container in",
