@@ -2,6 +2,12 @@
 //! a key in the store, which is written in the same transaction as its object, so that no two get
 //! the same one.
 
+pub(crate) mod allocator;
+pub(crate) mod external_ips;
+pub(crate) mod networks;
+pub(crate) mod ranges;
+pub(crate) mod service;
+
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;

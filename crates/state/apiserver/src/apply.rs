@@ -8,8 +8,8 @@ use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 use serde_json::{Value, json};
 
+use crate::admission::chain::Chain;
 use crate::body::check_kind;
-use crate::chain::Chain;
 use crate::clock;
 use crate::create::name_missing;
 use crate::error::apply_error;

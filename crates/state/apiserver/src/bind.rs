@@ -12,12 +12,13 @@ use pontoon_model::validate;
 use pontoon_store::Read;
 use serde_json::{Value, json};
 
-use crate::change::{FirstVersion, ObjectWrite, at_once};
+use crate::allocation::networks;
+use crate::clock;
 use crate::error::{object_error, reject_invalid, type_error};
 use crate::object_ref::ObjectRef;
 use crate::objects::Objects;
 use crate::status::only_status;
-use crate::{clock, networks};
+use crate::writer::{FirstVersion, ObjectWrite, at_once};
 
 /// The subresource of a pod.
 const BINDING: &str = "binding";

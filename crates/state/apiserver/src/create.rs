@@ -9,15 +9,17 @@ use pontoon_model::status::Status;
 use pontoon_store::{Compare, Read};
 use serde_json::{Value, json};
 
+use crate::admission::chain::{Chain, name_or_prefix};
+use crate::admission::{namespace, steps};
 use crate::allocation::Allocation;
+use crate::allocation::service;
 use crate::body::{check_namespace, meta_text, metadata_mut};
-use crate::chain::{Chain, name_or_prefix};
-use crate::insert::CreateConflict;
+use crate::clock;
 use crate::object_ref::ObjectRef;
 use crate::objects::Objects;
 use crate::options::{WriteOptions, WrittenPart};
 use crate::ownership::Ownership;
-use crate::{clock, namespace, service, steps};
+use crate::writer::insert::CreateConflict;
 
 /// Attempts with another address or port, or with newer quotas; and with another generated name.
 const ATTEMPTS: usize = 32;

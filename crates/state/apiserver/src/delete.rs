@@ -12,17 +12,17 @@ use pontoon_store::{Compare, Read};
 use serde_json::{Value, json};
 
 use crate::additions::TxnAdditions;
+use crate::admission::interception::{as_requested, in_intercepted_version};
 use crate::allocation::AllocationChanges;
-use crate::change::{Decision, FirstVersion, ObjectWrite, WriteOutcome};
+use crate::allocation::networks::finalizer_of_network;
 use crate::clock;
 use crate::error::object_error;
-use crate::interception::{as_requested, in_intercepted_version};
-use crate::list::List;
 use crate::merge::increment_generation;
-use crate::networks::finalizer_of_network;
 use crate::object_ref::ObjectRef;
 use crate::objects::Objects;
 use crate::options::{DeleteOptions, ListOptions, Propagation};
+use crate::storage::list::List;
+use crate::writer::{Decision, FirstVersion, ObjectWrite, WriteOutcome};
 
 /// How many objects of a collection are deleted concurrently.
 const CONCURRENCY: usize = 32;

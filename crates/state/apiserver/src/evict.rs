@@ -16,15 +16,15 @@ use pontoon_store::Read;
 use serde_json::json;
 
 use crate::additions::TxnAdditions;
+use crate::admission::interception::Interception;
 use crate::bind::append_condition;
-use crate::change::{ObjectWrite, WriteOutcome};
 use crate::clock;
 use crate::delete::deletion;
 use crate::error::object_error;
-use crate::interception::Interception;
 use crate::object_ref::ObjectRef;
 use crate::objects::Objects;
 use crate::options::EvictOptions;
+use crate::writer::{ObjectWrite, WriteOutcome};
 
 /// Attempts before the client is asked to try again.
 const ATTEMPTS: usize = 32;

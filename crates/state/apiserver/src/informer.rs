@@ -18,8 +18,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::objects::Objects;
 use crate::options::{ListOptions, WatchOptions};
 use crate::storage::Storage;
-use crate::watch::{CHANGES_PER_RECEIVE, ObjectWatch, WatchEvent};
-use crate::watch_cache::WatchCache;
+use crate::storage::watch::{CHANGES_PER_RECEIVE, ObjectWatch, WatchEvent};
+use crate::storage::watch_cache::WatchCache;
 
 /// A change of an object.
 #[derive(Clone, Debug)]

@@ -5,12 +5,12 @@ use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 use serde_json::Value;
 
-use crate::added_hosts;
-use crate::allocator::Allocator;
-use crate::chain::Chain;
-use crate::change::ObjectWrite;
+use crate::admission::added_hosts;
+use crate::admission::chain::Chain;
+use crate::allocation::allocator::Allocator;
 use crate::merge::{check_identity, increment_generation};
 use crate::ownership::{Ownership, StoredVersion};
+use crate::writer::ObjectWrite;
 
 /// A new version of an object, or its new Scale. It is decoded, but has yet to pass the chain.
 pub(crate) struct NewVersion<'n> {

@@ -12,21 +12,21 @@ use pontoon_rbac::Identity;
 use pontoon_store::{Allowance, Store};
 use tokio::sync::Mutex;
 
+use crate::admission::caller::Caller;
+use crate::admission::chain::Chain;
+use crate::admission::client::ClientRequest;
+use crate::admission::plugin::AdmissionPlugin;
 use crate::aggregated::AggregatedServers;
-use crate::allocator::Allocator;
-use crate::caller::Caller;
-use crate::chain::Chain;
-use crate::change::Writer;
-use crate::client::ClientRequest;
+use crate::allocation::allocator::Allocator;
+use crate::allocation::ranges::ServiceRanges;
 use crate::custom_kinds::Kinds;
+use crate::key_rotation::KeyRotation;
 use crate::object_ref::ObjectRef;
 use crate::options::{WriteOptions, WrittenPart};
-use crate::plugin::AdmissionPlugin;
 use crate::quota::Quotas;
 use crate::quota_locks::QuotaLocks;
-use crate::ranges::ServiceRanges;
-use crate::secrets::KeyRotation;
 use crate::storage::Storage;
+use crate::writer::Writer;
 
 /// The API objects of a cluster. Cheap to clone; clones share the watch caches.
 #[derive(Clone)]

@@ -9,12 +9,11 @@ use pontoon_model::patch;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 
+use crate::admission::chain::Chain;
+use crate::admission::interception::{as_requested, in_intercepted_version};
 use crate::apply::applied_version;
 use crate::body::{check_depth, meta_text, metadata_mut};
-use crate::chain::Chain;
-use crate::change::{Decision, FirstVersion};
 use crate::error::{object_error, patch_error};
-use crate::interception::{as_requested, in_intercepted_version};
 use crate::kind::scale_of;
 use crate::next_version::{NewVersion, next_version};
 use crate::object_ref::ObjectRef;
@@ -23,6 +22,7 @@ use crate::options::{Patch, WriteOptions, WrittenPart};
 use crate::ownership::{Ownership, StoredVersion};
 use crate::scale::check_scale;
 use crate::update::check_subresource;
+use crate::writer::{Decision, FirstVersion};
 
 impl Objects {
     /// Patches an object, its status or its scale, or applies a configuration to it. Retries after

@@ -17,8 +17,8 @@ use crate::error::{object_error, read_error};
 use crate::object_ref::ObjectRef;
 use crate::options::{ListOptions, VersionMatch};
 use crate::quota_locks::QuotaLocks;
-use crate::record::check_size;
 use crate::storage::Storage;
+use crate::storage::record::check_size;
 
 /// How often a quota is counted before the conflict is returned.
 const COUNT_ATTEMPTS: usize = 32;

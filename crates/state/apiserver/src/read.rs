@@ -7,10 +7,10 @@ use pontoon_model::status::Status;
 use pontoon_store::{Range, Read};
 
 use crate::error::read_error;
-use crate::list::{DamagedObject, List};
 use crate::objects::Objects;
 use crate::options::{ListOptions, WatchOptions};
-use crate::watch::ObjectWatch;
+use crate::storage::list::{DamagedObject, List};
+use crate::storage::watch::ObjectWatch;
 
 impl Objects {
     /// Gets the newest state of an object (linearizable).

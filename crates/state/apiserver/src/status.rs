@@ -73,12 +73,12 @@ mod tests {
 
     use super::*;
     use crate::Operation;
-    use crate::change::ObjectWrite;
     use crate::next_version::{NewVersion, next_version};
     use crate::object_ref::ObjectRef;
     use crate::objects::Objects;
     use crate::ownership::{Ownership, StoredVersion};
     use crate::tests::fixture;
+    use crate::writer::ObjectWrite;
 
     /// Writes a status with and without decoding the object, and checks that the results are the
     /// same.

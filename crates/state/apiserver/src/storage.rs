@@ -1,6 +1,14 @@
 //! [`Storage`]: the objects in the store, below admission. It reads, decodes and encodes them, and
 //! commits transactions. It knows no users, plugins, allocations or quotas.
 
+pub(crate) mod encryption;
+pub(crate) mod event_lease;
+pub(crate) mod list;
+pub(crate) mod record;
+pub(crate) mod token;
+pub(crate) mod watch;
+pub(crate) mod watch_cache;
+
 use std::sync::Arc;
 
 use pontoon_model::resource::Resource;
@@ -9,10 +17,10 @@ use pontoon_store::{Allowance, Op, Store, Txn, TxnResponse, WriteError};
 
 use crate::custom_kinds::Kinds;
 use crate::definitions::DefinedKind;
-use crate::encryption::SecretsKeyring;
 use crate::error::{redefined, write_error};
-use crate::event_lease::EventLease;
-use crate::watch_cache::{WatchCache, WatchCaches};
+use crate::storage::encryption::SecretsKeyring;
+use crate::storage::event_lease::EventLease;
+use crate::storage::watch_cache::{WatchCache, WatchCaches};
 
 /// The stored objects. Cheap to clone; clones share the watch caches.
 #[derive(Clone)]

@@ -5,12 +5,12 @@ use pontoon_admission::Operation;
 use pontoon_model::status::Status;
 use serde_json::{Value, json};
 
+use crate::admission::interception::NotStored;
+use crate::admission::plugin::BuiltInMutation;
 use crate::body::metadata_mut;
-use crate::interception::NotStored;
 use crate::object_ref::ObjectRef;
 use crate::objects::Objects;
 use crate::options::WriteOptions;
-use crate::plugin::BuiltInMutation;
 
 impl Objects {
     /// Admits a request for a subresource whose object is not stored, such as a `TokenRequest` or

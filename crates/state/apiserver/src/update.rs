@@ -11,9 +11,8 @@ use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 use serde_json::{Value, json};
 
+use crate::admission::chain::Chain;
 use crate::body::{meta_text, metadata_mut};
-use crate::chain::Chain;
-use crate::change::{Decision, FirstVersion, ObjectWrite};
 use crate::error::invalid_value;
 use crate::next_version::{NewVersion, next_version};
 use crate::object_ref::ObjectRef;
@@ -22,6 +21,7 @@ use crate::options::{WriteOptions, WrittenPart};
 use crate::ownership::{Ownership, StoredVersion};
 use crate::scale::check_scale;
 use crate::status::{replace_status, with_status};
+use crate::writer::{Decision, FirstVersion, ObjectWrite};
 
 impl Objects {
     /// Replaces an object, its status or its scale. Fails with Conflict if the body has an outdated

@@ -10,10 +10,10 @@ use serde_json::Value;
 
 use crate::additions::TxnAdditions;
 use crate::allocation::AllocationChanges;
-use crate::change::{ATTEMPTS, FirstVersion, ObjectWrite, WriteOutcome, at_once};
 use crate::error::object_error;
 use crate::object_ref::ObjectRef;
 use crate::objects::Objects;
+use crate::writer::{ATTEMPTS, FirstVersion, ObjectWrite, WriteOutcome, at_once};
 
 /// Changes the volume with this index.
 type VolumeChange<'c> = &'c (dyn Fn(usize, &mut Value) -> Result<(), Status> + Sync);

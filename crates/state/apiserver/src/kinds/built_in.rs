@@ -7,12 +7,12 @@ use pontoon_model::{defaults, quantity, times, validate};
 use pontoon_store::FIRST_PROTOCOL;
 use serde_json::{Value, json};
 
+use crate::allocation::{networks, service};
 use crate::body::{check_kind, object_mut};
 use crate::error::type_error;
 use crate::kind::{Kind, Replicas, both, findings};
 use crate::merge::merge;
 use crate::options::{FieldValidation, WrittenPart};
-use crate::{networks, service};
 
 pub(super) struct BuiltIn {
     pub(super) resource: &'static Resource,

@@ -5,8 +5,8 @@ use pontoon_model::selector::{FieldSelector, ParsedLabelSelector};
 use serde_json::json;
 
 use super::{ObjectsFixture, fixture, pod};
-use crate::list::List;
 use crate::options::{DeleteOptions, ListOptions, VersionMatch};
+use crate::storage::list::List;
 
 async fn create_ten_config_maps(fixture: &ObjectsFixture) {
     for i in 0..10 {
@@ -70,7 +70,8 @@ async fn a_continue_token_expires_with_age_in_a_quiet_store() {
     create_ten_config_maps(&fixture).await;
     let mut options = ListOptions { limit: 4, ..ListOptions::default() };
     let first = fixture.list(CONFIG_MAPS, None, &options).await.unwrap();
-    let mut token = crate::token::ContinueToken::read(&first.continue_token.unwrap(), "").unwrap();
+    let mut token =
+        crate::storage::token::ContinueToken::read(&first.continue_token.unwrap(), "").unwrap();
     token.expires = token.expires.map(|expires| expires - 300);
     options.continue_token = Some(token.write());
     let error = fixture.list(CONFIG_MAPS, None, &options).await.unwrap_err();

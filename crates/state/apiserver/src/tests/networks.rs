@@ -11,7 +11,7 @@ use proptest::prelude::{ProptestConfig, Strategy, proptest};
 use serde_json::{Value, json};
 
 use super::{ObjectsFixture, assert_refused, fixture, fixture_with_protocol, pod, service};
-use crate::networks::{DOCKER_PROTOCOL, attachments_of};
+use crate::allocation::networks::{DOCKER_PROTOCOL, attachments_of};
 use crate::objects::Objects;
 use crate::options::{DeleteOptions, ListOptions, Patch, WriteOptions, WrittenPart};
 

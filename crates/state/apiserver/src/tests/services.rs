@@ -7,10 +7,10 @@ use pontoon_store::{DeleteRange, Put, Range, Read, Txn};
 use serde_json::{Value, json};
 
 use super::{ObjectsFixture, assert_refused, fixture, fixture_with_protocol, service};
-use crate::networks::DOCKER_PROTOCOL;
+use crate::allocation::networks::DOCKER_PROTOCOL;
+use crate::allocation::ranges::{ClusterListener, ServiceRanges};
 use crate::objects::Objects;
 use crate::options::{DeleteOptions, Patch, WriteOptions, WrittenPart};
-use crate::ranges::{ClusterListener, ServiceRanges};
 
 /// A service with one port, 80, and with these fields of `spec`.
 fn service_with(name: &str, spec: Value) -> Value {

@@ -14,7 +14,7 @@ use pontoon_store::Read;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::caller::Caller;
+use crate::admission::caller::Caller;
 use crate::options::{ListOptions, WrittenPart};
 use crate::storage::Storage;
 

@@ -13,10 +13,10 @@ use tokio::time::{Instant, Interval, interval_at, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::selector_error;
-use crate::list::matches_selectors;
 use crate::options::{ListOptions, VersionMatch, WatchOptions};
 use crate::storage::Storage;
-use crate::watch_cache::{
+use crate::storage::list::matches_selectors;
+use crate::storage::watch_cache::{
     CacheEvent, CacheEvents, CacheSubscription, Converting, WatchCache, WatchedVersion,
 };
 

@@ -8,14 +8,14 @@ use pontoon_model::status::Status;
 use pontoon_store::{Compare, Op, Put, Range, Read, Txn};
 use serde_json::Value;
 
+use crate::allocation::allocator::may_allocate;
 use crate::allocation::{Allocation, AllocationChanges, has_keys, lookups, taken};
-use crate::allocator::may_allocate;
 use crate::body::meta_text;
-use crate::change::Writer;
 use crate::error::object_error;
 use crate::object_ref::ObjectRef;
 use crate::options::WriteOptions;
-use crate::record::{StoredValue, check_size};
+use crate::storage::record::{StoredValue, check_size};
+use crate::writer::Writer;
 
 /// A valid object with its allocations, ready to be written.
 pub(crate) struct NewObject<'n> {

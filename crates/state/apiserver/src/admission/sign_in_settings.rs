@@ -8,7 +8,7 @@ use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
 use serde_json::Value;
 
-use crate::admission::TRAFFIC_PROTOCOL;
+use crate::admission::classes::TRAFFIC_PROTOCOL;
 use crate::storage::Storage;
 
 pub(crate) fn applies_to(resource: &Resource, name: &str) -> bool {

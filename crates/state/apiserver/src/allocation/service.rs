@@ -9,15 +9,15 @@ use pontoon_model::status::Status;
 use pontoon_model::validate::FieldError;
 use serde_json::{Map, Value, json};
 
+use crate::allocation::external_ips::admit_external_ips;
+use crate::allocation::networks::{self, DOCKER_PROTOCOL, check_docker_protocol};
+use crate::allocation::ranges::ServiceRanges;
 use crate::allocation::{
     ADDRESS_PREFIX, Allocation, AllocationChanges, PORT_PREFIX, address_candidates, first_free,
     protocol,
 };
 use crate::clock;
 use crate::error::{invalid_value, reject_invalid};
-use crate::external_ips::admit_external_ips;
-use crate::networks::{self, DOCKER_PROTOCOL, check_docker_protocol};
-use crate::ranges::ServiceRanges;
 use crate::storage::Storage;
 
 type Spec = Map<String, Value>;

@@ -10,14 +10,14 @@ use pontoon_model::validate;
 use pontoon_store::Read;
 use serde_json::Value;
 
+use crate::admission::caller::Caller;
+use crate::admission::client::ClientRequest;
+use crate::admission::plugin::{AdmissionPlugin, AdmissionRequest, BuiltInMutation};
 use crate::body::check_depth;
-use crate::caller::Caller;
-use crate::client::ClientRequest;
 use crate::error::{mutation_error, object_error, type_error};
 use crate::held::may_hold;
 use crate::object_ref::ObjectRef;
 use crate::options::DeleteOptions;
-use crate::plugin::{AdmissionPlugin, AdmissionRequest, BuiltInMutation};
 use crate::storage::Storage;
 
 /// A request, and the plugins that intercept it: at least one.

@@ -1,5 +1,5 @@
-//! [`AdmissionPlugin`]: the steps of admission that other crates add to the chain, such as webhooks,
-//! policies, and the guard against escalation.
+//! [`AdmissionPlugin`]: the steps of admission that other crates add to the chain, such as
+//! webhooks, policies, and the guard against escalation.
 
 use futures::future::BoxFuture;
 use pontoon_admission::Operation;
@@ -8,7 +8,7 @@ use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
 use serde_json::Value;
 
-use crate::client::ClientRequest;
+use crate::admission::client::ClientRequest;
 
 /// Everything about a request but its new object.
 #[derive(Clone, Copy, Debug)]

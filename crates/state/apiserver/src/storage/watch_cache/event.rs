@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::WatchCache;
 use super::served::{Conversions, Converting, WatchedVersion};
-use crate::record;
+use crate::storage::record;
 
 /// The changes of one revision.
 pub(crate) type CacheEvents = Arc<[Arc<CacheEvent>]>;

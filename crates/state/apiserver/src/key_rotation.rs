@@ -11,12 +11,12 @@ use pontoon_store::{
     Compare, DeleteRange, KeyValue, Put, Range, RangeResponse, Read, Txn, WatchRequest, prefix_end,
 };
 
-use crate::encryption::{
+use crate::error::read_error;
+use crate::storage::Storage;
+use crate::storage::encryption::{
     EncryptionError, SECRETS_ENCRYPTION, SecretsEncryption, SecretsKeyring, key_id_of,
 };
-use crate::error::read_error;
-use crate::record::encryption_error;
-use crate::storage::Storage;
+use crate::storage::record::encryption_error;
 
 /// How many Secrets are read in one request.
 const PAGE: u64 = 100;
@@ -230,11 +230,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::encryption::SecretsKey;
     use crate::objects::Objects;
     use crate::options::{ListOptions, VersionMatch, WatchOptions, WriteOptions};
+    use crate::storage::encryption::SecretsKey;
+    use crate::storage::watch::WatchEvent;
     use crate::tests::fixture;
-    use crate::watch::WatchEvent;
 
     /// Creates a key, which encrypts Secrets from then on, and returns its ID.
     async fn rotate(objects: &Objects, keys: &mut Vec<SecretsKey>) -> String {

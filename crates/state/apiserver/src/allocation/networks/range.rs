@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 
 use super::check_docker_protocol;
 use crate::allocation::AllocationChanges;
+use crate::allocation::ranges::ServiceRanges;
 use crate::clock;
 use crate::error::{invalid_value, object_error};
-use crate::ranges::ServiceRanges;
 use crate::storage::Storage;
 
 /// The pool from which subnets are chosen, as in Docker Swarm.

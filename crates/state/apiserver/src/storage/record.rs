@@ -11,9 +11,11 @@ use pontoon_model::status::{InnerReason, Status};
 use pontoon_store::{Compare, CompareOp, KeyValue, Operand, Range, Read, prefix_end};
 
 use crate::definitions::check_creation;
-use crate::encryption::{EncryptionError, SECRETS_ENCRYPTION, SecretsEncryption, SecretsKeyring};
 use crate::error::{object_error, read_error};
 use crate::storage::Storage;
+use crate::storage::encryption::{
+    EncryptionError, SECRETS_ENCRYPTION, SecretsEncryption, SecretsKeyring,
+};
 
 /// The largest stored object: 1.5 MiB of JSON.
 const MAX_BYTES: usize = 3 << 19;

@@ -9,13 +9,15 @@ use pontoon_model::runtime_class;
 use pontoon_model::status::Status;
 use serde_json::Value;
 
-use crate::admission::TRAFFIC_PROTOCOL;
-use crate::caller::Caller;
+use crate::admission::caller::Caller;
+use crate::admission::classes::TRAFFIC_PROTOCOL;
+use crate::admission::pod_security::PodSecurity;
+use crate::admission::{account, classes, sign_in_settings, time_zone, volumes};
+use crate::allocation::networks;
+use crate::clock;
 use crate::error::reject_invalid;
 use crate::options::WrittenPart;
-use crate::pod_security::PodSecurity;
 use crate::storage::Storage;
-use crate::{account, admission, clock, networks, sign_in_settings, time_zone, volumes};
 
 /// The write that a step is about.
 pub(crate) struct Subject<'s> {
@@ -54,20 +56,20 @@ const MUTATIONS: &[Step<Mutate>] = &[
     },
     Step {
         applies: |write| write.resource.admits(Admission::IngressClass),
-        run: |write, ingress| Box::pin(admission::set_ingress_class(write.storage, ingress)),
+        run: |write, ingress| Box::pin(classes::set_ingress_class(write.storage, ingress)),
     },
     Step {
         applies: |write| write.resource.admits(Admission::RuntimeClass),
-        run: |write, pod| Box::pin(admission::apply_runtime_class(write.storage, write.name, pod)),
+        run: |write, pod| Box::pin(classes::apply_runtime_class(write.storage, write.name, pod)),
     },
     Step {
         applies: |write| write.resource.admits(Admission::Priority),
-        run: |write, pod| Box::pin(admission::set_priority(write.storage, write.name, pod)),
+        run: |write, pod| Box::pin(classes::set_priority(write.storage, write.name, pod)),
     },
     Step {
         applies: |write| write.resource.limit_ranger.is_some(),
         run: |write, object| {
-            Box::pin(admission::set_default_limits(write.storage, write.resource, object))
+            Box::pin(classes::set_default_limits(write.storage, write.resource, object))
         },
     },
 ];
@@ -77,7 +79,7 @@ const CHECKS: &[Step<Check>] = &[
     Step {
         applies: |write| write.resource.admits(Admission::DefaultPriorityClass),
         run: |write, class| {
-            Box::pin(admission::check_default_class(write.storage, write.name, class))
+            Box::pin(classes::check_default_class(write.storage, write.name, class))
         },
     },
     Step {
@@ -101,7 +103,7 @@ const CHECKS: &[Step<Check>] = &[
             ranger.is_some_and(|one| write.old.is_none() || one.changed_by == write.sub.name())
         },
         run: |write, object| {
-            Box::pin(admission::check_limits(write.storage, write.resource, write.name, object))
+            Box::pin(classes::check_limits(write.storage, write.resource, write.name, object))
         },
     },
     Step {
@@ -115,7 +117,7 @@ const CHECKS: &[Step<Check>] = &[
         },
     },
     Step {
-        applies: |write| crate::pod_security::applies_to(write.resource),
+        applies: |write| crate::admission::pod_security::applies_to(write.resource),
         run: |write, new| Box::pin(check_pod_security(write, new)),
     },
 ];

@@ -21,17 +21,17 @@ use pontoon_store::Read;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
+use crate::admission::caller::Caller;
+use crate::admission::interception::{Interception, NotStored};
+use crate::admission::plugin::BuiltInMutation;
+use crate::admission::steps::{self, Subject};
 use crate::body::{check_depth, meta_text, metadata_mut, strict_decoding_error};
-use crate::caller::Caller;
 use crate::error::{mutation_error, type_error};
 use crate::held::may_hold;
-use crate::interception::{Interception, NotStored};
 use crate::kind::{Kind, scale_of};
 use crate::kinds::kind_of;
 use crate::object_ref::ObjectRef;
 use crate::options::{FieldValidation, WriteOptions, WrittenPart};
-use crate::plugin::BuiltInMutation;
-use crate::steps::{self, Subject};
 use crate::storage::Storage;
 
 /// The validations that run on threads of their own. More would take the cores from the store.

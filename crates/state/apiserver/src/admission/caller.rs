@@ -4,8 +4,8 @@ use std::sync::{Arc, LazyLock};
 
 use pontoon_rbac::{Identity, MASTERS};
 
-use crate::client::ClientRequest;
-use crate::plugin::AdmissionPlugin;
+use crate::admission::client::ClientRequest;
+use crate::admission::plugin::AdmissionPlugin;
 
 /// Who writes, unless the caller names somebody else.
 static API_SERVER: LazyLock<Identity> =

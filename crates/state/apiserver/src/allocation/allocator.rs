@@ -16,14 +16,14 @@ use pontoon_store::{Compare, DeleteRange, KeyValue, Put, Range, Read, Txn, prefi
 use serde_json::Value;
 use tokio::sync::Mutex;
 
+use crate::allocation::networks;
+use crate::allocation::ranges::ServiceRanges;
+use crate::allocation::service::ServiceAllocator;
 use crate::allocation::{
     Allocation, AllocationChanges, PREFIX, conflicting_allocations, pod_range,
 };
 use crate::error::read_error;
-use crate::networks;
 use crate::options::WrittenPart;
-use crate::ranges::ServiceRanges;
-use crate::service::ServiceAllocator;
 use crate::storage::Storage;
 
 /// How many allocations are read in one request.

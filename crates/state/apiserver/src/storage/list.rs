@@ -9,7 +9,7 @@ use pontoon_store::{Range, RangeResponse, Read, ReadError, prefix_end};
 use crate::error::{EXPIRED, read_error, selector_error};
 use crate::options::{ListOptions, VersionMatch};
 use crate::storage::Storage;
-use crate::token::ContinueToken;
+use crate::storage::token::ContinueToken;
 
 /// A list of objects at one revision, ordered by namespace and name.
 #[derive(Clone, Debug, PartialEq)]

@@ -9,8 +9,8 @@ use pontoon_store::Read;
 use serde_json::Value;
 
 use crate::allocation::protocol;
+use crate::allocation::ranges::ServiceRanges;
 use crate::error::{invalid_value, reject_invalid};
-use crate::ranges::ServiceRanges;
 use crate::storage::Storage;
 
 const NOT_ALLOWED: &str = "is not in the setting external-ip-ranges, or is an address of pods, \

@@ -1,6 +1,8 @@
 //! Changes existing objects by optimistic concurrency: read, modify, and write if the object is
 //! still unchanged, else retry.
 
+pub(crate) mod insert;
+
 use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
@@ -12,14 +14,14 @@ use pontoon_store::{Allowance, Compare, DeleteRange, Put, Read, Txn};
 use serde_json::Value;
 
 use crate::additions::TxnAdditions;
+use crate::allocation::allocator::Allocator;
 use crate::allocation::{Allocation, AllocationChanges, lookups, taken};
-use crate::allocator::Allocator;
+use crate::allocation::{networks, service};
 use crate::error::object_error;
 use crate::object_ref::ObjectRef;
 use crate::quota::Quotas;
-use crate::record::check_size;
 use crate::storage::Storage;
-use crate::{networks, service};
+use crate::storage::record::check_size;
 
 /// Attempts before a conflict is returned.
 pub(crate) const ATTEMPTS: usize = 32;

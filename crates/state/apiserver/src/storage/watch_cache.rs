@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::Interval;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::encryption::{SecretsKeyring, key_id_of};
+use crate::storage::encryption::{SecretsKeyring, key_id_of};
 
 pub(crate) use event::{CacheEvent, CacheEvents};
 pub(crate) use served::{Converting, WatchedVersion};
