@@ -7,7 +7,6 @@ use hyper::body::Incoming;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_apiserver::ListOptions;
-use pontoon_cache::node_state::{can_run_pods, has_stalled_store, is_recorded_lost};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::readiness::{self, NodeReadiness};
@@ -15,7 +14,9 @@ use pontoon_cluster::records::{NodeRecord, no_such_node};
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_cluster::{roles, tags};
 use pontoon_manager::node_removal::redundancy_warning_without;
+use pontoon_model::conditions::ConditionExt;
 use pontoon_model::names;
+use pontoon_model::node_state::NodeExt;
 use pontoon_store::{Read, StoreRole};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -84,9 +85,7 @@ fn describe(member: &Member, record: &NodeRecord, object: Option<&Node>) -> Valu
 /// The status of a node in the list, and whether its pods stay there: also if it is not ready only
 /// because its firewall drops packets.
 fn readiness(object: Option<&Node>) -> (&'static str, bool) {
-    let status = object.and_then(|node| node.status.as_ref());
-    let mut conditions = status.into_iter().flat_map(|status| status.conditions.iter().flatten());
-    let (Some(node), Some(ready)) = (object, conditions.find(|c| c.type_ == "Ready")) else {
+    let Some(node) = object.filter(|node| node.ready_condition().is_some()) else {
         // The node has not reported yet.
         return ("Joining", false);
     };
@@ -97,15 +96,14 @@ fn readiness(object: Option<&Node>) -> (&'static str, bool) {
         [names::TAINT_NOT_READY, names::TAINT_UNREACHABLE].contains(&taint.key.as_str())
     });
     let effects: Vec<&str> = taints.map(|taint| taint.effect.as_str()).collect();
-    let is_ready = ready.status == "True" && effects.is_empty();
+    let is_ready = node.is_ready() && effects.is_empty();
     let readiness = if is_ready { "Ready" } else { "NotReady" };
-    (readiness, can_run_pods(node) && !effects.contains(&"NoExecute"))
+    (readiness, node.can_run_pods() && !effects.contains(&"NoExecute"))
 }
 
 /// The node's conditions that say that a resource is low, such as `DiskPressure`.
 fn pressure(node: &Node) -> Vec<&str> {
-    let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let low = conditions.filter(|c| c.type_.ends_with("Pressure") && c.status == "True");
+    let low = node.conditions().iter().filter(|c| c.type_.ends_with("Pressure") && c.is_true());
     low.map(|condition| condition.type_.as_str()).collect()
 }
 
@@ -115,7 +113,7 @@ pub(crate) fn pressure_warning(member: &Member, own_name: &str) -> Option<String
     let warning = |node: &Arc<Node>| {
         let name = node.metadata.name.as_ref().filter(|name| *name != own_name)?;
         let mut pressure = pressure(node);
-        pressure.extend(has_stalled_store(node).then_some("a stalled store"));
+        pressure.extend(node.has_stalled_store().then_some("a stalled store"));
         (!pressure.is_empty()).then(|| format!("node {name} has {}", pressure.join(" and ")))
     };
     let warnings: Vec<String> = view.list::<Node>(None).filter_map(warning).collect();
@@ -160,13 +158,13 @@ fn manager_status(member: &Member, record: &NodeRecord, object: Option<&Node>) -
     }
     let Ok(manager) = member.manager() else { return Value::Null };
     let gossip_members = member.context.gossip.members();
-    let is_unreachable = object.is_some_and(is_recorded_lost)
+    let is_unreachable = object.is_some_and(Node::is_recorded_lost)
         || gossip_members.borrow().iter().any(|m| m.name == record.name && !is_alive(m));
     let raft_member = manager.store.members().into_iter().find(|m| m.member.id == record.raft_id);
     json!(match raft_member {
         None => "Joining",
         Some(_) if is_unreachable => "Unreachable",
-        Some(_) if object.is_some_and(has_stalled_store) => "Stalled",
+        Some(_) if object.is_some_and(Node::has_stalled_store) => "Stalled",
         Some(raft_member) if raft_member.is_leader => "Leader",
         Some(_) if record.learner => "Learner",
         // It gets its vote once it has caught up with the leader.

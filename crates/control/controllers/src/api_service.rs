@@ -8,8 +8,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Node, Service,
 };
-use pontoon_cache::node_state::has_stalled_store;
 use pontoon_cache::{Cache, CacheChange, ClusterSettings, Key, Liveness};
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::{names, resource};
 use serde_json::{Value, json};
 
@@ -90,7 +90,7 @@ fn manager_addresses(cache: &Cache, existing_endpoints: Option<&Endpoints>) -> V
     let responds = |node: &Node| {
         let name = node.metadata.name.as_deref().unwrap_or_default();
         match cache.liveness(name) {
-            _ if has_stalled_store(node) => false,
+            _ if node.has_stalled_store() => false,
             Some(liveness) => liveness == Liveness::Alive,
             None => is_listed(node),
         }

@@ -2,8 +2,9 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::{Cache, CacheChange, Key, pod_state, time};
+use pontoon_cache::{Cache, CacheChange, Key, time};
 use pontoon_model::names::ANNOTATION_AUTO_REMOVE;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::task_runs;
 
 use crate::plan::Plan;
@@ -26,8 +27,8 @@ fn must_be_removed(pod: &Pod) -> bool {
         pod.metadata.owner_references.iter().flatten().any(|owner| owner.controller == Some(true));
     annotations.and_then(|all| all.get(ANNOTATION_AUTO_REMOVE)).is_some_and(|value| value == "true")
         && !has_controller
-        && pod_state::is_finished(pod)
-        && !pod_state::is_terminating(pod)
+        && pod.is_finished()
+        && !pod.is_terminating()
 }
 
 /// Deletes the pod [`DELAY`] after it has ended.

@@ -20,7 +20,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, MetricStatus};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pontoon_cache::{Cache, Key, pod_state};
+use pontoon_cache::{Cache, Key};
+use pontoon_model::pod_state::PodExt;
 
 use crate::edit;
 use crate::plan::{EventType, Plan, PlanAction};
@@ -56,7 +57,7 @@ pub fn nodes(key: &Key, cache: &Cache) -> BTreeSet<String> {
     let autoscaler = cache.get::<HorizontalPodAutoscaler>(key.namespace.as_deref(), &key.name);
     let target = autoscaler.and_then(|autoscaler| ScaleTarget::find(autoscaler, cache).ok());
     let pods = target.map(|target| target.pods(cache)).unwrap_or_default();
-    pods.into_iter().filter_map(|pod| pod_state::node(pod)).map(str::to_owned).collect()
+    pods.into_iter().filter_map(|pod| pod.node_name()).map(str::to_owned).collect()
 }
 
 /// What an autoscaler needs from adapters, by the index of the metric.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use pontoon_cache::{Cache, CacheChange, CachedObject, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use pontoon_scheduler::NodeInfo;
 
@@ -39,8 +40,8 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
 /// The node of an active pod, if it does not meet the constraints in the pod. It did so when it got
 /// the pod, or when the pod got new constraints.
 pub(crate) fn unfit_node<'c>(pod: &Pod, cache: &'c Cache) -> Option<&'c Arc<Node>> {
-    let constraints = NodeConstraints::of_pod(pod).filter(|_| pod_state::is_active(pod))?;
-    cache.node(pod_state::node(pod)?).filter(|node| !constraints.accept(node))
+    let constraints = NodeConstraints::of_pod(pod).filter(|_| pod.is_active())?;
+    cache.node(pod.node_name()?).filter(|node| !constraints.accept(node))
 }
 
 /// Evicts the pod if its node meets neither its constraints nor the present ones of its service.

@@ -10,12 +10,14 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec, DaemonSetStatus};
 use k8s_openapi::api::core::v1::{Node, Pod};
-use pontoon_cache::{Cache, CacheChange, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_model::names::ANNOTATION_RUN_TO_COMPLETION;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use pontoon_scheduler::NodeInfo;
 use serde_json::json;
 
+use crate::availability;
 use crate::claim::ControllerRefManager;
 use crate::edit;
 use crate::generated_name;
@@ -130,9 +132,8 @@ impl Daemons<'_> {
                 Some(pods) if !fit.may_stay => self.delete_pods(pods.iter(), plan),
                 Some(pods) => {
                     // Those that have ended for good stay.
-                    let (finished, others): (Vec<_>, Vec<_>) = pods.iter().partition(|p| {
-                        pod_state::is_finished(p) && !pod_state::has_ended_for_good(p)
-                    });
+                    let (finished, others): (Vec<_>, Vec<_>) =
+                        pods.iter().partition(|p| p.is_finished() && !p.has_ended_for_good());
                     self.delete_pods(finished.into_iter(), plan);
                     self.delete_duplicates(others, plan);
                 }
@@ -141,9 +142,8 @@ impl Daemons<'_> {
         // Pods that were created for a deleted node and never bound to it. Pods that ran there are
         // left to the pod garbage collector.
         let of_deleted_nodes = self.pods.iter().filter(|(node, _)| !self.nodes.contains_key(*node));
-        let unbound = of_deleted_nodes
-            .flat_map(|(_, pods)| pods)
-            .filter(|pod| pod_state::node(pod).is_none());
+        let unbound =
+            of_deleted_nodes.flat_map(|(_, pods)| pods).filter(|pod| pod.node_name().is_none());
         self.delete_pods(unbound, plan);
     }
 
@@ -151,7 +151,7 @@ impl Daemons<'_> {
     fn delete_duplicates(&self, pods_on_node: Vec<&Arc<Pod>>, plan: &mut Plan) {
         let (mut current, mut outdated): (Vec<_>, Vec<_>) = pods_on_node
             .into_iter()
-            .filter(|p| !pod_state::is_terminating(p))
+            .filter(|p| !p.is_terminating())
             .partition(|p| self.daemon_template.is_current(p));
         for pods in [&mut current, &mut outdated] {
             pods.sort_by_key(|p| order_to_keep(p));
@@ -174,7 +174,7 @@ impl Daemons<'_> {
     /// Deletes the pods, except those that are terminating already.
     fn delete_pods<'p>(&self, pods: impl Iterator<Item = &'p Arc<Pod>>, plan: &mut Plan) {
         let regarding = edit::object_reference(self.cache, self.key);
-        for pod in pods.filter(|p| !pod_state::is_terminating(p)) {
+        for pod in pods.filter(|p| !p.is_terminating()) {
             plan.push(delete_pod(pod));
             let name = pod.metadata.name.as_deref().unwrap_or_default();
             let message = format!("Deleted pod: {name}");
@@ -188,13 +188,13 @@ impl Daemons<'_> {
         if self.daemon_template.is_current(pod) {
             self.is_available(pod)
         } else {
-            pod_state::is_active(pod) && pod_state::is_ready(pod)
+            pod.is_active() && pod.is_ready()
         }
     }
 
     fn is_available(&self, pod: &Pod) -> bool {
         let min_ready_seconds = self.spec.min_ready_seconds.unwrap_or(0);
-        pod_state::is_active(pod) && pod_state::is_available(pod, min_ready_seconds, self.now)
+        pod.is_active() && availability::is_available(pod, min_ready_seconds, self.now)
     }
 
     /// The new status. The DaemonSet is requeued for the time when the next pod becomes available.
@@ -210,13 +210,12 @@ impl Daemons<'_> {
             }
             desired += 1;
             current += usize::from(!pods.is_empty());
-            ready +=
-                usize::from(pods.iter().any(|p| pod_state::is_active(p) && pod_state::is_ready(p)));
+            ready += usize::from(pods.iter().any(|p| p.is_active() && p.is_ready()));
             available += usize::from(pods.iter().any(|p| self.is_available(p)));
             updated += usize::from(pods.iter().any(|p| self.daemon_template.is_current(p)));
             for pod in pods {
                 let min_ready_seconds = self.spec.min_ready_seconds.unwrap_or(0);
-                let available_in = pod_state::available_in(pod, min_ready_seconds, self.now);
+                let available_in = availability::available_in(pod, min_ready_seconds, self.now);
                 if let Some(available_in) = available_in.filter(|time| !time.is_zero()) {
                     plan.requeue_in(available_in.unsigned_abs());
                 }
@@ -239,6 +238,6 @@ impl Daemons<'_> {
 /// Sorts the duplicate pods on a node, of which the first is kept: ready ones first, then the
 /// oldest.
 fn order_to_keep(pod: &Pod) -> (bool, Option<Timestamp>) {
-    let is_unready = !pod_state::is_ready(pod);
+    let is_unready = !pod.is_ready();
     (is_unready, pod.metadata.creation_timestamp.as_ref().map(|t| t.0))
 }

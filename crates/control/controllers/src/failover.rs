@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod, Taint, Toleration};
-use pontoon_cache::{Cache, CacheChange, CachedObject, pod_state, time};
+use pontoon_cache::{Cache, CacheChange, CachedObject, time};
 use pontoon_model::docker::{self, TaskRestartCondition, TaskRestartPolicy};
 use pontoon_model::names::{
     self, ANNOTATION_RESTART, ANNOTATION_WAIT_FOR_NODE, LABEL_HOSTNAME, NAMESPACE_SYSTEM,
 };
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use pontoon_model::settings::{FAILOVER_DELAY, FAILOVER_GRACE_PERIOD};
 use pontoon_scheduler::{TaintEffect, Tolerance};
@@ -87,7 +88,7 @@ pub(crate) fn volume_left_behind(cache: &Cache, pod: &Pod) -> Option<String> {
     // The task of a global service has no successor on another node.
     let (_, workload) =
         workload_of(pod, cache).filter(|(key, _)| !key.is(resource::DAEMON_SETS))?;
-    stays_on(cache, workload, pod_state::node(pod)?).then_some(volume)
+    stays_on(cache, workload, pod.node_name()?).then_some(volume)
 }
 
 /// Whether the tasks of a service stay on this node with their volumes.
@@ -103,7 +104,7 @@ fn waits_for_node(workload: &CachedObject) -> bool {
 
 /// Why a pod of a node that does not respond is not replaced yet, if this module decides that.
 pub(crate) fn why_it_waits(cache: &Cache, pod: &Pod) -> Option<String> {
-    Some(waiting_message(pod_state::node(pod)?, &volume_left_behind(cache, pod)?))
+    Some(waiting_message(pod.node_name()?, &volume_left_behind(cache, pod)?))
 }
 
 /// `docker service ps` shows its first 30 characters.
@@ -116,7 +117,7 @@ pub(crate) fn waiting_message(node: &str, volume: &str) -> String {
 
 /// When the taints of its node evict the pod; `None` if it may stay.
 pub(crate) fn eviction_time(now: Timestamp, cache: &Cache, pod: &Pod) -> Option<Timestamp> {
-    let node = cache.node(pod_state::node(pod)?)?;
+    let node = cache.node(pod.node_name()?)?;
     let time = |taint: &Taint| {
         let seconds = match toleration(pod, taint) {
             Some(own) => own?,
@@ -138,11 +139,11 @@ pub(crate) fn eviction_time(now: Timestamp, cache: &Cache, pod: &Pod) -> Option<
 
 /// From when on a pod is stranded; `None` if its node responds, or it is not stateless.
 pub(crate) fn stranding_time(now: Timestamp, cache: &Cache, pod: &Pod) -> Option<Timestamp> {
-    let node = cache.node(pod_state::node(pod)?)?;
+    let node = cache.node(pod.node_name()?)?;
     let taints = no_execute_taints(node).filter(|taint| is_about_liveness(taint));
     let taints = taints.filter(|taint| toleration(pod, taint).is_none());
     let time = taints.filter_map(|taint| after(now, cache, taint, delay(cache, taint))).min()?;
-    (pod_state::is_active(pod) && policy(cache, pod) == Policy::Replace).then_some(time)
+    (pod.is_active() && policy(cache, pod) == Policy::Replace).then_some(time)
 }
 
 /// The pods for which a change of a node, a workload or the settings may change these times.

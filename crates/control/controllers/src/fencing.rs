@@ -3,7 +3,8 @@
 //! explains the lease that nodes have on such pods.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use pontoon_cache::{Cache, Key, pod_state};
+use pontoon_cache::{Cache, Key};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::{names, resource, volumes};
 
 use crate::plan::PlanAction;
@@ -30,12 +31,12 @@ pub fn is_out_of_service(cache: &Cache, node: &str) -> bool {
 
 /// Whether the pod may be replaced although its node does not respond.
 pub(crate) fn may_be_replaced(cache: &Cache, pod: &Pod) -> bool {
-    !runs_once(cache, pod) || pod_state::node(pod).is_none() || has_stopped(cache, pod)
+    !runs_once(cache, pod) || pod.node_name().is_none() || has_stopped(cache, pod)
 }
 
 /// Whether the pod has certainly stopped, although its node has not reported that.
 pub(crate) fn has_stopped(cache: &Cache, pod: &Pod) -> bool {
-    pod_state::node(pod).is_some_and(|node| {
+    pod.node_name().is_some_and(|node| {
         is_out_of_service(cache, node) || (cache.is_expired(node) && has_lease(cache, pod))
     })
 }
@@ -44,7 +45,7 @@ pub(crate) fn has_stopped(cache: &Cache, pod: &Pod) -> bool {
 /// fails if the node has reported since: then it may have a new lease.
 pub(crate) fn force_delete(cache: &Cache, key: &Key, pod: &Pod) -> PlanAction {
     let needs_end = |node: &&str| !is_out_of_service(cache, node) && has_lease(cache, pod);
-    let Some(node) = pod_state::node(pod).filter(needs_end) else {
+    let Some(node) = pod.node_name().filter(needs_end) else {
         return replica_set::force_delete_pod(pod);
     };
     let node = Key::new(resource::NODES, None, node);
@@ -55,7 +56,7 @@ pub(crate) fn force_delete(cache: &Cache, key: &Key, pod: &Pod) -> PlanAction {
 
 /// The reason why the pod must not be replaced yet; `None` if it may be.
 pub(crate) fn why_it_waits(cache: &Cache, pod: &Pod) -> Option<String> {
-    let node = pod_state::node(pod).filter(|_| !may_be_replaced(cache, pod))?;
+    let node = pod.node_name().filter(|_| !may_be_replaced(cache, pod))?;
     let lease_end = match has_lease(cache, pod) {
         true => "eight minutes after the node has stopped responding, or ",
         false => "",

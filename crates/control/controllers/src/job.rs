@@ -21,8 +21,9 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
-use pontoon_cache::{Cache, CacheChange, CachedObject, Key, pod_state, time};
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key, time};
 use pontoon_model::completion_indexes::CompletionIndexes;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::{names, resource};
 use pontoon_scheduler::requirement::LabelMatcher;
 
@@ -160,7 +161,7 @@ fn clean_up(pods: &[Arc<Pod>], cache: &Cache, plan: &mut Plan) {
         if let Some(entry) = cache.entry(&key).filter(|_| is_tracked(pod)) {
             plan.push(edit::remove_finalizer(entry, &key, names::FINALIZER_JOB_TRACKING));
         }
-        if pod_state::is_active(pod) {
+        if pod.is_active() {
             plan.push(delete_pod(pod));
         }
     }

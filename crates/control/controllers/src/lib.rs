@@ -9,6 +9,7 @@ mod account_secrets;
 mod api_service;
 mod auto_remove;
 pub mod autoscaler;
+mod availability;
 mod claim;
 mod cluster_role_aggregation;
 mod constraint_enforcer;

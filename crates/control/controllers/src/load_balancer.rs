@@ -15,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use pontoon_cache::operators::METALLB;
 use pontoon_cache::relations::{self, Relation};
 use pontoon_cache::{Cache, CacheChange, Key};
+use pontoon_model::conditions::{self, ConditionStatus};
 use pontoon_model::load_balancer::{
     self, ANNOTATION_NODE_ADDRESSES, AllowedAddresses, CONDITION, Grant, INGRESS_SERVICE,
     Placement, is_of_ingress, is_served, status_addresses,
@@ -150,21 +151,21 @@ fn report(plan: &mut Plan, now: Timestamp, cache: &Cache, service: &Service, dec
         Ok((addresses, grant)) => {
             let lacks_holder =
                 matches!(&grant.placement, Placement::Pool { holders } if holders.is_empty());
-            let status = if lacks_holder { "False" } else { "True" };
+            let status = ConditionStatus::from(!lacks_holder);
             (&addresses[..], status, grant.reason(), grant.to_string())
         }
-        Err(refusal) => (&[][..], "False", refusal.reason, refusal.message.clone()),
+        Err(refusal) => (&[][..], ConditionStatus::False, refusal.reason, refusal.message.clone()),
     };
     let old = load_balancer::condition(service);
-    let unchanged_since = old.filter(|old| old.status == status);
     let condition = Condition {
         type_: CONDITION.to_owned(),
-        status: status.to_owned(),
+        status: status.to_string(),
         reason: reason.to_owned(),
         message: message.clone(),
-        last_transition_time: unchanged_since.map_or(Time(now), |c| c.last_transition_time.clone()),
+        last_transition_time: Time(now),
         observed_generation: None,
     };
+    let condition = conditions::keep_transition_time(condition, old);
     if !write_status(plan, service, Some(addresses), Some(condition)) {
         return;
     }

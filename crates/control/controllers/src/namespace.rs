@@ -7,7 +7,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pontoon_cache::{Cache, CacheChange, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, Key};
+use pontoon_model::conditions::{self, ConditionStatus};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::Resource;
 use pontoon_model::{names, resource};
 use serde_json::json;
@@ -80,7 +82,7 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
 
 /// The longest grace period of the pods that still run.
 fn grace_seconds(cache: &Cache, namespace: &str) -> u64 {
-    let pods = cache.list::<Pod>(Some(namespace)).filter(|pod| !pod_state::is_finished(pod));
+    let pods = cache.list::<Pod>(Some(namespace)).filter(|pod| !pod.is_finished());
     let grace_periods = pods.filter_map(|pod| pod.spec.as_ref()?.termination_grace_period_seconds);
     grace_periods.max().and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or(0)
 }
@@ -174,7 +176,7 @@ fn describe_counts(counts: &BTreeMap<String, usize>, verb: &str) -> String {
 fn true_condition(kind: &str, reason: &str, message: String) -> NamespaceCondition {
     NamespaceCondition {
         type_: kind.to_owned(),
-        status: "True".to_owned(),
+        status: ConditionStatus::True.to_string(),
         reason: Some(reason.to_owned()),
         message: Some(message),
         last_transition_time: None,
@@ -183,7 +185,7 @@ fn true_condition(kind: &str, reason: &str, message: String) -> NamespaceConditi
 
 fn false_condition(kind: &str, reason: &str, message: &str) -> NamespaceCondition {
     let condition = true_condition(kind, reason, message.to_owned());
-    NamespaceCondition { status: "False".to_owned(), ..condition }
+    NamespaceCondition { status: ConditionStatus::False.to_string(), ..condition }
 }
 
 /// The namespace's status with the conditions for its content. A condition keeps its transition
@@ -191,14 +193,9 @@ fn false_condition(kind: &str, reason: &str, message: &str) -> NamespaceConditio
 fn status(now: Timestamp, namespace: &Namespace, content: &NamespaceContent) -> NamespaceStatus {
     let mut status = namespace.status.clone().unwrap_or_default();
     status.phase = Some("Terminating".to_owned());
-    let conditions = status.conditions.get_or_insert_default();
-    for mut condition in content.conditions() {
-        let index = conditions.iter().position(|c| c.type_ == condition.type_);
-        let previous = index.map(|index| conditions.remove(index));
-        let unchanged = previous.filter(|previous| previous.status == condition.status);
-        condition.last_transition_time =
-            unchanged.and_then(|c| c.last_transition_time).or(Some(Time(now)));
-        conditions.insert(index.unwrap_or(conditions.len()), condition);
+    for condition in content.conditions() {
+        let condition = NamespaceCondition { last_transition_time: Some(Time(now)), ..condition };
+        conditions::set(status.conditions.get_or_insert_default(), condition);
     }
     status
 }

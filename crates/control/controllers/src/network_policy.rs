@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use pontoon_cache::{Cache, CacheChange, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_model::names::ANNOTATION_SERVES_TRAFFIC;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::{NETWORK_POLICIES, NODES};
 use pontoon_model::selector::ParsedLabelSelector;
 
@@ -19,7 +20,7 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
         return vec![change.key.clone()];
     }
     let [old, new] =
-        [&change.old, &change.new].map(|one| pod_state::node(one.as_ref()?.get::<Pod>()?));
+        [&change.old, &change.new].map(|state| state.as_ref()?.get::<Pod>()?.node_name());
     if old == new || !new.is_some_and(|node| is_older(cache, node)) {
         return Vec::new();
     }
@@ -37,7 +38,7 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     for node in cache.nodes_with_pods().filter(|node| is_older(cache, node)) {
         let is_selected = |pod: &Pod| {
             pod.metadata.namespace == key.namespace
-                && !pod_state::is_finished(pod)
+                && !pod.is_finished()
                 && pod.spec.as_ref().is_some_and(|spec| spec.host_network != Some(true))
                 && selector.matches(&pod.metadata.labels.clone().unwrap_or_default())
         };

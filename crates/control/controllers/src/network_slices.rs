@@ -8,13 +8,14 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use pontoon_cache::relations::Relation;
-use pontoon_cache::{Cache, CacheChange, CachedObject, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_model::docker::{self, ContainerSettings};
 use pontoon_model::names::{
     ANNOTATION_ALIASES, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_NAME, LABEL_DOCKER_SERVICE,
     LABEL_NETWORK,
 };
 use pontoon_model::networks::{self, NetworkAttachment};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::task_placeholders::PlaceholderValues;
 use pontoon_model::{resource, swarm_id, task_id, task_runs};
 
@@ -49,7 +50,7 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
             return Vec::new();
         }
         let pods = cache.pods_on(&change.key.name);
-        let keys = pods.filter_map(|pod| cache.entry(&pod_state::key(pod)));
+        let keys = pods.filter_map(|pod| cache.entry(&Key::of_pod(pod)));
         keys.flat_map(|entry| joined_networks(entry)).collect()
     } else {
         let network = |entry: &Arc<CachedObject>| entry.meta().labels.get(LABEL_NETWORK).cloned();
@@ -115,7 +116,7 @@ fn member(
     network: &str,
     cache: &Cache,
 ) -> Option<(ServiceBackend, BTreeSet<String>)> {
-    if pod_state::node(pod).is_none() || pod_state::is_finished(pod) {
+    if pod.node_name().is_none() || pod.is_finished() {
         return None;
     }
     let annotations = pod.metadata.annotations.as_ref()?;
@@ -126,7 +127,7 @@ fn member(
     let member = service_backends::backend_at(pod, address, is_published, cache);
     let docker_name = annotations.get(ANNOTATION_DOCKER_NAME).filter(|name| name.len() <= NAME_MAX);
     let own_names = pod.metadata.name.iter().chain(docker_name).cloned();
-    let node = pod_state::node(pod).and_then(|name| cache.get::<Node>(None, name));
+    let node = pod.node_name().and_then(|name| cache.get::<Node>(None, name));
     let own_names = own_names.chain(container_names(pod, node.map(AsRef::as_ref)));
     Some((member, own_names.chain(attachment.aliases).collect()))
 }
@@ -147,7 +148,7 @@ fn container_names(pod: &Pod, node: Option<&Node>) -> Vec<String> {
     let values = PlaceholderValues {
         pod: &pod.metadata,
         restarts: run,
-        node_name: pod_state::node(pod).unwrap_or_default(),
+        node_name: pod.node_name().unwrap_or_default(),
         node_id: node_id.as_deref(),
         architecture: node.map_or("", architecture),
     };

@@ -6,7 +6,8 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use pontoon_cache::{Cache, CacheChange, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, Key};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use serde_json::json;
 
@@ -68,7 +69,7 @@ fn assigned_subnets(cache: &Cache) -> BTreeSet<Ipv4Net> {
     for node in cache.nodes_with_pods().filter(|n| cache.node(n).is_none()) {
         let addresses = cache
             .pods_on(node)
-            .filter_map(|p: &std::sync::Arc<Pod>| pod_state::address(p)?.parse::<Ipv4Addr>().ok());
+            .filter_map(|p: &std::sync::Arc<Pod>| p.address()?.parse::<Ipv4Addr>().ok());
         subnets.extend(addresses.filter_map(subnet_of));
     }
     subnets

@@ -4,11 +4,12 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pontoon_cache::node_state::{
-    AGENT_SILENT, DAEMON_DOWN, LOST, NODE_NOT_READY, READY, can_run_with, current_conditions,
-    status_of,
+use pontoon_cache::{Cache, CacheChange, Key, Liveness, time};
+use pontoon_model::conditions::{self, ConditionExt, ConditionStatus};
+use pontoon_model::node_state::{
+    AGENT_SILENT, DAEMON_DOWN, LOST, NodeConditionType, NodeExt, can_run_pods_with,
 };
-use pontoon_cache::{Cache, CacheChange, Key, Liveness, pod_state, time};
+use pontoon_model::pod_state::{NODE_NOT_READY, PodConditionType, PodExt};
 use pontoon_model::{names, resource};
 use serde_json::json;
 
@@ -29,9 +30,9 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
         return vec![change.key.clone()];
     }
     let Some(pod) = change.new.as_ref().and_then(|e| e.get::<Pod>()) else { return Vec::new() };
-    let node = pod_state::node(pod).filter(|n| match cache.liveness(n) {
+    let node = pod.node_name().filter(|n| match cache.liveness(n) {
         None | Some(Liveness::Alive) => was_marked_not_ready(pod),
-        Some(_) => pod_state::is_ready(pod),
+        Some(_) => pod.is_ready(),
     });
     node.map(|n| Key::new(resource::NODES, None, n)).into_iter().collect()
 }
@@ -44,7 +45,6 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     plan.subject = Some(Box::new(edit::object_reference(cache, key)));
     let liveness = cache.liveness(&key.name);
     let conditions = desired_conditions(now, node, liveness);
-    let ready_status = status_of(&conditions, READY);
     let taints = desired_taints(now, node, &conditions);
     // Each plan patches an object once. Taints come first, because they evict pods.
     let current_taints = node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
@@ -58,8 +58,9 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         plan.push(edit::conditional_patch(key, &node.metadata, PatchedPart::Whole, patch));
     } else if let Some(patch) = patch_conditions(key, node, &conditions) {
         plan.push(patch);
-        if status_of(&current_conditions(node), READY) != ready_status {
-            report_status(&mut plan, cache, key, ready_status);
+        if ready_status(node.conditions()) != ready_status(&conditions) {
+            let is_ready = conditions::is_true(&conditions, NodeConditionType::Ready);
+            report_status(&mut plan, cache, key, is_ready);
         }
     }
     // Whether the pods of the node can be ready.
@@ -106,15 +107,15 @@ pub(crate) fn update_pod(
     let Some(patch) = patch else { return };
     plan.push(patch);
     if let Some(message) = message {
-        let regarding = edit::object_reference(cache, &pod_state::key(pod));
+        let regarding = edit::object_reference(cache, &Key::of_pod(pod));
         plan.event(&regarding, EventType::Warning, NODE_NOT_READY, message);
     }
 }
 
 /// How much longer the pods of a node without daemon or agent stay ready.
 fn remaining_serving_time(now: Timestamp, conditions: &[NodeCondition]) -> SignedDuration {
-    let ready = conditions.iter().find(|c| c.type_ == READY);
-    let since = ready.and_then(|c| c.last_transition_time.as_ref()).map_or(now, |t| t.0);
+    let ready = conditions::find(conditions, NodeConditionType::Ready);
+    let since = ready.and_then(ConditionExt::since).unwrap_or(now);
     SignedDuration::from_secs(SERVING_SECONDS) - time::age(since, now)
 }
 
@@ -126,17 +127,17 @@ fn desired_conditions(
     node: &Node,
     liveness: Option<Liveness>,
 ) -> Vec<NodeCondition> {
-    let mut conditions = current_conditions(node);
+    let mut conditions = node.conditions().to_vec();
     // A node that has never reported has no Ready condition.
-    let has_ready = conditions.iter().any(|c| c.type_ == READY);
-    if !has_ready && liveness.is_some_and(|l| l != Liveness::Alive) {
-        conditions.push(NodeCondition { type_: READY.to_owned(), ..NodeCondition::default() });
+    if node.ready_condition().is_none() && liveness.is_some_and(|l| l != Liveness::Alive) {
+        let type_ = NodeConditionType::Ready.to_string();
+        conditions.push(NodeCondition { type_, ..NodeCondition::default() });
     }
     match liveness {
         Some(Liveness::Lost) => {
-            for condition in conditions.iter_mut().filter(|c| c.status != "Unknown") {
+            for condition in conditions.iter_mut().filter(|c| !c.is_unknown()) {
                 let message = "The node does not respond, or its certificate is not accepted.";
-                set_condition(condition, "Unknown", LOST, message, now);
+                change_status(condition, ConditionStatus::Unknown, LOST, message, now);
             }
         }
         Some(Liveness::DaemonDown) => {
@@ -149,14 +150,13 @@ fn desired_conditions(
             set_not_ready(&mut conditions, AGENT_SILENT, message, now);
         }
         Some(Liveness::Alive) => {
-            let is_set_by_us = |c: &&mut NodeCondition| {
-                [LOST, DAEMON_DOWN, AGENT_SILENT].map(Some).contains(&c.reason.as_deref())
-            };
+            let is_set_by_us =
+                |c: &&mut NodeCondition| [LOST, DAEMON_DOWN, AGENT_SILENT].contains(&c.reason());
             for condition in conditions.iter_mut().filter(is_set_by_us) {
                 // The other conditions are problems, such as DiskPressure.
-                let healthy_status = if condition.type_ == READY { "True" } else { "False" };
+                let healthy_status = ConditionStatus::from(condition.is(NodeConditionType::Ready));
                 let message = "The node responds again.";
-                set_condition(condition, healthy_status, "NodeAnswers", message, now);
+                change_status(condition, healthy_status, "NodeAnswers", message, now);
             }
         }
         None => {}
@@ -166,27 +166,35 @@ fn desired_conditions(
 
 /// Sets Ready to False, unless it is False for the same reason already.
 fn set_not_ready(conditions: &mut [NodeCondition], reason: &str, message: &str, now: Timestamp) {
-    let is_set = |c: &NodeCondition| c.status == "False" && c.reason.as_deref() == Some(reason);
-    for condition in conditions.iter_mut().filter(|c| c.type_ == READY && !is_set(c)) {
-        set_condition(condition, "False", reason, message, now);
+    let is_set = |c: &NodeCondition| c.is_false() && c.reason() == reason;
+    for condition in conditions.iter_mut().filter(|c| c.is(NodeConditionType::Ready) && !is_set(c))
+    {
+        change_status(condition, ConditionStatus::False, reason, message, now);
     }
 }
 
-fn set_condition(
+/// Renews the transition time even if only the reason changes: pods keep serving from that time.
+fn change_status(
     condition: &mut NodeCondition,
-    status: &str,
+    status: ConditionStatus,
     reason: &str,
     message: &str,
     now: Timestamp,
 ) {
-    status.clone_into(&mut condition.status);
+    condition.status = status.to_string();
     condition.reason = Some(reason.to_owned());
     condition.message = Some(message.to_owned());
     condition.last_transition_time = Some(Time(now));
 }
 
+/// The status of the Ready condition; Unknown if the node has never reported.
+fn ready_status(conditions: &[NodeCondition]) -> &str {
+    let ready = conditions::find(conditions, NodeConditionType::Ready);
+    ready.map_or(ConditionStatus::Unknown.as_str(), ConditionExt::status)
+}
+
 fn patch_conditions(key: &Key, node: &Node, conditions: &[NodeCondition]) -> Option<PlanAction> {
-    let old = json!({"conditions": edit::to_json(&current_conditions(node))});
+    let old = json!({"conditions": edit::to_json(&node.conditions())});
     let new = json!({"conditions": edit::to_json(&conditions)});
     edit::status_patch(key, &node.metadata, Some(&old), &new)
 }
@@ -194,24 +202,29 @@ fn patch_conditions(key: &Key, node: &Node, conditions: &[NodeCondition]) -> Opt
 /// The node's taints, updated by its `conditions` and by `spec.unschedulable`. Taints that users
 /// have added stay, but a node that is schedulable again is not drained any more.
 fn desired_taints(now: Timestamp, node: &Node, conditions: &[NodeCondition]) -> Vec<Taint> {
-    let is_true = |kind: &str| status_of(conditions, kind) == "True";
+    let is_true = |type_: NodeConditionType| conditions::is_true(conditions, type_);
     let unschedulable = node.spec.as_ref().and_then(|s| s.unschedulable) == Some(true);
-    let is_not_ready = status_of(conditions, READY) == "False";
-    let is_unreachable = status_of(conditions, READY) == "Unknown";
+    let ready = conditions::find(conditions, NodeConditionType::Ready);
+    let is_not_ready = ready.is_some_and(ConditionExt::is_false);
+    let is_unreachable = ready.is_none_or(ConditionExt::is_unknown);
     let mut taints = node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
     let is_drained = unschedulable && taints.iter().any(|t| t.key == names::TAINT_DRAINED);
     // The key and effect of a taint, and whether the node should have it.
     let managed_taints = [
         (names::TAINT_NOT_READY, "NoSchedule", is_not_ready),
-        (names::TAINT_NOT_READY, "NoExecute", is_not_ready && !can_run_with(conditions)),
+        (names::TAINT_NOT_READY, "NoExecute", is_not_ready && !can_run_pods_with(conditions)),
         (names::TAINT_UNREACHABLE, "NoSchedule", is_unreachable),
         (names::TAINT_UNREACHABLE, "NoExecute", is_unreachable),
         (names::TAINT_UNSCHEDULABLE, "NoSchedule", unschedulable),
         (names::TAINT_DRAINED, "NoExecute", is_drained),
-        (names::TAINT_DISK_PRESSURE, "NoSchedule", is_true("DiskPressure")),
-        (names::TAINT_MEMORY_PRESSURE, "NoSchedule", is_true("MemoryPressure")),
-        (names::TAINT_PID_PRESSURE, "NoSchedule", is_true("PIDPressure")),
-        (names::TAINT_NETWORK_UNAVAILABLE, "NoSchedule", is_true("NetworkUnavailable")),
+        (names::TAINT_DISK_PRESSURE, "NoSchedule", is_true(NodeConditionType::DiskPressure)),
+        (names::TAINT_MEMORY_PRESSURE, "NoSchedule", is_true(NodeConditionType::MemoryPressure)),
+        (names::TAINT_PID_PRESSURE, "NoSchedule", is_true(NodeConditionType::PidPressure)),
+        (
+            names::TAINT_NETWORK_UNAVAILABLE,
+            "NoSchedule",
+            is_true(NodeConditionType::NetworkUnavailable),
+        ),
     ];
     for (key, effect, is_expected) in managed_taints {
         let matches = |t: &Taint| t.key == key && t.effect == effect;
@@ -235,16 +248,16 @@ fn desired_taints(now: Timestamp, node: &Node, conditions: &[NodeCondition]) -> 
 }
 
 /// Emits an Event about a change of the Ready condition.
-fn report_status(plan: &mut Plan, cache: &Cache, key: &Key, ready_status: &str) {
-    let reason = if ready_status == "True" { "NodeReady" } else { "NodeNotReady" };
+fn report_status(plan: &mut Plan, cache: &Cache, key: &Key, is_ready: bool) {
+    let reason = if is_ready { "NodeReady" } else { "NodeNotReady" };
     let message = format!("Node {} status is now: {reason}", key.name);
     plan.event(&edit::object_reference(cache, key), EventType::Normal, reason, message);
 }
 
 /// Whether this controller has set the pod's Ready condition to False, and not the pod's node.
 pub(crate) fn was_marked_not_ready(pod: &Pod) -> bool {
-    let ready = pod_state::condition(pod, READY).filter(|c| c.status == "False");
-    ready.is_some_and(|c| c.reason.as_deref() == Some(NODE_NOT_READY))
+    let ready = pod.condition(PodConditionType::Ready).filter(|c| c.is_false());
+    ready.is_some_and(|c| c.reason() == NODE_NOT_READY)
 }
 
 /// Sets a pod's Ready condition to False if its node does not serve, and back to True when the node
@@ -255,29 +268,31 @@ fn patch_pod_readiness(
     is_node_serving: bool,
     message: Option<&str>,
 ) -> Option<PlanAction> {
-    if pod_state::is_finished(pod) {
+    if pod.is_finished() {
         return None;
     }
-    let is_ready = pod_state::condition(pod, READY)?.status == "True";
+    let is_ready = pod.condition(PodConditionType::Ready)?.is_true();
     let can_be_ready_again =
-        was_marked_not_ready(pod) && pod_state::has_true_condition(pod, "ContainersReady");
+        was_marked_not_ready(pod) && pod.has_true_condition(PodConditionType::ContainersReady);
     // A pod that was not ready, as during a shutdown, says why it waits, too.
     let lacks_message = message.is_some() && !was_marked_not_ready(pod);
     let (status, reason) = if !is_node_serving && (is_ready || lacks_message) {
-        ("False", Some(NODE_NOT_READY.to_owned()))
+        (ConditionStatus::False, Some(NODE_NOT_READY.to_owned()))
     } else if is_node_serving && can_be_ready_again {
-        ("True", None)
+        (ConditionStatus::True, None)
     } else {
         return None;
     };
     let mut new_status = pod.status.clone()?;
-    for condition in new_status.conditions.iter_mut().flatten().filter(|c| c.type_ == READY) {
-        status.clone_into(&mut condition.status);
+    for condition in
+        new_status.conditions.iter_mut().flatten().filter(|c| c.is(PodConditionType::Ready))
+    {
+        condition.status = status.to_string();
         condition.reason.clone_from(&reason);
         condition.message = message.map(str::to_owned);
         condition.last_transition_time = Some(Time(now));
     }
-    edit::status_patch(&pod_state::key(pod), &pod.metadata, pod.status.as_ref(), &new_status)
+    edit::status_patch(&Key::of_pod(pod), &pod.metadata, pod.status.as_ref(), &new_status)
 }
 
 #[cfg(test)]
@@ -287,7 +302,7 @@ mod tests {
     /// A node with this status and reason of `Ready`, and another condition with this status.
     fn node(ready: (&str, &str), kind: &str, status: &str) -> Node {
         let conditions = json!([
-            {"type": READY, "status": ready.0, "reason": ready.1},
+            {"type": "Ready", "status": ready.0, "reason": ready.1},
             {"type": kind, "status": status},
         ]);
         let node = json!({"metadata": {}, "status": {"conditions": conditions}});
@@ -315,7 +330,7 @@ mod tests {
             ),
         ] {
             let now = Timestamp::UNIX_EPOCH;
-            let taints_of = |node: &Node| desired_taints(now, node, &current_conditions(node));
+            let taints_of = |node: &Node| desired_taints(now, node, node.conditions());
             let taints = taints_of(&node(ready_condition, kind, "True"));
             let keys_and_effects: Vec<_> =
                 taints.iter().map(|t| (t.key.as_str(), t.effect.as_str())).collect();

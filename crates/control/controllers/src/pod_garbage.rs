@@ -2,7 +2,8 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::{Cache, CacheChange, Key, Liveness, pod_state};
+use pontoon_cache::{Cache, CacheChange, Key, Liveness};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::{names, resource};
 
 use crate::failover;
@@ -17,8 +18,8 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     if change.key.is(resource::PODS) {
         let pod = change.new.as_ref().and_then(|entry| entry.get::<Pod>());
         let may_be_garbage = pod.is_some_and(|pod| {
-            let has_node = pod_state::node(pod).is_none_or(|node| cache.node(node).is_some());
-            !has_node || pod_state::is_terminating(pod) || pod_state::is_finished(pod)
+            let has_node = pod.node_name().is_none_or(|node| cache.node(node).is_some());
+            !has_node || pod.is_terminating() || pod.is_finished()
         });
         return may_be_garbage.then(|| change.key.clone()).into_iter().collect();
     }
@@ -30,7 +31,7 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
         true => Vec::new(),
         false => failover::affected_pods(change, cache),
     };
-    pods.into_iter().map(|pod| pod_state::key(pod)).collect()
+    pods.into_iter().map(|pod| Key::of_pod(pod)).collect()
 }
 
 /// Force-deletes the pod if its node does not exist, or if it is terminating and no node can stop
@@ -38,8 +39,8 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
 pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let mut plan = Plan::none();
     let Some(pod) = cache.get::<Pod>(key.namespace.as_deref(), &key.name) else { return plan };
-    let is_terminating = pod_state::is_terminating(pod);
-    match pod_state::node(pod) {
+    let is_terminating = pod.is_terminating();
+    match pod.node_name() {
         None if is_terminating => plan.push(replica_set::force_delete_pod(pod)),
         Some(node) if cache.node(node).is_none() && waits_for_node(cache, pod) => {
             node_lifecycle::update_pod(&mut plan, now, cache, pod, false);
@@ -54,9 +55,7 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         Some(node) if is_terminating && is_left_behind(cache, pod, node) => {
             plan.push(fencing::force_delete(cache, key, pod));
         }
-        _ if pod_state::is_finished(pod) && !is_terminating => {
-            delete_oldest_finished(cache, &mut plan)
-        }
+        _ if pod.is_finished() && !is_terminating => delete_oldest_finished(cache, &mut plan),
         _ => {}
     }
     plan
@@ -64,7 +63,7 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
 
 /// Whether the pod is a task that stays until its node has joined again.
 fn waits_for_node(cache: &Cache, pod: &Pod) -> bool {
-    pod_state::is_active(pod) && failover::volume_left_behind(cache, pod).is_some()
+    pod.is_active() && failover::volume_left_behind(cache, pod).is_some()
 }
 
 /// Whether nobody has to wait until the node has stopped the terminating pod. A machine that
@@ -102,11 +101,11 @@ fn keeps_others_away(cache: &Cache, pod: &Pod) -> bool {
     let Some(controller) = owners.find(|owner| owner.controller == Some(true)) else {
         return false;
     };
-    let has_node = || pod_state::node(pod).is_some_and(|node| cache.node(node).is_some());
+    let has_node = || pod.node_name().is_some_and(|node| cache.node(node).is_some());
     let is =
         |kind: &resource::Resource| kind.is_meant_by(&controller.api_version, &controller.kind);
     let is_replaced = is(resource::REPLICA_SETS) || (is(resource::DAEMON_SETS) && has_node());
-    is_replaced && pod_state::has_ended_for_good(pod)
+    is_replaced && pod.has_ended_for_good()
 }
 
 /// Deletes finished pods beyond the limit, oldest first.
@@ -119,6 +118,6 @@ fn delete_oldest_finished(cache: &Cache, plan: &mut Plan) {
         cache.finished_pods().filter_map(|k| cache.get::<Pod>(k.namespace.as_deref(), &k.name));
     let finished: Vec<_> = finished.filter(|pod| !keeps_others_away(cache, pod)).collect();
     let surplus = finished.len().saturating_sub(limit);
-    let deletable = finished.into_iter().take(surplus).filter(|p| !pod_state::is_terminating(p));
+    let deletable = finished.into_iter().take(surplus).filter(|p| !p.is_terminating());
     plan.actions.extend(deletable.map(|pod| replica_set::force_delete_pod(pod)));
 }

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::{Node, Pod};
-use pontoon_cache::{Cache, CachedObject, Key, pod_state, time};
+use pontoon_cache::{Cache, CachedObject, Key, time};
+use pontoon_model::conditions::ConditionExt;
+use pontoon_model::node_state::NodeExt;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use pontoon_scheduler::{Move, is_movable};
 
@@ -16,16 +19,14 @@ use crate::revisions;
 /// only the moves to that node would not help: the scheduler would send the replacements there.
 pub fn movable_pods(now: Timestamp, cache: &Cache) -> Option<Vec<Arc<Pod>>> {
     let is_settled = |node: &Arc<Node>| {
-        let mut conditions = node.status.iter().flat_map(|s| s.conditions.iter().flatten());
-        let ready = conditions.find(|condition| condition.type_ == "Ready");
-        let since = ready.and_then(|ready| ready.last_transition_time.as_ref());
+        let since = node.ready_condition().and_then(ConditionExt::since);
         let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
         // A node that stays away gets no pods.
-        let settling_time = match ready.is_some_and(|ready| ready.status == "True") {
+        let settling_time = match node.is_ready() {
             true => outages::settling_time(node, now),
             false => outages::SETTLING_TIME,
         };
-        is_cordoned || since.is_some_and(|since| time::age(since.0, now) >= settling_time)
+        is_cordoned || since.is_some_and(|since| time::age(since, now) >= settling_time)
     };
     if !cache.settings.rebalance || !cache.list::<Node>(None).all(is_settled) {
         return None;
@@ -45,7 +46,7 @@ pub fn will_be_replaced(cache: &Cache, moved: &Move) -> bool {
     };
     let wanted = controller.object.field("spec.replicas").parse::<usize>();
     let pods = cache.controlled::<Pod>(&controller.meta().uid);
-    let existing = pods.filter(|pod| !pod_state::is_terminating(pod)).count();
+    let existing = pods.filter(|pod| !pod.is_terminating()).count();
     wanted.is_ok_and(|wanted| existing >= wanted) && !is_being_updated(cache, controller)
 }
 

@@ -15,11 +15,13 @@ use k8s_openapi::Metadata;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
-use pontoon_cache::{Cache, CacheChange, Cached, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, Cached, Key};
 use pontoon_model::names::ANNOTATION_SLOTS;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use pontoon_scheduler::requirement::{LabelMatcher, Labels};
 
+use crate::availability;
 use crate::claim::{ControllerRefManager, new_orphan};
 use crate::edit;
 use crate::failover;
@@ -71,7 +73,7 @@ pub(crate) fn affected_sets<K: Cached + Metadata<Ty = ObjectMeta>>(
         keys = change.controllers(K::RESOURCE, cache);
     }
     for pod in failover::affected_pods(change, cache) {
-        let controller = cache.entry(&pod_state::key(pod)).and_then(|pod| pod.controller());
+        let controller = cache.entry(&Key::of_pod(pod)).and_then(|pod| pod.controller());
         let controller = controller.and_then(|uid| cache.by_uid(uid)).map(|(key, _)| key);
         keys.extend(controller.filter(|key| key.is(K::RESOURCE)).cloned());
     }
@@ -144,7 +146,7 @@ pub(crate) fn sync_pods(
 ) -> ReplicaCounts {
     let claim = ControllerRefManager::new(key, meta, spec.selector);
     let mut pods: Vec<Arc<Pod>> = claim.claim(cache, plan);
-    pods.retain(|p| pod_state::keeps_its_place(p));
+    pods.retain(|p| p.keeps_its_place());
     if meta.deletion_timestamp.is_none() {
         plan.subject = Some(Box::new(edit::object_reference(cache, key)));
         let desired = usize::try_from(spec.replicas.unwrap_or(1)).unwrap_or(0);
@@ -251,7 +253,7 @@ fn count_pods(
     };
     let mut available = 0;
     for pod in pods {
-        match pod_state::available_in(pod, min_ready_seconds, now) {
+        match availability::available_in(pod, min_ready_seconds, now) {
             Some(left) if left.is_zero() => available += 1,
             Some(left) => plan.requeue_in(left.unsigned_abs()),
             None => {}
@@ -260,7 +262,7 @@ fn count_pods(
     ReplicaCounts {
         existing: clamp_to_i32(pods.len()),
         fully_labelled: clamp_to_i32(pods.iter().filter(has_template_labels).count()),
-        ready: clamp_to_i32(pods.iter().filter(|p| pod_state::is_ready(p)).count()),
+        ready: clamp_to_i32(pods.iter().filter(|p| p.is_ready()).count()),
         available,
     }
 }
@@ -268,8 +270,7 @@ fn count_pods(
 /// The number of pods that are being stopped.
 fn count_terminating(meta: &ObjectMeta, cache: &Cache) -> i32 {
     let pods = cache.controlled::<Pod>(meta.uid.as_deref().unwrap_or_default());
-    let is_stopping =
-        |pod: &&Arc<Pod>| pod_state::is_terminating(pod) && !pod_state::is_finished(pod);
+    let is_stopping = |pod: &&Arc<Pod>| pod.is_terminating() && !pod.is_finished();
     clamp_to_i32(pods.filter(is_stopping).count())
 }
 

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod, Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use pontoon_cache::{Cache, CacheChange, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_model::names::LABEL_ZONE;
 use pontoon_model::pod_resources::lasting_containers;
+use pontoon_model::pod_state::{PodConditionType, PodExt};
 use pontoon_model::resource;
 
 use crate::failover;
@@ -159,17 +160,17 @@ pub(crate) fn backends_by_ports(service: &Service, cache: &Cache) -> BackendsByP
 
 /// Whether the pod was ready when its node last reported, and nothing says that it has stopped.
 fn is_only_suspected(pod: &Pod, cache: &Cache) -> bool {
-    let was_ready = pod_state::is_ready(pod)
-        || (was_marked_not_ready(pod) && pod_state::has_true_condition(pod, "ContainersReady"));
-    was_ready && pod_state::is_active(pod) && !fencing::has_stopped(cache, pod)
+    let was_ready = pod.is_ready()
+        || (was_marked_not_ready(pod) && pod.has_true_condition(PodConditionType::ContainersReady));
+    was_ready && pod.is_active() && !fencing::has_stopped(cache, pod)
 }
 
 /// The backend for a pod that matches the selector; `None` if it is finished or has no address yet.
 fn backend(service: &Service, pod: &Arc<Pod>, cache: &Cache) -> Option<ServiceBackend> {
-    if pod_state::is_finished(pod) {
+    if pod.is_finished() {
         return None;
     }
-    let address = pod_state::address(pod)?.to_owned();
+    let address = pod.address()?.to_owned();
     let spec = pod.spec.as_ref()?;
     let publishes_not_ready =
         service.spec.as_ref().and_then(|s| s.publish_not_ready_addresses) == Some(true);
@@ -186,10 +187,10 @@ pub(crate) fn backend_at(
     publishes_not_ready: bool,
     cache: &Cache,
 ) -> ServiceBackend {
-    let node = pod_state::node(pod).map(str::to_owned);
+    let node = pod.node_name().map(str::to_owned);
     let is_node_lost = node.as_deref().is_some_and(|n| cache.is_lost(n));
-    let serving = pod_state::is_ready(pod) && !is_node_lost;
-    let terminating = pod_state::is_terminating(pod);
+    let serving = pod.is_ready() && !is_node_lost;
+    let terminating = pod.is_terminating();
     let zone = node.as_deref().and_then(|n| zone_of(cache.node(n)));
     ServiceBackend {
         pod: Arc::clone(pod),

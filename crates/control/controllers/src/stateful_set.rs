@@ -17,13 +17,15 @@ use k8s_openapi::api::apps::v1::{
     ControllerRevision, StatefulSet, StatefulSetSpec, StatefulSetStatus,
 };
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::{Cache, CacheChange, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_model::names::{
     LABEL_CONTROLLER_REVISION_HASH, LABEL_POD_INDEX, LABEL_STATEFUL_SET_POD_NAME,
 };
+use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_model::resource;
 use serde_json::{Value, json};
 
+use crate::availability;
 use crate::claim::ControllerRefManager;
 use crate::edit;
 use crate::plan::{EventType, PatchedPart, Plan, PlanAction};
@@ -167,16 +169,16 @@ impl StatefulPods<'_> {
 
     /// Restores what an existing pod lacks. Returns whether the pods after it may be created.
     fn sync_pod(&self, ordinal: i64, pod: &Pod, plan: &mut Plan) -> bool {
-        if pod_state::is_finished(pod) {
+        if pod.is_finished() {
             // The pod must run again whatever its exit code was, and the new pod needs the same
             // name.
             self.delete(pod, plan);
             return false;
         }
-        if pod_state::is_terminating(pod) {
+        if pod.is_terminating() {
             return false;
         }
-        if pod_state::phase(pod) == "Pending" {
+        if pod.phase() == PodPhase::Pending {
             self.sync_claims(ordinal, plan);
         }
         let name = ordinal::name(self.key, ordinal);
@@ -248,7 +250,7 @@ impl StatefulPods<'_> {
 
     /// Deletes a pod, unless it is terminating already.
     fn delete(&self, pod: &Pod, plan: &mut Plan) {
-        if pod_state::is_terminating(pod) {
+        if pod.is_terminating() {
             return;
         }
         plan.push(delete_pod(pod));
@@ -264,7 +266,7 @@ impl StatefulPods<'_> {
     /// Whether the pod has been ready for `minReadySeconds`, and is not terminating.
     fn is_available(&self, pod: &Pod) -> bool {
         let min_ready_seconds = self.spec.min_ready_seconds.unwrap_or(0);
-        pod_state::is_active(pod) && pod_state::is_available(pod, min_ready_seconds, self.now)
+        pod.is_active() && availability::is_available(pod, min_ready_seconds, self.now)
     }
 
     /// The new status. The key is requeued for the time when the next pod becomes available.
@@ -273,14 +275,14 @@ impl StatefulPods<'_> {
         let old_revision = self.old.as_ref().map_or(new_revision, |old| old.revision.as_str());
         let (mut ready, mut available, mut current, mut updated) = (0, 0, 0, 0);
         for pod in self.pods.values() {
-            ready += i32::from(pod_state::is_ready(pod));
+            ready += i32::from(pod.is_ready());
             let min_ready_seconds = self.spec.min_ready_seconds.unwrap_or(0);
-            match pod_state::available_in(pod, min_ready_seconds, self.now) {
+            match availability::available_in(pod, min_ready_seconds, self.now) {
                 Some(left) if left.is_zero() => available += 1,
                 Some(left) => plan.requeue_in(left.unsigned_abs()),
                 None => {}
             }
-            if !pod_state::is_terminating(pod) {
+            if !pod.is_terminating() {
                 let revision = revisions::of_pod(pod);
                 current += i32::from(revision == Some(old_revision));
                 updated += i32::from(revision == Some(new_revision));

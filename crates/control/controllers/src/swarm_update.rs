@@ -7,9 +7,10 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pontoon_cache::{Key, pod_state, time};
+use pontoon_cache::{Key, time};
 use pontoon_model::docker::{self, UpdateConfig, UpdatePolicy, UpdateState, UpdateStatus};
 use pontoon_model::names::{ANNOTATION_UPDATE, ANNOTATION_UPDATE_STATUS, ANNOTATION_UPDATE_TASK};
+use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_model::{resource, swarm_id, task_runs};
 use serde_json::{Value, json};
 
@@ -227,8 +228,8 @@ pub(crate) fn status_annotation(status: &UpdateStatus) -> Value {
 
 /// Whether a new pod runs or has done its work, so that the old one is not needed any more.
 pub(crate) fn can_take_over(pod: &Pod) -> bool {
-    let is_complete = pod_state::has_ended_for_good(pod) && pod_state::phase(pod) == "Succeeded";
-    is_complete || pod_state::is_ready(pod)
+    let is_complete = pod.has_ended_for_good() && pod.phase() == PodPhase::Succeeded;
+    is_complete || pod.is_ready()
 }
 
 /// The progress of a pod that an update has created.
@@ -252,7 +253,7 @@ impl UpdatedTask {
         }
         let end = end_of_first_run(pod);
         let recorded = recorded.and_then(|since| since.parse().ok());
-        let since = recorded.or_else(|| pod_state::ready_since(pod).filter(|_| end.is_none()));
+        let since = recorded.or_else(|| pod.ready_since().filter(|_| end.is_none()));
         match (since, end) {
             (None, None) => Self::Starting,
             (None, Some(_)) => Self::Failed,
@@ -271,7 +272,7 @@ impl UpdatedTask {
         };
         let meta = &pod.metadata;
         let recorded = meta.annotations.as_ref().and_then(|a| a.get(ANNOTATION_UPDATE_TASK));
-        if recorded == Some(&value) || pod_state::is_terminating(pod) {
+        if recorded == Some(&value) || pod.is_terminating() {
             return None;
         }
         let name = meta.name.as_deref().unwrap_or_default();
@@ -335,7 +336,7 @@ impl UpdateProgress {
 
 /// Whether the pod's first run has not begun yet, and has not failed either.
 pub(crate) fn is_starting(pod: &Pod) -> bool {
-    !pod_state::is_ready(pod) && end_of_first_run(pod).is_none()
+    !pod.is_ready() && end_of_first_run(pod).is_none()
 }
 
 /// When the first run of the pod's container ended. If the container was restarted more than once,
@@ -344,7 +345,7 @@ pub(crate) fn is_starting(pod: &Pod) -> bool {
 fn end_of_first_run(pod: &Pod) -> Option<Timestamp> {
     let Some(run) = task_runs::ended(pod).into_iter().next() else {
         // Without a container the pod can only have failed.
-        let has_failed = pod_state::is_finished(pod) || lacks_image(pod);
+        let has_failed = pod.is_finished() || lacks_image(pod);
         return has_failed.then_some(Timestamp::MIN);
     };
     let time = if run.number == 0 { run.end.finished_at } else { run.end.started_at };

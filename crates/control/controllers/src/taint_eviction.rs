@@ -3,7 +3,8 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::{Cache, CacheChange, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, Key};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 
 use crate::edit;
@@ -14,7 +15,7 @@ use crate::plan::{EventType, Plan, PlanAction};
 pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     if !change.key.is(resource::PODS) {
         let pods = failover::affected_pods(change, cache);
-        return pods.into_iter().map(|pod| pod_state::key(pod)).collect();
+        return pods.into_iter().map(|pod| Key::of_pod(pod)).collect();
     }
     let pod = change.new.as_ref().and_then(|e| e.get::<Pod>());
     let any_time = Timestamp::UNIX_EPOCH;
@@ -26,7 +27,7 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
 pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let mut plan = Plan::none();
     let pod = cache.get::<Pod>(key.namespace.as_deref(), &key.name);
-    let Some(pod) = pod.filter(|pod| pod_state::is_active(pod)) else { return plan };
+    let Some(pod) = pod.filter(|pod| pod.is_active()) else { return plan };
     let Some(time) = failover::eviction_time(now, cache, pod) else { return plan };
     let left = time.duration_since(now);
     if left > SignedDuration::ZERO {
@@ -40,7 +41,7 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
 
 /// Evicts a pod because of its node's taints.
 pub(crate) fn evict(pod: &Pod, cache: &Cache, plan: &mut Plan) {
-    let key = pod_state::key(pod);
+    let key = Key::of_pod(pod);
     let regarding = edit::object_reference(cache, &key);
     let message = format!("Marking for deletion Pod {}/{}", key.namespace(), key.name);
     plan.push(PlanAction::Evict {

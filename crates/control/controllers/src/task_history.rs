@@ -12,7 +12,7 @@ use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pontoon_cache::{Cache, CacheChange, CachedObject, Key, config_use, pod_state};
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key, config_use};
 use pontoon_model::completion_indexes::CompletionIndexes;
 use pontoon_model::docker::{self, REPLICAS_MAX, SwarmSettings, TaskRestartPolicy};
 use pontoon_model::names::{
@@ -20,6 +20,7 @@ use pontoon_model::names::{
     JOB_COMPLETION_INDEX, LABEL_CONTROLLER_REVISION_HASH, LABEL_DOCKER_SERVICE,
     LABEL_POD_TEMPLATE_HASH, NAMESPACE_SYSTEM,
 };
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::task_record::{TaskEnd, TaskRecord, TaskRecordSpec};
 use pontoon_model::{resource, task_runs};
 
@@ -99,8 +100,8 @@ pub(crate) fn workload_of<'c>(
 }
 
 fn record_runs(key: &Key, pod: &Pod, cache: &Cache, plan: &mut Plan) {
-    let is_deleted = pod_state::is_terminating(pod);
-    let is_over = is_deleted && !pod_state::may_run(pod);
+    let is_deleted = pod.is_terminating();
+    let is_over = is_deleted && !pod.may_run();
     let runs = ended_runs(pod, is_over);
     if runs.is_empty() && !is_deleted {
         return;
@@ -195,7 +196,7 @@ fn describe(pod: &Pod, run: u32) -> TaskRecordSpec {
         pod_uid: meta.uid.clone().unwrap_or_default(),
         run,
         slot: slots::of_pod(pod).or(index),
-        node_name: pod_state::node(pod).map(str::to_owned),
+        node_name: pod.node_name().map(str::to_owned),
         image: container.and_then(|container| container.image.clone()).unwrap_or_default(),
         template_hash: label(LABEL_POD_TEMPLATE_HASH)
             .or_else(|| label(LABEL_CONTROLLER_REVISION_HASH)),

@@ -20,7 +20,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_cache::relations::Relation;
-use pontoon_cache::{Cache, CacheChange, CachedObject, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::{resource, volumes};
 use pontoon_scheduler::{NodeInfo, PodInfo};
 
@@ -41,7 +42,7 @@ pub fn pods_using_claim(cache: &Cache, namespace: &str, claim: &str) -> Vec<Arc<
 #[must_use]
 pub fn is_claim_used_on(cache: &Cache, node: &str, namespace: &str, claim: &str) -> bool {
     let pods = pods_using_claim(cache, namespace, claim);
-    pods.iter().any(|pod| pod_state::node(pod) == Some(node))
+    pods.iter().any(|pod| pod.node_name() == Some(node))
 }
 
 /// Why none of the pods that use a claim could start on a node: its taints or its labels. `None` if
@@ -62,7 +63,7 @@ pub fn why_pods_avoid(cache: &Cache, node: &str, namespace: &str, claim: &str) -
             .then(|| format!("it does not match the node selector or affinity of the pod {name}"))
     };
     let pods = pods_using_claim(cache, namespace, claim);
-    let obstacles = pods.iter().filter(|pod| pod_state::is_active(pod)).map(obstacle);
+    let obstacles = pods.iter().filter(|pod| pod.is_active()).map(obstacle);
     obstacles.collect::<Option<Vec<_>>>()?.into_iter().next()
 }
 

@@ -23,12 +23,12 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus, NodeSystemInfo};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_cache::CachedObject;
-use pontoon_cache::node_state::is_recorded_lost;
 use pontoon_cluster::gossip_keys::GossipKey;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::{KnownNode, ManagerAddress};
 use pontoon_cluster::records::CaBundle;
 use pontoon_discovery::policy::PolicyChange;
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::{self, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -144,7 +144,7 @@ fn other_node(node: &Node) -> Node {
     };
     let status = node.status.as_ref().map(|status| NodeStatus {
         addresses: status.addresses.clone(),
-        conditions: status.conditions.clone().filter(|_| is_recorded_lost(node)),
+        conditions: status.conditions.clone().filter(|_| node.is_recorded_lost()),
         daemon_endpoints: status.daemon_endpoints.clone(),
         node_info: status.node_info.as_ref().map(boot),
         ..NodeStatus::default()

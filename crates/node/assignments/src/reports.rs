@@ -16,6 +16,7 @@ use pontoon_cluster::rpc::client::ManagerClient;
 use pontoon_cluster::rpc::{BODY_BYTES_MAX, RpcError};
 use pontoon_config::DaemonConfig;
 use pontoon_manager::report::{ReportHandler, Reporter, WireReport};
+use pontoon_model::conditions::ConditionStatus;
 use pontoon_model::names::CONDITION_STORE_STALLED;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
@@ -150,7 +151,7 @@ impl Reports for ManagerReports {
             let Report::NodeStatus { status, .. } = report else { continue };
             status.conditions.get_or_insert_default().push(NodeCondition {
                 type_: CONDITION_STORE_STALLED.to_owned(),
-                status: "True".to_owned(),
+                status: ConditionStatus::True.to_string(),
                 reason: Some("NotFollowingLeader".to_owned()),
                 message: Some(reason.clone()),
                 last_transition_time: Some(Time(jiff::Timestamp::now())),

@@ -14,6 +14,7 @@ use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_gossip::GossipMember;
 use pontoon_manager::view::View;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::{claim_names, is_provisioned_here, only_node};
 use pontoon_tree::{CopyTotals, SourceUser};
 use tokio::sync::watch;
@@ -202,11 +203,9 @@ impl VolumeCoordinator {
         let pods = self.objects.list_as::<Pod>(namespace, &options).await;
         let mut pods = pods?;
         pods.retain(|pod| {
-            let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-            let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
             claim_names(pod).any(|name| name == claim.name)
-                && node.is_some_and(|node| !node.is_empty())
-                && !matches!(phase, Some("Succeeded" | "Failed"))
+                && pod.node_name().is_some()
+                && !pod.is_finished()
         });
         Ok(pods)
     }

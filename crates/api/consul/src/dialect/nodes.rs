@@ -3,11 +3,12 @@
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Node;
-use pontoon_cache::node_state::is_recorded_down;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::records::{NodeRecord, decode};
 use pontoon_config::node_meta::NodeMeta;
 use pontoon_manager::report::OwnAnnotation;
+use pontoon_model::conditions::ConditionExt;
+use pontoon_model::node_state::{NodeConditionType, NodeExt};
 use pontoon_store::KeyValue;
 
 use super::names;
@@ -110,7 +111,7 @@ impl NodeHealth {
     pub(super) fn read(kv: &KeyValue) -> Option<NodeHealth> {
         let object: Node = object(kv)?;
         let status =
-            if is_recorded_down(&object) { CheckStatus::Critical } else { CheckStatus::Passing };
+            if object.is_recorded_down() { CheckStatus::Critical } else { CheckStatus::Passing };
         let output = output(&object, status);
         let annotations = object.metadata.annotations.unwrap_or_default();
         let meta = annotations.get(META_ANNOTATION.key).and_then(|text| text.parse().ok());
@@ -132,10 +133,8 @@ fn output(object: &Node, status: CheckStatus) -> String {
     if status == CheckStatus::Critical {
         return DEAD.to_owned();
     }
-    let conditions = object.status.iter().flat_map(|s| s.conditions.iter().flatten());
     // `Ready` should be true, and all others, such as `DiskPressure`, should not.
-    let mut unexpected = conditions.filter(|c| (c.type_ == "Ready") != (c.status == "True"));
-    match unexpected.next() {
+    match object.conditions().iter().find(|c| c.is(NodeConditionType::Ready) != c.is_true()) {
         None => ALIVE.to_owned(),
         Some(first) => {
             let message = first.message.as_deref().or(first.reason.as_deref()).unwrap_or_default();

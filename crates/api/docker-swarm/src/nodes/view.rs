@@ -1,10 +1,11 @@
 //! A node in Docker's API.
 
-use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use pontoon_cache::node_state::is_recorded_down;
 use pontoon_docker_types::engine;
 use pontoon_docker_types::id::node_id;
+use pontoon_model::conditions::ConditionExt;
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::quantity;
 use serde_json::{Value, json};
 
@@ -26,7 +27,8 @@ pub(super) fn describe(node: &Node, membership: &SwarmMembership) -> Value {
         spec["Name"] = json!(settings.name);
     }
     let created = meta.creation_timestamp.as_ref().map(|time| time.0);
-    let changed = conditions(node).filter_map(|condition| condition.last_transition_time.as_ref());
+    let changed =
+        node.conditions().iter().filter_map(|condition| condition.last_transition_time.as_ref());
     let updated = changed.map(|time| time.0).max().max(created);
     let version: u64 = meta.resource_version.as_deref().and_then(|v| v.parse().ok()).unwrap_or(0);
     let mut view = json!({
@@ -76,7 +78,7 @@ fn description(node: &Node, name: &str, membership: &SwarmMembership) -> Value {
 
 fn status(node: &Node) -> Value {
     let mut status = json!({"State": node_state(node), "Addr": address(node)});
-    let not_ready = ready_condition(node).filter(|condition| condition.status != "True");
+    let not_ready = node.ready_condition().filter(|condition| !condition.is_true());
     if let Some(message) = not_ready.and_then(|condition| condition.message.as_ref()) {
         status["Message"] = json!(message);
     }
@@ -86,10 +88,10 @@ fn status(node: &Node) -> Value {
 /// The state of a node: `unknown` until it has reported, and `disconnected` if it responds but
 /// cannot run tasks.
 pub(crate) fn node_state(node: &Node) -> &'static str {
-    match ready_condition(node) {
+    match node.ready_condition() {
         None => "unknown",
-        Some(ready) if ready.status == "True" => "ready",
-        Some(_) if is_recorded_down(node) => "down",
+        Some(ready) if ready.is_true() => "ready",
+        Some(_) if node.is_recorded_down() => "down",
         Some(_) => "disconnected",
     }
 }
@@ -98,13 +100,4 @@ fn address(node: &Node) -> &str {
     let addresses = node.status.as_ref().and_then(|status| status.addresses.as_ref());
     let internal = addresses.into_iter().flatten().find(|address| address.type_ == "InternalIP");
     internal.map_or("", |address| address.address.as_str())
-}
-
-fn ready_condition(node: &Node) -> Option<&NodeCondition> {
-    conditions(node).find(|condition| condition.type_ == "Ready")
-}
-
-fn conditions(node: &Node) -> impl Iterator<Item = &NodeCondition> {
-    let status = node.status.as_ref();
-    status.and_then(|status| status.conditions.as_ref()).into_iter().flatten()
 }

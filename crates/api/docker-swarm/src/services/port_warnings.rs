@@ -7,8 +7,8 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{ContainerPort, Pod, Service};
 use pontoon_cache::Cache;
 use pontoon_docker_types::described_pod::describe_pod;
-use pontoon_docker_types::local::has_ended;
 use pontoon_docker_types::spec::published_ports;
+use pontoon_model::pod_state::PodExt;
 
 use super::find::FoundService;
 use crate::host::ClusterAccess;
@@ -31,7 +31,7 @@ pub(super) fn port_warnings(access: &ClusterAccess, workload_uid: &str) -> Vec<S
         holders.insert((i32::from(port.published_port), port.protocol == "udp"), Vec::new());
     }
     // Its own tasks may have a port in the mode `host` until an update has replaced them.
-    let is_other = |pod: &&Arc<Pod>| !has_ended(pod) && !is_selected(service, pod);
+    let is_other = |pod: &&Arc<Pod>| !pod.is_finished() && !is_selected(service, pod);
     for pod in cache.list::<Pod>(None).filter(is_other) {
         for port in host_ports(pod) {
             if let Some(holders) = holders.get_mut(&port) {

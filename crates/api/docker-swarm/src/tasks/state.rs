@@ -6,9 +6,9 @@ use k8s_openapi::api::core::v1::{
     Pod, PodCondition,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pontoon_cache::node_state::{
-    NODE_NOT_READY, READY, current_conditions, is_recorded_down, is_recorded_lost,
-};
+use pontoon_model::conditions::ConditionExt;
+use pontoon_model::node_state::NodeExt;
+use pontoon_model::pod_state::{NODE_NOT_READY, PodConditionType, PodExt};
 use pontoon_model::task_record::{TaskEnd, TaskRecordSpec};
 use pontoon_model::task_runs;
 
@@ -98,16 +98,16 @@ pub(crate) fn of_pod(pod: &Pod, is_job: bool) -> TaskStatus {
         since: pod.metadata.creation_timestamp.as_ref().map(|time| time.0),
         exit_code: None,
     };
-    let scheduled = condition(pod, "PodScheduled");
+    let scheduled = pod.condition(PodConditionType::Scheduled);
     status.change(scheduled.and_then(|condition| condition.last_transition_time.as_ref()));
     if pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()).is_none() {
         status.state = TaskState::Pending;
-        let refusal = scheduled.filter(|condition| condition.status == "False");
+        let refusal = scheduled.filter(|condition| condition.is_false());
         status.error = refusal.and_then(|refusal| refusal.message.clone()).unwrap_or_default();
         return status;
     }
     let Some(container) = container_status(pod) else {
-        if is_finished(pod) {
+        if pod.is_finished() {
             // It never started, as when its node had no room.
             let message = pod.status.as_ref().and_then(|status| status.message.clone());
             status.state = TaskState::Rejected;
@@ -120,12 +120,12 @@ pub(crate) fn of_pod(pod: &Pod, is_job: bool) -> TaskStatus {
     if let Some(ended) = &state.terminated {
         status.end(ended, is_leaving, is_job);
     } else if let Some(running) = &state.running {
-        status.run(running, condition(pod, "Ready"));
+        status.run(running, pod.condition(PodConditionType::Ready));
     } else {
         status.wait(container, state.waiting.as_ref());
     }
     // The message says why the pod is not replaced yet.
-    let lost = condition(pod, "Ready").filter(|c| c.reason.as_deref() == Some(NODE_NOT_READY));
+    let lost = pod.condition(PodConditionType::Ready).filter(|c| c.reason() == NODE_NOT_READY);
     if let Some(message) = lost.and_then(|ready| ready.message.clone()) {
         status.error = message;
     }
@@ -159,15 +159,14 @@ impl TaskStatus {
     /// other services, its pod is never deleted for that.
     pub(crate) fn follow_node(&mut self, pod: &Pod, node: &Node) {
         // While only the daemon is down, as during an upgrade, pods serve for a while.
-        let is_serving = condition(pod, READY).is_some_and(|ready| ready.status == "True");
-        let is_down = is_recorded_lost(node) || (is_recorded_down(node) && !is_serving);
+        let is_down = node.is_recorded_lost() || (node.is_recorded_down() && !pod.is_ready());
         if !is_down || self.state >= TaskState::Complete {
             return;
         }
 
         (self.state, self.desired) = (TaskState::Shutdown, DesiredState::Shutdown);
-        let ready = current_conditions(node).into_iter().find(|one| one.type_ == READY);
-        self.change(ready.and_then(|ready| ready.last_transition_time).as_ref());
+        let ready = node.ready_condition();
+        self.change(ready.and_then(|ready| ready.last_transition_time.as_ref()));
     }
 
     /// Sets the time of the last change, if it is known.
@@ -182,7 +181,7 @@ impl TaskStatus {
         self.state = TaskState::Starting;
         let Some(ready) = ready else { return };
         let changed = ready.last_transition_time.as_ref();
-        if ready.status == "True" {
+        if ready.is_true() {
             self.state = TaskState::Running;
             self.change(changed);
             return;
@@ -239,16 +238,6 @@ pub(crate) fn container_status(pod: &Pod) -> Option<&ContainerStatus> {
     let name = &pod.spec.as_ref()?.containers.first()?.name;
     let statuses = pod.status.as_ref()?.container_statuses.as_ref()?;
     statuses.iter().find(|status| status.name == *name)
-}
-
-fn is_finished(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    matches!(phase, Some("Succeeded" | "Failed"))
-}
-
-fn condition<'p>(pod: &'p Pod, kind: &str) -> Option<&'p PodCondition> {
-    let conditions = pod.status.as_ref()?.conditions.as_ref()?;
-    conditions.iter().find(|condition| condition.type_ == kind)
 }
 
 #[cfg(test)]
@@ -329,7 +318,7 @@ mod tests {
 
     #[test]
     fn a_global_task_is_shut_down_while_its_node_is_down() {
-        use pontoon_cache::node_state::{DAEMON_DOWN, LOST};
+        use pontoon_model::node_state::{DAEMON_DOWN, LOST};
 
         let (running, done) = (json!({"running": {}}), json!({"terminated": {"exitCode": 0}}));
         let (up, down) = (("running", "running"), ("shutdown", "shutdown"));
@@ -342,11 +331,11 @@ mod tests {
             ("False", DAEMON_DOWN, "True", &running, up),
             ("False", DAEMON_DOWN, "False", &running, down),
         ] {
-            let conditions = json!([{"type": READY, "status": of_node, "reason": reason}]);
+            let conditions = json!([{"type": "Ready", "status": of_node, "reason": reason}]);
             let node = json!({"metadata": {}, "status": {"conditions": conditions}});
             let status = json!({
                 "containerStatuses": [container(state.clone(), json!({}))],
-                "conditions": [{"type": READY, "status": of_pod}],
+                "conditions": [{"type": "Ready", "status": of_pod}],
             });
             let pod: Pod = serde_json::from_value(pod(Some("n"), status)).unwrap();
 

@@ -6,11 +6,11 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use futures::future::join_all;
-use pontoon_cache::node_state::is_recorded_lost;
 use pontoon_cluster::dialer::{AddressSource, NodeDialer};
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::records::NodeRecord;
 use pontoon_cluster::rotation::REJOIN_ADVICE;
+use pontoon_model::node_state::NodeExt;
 
 use super::ClusterMember;
 use super::manager::Manager;
@@ -75,7 +75,7 @@ impl ClusterMember {
         let gossip_members = self.gossip().members();
         let gossip_members = gossip_members.borrow();
         let cache = manager.view.read();
-        let is_lost = |name: &str| cache.node(name).is_some_and(|node| is_recorded_lost(node));
+        let is_lost = |name: &str| cache.node(name).is_some_and(|node| node.is_recorded_lost());
         let is_dead = |record: &&NodeRecord| {
             is_lost(&record.name)
                 || !gossip_members

@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use futures::future::try_join_all;
 use pontoon_machine::{Machine, MachineError, MachineSize, Machines};
+use pontoon_model::conditions;
 use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
+use pontoon_model::pod_state::PodConditionType;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -241,12 +243,8 @@ fn print_next_steps(data_dir: &Path, first: &Machine) {
 async fn ready_pods(client: &DaemonClient) -> anyhow::Result<Vec<(String, String)>> {
     let pods = client.get("/api/v1/namespaces/default/pods?labelSelector=app%3Dhello").await?;
     let is_ready = |pod: &&Value| {
-        let conditions = pod["status"]["conditions"].as_array();
         pod["metadata"]["deletionTimestamp"].is_null()
-            && conditions
-                .into_iter()
-                .flatten()
-                .any(|c| c["type"] == "Ready" && c["status"] == "True")
+            && conditions::is_true(conditions::of_json(pod), PodConditionType::Ready)
     };
     let mut ready_pods: Vec<(String, String)> = pods["items"]
         .as_array()

@@ -8,6 +8,7 @@ use anyhow::{Context, bail};
 use pontoon_discovery::policy::explain::{Connection, Decision, Objects, gateway};
 use pontoon_discovery::services::{ObjectKey, ObjectMap};
 use pontoon_model::networks::attachments;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::Typed;
 use serde_json::{Value, json};
 
@@ -123,9 +124,7 @@ fn address(objects: &Objects, given: &str, namespace: &str) -> anyhow::Result<Ip
     let pod = pod.with_context(|| {
         format!("pod {name} not found in the namespace {namespace}; `pontoon ps -A` lists them")
     })?;
-    let status = pod.status.as_ref();
-    let status = status.filter(|one| !matches!(one.phase.as_deref(), Some("Succeeded" | "Failed")));
-    let address = status.and_then(|status| status.pod_ip.as_ref()?.parse().ok());
+    let address = pod.address().filter(|_| !pod.is_finished()).and_then(|ip| ip.parse().ok());
     address.with_context(|| format!("the pod {name} has no address; ask while it runs"))
 }
 

@@ -10,7 +10,8 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use pontoon_cache::{pod_state, time};
+use pontoon_cache::time;
+use pontoon_model::pod_state::{PodConditionType, PodExt, PodPhase};
 use pontoon_model::quantity;
 
 use super::adapter::{self, MetricAnswers};
@@ -123,7 +124,7 @@ impl Measurement<'_> {
         let measured = groups.measured;
         if measured.count == 0 {
             let message = format!("{name}: no ready pod has a sample yet");
-            let awaits_samples = self.pods.iter().any(|pod| pod_state::phase(pod) == "Running");
+            let awaits_samples = self.pods.iter().any(|pod| pod.phase() == PodPhase::Running);
             return Err(MetricFailure { reason, message, awaits_samples });
         }
         let replicas = self.replicas(metric.target, &groups);
@@ -159,8 +160,7 @@ impl Measurement<'_> {
             }
             _ => {
                 current.value = Some(to_quantity(total));
-                let ready =
-                    self.pods.iter().filter(|pod| pod_state::is_ready(pod)).map(|_| 1).sum();
+                let ready = self.pods.iter().filter(|pod| pod.is_ready()).map(|_| 1).sum();
                 (target.value.as_ref().map_or(1, thousandths).max(1), ready)
             }
         };
@@ -172,7 +172,7 @@ impl Measurement<'_> {
         for pod in self.pods {
             let (group, used) = match amounts.get(pod.metadata.name.as_deref().unwrap_or_default())
             {
-                _ if pod_state::phase(pod) == "Pending" => (&mut groups.unready, 0),
+                _ if pod.phase() == PodPhase::Pending => (&mut groups.unready, 0),
                 None => (&mut groups.missing, 0),
                 Some(used) => (&mut groups.measured, *used),
             };
@@ -198,7 +198,7 @@ impl Measurement<'_> {
                 running.map(|container| of_pod?.get(&container.name)).collect();
             let samples = samples.filter(|samples| !samples.is_empty());
             let group = match samples {
-                _ if pod_state::phase(pod) == "Pending" => &mut groups.unready,
+                _ if pod.phase() == PodPhase::Pending => &mut groups.unready,
                 None => &mut groups.missing,
                 Some(samples) if metric.resource == "cpu" && self.is_starting(pod, &samples) => {
                     &mut groups.unready
@@ -217,10 +217,10 @@ impl Measurement<'_> {
     /// it is no longer: the load may be the cause.
     fn is_starting(&self, pod: &Pod, samples: &[&Sample]) -> bool {
         let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
-        let ready = pod_state::condition(pod, "Ready");
+        let ready = pod.condition(PodConditionType::Ready);
         let changed = ready.and_then(|ready| ready.last_transition_time.as_ref());
         let (Some(started), Some(changed)) = (started, changed) else { return true };
-        let is_ready = pod_state::is_ready(pod);
+        let is_ready = pod.is_ready();
         if time::age(started.0, self.now) < CPU_INITIALIZATION {
             let is_early = |sample: &&Sample| sample.at.duration_since(changed.0) < sample.window;
             return !is_ready || samples.iter().any(is_early);

@@ -5,6 +5,7 @@ use k8s_openapi::api::autoscaling::v2::{
     HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use pontoon_model::conditions::{self, ConditionStatus};
 
 pub(super) const ABLE_TO_SCALE: &str = "AbleToScale";
 pub(super) const SCALING_ACTIVE: &str = "ScalingActive";
@@ -42,22 +43,16 @@ impl StatusDraft {
         reason: &str,
         message: impl Into<String>,
     ) {
-        let status = if is_true { "True" } else { "False" };
-        let same = self.before.iter().find(|old| old.type_ == type_ && old.status == status);
-        let since = same.and_then(|old| old.last_transition_time.clone());
         let condition = HorizontalPodAutoscalerCondition {
-            last_transition_time: since.or(Some(Time(in_seconds(self.now)))),
+            last_transition_time: Some(Time(in_seconds(self.now))),
             message: Some(message.into()),
             observed_generation: None,
             reason: Some(reason.to_owned()),
-            status: status.to_owned(),
+            status: ConditionStatus::from(is_true).to_string(),
             type_: type_.to_owned(),
         };
-        let conditions = self.status.conditions.get_or_insert_default();
-        match conditions.iter_mut().find(|old| old.type_ == type_) {
-            Some(old) => *old = condition,
-            None => conditions.push(condition),
-        }
+        let condition = conditions::keep_transition_time(condition, &self.before);
+        conditions::replace(self.status.conditions.get_or_insert_default(), condition);
     }
 
     /// Makes a condition false, with a warning if that is new: a lasting failure writes nothing.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::relations::Relation;
-use pontoon_cache::{Cache, CachedObject, Key, pod_state};
+use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_crd::ScalePaths;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::{DEPLOYMENTS, PODS, REPLICA_SETS, Resource, SCALE};
 use pontoon_model::selector::ParsedLabelSelector;
 use serde_json::json;
@@ -118,7 +119,7 @@ impl<'c> ScaleTarget<'c> {
             let all = cache.entries(PODS, self.key.namespace.as_deref()).map(|(_, pod)| pod);
             let selected = all.filter(|pod| scale.selector.matches(&pod.meta().labels));
             let pods = selected.filter_map(|pod| pod.get::<Pod>());
-            return pods.filter(|pod| pod_state::is_active(pod)).collect();
+            return pods.filter(|pod| pod.is_active()).collect();
         }
         let uid = self.entry.meta().uid.as_str();
         let sets = cache
@@ -126,7 +127,7 @@ impl<'c> ScaleTarget<'c> {
             .filter(|(key, set)| key.is(REPLICA_SETS) && set.controller() == Some(uid));
         let owners = sets.map(|(_, set)| set.meta().uid.as_str()).chain([uid]);
         let pods = owners.flat_map(|owner| cache.controlled::<Pod>(owner));
-        pods.filter(|pod| pod_state::is_active(pod)).collect()
+        pods.filter(|pod| pod.is_active()).collect()
     }
 
     /// The names of the other autoscalers with this target.

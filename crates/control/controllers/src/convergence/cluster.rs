@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use pontoon_cache::{Key, Liveness, pod_state};
+use pontoon_cache::{Key, Liveness};
+use pontoon_model::pod_state::{PodExt};
 use pontoon_model::resource;
 use serde_json::json;
 
@@ -54,7 +55,7 @@ fn a_briefly_unreachable_node_keeps_its_pods() {
         world.start_node("c");
         world.settle(30);
         assert_eq!(world.api.pods().map(|(k, _)| k.clone()).collect::<BTreeSet<_>>(), before);
-        assert!(world.pods().iter().all(pod_state::is_ready));
+        assert!(world.pods().iter().all(PodExt::is_ready));
     }
 }
 

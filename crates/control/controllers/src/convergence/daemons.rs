@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::{Key, pod_state};
+use pontoon_cache::Key;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::{names, resource};
 use serde_json::{Value, json};
 
@@ -43,7 +44,7 @@ fn images(world: &SimulatedWorld) -> BTreeMap<String, String> {
     let pods = world.pods();
     let node_and_image = |p: &Pod| {
         let image = p.spec.as_ref().unwrap().containers[0].image.clone().unwrap();
-        (pod_state::node(p).unwrap_or_default().to_owned(), image)
+        (p.node_name().unwrap_or_default().to_owned(), image)
     };
     pods.iter().map(node_and_image).collect()
 }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use pontoon_cache::{Key, Liveness, pod_state};
+use pontoon_cache::{Key, Liveness};
 use pontoon_model::names::{
     ANNOTATION_CONTAINER, ANNOTATION_RESTART, ANNOTATION_WAIT_FOR_NODE, NAMESPACE_SYSTEM,
     TAINT_DRAINED, TAINT_OUT_OF_SERVICE,
 };
+use pontoon_model::pod_state::{PodConditionType, PodExt};
 use pontoon_model::resource;
 use pontoon_model::settings::ANNOTATION_PREFIX;
 use serde_json::{Value, json};
@@ -35,7 +36,7 @@ fn pod_names(world: &SimulatedWorld) -> BTreeSet<String> {
 fn only_node(world: &SimulatedWorld) -> String {
     let pods = world.pods();
     let [pod] = &pods[..] else { panic!("not one pod: {:?}", pod_names(world)) };
-    pod_state::node(pod).unwrap().to_owned()
+    pod.node_name().unwrap().to_owned()
 }
 
 fn node_key(name: &str) -> Key {
@@ -94,7 +95,7 @@ fn a_task_waits_for_the_node_with_its_volume() {
         world.end_lease(&node);
         world.settle(3_600);
         assert_eq!(pod_names(&world), before);
-        let message = pod_state::condition(&world.pods()[0], "Ready").unwrap().message.clone();
+        let message = world.pods()[0].condition(PodConditionType::Ready).unwrap().message.clone();
         let expected = format!("waiting for node {node}, which has the volume data;");
         assert!(message.unwrap().starts_with(&expected));
         if seed % 2 == 1 {
@@ -128,7 +129,7 @@ fn the_next_task_of_a_slot_starts_on_the_node_with_its_volume() {
         world.settle(10);
         match seed % 2 {
             0 => world.patch(&deployment_key("web"), image_patch("two")),
-            _ => world.delete(&pod_state::key(&world.pods()[0]), crate::Propagation::Background),
+            _ => world.delete(&Key::of_pod(&world.pods()[0]), crate::Propagation::Background),
         }
         world.settle(600);
         assert_eq!(world.count_ready(), 0, "seed {seed}");

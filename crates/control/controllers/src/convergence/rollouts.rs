@@ -4,7 +4,8 @@
 //! and `settle(30)` runs it for 30 seconds. Pods of the image `broken` never become ready.
 
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::{Key, Liveness, pod_state};
+use pontoon_cache::{Key, Liveness};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -16,7 +17,7 @@ use super::{
 use crate::simulator::SimulatedWorld;
 
 fn count_active(pods: &[Pod]) -> usize {
-    pods.iter().filter(|p| pod_state::is_active(p)).count()
+    pods.iter().filter(|p| p.is_active()).count()
 }
 
 /// The images of all pods, each once.

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Endpoints;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use pontoon_cache::{Key, Liveness, pod_state};
+use pontoon_cache::{Key, Liveness};
 use pontoon_model::names;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::{self, Resource};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -54,7 +55,7 @@ pub(super) fn ready_endpoints(world: &SimulatedWorld) -> BTreeSet<String> {
 /// The uids of the ready pods.
 fn ready_pods(world: &SimulatedWorld) -> BTreeSet<String> {
     let pods = world.pods();
-    let ready = pods.iter().filter(|p| pod_state::is_active(p) && pod_state::is_ready(p));
+    let ready = pods.iter().filter(|p| p.is_active() && p.is_ready());
     ready.map(|p| p.metadata.uid.clone().unwrap()).collect()
 }
 

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::DaemonSetSpec;
 use k8s_openapi::api::core::v1::{Node, Pod, Toleration};
-use pontoon_cache::{Key, pod_state};
+use pontoon_cache::Key;
 use pontoon_model::names;
+use pontoon_model::pod_state::PodExt;
 use pontoon_scheduler::{NodeInfo, PodInfo, TaintEffect};
 use serde_json::{Value, json};
 
@@ -96,7 +97,7 @@ impl DaemonTemplate {
 
 /// The node that a pod is bound to, or else has a required affinity to; empty without either.
 pub(super) fn target_node(pod: &Pod) -> String {
-    if let Some(node) = pod_state::node(pod) {
+    if let Some(node) = pod.node_name() {
         return node.to_owned();
     }
     let pod_info = PodInfo::of(pod);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use pontoon_cache::pod_state;
+use pontoon_model::pod_state::PodExt;
 
 use super::{Daemons, order_to_keep};
 use crate::deployment::bounds::{Rounding, resolve};
@@ -60,14 +60,14 @@ impl Daemons<'_> {
         });
         let node_pods = |(node, _): (&'a String, _)| {
             let pods: &[Arc<Pod>] = self.pods.get(node).map(Vec::as_slice).unwrap_or_default();
-            let kept = pods.iter().filter(|p| pod_state::keeps_its_place(p));
+            let kept = pods.iter().filter(|p| p.keeps_its_place());
             let (new, old): (Vec<&Arc<Pod>>, Vec<_>) =
                 kept.partition(|p| self.daemon_template.is_current(p));
             NodePods {
                 node,
                 old: old.into_iter().min_by_key(|p| order_to_keep(p)),
                 new: new.into_iter().min_by_key(|p| order_to_keep(p)),
-                has_terminating_pod: pods.iter().any(|p| pod_state::is_terminating(p)),
+                has_terminating_pod: pods.iter().any(|p| p.is_terminating()),
             }
         };
         nodes.map(node_pods).collect()

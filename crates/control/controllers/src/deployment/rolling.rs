@@ -1,7 +1,7 @@
 //! The steps of the strategies RollingUpdate and Recreate.
 
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::pod_state;
+use pontoon_model::pod_state::PodExt;
 
 use super::rollout::{OwnedReplicaSet, Rollout};
 
@@ -85,7 +85,7 @@ impl Rollout<'_> {
     pub(super) fn has_running_old_pods(&self) -> bool {
         self.old.iter().any(|set| {
             let uid = set.rs.metadata.uid.as_deref().unwrap_or_default();
-            self.cache.controlled::<Pod>(uid).any(|pod| !pod_state::is_finished(pod))
+            self.cache.controlled::<Pod>(uid).any(|pod| !pod.is_finished())
         })
     }
 }

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
-use pontoon_cache::{Cache, Key, pod_state};
+use pontoon_cache::{Cache, Key};
 use pontoon_model::names::{ANNOTATION_REPLACED_SLOTS, ANNOTATION_SLOTS, ANNOTATION_STOP_FIRST};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use serde_json::{Value, json};
 
 use super::bounds::RolloutBounds;
+use crate::availability;
 use crate::claim::ControllerRefManager;
 use crate::edit;
 use crate::plan::{EventType, PatchedPart, Plan};
@@ -43,8 +45,8 @@ impl OwnedReplicaSet {
         // template, and could make old pods unavailable.
         let min_ready_seconds = rs.spec.min_ready_seconds.unwrap_or(0);
         let uid = meta.uid.as_deref().unwrap_or_default();
-        let active_pods = || cache.controlled::<Pod>(uid).filter(|p| pod_state::is_active(p));
-        let is_available = |p: &&Arc<Pod>| pod_state::is_available(p, min_ready_seconds, now);
+        let active_pods = || cache.controlled::<Pod>(uid).filter(|p| p.is_active());
+        let is_available = |p: &&Arc<Pod>| availability::is_available(p, min_ready_seconds, now);
         let available = clamp_to_i32(active_pods().filter(is_available).count());
         let name = meta.name.as_deref().unwrap_or_default();
         let key = Key::new(resource::REPLICA_SETS, meta.namespace.as_deref(), name);

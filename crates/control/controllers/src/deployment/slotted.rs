@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use pontoon_cache::{Cache, pod_state};
+use pontoon_cache::Cache;
 use pontoon_model::docker::{REPLICAS_MAX, UpdateStatus};
 use pontoon_model::names::{ANNOTATION_REPLACED_SLOTS, ANNOTATION_SLOTS, ANNOTATION_STOP_FIRST};
+use pontoon_model::pod_state::PodExt;
 use serde_json::json;
 
 use super::rollout::{OwnedReplicaSet, Rollout};
@@ -38,7 +39,7 @@ impl SlottedSet {
     /// them; the remaining slots are those that are not `taken`.
     fn of(cache: &Cache, set: OwnedReplicaSet, taken: &Slots) -> Self {
         let uid = set.rs.metadata.uid.as_deref().unwrap_or_default();
-        let pods = cache.controlled::<Pod>(uid).filter(|pod| pod_state::keeps_its_place(pod));
+        let pods = cache.controlled::<Pod>(uid).filter(|pod| pod.keeps_its_place());
         // A stranded pod shares its slot with its replacement, which is newer and counts.
         let mut pods: Vec<&Arc<Pod>> = pods.collect();
         pods.sort_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(|time| time.0));
@@ -160,7 +161,7 @@ impl<'r, 'a> SlottedRollout<'r, 'a> {
         let pod_in = |slot: &u32| {
             let sets = self.old.iter().chain([&self.new]);
             let pods = sets.filter_map(|set| set.pods.get(slot));
-            pods.max_by_key(|pod| pod_state::is_ready(pod)).cloned()
+            pods.max_by_key(|pod| pod.is_ready()).cloned()
         };
         let empty = all.iter().rev().filter(|slot| pod_in(slot).is_none());
         let mut surplus: Vec<u32> = empty.copied().take(count).collect();
@@ -270,8 +271,8 @@ impl<'r, 'a> SlottedRollout<'r, 'a> {
         let (cache, template) = (self.rollout.cache, &self.rollout.template);
         let constraints = NodeConstraints::of(template);
         let is_misplaced = |pod: &Pod| {
-            let node: Option<&Arc<Node>> = pod_state::node(pod).and_then(|node| cache.node(node));
-            let both = constraints.as_ref().zip(node).filter(|_| pod_state::is_active(pod));
+            let node: Option<&Arc<Node>> = pod.node_name().and_then(|node| cache.node(node));
+            let both = constraints.as_ref().zip(node).filter(|_| pod.is_active());
             both.is_some_and(|(constraints, node)| !constraints.accept(node))
         };
         let pods = &self.new.pods;
@@ -280,10 +281,8 @@ impl<'r, 'a> SlottedRollout<'r, 'a> {
             |slot: &&u32| pods.get(*slot).is_none_or(|pod| is_starting(pod) && !is_misplaced(pod));
         let busy = self.new.slots.iter().filter(is_busy).count();
         let count = self.update.parallelism(self.new.slots.len()).saturating_sub(busy);
-        let (misplaced, fitting): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) = pods
-            .values()
-            .filter(|pod| pod_state::is_active(pod))
-            .partition(|pod| is_misplaced(pod));
+        let (misplaced, fitting): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) =
+            pods.values().filter(|pod| pod.is_active()).partition(|pod| is_misplaced(pod));
         // If it is the node that has changed, the constraint enforcer decides.
         let moving = misplaced.into_iter().filter(|pod| unfit_node(pod, cache).is_none());
         let deletions = moving.take(count).map(|pod| delete_pod(pod));

@@ -5,6 +5,8 @@ use std::time::Duration;
 use jiff::SignedDuration;
 use k8s_openapi::api::apps::v1::{DeploymentCondition, DeploymentStatus, ReplicaSetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use pontoon_model::conditions::ConditionStatus::{False, True, Unknown};
+use pontoon_model::conditions::{self, ConditionExt, ConditionStatus};
 
 use super::rollout::{OwnedReplicaSet, Rollout};
 use crate::edit;
@@ -21,7 +23,7 @@ const PAUSED: &str = "DeploymentPaused";
 
 /// The value of a condition: all fields but its type and timestamps.
 struct DeploymentConditionValue<'a> {
-    status: &'static str,
+    status: ConditionStatus,
     reason: &'a str,
     message: String,
 }
@@ -64,13 +66,13 @@ impl Rollout<'_> {
         let is_available = status.available_replicas.unwrap_or(0) >= self.bounds.min_available();
         let value = if is_available {
             DeploymentConditionValue {
-                status: "True",
+                status: True,
                 reason: "MinimumReplicasAvailable",
                 message: "Deployment has minimum availability.".to_owned(),
             }
         } else {
             DeploymentConditionValue {
-                status: "False",
+                status: False,
                 reason: "MinimumReplicasUnavailable",
                 message: "Deployment does not have minimum availability.".to_owned(),
             }
@@ -88,8 +90,7 @@ impl Rollout<'_> {
         if self.spec.paused == Some(true) {
             if reason != Some(TIMED_OUT) {
                 let message = "Deployment is paused".to_owned();
-                let paused =
-                    DeploymentConditionValue { status: "Unknown", reason: PAUSED, message };
+                let paused = DeploymentConditionValue { status: Unknown, reason: PAUSED, message };
                 self.set_condition(status, PROGRESSING, paused);
             }
             return;
@@ -101,24 +102,18 @@ impl Rollout<'_> {
             && status.replicas == status.updated_replicas;
         if reason == Some(PAUSED) {
             let message = "Deployment is resumed".to_owned();
-            let resumed = DeploymentConditionValue {
-                status: "Unknown",
-                reason: "DeploymentResumed",
-                message,
-            };
+            let resumed =
+                DeploymentConditionValue { status: Unknown, reason: "DeploymentResumed", message };
             self.set_condition(status, PROGRESSING, resumed);
         } else if self.is_complete_by(status) {
             let message = self.progress_message("has successfully progressed.");
-            let complete = DeploymentConditionValue { status: "True", reason: COMPLETE, message };
+            let complete = DeploymentConditionValue { status: True, reason: COMPLETE, message };
             self.set_condition(status, PROGRESSING, complete);
         } else if !was_complete {
             if is_new_rollout || has_progressed(previous, status) {
                 let message = self.progress_message("is progressing.");
-                let progressing = DeploymentConditionValue {
-                    status: "True",
-                    reason: "ReplicaSetUpdated",
-                    message,
-                };
+                let progressing =
+                    DeploymentConditionValue { status: True, reason: "ReplicaSetUpdated", message };
                 // The deadline is counted from the last progress.
                 self.renew_condition(status, PROGRESSING, progressing);
             } else if let Some(left) = self.time_to_deadline(current.as_ref()) {
@@ -126,7 +121,7 @@ impl Rollout<'_> {
             } else if reason != Some(TIMED_OUT) {
                 let message = self.progress_message("has timed out progressing.");
                 let timed_out =
-                    DeploymentConditionValue { status: "False", reason: TIMED_OUT, message };
+                    DeploymentConditionValue { status: False, reason: TIMED_OUT, message };
                 self.set_condition(status, PROGRESSING, timed_out);
             }
         }
@@ -137,12 +132,12 @@ impl Rollout<'_> {
         let mut sets = self.new.iter().chain(&self.old);
         let Some(failure) = sets.find_map(|set| failure::of(&set.rs)) else {
             if let Some(conditions) = &mut status.conditions {
-                conditions.retain(|c| c.type_.as_deref() != Some(REPLICA_FAILURE));
+                conditions.retain(|c| !c.is(REPLICA_FAILURE));
             }
             return;
         };
         let value = DeploymentConditionValue {
-            status: "True",
+            status: True,
             reason: failure.reason.as_deref().unwrap_or_default(),
             message: failure.message.clone().unwrap_or_default(),
         };
@@ -207,7 +202,7 @@ impl Rollout<'_> {
         value: DeploymentConditionValue<'_>,
     ) {
         let is_set = condition(status, type_).is_some_and(|current| {
-            current.status.as_deref() == Some(value.status)
+            current.status() == value.status.as_str()
                 && current.reason.as_deref() == Some(value.reason)
                 && current.message.as_ref() == Some(&value.message)
         });
@@ -224,29 +219,20 @@ impl Rollout<'_> {
         value: DeploymentConditionValue<'_>,
     ) {
         let now = Some(Time(self.now));
-        let conditions = status.conditions.get_or_insert_default();
-        let mut new_condition = DeploymentCondition {
+        let condition = DeploymentCondition {
             type_: Some(type_.to_owned()),
-            status: Some(value.status.to_owned()),
+            status: Some(value.status.to_string()),
             reason: Some(value.reason.to_owned()),
             message: Some(value.message),
             last_transition_time: now.clone(),
             last_update_time: now,
         };
-        let Some(current) = conditions.iter_mut().find(|c| c.type_.as_deref() == Some(type_))
-        else {
-            conditions.push(new_condition);
-            return;
-        };
-        if current.status == new_condition.status {
-            new_condition.last_transition_time = current.last_transition_time.take();
-        }
-        *current = new_condition;
+        conditions::set(status.conditions.get_or_insert_default(), condition);
     }
 }
 
 fn condition<'a>(status: &'a DeploymentStatus, type_: &str) -> Option<&'a DeploymentCondition> {
-    status.conditions.as_ref()?.iter().find(|c| c.type_.as_deref() == Some(type_))
+    conditions::find(status.conditions.as_ref()?, type_)
 }
 
 /// Whether there are more updated, ready or available pods than before, or fewer outdated ones.

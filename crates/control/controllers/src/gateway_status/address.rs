@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Node, Service};
 use pontoon_cache::{Cache, GatewayObject, Key};
+use pontoon_model::conditions::ConditionExt;
 use pontoon_model::load_balancer::{self, INGRESS_SERVICE, status_addresses};
 use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource;
@@ -49,7 +50,7 @@ pub(super) fn addresses(cache: &Cache, gateway: &OwnGateway<'_>) -> Result<Vec<S
     if gateway.placement != Placement::Shared {
         let service = cache.entry(&service_key(gateway.meta)).and_then(|it| it.get::<Service>());
         let condition = service.and_then(|service| load_balancer::condition(service));
-        return match (gateway.placement, condition.filter(|it| it.status != "True")) {
+        return match (gateway.placement, condition.filter(|condition| !condition.is_true())) {
             (Placement::Own(address), None) => Ok(vec![address.to_string()]),
             (_, Some(it)) if it.reason == "AddressUnavailable" => Err(Refusal::new(
                 "AddressNotUsable",

@@ -1,6 +1,8 @@
 //! Conditions as Gateway API has them.
 
 use jiff::Timestamp;
+use pontoon_model::conditions::ConditionStatus::{False, True};
+use pontoon_model::conditions::{self, ConditionStatus};
 use pontoon_model::object::timestamp;
 use serde_json::{Value, json};
 
@@ -12,7 +14,7 @@ const MESSAGE_BYTES_MAX: usize = 2_000;
 /// A condition without its times.
 pub(super) struct Condition {
     pub(super) kind: &'static str,
-    pub(super) status: &'static str,
+    pub(super) status: ConditionStatus,
     pub(super) reason: &'static str,
     pub(super) message: String,
 }
@@ -21,14 +23,14 @@ impl Condition {
     /// One that is true unless there is a refusal, and then has its type as its reason.
     pub(super) fn unless(kind: &'static str, refusal: Option<Refusal>, message: &str) -> Self {
         match refusal {
-            Some(Refusal { reason, message }) => Self { kind, status: "False", reason, message },
-            None => Self { kind, status: "True", reason: kind, message: message.to_owned() },
+            Some(Refusal { reason, message }) => Self { kind, status: False, reason, message },
+            None => Self { kind, status: True, reason: kind, message: message.to_owned() },
         }
     }
 
     /// One that is true, and names a problem.
     pub(super) fn because(kind: &'static str, Refusal { reason, message }: Refusal) -> Self {
-        Self { kind, status: "True", reason, message }
+        Self { kind, status: True, reason, message }
     }
 }
 
@@ -58,14 +60,13 @@ impl Writer {
     /// The list that replaces `old`. Conditions of others, whose types have a domain, stay.
     pub(super) fn list(self, old: &Value, new: impl IntoIterator<Item = Condition>) -> Value {
         let own = new.into_iter().map(|Condition { kind, status, reason, message }| {
-            let same = items(old).find(|one| one["type"] == kind && one["status"] == status);
-            let since = same.map(|one| one["lastTransitionTime"].clone());
-            json!({
+            let new = json!({
                 "type": kind, "status": status, "reason": reason,
                 "message": message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)],
                 "observedGeneration": self.generation,
-                "lastTransitionTime": since.unwrap_or_else(|| json!(timestamp(self.now))),
-            })
+                "lastTransitionTime": timestamp(self.now),
+            });
+            conditions::keep_transition_time(new, items(old))
         });
         let is_foreign = |one: &&Value| one["type"].as_str().is_some_and(|it| it.contains('/'));
         own.chain(items(old).filter(is_foreign).cloned()).collect()

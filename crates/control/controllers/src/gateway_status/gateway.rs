@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Secret;
 use pontoon_cache::{Cache, GatewayObject, Key};
+use pontoon_model::conditions::ConditionStatus::{False, True, Unknown};
 use pontoon_routes::certificate::inspect;
 use pontoon_routes::gateway::objects::{GROUP, Kind, Listener, Reference};
 use serde_json::{Value, json};
@@ -31,11 +32,11 @@ pub(super) fn status(cache: &Cache, key: &Key, old: &Value, writer: Writer) -> O
         let conditions =
             of_listener(cache, &gateway, listener, addresses.as_ref().err(), &mut owners);
         let [accepted, programmed, ..] = &conditions;
-        refused.extend((accepted.status != "True").then(|| {
+        refused.extend((accepted.status != True).then(|| {
             let message = format!("the listener {}: {}", listener.name, accepted.message);
             Refusal::new("ListenersNotValid", message)
         }));
-        is_programmed |= programmed.status == "True";
+        is_programmed |= programmed.status == True;
         let before = items(&old["listeners"]).find(|one| one["name"] == *listener.name);
         let kinds =
             OwnGateway::kinds(listener).map(|it| json!({"group": GROUP, "kind": it.name()}));
@@ -52,7 +53,7 @@ pub(super) fn status(cache: &Cache, key: &Key, old: &Value, writer: Writer) -> O
         (whole, refused) => Condition::unless("Accepted", whole.or(refused), "it is valid"),
     };
     let unserved = match &addresses {
-        Err(refusal) if accepted.status == "True" => Some(refusal.clone()),
+        Err(refusal) if accepted.status == True => Some(refusal.clone()),
         _ => (!is_programmed).then(|| Refusal::new("Invalid", "no listener is programmed")),
     };
     let conditions = [accepted, Condition::unless("Programmed", unserved, PROGRAMMED)];
@@ -71,7 +72,7 @@ fn without_class(cache: &Cache, key: &Key, old: &Value, writer: Writer) -> Optio
     let was_served = items(&old["conditions"]).any(|one| one["message"] == PROGRAMMED);
     let pending = ["Accepted", "Programmed"].map(|kind| {
         let message = format!("the GatewayClass {} does not exist", spec.gateway_class_name);
-        Condition { kind, status: "Unknown", reason: "Pending", message }
+        Condition { kind, status: Unknown, reason: "Pending", message }
     });
     (was_served && controller_of(cache, spec).is_none()).then(|| {
         let conditions = writer.list(&old["conditions"], pending);
@@ -132,7 +133,7 @@ fn of_listener(
     };
     let no_conflict = || {
         let message = "nothing conflicts with it".to_owned();
-        Condition { kind: "Conflicted", status: "False", reason: "NoConflicts", message }
+        Condition { kind: "Conflicted", status: False, reason: "NoConflicts", message }
     };
     [
         Condition::unless("Accepted", refusal, "it is valid"),

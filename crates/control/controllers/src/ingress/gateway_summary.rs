@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use pontoon_cache::{Cache, Key};
+use pontoon_model::conditions::ConditionExt;
 use pontoon_routes::gateway::objects::{BackendKey, Match, MethodMatch};
 use pontoon_routes::gateway::{CONTROLLER, Served};
 use pontoon_routes::table::{ANY_HOST, host_key};
@@ -57,7 +58,7 @@ fn problems(cache: &Cache, key: &Key) -> Vec<String> {
     let own = parents.filter(|parent| parent["controllerName"] == CONTROLLER);
     let conditions = own.filter_map(|parent| parent["conditions"].as_array()).flatten();
     let faults =
-        conditions.filter(|one| (one["status"] == "True") == (one["type"] == "PartiallyInvalid"));
+        conditions.filter(|condition| condition.is_true() == condition.is("PartiallyInvalid"));
     faults.filter_map(|one| one["message"].as_str()).map(str::to_owned).collect()
 }
 

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Secret};
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
-use pontoon_cache::node_state::is_recorded_lost;
 use pontoon_cache::relations::{Relation, ingress_label};
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
+use pontoon_model::conditions::ConditionExt;
 use pontoon_model::names::{
     ANNOTATION_DEFAULT_INGRESS_CLASS, ANNOTATION_INGRESS_PROBLEMS, ANNOTATION_SERVES_TRAFFIC,
     CONDITION_INGRESS_UNAVAILABLE, INGRESS_CLASS, INGRESS_CONTROLLER, NAMESPACE_SYSTEM,
 };
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::object::newest_marked;
 use pontoon_model::resource;
 use pontoon_model::settings::{INGRESS, INGRESS_CROSS_NAMESPACE};
@@ -73,7 +74,7 @@ pub fn changes_node_labels(change: &CacheChange) -> bool {
 pub(super) fn is_up(node: &Node) -> bool {
     let annotations = node.metadata.annotations.as_ref();
     annotations.is_some_and(|all| all.contains_key(ANNOTATION_SERVES_TRAFFIC))
-        && !is_recorded_lost(node)
+        && !node.is_recorded_lost()
 }
 
 /// Why a node's proxy does not serve, as the node says.
@@ -82,8 +83,7 @@ pub(crate) fn proxy_problem(node: &Node) -> Option<&str> {
 }
 
 fn problem<'n>(node: &'n Node, condition: &str) -> Option<&'n str> {
-    let mut conditions = node.status.as_ref()?.conditions.as_ref()?.iter();
-    conditions.find(|one| one.type_ == condition && one.status == "True")?.message.as_deref()
+    node.condition(condition).filter(|condition| condition.is_true())?.message.as_deref()
 }
 
 /// That, and which other ports of Gateways it lacks.

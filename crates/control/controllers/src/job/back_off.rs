@@ -6,7 +6,8 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_backoff::Schedule;
-use pontoon_cache::{pod_state, time};
+use pontoon_cache::time;
+use pontoon_model::pod_state::{PodExt, PodPhase};
 
 use super::JobRun;
 use super::index::IndexFailures;
@@ -18,19 +19,19 @@ impl JobRun<'_> {
     /// The time until the next pod may be created; `None` if it may be now. A success ends the
     /// series of failures.
     pub(super) fn back_off(&self) -> Option<Duration> {
-        let ends = |phase: &'static str| {
-            let ended = self.pods.ended.iter().filter(move |pod| pod_state::phase(pod) == phase);
+        let ends = |phase: PodPhase| {
+            let ended = self.pods.ended.iter().filter(move |pod| pod.phase() == phase);
             ended.map(|pod| ended_at(pod))
         };
-        let last_success = ends("Succeeded").max().unwrap_or(Timestamp::MIN);
-        let failures: Vec<_> = ends("Failed").filter(|end| *end > last_success).collect();
+        let last_success = ends(PodPhase::Succeeded).max().unwrap_or(Timestamp::MIN);
+        let failures: Vec<_> = ends(PodPhase::Failed).filter(|end| *end > last_success).collect();
         let last_failure = failures.iter().max()?;
         time_left(self.now, failures.len(), *last_failure)
     }
 
     /// The same for the pod that replaces this failed one, of an index with its own limit.
     pub(super) fn back_off_after(&self, failed: &Pod) -> Option<Duration> {
-        if pod_state::is_terminating(failed) {
+        if failed.is_terminating() {
             return None;
         }
         let failures = IndexFailures::including(self.spec, failed).total();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::pod_state;
+use pontoon_model::pod_state::{PodExt, PodPhase};
 
 use super::failure_policy::{FailureAction, action_for};
 use super::index::{IndexFailures, fails_index, index_of};
@@ -22,7 +22,7 @@ impl JobRun<'_> {
         let is_other = |other: &Arc<Pod>| !Arc::ptr_eq(other, &pod);
         self.pods.succeeded.retain(is_other);
         self.pods.failed.retain(is_other);
-        let has_succeeded = pod_state::phase(&pod) == "Succeeded";
+        let has_succeeded = pod.phase() == PodPhase::Succeeded;
         if !self.is_indexed() {
             if has_succeeded {
                 increment(&mut self.status.succeeded);

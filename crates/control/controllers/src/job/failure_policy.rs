@@ -4,7 +4,7 @@ use k8s_openapi::api::batch::v1::{
     JobSpec, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule,
 };
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::pod_state;
+use pontoon_model::pod_state::PodExt;
 
 use super::pods::container_statuses;
 
@@ -49,7 +49,7 @@ fn matching_cause(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     }
     let mut patterns = rule.on_pod_conditions.iter().flatten();
     let pattern = patterns.find(|pattern| {
-        let condition = pod_state::condition(pod, &pattern.type_);
+        let condition = pod.condition(&pattern.type_);
         condition.is_some_and(|c| Some(c.status.as_str()) == pattern.status.as_deref())
     })?;
     Some(format!("Pod {namespace}/{name} has condition {}", pattern.type_))

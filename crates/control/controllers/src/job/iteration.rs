@@ -4,9 +4,11 @@
 
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::{Cache, Key, pod_state};
+use pontoon_cache::{Cache, Key};
+use pontoon_model::conditions::{self, ConditionStatus};
 use pontoon_model::docker::job_iteration;
 use pontoon_model::names::FINALIZER_JOB_TRACKING;
+use pontoon_model::pod_state::PodExt;
 
 use super::pods::{is_tracked, key_of};
 use crate::edit;
@@ -18,9 +20,8 @@ const ITERATION: &str = "Iteration";
 
 /// Whether the Job was changed to run again, and its status is still that of the last run.
 pub(super) fn is_new(job: &Job) -> bool {
-    let status = job.status.as_ref();
-    let mut conditions = status.into_iter().flat_map(|status| status.conditions.iter().flatten());
-    let recorded = conditions.find(|condition| condition.type_ == ITERATION);
+    let all = job.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let recorded = conditions::find(all, ITERATION);
     let recorded = recorded.and_then(|condition| condition.message.as_ref()?.parse().ok());
     job_iteration(&job.metadata) > recorded.unwrap_or(0)
 }
@@ -36,7 +37,7 @@ pub(super) fn begin(key: &Key, job: &Job, cache: &Cache, plan: &mut Plan) {
         if let Some(entry) = cache.entry(&pod_key).filter(|_| is_tracked(pod)) {
             plan.push(edit::remove_finalizer(entry, &pod_key, FINALIZER_JOB_TRACKING));
         }
-        if !pod_state::is_terminating(pod) {
+        if !pod.is_terminating() {
             plan.push(delete_pod(pod));
         }
     }
@@ -45,7 +46,7 @@ pub(super) fn begin(key: &Key, job: &Job, cache: &Cache, plan: &mut Plan) {
     }
     let condition = JobCondition {
         type_: ITERATION.to_owned(),
-        status: "True".to_owned(),
+        status: ConditionStatus::True.to_string(),
         message: Some(job_iteration(&job.metadata).to_string()),
         ..JobCondition::default()
     };

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
-use pontoon_cache::{Key, pod_state};
+use pontoon_cache::Key;
+use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_model::{names, resource};
 
 use super::index::{IndexFailures, index_of};
@@ -37,8 +38,8 @@ impl JobPods {
     pub(super) fn new(pods: Vec<Arc<Pod>>, must_end: bool) -> Self {
         let mut sorted = Self::default();
         for pod in pods {
-            let is_terminating = pod_state::is_terminating(&pod);
-            let is_finished = pod_state::is_finished(&pod);
+            let is_terminating = pod.is_terminating();
+            let is_finished = pod.is_finished();
             // Its node has removed such a pod, or was lost: no other phase will follow.
             let is_gone = is_terminating && pod.metadata.deletion_grace_period_seconds == Some(0);
             let is_stopping = is_terminating && !is_finished && !is_gone;
@@ -50,12 +51,12 @@ impl JobPods {
                 let newest = sorted.newest_by_index.entry(index).or_default();
                 *newest = (*newest).max(IndexFailures::before(&pod).total());
             }
-            let list = match pod_state::phase(&pod) {
+            let list = match pod.phase() {
                 _ if is_stopping && must_end => &mut sorted.stopping,
                 _ if !is_tracked(&pod) && (is_finished || is_terminating) => continue,
                 _ if !is_tracked(&pod) => &mut sorted.given_up,
-                "Succeeded" => &mut sorted.succeeded,
-                "Failed" => &mut sorted.failed,
+                PodPhase::Succeeded => &mut sorted.succeeded,
+                PodPhase::Failed => &mut sorted.failed,
                 _ if !is_terminating => &mut sorted.active,
                 _ => &mut sorted.failed,
             };

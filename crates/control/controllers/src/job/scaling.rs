@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::{Key, pod_state};
+use pontoon_cache::Key;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use serde_json::Value;
 
@@ -84,7 +85,7 @@ impl JobRun<'_> {
         let mut active = self.pods.active.clone();
         active.sort_by_key(|pod| {
             let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
-            (!pod_state::is_ready(pod), created, pod.metadata.name.clone())
+            (!pod.is_ready(), created, pod.metadata.name.clone())
         });
         let mut indexes = BTreeSet::new();
         active.into_iter().partition(|pod| {

@@ -2,7 +2,8 @@
 
 use k8s_openapi::api::batch::v1::{Job, JobCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pontoon_cache::pod_state;
+use pontoon_model::conditions::{self, ConditionExt, ConditionStatus};
+use pontoon_model::pod_state::PodExt;
 
 use super::JobRun;
 use crate::plan::{EventType, Plan};
@@ -15,14 +16,13 @@ const SUSPENDED: &str = "Suspended";
 /// The condition that the Job has ended, `Complete` or `Failed`.
 pub(crate) fn final_condition(job: &Job) -> Option<&JobCondition> {
     let mut conditions = job.status.as_ref()?.conditions.iter().flatten();
-    conditions.find(|c| [COMPLETE, FAILED].contains(&c.type_.as_str()) && c.status == "True")
+    conditions.find(|c| (c.is(COMPLETE) || c.is(FAILED)) && c.is_true())
 }
 
 impl JobRun<'_> {
     /// The condition of the new status with this type, if it is true.
     pub(super) fn condition(&self, type_: &str) -> Option<&JobCondition> {
-        let mut conditions = self.status.conditions.iter().flatten();
-        conditions.find(|c| c.type_ == type_ && c.status == "True")
+        conditions::find(self.status.conditions.as_ref()?, type_).filter(|c| c.is_true())
     }
 
     pub(super) fn set_condition(
@@ -34,23 +34,19 @@ impl JobRun<'_> {
     ) {
         let condition = JobCondition {
             type_: type_.to_owned(),
-            status: if is_true { "True" } else { "False" }.to_owned(),
+            status: ConditionStatus::from(is_true).to_string(),
             reason: Some(reason.to_owned()),
             message: Some(message.to_owned()),
             last_probe_time: Some(Time(self.now)),
             last_transition_time: Some(Time(self.now)),
         };
-        let conditions = self.status.conditions.get_or_insert_default();
-        match conditions.iter_mut().find(|c| c.type_ == type_) {
-            Some(existing) => *existing = condition,
-            None => conditions.push(condition),
-        }
+        conditions::replace(self.status.conditions.get_or_insert_default(), condition);
     }
 
     /// Updates the numbers of pods and the lists of indexes.
     pub(super) fn update_numbers(&mut self) {
         let active = clamp_to_i32(self.pods.active.len());
-        let ready = self.pods.active.iter().filter(|pod| pod_state::is_ready(pod)).count();
+        let ready = self.pods.active.iter().filter(|pod| pod.is_ready()).count();
         let status = &mut self.status;
         status.active = Some(active).filter(|count| *count > 0);
         status.ready = Some(clamp_to_i32(ready));

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Node, NodeCondition, Service};
+use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use pontoon_cache::node_state::is_recorded_lost;
 use pontoon_cache::time;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Liveness};
+use pontoon_model::conditions::ConditionExt;
 use pontoon_model::load_balancer::{Grant, LABEL_EXCLUDED, is_of_ingress};
 use pontoon_model::names::{ANNOTATION_SERVES_TRAFFIC, LABEL_SERVICE_NAME};
+use pontoon_model::node_state::NodeExt;
 use pontoon_routes::gateway::is_of_gateway;
 
 use crate::external_addresses::node_address;
@@ -41,17 +42,9 @@ struct Facts<'c> {
 impl<'c> Facts<'c> {
     fn of(node: &'c Node) -> Self {
         let label = |name: &str| node.metadata.labels.as_ref()?.get(name);
-        let condition = |type_: &str| -> Option<&NodeCondition> {
-            node.status.as_ref()?.conditions.as_ref()?.iter().find(|one| one.type_ == type_)
-        };
         let annotations = node.metadata.annotations.as_ref();
-        let unready_since = match condition("Ready") {
-            Some(ready) if ready.status == "True" => None,
-            ready => {
-                let since = ready.and_then(|ready| ready.last_transition_time.as_ref());
-                Some(since.map_or(Timestamp::UNIX_EPOCH, |time| time.0))
-            }
-        };
+        let since = node.ready_condition().and_then(ConditionExt::since);
+        let unready_since = (!node.is_ready()).then(|| since.unwrap_or(Timestamp::UNIX_EPOCH));
         Self {
             address: node_address(node),
             serves_traffic: annotations.is_some_and(|a| a.contains_key(ANNOTATION_SERVES_TRAFFIC)),
@@ -59,7 +52,7 @@ impl<'c> Facts<'c> {
             is_cordoned: node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true),
             has_proxy: proxy_problem(node).is_none(),
             port_problems: port_problems(node),
-            is_recorded_lost: is_recorded_lost(node),
+            is_recorded_lost: node.is_recorded_lost(),
             unready_since,
         }
     }

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_cache::{Cache, Key};
+use pontoon_model::conditions::ConditionStatus;
 
 use crate::edit;
 use crate::plan::{Plan, PlanAction};
@@ -48,7 +49,7 @@ pub fn report_replica_failure(
     remove(&mut status);
     status.conditions.get_or_insert_default().push(ReplicaSetCondition {
         type_: Some(REPLICA_FAILURE.to_owned()),
-        status: Some("True".to_owned()),
+        status: Some(ConditionStatus::True.to_string()),
         reason: Some((*reason).to_owned()),
         message: Some(message.clone()),
         last_transition_time: Some(Time(now)),

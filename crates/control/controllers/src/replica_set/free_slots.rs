@@ -6,7 +6,8 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pontoon_cache::{Cache, pod_state};
+use pontoon_cache::Cache;
+use pontoon_model::pod_state::PodExt;
 
 use super::MAX_BURST;
 use crate::slots::{self, Slots};
@@ -47,7 +48,5 @@ fn slots_of_others(meta: &ObjectMeta, deployment: &Deployment, cache: &Cache) ->
     let sets = cache.controlled::<ReplicaSet>(uid).filter(|set| set.metadata.uid != meta.uid);
     let pods = sets
         .flat_map(|set| cache.controlled::<Pod>(set.metadata.uid.as_deref().unwrap_or_default()));
-    pods.filter(|pod| pod_state::keeps_its_place(pod))
-        .filter_map(|pod| slots::of_pod(pod))
-        .collect()
+    pods.filter(|pod| pod.keeps_its_place()).filter_map(|pod| slots::of_pod(pod)).collect()
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::pod_state;
+use pontoon_model::pod_state::{PodExt, PodPhase};
 
 /// The annotation with a pod's deletion cost.
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
@@ -41,7 +41,7 @@ pub(crate) fn pods_to_delete(now: Timestamp, pods: &[Arc<Pod>], count: usize) ->
         return pods.iter().take(count).collect();
     }
     let mut pods_by_node: BTreeMap<&str, usize> = BTreeMap::new();
-    for node in pods.iter().filter_map(|p| pod_state::node(p)) {
+    for node in pods.iter().filter_map(|p| p.node_name()) {
         *pods_by_node.entry(node).or_default() += 1;
     }
     let mut candidates: Vec<(FirstCriteria, LastCriteria, &Arc<Pod>)> =
@@ -49,14 +49,14 @@ pub(crate) fn pods_to_delete(now: Timestamp, pods: &[Arc<Pod>], count: usize) ->
     let mut chosen = Vec::with_capacity(count);
     for _ in 0..count {
         let pods_on_same_node =
-            |pod: &Pod| pod_state::node(pod).and_then(|n| pods_by_node.get(n)).copied();
+            |pod: &Pod| pod.node_name().and_then(|n| pods_by_node.get(n)).copied();
         let rank = |index: &usize| {
             let (first_criteria, last_criteria, pod) = &candidates[*index];
             (first_criteria, Reverse(pods_on_same_node(pod).unwrap_or(0)), last_criteria)
         };
         let Some(index) = (0..candidates.len()).min_by(|a, b| rank(a).cmp(&rank(b))) else { break };
         let (_, _, pod) = candidates.swap_remove(index);
-        if let Some(node) = pod_state::node(pod) {
+        if let Some(node) = pod.node_name() {
             pods_by_node.entry(node).and_modify(|n| *n -= 1);
         }
         chosen.push(pod);
@@ -65,16 +65,16 @@ pub(crate) fn pods_to_delete(now: Timestamp, pods: &[Arc<Pod>], count: usize) ->
 }
 
 fn first_criteria(pod: &Pod) -> FirstCriteria {
-    let phase = match pod_state::phase(pod) {
-        "Pending" => 0,
-        "Unknown" => 1,
+    let phase = match pod.phase() {
+        PodPhase::Pending => 0,
+        PodPhase::Unknown => 1,
         _ => 2,
     };
     let deletion_cost = pod.metadata.annotations.as_ref().and_then(|a| a.get(DELETION_COST));
     FirstCriteria {
-        is_scheduled: pod_state::node(pod).is_some(),
+        is_scheduled: pod.node_name().is_some(),
         phase,
-        is_ready: pod_state::is_ready(pod),
+        is_ready: pod.is_ready(),
         deletion_cost: deletion_cost.and_then(|cost| cost.parse().ok()).unwrap_or(0),
     }
 }
@@ -82,14 +82,14 @@ fn first_criteria(pod: &Pod) -> FirstCriteria {
 fn last_criteria(now: Timestamp, pod: &Pod) -> LastCriteria {
     // As in Kubernetes, times are compared on a logarithmic scale: otherwise the youngest pods,
     // often on one node, would always be deleted.
-    let ready_time = pod_state::ready_since(pod).map_or(0, |since| {
+    let ready_time = pod.ready_since().map_or(0, |since| {
         let seconds = now.duration_since(since).as_secs().max(1);
         seconds.ilog2() + 1
     });
     let created = pod.metadata.creation_timestamp.as_ref().map_or(Timestamp::MIN, |t| t.0);
     LastCriteria {
         ready_time,
-        restarts: Reverse(pod_state::restarts(pod)),
+        restarts: Reverse(pod.restarts()),
         created: Reverse(created),
         name: pod.metadata.name.clone().unwrap_or_default(),
     }

@@ -9,8 +9,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pontoon_cache::{Cache, CacheChange, CachedObject, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_model::names::{ANNOTATION_SLOT, ANNOTATION_SLOTS, ANNOTATION_STOP_FIRST};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use serde_json::json;
 
@@ -74,7 +75,7 @@ pub(super) fn sync(
 fn order_to_keep(pod: &Pod) -> (bool, bool, Option<Timestamp>, &str) {
     let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
     let name = pod.metadata.name.as_deref().unwrap_or_default();
-    (pod_state::is_finished(pod), !pod_state::is_ready(pod), created, name)
+    (pod.is_finished(), !pod.is_ready(), created, name)
 }
 
 fn is_controlled(pod: &Pod, owner: &ObjectMeta) -> bool {
@@ -107,7 +108,7 @@ fn taken_slots(meta: &ObjectMeta, cache: &Cache) -> Slots {
     let mut taken = Slots::new();
     for other in sets.map(|set| &set.metadata).filter(|other| other.uid != meta.uid) {
         let pods = cache.controlled::<Pod>(other.uid.as_deref().unwrap_or_default());
-        let running = pods.filter(|pod| pod_state::may_run(pod));
+        let running = pods.filter(|pod| pod.may_run());
         taken.extend(running.filter_map(|pod| slots::of_pod(pod)));
         if revision::of(other) > revision::of(meta) {
             taken.extend(slots::in_annotation(other, ANNOTATION_SLOTS).unwrap_or_default());
@@ -120,7 +121,7 @@ fn taken_slots(meta: &ObjectMeta, cache: &Cache) -> Slots {
 pub(super) fn successors(change: &CacheChange, cache: &Cache) -> Vec<Key> {
     let may_run = |state: &Option<Arc<CachedObject>>| {
         let pod = state.as_ref().and_then(|entry| entry.get::<Pod>());
-        pod.is_some_and(|pod| pod_state::may_run(pod))
+        pod.is_some_and(|pod| pod.may_run())
     };
     if !may_run(&change.old) || may_run(&change.new) {
         return Vec::new();

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::{Cache, Key, pod_state};
+use pontoon_cache::{Cache, Key};
+use pontoon_model::pod_state::PodExt;
 
 use super::failure;
 use crate::plan::Plan;
@@ -33,7 +34,7 @@ pub(super) fn take_out(
     if stranded.is_empty() {
         return;
     }
-    let ready = || pods.iter().filter(|pod| pod_state::is_ready(pod));
+    let ready = || pods.iter().filter(|pod| pod.is_ready());
     let are_all_replaced = ready().count() >= desired || failure::is_reported(key, cache);
     let served: Slots = ready().filter_map(|pod| slots::of_pod(pod)).collect();
     for pod in stranded {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::RollingUpdateStatefulSetStrategy;
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::pod_state;
+use pontoon_model::pod_state::PodExt;
 
 use super::StatefulPods;
 use crate::deployment::bounds::{Rounding, resolve};
@@ -82,10 +82,6 @@ impl StatefulPods<'_> {
     /// Whether the pod counts as available during an update. An old one only has to be ready: its
     /// template may have had a shorter `minReadySeconds`.
     fn is_serving(&self, pod: &Pod) -> bool {
-        if self.is_old(pod) {
-            pod_state::is_active(pod) && pod_state::is_ready(pod)
-        } else {
-            self.is_available(pod)
-        }
+        if self.is_old(pod) { pod.is_active() && pod.is_ready() } else { self.is_available(pod) }
     }
 }

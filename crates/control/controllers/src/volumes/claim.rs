@@ -198,7 +198,7 @@ impl<'c> ClaimSync<'c> {
     pub(super) fn wait(&mut self, kind: EventType, reason: &'static str, message: String) {
         let status = self.claim.status.clone().unwrap_or_default();
         let status = PersistentVolumeClaimStatus { phase: Some("Pending".to_owned()), ..status };
-        let finding = Finding { condition: BOUND, status: "False", kind, reason, message };
+        let finding = Finding { condition: BOUND, is_true: false, kind, reason, message };
         self.update_status(status, &[BOUND], vec![finding]);
     }
 
@@ -210,7 +210,7 @@ impl<'c> ClaimSync<'c> {
             ..PersistentVolumeClaimStatus::default()
         };
         let kind = EventType::Warning;
-        let finding = Finding { condition: BOUND, status: "False", kind, reason, message };
+        let finding = Finding { condition: BOUND, is_true: false, kind, reason, message };
         self.update_status(status, conditions::OF_VOLUME, vec![finding]);
     }
 

@@ -4,6 +4,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaimCondition, PersistentVolumeClaimStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use pontoon_model::conditions::{self, ConditionStatus};
 
 use crate::plan::EventType;
 
@@ -24,8 +25,7 @@ pub(super) const SIZE_ENFORCED: &str = "SizeEnforced";
 #[derive(Clone, Debug)]
 pub(super) struct Finding {
     pub(super) condition: &'static str,
-    /// `True` or `False`.
-    pub(super) status: &'static str,
+    pub(super) is_true: bool,
     pub(super) kind: EventType,
     pub(super) reason: &'static str,
     pub(super) message: String,
@@ -40,7 +40,7 @@ impl Finding {
 
     fn is_in(&self, condition: &PersistentVolumeClaimCondition) -> bool {
         condition.type_ == self.condition
-            && condition.status == self.status
+            && condition.status == ConditionStatus::from(self.is_true).as_str()
             && condition.reason.as_deref() == Some(self.reason)
             && condition.message.as_ref() == Some(&self.message)
     }
@@ -57,21 +57,19 @@ pub(super) fn set(
     let others = old.iter().filter(|condition| !types.contains(&condition.type_.as_str()));
     let mut conditions: Vec<_> = others.cloned().collect();
     for finding in findings {
-        let same = old.iter().find(|c| c.type_ == finding.condition && c.status == finding.status);
-        let known = same.filter(|condition| finding.is_in(condition));
-        conditions.push(PersistentVolumeClaimCondition {
+        let known = old.iter().find(|condition| finding.is_in(condition));
+        let new = PersistentVolumeClaimCondition {
             type_: finding.condition.to_owned(),
-            status: finding.status.to_owned(),
+            status: ConditionStatus::from(finding.is_true).to_string(),
             reason: Some(finding.reason.to_owned()),
             message: Some(finding.message.clone()),
             // When it was found. `kubectl describe` prints the year 1 for none.
             last_probe_time: known
                 .and_then(|known| known.last_probe_time.clone())
                 .or(Some(Time(now))),
-            last_transition_time: same
-                .and_then(|same| same.last_transition_time.clone())
-                .or(Some(Time(now))),
-        });
+            last_transition_time: Some(Time(now)),
+        };
+        conditions.push(conditions::keep_transition_time(new, &old));
     }
     status.conditions = (!conditions.is_empty()).then_some(conditions);
 }
@@ -87,7 +85,7 @@ mod tests {
         let mut times = |second: i64, message: &str| {
             let finding = Finding {
                 condition: SIZE_ENFORCED,
-                status: "False",
+                is_true: false,
                 kind: EventType::Normal,
                 reason: "NoProjectQuota",
                 message: message.to_owned(),

@@ -2,7 +2,8 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimTemplate, Pod};
-use pontoon_cache::{Cache, CacheChange, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, Key};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::{resource, volumes};
 use serde_json::json;
 
@@ -25,7 +26,7 @@ pub(crate) fn keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
 pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let mut plan = Plan::none();
     let pod = cache.get::<Pod>(key.namespace.as_deref(), &key.name);
-    let Some(pod) = pod.filter(|pod| pod_state::is_active(pod)) else { return plan };
+    let Some(pod) = pod.filter(|pod| pod.is_active()) else { return plan };
     plan.subject = Some(Box::new(edit::object_reference(cache, key)));
     for (name, template) in ephemeral_volumes(pod) {
         if cache.get::<PersistentVolumeClaim>(key.namespace.as_deref(), &name).is_some() {

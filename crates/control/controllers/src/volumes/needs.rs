@@ -7,10 +7,11 @@ use k8s_openapi::api::core::v1::{
     PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, TopologySelectorTerm, Volume,
 };
 use k8s_openapi::api::storage::v1::StorageClass;
-use pontoon_cache::{Cache, Liveness, pod_state};
+use pontoon_cache::{Cache, Liveness};
 use pontoon_model::names::{
     ANNOTATION_BIND_COMPLETED, ANNOTATION_SELECTED_NODE, PROVISIONER_LOCAL, PROVISIONER_NONE,
 };
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::{self, Sharing, requested_size};
 use pontoon_scheduler::fnv::FnvMap;
 use pontoon_scheduler::requirement::{Requirement, RequirementOperator};
@@ -85,7 +86,7 @@ pub fn prepare_scheduling(cache: &Cache, snapshot: &mut ClusterSnapshot, pods: &
 /// No other node can run the pod.
 #[must_use]
 pub fn where_volumes_are(cache: &Cache, pod: &Pod) -> Option<String> {
-    if pod_state::node(pod).is_none()
+    if pod.node_name().is_none()
         && let Some(node) = tasks::node_with_volume(cache, pod)
     {
         let volume = pontoon_model::docker::local_volume(&pod.metadata)?;

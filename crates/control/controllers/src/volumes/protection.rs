@@ -2,8 +2,9 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use pontoon_cache::{Cache, CacheChange, Key, pod_state};
+use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_model::names::{FINALIZER_CLAIM_PROTECTION, FINALIZER_VOLUME_PROTECTION};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::{resource, volumes};
 
 use super::{pods_using_claim, reclaim};
@@ -29,7 +30,7 @@ pub(crate) fn claim_keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
 /// cannot start with a terminating claim.
 pub(crate) fn reconcile_claim(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let pods = pods_using_claim(cache, key.namespace(), &key.name);
-    let is_used = pods.iter().any(|pod| pod_state::node(pod).is_some());
+    let is_used = pods.iter().any(|pod| pod.node_name().is_some());
     release(key, cache, FINALIZER_CLAIM_PROTECTION, is_used)
 }
 

@@ -39,7 +39,7 @@ impl ClaimSync<'_> {
         if let Some(why) = state.unlimited {
             findings.push(Finding {
                 condition: conditions::SIZE_ENFORCED,
-                status: "False",
+                is_true: false,
                 kind: EventType::Normal,
                 reason: "NoProjectQuota",
                 message: format!("containers can write more than the claim requests: {why}"),
@@ -65,9 +65,12 @@ impl ClaimSync<'_> {
         // A smaller request cancels an expansion that has failed.
         let wanted = requested_size(self.claim).max(claimed_size(self.claim));
         let node = only_node(volume).unwrap_or_default();
-        let failure = |condition, reason, message| {
-            let (status, kind) = ("True", EventType::Warning);
-            Finding { condition, status, kind, reason, message }
+        let failure = |condition, reason, message| Finding {
+            condition,
+            is_true: true,
+            kind: EventType::Warning,
+            reason,
+            message,
         };
         let resize_failed = "VolumeResizeFailed";
         if wanted > size {
@@ -90,7 +93,7 @@ impl ClaimSync<'_> {
         }
         (!is_resized).then(|| Finding {
             condition: conditions::RESIZING,
-            status: "True",
+            is_true: true,
             kind: EventType::Normal,
             reason: "Resizing",
             message: format!("waiting for node \"{node}\" to resize the volume"),

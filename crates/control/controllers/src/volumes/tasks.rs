@@ -3,8 +3,9 @@
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::{Cache, pod_state};
+use pontoon_cache::Cache;
 use pontoon_model::docker;
+use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_model::task_record::{TaskEnd, TaskRecord, TaskRecordSpec};
 
 use crate::placement::NodeConstraints;
@@ -21,11 +22,7 @@ pub(super) fn node_with_volume(cache: &Cache, pod: &Pod) -> Option<String> {
     let pods = sets.flat_map(|set| cache.controlled::<Pod>(set));
     let pods = pods.filter(|other| slots::of_pod(other) == Some(slot) && has_run(other));
     let present = pods.map(|other| {
-        (
-            other.metadata.creation_timestamp.as_ref().map(|time| time.0),
-            true,
-            pod_state::node(other),
-        )
+        (other.metadata.creation_timestamp.as_ref().map(|time| time.0), true, other.node_name())
     });
     let records = cache.controlled::<TaskRecord>(uid).map(|record| &record.spec);
     let records = records.filter(|task| task.slot == Some(slot) && has_ended_there(task));
@@ -40,8 +37,7 @@ pub(super) fn node_with_volume(cache: &Cache, pod: &Pod) -> Option<String> {
 fn has_run(pod: &Pod) -> bool {
     let statuses = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
     let mut states = statuses.flat_map(|status| status.state.iter().chain(&status.last_state));
-    pod.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Running"))
-        || states.any(|state| state.terminated.is_some())
+    pod.phase() == PodPhase::Running || states.any(|state| state.terminated.is_some())
 }
 
 fn has_ended_there(task: &TaskRecordSpec) -> bool {

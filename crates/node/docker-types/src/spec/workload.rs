@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use pontoon_cache::CachedObject;
 use pontoon_model::names::ANNOTATION_RUN_TO_COMPLETION;
+use pontoon_model::pod_state::PodConditionType;
 use pontoon_model::resource::{CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, Resource, STATEFUL_SETS};
 use serde_json::{Value, json};
 
@@ -145,7 +146,7 @@ fn job(mode: &ServiceMode, mut template: Value) -> DockerResult<Value> {
     let parallelism =
         if concurrent == 0 { completions } else { count("MaxConcurrent", concurrent)? };
     template["spec"]["restartPolicy"] = json!("Never");
-    let disruption = json!({"type": "DisruptionTarget"});
+    let disruption = json!({"type": PodConditionType::DisruptionTarget});
     Ok(json!({
         "completionMode": "Indexed",
         "completions": completions,
