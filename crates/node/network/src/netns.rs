@@ -25,11 +25,6 @@ impl Netns {
         Self::open(Path::new(CURRENT))
     }
 
-    /// The namespace of a process.
-    pub fn of_pid(pid: u32) -> Result<Self> {
-        Self::open(Path::new(&format!("/proc/{pid}/ns/net")))
-    }
-
     /// The namespace of a file (`/proc/<pid>/ns/net`, `/run/netns/<name>`).
     pub fn open(path: &Path) -> Result<Self> {
         let name = path.display().to_string();

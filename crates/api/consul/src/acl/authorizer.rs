@@ -119,11 +119,6 @@ impl PolicyAuthorizer {
             || rules.below(b"").any(|access| grants(access, wanted))
     }
 
-    /// Whether the token can save and restore snapshots, which contain tokens in Consul.
-    pub fn allows_snapshot(&self) -> bool {
-        self.allows(AclResource::Acl, "", AccessLevel::Write)
-    }
-
     /// Checks access by the names that Consul uses for resources and access levels, such as `key`
     /// and `write`. `segment` is the name of the object, such as a key.
     pub fn enforce(

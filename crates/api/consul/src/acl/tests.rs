@@ -203,9 +203,8 @@ fn deny_takes_precedence_then_the_higher_level() {
     assert!(combined.allows(AclResource::Node, "a", AccessLevel::Write));
     assert!(combined.allows(AclResource::Key, "k", AccessLevel::List));
     assert!(!combined.allows(AclResource::Key, "k", AccessLevel::Write));
-    assert!(
-        !combined.allows(AclResource::Acl, "", AccessLevel::Read) && !combined.allows_snapshot()
-    );
+    assert!(!combined.allows(AclResource::Acl, "", AccessLevel::Read));
+    assert!(!combined.allows(AclResource::Acl, "", AccessLevel::Write));
 }
 
 #[test]
@@ -215,7 +214,7 @@ fn the_default_policy_applies_without_a_rule() {
         let no_policies = PolicyAuthorizer::new([], default_access);
         let writes_keys = no_policies.allows(AclResource::Key, "a", AccessLevel::Write);
         let changes_cluster = no_policies.allows(AclResource::Operator, "", AccessLevel::Write);
-        [writes_keys, changes_cluster, no_policies.allows_snapshot()]
+        [writes_keys, changes_cluster, no_policies.allows(AclResource::Acl, "", AccessLevel::Write)]
     };
     assert_eq!(decisions(DefaultAccess::DenyAll), [false, false, false]);
     assert_eq!(decisions(DefaultAccess::AllowAll), [true, true, false]);
@@ -291,7 +290,10 @@ fn global_management_allows_everything() {
     for resource in model::RESOURCES {
         assert!(management.allows(resource, "any", AccessLevel::Write), "{resource:?}");
     }
-    assert!(management.allows_snapshot() && management.allows_key_prefix(""));
+    assert!(
+        management.allows(AclResource::Acl, "", AccessLevel::Write)
+            && management.allows_key_prefix("")
+    );
     assert!(management.allows(AclResource::Intention, "*", AccessLevel::Write));
 }
 

@@ -72,17 +72,6 @@ pub const CHECK: FilterFieldType = Struct(&[
 pub const SERVICE_HEALTH: FilterFieldType =
     Struct(&[("Node", NODE), ("Service", SERVICE), ("Checks", List(&CHECK))]);
 
-/// `/v1/internal/ui/nodes`.
-pub const NODE_INFO: FilterFieldType = Struct(&[
-    ("ID", Text),
-    ("Node", Text),
-    ("Address", Text),
-    ("TaggedAddresses", META),
-    ("Meta", META),
-    ("Services", List(&SERVICE)),
-    ("Checks", List(&CHECK)),
-]);
-
 const SERVICE_ADDRESS: FilterFieldType = Struct(&[("Address", Text), ("Port", Integer)]);
 const WEIGHTS: FilterFieldType = Struct(&[("Passing", Integer), ("Warning", Integer)]);
 const CONNECT: FilterFieldType = Struct(&[("Native", Boolean)]);
