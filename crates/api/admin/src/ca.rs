@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use hyper::body::Incoming;
 use jiff::Timestamp;
 use pontoon_cluster::identity::ca::CertificateAuthority;
@@ -144,7 +145,7 @@ fn describe_ca(ca: &CertificateAuthority) -> Result<Value, RpcError> {
     let certificate_pem = ca.certificate_pem.clone();
     let der = certificates(&certificate_pem).map_err(|e| RpcError::internal(&e))?;
     let der = der.first().map_or(&[][..], |der| der.as_ref());
-    let fingerprint: String = Sha256::digest(der).iter().map(|b| format!("{b:02x}")).collect();
+    let fingerprint = HEXLOWER.encode(&Sha256::digest(der));
     // To read the validity, only the certificate is needed.
     let (key_pem, ca_pem) = (String::new(), String::new());
     let credentials = NodeCredentials { certificate_pem, key_pem, ca_pem };

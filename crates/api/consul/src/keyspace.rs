@@ -28,6 +28,7 @@
 //! them.
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use pontoon_store::{Compare, CompareOp, Operand, prefix_end};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
@@ -102,7 +103,7 @@ pub(crate) fn acl_secret(secret: &str) -> Bytes {
 
 /// SHA-256 in hexadecimal.
 pub(crate) fn sha256(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&Sha256::digest(bytes))
 }
 
 /// The key that lists a token by its expiration time.

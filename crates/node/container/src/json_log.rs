@@ -10,6 +10,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use serde::{Deserialize, Serialize};
 
 /// The tag, labels and variables that every entry of a log repeats.
@@ -36,7 +37,7 @@ pub(crate) fn append(
     output: &[u8],
 ) {
     let log = String::from_utf8_lossy(output);
-    let hex = matches!(log, Cow::Owned(_)).then(|| to_hex(output));
+    let hex = matches!(log, Cow::Owned(_)).then(|| HEXLOWER.encode(output));
     let attrs = (!attributes.is_empty()).then_some(attributes);
 
     let entry = Entry { log, stream, attrs, time, hex };
@@ -53,20 +54,10 @@ pub fn to_cri(line: &[u8]) -> Option<Vec<u8>> {
     }
 
     let Entry { log, stream, time, hex, .. } = serde_json::from_slice(line).ok()?;
-    let original = hex.as_deref().and_then(from_hex);
+    let original = hex.and_then(|hex| HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok());
     let output = original.as_deref().unwrap_or(log.as_bytes());
     let (tag, text) = output.strip_suffix(b"\n").map_or(("P", output), |text| ("F", text));
     Some([time.as_bytes(), stream.as_bytes(), tag.as_bytes(), text].join(&b' '))
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect()
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub mod resolve;
 
 use std::net::{IpAddr, SocketAddr};
 
+use data_encoding::HEXLOWER;
 use http::Method;
 use jiff::Timestamp;
 use pontoon_cluster::address;
@@ -344,7 +345,7 @@ pub async fn admit(
 
 /// A digest that identifies a certificate request.
 fn digest(request_pem: &str) -> String {
-    Sha256::digest(request_pem).iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&Sha256::digest(request_pem))
 }
 
 /// Whether the joining node was admitted before, but did not receive the response.

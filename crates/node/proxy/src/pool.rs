@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use futures::future::Either;
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -262,7 +263,7 @@ impl Endpoint {
     fn new(address: SocketAddr, name: Option<String>) -> Rc<Self> {
         let text = address.to_string();
         let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
-        let cookie = digest.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+        let cookie = HEXLOWER.encode(&digest.as_ref()[..8]);
         let (idle, failing, is_local, lost) = Default::default();
         Rc::new(Self { address, name, text, cookie, idle, failing, is_local, lost })
     }

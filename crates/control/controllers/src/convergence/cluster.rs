@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use pontoon_cache::{Key, Liveness};
-use pontoon_model::pod_state::{PodExt};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use serde_json::json;
 

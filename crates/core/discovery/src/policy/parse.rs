@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{
@@ -146,7 +147,7 @@ impl PodGroup {
             Namespaces::Matching(selector) => format!("({selector})|{pods}"),
         };
         let digest = Sha256::digest(text.as_bytes());
-        let name: String = digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+        let name = HEXLOWER.encode(&digest[..16]);
         let (namespaces, pods) = (Arc::new(namespaces), Arc::new(pods));
         Self { name: name.into(), namespaces, pods, port: None }
     }
