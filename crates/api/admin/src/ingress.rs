@@ -3,9 +3,13 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
-use pontoon_controllers::ingress::{self, CertificateSummary};
+use pontoon_controllers::ingress::{self, HostSummary};
 use pontoon_controllers::label_routes::with_unread_traefik_labels;
+use pontoon_diagnosis::Clock;
+use pontoon_diagnosis::cause::HostCause;
+use pontoon_diagnosis::host::{Expiry, expiry, idle_backends};
 use serde_json::{Value, json};
 
 use crate::daemon::Daemon;
@@ -16,7 +20,7 @@ use crate::member::Manager;
 pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     let member = daemon.member().await?;
     let manager = member.manager()?;
-    let mut hosts = ingress::hosts(&manager.view.read());
+    let mut hosts = hosts_with_problems(&manager.view.read());
     listeners::add_problems(&member, &mut hosts).await;
     let unserved = ingress::unserved(&manager.view.read());
     let gateway_backends = pontoon_controllers::gateway_routes::backends(&manager.view.read());
@@ -33,20 +37,31 @@ pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     }))
 }
 
+fn hosts_with_problems(cache: &Cache) -> Vec<HostSummary> {
+    let mut hosts = ingress::hosts(cache);
+    for host in &mut hosts {
+        let idle = idle_backends(cache, host);
+        host.problems.extend(idle.iter().map(HostCause::sentence));
+        let certificate = host.certificate.as_ref();
+        host.problems.extend(certificate.and_then(|certificate| certificate.problem.clone()));
+    }
+    hosts
+}
+
 /// Adds the number of certificates to the status, with the one that expires first. Returns a
-/// warning if that has less than a quarter of its lifetime left: it is renewed with a third.
+/// warning if a certificate is overdue for renewal.
 pub(crate) fn add_certificates(manager: &Manager, status: &mut Value) -> Option<String> {
     let all = ingress::certificates(&manager.view.read());
     let first = all.iter().min_by_key(|certificate| certificate.not_after)?;
     let self_signed = all.iter().filter(|certificate| certificate.self_signed).count();
     status["certificates"] =
         json!({"count": all.len(), "selfSigned": self_signed, "firstToExpire": first});
-    let now = Timestamp::now();
-    let is_overdue = |one: &&CertificateSummary| {
-        one.not_after.duration_since(now) < one.not_after.duration_since(one.not_before) / 4
-    };
-    let overdue = all.iter().filter(is_overdue).min_by_key(|certificate| certificate.not_after)?;
-    let verb = if overdue.not_after < now { "expired" } else { "expires" };
+
+    let clock = Clock::new(Timestamp::now().as_second());
+    let ending =
+        all.iter().filter_map(|certificate| Some((certificate, expiry(certificate, &clock)?)));
+    let (overdue, expiry) = ending.min_by_key(|(certificate, _)| certificate.not_after)?;
+    let verb = if expiry == Expiry::Expired { "expired" } else { "expires" };
     Some(format!(
         "the certificate in the Secret {} {verb} on {}; see `pontoon ingress ls`",
         overdue.secret,

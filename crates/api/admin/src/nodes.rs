@@ -13,8 +13,8 @@ use pontoon_cluster::readiness::{self, NodeReadiness};
 use pontoon_cluster::records::{NodeRecord, no_such_node};
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_cluster::{roles, tags};
+use pontoon_diagnosis::cause::Ailment;
 use pontoon_manager::node_removal::redundancy_warning_without;
-use pontoon_model::conditions::ConditionExt;
 use pontoon_model::names;
 use pontoon_model::node_state::NodeExt;
 use pontoon_store::{Read, StoreRole};
@@ -102,9 +102,9 @@ fn readiness(object: Option<&Node>) -> (&'static str, bool) {
 }
 
 /// The node's conditions that say that a resource is low, such as `DiskPressure`.
-fn pressure(node: &Node) -> Vec<&str> {
-    let low = node.conditions().iter().filter(|c| c.type_.ends_with("Pressure") && c.is_true());
-    low.map(|condition| condition.type_.as_str()).collect()
+fn pressure(node: &Node) -> Vec<&'static str> {
+    let ailments = pontoon_diagnosis::node::ailments(node).map(|(ailment, _)| ailment);
+    ailments.filter(|ailment| ailment.is_pressure()).map(Ailment::condition).collect()
 }
 
 /// On a manager, a warning that names the other nodes with pressure or a stalled store.

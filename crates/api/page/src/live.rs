@@ -1,9 +1,9 @@
 //! `/ui/live` and `/ui/history`: the rows that a tab shows, and the graphs.
 //!
-//! `lists` computes rows from the view. `index` keeps all of them current in `tables`, and `feed`
-//! runs it. `window` selects the rows of a query for a user, `tab` finds what differs from those
-//! that were sent, and `stream` paces the lines. The rows of custom objects are computed only when
-//! a tab shows them, by `kinds`.
+//! `lists` computes rows from the view, with the findings of [`pontoon_diagnosis`]. `index` keeps
+//! all rows current in `tables`, and `feed` runs it. `window` selects the rows of a query for a
+//! user, `tab` finds what differs from those that were sent, and `stream` paces the lines. The rows
+//! of custom objects are computed only when a tab shows them, by `kinds`.
 
 mod feed;
 mod fields;
@@ -29,7 +29,6 @@ mod tab;
 mod tables;
 #[cfg(test)]
 mod tests;
-mod warnings;
 mod window;
 mod words;
 

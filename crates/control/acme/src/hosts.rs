@@ -1,12 +1,8 @@
 //! Which names a CA can certify, and by which challenge.
 
-use crate::config::{Config, DnsConfig};
+use pontoon_model::names::{PROBLEM_ACME_IS_OFF, PROBLEM_PRIVATE_NAME};
 
-/// The reasons for a self-signed certificate that are no failure. The second follows a host.
-pub const PROBLEM_ACME_IS_OFF: &str =
-    "no CA issues or renews certificates until you run `pontoon acme enable`";
-pub const PROBLEM_PRIVATE_NAME: &str = "is a private name, which only a CA of your own can certify \
-    (`pontoon acme enable --private-names`)";
+use crate::config::{Config, DnsConfig};
 
 /// Top-level domains that are reserved or in private use, so that no public CA certifies them.
 const PRIVATE_DOMAINS: [&str; 17] = [

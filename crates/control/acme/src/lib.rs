@@ -21,7 +21,6 @@ pub use client::{Client, Progress, register, terms_of_service};
 pub use config::{Config, DnsConfig, ExternalAccount, LETS_ENCRYPT, LETS_ENCRYPT_TERMS, Trial};
 pub use dns::{DnsUpdater, TsigKey, TxtRecord};
 pub use failure::{Failure, FailureKind};
-pub use hosts::{PROBLEM_ACME_IS_OFF, PROBLEM_PRIVATE_NAME};
 pub use keys::{certificate_id, new_account_key, new_certificate_key, self_signed};
 pub use plan::{Certificate, RenewalCheck, SecretState, Situation, Step, plan};
 pub use self_check::wait_for_answers;

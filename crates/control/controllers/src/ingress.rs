@@ -31,7 +31,7 @@ pub use backends::BackendPod;
 pub use certificates::{
     WantedCertificate, certificate_keys, is_left_to_cert_manager, wanted_certificate,
 };
-pub use problems::{closed_route_on, closes_all_routes};
+pub use problems::{ProblemKind, closed_route_on};
 pub use served::{
     changes_classes, changes_node_labels, has_same_routes, is_secret_used, is_served, may_serve,
     secrets_of, serving_nodes,
@@ -189,7 +189,7 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     }
     let regarding = edit::object_reference(cache, key);
     for problem in problems.into_iter().filter(|problem| !written.contains(&problem.as_str())) {
-        plan.event(&regarding, EventType::Warning, problems::reason(&problem), problem);
+        plan.event(&regarding, EventType::Warning, ProblemKind::of(&problem).reason(), problem);
     }
     plan
 }

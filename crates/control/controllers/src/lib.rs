@@ -56,7 +56,7 @@ mod revisions;
 mod rollback;
 mod root_ca;
 mod service_account;
-mod service_backends;
+pub mod service_backends;
 mod slice_writer;
 mod slots;
 mod stateful_set;

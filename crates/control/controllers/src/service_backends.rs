@@ -125,10 +125,15 @@ fn add_selecting_services(
 }
 
 /// The selector of a Service; `None` if users manage its endpoints.
-pub(crate) fn selector(service: &Service) -> Option<&BTreeMap<String, String>> {
+pub fn selector(service: &Service) -> Option<&BTreeMap<String, String>> {
     let spec = service.spec.as_ref()?;
     let is_external_name = spec.type_.as_deref() == Some("ExternalName");
     spec.selector.as_ref().filter(|s| !s.is_empty() && !is_external_name)
+}
+
+/// Whether a pod has the target port of a Service's port. Only a named port can be missing.
+pub fn has_target_port(port: &ServicePort, pod: &Pod) -> bool {
+    backend_port(port, pod).is_some()
 }
 
 /// The backends of a Service, sorted by the names of the pods.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::no_room::NoRoom;
 use crate::task_refusal::TaskRefusal;
 use crate::volume_use::NO_STORAGE;
 
@@ -17,7 +18,7 @@ pub enum Explanation {
     Volumes { nodes: usize, problem: String },
     /// Every node was rejected. `nodes` is the number of all nodes, and `reasons` the number of
     /// nodes that were rejected for each reason.
-    NoFit { nodes: usize, reasons: BTreeMap<String, usize> },
+    NoFit { nodes: usize, reasons: BTreeMap<String, usize>, no_room: NoRoom },
     /// No node takes a task of a Docker service. The task of a global service can only run on one
     /// node.
     NoSuitableNode { is_global: bool, refusals: BTreeMap<TaskRefusal, usize> },
@@ -27,6 +28,18 @@ impl Explanation {
     /// Whether a node was rejected because it has no room for the pod's new volumes.
     pub fn lacks_storage(&self) -> bool {
         matches!(self, Self::NoFit { reasons, .. } if reasons.contains_key(NO_STORAGE))
+    }
+
+    /// The resources for whose lack a node was rejected. Swarm does not tell them apart.
+    pub fn no_room(&self) -> NoRoom {
+        match self {
+            Self::NoFit { no_room, .. } => *no_room,
+            Self::NoSuitableNode { refusals, .. } => {
+                let is_full = refusals.contains_key(&TaskRefusal::Resources);
+                NoRoom { cpu: is_full, memory: is_full }
+            }
+            Self::NoNodes | Self::Gated | Self::Volumes { .. } => NoRoom::default(),
+        }
     }
 }
 
@@ -46,7 +59,7 @@ impl fmt::Display for Explanation {
                     (false, reasons) => write!(f, "no suitable node ({reasons})"),
                 }
             }
-            Self::NoFit { nodes, reasons } => {
+            Self::NoFit { nodes, reasons, .. } => {
                 write!(f, "0/{nodes} nodes are available")?;
                 // Such as `2 Insufficient cpu`. kube-scheduler sorts these phrases as text, so that
                 // `10 …` comes before `2 …`.

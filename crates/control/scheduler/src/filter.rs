@@ -2,7 +2,7 @@
 
 use crate::node_info::{NodeInfo, Taint};
 use crate::pod_info::PodInfo;
-use crate::topology::Topology;
+use crate::topology::{Topology, Violation};
 
 const OLDER_VERSION: &str = "node(s) ran an older version, which does not support the pod";
 
@@ -21,8 +21,8 @@ pub enum Rejection {
     OlderVersion,
     /// With the words of kube-scheduler.
     Volumes(&'static str),
-    /// Affinity to other pods, or spread constraints; with the words of kube-scheduler.
-    Topology(&'static str),
+    /// Affinity to other pods, or spread constraints.
+    Topology(Violation),
 }
 
 /// Whether the node passes all filters whose result does not depend on other pods.
@@ -84,22 +84,13 @@ pub(crate) fn rejection(
     } else if let Some(mismatch) = volume_mismatch(pod, node) {
         Some(Rejection::Volumes(mismatch))
     } else {
-        let violation = topology.violation(node, spread_minimums);
-        violation.map(|violation| Rejection::Topology(violation.message()))
+        topology.violation(node, spread_minimums).map(Rejection::Topology)
     }
 }
 
-/// The same in the words of kube-scheduler; empty if the node fits. Only a lack of resources has
-/// several reasons, one for each resource.
-pub(crate) fn rejection_reasons(
-    pod: &PodInfo,
-    node: &NodeInfo,
-    topology: &Topology,
-    spread_minimums: &[i64],
-) -> Vec<String> {
-    let Some(rejection) = rejection(pod, node, topology, spread_minimums) else {
-        return Vec::new();
-    };
+/// A rejection in the words of kube-scheduler. Only a lack of resources has several reasons, one
+/// for each resource.
+pub(crate) fn reasons(pod: &PodInfo, node: &NodeInfo, rejection: Rejection) -> Vec<String> {
     let reason = match rejection {
         Rejection::Resources => return node.allocatable.shortages(&node.requested, &pod.requests),
         Rejection::Taint(Taint { key, value, .. }) => {
@@ -110,7 +101,8 @@ pub(crate) fn rejection_reasons(
         Rejection::Selector => "node(s) didn't match Pod's node affinity/selector",
         Rejection::Ports => "node(s) didn't have free ports for the requested pod ports",
         Rejection::OlderVersion => OLDER_VERSION,
-        Rejection::Volumes(reason) | Rejection::Topology(reason) => reason,
+        Rejection::Volumes(reason) => reason,
+        Rejection::Topology(violation) => violation.message(),
     };
     vec![reason.to_owned()]
 }

@@ -9,6 +9,7 @@ mod class;
 mod explanation;
 mod filter;
 pub mod fnv;
+mod no_room;
 mod node_info;
 mod pod_info;
 mod pod_term;
@@ -27,6 +28,7 @@ mod volume_use;
 
 pub use explanation::Explanation;
 pub use filter::Rejection;
+pub use no_room::NoRoom;
 pub use node_info::{HostPort, NodeInfo, Taint, TaintEffect};
 pub use pod_info::{NodeTerm, PodInfo, Spread, Tolerance};
 pub use pod_term::PodTerm;
@@ -35,6 +37,7 @@ pub use schedule::{Placement, SchedulingOutcome, schedule};
 pub use snapshot::{ClusterSnapshot, Move, Preemption, Victim, is_movable, preempt, rebalance};
 pub use task_refusal::TaskRefusal;
 pub use task_rules::DockerNodeInfo;
+pub use topology::Violation;
 pub use verdict::{Verdict, verdicts};
 pub use volume_needs::{VolumeChoice, VolumeNeeds};
 

@@ -14,8 +14,9 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::class::{SelectedLabels, classify};
 use crate::explanation::Explanation;
-use crate::filter;
+use crate::filter::{self, Rejection};
 use crate::fnv::{FnvMap, hash_of};
+use crate::no_room::NoRoom;
 use crate::pod_info::PodInfo;
 use crate::score;
 use crate::snapshot::ClusterSnapshot;
@@ -364,20 +365,27 @@ impl<'a> NodeSearch<'a> {
         if self.info.task_rules.is_some() {
             return task_refusal::explain(self.snapshot, self.info, &self.topology);
         }
+
         let spread_minimums = self.topology.spread_minimums();
         let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
+        let mut no_room = NoRoom::default();
         for node_index in &self.snapshot.present_nodes {
             let node = &self.snapshot.nodes[*node_index];
-            let mut found =
-                filter::rejection_reasons(self.info, node, &self.topology, &spread_minimums);
-            if found.is_empty() {
-                let conflict = self.snapshot.volume_conflict(self.info, *node_index);
-                found.extend(conflict.map(str::to_owned));
+            let rejection = filter::rejection(self.info, node, &self.topology, &spread_minimums);
+            let conflict =
+                || self.snapshot.volume_conflict(self.info, *node_index).map(Rejection::Volumes);
+            let Some(rejection) = rejection.or_else(conflict) else { continue };
+
+            if rejection == Rejection::Resources {
+                for shortage in node.allocatable.lacking(&node.requested, &self.info.requests) {
+                    no_room.cpu |= shortage.name == "cpu";
+                    no_room.memory |= shortage.name == "memory";
+                }
             }
-            for reason in found {
+            for reason in filter::reasons(self.info, node, rejection) {
                 *reasons.entry(reason).or_default() += 1;
             }
         }
-        Explanation::NoFit { nodes: self.snapshot.present_nodes.len(), reasons }
+        Explanation::NoFit { nodes: self.snapshot.present_nodes.len(), reasons, no_room }
     }
 }

@@ -60,7 +60,7 @@ pub(crate) struct Topology {
 
 /// The constraint that a node violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Violation {
+pub enum Violation {
     /// The domain would have too many pods for a spread constraint.
     Skew,
     /// The node does not have the label of a spread constraint.
@@ -72,7 +72,8 @@ pub(crate) enum Violation {
 }
 
 impl Violation {
-    pub(crate) fn message(self) -> &'static str {
+    /// In the words of kube-scheduler.
+    pub fn message(self) -> &'static str {
         match self {
             Self::Skew => "node(s) didn't match pod topology spread constraints",
             Self::MissingLabel => {

@@ -54,5 +54,6 @@ pub mod unsupported;
 pub mod validate;
 pub mod version;
 pub mod volumes;
+pub mod waiting_reason;
 
 pub use ephemeral::to_container;

@@ -188,6 +188,11 @@ pub const ANNOTATION_SHARE_HOSTS: &str = "pontoon.io/share-hosts";
 pub const LABEL_MANAGED_CERTIFICATE: &str = "pontoon.io/managed-certificate";
 /// On such a Secret: why it has no certificate from the CA, or no new one.
 pub const ANNOTATION_CERTIFICATE_PROBLEM: &str = "pontoon.io/certificate-problem";
+/// The values of that annotation that are no failure. The second follows a host.
+pub const PROBLEM_ACME_IS_OFF: &str =
+    "no CA issues or renews certificates until you run `pontoon acme enable`";
+pub const PROBLEM_PRIVATE_NAME: &str = "is a private name, which only a CA of your own can certify \
+    (`pontoon acme enable --private-names`)";
 /// The thumbprint of the ACME account's key, on the namespace `kube-system`.
 pub const ANNOTATION_ACME_THUMBPRINT: &str = "pontoon.io/acme-thumbprint";
 /// `true` on a node whose version serves Ingresses, load balancers and NetworkPolicies.
@@ -267,6 +272,8 @@ pub const ANNOTATION_SERVICE_UID: &str = "pontoon.io/docker-service-uid";
 pub const ANNOTATION_TEMPLATING: &str = "pontoon.io/docker-templating";
 /// The condition of a task's pod that lists the [ports that its node has added](crate::task_ports).
 pub const CONDITION_HOST_PORTS: &str = "pontoon.io/HostPorts";
+/// The condition of an unschedulable pod for which nodes lack CPU or memory. Its reason says which.
+pub const CONDITION_NO_ROOM: &str = "pontoon.io/NoRoom";
 /// The stack of a service, network, secret or config.
 pub const LABEL_DOCKER_STACK: &str = "com.docker.stack.namespace";
 /// `true` on a pod that `docker run` has created: label.

@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use pontoon_admission::Operation;
 use pontoon_model::conditions::ConditionStatus;
-use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_RUNTIME_HANDLER};
+use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_RUNTIME_HANDLER, CONDITION_NO_ROOM};
 use pontoon_model::object::Object;
 use pontoon_model::pod_state::PodConditionType;
 use pontoon_model::resource::PODS;
@@ -147,6 +147,9 @@ fn bound_pod(current: &Object, binding: &PodBinding<'_>) -> Result<ObjectWrite, 
     let mut pod = only_status(status);
     if let Some(status) = pod["status"].as_object_mut() {
         status.remove("nominatedNodeName");
+        if let Some(Value::Array(conditions)) = status.get_mut("conditions") {
+            conditions.retain(|condition| condition["type"] != CONDITION_NO_ROOM);
+        }
     }
     let scheduled = json!({
         "type": PodConditionType::Scheduled,

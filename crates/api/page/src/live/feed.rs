@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use jiff::Timestamp;
 use pontoon_cache::CacheChange;
+use pontoon_diagnosis::warnings::{WARNINGS_MAX, Warning};
 use pontoon_manager::view::View;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{mpsc, watch};
@@ -16,7 +17,6 @@ use super::host_errors::{self, HostErrors};
 use super::index::{Index, STEP};
 use super::source::Source;
 use super::tables::Tables;
-use super::warnings::{WARNINGS_MAX, Warning};
 
 /// The shortest pause between two rounds. After a long round it is twice as long as that.
 const PAUSE: Duration = Duration::from_millis(100);

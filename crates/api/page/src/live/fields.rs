@@ -4,15 +4,19 @@
 use std::sync::Arc;
 
 use pontoon_cache::Key;
+use pontoon_diagnosis::Sight;
+use pontoon_diagnosis::app::AutoscalerFailure;
+use pontoon_diagnosis::custom::Condition;
+use pontoon_diagnosis::pod::Trouble;
+use pontoon_diagnosis::words::{Labels, text};
+use pontoon_diagnosis::workload::Mode;
 use pontoon_model::resource::{
     ENDPOINTS, INGRESSES, PERSISTENT_VOLUMES, PODS, REPLICA_SETS, SECRETS, SERVICES,
 };
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
-use super::row::{List, State};
-use super::sight::Sight;
-use super::words::{Labels, text};
+use super::row::List;
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
@@ -149,9 +153,8 @@ pub(super) struct Autoscale {
     pub max: i64,
     #[serde(skip)]
     pub autoscaler: Key,
-    /// Why it does not scale, and since when.
     #[serde(skip)]
-    pub failure: Option<(String, Option<i64>)>,
+    pub failure: Option<AutoscalerFailure>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -159,7 +162,7 @@ pub(super) struct Swarm {
     pub service: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stack: Option<String>,
-    pub mode: &'static str,
+    pub mode: Mode,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -204,23 +207,6 @@ pub(super) struct PodFacts {
     pub first_failure: Option<i64>,
     /// If its node was lost: the uid of the controller that replaces it, and when that was.
     pub stranded: Option<(String, i64)>,
-}
-
-/// Ordered so that the pod whose cause an app takes is the least.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Trouble {
-    pub standing: Standing,
-    pub state: State,
-    pub passes: bool,
-    pub order: i64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Standing {
-    Active,
-    /// On a node that does not respond. Others may have taken its place.
-    Stranded,
-    Finished,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -354,22 +340,6 @@ pub(super) struct CustomFields {
     pub conditions: Vec<Condition>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct Condition {
-    #[serde(rename = "type")]
-    pub kind: String,
-    pub status: String,
-    pub reason: String,
-    pub message: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub parent: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub since: Option<i64>,
-    /// That of the object which it is about.
-    #[serde(skip)]
-    pub generation: Option<i64>,
 }
 
 /// It is in the namespace of what it owns, or in none.

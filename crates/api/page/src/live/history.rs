@@ -3,13 +3,13 @@
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_cache::{Cache, pod_state};
 use pontoon_controllers::ingress;
+use pontoon_diagnosis::words::{cut, text};
 use pontoon_http::UrlQuery;
 use pontoon_metrics::usage::Subject;
 use pontoon_model::resource::{INGRESSES, NODES, PODS, Resource};
 use pontoon_model::status::Status;
 
 use super::sight::may_list;
-use super::words::{cut, text};
 use crate::endpoint::Permissions;
 
 const USAGE: &str = "ask with no parameter, with node, with namespace and pod and perhaps \

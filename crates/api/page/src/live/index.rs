@@ -6,11 +6,14 @@ use std::sync::Arc;
 
 use pontoon_cache::{Cache, CacheChange, Key};
 use pontoon_controllers::ingress;
+use pontoon_diagnosis::Clock;
+use pontoon_diagnosis::warnings::{Warning, Warnings};
+use pontoon_diagnosis::words::Labels;
 use pontoon_model::resource::{NAMESPACES, NODES, PODS, SERVICES};
 
 use super::fields::{Fields, PodFields};
 use super::host_errors::HostErrors;
-use super::lists::context::{Clock, Context};
+use super::lists::context::Context;
 use super::lists::{self, apps, changes};
 use super::losses::Losses;
 use super::outdated::{Outdated, Task};
@@ -18,8 +21,7 @@ use super::relations::{Count, Relations, with_pod};
 use super::row::{List, Row, id_of};
 use super::sight::AUTOSCALERS;
 use super::tables::Tables;
-use super::warnings::{Warning, Warnings};
-use super::words::{Labels, selects};
+use super::words::selects;
 
 /// How many small objects are read in one step. Large ones count as several.
 pub(super) const STEP: usize = 128;

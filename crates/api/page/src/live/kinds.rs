@@ -6,13 +6,13 @@ use std::sync::{Arc, OnceLock};
 
 use imbl::{OrdMap, OrdSet};
 use pontoon_cache::{CacheChange, CachedObject};
+use pontoon_diagnosis::words::cut;
 use pontoon_model::resource::CUSTOM_RESOURCE_DEFINITIONS;
 
 use super::lists::custom::{self, KIND, ServedKind};
 use super::query::{Query, Subject};
 use super::row::{List, Row};
 use super::sight::Access;
-use super::words::cut;
 use crate::endpoint::{Action, Permissions};
 
 /// The most custom objects that a search decodes. It takes the closest names.

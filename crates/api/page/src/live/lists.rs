@@ -3,7 +3,6 @@
 
 pub(super) mod apps;
 pub(super) mod changes;
-mod conditions;
 mod configs;
 pub(super) mod context;
 pub(super) mod custom;
@@ -11,17 +10,16 @@ pub(super) mod fit;
 mod hosts;
 mod networks;
 mod nodes;
-mod pod_cause;
 mod pods;
 mod services;
 mod volumes;
-mod workload;
 pub(super) mod zones;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
-use pontoon_cache::node_state::is_recorded_down;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_controllers::ingress;
+use pontoon_diagnosis::workload;
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::{
     CONFIG_MAPS, CONTROLLER_REVISIONS, ENDPOINTS, INGRESSES, NETWORKS, NODES,
     PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SECRETS, SERVICES,
@@ -90,13 +88,30 @@ pub(super) fn mark_dependents(
         outdated.mark(List::Volumes, states.filter_map(|volume| volumes::claim_of(volume)));
     } else if key.is(NODES) {
         let [old, new] = [&change.old, &change.new]
-            .map(|node| node.as_ref()?.get::<Node>().map(|node| is_recorded_down(node)));
+            .map(|node| node.as_ref()?.get::<Node>().map(|node| node.is_recorded_down()));
         if old != new {
             outdated.mark(List::Volumes, volumes::claims_on(cache, &key.name));
         }
     } else if key.is(CONTROLLER_REVISIONS) || workload::KINDS.contains(&key.resource) {
-        workload::mark_dependents(change, cache, outdated);
+        mark_app(change, cache, outdated);
     } else if ingress::changes_classes(change) {
         outdated.mark(List::Hosts, cache.entries(INGRESSES, None).map(|(key, _)| key.clone()));
+    }
+}
+
+/// Marks the app of a changed workload or revision, and the pods that now belong to another.
+fn mark_app(change: &CacheChange, cache: &Cache, outdated: &mut Outdated) {
+    let key = &change.key;
+    let [old, new] = [&change.old, &change.new].map(|state| {
+        let meta = state.as_ref()?.meta();
+        Some((workload::parent(key, meta)?, meta.uid.as_str()))
+    });
+    outdated.mark(List::Apps, (!key.is(CONTROLLER_REVISIONS)).then(|| key.clone()));
+    for (app, uid) in old.iter().chain(&new) {
+        outdated.mark(List::Apps, [app.clone()]);
+        if old != new {
+            let pods = cache.dependents(uid).map(|(key, _)| key).filter(|key| key.is(PODS));
+            outdated.mark(List::Pods, pods.cloned());
+        }
     }
 }

@@ -1,9 +1,10 @@
 //! The order of rows.
 
+use pontoon_diagnosis::words::text;
+
 use super::fields::{Amount, Fields};
 use super::row::{List, Row};
 use super::samples::Samples;
-use super::words::text;
 
 /// The fields by which rows can be sorted, separated by spaces. A list counts as its first item.
 const SORTABLE: &str = "id kind namespace name state status cause since created list detail ready \
@@ -81,7 +82,7 @@ pub(super) fn by_field<'r>(row: &'r Row, field: &str, samples: &Samples) -> Opti
         "name" => word(&row.name),
         "state" => number(row.state as i64),
         "status" => word(&row.status),
-        "cause" => word(&row.findings.first()?.cause),
+        "cause" => row.findings.first().and_then(|_| word(&row.cause)),
         "since" => number(row.findings.first()?.since?),
         "created" => number(row.created?),
         "list" => number(row.list as i64),

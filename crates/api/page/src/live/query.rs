@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use pontoon_cache::Key;
+use pontoon_diagnosis::State;
+use pontoon_diagnosis::words::{cut, text};
 use pontoon_model::resource::NODES;
 use pontoon_model::status::Status;
 use serde::Deserialize;
 
 use super::fields::{Fields, Ref};
 use super::lists::{custom, zones};
-use super::row::{List, Row, State};
-use super::words::{cut, text};
+use super::row::{List, Row};
 
 pub(super) const QUERIES_MAX: usize = 12;
 pub(super) const WINDOW_MAX: usize = 500;

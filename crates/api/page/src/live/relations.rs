@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use pontoon_cache::Key;
+use pontoon_diagnosis::pod::Trouble;
+use pontoon_diagnosis::words::Labels;
 
-use super::fields::{Autoscale, Fields, PodFields, Trouble};
+use super::fields::{Autoscale, Fields, PodFields};
 use super::row::Row;
 use super::tables::Load;
-use super::words::Labels;
 
 /// Whether a row begins to count, or ceases to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

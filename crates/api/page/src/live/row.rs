@@ -4,14 +4,13 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use pontoon_cache::Key;
+use pontoon_diagnosis::words::{cut, text};
+use pontoon_diagnosis::{Finding, Sight, State};
 use pontoon_model::names::ANNOTATION_DOCKER_NAME;
 use pontoon_model::object::Meta;
-use pontoon_model::resource::Resource;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::fields::Fields;
-use super::sight::Sight;
-use super::words::{cut, text};
 
 /// The lists of `types.js`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -32,90 +31,6 @@ pub(super) enum List {
     Fit,
     Kinds,
     Custom,
-}
-
-/// The worst is the least.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum State {
-    Failing,
-    Warning,
-    Pending,
-    Unknown,
-    Fine,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Show {
-    Fit,
-    Log,
-    Image,
-    Events,
-    Moved,
-    Pods,
-    Yaml,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Evidence {
-    pub show: Show,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub pod: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub container: Option<String>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub previous: bool,
-}
-
-/// Something that is not fine, or a note on something that is.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Finding {
-    #[serde(skip)]
-    pub state: State,
-    pub cause: String,
-    /// What to add to a status that looks fine by itself, as in `1/1 ready, updating`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub remark: Option<&'static str>,
-    pub evidence: Evidence,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub since: Option<i64>,
-    /// Whether it will not pass by itself.
-    #[serde(skip)]
-    pub is_problem: bool,
-    /// The other resources that it was read from.
-    #[serde(skip)]
-    pub needs: Sight,
-}
-
-impl Finding {
-    pub(super) fn new(state: State, show: Show, cause: impl AsRef<str>) -> Self {
-        Self {
-            state,
-            cause: cut(cause.as_ref()),
-            remark: None,
-            evidence: Evidence { show, pod: None, container: None, previous: false },
-            since: None,
-            is_problem: state <= State::Warning,
-            needs: Sight::NONE,
-        }
-    }
-
-    pub(super) fn since(self, since: Option<i64>) -> Self {
-        Self { since, ..self }
-    }
-
-    pub(super) fn remark(self, remark: &'static str) -> Self {
-        Self { remark: Some(remark), ..self }
-    }
-
-    pub(super) fn problem_if(self, is_problem: bool) -> Self {
-        Self { is_problem, ..self }
-    }
-
-    pub(super) fn read_from(self, resource: &Resource) -> Self {
-        Self { needs: self.needs | Sight::of(resource), ..self }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -146,6 +61,9 @@ pub(super) struct Row {
     pub needs: Sight,
     #[serde(skip)]
     uses: Sight,
+    /// The sentence of the first finding, for sorting.
+    #[serde(skip)]
+    pub cause: Box<str>,
     /// Its texts in lower case, for filters.
     #[serde(skip)]
     pub text: Box<str>,
@@ -184,6 +102,7 @@ impl Row {
             list,
             needs: Sight::of(key.resource),
             uses: Sight::NONE,
+            cause: Box::default(),
             text: Box::default(),
         }
     }
@@ -206,11 +125,12 @@ impl Row {
         findings.sort_by_key(|finding| finding.state);
         self.state = findings.first().map_or(State::Fine, |finding| finding.state);
         let uses = findings.iter().fold(self.fields.uses(), |all, finding| all | finding.needs);
-        let cause = findings.first().map_or("", |finding| finding.cause.as_str());
-        let mut texts = vec![text(&self.title), &*self.kind, self.status.as_str(), cause];
+        let cause = findings.first().map(|finding| finding.cause.sentence()).unwrap_or_default();
+        let mut texts = vec![text(&self.title), &*self.kind, self.status.as_str(), cause.as_str()];
         texts.extend(self.fields.texts());
         let text = format!("{}/{} {}", self.namespace, self.name, texts.join(" ")).to_lowercase();
         (self.uses, self.text, self.findings) = (uses, text.into(), findings);
+        self.cause = cause.into();
         Arc::new(self)
     }
 

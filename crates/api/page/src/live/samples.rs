@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use pontoon_diagnosis::Sight;
 use pontoon_metrics::usage::{Usage, UsageSource};
 use pontoon_model::resource::PERSISTENT_VOLUMES;
 use tokio::sync::watch;
@@ -13,7 +14,6 @@ use tokio::time::{Instant, sleep};
 
 use super::fields::{Amount, CopyFields, Fields, NodeFields, PodFields};
 use super::row::Row;
-use super::sight::Sight;
 use super::source::Source;
 use super::words::ITEMS_MAX;
 

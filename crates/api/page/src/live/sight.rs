@@ -1,8 +1,8 @@
 //! What a user may list, in a form that is quick to ask for each row.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::BitOr;
 
+use pontoon_diagnosis::Sight;
 use pontoon_model::resource::{self, Resource};
 
 use crate::endpoint::{Action, Permissions};
@@ -34,36 +34,6 @@ const SHOWN: [&str; 21] = [
     "services",
     "statefulsets",
 ];
-
-/// A set of resources.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sight(u128);
-
-impl Sight {
-    pub(super) const NONE: Self = Self(0);
-
-    /// One resource. No user's sight covers one that is not built in.
-    pub(super) fn of(resource: &Resource) -> Self {
-        let position = resource::ALL.iter().position(|one| *one == resource);
-        Self(1 << position.unwrap_or(127).min(127))
-    }
-
-    pub(super) fn covers(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
-
-    pub(super) fn has(self, resource: &Resource) -> bool {
-        self.covers(Self::of(resource))
-    }
-}
-
-impl BitOr for Sight {
-    type Output = Self;
-
-    fn bitor(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-}
 
 /// Whether the user may list a resource in a namespace; the empty one is all of them.
 pub(super) fn may_list(

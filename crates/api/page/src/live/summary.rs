@@ -1,14 +1,14 @@
 //! The sums of the cluster, of what a user may list.
 
+use pontoon_diagnosis::Sight;
+use pontoon_diagnosis::words::cut;
 use pontoon_model::resource::{NAMESPACES, NODES, PODS};
 use serde::Serialize;
 
 use super::fields::{Amount, Fields};
 use super::row::{List, seen};
-use super::sight::Sight;
 use super::source::Manager;
 use super::window::Scene;
-use super::words::cut;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
+use pontoon_diagnosis::State;
 use pontoon_manager::view::View;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::query::Query;
-use super::row::{List, Row, State};
+use super::row::{List, Row};
 use super::samples::Wishes;
 use super::shared_snapshot::{REST_FACTOR, SharedSnapshot, Versions};
 use super::sight::Access;

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pontoon_cache::{CacheChange, ClusterSettings};
+use pontoon_diagnosis::warnings::Warning;
 use pontoon_manager::view::View;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{self, Resource};
@@ -24,7 +25,6 @@ use super::index::Index;
 use super::samples::Samples;
 use super::shared_snapshot::SharedSnapshot;
 use super::tab::Tab;
-use super::warnings::Warning;
 use super::window::Scene;
 use super::{Managers, query};
 use crate::endpoint::{Action, Permissions};

@@ -6,6 +6,8 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use pontoon_diagnosis::State;
+use pontoon_diagnosis::words::cut;
 use pontoon_model::resource::{
     CONFIG_MAPS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, INGRESSES, JOBS, NETWORKS, NODES,
     PERSISTENT_VOLUME_CLAIMS, PODS, REPLICA_SETS, REPLICATION_CONTROLLERS, Resource, SECRETS,
@@ -16,12 +18,11 @@ use super::fields::Fields;
 use super::lists::zones;
 use super::order::{self, SortKey};
 use super::query::{Query, WINDOW_MAX};
-use super::row::{List, Row, State, seen};
+use super::row::{List, Row, seen};
 use super::samples::{NODES_MAX, Samples};
 use super::sight::Access;
 use super::source::Managers;
 use super::tables::Tables;
-use super::words::cut;
 
 /// All that a user's rows are selected from, at one moment.
 #[derive(Clone, Copy)]

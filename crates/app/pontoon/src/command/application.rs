@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail, ensure};
 use http::Method;
+use k8s_openapi::api::core::v1::Pod;
 use pontoon_http::percent::encode;
 use pontoon_model::names::{ANNOTATION_ANY_PORT, ANNOTATION_CLIENT_ADDRESS};
 use pontoon_model::validate::name::{LABEL_MAX, dns_label, dns_label_1035};
@@ -216,18 +217,17 @@ async fn wait_for_startup(client: &DaemonClient, options: &RunOptions) -> Applic
     for check in 1..=checks_max {
         tokio::time::sleep((began.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         // Ignore errors, for example during an election: the objects exist already.
-        let Ok(pods) = client.get(&path).await else { continue };
-        let pods: Vec<&Value> = pods["items"].as_array().into_iter().flatten().collect();
-        if pods.iter().any(|pod| has_started(pod)) {
+        let Ok(mut list) = client.get(&path).await else { continue };
+        let Value::Array(pods) = list["items"].take() else { continue };
+        let pods = Vec::from_iter(pods.into_iter().filter_map(pod_problem::decode));
+        if pods.iter().any(has_started) {
             return ApplicationStartup::Running;
         }
-        if let Some(pod) = pods.iter().find(|pod| pod_problem::has_image_error(pod)) {
-            return ApplicationStartup::ImagePullFailed(
-                pod_problem::reason(pod).unwrap_or_default(),
-            );
+        if let Some(reason) = pods.iter().find_map(pod_problem::image_error) {
+            return ApplicationStartup::ImagePullFailed(reason);
         }
         // If each pod has a problem, waiting longer does not help.
-        let reasons: Vec<String> = pods.iter().filter_map(|pod| pod_problem::reason(pod)).collect();
+        let reasons: Vec<String> = pods.iter().filter_map(pod_problem::reason).collect();
         if !pods.is_empty() && reasons.len() == pods.len() {
             return ApplicationStartup::Waiting(format!("no pod runs yet: {}", reasons[0]));
         }
@@ -248,12 +248,12 @@ async fn wait_for_startup(client: &DaemonClient, options: &RunOptions) -> Applic
 }
 
 /// Whether a container was ever started.
-fn has_started(pod: &Value) -> bool {
-    let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
-    containers.any(|c| {
-        c["state"]["running"].is_object()
-            || c["state"]["terminated"].is_object()
-            || c["restartCount"].as_u64().is_some_and(|restarts| restarts > 0)
+fn has_started(pod: &Pod) -> bool {
+    let mut containers = pod.status.iter().flat_map(|all| all.container_statuses.iter().flatten());
+    containers.any(|container| {
+        let state = container.state.as_ref();
+        container.restart_count > 0
+            || state.is_some_and(|state| state.running.is_some() || state.terminated.is_some())
     })
 }
 

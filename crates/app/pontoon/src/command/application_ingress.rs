@@ -2,6 +2,8 @@
 
 use anyhow::anyhow;
 use http::Method;
+use pontoon_controllers::ingress::ProblemKind;
+use pontoon_diagnosis::host;
 use pontoon_http::percent::encode;
 use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, INGRESS_CLASS};
 use serde_json::{Value, json};
@@ -48,8 +50,9 @@ pub(super) struct IngressProblems {
 pub(super) fn problems(ingress: &Value) -> IngressProblems {
     let all = ingress["metadata"]["annotations"][ANNOTATION_INGRESS_PROBLEMS].as_str();
     let first = |is_of_node: bool| {
-        let mut lines = all.unwrap_or_default().lines();
-        lines.find(|line| line.starts_with("node ") == is_of_node).map(str::to_owned)
+        let mut lines = host::written_problems(all.unwrap_or_default());
+        let found = lines.find(|(kind, _)| (*kind == ProblemKind::NodeUnavailable) == is_of_node);
+        found.map(|(_, line)| line.to_owned())
     };
     IngressProblems { of_routes: first(false), of_node: first(true) }
 }

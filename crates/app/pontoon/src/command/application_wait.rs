@@ -4,8 +4,11 @@ use std::time::{Duration, Instant};
 
 use http::Method;
 use http_body_util::BodyExt;
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_diagnosis::cause::{Exit, ExitKind};
 use pontoon_http::full;
 use pontoon_http::percent::encode;
+use pontoon_model::pod_state::{PodExt, PodPhase};
 use serde_json::Value;
 
 use super::{application_ingress, pod_problem};
@@ -112,19 +115,20 @@ impl Application<'_> {
         let deployment = std::slice::from_ref(&self.created["deployment"]);
         let sets = self.owned("apis/apps/v1", "replicasets", deployment).await?;
         let pods = self.owned("api/v1", "pods", &sets).await?;
-        if let Some(pod) = pods.iter().find(|pod| pod_problem::has_image_error(pod)) {
-            return Ok(State::Failed(Failure::Image(pod_problem::reason(pod).unwrap_or_default())));
+        let pods = Vec::from_iter(pods.into_iter().filter_map(pod_problem::decode));
+        if let Some(reason) = pods.iter().find_map(pod_problem::image_error) {
+            return Ok(State::Failed(Failure::Image(reason)));
         }
         if let Some((pod, exit)) = pods.iter().find_map(|pod| Some((pod, exit_of(pod)?))) {
             return Ok(State::Failed(Failure::Other(exit + &self.last_output(pod).await)));
         }
 
         let (ready, wanted) =
-            (pods.iter().filter(|pod| is_ready(pod)).count(), self.options.replicas);
+            (pods.iter().filter(|pod| pod.is_ready()).count(), self.options.replicas);
         if ready >= wanted as usize {
             return self.check_site().await;
         }
-        let obstacle = match pods.iter().find(|pod| !is_ready(pod)) {
+        let obstacle = match pods.iter().find(|pod| !pod.is_ready()) {
             Some(pod) => self.check_pod(pod).await,
             // A quota, a policy or a webhook may refuse the missing ones.
             None => self.last_warning(sets.first().unwrap_or(&deployment[0])).await?.map(blocked),
@@ -147,15 +151,16 @@ impl Application<'_> {
     }
 
     /// What keeps a pod from getting ready, if anything.
-    async fn check_pod(&self, pod: &Value) -> Option<State> {
-        if pod["status"]["phase"] == "Failed" {
-            return Some(blocked(text(&pod["status"]["message"])));
-        }
-        if pod["status"]["phase"] != "Running" {
-            return pod_problem::look_up_reason(self.client, pod).await.map(blocked);
+    async fn check_pod(&self, pod: &Pod) -> Option<State> {
+        match pod.phase() {
+            PodPhase::Running => {}
+            PodPhase::Failed => {
+                return Some(blocked(pod.status.as_ref()?.message.clone().unwrap_or_default()));
+            }
+            _ => return pod_problem::look_up_reason(self.client, pod).await.map(blocked),
         }
 
-        let (node, uid) = (text(&pod["spec"]["nodeName"]), text(&pod["metadata"]["uid"]));
+        let (node, uid) = (pod.node_name()?, pod.metadata.uid.as_ref()?);
         let path = format!("/pontoon/v1/nodes/{node}/pods/{uid}/ports/{}", self.probed_port()?);
         let port = self.client.get(&path).await.unwrap_or_default();
         let Some(problem) = port["problem"].as_str() else {
@@ -191,8 +196,9 @@ impl Application<'_> {
     }
 
     /// The end of what a pod's program has printed, to follow the sentence about its exit.
-    async fn last_output(&self, pod: &Value) -> String {
-        let (namespace, name) = (encode(&self.options.namespace), text(&pod["metadata"]["name"]));
+    async fn last_output(&self, pod: &Pod) -> String {
+        let namespace = encode(&self.options.namespace);
+        let name = pod.metadata.name.as_deref().unwrap_or_default();
         // There is no previous run before the first restart, which may come between two requests.
         for previous in [true, false, true] {
             let path = format!(
@@ -219,23 +225,13 @@ fn blocked(cause: String) -> State {
     State::Blocked(cause, OBSTACLE_TIME)
 }
 
-fn is_ready(pod: &Value) -> bool {
-    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
-    conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
-}
-
 /// How a container of the pod has ended, if one ever has.
-fn exit_of(pod: &Value) -> Option<String> {
-    let containers = pod["status"]["containerStatuses"].as_array()?.iter();
-    let mut exits = containers
-        .flat_map(|container| ["state", "lastState"].map(|state| &container[state]["terminated"]));
-    let exit = exits.find(|exit| exit.is_object())?;
-
-    let code = &exit["exitCode"];
-    Some(match (exit["reason"].as_str(), exit["message"].as_str()) {
-        (Some("OOMKilled"), _) => "its program ran out of memory (OOMKilled)".to_owned(),
-        (_, Some(message)) => format!("its container ended with code {code}: {message}"),
-        _ if *code == 0 => "its program must keep running, but exited with code 0".to_owned(),
+fn exit_of(pod: &Pod) -> Option<String> {
+    let Exit { kind, code, message } = pod_problem::any_exit(pod)?;
+    Some(match kind {
+        ExitKind::OutOfMemory { .. } => "its program ran out of memory (OOMKilled)".to_owned(),
+        _ if !message.is_empty() => format!("its container ended with code {code}: {message}"),
+        _ if code == 0 => "its program must keep running, but exited with code 0".to_owned(),
         _ => format!("its program exited with code {code}"),
     })
 }
@@ -261,7 +257,11 @@ mod tests {
 
     #[test]
     fn an_exit_counts_even_after_a_restart() {
-        let exit = |status: Value| exit_of(&json!({"status": {"containerStatuses": [status]}}));
+        let exit = |status: Value| {
+            let status = json!({"containerStatuses": [status]});
+            let pod = json!({"metadata": {}, "spec": {"containers": []}, "status": status});
+            exit_of(&pod_problem::decode(pod).unwrap())
+        };
         let restarted =
             |exit: Value| json!({"state": {"running": {}}, "lastState": {"terminated": exit}});
         assert_eq!(exit(json!({"state": {"running": {}}})), None);

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use jiff::{SignedDuration, Timestamp};
+use pontoon_diagnosis::cause::HostCause;
+use pontoon_diagnosis::words::clause;
 use pontoon_proxy::{ACCESS_LOG, ProxyPaths, ROTATED_ACCESS_LOG};
 use rustix::fs::{Mode, OFlags};
 use serde_json::Value;
@@ -22,8 +24,6 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
 const LINE_BYTES_MAX: u64 = 64 << 10;
 /// The most hosts that are named before a problem.
 const NAMES_MAX: usize = 3;
-const UNSERVED: &str =
-    "not served: the class is another controller's, or the setting `ingress` is false";
 const UNREAD_LABELS: &str = "Traefik's labels have no effect, since no Traefik of the cluster \
     serves port 80; `pontoon settings set ingress-traefik-labels=true` makes the nodes serve them";
 /// If a line is so much older than one before it, the clock was set back.
@@ -87,7 +87,10 @@ fn problem_lines(listed: &Value) -> Vec<String> {
             problems.entry(text(problem)).or_default().push(text(&host["host"]));
         }
     }
-    for (field, problem) in [("unserved", UNSERVED), ("unreadTraefikLabels", UNREAD_LABELS)] {
+    let unserved = format!("not served: {}", clause(&HostCause::Unserved.sentence()));
+    for (field, problem) in
+        [("unserved", unserved.as_str()), ("unreadTraefikLabels", UNREAD_LABELS)]
+    {
         for name in listed[field].as_array().into_iter().flatten() {
             problems.entry(problem.to_owned()).or_default().push(text(name));
         }

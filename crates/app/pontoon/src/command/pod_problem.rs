@@ -1,7 +1,14 @@
-//! Finds out why a pod does not run, for `ps`, `run`, `logs` and errors.
+//! Shows the diagnosis of pods for `ps`, `run`, `logs` and errors. A line begins with Kubernetes'
+//! reason, which users also see in `kubectl`, and can search for.
 
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_diagnosis::Clock;
+use pontoon_diagnosis::cause::{ContainerCause, Exit, PodCause};
+use pontoon_diagnosis::pod::PodCase;
+use pontoon_diagnosis::warnings::{Warning, Warnings};
 use pontoon_http::percent::encode;
 use serde_json::Value;
 
@@ -12,93 +19,102 @@ use crate::output::{note, text};
 const PODS_MAX: usize = 30;
 /// The maximum number of reasons to print.
 const REASONS_MAX: usize = 5;
-/// Pod statuses and waiting reasons that are not a problem.
+/// The values of a table's column STATUS for which a pod is not among the first to be checked.
 const HEALTHY: [&str; 6] =
     ["Running", "Completed", "Succeeded", "Terminating", "ContainerCreating", "PodInitializing"];
-/// The reasons of the events that report why a pod has no sandbox.
-const SANDBOX_FAILURES: [&str; 2] = ["FailedCreatePodSandBox", "FailedMount"];
-/// The reason of the event that reports a failed probe.
-const PROBE_FAILURE: &str = "Unhealthy";
 
-/// Why a pod does not run or is not ready, if its status or its events show a problem. As with
-/// kubelet, a failure to set up the sandbox and a failed probe are only events.
-pub(super) async fn look_up_reason(client: &DaemonClient, pod: &Value) -> Option<String> {
-    if let Some(in_status) = reason(pod) {
-        return Some(in_status);
-    }
-    let reasons: &[&str] = match (waits_for_sandbox(pod), has_unready_container(pod)) {
-        (true, _) => &SANDBOX_FAILURES,
-        (false, true) => &[PROBE_FAILURE],
-        (false, false) => return None,
+/// `None` if the JSON is no pod.
+pub(super) fn decode(pod: Value) -> Option<Pod> {
+    serde_json::from_value(pod).ok()
+}
+
+/// The causes of all that is not fine in a pod.
+fn causes(pod: &Pod, warnings: &Warnings) -> Vec<PodCause> {
+    let clock = Clock::new(Timestamp::now().as_second());
+    let findings = PodCase::new(pod, warnings, &clock).map(|case| case.findings());
+    findings.iter().flatten().filter_map(|finding| finding.cause.of_pod().cloned()).collect()
+}
+
+/// The line for a cause. `None` if the cause passes by itself, or the pod's status says it all.
+fn line(pod: &Pod, cause: &PodCause) -> Option<String> {
+    let (reason, message) = match cause {
+        PodCause::Unschedulable { message, .. } | PodCause::Preempting { message, .. } => {
+            ("Unschedulable", message)
+        }
+        PodCause::Gated(message) => ("SchedulingGated", message),
+        PodCause::MountFailed(message) => ("FailedMount", message),
+        PodCause::SandboxFailed(message) => ("FailedCreatePodSandBox", message),
+        PodCause::Container(_, cause) => match cause {
+            ContainerCause::NoImage { reason, message, .. }
+            | ContainerCause::CannotStart { reason, message } => (reason.as_str(), message),
+            ContainerCause::LivenessFailed(probe) | ContainerCause::NotReady(Some(probe)) => {
+                ("Unhealthy", probe)
+            }
+            ContainerCause::Exited { exit, is_backing_off: true, .. } => {
+                let (code, name) = (exit.code, pod.metadata.name.as_deref()?);
+                return Some(format!(
+                    "CrashLoopBackOff: the container exited with exit code {code}; \
+                     `pontoon logs {name} --previous` shows its output"
+                ));
+            }
+            ContainerCause::Exited { .. } | ContainerCause::NotReady(None) => return None,
+        },
+        _ => return None,
     };
-    let namespace = encode(&text(&pod["metadata"]["namespace"]));
-    let selector = encode(&format!("involvedObject.uid={}", text(&pod["metadata"]["uid"])));
+    Some(if message.is_empty() { reason.to_owned() } else { format!("{reason}: {message}") })
+}
+
+fn first_line(pod: &Pod, causes: &[PodCause]) -> Option<String> {
+    causes.iter().find_map(|cause| line(pod, cause))
+}
+
+/// Why a pod does not run, if its status shows a problem.
+pub(super) fn reason(pod: &Pod) -> Option<String> {
+    first_line(pod, &causes(pod, &Warnings::default()))
+}
+
+/// The reason, if the pod does not run because of an image.
+pub(super) fn image_error(pod: &Pod) -> Option<String> {
+    let mut causes = causes(pod, &Warnings::default());
+    causes.retain(|cause| matches!(cause, PodCause::Container(_, ContainerCause::NoImage { .. })));
+    first_line(pod, &causes)
+}
+
+/// How a container of the pod has ended, if one ever has.
+pub(super) fn any_exit(pod: &Pod) -> Option<Exit> {
+    let (warnings, clock) = (Warnings::default(), Clock::new(Timestamp::now().as_second()));
+    PodCase::new(pod, &warnings, &clock)?.any_exit()
+}
+
+/// Why a pod does not run or is not ready, if its status or its events show a problem. The events
+/// take another request, so they are read only if the status has no answer.
+pub(super) async fn look_up_reason(client: &DaemonClient, pod: &Pod) -> Option<String> {
+    let in_status = causes(pod, &Warnings::default());
+    let reason = first_line(pod, &in_status);
+    if reason.is_some() || in_status.is_empty() {
+        return reason;
+    }
+
+    let (namespace, uid) = (encode(pod.metadata.namespace.as_ref()?), pod.metadata.uid.as_ref()?);
+    let selector = encode(&format!("involvedObject.uid={uid},type=Warning"));
     let path = format!("/api/v1/namespaces/{namespace}/events?fieldSelector={selector}");
-    last_event(&client.get(&path).await.ok()?, reasons)
+    reason_with_events(pod, &client.get(&path).await.ok()?)
 }
 
-/// Whether a container runs, but is not ready.
-fn has_unready_container(pod: &Value) -> bool {
-    let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
-    containers.any(|c| c["state"]["running"].is_object() && c["ready"] == false)
-}
-
-/// Whether the pod's node has not reported that its volumes and network are set up. An event can
-/// arrive before the first status.
-fn waits_for_sandbox(pod: &Value) -> bool {
-    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
-    pod["status"]["phase"] == "Pending"
-        && !conditions.any(|c| c["type"] == "PodReadyToStartContainers" && c["status"] == "True")
-}
-
-/// The newest event in a list that has one of these reasons.
-fn last_event(events: &Value, reasons: &[&str]) -> Option<String> {
+fn reason_with_events(pod: &Pod, events: &Value) -> Option<String> {
+    let (mut warnings, now) = (Warnings::default(), Timestamp::now().as_second());
     let events = events["items"].as_array()?.iter();
-    let failures = events.filter(|event| reasons.iter().any(|r| event["reason"] == *r));
-    let last = failures.max_by_key(|event| event["lastTimestamp"].as_str())?;
-    Some(format!("{}: {}", text(&last["reason"]), text(&last["message"])))
+    for warning in events.filter_map(|event| Warning::read(event.to_string().as_bytes(), now)) {
+        warnings.add(warning);
+    }
+    first_line(pod, &causes(pod, &warnings))
 }
 
 /// Like [`look_up_reason`], by the pod's name. `None` if the pod has been deleted meanwhile.
 async fn look_up_by_name(client: &DaemonClient, namespace: &str, name: &str) -> Option<String> {
     let path = format!("/api/v1/namespaces/{}/pods/{}", encode(namespace), encode(name));
-    look_up_reason(client, &client.get(&path).await.ok()?).await
-}
-
-/// Why a pod does not run, if its status shows a problem.
-pub(super) fn reason(pod: &Value) -> Option<String> {
-    let status = &pod["status"];
-    let containers = ["initContainerStatuses", "containerStatuses"]
-        .into_iter()
-        .flat_map(|kind| status[kind].as_array().into_iter().flatten());
-    for container in containers {
-        let waiting = &container["state"]["waiting"];
-        let Some(reason) = waiting["reason"].as_str().filter(|reason| !HEALTHY.contains(reason))
-        else {
-            continue;
-        };
-        if reason == "CrashLoopBackOff" {
-            let (code, pod) =
-                (&container["lastState"]["terminated"]["exitCode"], text(&pod["metadata"]["name"]));
-            return Some(format!(
-                "{reason}: the container exited with exit code {code}; `pontoon logs {pod} --previous` shows its output"
-            ));
-        }
-        return Some(match waiting["message"].as_str() {
-            Some(message) => format!("{reason}: {message}"),
-            None => reason.to_owned(),
-        });
-    }
-    let mut conditions = status["conditions"].as_array().into_iter().flatten();
-    let unscheduled = conditions.find(|c| c["type"] == "PodScheduled" && c["status"] == "False")?;
-    Some(format!("{}: {}", text(&unscheduled["reason"]), text(&unscheduled["message"])))
-}
-
-/// Whether the pod does not run because of its image.
-pub(super) fn has_image_error(pod: &Value) -> bool {
-    reason(pod).is_some_and(|reason| {
-        ["ErrImage", "ImagePull", "InvalidImage"].iter().any(|kind| reason.starts_with(kind))
-    })
+    let pod = decode(client.get(&path).await.ok()?)?;
+    look_up_reason(client, &pod).await
 }
 
 /// Prints to standard error why the pods in a table do not run, each reason once. The table is the
@@ -157,49 +173,69 @@ mod tests {
 
     use super::*;
 
+    fn pod(node: Option<&str>, status: Value) -> Pod {
+        let metadata = json!({"name": "p", "namespace": "n", "uid": "u"});
+        let spec = json!({"nodeName": node, "containers": [{"name": "a"}, {"name": "b"}]});
+        decode(json!({"metadata": metadata, "spec": spec, "status": status})).unwrap()
+    }
+
     /// A pod with a running container, and one that waits for this reason.
-    fn waiting(reason: &str, message: &str) -> Value {
-        let waiting = json!({ "reason": reason, "message": message });
-        json!({ "metadata": { "name": "p" }, "status": { "containerStatuses": [
-            { "state": { "running": {} } },
-            { "state": { "waiting": waiting }, "lastState": { "terminated": { "exitCode": 3 } } },
-        ] } })
+    fn waiting(reason: &str, message: &str) -> Pod {
+        let waiting = json!({"waiting": {"reason": reason, "message": message}});
+        let containers = json!([
+            {"name": "a", "state": {"running": {}}},
+            {"name": "b", "state": waiting, "lastState": {"terminated": {"exitCode": 3}}},
+        ]);
+        pod(Some("a"), json!({"containerStatuses": containers}))
+    }
+
+    fn event(reason: &str, second: u8) -> Value {
+        let object = json!({"kind": "Pod", "name": "p", "uid": "u", "fieldPath": (reason == "Unhealthy").then_some("spec.containers{a}")});
+        json!({"metadata": {"namespace": "n"}, "involvedObject": object, "reason": reason,
+            "message": "why", "lastTimestamp": format!("2026-01-01T00:00:0{second}Z")})
     }
 
     #[test]
     fn the_reason_is_the_first_problem_of_a_container_or_condition() {
-        let pod = waiting("ErrImagePull", "the registry does not respond");
-        assert_eq!(reason(&pod).unwrap(), "ErrImagePull: the registry does not respond");
-        assert!(has_image_error(&pod) && has_image_error(&waiting("ImagePullBackOff", "x")));
-        let pod = waiting("CrashLoopBackOff", "back-off");
-        assert!(reason(&pod).unwrap().contains("exit code 3; `pontoon logs p --previous`"));
-        assert!(!has_image_error(&pod));
+        let unpulled = waiting("ErrImagePull", "the registry does not respond");
+        assert_eq!(reason(&unpulled).unwrap(), "ErrImagePull: the registry does not respond");
+        assert_eq!(image_error(&unpulled), reason(&unpulled));
+        assert!(image_error(&waiting("ImagePullBackOff", "x")).is_some());
+
+        let crashing = waiting("CrashLoopBackOff", "back-off");
+        assert!(reason(&crashing).unwrap().contains("exit code 3; `pontoon logs p --previous`"));
+        assert_eq!(image_error(&crashing), None);
         assert_eq!(reason(&waiting("ContainerCreating", "")), None);
+
         let condition = json!({ "type": "PodScheduled", "status": "False",
             "reason": "Unschedulable", "message": "0/1 nodes are available" });
-        let pod = json!({ "status": { "conditions": [condition] } });
-        assert_eq!(reason(&pod).unwrap(), "Unschedulable: 0/1 nodes are available");
-        assert_eq!(reason(&json!({})), None);
+        let unscheduled = pod(None, json!({"conditions": [condition]}));
+        assert_eq!(reason(&unscheduled).unwrap(), "Unschedulable: 0/1 nodes are available");
+        assert_eq!(reason(&Pod::default()), None);
     }
 
     #[test]
     fn a_pod_without_a_sandbox_has_its_reason_in_the_newest_event() {
-        let pod = |phase: &str, is_ready: &str| {
-            let condition = json!({ "type": "PodReadyToStartContainers", "status": is_ready });
-            json!({ "status": { "phase": phase, "conditions": [condition] } })
-        };
-        assert!(waits_for_sandbox(&pod("Pending", "False")));
-        assert!(waits_for_sandbox(&json!({ "status": { "phase": "Pending" } })));
-        assert!(!waits_for_sandbox(&pod("Pending", "True")));
-        assert!(!waits_for_sandbox(&pod("Succeeded", "False")));
-        let event = |reason: &str, second: u8| {
-            let time = format!("2026-01-01T00:00:0{second}Z");
-            json!({ "reason": reason, "message": "why", "lastTimestamp": time })
+        let with_sandbox = |phase: &str, is_ready: &str| {
+            let condition = json!({"type": "PodReadyToStartContainers", "status": is_ready});
+            pod(Some("a"), json!({"phase": phase, "conditions": [condition]}))
         };
         let items =
             [event("FailedMount", 2), event("FailedCreatePodSandBox", 1), event("Scheduled", 3)];
-        let last = |items: &[Value]| last_event(&json!({ "items": items }), &SANDBOX_FAILURES);
-        assert_eq!(last(&items).unwrap(), "FailedMount: why");
-        assert_eq!(last(&[event("Scheduled", 3)]), None);
+        let last = |pod: &Pod, items: &[Value]| reason_with_events(pod, &json!({"items": items}));
+
+        let unreported = pod(Some("a"), json!({"phase": "Pending"}));
+        assert_eq!(last(&unreported, &items).unwrap(), "FailedMount: why");
+        assert_eq!(last(&with_sandbox("Pending", "False"), &items).unwrap(), "FailedMount: why");
+        assert_eq!(last(&with_sandbox("Pending", "True"), &items), None);
+        assert_eq!(last(&with_sandbox("Succeeded", "False"), &items), None);
+        assert_eq!(last(&unreported, &[event("Scheduled", 3)]), None);
+    }
+
+    #[test]
+    fn an_unready_container_has_its_reason_in_the_event_of_its_probe() {
+        let events = json!({"items": [event("Unhealthy", 1)]});
+        let unready = waiting("ContainerCreating", "");
+        assert_eq!(reason_with_events(&unready, &events).unwrap(), "Unhealthy: why");
     }
 }

@@ -1,11 +1,8 @@
-//! The endpoints of a route's backend, and why it has none.
+//! The endpoints of a route's backend.
 
 use k8s_openapi::api::core::v1::{EndpointAddress, Endpoints, Service};
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use pontoon_cache::Cache;
 use pontoon_routes::ingress::ServicePort;
-
-use crate::service_backends::{backend_port, selector};
 
 /// The most pods of one backend that [`sample_pods`] returns.
 const SAMPLE_MAX: usize = 3;
@@ -66,27 +63,6 @@ pub(super) fn sample_pods(cache: &Cache, port: &ServicePort) -> Vec<BackendPod> 
     pods.take(SAMPLE_MAX).collect()
 }
 
-/// The problem of a backend without a ready endpoint, with the cause if that is in its Service.
-pub(super) fn idle_problem(cache: &Cache, port: &ServicePort) -> String {
-    let cause = idle_cause(cache, port).map(|cause| format!(": {cause}")).unwrap_or_default();
-    format!("{}:{} has no ready endpoint{cause}", port.service.1, port.port)
-}
-
-fn idle_cause(cache: &Cache, port: &ServicePort) -> Option<String> {
-    let service = service_of(cache, port)?;
-    let selector = selector(service)?;
-    let mut pods = cache.pods_labelled(&port.service.0, selector).peekable();
-    if pods.peek().is_none() {
-        let labels = Vec::from_iter(selector.iter().map(|(name, value)| format!("{name}={value}")));
-        return Some(format!("its selector {} matches no pod", labels.join(",")));
-    }
-
-    let port = port.find(service)?;
-    let Some(IntOrString::String(name)) = &port.target_port else { return None };
-    let is_unknown = pods.all(|pod| backend_port(port, pod).is_none());
-    is_unknown.then(|| format!("its targetPort is {name}, and no pod has a port of that name"))
-}
-
 #[cfg(test)]
 mod tests {
     use pontoon_cache::ClusterSettings;
@@ -111,19 +87,6 @@ mod tests {
         let spec = json!({"selector": {"app": app}, "ports": [{"port": 80, "targetPort": target}]});
         put(&mut cache, SERVICES, json!({"spec": spec}));
         (cache, ServicePort::of_backend(&("shop".to_owned(), "web".to_owned(), 80)))
-    }
-
-    #[test]
-    fn a_mistake_in_the_service_is_named() {
-        for (app, target, cause) in [
-            ("wbe", json!(8080), ": its selector app=wbe matches no pod"),
-            ("web", json!("htp"), ": its targetPort is htp, and no pod has a port of that name"),
-            ("web", json!("http"), ""),
-            ("web", json!(3000), ""),
-        ] {
-            let (cache, port) = backend(app, target);
-            assert_eq!(idle_problem(&cache, &port), format!("web:80 has no ready endpoint{cause}"));
-        }
     }
 
     #[test]

@@ -34,13 +34,61 @@ const MISSING: &str =
     "is missing; create the Secret, or omit secretName to get a certificate automatically";
 const NOT_ISSUED: &str = "is missing; see `kubectl describe certificates`, or, if only \
     cert-manager's definitions are left, run `pontoon settings set defer-to-cert-manager=false`";
-/// How the problem of an Ingress begins whose routes all answer 503.
-const ALL_CLOSED: &str = "the routes are closed";
 
-/// Whether a problem in an Ingress's annotation closes all its routes.
-#[must_use]
-pub fn closes_all_routes(problem: &str) -> bool {
-    problem.starts_with(ALL_CLOSED)
+/// What kind of problem an Ingress has. Its annotation stores only a sentence for each problem, and
+/// [`ProblemKind::of`] is the one place that reads these sentences.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProblemKind {
+    /// All routes answer 503.
+    AllRoutesClosed,
+    RouteClosed,
+    HostConflict,
+    PathConflict,
+    BackendNotFound,
+    InvalidCertificate,
+    /// One node's proxy does not serve. Other nodes may.
+    NodeUnavailable,
+    NoNode,
+    InvalidAnnotation,
+}
+
+impl ProblemKind {
+    /// The kind of a line in an Ingress's annotation.
+    #[must_use]
+    pub fn of(problem: &str) -> Self {
+        [
+            ("the routes are closed", Self::AllRoutesClosed),
+            ("the path ", Self::RouteClosed),
+            ("a backend is closed", Self::RouteClosed),
+            ("the host ", Self::HostConflict),
+            ("the older Ingress ", Self::PathConflict),
+            ("the canary ", Self::PathConflict),
+            ("the Service ", Self::BackendNotFound),
+            ("the certificate ", Self::InvalidCertificate),
+            ("node ", Self::NodeUnavailable),
+            ("no node ", Self::NoNode),
+        ]
+        .into_iter()
+        .find_map(|(start, kind)| problem.starts_with(start).then_some(kind))
+        .unwrap_or(Self::InvalidAnnotation)
+    }
+
+    /// The reason of the problem's event.
+    pub(super) fn reason(self) -> &'static str {
+        match self {
+            Self::AllRoutesClosed | Self::RouteClosed => "RouteClosed",
+            Self::HostConflict => "HostConflict",
+            Self::PathConflict => "PathConflict",
+            Self::BackendNotFound => "BackendNotFound",
+            Self::InvalidCertificate => "InvalidCertificate",
+            Self::NodeUnavailable | Self::NoNode => "ProxyUnavailable",
+            Self::InvalidAnnotation => "InvalidAnnotation",
+        }
+    }
+
+    fn closes_a_route(self) -> bool {
+        matches!(self, Self::AllRoutesClosed | Self::RouteClosed)
+    }
 }
 
 /// Why the proxy answers 503 on some route that an Ingress of the namespace has on a host.
@@ -50,7 +98,8 @@ pub fn closed_route_on<'c>(cache: &'c Cache, namespace: &str, host: &str) -> Opt
     let mut own =
         ingresses.filter(|ingress| ingress.metadata.namespace.as_deref() == Some(namespace));
     own.find_map(|ingress| {
-        let closed = written(ingress).into_iter().find(|problem| reason(problem) == "RouteClosed");
+        let mut problems = written(ingress).into_iter();
+        let closed = problems.find(|problem| ProblemKind::of(problem).closes_a_route());
         closed.or_else(|| site(cache, ingress).is_in_maintenance().then_some("maintenance is on"))
     })
 }
@@ -64,26 +113,9 @@ pub(super) fn written(ingress: &Ingress) -> Vec<&str> {
 
 /// Those of them that come from [`of_nodes`].
 pub(super) fn written_of_nodes(ingress: &Ingress) -> impl Iterator<Item = &str> {
-    written(ingress).into_iter().filter(|problem| reason(problem) == "ProxyUnavailable")
-}
-
-/// The reason of a problem's event.
-pub(super) fn reason(problem: &str) -> &'static str {
-    [
-        (ALL_CLOSED, "RouteClosed"),
-        ("the path ", "RouteClosed"),
-        ("a backend is closed", "RouteClosed"),
-        ("the host ", "HostConflict"),
-        ("the older Ingress ", "PathConflict"),
-        ("the canary ", "PathConflict"),
-        ("the Service ", "BackendNotFound"),
-        ("the certificate ", "InvalidCertificate"),
-        ("node ", "ProxyUnavailable"),
-        ("no node ", "ProxyUnavailable"),
-    ]
-    .into_iter()
-    .find_map(|(start, reason)| problem.starts_with(start).then_some(reason))
-    .unwrap_or("InvalidAnnotation")
+    written(ingress).into_iter().filter(|problem| {
+        matches!(ProblemKind::of(problem), ProblemKind::NodeUnavailable | ProblemKind::NoNode)
+    })
 }
 
 /// The problems of a served Ingress, a line each. The plan gets the time at which one may arise.
@@ -96,7 +128,7 @@ pub(super) fn find(
     let own = site(cache, ingress);
     let mut problems = own.problems.clone();
     // What closes a route matters most.
-    problems.sort_by_key(|problem| reason(problem) != "RouteClosed");
+    problems.sort_by_key(|problem| !ProblemKind::of(problem).closes_a_route());
     for (host, tls) in &own.references.hosts {
         let rivals = rivals(cache, host, ingress);
         let assembled =

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::Cache;
 use pontoon_cache::relations::Relation;
@@ -15,7 +14,7 @@ use pontoon_routes::ingress::{References, ServicePort, Site, assemble};
 use pontoon_routes::table::{ANY_HOST, Certificate};
 use serde::Serialize;
 
-use super::backends::{BackendPod, idle_problem, ready_endpoints, sample_pods};
+use super::backends::{BackendPod, ready_endpoints, sample_pods};
 use super::served::{is_served, secret, served, site};
 use super::{gateway_summary, problems};
 use crate::gateway_routes::oldest_claim;
@@ -26,6 +25,7 @@ pub struct HostSummary {
     pub host: String,
     pub routes: Vec<RouteSummary>,
     pub certificate: Option<CertificateSummary>,
+    /// Those that controllers have written into the host's Ingresses and routes.
     pub problems: Vec<String>,
 }
 
@@ -39,6 +39,8 @@ pub struct RouteSummary {
     pub backend: String,
     /// How many are ready; `None` for an ExternalName, and without a backend.
     pub endpoints: Option<usize>,
+    #[serde(skip)]
+    pub port: Option<ServicePort>,
     /// Some of the pods.
     #[serde(skip)]
     pub pods: Vec<BackendPod>,
@@ -83,13 +85,12 @@ pub fn hosts(cache: &Cache) -> Vec<HostSummary> {
         let endpoints = port.as_ref().and_then(|port| ready_endpoints(cache, port));
         let pods = port.as_ref().map(|port| sample_pods(cache, port)).unwrap_or_default();
         let backend = backend.map_or("-".to_owned(), |(_, name, port)| format!("{name}:{port}"));
-        let idle = port.filter(|_| endpoints == Some(0)).map(|port| idle_problem(cache, &port));
-        for problem in problems.iter().map(|problem| format!("{source}: {problem}")).chain(idle) {
+        for problem in problems.iter().map(|problem| format!("{source}: {problem}")) {
             if !summary.problems.contains(&problem) {
                 summary.problems.push(problem);
             }
         }
-        summary.routes.push(RouteSummary { path, ingress: source, backend, endpoints, pods });
+        summary.routes.push(RouteSummary { path, ingress: source, backend, endpoints, port, pods });
     }
     hosts.into_values().collect()
 }
@@ -156,18 +157,16 @@ fn host(
         {
             let (backend, endpoints) =
                 (format!("{}:{}", port.service.1, port.port), ready_endpoints(cache, port));
-            let is_known = cache.get::<Service>(Some(&port.service.0), &port.service.1).is_some();
-            problems.extend((endpoints == Some(0) && is_known).then(|| idle_problem(cache, port)));
             routes.push(RouteSummary {
                 path: path.to_owned(),
                 ingress: site.source.clone(),
                 backend,
                 endpoints,
+                port: Some(port.clone()),
                 pods: sample_pods(cache, port),
             });
         }
     }
-    problems.extend(certificate.as_ref().and_then(|certificate| certificate.problem.clone()));
     problems.dedup();
     let host = if name == ANY_HOST { "*" } else { name }.to_owned();
     Some(HostSummary { host, routes, certificate, problems })

@@ -7,8 +7,18 @@ use std::fs;
 use crate::tree::{crate_dirs, direct_dependencies, non_test_code, non_test_sources, root};
 
 /// Crates that must not use a clock, randomness, I/O or a runtime, not even through a dependency.
-const PURE_CRATES: [&str; 9] =
-    ["model", "rbac", "cel", "crd", "admission", "scheduler", "routes", "cache", "controllers"];
+const PURE_CRATES: [&str; 10] = [
+    "model",
+    "rbac",
+    "cel",
+    "crd",
+    "admission",
+    "scheduler",
+    "routes",
+    "cache",
+    "controllers",
+    "diagnosis",
+];
 /// Packages that no pure crate may depend on. The list has those that are likely to get in.
 const IMPURE_PACKAGES: [&str; 8] =
     ["tokio", "rand", "hyper", "reqwest", "rustix", "nix", "openraft", "mio"];

@@ -1,31 +1,26 @@
-//! The list `apps`: workloads and pods that have no controller. An app takes the cause of its
-//! worst pod.
+//! The list `apps`: workloads, and pods that have no controller.
 
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
-use k8s_openapi::api::batch::v1::{CronJob, Job, JobCondition};
-use k8s_openapi::api::core::v1::{Pod, ReplicationController};
+use k8s_openapi::api::batch::v1::CronJob;
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use pontoon_cache::{CachedObject, Key};
-use pontoon_model::docker::{
-    ContainerSettings, UpdateState, UpdateStatus, annotation, docker_name,
-};
+use pontoon_diagnosis::Finding;
+use pontoon_diagnosis::app::{self, AppCase, AppFindings, AutoscalerFailure};
+use pontoon_diagnosis::words::{cut, text};
+use pontoon_diagnosis::workload::{self, Workload};
+use pontoon_model::docker::{ContainerSettings, annotation, docker_name};
 use pontoon_model::names::{
-    ANNOTATION_CONTAINER, ANNOTATION_UPDATE_STATUS, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE,
-    LABEL_DOCKER_STACK,
+    ANNOTATION_CONTAINER, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE, LABEL_DOCKER_STACK,
 };
-use pontoon_model::resource::{CRON_JOBS, EVENTS, JOBS, PODS};
+use pontoon_model::resource::JOBS;
 
 use super::changes;
-use super::context::{Context, LONG_SECONDS, Rows, created, printed};
-use super::workload::{self, Workload, images};
-use crate::live::fields::{AppFields, Autoscale, Fields, Standing, Swarm, Undo};
-use crate::live::row::{Finding, List, Row, Show, State, id_of};
-use crate::live::warnings::Topic;
-use crate::live::words::{ITEMS_MAX, clause, cut, items, seconds, sentence, text};
-
-/// How long an autoscaler may fail, as it does until new pods have samples.
-const AUTOSCALER_SECONDS: i64 = 60;
+use super::context::{Context, Rows, printed};
+use crate::live::fields::{AppFields, Autoscale, Fields, Swarm, Undo};
+use crate::live::row::{List, Row, id_of};
+use crate::live::words::{ITEMS_MAX, items};
 
 /// The app that a HorizontalPodAutoscaler scales.
 pub(in crate::live) fn autoscaled(autoscaler: &CachedObject) -> Option<(Key, Autoscale)> {
@@ -36,26 +31,13 @@ pub(in crate::live) fn autoscaled(autoscaler: &CachedObject) -> Option<(Key, Aut
     let resource = workload::KINDS.into_iter().find(|one| one.is_meant_by(version, kind))?;
     let app = Key::new(resource, autoscaler.meta().namespace.as_deref(), target["name"].as_str()?);
     let (min, max) = (spec["minReplicas"].as_i64().unwrap_or(1), spec["maxReplicas"].as_i64()?);
-    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
-    let failed = conditions.find(|one| {
-        let is_needed = one["type"] == "AbleToScale" || one["type"] == "ScalingActive";
-        is_needed && one["status"] == "False" && one["reason"] != "ScalingDisabled"
-    });
-    let failure = failed.map(|one| {
-        let since = one["lastTransitionTime"].as_str().and_then(|time| time.parse().ok());
-        (cut(one["message"].as_str().unwrap_or_default()), since.map(jiff::Timestamp::as_second))
-    });
+    let failure = AutoscalerFailure::of(&object);
     Some((app, Autoscale { min, max, autoscaler: Key::of(&autoscaler.object), failure }))
 }
 
-/// Why an app's autoscaler does not work. Without a ready pod, the app has a better cause.
 fn of_autoscaler(context: &Context, app: &AppFields) -> Option<Finding> {
-    let autoscale = app.autoscale.as_ref().filter(|_| app.ready > 0)?;
-    let (why, since) = autoscale.failure.as_ref()?;
-    let cause = format!("The autoscaler does not scale: {}", clause(why));
-    let finding = Finding::new(State::Warning, Show::Yaml, cause).remark("not scaling");
-    let has_lasted = context.clock.has_passed(*since, AUTOSCALER_SECONDS);
-    has_lasted.then(|| finding.since(*since).read_from(autoscale.autoscaler.resource))
+    let Autoscale { autoscaler, failure, .. } = app.autoscale.as_ref()?;
+    failure.as_ref()?.finding(autoscaler, app.ready, &context.clock)
 }
 
 pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option<Rows> {
@@ -105,24 +87,8 @@ fn of_pod<'c>(
         may_be_off: own.facts.is_finished,
         ..AppFields::default()
     };
-    let findings = row.findings.iter().map(|finding| for_app(finding, ready)).collect();
+    let findings = row.findings.iter().map(|finding| app::of_pod(finding, ready)).collect();
     Some((row.status.clone(), fields, findings, Some(row)))
-}
-
-/// What a pod's finding means for its app, which has so many ready pods.
-fn for_app(finding: &Finding, ready: i32) -> Finding {
-    let state = match finding.state {
-        state if !finding.is_problem => state,
-        State::Pending if finding.evidence.show != Show::Fit => State::Pending,
-        State::Warning | State::Unknown if ready > 0 => State::Warning,
-        _ => State::Failing,
-    };
-    Finding { state, ..finding.clone() }.read_from(PODS)
-}
-
-fn job_condition<'j>(job: &'j Job, kind: &str) -> Option<&'j JobCondition> {
-    let mut conditions = job.status.as_ref()?.conditions.as_ref()?.iter();
-    conditions.find(|condition| condition.type_ == kind && condition.status == "True")
 }
 
 struct App<'c> {
@@ -146,11 +112,11 @@ impl<'c> App<'c> {
             volumes: self.named_volumes().unwrap_or_default(),
             schedule: cron_job.map(|job| cut(&job.spec.schedule)),
             labels: template.and_then(|t| t.metadata.as_ref()?.labels.clone()).unwrap_or_default(),
-            may_be_off: desired == 0 || self.workload.mode.ends_with("job"),
+            may_be_off: desired == 0 || self.workload.mode.is_job(),
             ..AppFields::default()
         };
-        let (status, (findings, pod)) = if let Some(job) = self.entry.get::<Job>() {
-            (printed(self.entry, "Status").unwrap_or_default(), self.of_job(job))
+        let status = if self.key.is(JOBS) {
+            printed(self.entry, "Status").unwrap_or_default()
         } else if let Some(job) = cron_job {
             let active = job.status.as_ref().and_then(|status| status.active.as_ref());
             let status = match (job.spec.suspend, active.is_some_and(|jobs| !jobs.is_empty())) {
@@ -158,11 +124,12 @@ impl<'c> App<'c> {
                 (Some(true), false) => "Suspended",
                 (_, false) => "Scheduled",
             };
-            (status.to_owned(), self.of_cron_job())
+            status.to_owned()
         } else {
             let word = if self.is_of_swarm() { "running" } else { "ready" };
-            (format!("{ready}/{desired} {word}"), self.of_replicas())
+            format!("{ready}/{desired} {word}")
         };
+        let (findings, pod) = self.diagnose();
         (status, fields, findings, pod)
     }
 
@@ -196,144 +163,30 @@ impl<'c> App<'c> {
         Some(Undo { replica_set: set.metadata.name.clone()?, revision, images: images(spec) })
     }
 
-    /// The findings of the worst pod that has at least this standing.
-    fn of_worst_pod(&self, standing: Standing) -> (Vec<Finding>, Option<&'c Arc<Row>>) {
-        let worst = self.context.relations.troubled.get(self.key).next();
-        let worst = worst.filter(|(trouble, _)| trouble.standing <= standing);
-        let pod = worst.and_then(|(_, id)| self.context.tables.row(List::Pods, id));
-        let findings = pod.into_iter().flat_map(|pod| &pod.findings);
-        let ready =
-            if self.key.is(JOBS) || self.key.is(CRON_JOBS) { 1 } else { self.workload.ready };
-        (findings.map(|finding| for_app(finding, ready)).collect(), pod)
-    }
-
-    fn of_job(&self, job: &Job) -> (Vec<Finding>, Option<&'c Arc<Row>>) {
-        if job_condition(job, "Complete").or(job_condition(job, "Suspended")).is_some() {
-            return (Vec::new(), None);
-        }
-        let (mut findings, pod) = self.of_worst_pod(Standing::Finished);
-        match job_condition(job, "Failed") {
-            Some(failed) => findings.push(failure("The job", failed)),
-            None if self.workload.current == 0 => findings.extend(self.cannot_create()),
-            None => {}
-        }
-        let has_ended =
-            |pod: &Arc<Row>| matches!(&pod.fields, Fields::Pod(p) if p.facts.is_finished);
-        if pod.is_some_and(has_ended) && job_condition(job, "Failed").is_none() {
-            // It will be tried again.
-            findings.iter_mut().for_each(|finding| finding.state = State::Warning);
-        }
-        (findings, pod)
-    }
-
-    fn of_cron_job(&self) -> (Vec<Finding>, Option<&'c Arc<Row>>) {
-        let jobs = self.context.cache.controlled::<Job>(&self.entry.meta().uid);
-        let ended = jobs.filter(|job| {
-            job_condition(job, "Complete").or(job_condition(job, "Failed")).is_some()
-        });
-        let last = ended.max_by_key(|job| seconds(&job.metadata.creation_timestamp));
-        let failed = last.and_then(|job| job_condition(job, "Failed"));
-        let standing = if failed.is_some() { Standing::Finished } else { Standing::Stranded };
-        let (mut findings, pod) = self.of_worst_pod(standing);
-        findings.extend(failed.map(|failed| failure("The last job", failed).read_from(JOBS)));
-        (findings, pod)
-    }
-
-    fn of_replicas(&self) -> (Vec<Finding>, Option<&'c Arc<Row>>) {
-        let Workload { desired, ready, updated, .. } = self.workload;
-        // Swarm's restart policies leave ended tasks in their place.
-        let ends = self.is_of_swarm() || self.workload.mode.ends_with("job");
-        let done = if ends { self.context.relations.succeeded.len_of(self.key) } else { 0 };
-        let is_short = i64::from(ready) + i64::try_from(done).unwrap_or(0) < i64::from(desired);
-        let (mut findings, pod) = self.of_worst_pod(match (is_short, ends) {
-            (false, _) => Standing::Active,
-            (true, false) => Standing::Stranded,
-            (true, true) => Standing::Finished,
-        });
-        if !is_short && self.workload.current > desired {
-            // A rollout has added the pod, and the former ones still serve.
-            for finding in &mut findings {
-                finding.state = finding.state.max(State::Warning);
-                finding.remark = Some("updating");
-            }
-        }
-        findings.extend(self.cannot_create());
-        findings.extend(self.stalled_update().map(|finding| finding.remark("update stalled")));
-        let noun = if self.is_of_swarm() { "tasks" } else { "pods" };
-        let is_paused = self.entry.get::<Deployment>().is_some_and(|d| d.spec.paused == Some(true));
-        if is_short {
-            let cause = format!("{ready} of {desired} {noun} are ready");
-            findings.push(Finding::new(State::Pending, Show::Pods, cause));
-        } else if updated < desired && self.entry.get::<Deployment>().is_some() && !is_paused {
-            let cause = format!("A rollout is in progress: {updated} of {desired} {noun} are new");
-            findings.push(Finding::new(State::Pending, Show::Pods, cause));
-            for finding in &mut findings {
-                finding.remark.get_or_insert("updating");
-            }
-        }
-        (findings, pod)
-    }
-
-    /// Why pods are refused, as by a quota.
-    fn cannot_create(&self) -> Option<Finding> {
-        const FAILURE: Option<&str> = Some("ReplicaFailure");
-        let finding = |message: &str, since: Option<i64>| {
-            let why = message.split_once(" is forbidden: ").map_or(message, |(_, why)| why);
-            let cause = match why.strip_prefix("exceeded quota: ").and_then(|q| q.split_once(", "))
-            {
-                Some((quota, amounts)) => {
-                    format!("The quota {quota} allows no more pods: {amounts}")
-                }
-                None => format!("Pods cannot be created: {}", clause(why)),
-            };
-            Finding::new(State::Failing, Show::Events, cause).since(since)
+    /// The findings, and the row of the pod that they are from.
+    fn diagnose(&self) -> (Vec<Finding>, Option<&'c Arc<Row>>) {
+        let Context { cache, tables, relations, warnings, clock, .. } = self.context;
+        let worst = relations.troubled.get(self.key).next();
+        let worst =
+            worst.and_then(|(trouble, id)| Some((trouble.standing, tables.row(List::Pods, id)?)));
+        let case = AppCase {
+            cache,
+            key: self.key,
+            entry: self.entry,
+            workload: &self.workload,
+            worst_pod: worst.map(|(standing, pod)| (standing, pod.findings.as_slice())),
+            succeeded: relations.succeeded.len_of(self.key),
+            warnings,
+            clock,
         };
-        if let Some(deployment) = self.entry.get::<Deployment>() {
-            let mut conditions = deployment.status.as_ref()?.conditions.iter().flatten();
-            let found = conditions.find(|one| one.type_.as_deref() == FAILURE)?;
-            return Some(finding(text(&found.message), seconds(&found.last_transition_time)));
-        }
-        if let Some(set) = self.entry.get::<ReplicaSet>() {
-            let mut conditions = set.status.as_ref()?.conditions.iter().flatten();
-            let found = conditions.find(|one| one.type_.as_deref() == FAILURE)?;
-            return Some(finding(text(&found.message), seconds(&found.last_transition_time)));
-        }
-        if let Some(controller) = self.entry.get::<ReplicationController>() {
-            let mut conditions = controller.status.as_ref()?.conditions.iter().flatten();
-            let found = conditions.find(|one| Some(one.type_.as_str()) == FAILURE)?;
-            return Some(finding(text(&found.message), seconds(&found.last_transition_time)));
-        }
-        let warning =
-            self.context.warnings.get(self.key, &self.entry.meta().uid, Topic::Creation, "")?;
-        // Controllers try again with pauses of up to a quarter of an hour.
-        let is_recent = || !self.context.clock.has_passed(Some(warning.last), 4 * LONG_SECONDS);
-        (self.workload.current < self.workload.desired && is_recent())
-            .then(|| finding(&warning.message, Some(warning.first)).read_from(EVENTS))
-    }
 
-    fn stalled_update(&self) -> Option<Finding> {
-        let annotations = Some(&self.entry.meta().annotations);
-        if let Some(update) = annotation::<UpdateStatus>(annotations, ANNOTATION_UPDATE_STATUS) {
-            let is_paused =
-                matches!(update.state, UpdateState::Paused | UpdateState::RollbackPaused);
-            let since = update.started_at.map(jiff::Timestamp::as_second).or(created(self.entry));
-            let finding = Finding::new(State::Warning, Show::Pods, sentence(&update.message));
-            return is_paused.then(|| finding.since(since));
-        }
-        let mut conditions =
-            self.entry.get::<Deployment>()?.status.as_ref()?.conditions.iter().flatten();
-        let late = conditions.find(|one| text(&one.reason) == "ProgressDeadlineExceeded")?;
-        let cause = "The rollout has made no progress within its deadline";
-        Some(
-            Finding::new(State::Warning, Show::Pods, cause)
-                .since(seconds(&late.last_transition_time)),
-        )
+        let AppFindings { findings, blames_pod } = case.diagnose();
+        (findings, worst.filter(|_| blames_pod).map(|(_, pod)| pod))
     }
 }
 
-fn failure(subject: &str, failed: &JobCondition) -> Finding {
-    let why = failed.message.as_deref().unwrap_or(text(&failed.reason));
-    let finding =
-        Finding::new(State::Failing, Show::Pods, format!("{subject} has failed: {}", clause(why)));
-    finding.since(seconds(&failed.last_transition_time))
+/// The images of the containers.
+fn images(spec: Option<&PodSpec>) -> Vec<String> {
+    let containers = spec.into_iter().flat_map(|spec| &spec.containers);
+    items(containers.map(|container| text(&container.image)))
 }

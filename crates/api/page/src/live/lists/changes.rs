@@ -8,7 +8,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{Container, NodeCondition, PodTemplateSpec};
 use pontoon_cache::{CachedObject, Key};
+use pontoon_diagnosis::cause::NodeCause;
+use pontoon_diagnosis::words::{created, cut, seconds, text};
+use pontoon_diagnosis::{Cause, Finding, Show, Sight, State};
 use pontoon_model::codec::Codec;
+use pontoon_model::conditions::ConditionExt;
 use pontoon_model::docker::annotation;
 use pontoon_model::names::{
     ANNOTATION_CONFIG_HASH, ANNOTATION_FORCE_UPDATE, ANNOTATION_OUTAGES, ANNOTATION_REVISION,
@@ -17,12 +21,11 @@ use pontoon_model::object::Meta;
 use pontoon_model::resource::{DAEMON_SETS, EVENTS, NODES, PODS};
 use serde::Deserialize;
 
-use super::context::{Context, created};
+use super::context::Context;
 use crate::live::fields::{ChangeFields, Fields, PodFields};
 use crate::live::losses::HISTORY_SECONDS;
-use crate::live::row::{Finding, List, Row, Show, State};
-use crate::live::sight::Sight;
-use crate::live::words::{seconds, sentence, span, text};
+use crate::live::row::{List, Row};
+use crate::live::words::span;
 
 /// A change is named beside a failure that follows within this time.
 const SUSPECT_SECONDS: i64 = 600;
@@ -74,18 +77,18 @@ pub(super) fn of_node(
     };
     let (lost, since) =
         (last_loss(entry.meta()), ready.and_then(|c| seconds(&c.last_transition_time)));
-    let silent = Finding::new(State::Failing, Show::Moved, "The node stopped responding");
+    let silent = Finding::new(State::Failing, Show::Moved, Cause::Node(NodeCause::WasLost));
     let mut rows = vec![
-        row("ojoined", &format!("joined as {role}"), created(entry), None),
+        row("ojoined", &format!("joined as {role}"), created(entry.meta()), None),
         row("olost", "was lost", lost, Some(silent)),
     ];
     match ready {
-        Some(ready) if ready.status == "True" && lost.is_some() && since >= lost => {
+        Some(ready) if ready.is_true() && lost.is_some() && since >= lost => {
             rows.push(row("oback", "came back", since, None));
         }
-        Some(ready) if ready.status == "False" => {
-            let finding =
-                Finding::new(State::Failing, Show::Events, sentence(text(&ready.message)));
+        Some(ready) if ready.is_false() => {
+            let cause = Cause::Node(NodeCause::NotReady(cut(text(&ready.message))));
+            let finding = Finding::new(State::Failing, Show::Events, cause);
             rows.push(row("odown", "is not ready", since, Some(finding)));
         }
         _ => {}
@@ -103,12 +106,12 @@ pub(super) fn of_pod(
 ) -> Vec<Arc<Row>> {
     let moved = || {
         let controller = entry.meta().controller().filter(|one| one.kind != DAEMON_SETS.kind)?;
-        let time = created(entry)?;
+        let time = created(entry.meta())?;
         let origin = context.losses.origin(&controller.uid, time)?;
         let (from, to) = (origin.node, pod.node.as_deref());
         let is_older = || {
             let found = context.cache.by_uid(&controller.uid);
-            found.and_then(|(_, entry)| created(entry)).is_some_and(|at| at < origin.lost_at)
+            found.and_then(|(_, entry)| created(entry.meta())).is_some_and(|at| at < origin.lost_at)
         };
         if to == Some(from) || !(origin.was_seen || is_older()) {
             return None;
@@ -137,8 +140,8 @@ pub(super) fn of_app(
     app: &Row,
     first_failure: Option<i64>,
 ) -> Vec<Arc<Row>> {
-    let creation =
-        created(entry).and_then(|time| change(context, key, "ocreated", "created", at(time)));
+    let creation = created(entry.meta())
+        .and_then(|time| change(context, key, "ocreated", "created", at(time)));
     let mut rows = Vec::from_iter(creation);
     rows.extend(rollouts(context, key, entry));
     let finish = |row: Row, findings| row.titled(app.title.clone()).finish(findings);
@@ -204,8 +207,9 @@ fn rollouts(context: &Context, key: &Key, entry: &CachedObject) -> Vec<Row> {
     });
     let rollout = |(position, pair): (usize, &[(i64, &Arc<CachedObject>)])| {
         let [(number, new), (_, old)] = pair else { return None };
-        let is_undo = created(new) < created(old);
-        let time = if is_undo { progressed.filter(|_| position == 0) } else { created(new) }?;
+        let is_undo = created(new.meta()) < created(old.meta());
+        let time =
+            if is_undo { progressed.filter(|_| position == 0) } else { created(new.meta()) }?;
         if context.clock.has_passed(Some(time), HISTORY_SECONDS) {
             return None;
         }

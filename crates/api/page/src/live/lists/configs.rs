@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pontoon_cache::{CachedObject, Key};
+use pontoon_diagnosis::words::cut;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::live::fields::Fields;
 use crate::live::row::{List, Row, docker_title};
-use crate::live::words::{cut, items};
+use crate::live::words::items;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -5,16 +5,19 @@ use std::sync::{Arc, OnceLock};
 
 use pontoon_cache::{CachedObject, Key};
 use pontoon_crd::{Definition, Version};
+use pontoon_diagnosis::custom::{self, Condition};
+use pontoon_diagnosis::words::{cut, cut_at};
+use pontoon_diagnosis::{Cause, Finding, Show, Sight, State};
 use pontoon_model::object::Meta;
 use pontoon_model::resource::{self, CUSTOM_RESOURCE_DEFINITIONS, compare_versions};
 use serde_json::Value;
 
-use super::conditions;
 use crate::live::fields::{Column, CustomFields, Fields, KindFields, Owner};
-use crate::live::row::{Finding, List, Row, Show, State};
-use crate::live::sight::Sight;
-use crate::live::words::{cut, cut_at, items};
+use crate::live::row::{List, Row};
+use crate::live::words::{ITEMS_MAX, items};
 
+/// The most bytes of the conditions in a row.
+const SHOWN_BYTES_MAX: usize = 8 << 10;
 /// The kind of the rows of `kinds`.
 pub(in crate::live) const KIND: &str = "Kind";
 const COLUMNS_MAX: usize = 24;
@@ -85,8 +88,7 @@ impl ServedKind {
         let status = if definition.is_terminating { "Terminating" } else { "" };
         let mut row = Row::new(List::Kinds, &key, status, fields).titled(Some(names.kind.clone()));
         (row.kind, row.needs) = (KIND.into(), Sight::NONE);
-        let cause = "The kind is deleted when its last object is gone";
-        let waits = || Finding::new(State::Pending, Show::Yaml, cause);
+        let waits = || Finding::new(State::Pending, Show::Yaml, Cause::KindInUse);
         row.finish(Vec::from_iter(definition.is_terminating.then(waits)))
     }
 
@@ -97,20 +99,30 @@ impl ServedKind {
         version.prepare_stored(&mut object);
         let cells = self.columns().iter();
         let cells = cells.map(|(at, _)| version.column_value(*at, &object).map(cell));
-        let conditions = conditions::read(&object["status"]);
+        let conditions = custom::read(&object["status"]);
         let (status, finding) =
-            conditions::verdict(meta, &object["status"], &conditions, version.has_status);
+            custom::verdict(meta, &object["status"], &conditions, version.has_status);
         let fields = Fields::Custom(Box::new(CustomFields {
             version: version.name.clone(),
             plural: self.plural().to_owned(),
             cells: cells.map(Option::unwrap_or_default).collect(),
-            conditions: conditions::shown(conditions),
+            conditions: shown(conditions),
             owner: owner(meta),
         }));
         let mut row = Row::new(List::Custom, &Key::of(&entry.object), &status, fields);
         (row.kind, row.needs) = (self.name.clone().into(), Sight::NONE);
         Some(row.part(&self.definition.group).created(meta).finish(Vec::from_iter(finding)))
     }
+}
+
+/// The conditions that a row has room for.
+fn shown(conditions: Vec<Condition>) -> Vec<Condition> {
+    let mut bytes = 0;
+    let fits = |one: &Condition| {
+        bytes += serde_json::to_vec(one).map_or(0, |json| json.len());
+        bytes <= SHOWN_BYTES_MAX
+    };
+    conditions.into_iter().take(ITEMS_MAX).take_while(fits).collect()
 }
 
 fn cell(value: &Value) -> Value {

@@ -1,22 +1,27 @@
 //! The list `pods`.
 
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec};
-use pontoon_cache::{CachedObject, Key, pod_state};
+use pontoon_cache::{CachedObject, Key};
+use pontoon_diagnosis::pod::{PodCase, memory_limit};
+use pontoon_diagnosis::words::{cut, seconds};
+use pontoon_diagnosis::workload;
+use pontoon_diagnosis::{Finding, Show, State};
+use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_model::resource::{DAEMON_SETS, NETWORKS, PERSISTENT_VOLUME_CLAIMS};
 use pontoon_model::{docker, networks, pod_resources, volumes};
 use pontoon_scheduler::Resources;
 
+use super::changes;
 use super::context::{Context, Rows, printed};
-use super::pod_cause::{Case, memory_limit};
-use super::{changes, workload};
-use crate::live::fields::{Fields, PodFacts, PodFields, Ref, Standing, Trouble};
-use crate::live::row::{Finding, List, Row, Show, State, docker_title};
-use crate::live::words::{ITEMS_MAX, cut, seconds};
+use crate::live::fields::{Fields, PodFacts, PodFields, Ref};
+use crate::live::row::{List, Row, docker_title, id_of};
+use crate::live::words::ITEMS_MAX;
 
 pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option<Rows> {
     let pod = entry.get::<Pod>()?;
-    let spec = pod.spec.as_ref()?;
-    let case = Case::new(context, key, pod, spec);
+    let mut case = PodCase::new(pod, context.warnings, &context.clock)?;
+    case.known_failure = case.is_task.then(|| known_failure(context, key, entry)).flatten();
+    let spec = case.spec;
     let findings = case.findings();
     let (statuses, init_containers) = (case.statuses(), spec.init_containers.as_deref());
     let names = |containers: &[Container]| {
@@ -30,13 +35,13 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     };
     let fields = PodFields {
         app: Ref(workload::app_of(context.cache, key, entry.meta()), docker_title(entry.meta())),
-        node: pod_state::node(pod).map(str::to_owned),
+        node: pod.node_name().map(str::to_owned),
         ready: spec.containers.iter().filter(is_ready).count(),
         containers: names(&spec.containers),
         init_containers: names(init_containers.unwrap_or_default()),
         restarts: statuses.iter().map(|status| i64::from(status.restart_count)).sum(),
         restarted: statuses.iter().filter_map(|status| last_end(status)).max(),
-        ip: pod_state::address(pod).map(str::to_owned),
+        ip: pod.address().map(str::to_owned),
         cpu: None,
         memory: None,
         memory_limit: memory_limit_of(spec),
@@ -49,13 +54,20 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
     Some(Rows { own: vec![row.created(entry.meta()).finish(findings)], changes })
 }
 
+/// The first failure in the pod's former row, which has it until the pod is fine again.
+fn known_failure(context: &Context, key: &Key, entry: &CachedObject) -> Option<i64> {
+    let row = context.tables.row(List::Pods, &id_of(key))?;
+    let Fields::Pod(former) = &row.fields else { return None };
+    former.facts.first_failure.filter(|_| former.facts.uid == entry.meta().uid)
+}
+
 /// The name of a container, or of a task: its service with its slot, or else with its node.
-fn title(case: &Case, entry: &CachedObject) -> Option<String> {
+fn title(case: &PodCase, entry: &CachedObject) -> Option<String> {
     let name = docker_title(entry.meta())?;
     if !case.is_task {
         return Some(name);
     }
-    let place = docker::task_slot(&case.pod.metadata).or(pod_state::node(case.pod))?;
+    let place = docker::task_slot(&case.pod.metadata).or(case.pod.node_name())?;
     Some(cut(&format!("{name}.{place}")))
 }
 
@@ -66,27 +78,27 @@ fn memory_limit_of(spec: &PodSpec) -> Option<i64> {
 }
 
 /// The status of `kubectl get pods`, or a task's state in `docker service ps`.
-fn status(case: &Case, entry: &CachedObject, findings: &[Finding]) -> String {
-    let phase = pod_state::phase(case.pod);
+fn status(case: &PodCase, entry: &CachedObject, findings: &[Finding]) -> String {
+    let phase = case.pod.phase();
     let is_running = |status: &&ContainerStatus| {
         status.state.as_ref().is_some_and(|state| state.running.is_some())
     };
     let containers = case.pod.status.iter().flat_map(|all| all.container_statuses.iter().flatten());
-    let runs =
-        phase == "Running" && containers.filter(is_running).count() == case.spec.containers.len();
+    let runs = phase == PodPhase::Running
+        && containers.filter(is_running).count() == case.spec.containers.len();
     let worst = findings.iter().min_by_key(|finding| finding.state);
     let word = match worst {
         // The printer needs the JSON decoded, which takes longer than all the rest.
         None if runs => "Running",
-        _ if !case.is_task => return printed(entry, "Status").unwrap_or_else(|| phase.to_owned()),
-        _ if phase == "Succeeded" => "Complete",
-        _ if pod_state::is_terminating(case.pod) => "Shutdown",
+        _ if !case.is_task => return printed(entry, "Status").unwrap_or_else(|| phase.to_string()),
+        _ if phase == PodPhase::Succeeded => "Complete",
+        _ if case.pod.is_terminating() => "Shutdown",
         _ if runs => "Running",
-        _ if pod_state::node(case.pod).is_none() => "Pending",
+        _ if case.pod.node_name().is_none() => "Pending",
         Some(worst) if worst.state == State::Failing => match worst.evidence.show {
             Show::Image | Show::Yaml => "Rejected",
             Show::Log => "Failed",
-            _ if phase == "Failed" => "Failed",
+            _ if phase == PodPhase::Failed => "Failed",
             _ => "Preparing",
         },
         _ => "Preparing",
@@ -94,23 +106,10 @@ fn status(case: &Case, entry: &CachedObject, findings: &[Finding]) -> String {
     word.to_owned()
 }
 
-fn facts(case: &Case, entry: &CachedObject, findings: &[Finding]) -> PodFacts {
-    let (pod, meta, namespace) = (case.pod, entry.meta(), case.key.namespace.as_deref());
-    let (is_finished, lost_at) = (pod_state::is_finished(pod), case.lost_at());
-    let standing = match (is_finished, lost_at) {
-        (true, _) => Standing::Finished,
-        (false, Some(_)) => Standing::Stranded,
-        (false, None) => Standing::Active,
-    };
+fn facts(case: &PodCase, entry: &CachedObject, findings: &[Finding]) -> PodFacts {
+    let (pod, meta) = (case.pod, entry.meta());
+    let (namespace, is_finished) = (meta.namespace.as_deref(), pod.is_finished());
     let worst = findings.iter().min_by_key(|finding| finding.state);
-    // A pod that is being stopped is nothing that its app waits for.
-    let counts = standing == Standing::Stranded || !pod_state::is_terminating(pod);
-    let trouble = worst.filter(|_| counts).map(|worst| {
-        // The newest end, or else the oldest pod: its place does not change with each restart.
-        let order =
-            if is_finished { -worst.since.unwrap_or(0) } else { case.created().unwrap_or(0) };
-        Trouble { standing, state: worst.state, passes: !worst.is_problem, order }
-    });
     let requests = Resources::of_pod(case.spec);
     let claim = |name: String| Key::new(PERSISTENT_VOLUME_CLAIMS, namespace, &name);
     let attachments = networks::attachments(&meta.annotations).into_iter().filter(|_| !is_finished);
@@ -118,16 +117,16 @@ fn facts(case: &Case, entry: &CachedObject, findings: &[Finding]) -> PodFacts {
     PodFacts {
         uid: meta.uid.clone(),
         is_finished,
-        has_succeeded: pod_state::phase(pod) == "Succeeded",
-        is_ready: pod_state::is_ready(pod),
+        has_succeeded: pod.phase() == PodPhase::Succeeded,
+        is_ready: pod.is_ready(),
         requests: (requests.cpu_millis, requests.memory_bytes),
         claims: volumes::claim_names(pod).map(claim).collect(),
         networks: attachments
             .map(|one| Key::new(NETWORKS, Some(&one.namespace), &one.network))
             .collect(),
         has_local_volume: !is_finished && docker::local_volume(&pod.metadata).is_some(),
-        trouble,
-        first_failure: worst.and_then(|worst| case.known_failure().or(case.first_failure(worst))),
-        stranded: lost_at.and_then(|at| Some((replacer?.uid.clone(), at))),
+        trouble: worst.and_then(|worst| case.trouble(worst)),
+        first_failure: worst.and_then(|worst| case.first_failure(worst)),
+        stranded: case.lost_at().and_then(|at| Some((replacer?.uid.clone(), at))),
     }
 }

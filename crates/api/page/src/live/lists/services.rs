@@ -4,31 +4,28 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Endpoints, Service, ServicePort, ServiceSpec};
 use pontoon_cache::{CachedObject, Key};
+use pontoon_controllers::service_backends;
+use pontoon_diagnosis::Finding;
+use pontoon_diagnosis::service::{Selectable, without_address, without_endpoints};
+use pontoon_diagnosis::words::{Labels, cut, text};
 use pontoon_model::load_balancer;
-use pontoon_model::resource::{ENDPOINTS, PODS};
 
-use super::context::{Context, created};
-use super::workload;
+use super::context::Context;
 use crate::live::fields::{AppFields, Fields, Ref, ServiceFields};
-use crate::live::row::{Finding, List, Row, Show, State, docker_title, id_of};
-use crate::live::words::{ITEMS_MAX, Labels, clause, cut, pairs, selects, text};
-
-/// How long a new Service may wait for the workload that is applied with it.
-const SETTLING_SECONDS: i64 = 10;
+use crate::live::row::{List, Row, docker_title, id_of};
+use crate::live::words::{ITEMS_MAX, selects};
 
 pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<Arc<Row>> {
     let service = entry.get::<Service>()?;
     let spec = service.spec.as_ref()?;
-    let selector =
-        spec.selector.clone().filter(|all| !all.is_empty() && spec.external_name.is_none());
+    let selector = service_backends::selector(service).cloned();
     let endpoints = context.cache.get::<Endpoints>(key.namespace.as_deref(), &key.name);
     let subsets = endpoints.into_iter().flat_map(|all| all.subsets.iter().flatten());
     let ready = subsets.map(|subset| subset.addresses.as_ref().map_or(0, Vec::len)).sum::<usize>();
     let apps = selector.as_ref().map(|all| selected_apps(context, key, all)).unwrap_or_default();
     let mut findings = Vec::from_iter(without_address(service));
-    if let Some(selector) = selector.as_ref().filter(|_| ready == 0) {
-        let idle = without_endpoints(context, key, entry, selector, &apps);
-        findings.extend(idle.into_iter().map(|finding| finding.read_from(ENDPOINTS)));
+    if selector.is_some() && ready == 0 {
+        findings.extend(of_idle(context, service, &apps));
     }
     let kind = spec.type_.as_deref().unwrap_or("ClusterIP");
     let reference = |(key, app): &(&Key, &AppFields)| Ref((*key).clone(), app.title().cloned());
@@ -57,13 +54,6 @@ fn addresses(service: &Service, spec: &ServiceSpec) -> Vec<String> {
     own.chain(balanced).filter(|address| !address.is_empty()).take(ITEMS_MAX).collect()
 }
 
-fn without_address(service: &Service) -> Option<Finding> {
-    let refused = load_balancer::condition(service).filter(|one| one.status == "False")?;
-    let cause = format!("The load balancer has no address: {}", clause(&refused.message));
-    let since = refused.last_transition_time.0.as_second();
-    Some(Finding::new(State::Warning, Show::Events, cause).since(Some(since)))
-}
-
 /// The apps whose pods a selector matches.
 fn selected_apps<'c>(
     context: &'c Context,
@@ -83,64 +73,19 @@ fn selected_apps<'c>(
     apps.filter(|(_, app)| selects(selector, &app.labels)).collect()
 }
 
-fn without_endpoints(
-    context: &Context,
-    key: &Key,
-    entry: &CachedObject,
-    selector: &Labels,
-    apps: &[(&Key, &AppFields)],
-) -> Vec<Finding> {
-    if !apps.is_empty() && apps.iter().all(|(_, app)| app.may_be_off) {
-        return Vec::new();
+/// The findings of a Service without a ready endpoint, whose selector matches these apps.
+fn of_idle(context: &Context, service: &Service, apps: &[(&Key, &AppFields)]) -> Vec<Finding> {
+    fn selectable<'c>(kind: &'c str, name: &'c str, app: &'c AppFields) -> Selectable<'c> {
+        Selectable { kind, name, labels: &app.labels, may_be_off: app.may_be_off }
     }
-    if !apps.is_empty() || context.cache.pods_labelled(key.namespace(), selector).next().is_some() {
-        // The app has the cause, and is the problem if there is one.
-        return vec![Finding::new(State::Pending, Show::Pods, "No pod that it selects is ready")];
-    }
-    let has_settled = context.clock.has_passed(created(entry), SETTLING_SECONDS);
-    let state = if has_settled { State::Warning } else { State::Pending };
-    let cause = format!("The selector {} matches no pod", pairs(selector));
-    let finding = |cause: &str| Finding::new(state, Show::Yaml, cause).read_from(PODS);
-    let hint = closest(context, key, selector).and_then(|(row, app)| {
-        let differing =
-            selector.iter().filter(|(name, value)| app.labels.get(*name) != Some(*value));
-        let labels = differing.map(|(name, _)| match app.labels.get(name) {
-            Some(value) => format!("{name}={value}"),
-            None => format!("no label {name}"),
-        });
-        let labels = Vec::from_iter(labels).join(" and ");
-        let resource =
-            workload::KINDS.into_iter().chain([PODS]).find(|one| one.kind == row.kind)?;
-        Some(
-            finding(&format!("{cause}: {} {} has {labels}", row.kind, row.name))
-                .read_from(resource),
-        )
-    });
-    hint.into_iter().chain([finding(&cause)]).collect()
-}
+    let selected = apps.iter().map(|(key, app)| selectable(key.resource.kind, &key.name, app));
+    let selected = Vec::from_iter(selected);
 
-/// The app that a selector is most likely meant for.
-fn closest<'c>(
-    context: &'c Context,
-    service: &Key,
-    selector: &Labels,
-) -> Option<(&'c Row, &'c AppFields)> {
-    let rows = context.tables.rows(List::Apps, &format!("{},", text(&service.namespace)));
-    let scored = rows.filter_map(|row| {
-        let Fields::App(app) = &row.fields else { return None };
-        let values =
-            selector.iter().filter_map(|(name, value)| Some((value, app.labels.get(name)?)));
-        let equal = values.clone().filter(|(wanted, has)| wanted == has).count();
-        let similar = values.filter(|(wanted, has)| are_similar(wanted, has)).count();
-        let score = (similar, row.name == service.name, equal);
-        (score > (0, false, 0)).then_some((score, &**row, &**app))
+    let prefix = format!("{},", text(&service.metadata.namespace));
+    let rows = context.tables.rows(List::Apps, &prefix);
+    let mut neighbours = rows.filter_map(|row| match &row.fields {
+        Fields::App(app) => Some(selectable(&row.kind, &row.name, app)),
+        _ => None,
     });
-    scored.max_by_key(|(score, ..)| *score).map(|(_, row, app)| (row, app))
-}
-
-/// Whether one value begins with the other, or they differ in at most two places.
-fn are_similar(a: &str, b: &str) -> bool {
-    let differing = a.bytes().zip(b.bytes()).filter(|(a, b)| a != b).count();
-    let shorter = a.len().min(b.len());
-    (differing == 0 && shorter > 0) || (a.len() == b.len() && differing <= 2.min(shorter / 2))
+    without_endpoints(context.cache, service, &selected, &mut neighbours, &context.clock)
 }

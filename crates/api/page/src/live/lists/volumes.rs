@@ -3,19 +3,16 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use pontoon_cache::node_state::is_recorded_down;
 use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_controllers::volumes::volumes_on;
-use pontoon_model::resource::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
-use pontoon_model::volumes::{self, VolumeState};
+use pontoon_diagnosis::words::cut;
+use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
+use pontoon_model::volumes;
 
-use super::context::{Context, created};
+use super::context::Context;
 use crate::live::fields::{Fields, Ref, VolumeFields};
-use crate::live::row::{Finding, List, Row, Show, State};
-use crate::live::words::{ITEMS_MAX, clause, cut, seconds, text};
-
-/// How long a claim may wait for a volume that it should get at once.
-const SETTLING_SECONDS: i64 = 30;
+use crate::live::row::{List, Row};
+use crate::live::words::ITEMS_MAX;
 
 /// The claim that a volume is bound to.
 pub(super) fn claim_of(volume: &PersistentVolume) -> Option<Key> {
@@ -48,50 +45,9 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
     };
     let phase =
         claim.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending");
-    let mut findings = Vec::from_iter(unbound(context, entry, claim, phase));
-    findings.extend(volume.and_then(|volume| of_volume(context.cache, volume)));
+    let volume = volume.map(AsRef::as_ref);
+    let findings = pontoon_diagnosis::claim::findings(context.cache, claim, volume, &context.clock);
     let status = if entry.meta().is_terminating() { "Terminating" } else { phase };
     let row = Row::new(List::Volumes, key, status, Fields::Volume(Box::new(fields)));
     Some(row.created(entry.meta()).finish(findings))
-}
-
-fn unbound(
-    context: &Context,
-    entry: &CachedObject,
-    claim: &PersistentVolumeClaim,
-    phase: &str,
-) -> Option<Finding> {
-    let mut conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let bound = conditions.find(|one| one.type_ == "Bound" && one.status == "False");
-    let why = bound.map(|one| format!(": {}", clause(text(&one.message)))).unwrap_or_default();
-    let since = bound.and_then(|one| seconds(&one.last_transition_time)).or(created(entry));
-    let (state, cause) = match phase {
-        "Bound" => return None,
-        "Lost" => (State::Failing, format!("The claim has lost its volume{why}")),
-        _ if bound.is_some_and(|one| text(&one.reason) == "WaitForFirstConsumer") => (
-            State::Pending,
-            "The claim gets its volume when a pod that uses it has a node".to_owned(),
-        ),
-        _ if context.clock.has_passed(since, SETTLING_SECONDS) => {
-            (State::Warning, format!("The claim waits for a volume{why}"))
-        }
-        _ => (State::Pending, format!("The claim waits for a volume{why}")),
-    };
-    Some(Finding::new(state, Show::Events, cause).since(since))
-}
-
-fn of_volume(cache: &Cache, volume: &PersistentVolume) -> Option<Finding> {
-    let node = volumes::only_node(volume).filter(|_| volumes::is_provisioned_here(volume));
-    let away = node.filter(|node| cache.node(node).is_none_or(|node| is_recorded_down(node)));
-    let finding = match (away, VolumeState::of(volume).problem) {
-        (Some(node), _) => {
-            let cause = format!("The data is on node {node}, which does not respond");
-            Finding::new(State::Failing, Show::Pods, cause).read_from(NODES)
-        }
-        (None, problem) => {
-            let cause = format!("The node cannot provide the volume: {}", clause(&problem?));
-            Finding::new(State::Warning, Show::Events, cause)
-        }
-    };
-    Some(finding.read_from(PERSISTENT_VOLUMES))
 }

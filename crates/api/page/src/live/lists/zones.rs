@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pontoon_cache::Key;
+use pontoon_diagnosis::words::text;
+use pontoon_diagnosis::{Cause, Finding, Show, State};
 use pontoon_model::resource::NODES;
 
 use crate::live::fields::{Fields, ZoneFields};
-use crate::live::row::{Finding, List, Row, Show, State};
+use crate::live::row::{List, Row};
 use crate::live::samples::Samples;
-use crate::live::words::text;
 
 pub(in crate::live) const KIND: &str = "Zone";
 
@@ -44,7 +45,7 @@ fn row(name: &str, mut fields: ZoneFields, mut nodes: Vec<&Row>) -> Arc<Row> {
     let status = format!("{}/{} ready", nodes.iter().filter(is_ready).count(), nodes.len());
     let worst = nodes.first().and_then(|node| {
         let finding = node.findings.first()?;
-        let cause = format!("{}: {}", node.name, finding.cause);
+        let cause = Cause::Member(node.name.clone(), Box::new(finding.cause.clone()));
         Some(Finding::new(finding.state, Show::Events, cause).since(finding.since))
     });
     let key = Key::new(NODES, None, name);

@@ -1,8 +1,10 @@
 //! The sentence of each row that is not fine.
 
-use pontoon_acme::{PROBLEM_ACME_IS_OFF, PROBLEM_PRIVATE_NAME};
 use pontoon_cache::Key;
-use pontoon_model::names::{ANNOTATION_CERTIFICATE_PROBLEM, ANNOTATION_INGRESS_PROBLEMS};
+use pontoon_model::names::{
+    ANNOTATION_CERTIFICATE_PROBLEM, ANNOTATION_INGRESS_PROBLEMS, PROBLEM_ACME_IS_OFF,
+    PROBLEM_PRIVATE_NAME,
+};
 use pontoon_model::resource::INGRESSES;
 use serde_json::{Value, json};
 
@@ -11,7 +13,7 @@ use super::objects::{
     ago, bound_claim, cart, certificate, condition, crashing, created, ended, endpoints, ingress,
     job, lost_node, node, object, of_swarm, owned, pod, pod_with, service, stranded, unready,
     unschedulable, waiting, waiting_claim, warning, with, with_conditions, with_tls, without_image,
-    workload,
+    without_room, workload,
 };
 use crate::live::host_errors::Errors;
 
@@ -54,7 +56,7 @@ fn pods_name_what_their_status_shows() {
         ),
         (
             crashing("p", "Error", 1),
-            "failing | CrashLoopBackOff | Container web exits with code 1, 5 times | log",
+            "failing | CrashLoopBackOff | Container web has exited 5 times, most recently with code 1 | log",
         ),
         (
             crashing("p", "OOMKilled", 137),
@@ -67,7 +69,7 @@ fn pods_name_what_their_status_shows() {
             "pending | ContainerCreating | The pod is starting on node a | events",
         ),
         (
-            unschedulable("p", NO_CPU),
+            without_room("p", NO_CPU),
             "pending | Pending | No node has room: each pod asks for 8 CPU | fit",
         ),
         (
@@ -89,7 +91,7 @@ fn pods_name_what_their_status_shows() {
             "failing | Rejected | The task was rejected: the registry has no image cart:7 | image",
         ),
         (
-            of_swarm(unschedulable("p", "no suitable node (insufficient resources on 3 nodes)")),
+            of_swarm(without_room("p", "no suitable node (insufficient resources on 3 nodes)")),
             "pending | Pending | No suitable node (insufficient resources on 3 nodes): each task reserves 8 CPU | fit",
         ),
     ];
@@ -140,7 +142,7 @@ fn an_app_takes_the_cause_of_its_worst_pod() {
                 "failing | 1/3 ready | The registry has no image cart:7 | image",
             ),
             (
-                cart(0, 1, [unschedulable("cart-a", NO_CPU)]),
+                cart(0, 1, [without_room("cart-a", NO_CPU)]),
                 "failing | 0/1 ready | No node has room: each pod asks for 8 CPU | fit",
             ),
             (
@@ -344,7 +346,7 @@ fn a_self_signed_certificate_is_a_problem_only_if_a_ca_has_failed() {
 fn a_status_that_looks_fine_has_a_remark() {
     let restarted = json!({"ready": true, "restartCount": 3, "state": {"running": {"startedAt": ago(5)}},
         "lastState": {"terminated": {"exitCode": 137, "reason": "OOMKilled"}}});
-    let mut surge = cart(1, 1, [pod("cart-a"), unschedulable("cart-b", NO_CPU)]);
+    let mut surge = cart(1, 1, [pod("cart-a"), without_room("cart-b", NO_CPU)]);
     surge[0]["status"]["replicas"] = json!(2);
     for (objects, expected) in [
         (cart(1, 1, [pod_with("cart-a", restarted)]), "warning | 1/1 ready | restarting"),
@@ -384,7 +386,7 @@ fn each_node_has_its_own_reason() {
         spec("c", json!({"unschedulable": true})),
         spec("d", json!({})),
     ];
-    let cluster = Cluster::of(nodes.into_iter().chain([pod("other"), unschedulable("p", NO_CPU)]));
+    let cluster = Cluster::of(nodes.into_iter().chain([pod("other"), without_room("p", NO_CPU)]));
     let query = |name: &str| json!({"list": "fit", "of": {"kind": "Pod", "namespace": "shop", "name": name}});
     let expected = [
         "a | The pod asks for 8 CPU, and the node has 3.5 CPU free | it asks for at most 3.5 CPU",

@@ -150,6 +150,14 @@ pub(super) fn unschedulable(name: &str, message: &str) -> Value {
     with(pod, json!({"status": {"phase": "Pending", "conditions": [refused]}}))
 }
 
+/// The same, for which the scheduler has recorded that nodes lack CPU.
+pub(super) fn without_room(name: &str, message: &str) -> Value {
+    let mut pod = unschedulable(name, message);
+    let no_room = condition("pontoon.io/NoRoom", "True", "InsufficientCPU", "", 100);
+    pod["status"]["conditions"].as_array_mut().unwrap().push(no_room);
+    pod
+}
+
 pub(super) fn of_swarm(object: Value) -> Value {
     let labels = json!({"pontoon.io/docker-service": "cart", "com.docker.stack.namespace": "shop"});
     with(object, json!({"metadata": {"labels": labels}}))

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::objects::{
     bound_claim, certificate, crashing, created, ended, endpoints, ingress, job, lost_node, node,
-    object, owned, pod, replica_set, service, stranded, template, unready, unschedulable,
-    using_claim, waiting, waiting_claim, warning, with, with_tls, without_image, workload,
+    object, owned, pod, replica_set, service, stranded, template, unready, using_claim, waiting,
+    waiting_claim, warning, with, with_tls, without_image, without_room, workload,
 };
 use super::{Client, Cluster, everything, tab};
 use crate::endpoint::Action;
@@ -42,7 +42,7 @@ fn any_pod(random: &mut StdRng, owners: &[Value]) -> Value {
         3 => unready(name),
         4 => stranded(name, 5),
         5 => waiting(name, "ContainerCreating", ""),
-        6 => return unschedulable(name, "0/1 nodes are available: 1 Insufficient cpu."),
+        6 => return without_room(name, "0/1 nodes are available: 1 Insufficient cpu."),
         _ => pod(name),
     };
     pod = with(pod, json!({"spec": {"nodeName": pick(random, &["a", "b"])}}));

@@ -17,14 +17,13 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::objects::{
-    NOW, ago, bound_claim, created, endpoints, ingress, node, object, pod, service, unready,
-    warning, without_image,
+    NOW, bound_claim, created, endpoints, ingress, node, object, pod, service, unready, warning,
+    without_image,
 };
 use super::{Cluster, everything};
 use crate::endpoint::{Action, Body, Endpoint, PageUser};
 use crate::live::host_errors;
 use crate::live::hub::{LINGER, STREAMS_MAX, STREAMS_PER_USER_MAX};
-use crate::live::warnings::{Topic, WARNINGS_MAX, Warning, Warnings};
 use crate::live::{CopyOfVolume, Live, Manager, Managers, Source};
 
 const USAGE: Usage = Usage { at_ms: 0, window_ms: 0, cpu_nanocores: 250_000_000, memory_bytes: 7 };
@@ -196,24 +195,6 @@ fn rows_and_lines_are_limited() {
     let results = cluster.line(&mut twice, &everything)["results"].take();
     assert_eq!(results["a"]["rows"][299]["keys"].as_array().unwrap().len(), 16);
     assert_eq!(results["b"]["error"], "The rows are too large; ask for fewer");
-}
-
-#[test]
-fn the_oldest_warning_gives_way_and_none_is_from_the_future() {
-    let mut event = warning(&pod("p"), "FailedMount", "");
-    event["lastTimestamp"] = json!(ago(-1_000_000));
-    let first = Warning::read(event.to_string().as_bytes(), NOW).unwrap();
-    let mut warnings = Warnings::default();
-    assert_eq!(warnings.add(first.clone()), None);
-    for number in 1..=WARNINGS_MAX {
-        assert!(warnings.get(&first.key, "Pod-shop-p", Topic::Mount, "").is_some());
-        let mut later = first.clone();
-        (later.key.name, later.last) = (number.to_string(), NOW + 1);
-        warnings.add(later);
-    }
-    assert!(warnings.get(&first.key, "Pod-shop-p", Topic::Mount, "").is_none());
-    assert_eq!(warnings.expire(NOW + 3_601), None);
-    assert!(warnings.expire(NOW + 3_602).is_some());
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,9 +13,10 @@ use pontoon_cache::Key;
 use pontoon_controllers::placement::avoid_failing_nodes;
 use pontoon_controllers::volumes::{self, ClaimsOfPod};
 use pontoon_controllers::{EventType, PlanAction};
-use pontoon_model::names::MANAGER_SCHEDULER;
+use pontoon_model::conditions::ConditionStatus;
+use pontoon_model::names::{CONDITION_NO_ROOM, MANAGER_SCHEDULER};
 use pontoon_model::resource;
-use pontoon_scheduler::{Explanation, Placement, SchedulingOutcome, schedule};
+use pontoon_scheduler::{Explanation, NoRoom, Placement, SchedulingOutcome, schedule};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -69,7 +70,7 @@ impl Scheduling {
             tokio::join!(bind_all(&self.leader, &self.held, &self.snapshot, bindings), writes);
         for ((pod, update), reason) in updates.into_iter().zip(reasons) {
             self.park(key_of(&pod), &pod, reason);
-            if matches!(update, PendingUpdate::Unschedulable(_)) {
+            if matches!(update, PendingUpdate::Unschedulable(..)) {
                 unschedulable.push(pod);
             }
         }
@@ -231,7 +232,7 @@ impl Scheduling {
                         self.pending.insert(key, pod);
                         continue;
                     }
-                    PendingUpdate::Unschedulable(reason)
+                    PendingUpdate::Unschedulable(reason, why.no_room())
                 }
             };
             round.updates.push((pod, update));
@@ -262,19 +263,19 @@ impl Scheduling {
 
     /// Writes the update for a pod that cannot be bound yet. Returns the reason in its status.
     async fn update(&self, pod: &Pod, update: &PendingUpdate) -> Option<String> {
-        let reason = match update {
-            PendingUpdate::Unschedulable(reason) => reason.clone(),
+        let (reason, no_room) = match update {
+            PendingUpdate::Unschedulable(reason, no_room) => (reason.clone(), *no_room),
             PendingUpdate::WaitsForVolumes(actions) => {
                 self.select_node(actions).await;
                 let created = pod.metadata.creation_timestamp.as_ref()?.0;
                 if Timestamp::now().duration_since(created) < VOLUMES_EXPECTED_WITHIN {
                     return None;
                 }
-                volumes::why_unbound(&self.leader.view.read(), pod)?
+                (volumes::why_unbound(&self.leader.view.read(), pod)?, NoRoom::default())
             }
         };
         if !self.is_reported(&key_of(pod), pod, &reason) {
-            self.report_unschedulable(pod, &reason).await;
+            self.report_unschedulable(pod, &reason, no_room).await;
         }
         Some(reason)
     }
@@ -289,7 +290,7 @@ impl Scheduling {
     }
 
     /// Records the reason in the pod's status and in an event.
-    async fn report_unschedulable(&self, pod: &Pod, reason: &str) {
+    async fn report_unschedulable(&self, pod: &Pod, reason: &str, no_room: NoRoom) {
         let ((namespace, name), uid) = (key_of(pod), pod.metadata.uid.clone().unwrap_or_default());
         let since = unschedulable_condition(pod).and_then(|old| old.last_transition_time.as_ref());
         let since = since.map_or_else(Timestamp::now, |time| time.0);
@@ -297,9 +298,16 @@ impl Scheduling {
             "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": reason,
             "lastTransitionTime": format!("{since:.0}"), "observedGeneration": pod.metadata.generation,
         });
+        let mut conditions = vec![condition];
+        if no_room != NoRoom::default() || NoRoom::of(pod) != no_room {
+            let reason = no_room.reason();
+            let status = ConditionStatus::from(reason.is_some());
+            conditions.push(json!({"type": CONDITION_NO_ROOM, "status": status, "reason": reason}));
+        }
+
         let patch = Patch::Strategic(json!({
             "metadata": { "uid": uid },
-            "status": { "phase": "Pending", "conditions": [condition] },
+            "status": { "phase": "Pending", "conditions": conditions },
         }));
         self.patch(Key::new(resource::PODS, Some(&namespace), &name), patch, WrittenPart::Status)
             .await;
@@ -320,7 +328,7 @@ struct RoundWrites {
 /// What has to be written for a pod that cannot be bound now.
 enum PendingUpdate {
     /// No node is suitable, for this new reason.
-    Unschedulable(String),
+    Unschedulable(String, NoRoom),
     /// The node was chosen, but the pod's volumes are not there yet. The actions request them. The
     /// pod keeps its place in the snapshot.
     WaitsForVolumes(Vec<PlanAction>),

@@ -96,6 +96,44 @@ async fn the_most_important_pod_of_a_round_goes_first_and_reasons_follow_in_late
 }
 
 #[tokio::test]
+async fn the_lacking_resource_is_recorded_beside_the_message_while_it_is_the_obstacle() {
+    let mut fixture = SchedulingFixture::new().await;
+    let leader = Arc::clone(&fixture.scheduling.leader);
+    let container = json!({"name": "c", "image": "i", "resources": {"requests": {"cpu": "1"}}});
+    for name in ["first", "second"] {
+        let pod = json!({"metadata": {"name": name}, "spec": {"containers": [container]}});
+        let options = WriteOptions::default();
+        let pod = leader.objects.create(resource::PODS, Some("default"), pod, &options).await;
+        leader.view.apply_written(pod.unwrap());
+    }
+
+    // Runs a round after a change of a node. Returns the second pod, and the reason for no room.
+    let mut revision = 0;
+    let mut round = async |node: &str, is_cordoned: bool| {
+        revision += 1;
+        fixture.set_node(node, 10, json!({"unschedulable": is_cordoned}), revision);
+        fixture.scheduling.rebuild();
+        fixture.scheduling.schedule_round().await;
+        let pods: Vec<Pod> = leader.objects.list_as(None, &Default::default()).await.unwrap();
+        let version = pods[1].metadata.resource_version.clone().unwrap();
+        let stored = json!(pods[1]);
+        let stored = Object::from_value(resource::PODS, stored, version.parse().unwrap());
+        leader.view.apply_written(stored.unwrap());
+        (pontoon_scheduler::NoRoom::of(&pods[1]).reason(), pods[1].clone())
+    };
+
+    let (reason, pod) = round("a", false).await;
+    assert_eq!(reason, Some("InsufficientCPU"));
+    assert_eq!(round("a", false).await.1, pod, "the same reason is not written again");
+    assert_eq!(round("a", true).await.0, None);
+    assert_eq!(round("a", false).await.0, Some("InsufficientCPU"));
+
+    let conditions = round("b", false).await.1.status.unwrap().conditions.unwrap();
+    let conditions = Vec::from_iter(conditions.iter().map(|c| (&*c.type_, &*c.status)));
+    assert_eq!(conditions, [("PodScheduled", "True")]);
+}
+
+#[tokio::test]
 async fn a_node_that_is_cordoned_during_a_round_gets_no_pods() {
     let mut fixture = SchedulingFixture::new().await;
     for node in ["a", "b"] {

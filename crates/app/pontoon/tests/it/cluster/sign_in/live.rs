@@ -35,7 +35,7 @@ pub(super) fn check(world: &World) {
         (Tab::signed_in(world, "b", &[]), Tab::signed_in(world, "b", &["--read-only"]));
     let causes = [
         "No node has room: each pod asks for 800 CPU",
-        "Container crash exit",
+        "Container crash has exited",
         "A volume cannot be mounted",
     ];
     let line = wait_for_line(&viewer, &json!({"list": "apps"}), &causes);

@@ -2,20 +2,19 @@
 
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
-use k8s_openapi::api::core::v1::{PodSpec, PodTemplateSpec, ReplicationController};
-use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
+use k8s_openapi::api::core::v1::{PodTemplateSpec, ReplicationController};
+use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_model::names::ANNOTATION_RUN_TO_COMPLETION;
 use pontoon_model::object::Meta;
 use pontoon_model::resource::{
     CONTROLLER_REVISIONS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, PODS, REPLICA_SETS,
     REPLICATION_CONTROLLERS, Resource, STATEFUL_SETS,
 };
+use serde::Serialize;
 
-use crate::live::outdated::Outdated;
-use crate::live::row::List;
-use crate::live::words::{cut, items, text};
+use crate::words::cut;
 
-pub(super) const KINDS: [&Resource; 7] = [
+pub const KINDS: [&Resource; 7] = [
     DEPLOYMENTS,
     STATEFUL_SETS,
     DAEMON_SETS,
@@ -26,7 +25,7 @@ pub(super) const KINDS: [&Resource; 7] = [
 ];
 
 /// The workload that controls an object.
-pub(super) fn parent(key: &Key, meta: &Meta) -> Option<Key> {
+pub fn parent(key: &Key, meta: &Meta) -> Option<Key> {
     let kinds: &[&'static Resource] = if key.is(PODS) {
         &[REPLICA_SETS, STATEFUL_SETS, DAEMON_SETS, JOBS, REPLICATION_CONTROLLERS]
     } else if key.is(REPLICA_SETS) {
@@ -46,33 +45,16 @@ pub(super) fn parent(key: &Key, meta: &Meta) -> Option<Key> {
 }
 
 /// The app of a pod: its outermost controller, or the pod itself.
-pub(super) fn app_of(cache: &Cache, pod: &Key, meta: &Meta) -> Key {
+pub fn app_of(cache: &Cache, pod: &Key, meta: &Meta) -> Key {
     let Some(controller) = parent(pod, meta) else { return pod.clone() };
     let found = meta.controller().and_then(|reference| cache.by_uid(&reference.uid));
     let found = found.filter(|(key, _)| **key == controller);
     found.and_then(|(key, entry)| parent(key, entry.meta())).unwrap_or(controller)
 }
 
-/// Marks the app of a changed workload or revision, and the pods that now belong to another.
-pub(super) fn mark_dependents(change: &CacheChange, cache: &Cache, outdated: &mut Outdated) {
-    let key = &change.key;
-    let [old, new] = [&change.old, &change.new].map(|state| {
-        let meta = state.as_ref()?.meta();
-        Some((parent(key, meta)?, meta.uid.as_str()))
-    });
-    outdated.mark(List::Apps, (!key.is(CONTROLLER_REVISIONS)).then(|| key.clone()));
-    for (app, uid) in old.iter().chain(&new) {
-        outdated.mark(List::Apps, [app.clone()]);
-        if old != new {
-            let pods = cache.dependents(uid).map(|(key, _)| key).filter(|key| key.is(PODS));
-            outdated.mark(List::Pods, pods.cloned());
-        }
-    }
-}
-
 /// A workload's template and numbers of pods.
 #[derive(Default)]
-pub(super) struct Workload<'w> {
+pub struct Workload<'w> {
     pub template: Option<&'w PodTemplateSpec>,
     pub desired: i32,
     /// Those that exist.
@@ -80,37 +62,56 @@ pub(super) struct Workload<'w> {
     /// Of a Job, those that have succeeded.
     pub ready: i32,
     pub updated: i32,
-    /// As Swarm calls it.
-    pub mode: &'static str,
+    pub mode: Mode,
+}
+
+/// How a workload runs its pods, as Swarm calls it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Mode {
+    #[default]
+    Replicated,
+    Global,
+    ReplicatedJob,
+    GlobalJob,
+}
+
+impl Mode {
+    /// Whether the pods are meant to end.
+    pub fn is_job(self) -> bool {
+        matches!(self, Self::ReplicatedJob | Self::GlobalJob)
+    }
 }
 
 impl<'w> Workload<'w> {
-    pub(super) fn of(entry: &'w CachedObject) -> Option<Self> {
+    pub fn of(entry: &'w CachedObject) -> Option<Self> {
         Self::replicated(entry).or_else(|| Self::other(entry))
     }
 
     fn replicated(entry: &'w CachedObject) -> Option<Self> {
-        let (template, desired, counts) = if let Some(one) = entry.get::<Deployment>() {
-            let counts =
-                one.status.as_ref().map(|s| [s.replicas, s.ready_replicas, s.updated_replicas]);
-            (Some(&one.spec.template), one.spec.replicas, counts)
-        } else if let Some(one) = entry.get::<StatefulSet>() {
-            let status = one.status.as_ref();
+        let (template, desired, counts) = if let Some(workload) = entry.get::<Deployment>() {
+            let counts = workload
+                .status
+                .as_ref()
+                .map(|s| [s.replicas, s.ready_replicas, s.updated_replicas]);
+            (Some(&workload.spec.template), workload.spec.replicas, counts)
+        } else if let Some(workload) = entry.get::<StatefulSet>() {
+            let status = workload.status.as_ref();
             let counts = status.map(|s| [Some(s.replicas), s.ready_replicas, s.updated_replicas]);
-            (Some(&one.spec.template), one.spec.replicas, counts)
-        } else if let Some(one) = entry.get::<ReplicaSet>() {
-            let status = one.status.as_ref();
+            (Some(&workload.spec.template), workload.spec.replicas, counts)
+        } else if let Some(workload) = entry.get::<ReplicaSet>() {
+            let status = workload.status.as_ref();
             let counts = status.map(|s| [Some(s.replicas), s.ready_replicas, Some(s.replicas)]);
-            (one.spec.template.as_ref(), one.spec.replicas, counts)
+            (workload.spec.template.as_ref(), workload.spec.replicas, counts)
         } else {
-            let one = entry.get::<ReplicationController>()?;
-            let (spec, status) = (one.spec.as_ref()?, one.status.as_ref());
+            let workload = entry.get::<ReplicationController>()?;
+            let (spec, status) = (workload.spec.as_ref()?, workload.status.as_ref());
             let counts = status.map(|s| [Some(s.replicas), s.ready_replicas, Some(s.replicas)]);
             (spec.template.as_ref(), spec.replicas, counts)
         };
         let [current, ready, updated] = counts.unwrap_or_default().map(Option::unwrap_or_default);
         let desired = desired.unwrap_or(1);
-        Some(Self { template, desired, current, ready, updated, mode: "replicated" })
+        Some(Self { template, desired, current, ready, updated, mode: Mode::Replicated })
     }
 
     fn other(entry: &'w CachedObject) -> Option<Self> {
@@ -123,10 +124,14 @@ impl<'w> Workload<'w> {
                 current: status.current_number_scheduled,
                 ready: status.number_ready,
                 updated: status.updated_number_scheduled.unwrap_or(0),
-                mode: if runs_once.is_some_and(|v| v == "true") { "global-job" } else { "global" },
+                mode: if runs_once.is_some_and(|v| v == "true") {
+                    Mode::GlobalJob
+                } else {
+                    Mode::Global
+                },
             });
         }
-        let mode = "replicated-job";
+        let mode = Mode::ReplicatedJob;
         if let Some(job) = entry.get::<Job>() {
             let (spec, status) = (job.spec.as_ref()?, job.status.as_ref());
             let desired = spec.completions.unwrap_or(1);
@@ -138,10 +143,4 @@ impl<'w> Workload<'w> {
         let spec = entry.get::<CronJob>()?.spec.job_template.spec.as_ref();
         Some(Self { template: spec.map(|spec| &spec.template), mode, ..Self::default() })
     }
-}
-
-/// The images of the containers.
-pub(super) fn images(spec: Option<&PodSpec>) -> Vec<String> {
-    let containers = spec.into_iter().flat_map(|spec| &spec.containers);
-    items(containers.map(|container| text(&container.image)))
 }

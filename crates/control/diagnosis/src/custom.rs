@@ -2,11 +2,12 @@
 
 use jiff::Timestamp;
 use pontoon_model::object::Meta;
+use serde::Serialize;
 use serde_json::Value;
 
-use crate::live::fields::Condition;
-use crate::live::row::{Finding, Show, State};
-use crate::live::words::{ITEMS_MAX, clause, cut, cut_at};
+use crate::cause::{Cause, CustomCause};
+use crate::finding::{Finding, Show, State};
+use crate::words::{cut, cut_at};
 
 /// Each of these alone says whether an object works. The first that it has counts.
 const SUMMARIES: [&str; 3] = ["Ready", "Available", "Succeeded"];
@@ -19,14 +20,30 @@ const FAILED_PHASES: [&str; 4] = ["Failed", "Error", "Errored", "Invalid"];
 /// The lists in which a route or a policy of the Gateway API has its conditions, and what each
 /// item is about.
 const NESTED: [(&str, &str); 2] = [("parents", "parentRef"), ("ancestors", "ancestorRef")];
-/// How many conditions are read, and the most bytes of those in a row.
+/// How many conditions are read.
 const READ_MAX: usize = 256;
-const SHOWN_BYTES_MAX: usize = 8 << 10;
 /// The most characters of a type, status or reason.
 const WORD_MAX: usize = 100;
 
+/// A condition, with texts of bounded length.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Condition {
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub status: String,
+    pub reason: String,
+    pub message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<i64>,
+    /// That of the object which it is about.
+    #[serde(skip)]
+    pub generation: Option<i64>,
+}
+
 /// The conditions of a status, whatever its schema is.
-pub(super) fn read(status: &Value) -> Vec<Condition> {
+pub fn read(status: &Value) -> Vec<Condition> {
     let nested = NESTED.into_iter().flat_map(|(list, reference)| {
         let items = status[list].as_array().into_iter().flatten();
         items.map(move |item| (item, item[reference]["name"].as_str()))
@@ -53,26 +70,16 @@ fn condition(value: &Value, parent: Option<&str>) -> Option<Condition> {
     })
 }
 
-/// Those that a row has room for.
-pub(super) fn shown(conditions: Vec<Condition>) -> Vec<Condition> {
-    let mut bytes = 0;
-    let fits = |one: &Condition| {
-        bytes += serde_json::to_vec(one).map_or(0, |json| json.len());
-        bytes <= SHOWN_BYTES_MAX
-    };
-    conditions.into_iter().take(ITEMS_MAX).take_while(fits).collect()
-}
-
-/// The status of an object's row, and what is wrong with it. `has_status` tells whether its kind
-/// has that subresource.
-pub(super) fn verdict(
+/// An object's status in a word or two, and what is wrong with it. `has_status` tells whether its
+/// kind has that subresource.
+pub fn verdict(
     meta: &Meta,
     status: &Value,
     conditions: &[Condition],
     has_status: bool,
 ) -> (String, Option<Finding>) {
     if let Some(since) = meta.deletion_timestamp {
-        let cause = format!("Its deletion waits for the finalizers {}", meta.finalizers.join(", "));
+        let cause = Cause::Custom(CustomCause::Finalizers(cut(&meta.finalizers.join(", "))));
         let finding =
             Finding::new(State::Pending, Show::Yaml, cause).since(Some(since.as_second()));
         return ("Terminating".to_owned(), Some(finding));
@@ -100,7 +107,7 @@ pub(super) fn verdict(
 /// Some kinds have only a phase and a reason.
 fn without_conditions(status: &Value, has_status: bool) -> (String, Option<Finding>) {
     if status.as_object().is_none_or(serde_json::Map::is_empty) {
-        let cause = "No operator has written its status";
+        let cause = Cause::Custom(CustomCause::NoStatus);
         return match has_status {
             true => {
                 ("No status".to_owned(), Some(Finding::new(State::Unknown, Show::Events, cause)))
@@ -113,10 +120,11 @@ fn without_conditions(status: &Value, has_status: bool) -> (String, Option<Findi
     };
     let phase = first(["phase", "state"]).unwrap_or_default();
     let (state, cause) = match FAILED_PHASES.iter().any(|one| one.eq_ignore_ascii_case(phase)) {
-        true => (State::Failing, "Its status gives no reason"),
-        false => (State::Unknown, "No condition says whether it works"),
+        true => (State::Failing, CustomCause::FailedWithoutReason),
+        false => (State::Unknown, CustomCause::NoVerdict),
     };
-    let cause = first(["message", "reason"]).unwrap_or(cause);
+    let reported = first(["message", "reason"]).map(|text| CustomCause::Reported(cut(text)));
+    let cause = Cause::Custom(reported.unwrap_or(cause));
     (phase.to_owned(), Some(Finding::new(state, Show::Events, cause)))
 }
 
@@ -129,7 +137,7 @@ fn judge(condition: &Condition, generation: i64) -> (String, Option<Finding>) {
     };
     match condition.status.as_str() {
         "True" if condition.generation.is_some_and(|seen| seen < generation) => {
-            let cause = "Its operator has not acted on the last change yet";
+            let cause = Cause::Custom(CustomCause::Outdated);
             ("Outdated".to_owned(), Some(Finding::new(State::Pending, Show::Events, cause)))
         }
         "True" => (kind.clone(), None),
@@ -141,9 +149,7 @@ fn judge(condition: &Condition, generation: i64) -> (String, Option<Finding>) {
 /// As in `DoesNotExist: issuing a certificate`. Without a reason, the cause begins with `words`.
 fn finding(state: State, condition: &Condition, words: &str) -> Finding {
     let Condition { reason, message, parent, since, .. } = condition;
-    let reason = if reason.is_empty() { words } else { reason };
-    let place = parent.as_ref().map(|parent| format!(" at {parent}")).unwrap_or_default();
-    let colon = if message.is_empty() { "" } else { ": " };
-    let cause = format!("{reason}{place}{colon}{}", clause(message));
-    Finding::new(state, Show::Events, cause).since(*since)
+    let reason = if reason.is_empty() { words } else { reason }.to_owned();
+    let cause = CustomCause::Condition { reason, parent: parent.clone(), message: message.clone() };
+    Finding::new(state, Show::Events, Cause::Custom(cause)).since(*since)
 }

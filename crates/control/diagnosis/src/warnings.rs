@@ -8,10 +8,10 @@ use pontoon_cache::Key;
 use pontoon_model::resource::{DAEMON_SETS, JOBS, PODS, STATEFUL_SETS};
 use serde::Deserialize;
 
-use super::words::{cut, text};
+use crate::words::{cut, text};
 
 /// The most warnings that are kept. The oldest give way.
-pub(super) const WARNINGS_MAX: usize = 10_000;
+pub const WARNINGS_MAX: usize = 10_000;
 
 /// How long one is kept, which is as long as its event.
 const KEPT_SECONDS: i64 = 3_600;
@@ -20,7 +20,7 @@ const NAME_BYTES_MAX: usize = 253;
 
 /// What a warning is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Topic {
+pub(crate) enum Topic {
     Mount,
     Sandbox,
     /// A readiness or startup probe, or Docker's health check.
@@ -33,10 +33,10 @@ pub(super) enum Topic {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Warning {
+pub struct Warning {
     pub key: Key,
     uid: String,
-    topic: Topic,
+    pub(crate) topic: Topic,
     /// Empty unless it is about one.
     container: String,
     pub message: String,
@@ -62,11 +62,12 @@ struct EventMeta {
 
 impl Warning {
     /// Reads the JSON of an event; `None` if it names no cause.
-    pub(super) fn read(event: &[u8], now: i64) -> Option<Self> {
+    pub fn read(event: &[u8], now: i64) -> Option<Self> {
         let event: Event = serde_json::from_slice(event).ok()?;
         let topic = match event.reason.as_str() {
             "FailedMount" => Topic::Mount,
             "FailedCreatePodSandBox" => Topic::Sandbox,
+            // Kubernetes has one reason for all probes, and names the probe only in the message.
             "Unhealthy" if event.message.starts_with("Liveness") => Topic::Liveness,
             "Unhealthy" => Topic::NotReady,
             "Failed" | "BackOff" => Topic::Failure,
@@ -103,14 +104,14 @@ type Slot = (String, Topic, String);
 
 /// The newest warning of each object on each topic.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Warnings {
+pub struct Warnings {
     by_object: HashMap<Key, BTreeMap<Slot, Warning>>,
     by_age: BTreeSet<(i64, Key, Slot)>,
 }
 
 impl Warnings {
     /// Returns the object whose warning had to give way.
-    pub(super) fn add(&mut self, mut warning: Warning) -> Option<Key> {
+    pub fn add(&mut self, mut warning: Warning) -> Option<Key> {
         let slot = (warning.uid.clone(), warning.topic, warning.container.clone());
         let of_object = self.by_object.entry(warning.key.clone()).or_default();
         if let Some(old) = of_object.remove(&slot) {
@@ -124,7 +125,7 @@ impl Warnings {
     }
 
     /// Removes a warning that is too old, and returns its object.
-    pub(super) fn expire(&mut self, now: i64) -> Option<Key> {
+    pub fn expire(&mut self, now: i64) -> Option<Key> {
         self.by_age.first().filter(|(last, ..)| *last < now - KEPT_SECONDS)?;
         self.remove_oldest()
     }
@@ -139,7 +140,7 @@ impl Warnings {
         Some(key)
     }
 
-    pub(super) fn get(
+    pub(crate) fn get(
         &self,
         key: &Key,
         uid: &str,
@@ -147,5 +148,37 @@ impl Warnings {
         container: &str,
     ) -> Option<&Warning> {
         self.by_object.get(key)?.get(&(uid.to_owned(), topic, container.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_oldest_warning_gives_way_and_none_is_from_the_future() {
+        const NOW: i64 = 1_800_000_000;
+        let event = json!({
+            "metadata": {"namespace": "shop"},
+            "involvedObject": {"kind": "Pod", "name": "p", "uid": "u"},
+            "reason": "FailedMount",
+            "message": "",
+            "lastTimestamp": Timestamp::from_second(NOW + 1_000_000).unwrap().to_string(),
+        });
+        let first = Warning::read(event.to_string().as_bytes(), NOW).unwrap();
+        let mut warnings = Warnings::default();
+        assert_eq!(warnings.add(first.clone()), None);
+
+        for number in 1..=WARNINGS_MAX {
+            assert!(warnings.get(&first.key, "u", Topic::Mount, "").is_some());
+            let mut later = first.clone();
+            (later.key.name, later.last) = (number.to_string(), NOW + 1);
+            warnings.add(later);
+        }
+        assert!(warnings.get(&first.key, "u", Topic::Mount, "").is_none());
+        assert_eq!(warnings.expire(NOW + 3_601), None);
+        assert!(warnings.expire(NOW + 3_602).is_some());
     }
 }

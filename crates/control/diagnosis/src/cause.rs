@@ -1,0 +1,182 @@
+//! The causes of findings, and the sentence for each.
+//!
+//! A cause keeps the messages of other components as they were written. Its sentence may shorten a
+//! message that it knows, but no rule depends on that.
+
+mod app;
+mod fit;
+mod host;
+mod node;
+mod pod;
+
+use serde::{Serialize, Serializer};
+
+use crate::words::{because, clause, cut};
+pub use app::AppCause;
+pub use fit::{Lack, Misfit};
+pub use host::{BackendMistake, HostCause};
+pub use node::{Ailment, NodeCause};
+pub use pod::{ContainerCause, Exit, ExitKind, PodCause};
+
+/// Why an object is not fine. As JSON it is its sentence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Cause {
+    Pod(PodCause),
+    /// The same of a Swarm service's task, which has Swarm's words.
+    Task(PodCause),
+    App(AppCause),
+    Node(NodeCause),
+    Service(ServiceCause),
+    Claim(ClaimCause),
+    Host(HostCause),
+    /// Why one node does not take a pending pod.
+    Fit(Misfit),
+    Custom(CustomCause),
+    /// A deleted network still has members.
+    NetworkInUse,
+    /// A deleted CustomResourceDefinition still has objects.
+    KindInUse,
+    /// The cause of a group is that of its worst member, which has this name.
+    Member(String, Box<Cause>),
+}
+
+impl Cause {
+    /// One sentence of bounded length, without a full stop.
+    pub fn sentence(&self) -> String {
+        cut(&match self {
+            Self::Pod(cause) => cause.sentence(false),
+            Self::Task(cause) => cause.sentence(true),
+            Self::App(cause) => cause.sentence(),
+            Self::Node(cause) => cause.sentence(),
+            Self::Service(cause) => cause.sentence(),
+            Self::Claim(cause) => cause.sentence(),
+            Self::Host(cause) => cause.sentence(),
+            Self::Fit(cause) => cause.sentence(),
+            Self::Custom(cause) => cause.sentence(),
+            Self::NetworkInUse => "The network is deleted when its last member has left".to_owned(),
+            Self::KindInUse => "The kind is deleted when its last object is gone".to_owned(),
+            Self::Member(name, cause) => format!("{name}: {}", cause.sentence()),
+        })
+    }
+
+    /// The cause of a pod, whether or not the pod is a task.
+    pub fn of_pod(&self) -> Option<&PodCause> {
+        match self {
+            Self::Pod(cause) | Self::Task(cause) => Some(cause),
+            _ => None,
+        }
+    }
+}
+
+impl Serialize for Cause {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.sentence())
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ServiceCause {
+    /// Its load balancer gets no address, for this reason.
+    NoAddress(String),
+    NoReadyPod,
+    /// `closest` is the app that the selector is most likely meant for.
+    NoMatchingPod {
+        selector: String,
+        closest: Option<NearMiss>,
+    },
+}
+
+/// An app whose labels almost match a selector.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NearMiss {
+    pub kind: &'static str,
+    pub name: String,
+    /// The labels of the selector that differ, each with the app's value.
+    pub labels: Vec<(String, Option<String>)>,
+}
+
+impl ServiceCause {
+    fn sentence(&self) -> String {
+        match self {
+            Self::NoAddress(why) => format!("The load balancer has no address: {}", clause(why)),
+            Self::NoReadyPod => "No pod that it selects is ready".to_owned(),
+            Self::NoMatchingPod { selector, closest } => {
+                let hint = closest.as_ref().map(NearMiss::hint).unwrap_or_default();
+                format!("The selector {selector} matches no pod{hint}")
+            }
+        }
+    }
+}
+
+impl NearMiss {
+    fn hint(&self) -> String {
+        let labels = self.labels.iter().map(|(name, value)| match value {
+            Some(value) => format!("{name}={value}"),
+            None => format!("no label {name}"),
+        });
+        format!(": {} {} has {}", self.kind, self.name, Vec::from_iter(labels).join(" and "))
+    }
+}
+
+/// The texts are messages of the volume controller or of the node, and may be empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClaimCause {
+    Lost(String),
+    AwaitsConsumer,
+    AwaitsVolume(String),
+    NodeLost { node: String },
+    Unusable(String),
+}
+
+impl ClaimCause {
+    fn sentence(&self) -> String {
+        match self {
+            Self::Lost(why) => format!("The claim has lost its volume{}", because(why)),
+            Self::AwaitsConsumer => {
+                "The claim gets its volume when a pod that uses it has a node".to_owned()
+            }
+            Self::AwaitsVolume(why) => format!("The claim waits for a volume{}", because(why)),
+            Self::NodeLost { node } => {
+                format!("The data is on node {node}, which does not respond")
+            }
+            Self::Unusable(why) => format!("The node cannot provide the volume{}", because(why)),
+        }
+    }
+}
+
+/// What the status of a custom object shows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CustomCause {
+    /// Its deletion waits for these finalizers.
+    Finalizers(String),
+    NoStatus,
+    /// The status is about an earlier generation.
+    Outdated,
+    /// A condition has the wrong status. `parent` is the Gateway or policy target that it is about.
+    Condition {
+        reason: String,
+        parent: Option<String>,
+        message: String,
+    },
+    /// The status has no conditions, but this message or reason.
+    Reported(String),
+    FailedWithoutReason,
+    NoVerdict,
+}
+
+impl CustomCause {
+    fn sentence(&self) -> String {
+        match self {
+            Self::Finalizers(names) => format!("Its deletion waits for the finalizers {names}"),
+            Self::NoStatus => "No operator has written its status".to_owned(),
+            Self::Outdated => "Its operator has not acted on the last change yet".to_owned(),
+            Self::Condition { reason, parent, message } => {
+                let place = parent.as_ref().map(|name| format!(" at {name}")).unwrap_or_default();
+                format!("{reason}{place}{}", because(message))
+            }
+            Self::Reported(message) => message.clone(),
+            Self::FailedWithoutReason => "Its status gives no reason".to_owned(),
+            Self::NoVerdict => "No condition says whether it works".to_owned(),
+        }
+    }
+}

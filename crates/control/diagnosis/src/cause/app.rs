@@ -1,0 +1,61 @@
+//! The causes that a workload has apart from those of its pods.
+
+use crate::words::{clause, sentence};
+
+/// An unnamed text is the message of a controller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AppCause {
+    Short {
+        ready: i32,
+        desired: i32,
+        is_of_swarm: bool,
+    },
+    RollingOut {
+        updated: i32,
+        desired: i32,
+        is_of_swarm: bool,
+    },
+    /// A quota, a policy or a webhook refuses its pods.
+    PodsRefused(String),
+    /// Swarm's update or rollback is paused.
+    UpdatePaused(String),
+    DeadlineExceeded,
+    JobFailed(String),
+    /// The newest finished Job of a CronJob has failed.
+    LastJobFailed(String),
+    AutoscalerFailed(String),
+}
+
+impl AppCause {
+    pub(super) fn sentence(&self) -> String {
+        let noun = |is_of_swarm: &bool| if *is_of_swarm { "tasks" } else { "pods" };
+        match self {
+            Self::Short { ready, desired, is_of_swarm } => {
+                format!("{ready} of {desired} {} are ready", noun(is_of_swarm))
+            }
+            Self::RollingOut { updated, desired, is_of_swarm } => {
+                let noun = noun(is_of_swarm);
+                format!("A rollout is in progress: {updated} of {desired} {noun} are new")
+            }
+            Self::PodsRefused(message) => refusal(message),
+            Self::UpdatePaused(message) => sentence(message),
+            Self::DeadlineExceeded => {
+                "The rollout has made no progress within its deadline".to_owned()
+            }
+            Self::JobFailed(why) => format!("The job has failed: {}", clause(why)),
+            Self::LastJobFailed(why) => format!("The last job has failed: {}", clause(why)),
+            Self::AutoscalerFailed(why) => {
+                format!("The autoscaler does not scale: {}", clause(why))
+            }
+        }
+    }
+}
+
+/// The API server's message, without the generated name of the refused pod.
+fn refusal(message: &str) -> String {
+    let why = message.split_once(" is forbidden: ").map_or(message, |(_, why)| why);
+    match why.strip_prefix("exceeded quota: ").and_then(|rest| rest.split_once(", ")) {
+        Some((quota, amounts)) => format!("The quota {quota} allows no more pods: {amounts}"),
+        None => format!("Pods cannot be created: {}", clause(why)),
+    }
+}

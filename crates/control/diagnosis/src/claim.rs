@@ -1,0 +1,66 @@
+//! Why a PersistentVolumeClaim has no volume, or one that pods cannot use.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use pontoon_cache::Cache;
+use pontoon_model::conditions::{self, ConditionExt};
+use pontoon_model::node_state::NodeExt;
+use pontoon_model::resource::{NODES, PERSISTENT_VOLUMES};
+use pontoon_model::volumes::{self, VolumeState};
+
+use crate::cause::{Cause, ClaimCause};
+use crate::clock::Clock;
+use crate::finding::{Finding, Show, State};
+use crate::words::{quote, seconds};
+
+/// How long a claim may wait for a volume that it should get at once.
+const SETTLING_SECONDS: i64 = 30;
+
+/// `volume` is the one that is bound to the claim.
+pub fn findings(
+    cache: &Cache,
+    claim: &PersistentVolumeClaim,
+    volume: Option<&PersistentVolume>,
+    clock: &Clock,
+) -> Vec<Finding> {
+    let of_volume = volume.and_then(|volume| of_volume(cache, volume));
+    unbound(claim, clock).into_iter().chain(of_volume).collect()
+}
+
+fn unbound(claim: &PersistentVolumeClaim, clock: &Clock) -> Option<Finding> {
+    let status = claim.status.as_ref();
+    let all = status.into_iter().flat_map(|status| status.conditions.iter().flatten());
+    let refused = conditions::find(all, "Bound").filter(|bound| bound.is_false());
+    let why = refused.map(|refused| quote(&refused.message)).unwrap_or_default();
+    let since = refused.and_then(|refused| seconds(&refused.last_transition_time));
+    let since = since.or(seconds(&claim.metadata.creation_timestamp));
+
+    let (state, cause) = match status.and_then(|status| status.phase.as_deref()) {
+        Some("Bound") => return None,
+        Some("Lost") => (State::Failing, ClaimCause::Lost(why)),
+        _ if refused.is_some_and(|refused| refused.reason() == "WaitForFirstConsumer") => {
+            (State::Pending, ClaimCause::AwaitsConsumer)
+        }
+        _ if clock.has_passed(since, SETTLING_SECONDS) => {
+            (State::Warning, ClaimCause::AwaitsVolume(why))
+        }
+        _ => (State::Pending, ClaimCause::AwaitsVolume(why)),
+    };
+    Some(Finding::new(state, Show::Events, Cause::Claim(cause)).since(since))
+}
+
+fn of_volume(cache: &Cache, volume: &PersistentVolume) -> Option<Finding> {
+    let node = volumes::only_node(volume).filter(|_| volumes::is_provisioned_here(volume));
+    let away = node.filter(|node| cache.node(node).is_none_or(|node| node.is_recorded_down()));
+
+    let finding = match away {
+        Some(node) => {
+            let cause = Cause::Claim(ClaimCause::NodeLost { node: node.to_owned() });
+            Finding::new(State::Failing, Show::Pods, cause).read_from(NODES)
+        }
+        None => {
+            let cause = Cause::Claim(ClaimCause::Unusable(VolumeState::of(volume).problem?));
+            Finding::new(State::Warning, Show::Events, cause)
+        }
+    };
+    Some(finding.read_from(PERSISTENT_VOLUMES))
+}
