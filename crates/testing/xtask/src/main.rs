@@ -5,10 +5,12 @@ mod lab;
 mod lint;
 mod notices;
 mod report;
+mod size;
 mod test;
 mod tools;
 mod workspace;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -44,6 +46,8 @@ enum Task {
         /// The checks to run [default: all]
         checks: Vec<lint::Check>,
     },
+    /// Print the size of a binary, and of its machine code
+    Size { executable: PathBuf },
     /// Write the third-party notices
     Notices {
         /// Write nothing, and fail if they are out of date
@@ -75,6 +79,7 @@ fn run(task: Task) -> Result<()> {
         }
         Task::Lab { args } => return lab::run(&workspace, &args),
         Task::Lint { checks } => lint::run(&workspace, &report, &checks)?,
+        Task::Size { executable } => return size::of(&executable).map(|size| println!("{size}")),
         Task::Notices { check } => return notices::run(&workspace.root, check),
     }
     report.finish()

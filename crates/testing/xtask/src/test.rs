@@ -1,45 +1,120 @@
 //! `cargo xtask test`: gets what the tests need while they are compiled, and runs them all.
+//!
+//! The cluster tests mostly wait for timers, so they run beside the others, which go one program
+//! after another. `cargo test` cannot do that, so this module starts the programs itself.
 
 mod libraries;
+mod programs;
 mod runner;
+mod times;
 
+use std::process::Command;
 use std::thread;
+use std::time::Instant;
 
-use anyhow::bail;
+use anyhow::{Result, bail, ensure};
 
-use self::runner::Runner;
-use crate::command::CommandExt;
+use self::programs::{CARGO_TEST, TestProgram};
+use self::runner::{Results, Runner};
 use crate::report::Report;
-use crate::tools;
 use crate::workspace::Workspace;
-
-/// Always the whole workspace: for fewer packages, their dependencies would have other features
-/// and be compiled again.
-const CARGO_TEST: [&str; 3] = ["test", "--workspace", "--locked"];
+use crate::{size, tools};
 
 /// `args` are for the test harness.
 pub(crate) fn run(workspace: &Workspace, report: &Report, args: &[String]) {
     // `cargo test` needs this separator, so people type it here, too.
     let args: &[String] = &args.iter().filter(|arg| *arg != "--").cloned().collect::<Vec<_>>();
-    let (tools, built) = thread::scope(|scope| {
-        let tools = scope.spawn(|| report.step("setup", || tools::set_up(workspace, report)));
-        let build = || workspace.command("cargo").args(CARGO_TEST).arg("--no-run").run();
-        let built = report.step("build", build);
-        (tools.join().expect("the setup does not panic"), built)
-    });
-    let (Some(tools), Some(())) = (tools, built) else { return };
+
+    let (tools, built) = side_by_side(
+        || report.step("setup", || tools::set_up(workspace, report)),
+        || report.step("build", || programs::build(workspace)),
+    );
+    let (Some(tools), Some(built)) = (tools, built) else { return };
+
     let runner = Runner::new(workspace, &tools, report);
-    let passed = report.step("tests", || {
-        let mut cargo = runner.command("cargo")?;
-        runner.run(cargo.args(CARGO_TEST).args(["--no-fail-fast", "--"]).args(args))
-    });
-    let has_libraries = libraries::run(&runner, args);
+    let (clusters, units): (Vec<_>, Vec<_>) =
+        built.tests.iter().partition(|program| program.starts_clusters());
+    let (in_clusters, (in_units, has_libraries)) = side_by_side(
+        || report.step("cluster tests", || run_clusters(&runner, &clusters, args)),
+        || {
+            let passed = report.step("unit tests", || run_units(&runner, &units, args));
+            (passed, libraries::run(&runner, args))
+        },
+    );
+
+    if let Some(product) = built.product.filter(|_| args.is_empty()) {
+        report.step("size", || size::of(&product).map(|size| report.note(size)));
+    }
+
     let only_lists = args.iter().any(|arg| arg == "--list");
-    match passed {
+    match in_clusters.zip(in_units).map(|(in_clusters, in_units)| in_clusters + in_units) {
         Some(0) if !has_libraries && !only_lists && !report.has_skipped() => {
             report.step::<()>("selection", || bail!("no test matches; `--list` prints the names"));
         }
         Some(count @ 1..) => report.note(format!("{count} tests passed.")),
         _ => {}
     }
+}
+
+fn side_by_side<A: Send, B>(
+    first: impl FnOnce() -> A + Send,
+    second: impl FnOnce() -> B,
+) -> (A, B) {
+    thread::scope(|scope| {
+        let first = scope.spawn(first);
+        let second = second();
+        (first.join().expect("a step does not panic"), second)
+    })
+}
+
+/// Returns how many tests have passed.
+fn run_clusters(runner: &Runner<'_>, programs: &[&TestProgram], args: &[String]) -> Result<usize> {
+    let [program] = programs else { bail!("cargo has built no cluster tests") };
+    let Results { passed, scenario_times, status } =
+        runner.run(&mut command(runner, program, args)?)?;
+
+    if let Some(lines) = times::slowest("cluster scenarios", scenario_times) {
+        runner.report.note(lines);
+    }
+
+    ensure!(status.success(), "{status}; the failures are above");
+    Ok(passed)
+}
+
+/// Runs each program and then the examples in comments, also after a failure. Returns how many
+/// tests have passed.
+fn run_units(runner: &Runner<'_>, programs: &[&TestProgram], args: &[String]) -> Result<usize> {
+    let mut commands = Vec::new();
+    for program in programs {
+        commands.push((program.name.as_str(), command(runner, program, args)?));
+    }
+    let mut doc_tests = runner.command("cargo")?;
+    doc_tests.args(CARGO_TEST).args(["--doc", "--no-fail-fast", "--"]).args(args);
+    commands.push(("doc tests", doc_tests));
+
+    let (mut passed, mut failed, mut program_times) = (0, Vec::new(), Vec::new());
+    for (name, mut command) in commands {
+        eprintln!("== unit tests: {name}");
+        let began = Instant::now();
+        let results = runner.run(&mut command)?;
+
+        program_times.push((name.to_owned(), began.elapsed()));
+        passed += results.passed;
+        if !results.status.success() {
+            failed.push(format!("{name} ({})", results.status));
+        }
+    }
+
+    if let Some(lines) = times::slowest("unit tests", program_times) {
+        runner.report.note(lines);
+    }
+
+    ensure!(failed.is_empty(), "{}; the failures are above", failed.join(", "));
+    Ok(passed)
+}
+
+fn command(runner: &Runner<'_>, program: &TestProgram, args: &[String]) -> Result<Command> {
+    let mut command = runner.command(&program.executable)?;
+    command.current_dir(&program.directory).args(args);
+    Ok(command)
 }

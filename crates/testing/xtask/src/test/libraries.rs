@@ -1,5 +1,7 @@
 //! The tests with published client libraries, which have a workspace of their own.
 
+use anyhow::ensure;
+
 use super::runner::Runner;
 use crate::command;
 
@@ -43,7 +45,11 @@ pub(super) fn run(runner: &Runner<'_>, args: &[String]) -> bool {
             report.skip(format!("{}: this test needs root", test.name));
         } else {
             let script = workspace.root.join(test.script);
-            report.step(test.name, || runner.run(&mut runner.command(script)?));
+            report.step(test.name, || {
+                let status = runner.run(&mut runner.command(script)?)?.status;
+                ensure!(status.success(), "{status}; the failure is above");
+                Ok(())
+            });
             has_run = true;
         }
     }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use crate::command::{self, CommandExt};
 use crate::report::Report;
@@ -29,6 +29,14 @@ pub(super) struct Runner<'a> {
     pub(super) tools: &'a Tools,
     pub(super) report: &'a Report,
     has_namespace: bool,
+}
+
+/// How a test program has ended.
+pub(super) struct Results {
+    pub(super) status: ExitStatus,
+    /// How many tests the program says have passed.
+    pub(super) passed: usize,
+    pub(super) scenario_times: Vec<(String, Duration)>,
 }
 
 impl<'a> Runner<'a> {
@@ -57,21 +65,23 @@ impl<'a> Runner<'a> {
         Ok(command)
     }
 
-    /// Runs a command, shows its output, and reports the tests that it skips. Returns how many
-    /// tests it says have passed.
-    pub(super) fn run(&self, command: &mut Command) -> Result<usize> {
+    /// Runs a command, shows its output, and reports the tests that are skipped or fail.
+    pub(super) fn run(&self, command: &mut Command) -> Result<Results> {
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let mut child = child.with_context(|| command::cannot_start(command))?;
         let (stdout, stderr) =
             child.stdout.take().zip(child.stderr.take()).expect("they are piped");
+
         let (sender, results) = mpsc::channel();
         let second_sender = sender.clone();
         thread::spawn(move || forward(stdout, io::stdout(), &sender));
         thread::spawn(move || forward(stderr, io::stderr(), &second_sender));
         let status = child.wait().context("cannot wait for the tests")?;
+
         let deadline = Instant::now() + DRAIN_TIME;
         let remaining = || deadline.saturating_duration_since(Instant::now());
         let (mut passed, mut failed, mut panics) = (0, Vec::new(), BTreeMap::new());
+        let mut scenario_times = Vec::new();
         while let Ok(result) = results.recv_timeout(remaining()) {
             match result {
                 TestResult::Skipped(what_and_why) => self.report.skip(what_and_why),
@@ -80,14 +90,15 @@ impl<'a> Runner<'a> {
                     panics.entry(thread).or_insert(cause);
                 }
                 TestResult::Passed(count) => passed += count,
+                TestResult::Timed(scenario, time) => scenario_times.push((scenario, time)),
             }
         }
+
         for name in &failed {
             let cause = panics.get(name).map(|cause| format!("\n    {cause}")).unwrap_or_default();
             self.report.note(format!("failed: {name}{cause}"));
         }
-        ensure!(status.success(), "{status}; the failures are above");
-        Ok(passed)
+        Ok(Results { status, passed, scenario_times })
     }
 }
 
@@ -102,6 +113,8 @@ enum TestResult {
         cause: String,
     },
     Passed(usize),
+    /// The harness of the cluster tests says how long each scenario took.
+    Timed(String, Duration),
 }
 
 impl TestResult {
@@ -118,6 +131,10 @@ impl TestResult {
         }
         if let Some(what_and_why) = line.strip_prefix("skipped: ") {
             return Some(Self::Skipped(what_and_why.to_owned()));
+        }
+        if let Some(time_and_name) = line.strip_prefix("took ") {
+            let (seconds, name) = time_and_name.split_once(" s: ")?;
+            return Some(Self::Timed(name.to_owned(), Duration::from_secs(seconds.parse().ok()?)));
         }
         if line.starts_with("test result: ") {
             let (before, _) = line.split_once(" passed;")?;
@@ -150,7 +167,7 @@ mod tests {
     #[test]
     fn all_output_is_copied_and_results_are_collected() {
         let output = b"Running a\nskipped: a::b: needs root\n\xff not skipped: c\ntest d ... ok\n\
-                       thread 'e' (7) panicked at e.rs:1:2:\nwaited 90 s\n\
+                       thread 'e' (7) panicked at e.rs:1:2:\nwaited 90 s\ntook 91 s: f::g\n\
                        test e   ... FAILED\ntest result: FAILED. 12 passed; 1 failed; 0 ignored\n";
         let (sender, results) = mpsc::channel();
         let mut copy = Vec::new();
@@ -162,6 +179,7 @@ mod tests {
                 thread: "e".to_owned(),
                 cause: "e.rs:1:2: waited 90 s".to_owned(),
             },
+            TestResult::Timed("f::g".to_owned(), Duration::from_secs(91)),
             TestResult::Failed("e".to_owned()),
             TestResult::Passed(12),
         ];

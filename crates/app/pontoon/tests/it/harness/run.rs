@@ -109,10 +109,9 @@ impl Scenario {
         let outcome = in_thread(&name, || drop(progress)).err().unwrap_or(outcome);
         let seconds = started.elapsed().as_secs();
         if seconds > 0 {
-            print_line(format!(
-                "{}: {seconds} s",
-                if self.len() == 1 { &name } else { &self.path }
-            ));
+            // `cargo xtask test` reads this line.
+            let scenario = if self.len() == 1 { &name } else { &self.path };
+            print_line(format!("took {seconds} s: {scenario}"));
         }
         last_sender.send(outcome).ok();
     }

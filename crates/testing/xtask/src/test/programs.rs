@@ -1,0 +1,107 @@
+//! Builds the test programs of the workspace, and says where they are.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use anyhow::Result;
+use serde_json::Value;
+
+use crate::command::CommandExt;
+use crate::workspace::Workspace;
+
+/// Always the whole workspace: for fewer packages, their dependencies would have other features
+/// and be compiled again.
+pub(super) const CARGO_TEST: [&str; 3] = ["test", "--workspace", "--locked"];
+
+/// What `cargo test` has built.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Built {
+    pub(super) tests: Vec<TestProgram>,
+    /// The `pontoon` executable that the cluster tests run.
+    pub(super) product: Option<PathBuf>,
+}
+
+/// The unit tests of a crate, or one program of its `tests` directory.
+#[derive(Debug, PartialEq)]
+pub(super) struct TestProgram {
+    /// The name of its target in cargo, such as `pontoon_model` or `it`.
+    pub(super) name: String,
+    pub(super) executable: PathBuf,
+    /// Tests expect to run in the directory of their package.
+    pub(super) directory: PathBuf,
+}
+
+impl TestProgram {
+    /// Whether these are the tests of whole clusters.
+    pub(super) fn starts_clusters(&self) -> bool {
+        self.name == "it"
+    }
+}
+
+pub(super) fn build(workspace: &Workspace) -> Result<Built> {
+    let mut cargo = workspace.command("cargo");
+    cargo.args(CARGO_TEST).args(["--no-run", "--message-format=json-render-diagnostics"]);
+
+    Ok(parse_messages(&cargo.stderr(Stdio::inherit()).read()?))
+}
+
+fn parse_messages(messages: &str) -> Built {
+    let mut built = Built::default();
+    for message in messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
+        let (Some(name), Some(executable), Some(directory)) = (
+            message["target"]["name"].as_str(),
+            message["executable"].as_str().map(PathBuf::from),
+            message["manifest_path"].as_str().map(Path::new).and_then(Path::parent),
+        ) else {
+            continue;
+        };
+
+        if message["profile"]["test"] == true {
+            let (name, directory) = (name.to_owned(), directory.to_owned());
+            built.tests.push(TestProgram { name, executable, directory });
+        } else if name == "pontoon" {
+            built.product = Some(executable);
+        }
+    }
+
+    // Cargo reports the programs in the order in which it happens to finish them.
+    built.tests.sort_by(|a, b| a.name.cmp(&b.name));
+    built
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn tests_are_told_from_libraries_examples_and_the_product() {
+        let artifact = |name: &str, is_test: bool, executable: Option<&str>| {
+            json!({
+                "target": {"name": name},
+                "profile": {"test": is_test},
+                "executable": executable,
+                "manifest_path": "/app/Cargo.toml",
+            })
+        };
+        let messages = [
+            artifact("pontoon", false, None),
+            artifact("pontoon", true, Some("/deps/pontoon-1")),
+            artifact("pontoon", false, Some("/pontoon")),
+            artifact("api_load", false, Some("/examples/api_load")),
+            artifact("it", true, Some("/deps/it-2")),
+            json!({"reason": "build-finished"}),
+        ];
+
+        let built = parse_messages(&messages.map(|message| message.to_string()).join("\n"));
+
+        let test = |name: &str, executable: &str| TestProgram {
+            name: name.to_owned(),
+            executable: executable.into(),
+            directory: "/app".into(),
+        };
+        let tests = vec![test("it", "/deps/it-2"), test("pontoon", "/deps/pontoon-1")];
+        assert_eq!(built, Built { tests, product: Some("/pontoon".into()) });
+    }
+}
