@@ -91,9 +91,9 @@ fn deb_and_tar_packages_are_built() {
         require(program);
     }
     let temp = tempfile::tempdir().unwrap();
-    // Packing is quicker without symbols and compression.
+    // Packing is quicker with few symbols and no compression.
     let stripped = temp.path().join("pontoon");
-    run(Command::new("strip").arg("-o").arg(&stripped).arg(binary()));
+    run(Command::new("strip").args(["--keep-symbol=main", "-o"]).arg(&stripped).arg(binary()));
     let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../packaging/build");
     let mut command = Command::new(build);
     command
@@ -103,23 +103,34 @@ fn deb_and_tar_packages_are_built() {
         .env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     // It prints the path of each package.
     let packages = run(&mut command);
-    let [tarball, deb] = packages.lines().collect::<Vec<_>>()[..] else { panic!("{packages}") };
-    assert_checksums(temp.path(), [tarball, deb]);
+    let [tarball, symbols, deb] = packages.lines().collect::<Vec<_>>()[..] else {
+        panic!("{packages}")
+    };
+    assert_checksums(temp.path(), [tarball, symbols, deb]);
+
     let unpacked = temp.path().join("unpacked");
     fs::create_dir(&unpacked).unwrap();
-    run(Command::new("tar").args(["-xf", tarball, "--strip-components=1", "-C"]).arg(&unpacked));
-    assert!(unpacked.join("pontoon").exists() && unpacked.join("LICENSE").exists());
+    for archive in [tarball, symbols] {
+        let mut tar = Command::new("tar");
+        run(tar.args(["-xf", archive, "--strip-components=1", "-C"]).arg(&unpacked));
+    }
+    assert!(unpacked.join("LICENSE").exists());
     assert_notices(&unpacked);
+    let has_symbols = |file: &Path| run(Command::new("nm").arg(file)).contains(" main\n");
+    assert!(has_symbols(&unpacked.join("pontoon.debug")));
+    assert!(!has_symbols(&unpacked.join("pontoon")));
+
     let root = temp.path().join("root");
     run(Command::new("dpkg-deb").args(["--raw-extract", deb]).arg(&root));
     verify_units(&root);
+    assert!(!has_symbols(&root.join("usr/bin/pontoon")));
     assert_notices(&root.join("usr/share/doc/pontoon"));
     assert!(!root.join("etc").exists(), "the file with the options does not belong to the package");
     assert_dpkg_cycle(deb, &temp.path().join("system"));
 }
 
 /// Checks that `SHA256SUMS` in `dir` has the right checksums of exactly these packages.
-fn assert_checksums(dir: &Path, packages: [&str; 2]) {
+fn assert_checksums(dir: &Path, packages: [&str; 3]) {
     let mut command = Command::new("sha256sum");
     command.args(["--check", "--strict", "SHA256SUMS"]).current_dir(dir).env("LC_ALL", "C");
     let verdict = |package: &str| format!("{}: OK\n", package.rsplit('/').next().unwrap());
