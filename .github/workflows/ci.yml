@@ -38,6 +38,21 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
 
+  # A release build takes too long for `.ci/run`, which prints the size of the debug build.
+  size:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: cargo build --release --locked
+      - run: cargo xtask size target/*/release/pontoon | tee -a "$GITHUB_STEP_SUMMARY"
+        shell: bash
+
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
