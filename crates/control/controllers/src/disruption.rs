@@ -10,9 +10,9 @@ use k8s_openapi::api::policy::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use pontoon_cache::pod_state::{is_ready, is_terminating};
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key, time};
 use pontoon_model::disruption::{self, SYNC_FAILED};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::{self, SCALE};
 
 use crate::deployment::bounds::{Rounding, resolve};
@@ -178,14 +178,14 @@ fn update_counts(
     let evicted = status.disrupted_pods.take().unwrap_or_default();
     let mut disrupted: BTreeMap<String, Time> = BTreeMap::new();
     let mut healthy: i32 = 0;
-    for pod in pods.iter().filter(|pod| !is_terminating(pod)) {
+    for pod in pods.iter().filter(|pod| !pod.is_terminating()) {
         let name = pod.metadata.name.as_deref().unwrap_or_default();
         if let Some(since) = evicted.get(name)
             && let Some(left) = time_to_deletion(pod, since, now)
         {
             plan.requeue_in(left.unsigned_abs());
             disrupted.insert(name.to_owned(), since.clone());
-        } else if is_ready(pod) {
+        } else if pod.is_ready() {
             healthy = healthy.saturating_add(1);
         }
     }

@@ -1,11 +1,12 @@
 //! `GET /ui/history`: whose history a request asks for, and whether the user may have it.
 
 use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::{Cache, pod_state};
+use pontoon_cache::Cache;
 use pontoon_controllers::ingress;
 use pontoon_diagnosis::words::{cut, text};
 use pontoon_http::UrlQuery;
 use pontoon_metrics::usage::Subject;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::{INGRESSES, NODES, PODS, Resource};
 use pontoon_model::status::Status;
 
@@ -44,7 +45,7 @@ pub(super) fn subject(
             let pod = pod.ok_or_else(|| Status::not_found(PODS, &name))?;
             let unscheduled =
                 || Status::conflict(PODS, &name, "it has no node yet, and so no history");
-            let node = pod_state::node(pod).ok_or_else(unscheduled)?.to_owned();
+            let node = pod.node_name().ok_or_else(unscheduled)?.to_owned();
             Ok(Subject::Pod { node, uid: text(&pod.metadata.uid).to_owned(), container })
         }
         [None, Some(namespace), None, None, Some(host)] => {
