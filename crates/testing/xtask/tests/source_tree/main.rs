@@ -8,6 +8,7 @@ mod import_circles;
 mod planes;
 mod programs;
 mod purity;
+mod seams;
 mod shared_names;
 mod style;
 mod tree;

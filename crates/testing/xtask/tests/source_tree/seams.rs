@@ -1,0 +1,53 @@
+//! Checks that the product does not go around the seams that ARCHITECTURE.md lists.
+
+use crate::tree::{non_test_code, product_sources, root};
+
+/// Code that belongs behind a seam.
+struct Seam {
+    /// Any of these texts marks such code.
+    marks: &'static [&'static str],
+    /// The paths below `crates` that may have it.
+    homes: &'static [&'static str],
+    advice: &'static str,
+}
+
+const SEAMS: [Seam; 5] = [
+    Seam {
+        marks: &["tls.connect("],
+        homes: &["state/cluster"],
+        advice: "reach a node with NodeDialer",
+    },
+    Seam {
+        marks: &["client::conn"],
+        homes: &["common/http", "node/proxy"],
+        advice: "use the client of pontoon-http",
+    },
+    Seam { marks: &["openat2("], homes: &["common/tree"], advice: "use pontoon-tree" },
+    Seam {
+        marks: &[r#""Succeeded" |"#, r#"| "Succeeded""#, r#"== "Succeeded""#],
+        homes: &["core/model"],
+        advice: "use PodPhase",
+    },
+    Seam {
+        marks: &[r#".status == "True""#, r#".status != "True""#, r#".status == "False""#],
+        homes: &["core/model"],
+        advice: "use ConditionExt",
+    },
+];
+
+#[test]
+fn no_code_goes_around_a_seam() {
+    let crates = root().join("crates");
+    let mut faults = Vec::new();
+    for file in product_sources() {
+        let (code, path) = (non_test_code(&file), file.strip_prefix(&crates).unwrap());
+
+        for seam in &SEAMS {
+            let is_home = seam.homes.iter().any(|home| path.starts_with(home));
+            if !is_home && seam.marks.iter().any(|mark| code.contains(mark)) {
+                faults.push(format!("{}: {}", path.display(), seam.advice));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "\n{}", faults.join("\n"));
+}
