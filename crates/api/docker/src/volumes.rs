@@ -16,6 +16,7 @@ use pontoon_engine::containers::{
     ANONYMOUS, ContainerVolumes, check_pods_known, container_volumes,
 };
 use pontoon_engine::events::record_volume_event;
+use pontoon_model::pod_state::PodExt;
 use pontoon_mounts::{NamedVolume, NamedVolumes};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -134,12 +135,7 @@ impl VolumeUsers {
 
     /// Whether one of these users is a container of `docker run`, or a pod that is not ending.
     fn is_kept_by(&self, users: &[String]) -> bool {
-        let has_ended = |pod: &Pod| {
-            let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-            pod.metadata.deletion_timestamp.is_some()
-                || matches!(phase, Some("Succeeded" | "Failed"))
-        };
-        let pods = self.agent.iter().flat_map(|agent| agent.pods()).filter(|pod| !has_ended(pod));
+        let pods = self.agent.iter().flat_map(|agent| agent.pods()).filter(|pod| pod.is_active());
         let active: Vec<String> = pods.filter_map(|pod| pod.metadata.uid).collect();
         let is_container = |user: &String| self.containers.iter().any(|own| own.id == *user);
         users.iter().any(|user| is_container(user) || active.contains(user))

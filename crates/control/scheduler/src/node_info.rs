@@ -5,6 +5,7 @@ use pontoon_model::names::{
     ANNOTATION_VOLUMES_DIRECTORY, RESOURCE_VOLUMES, TAINT_NOT_READY, TAINT_UNREACHABLE,
     TAINT_UNSCHEDULABLE,
 };
+use pontoon_model::node_state::NodeExt;
 use pontoon_model::pod_resources::lasting_containers;
 
 use crate::fnv::FnvMap;
@@ -116,7 +117,7 @@ impl NodeInfo {
         self.present = true;
         self.labels = node.metadata.labels.clone().unwrap_or_default();
         self.unschedulable = spec.and_then(|s| s.unschedulable).unwrap_or(false);
-        self.ready = is_ready(node);
+        self.ready = node.is_ready();
         let annotations = node.metadata.annotations.as_ref();
         self.has_volumes =
             annotations.is_some_and(|a| a.contains_key(ANNOTATION_VOLUMES_DIRECTORY));
@@ -195,9 +196,4 @@ impl NodeInfo {
 /// A `NoSchedule` taint without a value.
 fn no_schedule_taint(key: &str) -> Taint {
     Taint { key: key.to_owned(), value: String::new(), effect: TaintEffect::NoSchedule }
-}
-
-fn is_ready(node: &Node) -> bool {
-    let conditions = node.status.iter().flat_map(|s| s.conditions.iter().flatten());
-    conditions.filter(|c| c.type_ == "Ready").any(|c| c.status == "True")
 }

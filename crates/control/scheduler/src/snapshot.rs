@@ -10,6 +10,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
+use pontoon_model::pod_state::PodExt;
 
 use crate::fnv::FnvMap;
 use crate::node_info::NodeInfo;
@@ -223,11 +224,8 @@ impl ClusterSnapshot {
         };
         let key = (namespace.clone(), name.clone());
         let uid = pod.metadata.uid.clone().unwrap_or_default();
-        let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
-        let is_finished = matches!(phase, Some("Succeeded" | "Failed"));
-        let node = pod.spec.as_ref().and_then(|s| s.node_name.as_deref()).filter(|n| !n.is_empty());
-        match node {
-            Some(node) if !is_finished => {
+        match pod.node_name() {
+            Some(node) if !pod.is_finished() => {
                 let mut info = PodInfo::of(pod);
                 // The index of the node, below, replaces its name.
                 info.node_name = None;
@@ -238,7 +236,7 @@ impl ClusterSnapshot {
             _ => {
                 // An update from before the binding must not undo the assumption.
                 let is_assumed = self.pods.get(&key).is_some_and(|p| p.is_assumed && p.uid == uid);
-                if is_finished || !is_assumed {
+                if pod.is_finished() || !is_assumed {
                     self.remove_pod(namespace, name);
                 }
             }

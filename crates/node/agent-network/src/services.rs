@@ -18,6 +18,8 @@ use pontoon_agent_state::{
 use pontoon_backoff::Schedule;
 use pontoon_discovery::dns::ClusterZone;
 use pontoon_discovery::services::ServiceIndex;
+use pontoon_model::conditions::ConditionExt;
+use pontoon_model::node_state::NodeExt;
 use pontoon_network::{
     HostPortForward, OverlayPeer, ServiceRules, ServiceTable, TransportProtocol,
 };
@@ -519,9 +521,7 @@ pub(crate) fn lost_ranges(assignments: &Assignments, name: &str) -> BTreeSet<Ipv
 /// Whether the managers have found that the whole machine does not respond. If only its daemon is
 /// down, `Ready` is `False`, and the pods keep running.
 fn is_lost(node: &Node) -> bool {
-    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
-    let mut conditions = conditions.into_iter().flatten();
-    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "Unknown")
+    node.ready_condition().is_some_and(ConditionExt::is_unknown)
 }
 
 /// A pod's host port as the service table has it.

@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{NodeStatus, ObjectReference, PodStatus};
 use pontoon_backoff::Schedule;
+use pontoon_model::pod_state::PodPhase;
 use pontoon_model::volumes::VolumeState;
 use thiserror::Error;
 use tokio::sync::{Notify, broadcast};
@@ -211,7 +212,7 @@ fn is_starting(status: &PodStatus) -> bool {
     let all = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
     let mut states = all.filter_map(|container| container.state.as_ref());
     let is_normal = |reason: &str| matches!(reason, "ContainerCreating" | "PodInitializing");
-    status.phase.as_deref() == Some("Pending")
+    status.phase.as_deref() == Some(PodPhase::Pending.as_str())
         && states.all(|state| {
             let waiting = state.waiting.as_ref().and_then(|waiting| waiting.reason.as_deref());
             waiting.is_some_and(is_normal)

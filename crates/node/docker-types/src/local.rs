@@ -69,12 +69,6 @@ pub fn is_docker_container(pod: &Pod) -> bool {
     pod.metadata.labels.as_ref().is_some_and(|all| all.contains_key(LABEL_DOCKER_CONTAINER))
 }
 
-/// Whether all containers of a pod have ended, and none will run again.
-pub fn has_ended(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    matches!(phase, Some("Succeeded" | "Failed"))
-}
-
 /// The statuses of all containers of a pod.
 fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     let status = pod.status.as_ref();

@@ -8,12 +8,13 @@ use pontoon_agent_network::{BridgeEndpoint, LocalNetworking};
 use pontoon_cache::{Cache, Key};
 use pontoon_docker_types::described_pod::{describe_pod, is_task, main_container};
 use pontoon_docker_types::id::{hex, node_id};
-use pontoon_docker_types::local::{has_ended, is_docker_container};
+use pontoon_docker_types::local::is_docker_container;
 use pontoon_docker_types::names::{Labels, shown_name};
 use pontoon_docker_types::networks::builtin::{BRIDGE, GATEWAY, HOST};
 use pontoon_engine::networks::{KnownNetwork, format_mac};
 use pontoon_model::names::{ANNOTATION_NETWORKS, LABEL_DOCKER_SERVICE};
 use pontoon_model::networks::{NetworkAttachment, attachments, parse_requests};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::{PODS, SERVICES};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
@@ -31,7 +32,7 @@ async fn local_pods(server: &DockerServer) -> Vec<Arc<Pod>> {
         (None, Some(agent)) => agent.pods().into_iter().map(Arc::new).collect(),
         (None, None) => Vec::new(),
     };
-    pods.retain(|pod| !has_ended(pod));
+    pods.retain(|pod| !pod.is_finished());
     if let Some(agent) = agent {
         pods.retain(|pod| !is_docker_container(pod));
         let runs = agent.local_pods().into_iter();
@@ -117,7 +118,7 @@ fn members<'c>(cache: &'c Cache, network: &KnownNetwork) -> Vec<(&'c Arc<Pod>, N
     let place = |pod: &Pod| {
         attachments_of(pod).into_iter().find(|attachment| attachment.uid == network.meta.uid)
     };
-    let pods = cache.list::<Pod>(None).filter(|pod| !has_ended(pod));
+    let pods = cache.list::<Pod>(None).filter(|pod| !pod.is_finished());
     pods.filter_map(|pod| Some((pod, place(pod)?))).collect()
 }
 
@@ -201,7 +202,7 @@ pub(super) async fn used(server: &DockerServer) -> BTreeSet<(String, String)> {
     let own = local.iter().flat_map(of_pod).chain(bridges);
     let Some(access) = server.cluster_now().await else { return own.collect() };
     let cache = access.view.read();
-    let pods = cache.list::<Pod>(None).filter(|pod| !has_ended(pod)).flat_map(of_pod);
+    let pods = cache.list::<Pod>(None).filter(|pod| !pod.is_finished()).flat_map(of_pod);
     let services = cache.entries(SERVICES, None).flat_map(|(_, entry)| {
         let meta = entry.meta();
         requested(meta.namespace.as_deref(), Some(&meta.annotations))

@@ -13,6 +13,7 @@ use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::Body;
 use pontoon_dialect::{CatalogApi, ClientAddress, ConnectionCancellation, ManagerContext};
 use pontoon_gossip::Gossip;
+use pontoon_model::pod_state::PodExt;
 use pontoon_rbac::{AccessRequest, Identity};
 use tokio_util::sync::CancellationToken;
 
@@ -58,9 +59,8 @@ fn has_host_port(pod: &Pod, port: u16) -> bool {
     let Some((spec, status)) = pod.spec.as_ref().zip(pod.status.as_ref()) else { return false };
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
     let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
-    let is_finished = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
     status.pod_ip.is_some()
-        && !is_finished
+        && !pod.is_finished()
         && ports.any(|one| {
             one.host_port == Some(port.into()) && one.protocol.as_deref().is_none_or(|p| p == "TCP")
         })

@@ -21,6 +21,7 @@ use futures::FutureExt;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 use pontoon_backoff::Backoff;
 use pontoon_cache::CacheChange;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use pontoon_rbac::Identity;
 use pontoon_scheduler::ClusterSnapshot;
@@ -32,7 +33,7 @@ use super::metrics;
 use changes::{NEEDED, UnreadChanges};
 use evictions::{REBALANCE_BACKOFF, REBALANCE_INTERVAL};
 use held::{HeldWrites, PodKey};
-use waiting::{is_finished, is_pending};
+use waiting::is_pending;
 
 /// After this number of pods the scheduler lets the other tasks of its thread run, among them the
 /// connections of nodes.
@@ -231,7 +232,7 @@ impl Scheduling {
             if !is_pending(pod) {
                 self.backoffs.remove(&key);
             }
-            if self.waits_for_pods || is_finished(pod) {
+            if self.waits_for_pods || pod.is_finished() {
                 self.retry_soon();
             }
         }

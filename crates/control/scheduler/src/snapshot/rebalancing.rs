@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
 use pontoon_model::names::ANNOTATION_SAFE_TO_EVICT;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::claim_names;
 
 use super::{ClusterSnapshot, Workload};
@@ -50,15 +51,10 @@ pub fn is_movable(pod: &Pod) -> bool {
     controller.is_some_and(|controller| controller.kind != "DaemonSet")
         && spec.restart_policy.as_deref().unwrap_or("Always") == "Always"
         && meta.deletion_timestamp.is_none()
-        && is_ready(pod)
+        && pod.is_ready()
         && annotation != Some("false")
         && claim_names(pod).next().is_none()
         && (annotation == Some("true") || !has_local_data(spec))
-}
-
-fn is_ready(pod: &Pod) -> bool {
-    let conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    conditions.filter(|c| c.type_ == "Ready").any(|c| c.status == "True")
 }
 
 fn has_local_data(spec: &PodSpec) -> bool {

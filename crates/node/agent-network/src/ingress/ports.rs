@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 use pontoon_agent_state::pod_spec::{all_containers, uses_host_network};
 use pontoon_agent_state::{Assignments, ObjectMap, ProblemKind, Problems};
+use pontoon_model::pod_state::PodExt;
 use pontoon_network::TransportProtocol;
 use pontoon_proxy::{HTTP_PORT, HTTPS_PORT, LISTENERS_MAX, Listeners};
 use pontoon_routes::gateway::NAMESPACE_PORTS_MAX;
@@ -149,7 +150,6 @@ impl ProxyPorts {
 /// Whether a pod has a port of the node, or will. A host port on one address leaves the others to
 /// the proxy, unless the pod listens itself.
 fn wants(pod: &Pod, number: u16) -> bool {
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     let is_it = |port: &ContainerPort| {
         let is_everywhere =
             port.host_ip.as_deref().is_none_or(|ip| ["", "0.0.0.0", "::"].contains(&ip));
@@ -157,6 +157,6 @@ fn wants(pod: &Pod, number: u16) -> bool {
             && port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP")
             && (is_everywhere || uses_host_network(pod))
     };
-    !matches!(phase, Some("Succeeded" | "Failed"))
+    !pod.is_finished()
         && all_containers(pod).flat_map(|container| container.ports.iter().flatten()).any(is_it)
 }

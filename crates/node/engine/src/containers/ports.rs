@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
-use pontoon_docker_types::local::has_ended;
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::task_ports::{self, is_ipv6};
 
 use super::request::{ContainerConfig, HostConfig, PortBinding};
@@ -247,7 +247,7 @@ pub fn published_ports(pod: &Pod) -> impl Iterator<Item = (ContainerPort, String
 /// The ports of the host that pods use, until they have ended.
 fn taken<'p>(pods: impl Iterator<Item = &'p Pod>) -> AllocatedPorts {
     let mut taken = AllocatedPorts::new();
-    for (port, name, public) in pods.filter(|pod| !has_ended(pod)).flat_map(published_ports) {
+    for (port, name, public) in pods.filter(|pod| !pod.is_finished()).flat_map(published_ports) {
         let address = port.host_ip.as_ref().and_then(|address| address.parse().ok());
         let addresses = taken.entry((public, protocol(&name))).or_default();
         addresses.push(address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()));

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, PodStatus};
 use pontoon_agent_state::{EventCause, NodeEvent, StartFailure};
+use pontoon_model::pod_state::PodPhase;
 use pontoon_model::task_runs::{REASON_NOT_STARTED, REASON_REJECTED};
 
 use super::failures::exit_code;
@@ -29,7 +30,7 @@ impl DockerRun {
     pub(super) fn observe(&mut self, status: &PodStatus, failure: Option<StartFailure>) {
         let container = status.container_statuses.iter().flatten().next();
         let Some(container) = container.filter(|_| self.is_active()) else { return };
-        let has_ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
+        let has_ended = PodPhase::of(status).is_finished();
         self.restarts = u32::try_from(container.restart_count).unwrap_or(0);
         let state = container.state.clone().unwrap_or_default();
         if let Some(running) = state.running {
@@ -85,9 +86,9 @@ impl DockerRun {
         let mut run = Self { phase: RunPhase::Starting, ..Self::default() };
         if let Some(status) = status {
             let has_ended = status.state.as_ref().is_some_and(|state| state.terminated.is_some());
-            let phase = if has_ended { "Succeeded" } else { "Running" }.to_owned();
+            let phase = if has_ended { PodPhase::Succeeded } else { PodPhase::Running };
             let status = PodStatus {
-                phase: Some(phase),
+                phase: Some(phase.as_str().to_owned()),
                 container_statuses: Some(vec![status.clone()]),
                 ..PodStatus::default()
             };

@@ -1,19 +1,12 @@
 //! Whether a pod waits for a node, and which changes may end the wait.
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
+use pontoon_model::conditions::ConditionExt;
+use pontoon_model::pod_state::{PodConditionType, PodExt};
 
 /// Whether a pod must be scheduled.
 pub(super) fn is_pending(pod: &Pod) -> bool {
-    let spec = pod.spec.as_ref();
-    pod.metadata.deletion_timestamp.is_none()
-        && spec.is_some_and(|spec| spec.node_name.as_deref().unwrap_or_default().is_empty())
-        && !is_finished(pod)
-}
-
-/// Whether a pod has released its share of the node.
-pub(super) fn is_finished(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    matches!(phase, Some("Succeeded" | "Failed"))
+    pod.is_active() && pod.spec.is_some() && pod.node_name().is_none()
 }
 
 /// Whether a pod can become schedulable because another one is bound or gets other labels.
@@ -27,8 +20,7 @@ pub(super) fn depends_on_pods(pod: &Pod) -> bool {
 
 /// The condition that says why a pod is unschedulable.
 pub(super) fn unschedulable_condition(pod: &Pod) -> Option<&PodCondition> {
-    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
-    conditions.find(|condition| condition.type_ == "PodScheduled" && condition.status == "False")
+    pod.condition(PodConditionType::Scheduled).filter(|condition| condition.is_false())
 }
 
 #[cfg(test)]
