@@ -53,7 +53,7 @@ impl Unpacker {
     fn create_parents(
         &mut self,
         path: &[u8],
-        create: &mut dyn FnMut(&mut Self, &[u8], Errno) -> io::Result<()>,
+        mut create: impl FnMut(&mut Self, &[u8], Errno) -> io::Result<()>,
     ) -> io::Result<()> {
         if self.target.parent(path).is_ok() {
             return Ok(());

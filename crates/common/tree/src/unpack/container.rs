@@ -80,7 +80,7 @@ fn prepare(
     }
     (entry.uid, entry.gid) = options.owner.unwrap_or((entry.uid, entry.gid));
 
-    unpacker.create_parents(&path, &mut |unpacker, missing, error| {
+    unpacker.create_parents(&path, |unpacker, missing, error| {
         if error != Errno::NOENT {
             return Err(error.into());
         }

@@ -97,7 +97,7 @@ impl LayerRules<'_> {
         if name.starts_with(AUFS_METADATA) && name != OPAQUE {
             return Ok(None);
         }
-        unpacker.create_parents(&path, &mut |unpacker, missing, error| {
+        unpacker.create_parents(&path, |unpacker, missing, error| {
             self.create_parent(&mut unpacker.target, missing, error)
         })?;
 

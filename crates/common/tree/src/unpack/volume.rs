@@ -53,7 +53,7 @@ fn prepare(unpacker: &mut Unpacker, entry: &mut TarEntry) -> io::Result<Vec<u8>>
         entry.link = volume_path(&entry.link)?;
     }
 
-    unpacker.create_parents(&path, &mut |unpacker, parent, _| {
+    unpacker.create_parents(&path, |unpacker, parent, _| {
         unpacker.add_directory(TreeEntry {
             path: parent.to_vec(),
             kind: EntryKind::Directory,
