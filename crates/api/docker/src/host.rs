@@ -6,7 +6,6 @@ use http::{Request, Response};
 use pontoon_docker_swarm::SwarmHost;
 use pontoon_docker_types::call::Body;
 use pontoon_docker_types::error::HostFuture;
-use pontoon_engine::EngineHost;
 use pontoon_image::{
     Image, ImageReference, ImageStore, ImportChanges, Keychain, Progress, RegistryConfig, Removed,
 };
@@ -14,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::io::AsyncRead;
 
-/// The node that serves the API.
-pub trait DockerHost: EngineHost + SwarmHost + ImageHost {
+/// The node that serves the API. Its agent is reached only through the engine.
+pub trait DockerHost: SwarmHost + ImageHost {
     /// The cgroup above those of all pods. Its limits are the machine's.
     fn cgroup_parent(&self) -> String;
 

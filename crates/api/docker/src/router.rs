@@ -151,7 +151,7 @@ impl Engines for DockerServer {
     }
 
     fn send<'a>(&'a self, node: &'a str, request: Request<Body>) -> HostFuture<'a, Response<Body>> {
-        if node == self.host.node_name() {
+        if node == self.engine.node_name() {
             Box::pin(self.handle(request).map(Ok))
         } else {
             self.host.forward(node, request)

@@ -7,8 +7,8 @@ use http::Response;
 use pontoon_docker_swarm::{ClusterAccess, SwarmMembership, SwarmState};
 use pontoon_docker_types::call::{Body, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
-use pontoon_engine::Engine;
 use pontoon_engine::containers::ContainerConfig;
+use pontoon_engine::{Engine, EngineHost};
 use pontoon_image::Digest;
 
 use crate::exec::ExecSessions;
@@ -32,7 +32,7 @@ pub struct DockerServer {
 
 impl DockerServer {
     /// The API of this node, with its engine.
-    pub fn new(host: Arc<dyn DockerHost>) -> Self {
+    pub fn new<H: DockerHost + EngineHost>(host: Arc<H>) -> Self {
         let engine = Engine::open(host.clone(), Arc::new(SwarmView(host.clone())));
         Self { host, engine, execs: Arc::default(), last_image: Arc::default() }
     }
@@ -67,7 +67,7 @@ impl DockerServer {
         if call.is_forwarded {
             return Err(DockerError::not_found(format!(
                 "the container is not on node {} any more",
-                self.host.node_name()
+                self.engine.node_name()
             )));
         }
         self.host.forward(node, call.take_request()?).await

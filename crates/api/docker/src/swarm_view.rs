@@ -28,7 +28,7 @@ impl ClusterView for SwarmView {
         Membership { state, node_id: swarm.node_id(), address }
     }
 
-    fn networks(&self) -> HostFuture<'_, Vec<KnownNetwork>> {
+    fn networks<'a>(&'a self, node: &'a str) -> HostFuture<'a, Vec<KnownNetwork>> {
         Box::pin(async move {
             let membership = self.0.swarm_membership();
             match membership.state {
@@ -40,7 +40,7 @@ impl ClusterView for SwarmView {
                     let networks = objects.flatten().filter_map(|object| KnownNetwork::of(&object));
                     Ok(networks.chain([KnownNetwork::built_in(builtin::INGRESS, None)]).collect())
                 }
-                _ => Ok(of_manager(&self.0.cluster().await?, &self.0.node_name())),
+                _ => Ok(of_manager(&self.0.cluster().await?, node)),
             }
         })
     }

@@ -72,7 +72,7 @@ async fn with_volumes<T: Send + 'static>(
     server: &DockerServer,
     work: impl FnOnce(&NamedVolumes) -> std::io::Result<T> + Send + 'static,
 ) -> DockerResult<T> {
-    let volumes = NamedVolumes::new(&server.host.data_dir());
+    let volumes = NamedVolumes::new(&server.engine.data_dir());
     let worked = tokio::task::spawn_blocking(move || work(&volumes)).await;
     worked.map_err(DockerError::internal)?.map_err(DockerError::internal)
 }
@@ -155,7 +155,7 @@ fn shown_ids(users: Vec<String>, pods: Vec<Pod>) -> Vec<String> {
 }
 
 fn root(server: &DockerServer) -> DockerRoot {
-    DockerRoot::new(&server.host.data_dir())
+    DockerRoot::new(&server.engine.data_dir())
 }
 
 fn view(root: &DockerRoot, volume: &NamedVolume) -> Value {

@@ -1,5 +1,6 @@
 //! [`Engine`]: the state that all parts of the engine share.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -47,6 +48,18 @@ impl Engine {
             stopping: StoppingContainers::default(),
             has_restarted: Arc::default(),
         }
+    }
+
+    /// See [`EngineHost::node_name`].
+    #[must_use]
+    pub fn node_name(&self) -> String {
+        self.host.node_name()
+    }
+
+    /// See [`EngineHost::data_dir`].
+    #[must_use]
+    pub fn data_dir(&self) -> PathBuf {
+        self.host.data_dir()
     }
 
     /// Whether the node has containers or networks, for which an agent must run even without a

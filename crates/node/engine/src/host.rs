@@ -50,8 +50,8 @@ pub trait ClusterView: Send + Sync + 'static {
     /// Returns immediately, even while the membership is being changed.
     fn membership(&self) -> Membership;
 
-    /// The networks that need the cluster; none outside of one.
-    fn networks(&self) -> HostFuture<'_, Vec<KnownNetwork>>;
+    /// The networks that need the cluster, as this node sees them; none outside of a cluster.
+    fn networks<'a>(&'a self, node: &'a str) -> HostFuture<'a, Vec<KnownNetwork>>;
 }
 
 /// The node's place in its cluster.

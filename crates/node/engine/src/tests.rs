@@ -63,7 +63,7 @@ impl ClusterView for BareHost {
         Membership::default()
     }
 
-    fn networks(&self) -> HostFuture<'_, Vec<KnownNetwork>> {
+    fn networks<'a>(&'a self, _: &'a str) -> HostFuture<'a, Vec<KnownNetwork>> {
         unavailable()
     }
 }

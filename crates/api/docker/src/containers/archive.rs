@@ -106,7 +106,7 @@ async fn stopped(
     server: &DockerServer,
     container: &DockerContainer,
 ) -> io::Result<StoppedContainer> {
-    let volumes = NamedVolumes::new(&server.host.data_dir());
+    let volumes = NamedVolumes::new(&server.engine.data_dir());
     let image = StoppedContainer {
         rootfs: Rootfs { layers: container.directory.lower_layers() },
         writable_layer: Some(container.directory.layer()),
@@ -251,7 +251,7 @@ fn check_writable(
 
 /// Fails for a volume that a stopped container does not have.
 fn check_mounted(server: &DockerServer, mount: &TaskMount) -> DockerResult<()> {
-    let volumes = NamedVolumes::new(&server.host.data_dir());
+    let volumes = NamedVolumes::new(&server.engine.data_dir());
     if mount.r#type != "volume" || source_of(mount, &volumes).is_some() {
         return Ok(());
     }

@@ -94,7 +94,7 @@ async fn prepare(
     images::check_platform(&image, platform)?;
     let of_image = image_defaults(server, &image).await?;
     // With the host's network, a container also has its name.
-    let is_on_host = builtin::HOST.is_local(&host.network_mode, &server.host.node_name());
+    let is_on_host = builtin::HOST.is_local(&host.network_mode, &server.engine.node_name());
     let id = if is_on_host { "" } else { id };
     config = config.with_image(of_image, id)?;
     let mut others = Vec::new();
@@ -193,7 +193,7 @@ mod tests {
         let Some(node) = with_image().await else { return };
         containers::create(&node, "web", json!({"Image": IMAGE})).await;
         // Nobody can create the volume `damaged`, which comes after the anonymous one.
-        let volumes = node.server.host.data_dir().join(DOCKER_VOLUMES_DIRECTORY);
+        let volumes = node.server.engine.data_dir().join(DOCKER_VOLUMES_DIRECTORY);
         fs::create_dir_all(&volumes).unwrap();
         fs::write(volumes.join("damaged"), "").unwrap();
         for (name, binds, expected) in [

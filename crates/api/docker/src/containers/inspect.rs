@@ -32,7 +32,7 @@ pub(super) async fn inspect(
     };
     let mut answer = describe(&view, pid, server.execs.of_container(&view.id));
     answer["GraphDriver"] = graph_driver(found);
-    let directory = DockerRoot::new(&server.host.data_dir()).container(&view.id);
+    let directory = DockerRoot::new(&server.engine.data_dir()).container(&view.id);
     for (field, name) in ETC_FILES.into_iter().filter(|(_, name)| directory.join(name).exists()) {
         answer[field] = json!(directory.join(name).display().to_string());
     }

@@ -12,7 +12,7 @@ use crate::server::DockerServer;
 /// Checks the network settings of a new container, as far as they do not depend on what exists when
 /// it starts, and completes them as Docker does.
 pub(super) fn check(server: &DockerServer, request: &mut ContainerRequest) -> DockerResult<()> {
-    let (config, host, node) = (request.config(), request.host(), &server.host.node_name());
+    let (config, host, node) = (request.config(), request.host(), &server.engine.node_name());
     // A container that names its networks is in no other.
     let mut named = request.endpoints.keys();
     request.has_left |= is_default(&host.network_mode, node)

@@ -20,7 +20,7 @@ pub(crate) async fn node_of(server: &DockerServer, wanted: &str) -> Option<Strin
         return None;
     }
     let access = server.cluster_now().await?;
-    let own_name = server.host.node_name();
+    let own_name = server.engine.node_name();
     let cache = access.view.read();
     let candidates = cache.list::<Pod>(None).flat_map(|pod| {
         let name = pod.spec.as_ref().and_then(|spec| spec.node_name.clone());

@@ -13,7 +13,7 @@ pub(super) async fn of_layer(container: &DockerContainer) -> u64 {
 
 /// The size of the writable layer of a `docker run` container; 0 for others.
 pub(super) async fn of_view(server: &DockerServer, view: &ContainerView) -> u64 {
-    match ContainerDirectory::new(&server.host.data_dir(), &view.id) {
+    match ContainerDirectory::new(&server.engine.data_dir(), &view.id) {
         Some(directory) => measure(directory).await,
         None => 0,
     }

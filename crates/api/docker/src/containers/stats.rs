@@ -35,8 +35,8 @@ pub(super) async fn stats(
 ) -> DockerResult<Response<Body>> {
     let agent = server.engine.access().await.ok();
     let is_stream = call.parameter("stream").is_none_or(|_| call.flag("stream"));
-    let host = &server.host;
-    let machine_memory = Facts::read(&host.data_dir()).within(&host.cgroup_parent()).memory_bytes;
+    let facts = Facts::read(&server.engine.data_dir());
+    let machine_memory = facts.within(&server.host.cgroup_parent()).memory_bytes;
     let container = found.clone();
     let sampler = StatsSampler { agent, container, name, machine_memory, last: None };
     let samples = sampler.samples(is_stream, call.flag("one-shot"));

@@ -86,7 +86,7 @@ impl ContainerViewer {
             .flat_map(|agent| agent.local_pods())
             .map(|pod| (pod.metadata.name.clone().unwrap_or_default(), Arc::new(pod)));
         let runs = runs.collect();
-        let node = server.host.node_name();
+        let node = server.engine.node_name();
         let (mut range, mut networks) = (None, BTreeMap::new());
         if let Some(access) = server.cluster_now().await {
             let cache = access.view.read();
@@ -95,10 +95,10 @@ impl ContainerViewer {
             let all = cache.entries(NETWORKS, None).map(|(_, entry)| entry.meta());
             networks = all.map(|meta| (meta.uid.clone(), shown_name(meta))).collect();
         }
-        let volumes = NamedVolumes::new(&server.host.data_dir());
+        let volumes = NamedVolumes::new(&server.engine.data_dir());
         let node_id = server.host.swarm_membership().node_id();
         let bridges = server.engine.bridges.clone();
-        let root = DockerRoot::new(&server.host.data_dir());
+        let root = DockerRoot::new(&server.engine.data_dir());
         Self { agent, runs, volumes, root, node, node_id, range, networks, bridges }
     }
 

@@ -87,7 +87,7 @@ async fn create_object(
         )));
     }
     check_free(server, &body.name).await?;
-    let node = (!is_overlay).then(|| server.host.node_name());
+    let node = (!is_overlay).then(|| server.engine.node_name());
     let network = object(body, node.as_deref())?;
     Ok(match cluster {
         Some(access) => {

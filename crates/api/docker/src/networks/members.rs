@@ -27,7 +27,7 @@ async fn local_pods(server: &DockerServer) -> Vec<Arc<Pod>> {
     let agent = server.engine.settled_access().await.ok();
     let mut pods: Vec<Arc<Pod>> = match (server.cluster_now().await, &agent) {
         (Some(access), _) => {
-            access.view.read().pods_on(&server.host.node_name()).cloned().collect()
+            access.view.read().pods_on(&server.engine.node_name()).cloned().collect()
         }
         (None, Some(agent)) => agent.pods().into_iter().map(Arc::new).collect(),
         (None, None) => Vec::new(),

@@ -28,7 +28,7 @@ const INDEX_SERVER: &str = "https://index.docker.io/v1/";
 pub(super) async fn info(server: &DockerServer) -> DockerResult<Response<Body>> {
     let host = &server.host;
     let membership = host.swarm_membership();
-    let facts = Facts::read(&host.data_dir()).within(&host.cgroup_parent());
+    let facts = Facts::read(&server.engine.data_dir()).within(&host.cgroup_parent());
     let mut info = Map::new();
     for part in [
         engine(server, &facts),
@@ -50,15 +50,15 @@ pub(super) async fn info(server: &DockerServer) -> DockerResult<Response<Body>> 
 }
 
 fn engine(server: &DockerServer, facts: &Facts) -> Value {
-    let host = &server.host;
+    let data_dir = server.engine.data_dir();
     let plugins = |kind: &str| PLUGINS.iter().find(|(name, _)| *name == kind).map(|(_, all)| all);
     let no_commit = json!({"ID": "", "Expected": ""});
-    let digest = Sha256::digest(format!("{}{}", facts.machine_id, host.data_dir().display()));
+    let digest = Sha256::digest(format!("{}{}", facts.machine_id, data_dir.display()));
     json!({
         "ID": id::hex(&digest[..16]),
-        "Name": host.node_name(),
+        "Name": server.engine.node_name(),
         "ServerVersion": engine_version(PONTOON_VERSION),
-        "DockerRootDir": DockerRoot::new(&host.data_dir()).path().display().to_string(),
+        "DockerRootDir": DockerRoot::new(&data_dir).path().display().to_string(),
         "Driver": "overlayfs",
         "DriverStatus": [],
         "Plugins": {

@@ -28,7 +28,7 @@ pub fn uses_pod_network(engine: &Engine) -> bool {
 pub async fn known(engine: &Engine) -> (Vec<KnownNetwork>, Option<DockerError>) {
     let node = engine.host.node_name();
     let silent = |_| DockerError::unavailable("no manager answers");
-    let listed = tokio::time::timeout(MANAGER_TIMEOUT, engine.cluster.networks()).await;
+    let listed = tokio::time::timeout(MANAGER_TIMEOUT, engine.cluster.networks(&node)).await;
     let (mut networks, error) = match listed.map_err(silent).flatten() {
         Ok(networks) => (networks, None),
         Err(error) => (Vec::new(), Some(error)),
