@@ -11,6 +11,7 @@ use pontoon_model::node_state::NodeExt;
 use pontoon_model::pod_state::{NODE_NOT_READY, PodConditionType, PodExt};
 use pontoon_model::task_record::{TaskEnd, TaskRecordSpec};
 use pontoon_model::task_runs;
+use pontoon_model::waiting_reason::WaitingReason;
 
 /// How much later than the start of its container a pod must have become unready, to have been
 /// ready in between. Both times are in whole seconds, and a report may come a little later.
@@ -211,11 +212,19 @@ impl TaskStatus {
     /// Records that the container does not exist yet, or waits for its restart.
     fn wait(&mut self, container: &ContainerStatus, waiting: Option<&ContainerStateWaiting>) {
         self.state = TaskState::Preparing;
-        let reason = waiting.and_then(|waiting| waiting.reason.as_deref()).unwrap_or_default();
+        let reason = waiting.map_or(WaitingReason::ContainerCreating, WaitingReason::of);
+        let has_failed = matches!(
+            reason,
+            WaitingReason::ErrImagePull
+                | WaitingReason::ImagePullBackOff
+                | WaitingReason::ErrImageNeverPull
+                | WaitingReason::Other(_)
+        );
+
         let last = container.last_state.as_ref().and_then(|last| last.terminated.as_ref());
-        if reason.contains("Err") || reason.contains("ImagePullBackOff") {
+        if has_failed {
             let message = waiting.and_then(|waiting| waiting.message.clone());
-            self.error = message.map_or_else(|| reason.to_owned(), |text| without_back_off(&text));
+            self.error = message.map_or_else(|| reason.to_string(), |text| without_back_off(&text));
         } else if let Some(last) = last {
             self.change(last.finished_at.as_ref());
             self.state = TaskState::Ready;
@@ -298,6 +307,8 @@ mod tests {
         for (state, last, conditions, is_job, expected) in [
             (waiting("ContainerCreating"), &none, &none, false, ("preparing", "running", "")),
             (waiting("ErrImagePull"), &none, &none, false, ("preparing", "running", "why")),
+            (waiting("ImagePullBackOff"), &none, &none, false, ("preparing", "running", "why")),
+            (waiting("CreateContainerError"), &none, &none, false, ("preparing", "running", "why")),
             (waiting("CrashLoopBackOff"), &exited(1), &none, false, ("ready", "ready", "")),
             (running.clone(), &none, &none, false, ("starting", "running", "")),
             (running.clone(), &none, &lost_early, false, ("starting", "running", "why")),

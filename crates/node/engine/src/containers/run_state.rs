@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, PodStatus};
 use pontoon_agent_state::{EventCause, NodeEvent, StartFailure};
 use pontoon_model::pod_state::PodPhase;
 use pontoon_model::task_runs::{REASON_NOT_STARTED, REASON_REJECTED};
+use pontoon_model::waiting_reason::WaitingReason;
 
 use super::failures::exit_code;
 use super::record::{DockerRun, RunPhase};
@@ -12,15 +13,6 @@ use super::record::{DockerRun, RunPhase};
 /// The exit code of a container whose exit was missed: that of SIGKILL.
 pub(super) const LOST: i64 = 137;
 
-/// Why a pod's container waits, if it will not start without a change.
-const FAILURES: [&str; 6] = [
-    "CreateContainerConfigError",
-    "CreateContainerError",
-    "ErrImageNeverPull",
-    "ErrImagePull",
-    "ImagePullBackOff",
-    "InvalidImageName",
-];
 /// The exit reasons of runs whose program never started.
 const FAILED_STARTS: [&str; 2] = [REASON_REJECTED, REASON_NOT_STARTED];
 
@@ -38,11 +30,13 @@ impl DockerRun {
             self.started_at = running.started_at.map(|time| time.0);
             return;
         }
-        let waiting = state.waiting.as_ref();
-        let reason = waiting.and_then(|waiting| waiting.reason.as_deref()).unwrap_or_default();
-        if FAILURES.contains(&reason) {
-            let message = waiting.and_then(|waiting| waiting.message.clone());
-            return self.fail(message.unwrap_or_else(|| reason.to_owned()), None);
+        if let Some(waiting) = state.waiting {
+            let reason = WaitingReason::of(&waiting);
+            let why = waiting.message.unwrap_or_else(|| reason.to_string());
+            // The container will not start without a change.
+            if reason.is_about_image() || matches!(reason, WaitingReason::Other(_)) {
+                return self.fail(why, None);
+            }
         }
         if !self.observe_exit(container, has_ended, failure) && has_ended {
             // The pod has failed before its container ran.
@@ -167,6 +161,22 @@ mod tests {
         assert!(ended.oom_killed && ended.finished_at > ended.started_at);
         let again = run(&[("Succeeded", exited(0, "Completed", "")), running()]);
         assert_eq!(again.phase, RunPhase::Exited, "a late report");
+    }
+
+    #[test]
+    fn a_run_fails_when_its_container_waits_for_a_change() {
+        for (reason, expected) in [
+            ("ContainerCreating", ""),
+            ("PodInitializing", ""),
+            ("CrashLoopBackOff", ""),
+            ("ErrImageNeverPull", "ErrImageNeverPull"),
+            ("InvalidImageName", "InvalidImageName"),
+            ("CreateContainerConfigError", "CreateContainerConfigError"),
+        ] {
+            let waiting = run(&[("Pending", json!({"waiting": {"reason": reason}}))]);
+            assert_eq!(waiting.error, expected);
+            assert_eq!(waiting.is_active(), expected.is_empty(), "{reason}");
+        }
     }
 
     #[test]
