@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use http::StatusCode;
 use jiff::Timestamp;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::records::TokenRequest;
@@ -74,8 +75,11 @@ impl SwarmHost for DockerNode {
                         .join(Some(join.token.as_str()), manager, advertise, manager_port)
                         .await
                         .map(drop);
-                    // Ask the next manager only if this one does not respond.
-                    if result.as_ref().err().is_none_or(|error| error.status != 503) {
+                    // The next manager would repeat a refusal, but may be up while this one is not.
+                    let is_unavailable = result.as_ref().is_err_and(|error| {
+                        error.status == StatusCode::SERVICE_UNAVAILABLE.as_u16()
+                    });
+                    if !is_unavailable {
                         break;
                     }
                 }
@@ -177,7 +181,8 @@ impl DockerNode {
         }
     }
 
-    /// Checks that an option names the manager port, if `--listen-addr` has `chosen` one or not.
+    /// Checks that the port in an option is the manager port. That is `chosen` if `--listen-addr`
+    /// names one, and otherwise the daemon's.
     fn check_port(
         &self,
         option: &str,
