@@ -65,6 +65,7 @@ pub struct NodeEvent {
     pub reason: std::borrow::Cow<'static, str>,
     /// The message.
     pub message: String,
+    /// What the message says, for the subscribers on this node.
     pub cause: Option<EventCause>,
     /// The event's time.
     pub at: Timestamp,

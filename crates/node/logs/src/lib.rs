@@ -1,5 +1,5 @@
 //! Reads container logs, which are rotated files in CRI's format or in Docker's, for
-//! `kubectl logs` and termination messages.
+//! `kubectl logs`, `docker logs` and termination messages.
 
 mod entry;
 mod read;

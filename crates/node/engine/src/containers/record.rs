@@ -107,3 +107,21 @@ impl DockerRun {
         self.exit_count += 1;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_cause_of_a_failed_start_is_not_stored() {
+        let stored = json!({"phase": "created", "exitCode": 127, "error": "cannot run"});
+        let run: DockerRun = serde_json::from_value(stored).unwrap();
+        assert_eq!((run.exit_code, run.error.as_str(), &run.failure), (127, "cannot run", &None));
+
+        let failure = Some(StartFailure::ProgramNotFound("app".to_owned()));
+        let with_cause = DockerRun { failure, ..run.clone() };
+        assert_eq!(json!(with_cause), json!(run));
+    }
+}
