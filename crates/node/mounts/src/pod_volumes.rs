@@ -77,21 +77,28 @@ impl PodVolumes {
         sandbox: Option<u32>,
     ) -> Result<(), VolumeError> {
         // A pending check is continued, so that a disk does not block a thread for each attempt.
-        let mut check = self.disk_check.take().unwrap_or_else(|| {
-            let mut paths = disk_check::paths(spec, &self.manager.named);
-            for (name, volume) in &self.prepared {
-                if matches!(volume.medium, Medium::Nfs(_)) {
-                    paths.extend(volume.path_on_node(sandbox).map(|path| (name.clone(), path)));
-                }
-            }
-            DiskCheck::start(paths)
-        });
+        let pending = self.disk_check.take();
+        let mut check = pending.unwrap_or_else(|| DiskCheck::start(self.disk_paths(spec, sandbox)));
 
         let result = check.wait(DISK_TIMEOUT).await;
         if result.is_err() {
             self.disk_check = Some(check);
         }
         result
+    }
+
+    /// The volumes whose disks or servers may not respond, with their paths.
+    fn disk_paths(&self, spec: &PodVolumeSpec, sandbox: Option<u32>) -> Vec<(String, PathBuf)> {
+        let mut paths = disk_check::paths(spec, &self.manager.named);
+        for VolumeSpec { name, source } in &spec.volumes {
+            let Some(volume) = self.prepared.get(name) else { continue };
+            // A running pod keeps its volume while the claim is unknown, or its data is moved.
+            let is_kept = matches!(source, VolumeSource::Persistent { storage: Err(_), .. });
+            if is_kept || matches!(volume.medium, Medium::Nfs(_)) {
+                paths.extend(volume.path_on_node(sandbox).map(|path| (name.clone(), path)));
+            }
+        }
+        paths
     }
 
     /// Waits until the disks of a failed check have responded. Without such a check, this never
@@ -230,11 +237,12 @@ impl PodVolumes {
 
     /// Finds the volumes that an earlier daemon has set up for a running pod. With them, the pod's
     /// containers can be restarted before a manager has sent the claims and the other objects. A
-    /// volume whose disk does not respond stays unknown until the next set-up.
+    /// volume whose disk does not respond counts as found: [`Self::check_disks`] holds up the
+    /// containers until it does.
     pub async fn recover(&mut self, spec: &PodVolumeSpec) {
         self.prepared.clear();
         for volume in &spec.volumes {
-            if let Ok(Some(found)) = timeout(DISK_TIMEOUT, self.recover_volume(volume)).await {
+            if let Some(found) = self.recover_volume(volume).await {
                 self.prepared.insert(volume.name.clone(), found);
             }
         }
@@ -254,8 +262,9 @@ impl PodVolumes {
             }
             VolumeSource::Persistent { read_only, .. } => {
                 let path = self.manager.recover(&dirs.run_volume(&name)).await.ok()??.path;
-                let existing = spawn_blocking(move || path.exists().then_some(path)).await.ok()?;
-                existing.map(|path| PreparedVolume::directory(path, *read_only))
+                let found = PreparedVolume::directory(path.clone(), *read_only);
+                let exists = timeout(DISK_TIMEOUT, spawn_blocking(move || path.exists())).await;
+                (!matches!(exists, Ok(Ok(false)))).then_some(found)
             }
             VolumeSource::Docker(settings) => self.recover_docker(name, settings.clone()).await,
         }
@@ -270,7 +279,13 @@ impl PodVolumes {
         let (named, dirs) = (self.manager.named.clone(), self.dirs.clone());
         let find = move || docker::find(&named, &dirs, &name, &settings);
         let (storage, target) = spawn_blocking(find).await.ok()??;
-        self.publish(&storage, &target).await.ok().map(|(volume, _)| volume)
+
+        // After a timeout, the volume is as the earlier daemon has staged it.
+        let driver = self.manager.driver(&storage);
+        if let Ok(Err(_)) = timeout(DISK_TIMEOUT, driver.stage(&storage)).await {
+            return None;
+        }
+        driver.publish(&storage, &target).await.ok()
     }
 
     /// Starts the history of a task's anonymous volumes, unless the pod has its volumes already.

@@ -104,6 +104,20 @@ async fn a_claim_is_recovered_and_unpublished_without_its_objects() {
 }
 
 #[tokio::test]
+async fn the_disk_of_a_recovered_claim_is_checked() {
+    let node = Node::new();
+    let data = node.dir.path().to_owned();
+    let local = claim(Storage::Local(LocalVolume::Claimed(data.display().to_string())));
+    node.set_up("u", &local).await.unwrap();
+
+    let mut pod = node.pod("u");
+    pod.recover(&unknown_claim()).await;
+    for spec in [unknown_claim(), local] {
+        assert_eq!(pod.disk_paths(&spec, None), [("v".to_owned(), data.clone())]);
+    }
+}
+
+#[tokio::test]
 async fn a_share_is_recovered_by_its_mount_point() {
     let node = Node::new();
     let volume = node.set_up("u", &claim(Storage::Nfs(share()))).await.unwrap();
@@ -280,4 +294,14 @@ async fn a_hung_server_holds_up_no_other_pod() {
     let volume = node.set_up("u", &healthy).await.unwrap();
     node.pod("u").remove_pod(&healthy).await;
     assert!(!volume.path.exists() && waiting.now_or_never().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_volume_that_does_not_respond_is_recovered() {
+    let mut node = Node::new();
+    node.manager.nfs = Arc::new(FakeDriver::default());
+    let hung = docker_volume(json!({"options": {"type": "nfs", "device": "hung:/data"}}));
+
+    let volume = node.recover("u", &hung).await.unwrap();
+    assert_eq!(volume.path, node.path("run/pods/u/volumes/v.nfs"));
 }
