@@ -50,8 +50,6 @@ pub struct TarEntry {
     /// Seconds since 1970, and nanoseconds.
     pub mtime: (i64, u32),
     pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Whether the file is sparse, see [`TarReader::skip_hole`].
-    pub is_sparse: bool,
 }
 
 /// Iterates over the entries of a tar. Reading it gives the content of the current entry.
@@ -251,7 +249,6 @@ impl<R: Read> TarReader<R> {
                 ),
             },
             xattrs: extension.xattrs,
-            is_sparse: self.sparse.is_some(),
         })
     }
 

@@ -16,7 +16,10 @@ const ENDED: &str = "ended-volumes";
 
 /// The names of the pod's anonymous volumes.
 fn names(spec: &PodVolumeSpec) -> Vec<&str> {
-    let is_anonymous = |volume: &&VolumeSpec| matches!(&volume.source, VolumeSource::Docker(settings) if settings.name.is_empty());
+    let is_anonymous = |volume: &&VolumeSpec| match &volume.source {
+        VolumeSource::Docker(settings) => settings.name.is_empty(),
+        _ => false,
+    };
     spec.volumes.iter().filter(is_anonymous).map(|volume| volume.name.as_str()).collect()
 }
 

@@ -126,7 +126,7 @@ fn sparse_files_are_read_in_every_format() {
         assert!(archive.status.success() && archive.stdout.len() < expected.len() / 2, "{format}");
         let mut reader = TarReader::new(&archive.stdout[..], MAX_ENTRIES);
         let entry = reader.next_entry().unwrap().unwrap();
-        assert!(entry.is_sparse && entry.path == b"holey", "{format}: {entry:?}");
+        assert!(reader.sparse.is_some() && entry.path == b"holey", "{format}: {entry:?}");
         let mut content = Vec::new();
         reader.read_to_end(&mut content).unwrap();
         assert!(content == expected, "{format}");
