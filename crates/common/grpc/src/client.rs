@@ -117,7 +117,7 @@ impl GrpcClient {
         Ok(GrpcStream { messages, body, buffer: BytesMut::new(), bytes_max })
     }
 
-    /// Sends a request, and returns the body of a response that has messages.
+    /// Sends a request, and returns the response's body unless its headers report an error.
     async fn open(&self, path: &str, body: Body) -> Result<Incoming, GrpcError> {
         let request = Request::post(format!("{}{path}", self.settings.base))
             .header(CONTENT_TYPE, GRPC_CONTENT_TYPE)
@@ -135,7 +135,6 @@ impl GrpcClient {
         // A response without messages has no trailers: its status is in the headers.
         if response.headers().contains_key(GRPC_STATUS) {
             check_status(response.headers())?;
-            return Err(transport_error("the call ended without a message"));
         }
         Ok(response.into_body())
     }
@@ -232,11 +231,12 @@ mod tests {
     use std::time::Duration;
 
     use futures::FutureExt;
+    use futures::future::BoxFuture;
     use pontoon_http::server::{ConnectionLimits, Http2Limits};
     use tokio::net::UnixStream;
 
     use super::*;
-    use crate::{GrpcStatus, MessageLimits, ServerSettings, serve, unary};
+    use crate::{GrpcCall, GrpcStatus, HttpResponse, MessageLimits, ServerSettings, serve, unary};
 
     const MINUTE: Duration = Duration::from_secs(60);
     const SERVER: ServerSettings = ServerSettings {
@@ -256,6 +256,33 @@ mod tests {
         send_buffer: 1 << 16,
     };
 
+    /// A client of a server with this handler, over a Unix socket.
+    async fn client_of(
+        handler: impl Fn(GrpcCall) -> BoxFuture<'static, HttpResponse> + Send + 'static,
+    ) -> GrpcClient {
+        let (near, far) = UnixStream::pair().unwrap();
+        tokio::spawn(serve(Box::new(far), SERVER, handler));
+
+        let http2 =
+            Http2Settings { stream_window: 1 << 16, connection_window: 1 << 16, keep_alive: None };
+        let base = "http://localhost".to_owned();
+        let settings = ClientSettings { base, user_agent: "test", response_max: 64, http2 };
+        GrpcClient::new(Box::new(near), settings).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_message_may_follow_headers_with_the_status_ok() {
+        async fn echo(call: GrpcCall) -> HttpResponse {
+            let mut response = unary(call, |text: String| std::future::ready(Ok(text))).await;
+            response.headers_mut().insert(GRPC_STATUS, http::HeaderValue::from_static("0"));
+            response
+        }
+        let client = client_of(|call| echo(call).boxed()).await;
+
+        let text = "a".to_owned();
+        assert_eq!(client.call::<String>("/a.B/C", &text).await.unwrap(), text);
+    }
+
     #[tokio::test]
     async fn calls_work_over_a_unix_socket_within_the_limits() {
         let repeat = |text: String| async move {
@@ -264,13 +291,7 @@ mod tests {
                 false => Ok(text.repeat(2)),
             }
         };
-        let (near, far) = UnixStream::pair().unwrap();
-        tokio::spawn(serve(Box::new(far), SERVER, move |call| unary(call, repeat).boxed()));
-        let http2 =
-            Http2Settings { stream_window: 1 << 16, connection_window: 1 << 16, keep_alive: None };
-        let base = "http://localhost".to_owned();
-        let settings = ClientSettings { base, user_agent: "test", response_max: 64, http2 };
-        let client = GrpcClient::new(Box::new(near), settings).await.unwrap();
+        let client = client_of(move |call| unary(call, repeat).boxed()).await;
 
         let call = async |length| client.call::<String>("/a.B/C", &"a".repeat(length)).await;
         let status = |code, text: &str| Err(GrpcError::Status { code, message: text.to_owned() });
