@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use http::{HeaderName, Method, Request, Response};
 use pontoon_apiserver::{Informer, InformerUpdate, Objects};
+use pontoon_http::Body;
 use pontoon_model::flow_control::{CATCH_ALL, EXEMPT, FlowRequest};
 use pontoon_model::resource::{FLOW_SCHEMAS, PRIORITY_LEVEL_CONFIGURATIONS};
 use pontoon_model::status::Status;
@@ -26,7 +27,6 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::authorize::Attributes;
-use crate::body::Body;
 use crate::metrics_group;
 use crate::path::ApiRoute;
 use crate::query::KubeQuery;

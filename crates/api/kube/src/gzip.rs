@@ -10,9 +10,8 @@ use http::header::{CONTENT_ENCODING, VARY};
 use http::{HeaderValue, Response};
 use http_body::Body as _;
 use http_body_util::BodyExt;
+use pontoon_http::{Body, full};
 use pontoon_model::status::Status;
-
-use crate::body::{self, Body};
 
 /// Smaller responses are sent as they are, as in Kubernetes.
 const MIN_BYTES: u64 = 128 * 1024;
@@ -26,7 +25,7 @@ pub(crate) async fn if_large(response: Response<Body>) -> Result<Response<Body>,
     let (parts, body) = response.into_parts();
     let plain = body.collect().await.map_err(failed)?.to_bytes();
     let compressed = off_runtime(move || compress(&plain, Compression::fast())).await?;
-    Ok(marked(Response::from_parts(parts, body::full(compressed))))
+    Ok(marked(Response::from_parts(parts, full(compressed))))
 }
 
 /// Adds the headers of a compressed body.

@@ -3,11 +3,11 @@
 
 use http::header::CACHE_CONTROL;
 use http::{HeaderValue, Response, StatusCode};
+use pontoon_http::{Body, full};
 use pontoon_model::status::Status;
 use pontoon_tokens::ISSUER;
 use serde_json::{Value, json};
 
-use crate::body::{self, Body};
 use crate::respond;
 use crate::server::ServerContext;
 
@@ -31,7 +31,7 @@ pub(crate) fn key_set(shared: &ServerContext) -> Result<Response<Body>, Status> 
 
 /// A response that clients may cache for an hour.
 fn cacheable(document: &Value, content_type: HeaderValue) -> Result<Response<Body>, Status> {
-    let body = body::full(respond::to_json(document)?);
+    let body = full(respond::to_json(document)?);
     let mut response = respond::with_type(StatusCode::OK, content_type, body);
     let an_hour = HeaderValue::from_static("public, max-age=3600");
     response.headers_mut().insert(CACHE_CONTROL, an_hour);

@@ -48,7 +48,6 @@ mod unsupported;
 mod verbs;
 
 pub use authenticate::TokenIssuer;
-pub use body::Body;
 pub use build_info::BuildInfo;
 pub use dialect::KubeDialect;
 pub use in_flight::ClientLimits;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
+use pontoon_http::{Body, full};
 use pontoon_metrics::health::HealthChecks;
 use pontoon_metrics::instruments::{Durations, Histogram};
 use pontoon_metrics::registry::{self, Endpoint};
 use pontoon_metrics::series::{self, Output};
 use pontoon_metrics::table::Table;
 
-use crate::body::{self, Body};
 use crate::path::{ApiRoute, RequestInfo};
 use crate::{call, respond};
 
@@ -137,7 +137,7 @@ pub(crate) async fn scrape(endpoint: Endpoint) -> Response<Body> {
             let message = "this manager has not listed all objects yet; try again";
             return respond::text(StatusCode::SERVICE_UNAVAILABLE, message);
         }
-        _ => body::full(series::text(write) + registry::text(endpoint).as_str()),
+        _ => full(series::text(write) + registry::text(endpoint).as_str()),
     };
     respond::with_type(StatusCode::OK, HeaderValue::from_static(series::CONTENT_TYPE), body)
 }
@@ -152,7 +152,7 @@ pub(crate) fn count_check(name: &'static str, path: &str, status: StatusCode) {
 
 /// The response to `/metrics/slis`.
 pub(crate) fn health_metrics() -> Response<Body> {
-    let body = body::full(series::text(|out| HEALTH_CHECKS.write(out)));
+    let body = full(series::text(|out| HEALTH_CHECKS.write(out)));
     respond::with_type(StatusCode::OK, HeaderValue::from_static(series::CONTENT_TYPE), body)
 }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use http::{HeaderMap, Response, StatusCode};
+use pontoon_http::Body;
 use pontoon_metrics::usage::UsageSource;
 use pontoon_model::object::Object;
 use pontoon_model::pod_state::PodPhase;
@@ -17,7 +18,6 @@ use serde_json::{Value, json};
 
 use crate::accept::{self, ResponseFormat};
 use crate::authorize::{self, AccessDecision, Attributes};
-use crate::body::Body;
 use crate::metrics_group::{GROUP, MetricsTarget, kind_of};
 use crate::query::KubeQuery;
 use crate::server::ServerContext;

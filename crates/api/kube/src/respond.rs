@@ -7,12 +7,12 @@ use http::header::{
 use http::{Response, StatusCode};
 use http_body::Body as _;
 use http_body_util::{BodyExt, Collected};
+use pontoon_http::{Body, full};
 use pontoon_model::status::Status;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::accept::ResponseFormat;
-use crate::body::{self, Body};
 
 pub(crate) const JSON: HeaderValue = HeaderValue::from_static("application/json");
 pub(crate) const YAML: HeaderValue = HeaderValue::from_static("application/yaml");
@@ -32,7 +32,7 @@ pub(crate) fn with_type(code: StatusCode, content_type: HeaderValue, body: Body)
 }
 
 pub(crate) fn json_bytes(code: StatusCode, bytes: impl Into<Bytes>) -> Response<Body> {
-    with_type(code, JSON, body::full(bytes))
+    with_type(code, JSON, full(bytes))
 }
 
 /// A value as JSON or YAML.
@@ -50,7 +50,7 @@ pub(crate) fn value(
 pub(crate) fn yaml(code: StatusCode, value: &Value) -> Result<Response<Body>, Status> {
     let text = serde_saphyr::to_string(value)
         .map_err(|error| Status::internal(format!("write YAML: {error}")))?;
-    Ok(with_type(code, YAML, body::full(text)))
+    Ok(with_type(code, YAML, full(text)))
 }
 
 pub(crate) fn to_json(value: &impl Serialize) -> Result<Vec<u8>, Status> {
@@ -58,7 +58,7 @@ pub(crate) fn to_json(value: &impl Serialize) -> Result<Vec<u8>, Status> {
 }
 
 pub(crate) fn text(code: StatusCode, text: &'static str) -> Response<Body> {
-    with_type(code, TEXT, body::full(Bytes::from_static(text.as_bytes())))
+    with_type(code, TEXT, full(Bytes::from_static(text.as_bytes())))
 }
 
 /// Indents JSON for `?pretty`. Streams stay as they are.
@@ -73,7 +73,7 @@ pub(crate) async fn pretty(response: Response<Body>) -> Response<Body> {
     let indented = serde_json::from_slice::<Value>(&bytes)
         .and_then(|value| serde_json::to_vec_pretty(&value))
         .map_or(bytes, Bytes::from);
-    Response::from_parts(parts, body::full(indented))
+    Response::from_parts(parts, full(indented))
 }
 
 /// The response for a Status.

@@ -18,11 +18,10 @@ mod write;
 
 use futures::FutureExt;
 use http::Response;
-use pontoon_http::in_own_task;
+use pontoon_http::{Body, in_own_task};
 use pontoon_model::resource::NODES;
 use pontoon_model::status::Status;
 
-use crate::body::Body;
 use crate::call::ResourceCall;
 
 /// Handles an authorized request. All but reads of one object have a task of their own: they take

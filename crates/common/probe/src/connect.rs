@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::{MetadataExt, fchown};
 
 use pontoon_dial::tls::Trust;
-use pontoon_http::ByteStream;
+use pontoon_http::BoxedStream;
 use tokio::net::{TcpSocket, TcpStream};
 
 /// The metadata services of cloud providers that have no link-local address. The crate `network`
@@ -52,7 +52,7 @@ pub async fn start_tls(
     host: &str,
     protocols: &[&[u8]],
     skip_verify: bool,
-) -> io::Result<Box<dyn ByteStream>> {
+) -> io::Result<BoxedStream> {
     let trust = match skip_verify {
         true => Trust::Any,
         false => Trust::Roots(pontoon_dial::tls::system_roots().await?),

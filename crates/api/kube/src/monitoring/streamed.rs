@@ -4,12 +4,13 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
+use pontoon_http::Body;
 use pontoon_metrics::series::{self, Output};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout_at};
 
-use crate::body::{self, Body};
+use crate::body;
 
 /// Each scrape has a thread, and keeps a snapshot of the objects alive.
 static SCRAPES: Semaphore = Semaphore::const_new(4);

@@ -14,6 +14,7 @@ use http_body_util::BodyDataStream;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use pontoon_dialect::{ClientAddress, ConnectionCancellation};
+use pontoon_http::Body;
 use pontoon_http::client::{self, ResponseConnection};
 use pontoon_model::status::Status;
 use pontoon_rbac::Identity;
@@ -23,7 +24,7 @@ use super::{DEADLINE, ServerContext, address, method_not_allowed, with_deadline}
 use crate::aggregated_target::AggregatedTarget;
 use crate::aggregation::set_user;
 use crate::authorize::{self, AccessDecision, Attributes};
-use crate::body::{self, Body};
+use crate::body;
 use crate::content::RequestBody;
 use crate::in_flight::{InFlightGuard, RequestClass};
 use crate::query::KubeQuery;

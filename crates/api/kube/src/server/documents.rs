@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, ETAG, HOST, IF_NONE_MATCH, VARY};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
+use pontoon_http::{Body, full};
 use pontoon_model::resource::ResourceRegistry;
 use pontoon_model::status::Status;
 
 use super::ServerContext;
 use crate::accept::{self, ResponseFormat};
-use crate::body::{self, Body};
 use crate::openapi::{self, Encoding, GroupVersion};
 use crate::path::ApiRoute;
 use crate::query::KubeQuery;
@@ -97,7 +97,7 @@ async fn groups(
                     "application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList"
                 );
                 let content_type = content_type.parse().unwrap_or(respond::JSON);
-                let response = respond::with_type(StatusCode::OK, content_type, body::full(json));
+                let response = respond::with_type(StatusCode::OK, content_type, full(json));
                 return tagged(&tag, headers, async { Ok(response) }).await;
             }
             ResponseFormat::Json | ResponseFormat::Yaml => {
@@ -132,7 +132,7 @@ async fn compressed(
     headers: &HeaderMap,
 ) -> Result<Response<Body>, Status> {
     let document = document.await?;
-    let respond = |bytes| respond::with_type(StatusCode::OK, content_type, body::full(bytes));
+    let respond = |bytes| respond::with_type(StatusCode::OK, content_type, full(bytes));
     if accept::accepts_gzip(headers) {
         return Ok(gzip::marked(respond(document)));
     }

@@ -13,6 +13,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
 use pontoon_apiserver::{DeleteOptions, Objects, WatchEvent, WatchOptions};
+use pontoon_http::Body;
 use pontoon_model::resource::{PODS, Resource};
 use pontoon_rbac::Identity;
 use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
@@ -24,7 +25,7 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::fake_node::FakeNodes;
-use crate::{ApiServer, Body, BuildInfo, ClientLimits};
+use crate::{ApiServer, BuildInfo, ClientLimits};
 
 pub(super) const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 

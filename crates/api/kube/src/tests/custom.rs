@@ -3,11 +3,11 @@
 
 use http::Request;
 use http_body_util::BodyExt;
+use pontoon_http::Body;
 use pontoon_rbac::Identity;
 use serde_json::{Value, json};
 
 use super::cluster::{DEFINITIONS, TestCluster, patch_request, widgets};
-use crate::Body;
 use crate::content::JSON_PATCH;
 
 const WIDGETS: &str = "/apis/example.com/v1/namespaces/default/widgets";

@@ -17,6 +17,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use pontoon_apiserver::{Objects, WriteOptions, WrittenPart};
 use pontoon_dial::tls::provider;
+use pontoon_http::{Body, full};
 use pontoon_model::resource::{CONFIG_MAPS, PODS};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
@@ -28,7 +29,7 @@ use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
 use super::cluster::{TestCluster, pod};
 use super::fake_node::LOOPBACK_POD;
-use crate::body::{self, Body};
+use crate::body;
 
 pub(super) struct ExtensionServer {
     objects: Objects,
@@ -128,7 +129,7 @@ impl ExtensionServer {
 async fn respond(request: Request<Incoming>, server: &ExtensionServer) -> Response<Body> {
     let is_broken = server.is_broken.load(Ordering::SeqCst);
     let response = Response::builder().header("content-type", "application/json");
-    let (uri, empty) = (request.uri().clone(), body::full(Bytes::new()));
+    let (uri, empty) = (request.uri().clone(), full(Bytes::new()));
     let document = match Vec::from_iter(uri.path().split('/').skip(1))[..] {
         ["apis", _, _] if is_broken => return response.status(500).body(empty).unwrap(),
         ["apis", group, version] => json!({
@@ -170,7 +171,7 @@ async fn respond(request: Request<Incoming>, server: &ExtensionServer) -> Respon
         }
         _ => describe(request).await,
     };
-    response.header("set-cookie", "a=b").body(body::full(document.to_string())).unwrap()
+    response.header("set-cookie", "a=b").body(full(document.to_string())).unwrap()
 }
 
 async fn describe(request: Request<Incoming>) -> Value {

@@ -10,7 +10,7 @@ use crate::ClientLimits;
 
 const WATCH: &str = "/api/v1/pods?watch=true";
 
-async fn open_watch(cluster: &TestCluster) -> http::Response<crate::Body> {
+async fn open_watch(cluster: &TestCluster) -> http::Response<pontoon_http::Body> {
     let request = Request::get(WATCH).body(Empty::<bytes::Bytes>::new()).unwrap();
     cluster.server.handle(Identity::admin(), request).await
 }

@@ -2,11 +2,11 @@
 
 use http::{Request, Response};
 use http_body_util::{BodyExt, Empty};
+use pontoon_http::Body;
 use pontoon_rbac::Identity;
 use serde_json::{Value, json};
 
 use super::cluster::{TestCluster, pod};
-use crate::Body;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";

@@ -8,11 +8,12 @@ use http::header::HOST;
 use http::{HeaderValue, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use pontoon_http::percent::encode;
+use pontoon_http::{Body, full};
 use pontoon_model::resource::PODS;
 use pontoon_model::status::Status;
 use pontoon_streaming::LogHandshake;
 
-use crate::body::{self, Body};
+use crate::body;
 use crate::call::ResourceCall;
 use crate::options::{GroupKind, invalid_option};
 use crate::query::KubeQuery;
@@ -31,7 +32,7 @@ pub(super) async fn log(mut call: ResourceCall) -> Result<Response<Body>, Status
     let container_name = container::select_container(&pod, name, call.query.get("container"))?;
     let Some(node) = container::node(&pod) else {
         // An unscheduled pod has no logs.
-        return Ok(plain_text(body::full(Bytes::new())));
+        return Ok(plain_text(full(Bytes::new())));
     };
     container::check_has_logs(&pod, name, &container_name, call.query.flag("previous"))?;
     let namespace = call.target.namespace().unwrap_or_default();
@@ -73,7 +74,7 @@ fn send_over_websocket(
         }
     };
     tokio::spawn(sending.boxed());
-    Ok(response.map(|()| body::full(Bytes::new())))
+    Ok(response.map(|()| full(Bytes::new())))
 }
 
 fn plain_text(body: Body) -> Response<Body> {

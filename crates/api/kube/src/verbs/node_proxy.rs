@@ -3,11 +3,12 @@
 
 use http::header::{CONTENT_TYPE, HOST};
 use http::{HeaderValue, Request, Response, StatusCode};
+use pontoon_http::Body;
 use pontoon_model::resource::NODES;
 use pontoon_model::status::Status;
 use serde_json::Value;
 
-use crate::body::{self, Body};
+use crate::body;
 use crate::call::ResourceCall;
 use crate::respond;
 

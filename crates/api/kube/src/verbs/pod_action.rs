@@ -2,11 +2,11 @@
 
 use http::{Response, StatusCode};
 use pontoon_apiserver::{EvictOptions, PodBinding};
+use pontoon_http::Body;
 use pontoon_model::resource::PODS;
 use pontoon_model::status::Status;
 use serde_json::Value;
 
-use crate::body::Body;
 use crate::call::ResourceCall;
 use crate::options::{self, CREATE_OPTIONS};
 use crate::query::KubeQuery;

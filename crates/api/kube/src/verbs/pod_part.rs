@@ -2,10 +2,10 @@
 //! `kubectl debug` adds containers, and `resize`.
 
 use http::Response;
+use pontoon_http::Body;
 use pontoon_model::resource::PODS;
 use pontoon_model::status::Status;
 
-use crate::body::Body;
 use crate::call::ResourceCall;
 
 use super::{container, node_client, not_implemented, read, write};

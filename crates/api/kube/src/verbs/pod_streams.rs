@@ -7,6 +7,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use http_body::Body as _;
+use pontoon_http::Body;
 use pontoon_http::percent::encode;
 use pontoon_model::pod_state::PodPhase;
 use pontoon_model::resource::PODS;
@@ -14,7 +15,6 @@ use pontoon_model::status::Status;
 use pontoon_streaming::STREAM_PROTOCOL_VERSION;
 use serde_json::Value;
 
-use crate::body::Body;
 use crate::call::ResourceCall;
 use crate::options;
 use crate::query::KubeQuery;

@@ -20,12 +20,12 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::BodyDataStream;
 use hyper::body::Incoming;
 use pontoon_dial::tls::Trust;
-use pontoon_http::BoxedStream;
 use pontoon_http::client::{self, ResponseConnection};
+use pontoon_http::{Body, BoxedStream, full};
 use pontoon_model::status::Status;
 use tokio_util::sync::CancellationToken;
 
-use crate::body::{self, Body};
+use crate::body;
 use crate::call::ResourceCall;
 use crate::content::RequestBody;
 use crate::in_flight::InFlightGuard;
@@ -96,7 +96,7 @@ fn redirect(path: &str, query: Option<&str>) -> Result<Response<Body>, Status> {
     let query = query.map_or_else(String::new, |query| format!("?{query}"));
     let location = HeaderValue::try_from(format!("{path}/{query}"))
         .map_err(|error| Status::bad_request(format!("invalid path: {error}")))?;
-    let mut response = Response::new(body::full(Bytes::new()));
+    let mut response = Response::new(full(Bytes::new()));
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
     response.headers_mut().insert(LOCATION, location);
     Ok(response)

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use http::{Response, StatusCode};
 use jiff::Timestamp;
 use pontoon_apiserver::List;
+use pontoon_http::Body;
 use pontoon_model::object::Object;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
 use serde_json::{Map, Value, json};
 
 use crate::accept::{self, ResponseFormat};
-use crate::body::Body;
 use crate::call::ResourceCall;
 use crate::custom_version::CustomVersion;
 use crate::options;

@@ -2,12 +2,12 @@
 
 use http::{Response, StatusCode};
 use pontoon_apiserver::WrittenPart;
+use pontoon_http::Body;
 use pontoon_model::object::Object;
 use pontoon_model::status::Status;
 use serde_json::Value;
 
 use crate::accept::{self, ResponseFormat};
-use crate::body::Body;
 use crate::call::ResourceCall;
 use crate::respond;
 

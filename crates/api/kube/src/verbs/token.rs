@@ -3,6 +3,7 @@
 use http::{Response, StatusCode};
 use jiff::Timestamp;
 use pontoon_apiserver::Operation;
+use pontoon_http::Body;
 use pontoon_model::object::timestamp;
 use pontoon_model::status::Status;
 use pontoon_model::validate::{self, token_lifetime_fault};
@@ -10,7 +11,6 @@ use pontoon_tokens::ISSUER;
 use serde_json::{Value, json};
 
 use crate::accept;
-use crate::body::Body;
 use crate::call::ResourceCall;
 use crate::options::{self, GroupKind, invalid_option};
 use crate::respond;

@@ -15,9 +15,9 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use pontoon_http::client::ResponseConnection;
+use pontoon_http::{Body, full};
 use tokio_util::sync::CancellationToken;
 
-use crate::body::{self, Body};
 use crate::call::ResourceCall;
 use crate::in_flight::InFlightGuard;
 
@@ -109,7 +109,7 @@ impl UpgradingClient {
             _in_flight: self.in_flight,
         };
         tokio::spawn(session.run(self.cancellation).boxed());
-        let mut client_response = Response::new(body::full(Bytes::new()));
+        let mut client_response = Response::new(full(Bytes::new()));
         *client_response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         *client_response.headers_mut() = headers;
         Some(client_response)

@@ -9,13 +9,14 @@ use futures::stream;
 use http::{Response, StatusCode};
 use jiff::Timestamp;
 use pontoon_apiserver::{ObjectWatch, WatchEvent};
+use pontoon_http::Body;
 use pontoon_model::object::Object;
 use pontoon_model::status::Status;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::accept::{self, ResponseFormat};
-use crate::body::{self, Body};
+use crate::body;
 use crate::call::ResourceCall;
 use crate::in_flight::InFlightGuard;
 use crate::options;

@@ -5,6 +5,7 @@ use pontoon_apiserver::{
     Configuration, FieldValidation, Patch, WriteOptions, WrittenPart, strict_decoding_error,
 };
 use pontoon_audit::CreatedName;
+use pontoon_http::Body;
 use pontoon_model::object::Object;
 use pontoon_model::resource::Resource;
 use pontoon_model::status::Status;
@@ -14,7 +15,6 @@ use serde_json::Value;
 use super::read;
 use crate::accept;
 use crate::authorize::{self, AccessDecision, Attributes};
-use crate::body::Body;
 use crate::call::ResourceCall;
 use crate::content::{self, APPLY, BodyFormat, DecodedBody, JSON_PATCH, STRATEGIC_PATCH};
 use crate::options::{self, CREATE_OPTIONS, PATCH_OPTIONS, UPDATE_OPTIONS};

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use pontoon_http::ByteStream;
+use pontoon_http::BoxedStream;
 use tokio::net::TcpStream;
 
 /// Connects to `host:port`.
@@ -24,7 +24,7 @@ pub(super) async fn tls(
     host: &str,
     protocol: &[u8],
     skip_verify: bool,
-) -> Result<Box<dyn ByteStream>, String> {
+) -> Result<BoxedStream, String> {
     let stream = pontoon_probe::start_tls(stream, host, &[protocol], skip_verify).await;
     stream.map_err(|error| format!("TLS with {host}: {error}"))
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use pontoon_http::ByteStream;
+use pontoon_http::BoxedStream;
 use pontoon_probe::grpc::{self, ServingStatus};
 
 use super::connect;
@@ -18,7 +18,7 @@ pub(super) async fn probe(
     let (address, service) = target.split_once('/').unwrap_or((target, ""));
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let stream = connect::tcp(address).await?;
-    let stream: Box<dyn ByteStream> = match is_tls {
+    let stream: BoxedStream = match is_tls {
         true => connect::tls(stream, host, b"h2", skip_verify).await?,
         false => Box::new(stream),
     };

@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
-use pontoon_http::ByteStream;
+use pontoon_http::BoxedStream;
 
 use super::connect;
 use crate::catalog::record::{CheckStatus, OUTPUT_MAX};
@@ -26,7 +26,7 @@ impl HttpProbe<'_> {
         let is_tls = uri.scheme_str() == Some("https");
         let port = authority.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
         let stream = connect::tcp(&format!("{}:{port}", authority.host())).await?;
-        let stream: Box<dyn ByteStream> = match is_tls {
+        let stream: BoxedStream = match is_tls {
             true => connect::tls(stream, authority.host(), b"http/1.1", skip_verify).await?,
             false => Box::new(stream),
         };

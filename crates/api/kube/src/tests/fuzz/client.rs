@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt, Full};
 use pontoon_apiserver::Objects;
+use pontoon_http::Body;
 use pontoon_rbac::Identity;
 use pontoon_store::Store;
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::tests::cluster::TestResponse;
 use crate::tests::fake_node::FakeNodes;
-use crate::{ApiServer, Body, BuildInfo, ClientLimits};
+use crate::{ApiServer, BuildInfo, ClientLimits};
 
 pub(super) const JSON: &str = "application/json";
 /// Stands in a body for the version of the object that was read last. So a seed makes the same
