@@ -151,14 +151,9 @@ impl<'a> Subject<'a> {
         if version == own || !self.attributes().has_own_kind() {
             return Ok(object);
         }
-        Ok(self
-            .shared
-            .objects
-            .kinds()
-            .convert_values(own, vec![object])
-            .await?
-            .pop()
-            .unwrap_or_default())
+
+        let mut converted = self.shared.objects.kinds().convert_values(own, vec![object]).await?;
+        Ok(converted.pop().unwrap_or_default())
     }
 
     /// Replaces the object by a patched one, and returns whether that changed it.
