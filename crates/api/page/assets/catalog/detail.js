@@ -80,7 +80,7 @@ function node(ref) {
   const { Node, Services } = watched.value;
   const services = [...new Set(Object.values(Services ?? {}).map((its) => its.Service))].slice(0, 200);
   return html`${head(html`<b>${cut(ref.name, 300)}</b>`, kindWord(ref))}${scrolling(html`
-    ${section('Facts', facts([
+    ${section('Details', facts([
       ['Address', mono(Node.Address)],
       ['Services', html`<span class="tags">${services.map((its) => linked('CatalogService', its))}</span>`],
       ['Meta', labelTags(Node.Meta)],
@@ -106,7 +106,7 @@ function session(ref) {
     },
   };
   return html`${head(html`<b>${cut(own.Name, 300) || own.ID}</b>`, 'Session', consulAllows('writeKeys') ? actionButton(destroy) : '')}
-    ${scrolling(section('Facts', facts([
+    ${scrolling(section('Details', facts([
       ['Holds', held?.length ? html`<span class="tags">${held.map((entry) => linked('Key', entry.Key))}</span>` : undefined],
       ['ID', mono(own.ID)],
       ['Node', linked('CatalogNode', own.Node)],

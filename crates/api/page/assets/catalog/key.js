@@ -42,7 +42,7 @@ export function key(name) {
   return html`${head(title, 'Key', buttons)}${scrolling(html`
     <div class="card"><header><h3>Value</h3>${text ? iconButton('copy', 'Copy the value', () => copy(text)) : ''}</header>
       ${text ? html`<pre>${text}</pre>` : html`<p class="quiet">${text === '' ? 'It is empty.' : 'It is not text.'}</p>`}</div>
-    ${section('Facts', facts([
+    ${section('Details', facts([
       ['Size', bytes(Math.floor(0.75 * (entry.Value ?? '').replace(/=+$/, '').length))],
       ['Locked by', entry.Session && refLink({ kind: 'Session', namespace: '', name: entry.Session })],
       ['Lock index', entry.LockIndex || undefined],

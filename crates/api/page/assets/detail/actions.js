@@ -1,4 +1,4 @@
-// Scale, restart, undo, cordon and delete, each with the command that does the same.
+// Scale, restart, roll back, cordon and delete, each with the command that does the same.
 
 import { hasStatus, request, requestJson } from '../api/http.js';
 import { inNamespace, kubectl, may, patch, pathOf } from '../api/kube.js';
@@ -73,7 +73,7 @@ const restart = (app) => ({
 export function undo(app, { replicaSet, revision, images }) {
   const target = images.join() === app.images.join() ? `revision ${revision}` : images.map(shortImage).join(', ');
   return {
-    label: app.swarm ? 'Roll back' : 'Undo',
+    label: 'Roll back',
     title: `Return ${nameOf(app)} to ${target}`,
     body: () => html`<p>Its ${app.swarm ? 'tasks' : 'pods'} get the template of revision ${revision} again.</p>`,
     command: () => `${kubectl('rollout undo', app)} --to-revision ${revision}`,

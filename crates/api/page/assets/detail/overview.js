@@ -103,7 +103,7 @@ export function overview(row, list, own) {
   const parts = /** @type {(row: Row, object: KubeObject | undefined, own: Row[]) => Parts} */ (PARTS[list])(row, object, own);
   const changes = list === 'apps' || list === 'nodes' ? changesOf(row) : undefined;
   return html`${cause(row)}${parts.first}
-    ${section('Facts', facts([
+    ${section('Details', facts([
       ...(parts.facts ?? []),
       ['Name in kubectl', nameOf(row) === row.name ? undefined : mono(row.name)],
       ['Created', row.created && `${date(row.created)}, ${age(row.created)} ago`],

@@ -87,7 +87,7 @@ export async function aPhoneWithAKeyboardFindsTheCause() {
 }
 
 /** @param {Page} page */
-export async function aBadImageIsUndone(page) {
+export async function aBadImageIsRolledBack(page) {
   await shop();
   await visit(page, '');
   await page.keyboard.press('/');

@@ -44,7 +44,7 @@ const JOURNEYS = [
   [work.anEditSurvivesAnothersChange, MAIN],
   [work.aComposeFileIsPasted, MAIN],
   [work.twentyPodsAreDeleted, OTHER],
-  [problems.aBadImageIsUndone, OTHER],
+  [problems.aBadImageIsRolledBack, OTHER],
   [failures.aLostNodeSaysWhereItsPodsWent, OTHER],
   [failures.withoutAQuorumItStillReads, OTHER],
   [failures.onePressGoesOnAtAnotherManager, OTHER],

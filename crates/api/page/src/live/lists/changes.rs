@@ -214,7 +214,7 @@ fn rollouts(context: &Context, key: &Key, entry: &CachedObject) -> Vec<Row> {
             return None;
         }
         let difference = difference(&template_of(old)?, &template_of(new)?);
-        let status = if is_undo { format!("undone: {difference}") } else { difference };
+        let status = if is_undo { format!("rolled back: {difference}") } else { difference };
         let mut row =
             change(context, key, &format!("o{number}-{}", new.meta().name), &status, at(time))?;
         row.needs = row.needs | Sight::of(new.object.resource);
