@@ -11,6 +11,7 @@ use pontoon_cache::{Key, time};
 use pontoon_model::docker::{self, UpdateConfig, UpdatePolicy, UpdateState, UpdateStatus};
 use pontoon_model::names::{ANNOTATION_UPDATE, ANNOTATION_UPDATE_STATUS, ANNOTATION_UPDATE_TASK};
 use pontoon_model::pod_state::{PodExt, PodPhase};
+use pontoon_model::waiting_reason::WaitingReason;
 use pontoon_model::{resource, swarm_id, task_runs};
 use serde_json::{Value, json};
 
@@ -21,9 +22,6 @@ use crate::pod_template;
 
 /// The value of [`ANNOTATION_UPDATE_TASK`] for a pod whose failure counts.
 const FAILED: &str = "failed";
-/// Why a container waits whose node could not get its image.
-const IMAGE_FAILURES: [&str; 4] =
-    ["ErrImageNeverPull", "ErrImagePull", "ImagePullBackOff", "InvalidImageName"];
 
 /// The update of a workload, as its annotations describe it.
 pub(crate) struct SwarmUpdate {
@@ -357,7 +355,6 @@ fn end_of_first_run(pod: &Pod) -> Option<Timestamp> {
 fn lacks_image(pod: &Pod) -> bool {
     let containers =
         pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
-    let waiting = containers.filter_map(|container| container.state.as_ref()?.waiting.as_ref());
-    let mut reasons = waiting.filter_map(|waiting| waiting.reason.as_deref());
-    reasons.any(|reason| IMAGE_FAILURES.contains(&reason))
+    let mut waiting = containers.filter_map(|container| container.state.as_ref()?.waiting.as_ref());
+    waiting.any(|waiting| WaitingReason::of(waiting).is_about_image())
 }

@@ -1,6 +1,7 @@
 //! The state of a custom object, from the conditions that most operators write.
 
 use jiff::Timestamp;
+use pontoon_model::conditions::{ConditionExt, ConditionStatus};
 use pontoon_model::object::Meta;
 use serde::Serialize;
 use serde_json::Value;
@@ -42,6 +43,28 @@ pub struct Condition {
     pub generation: Option<i64>,
 }
 
+impl ConditionExt for Condition {
+    fn type_(&self) -> &str {
+        &self.kind
+    }
+
+    fn status(&self) -> &str {
+        &self.status
+    }
+
+    fn reason(&self) -> &str {
+        &self.reason
+    }
+
+    fn since(&self) -> Option<Timestamp> {
+        Timestamp::from_second(self.since?).ok()
+    }
+
+    fn copy_transition_time(&mut self, old: &Self) {
+        self.since = old.since.or(self.since);
+    }
+}
+
 /// The conditions of a status, whatever its schema is.
 pub fn read(status: &Value) -> Vec<Condition> {
     let nested = NESTED.into_iter().flat_map(|(list, reference)| {
@@ -50,22 +73,25 @@ pub fn read(status: &Value) -> Vec<Condition> {
     });
     let all = [(status, None)].into_iter().chain(nested).flat_map(|(holder, parent)| {
         let all = holder["conditions"].as_array().into_iter().flatten();
-        all.filter_map(move |one| condition(one, parent))
+        all.filter_map(move |value| condition(value, parent))
     });
     all.take(READ_MAX).collect()
 }
 
 fn condition(value: &Value, parent: Option<&str>) -> Option<Condition> {
     let word = |field: &str| Some(cut_at(value[field].as_str()?, WORD_MAX));
-    let since = value["lastTransitionTime"].as_str().and_then(|time| time.parse().ok());
     Some(Condition {
         kind: word("type")?,
         // Some operators have a condition only while it holds.
-        status: if value["status"].is_null() { "True".to_owned() } else { word("status")? },
+        status: if value["status"].is_null() {
+            ConditionStatus::True.to_string()
+        } else {
+            word("status")?
+        },
         reason: word("reason").unwrap_or_default(),
         message: cut(value["message"].as_str().unwrap_or_default()),
         parent: parent.map(cut),
-        since: since.map(Timestamp::as_second),
+        since: value.since().map(Timestamp::as_second),
         generation: value["observedGeneration"].as_i64().filter(|generation| *generation > 0),
     })
 }
@@ -84,23 +110,27 @@ pub fn verdict(
             Finding::new(State::Pending, Show::Yaml, cause).since(Some(since.as_second()));
         return ("Terminating".to_owned(), Some(finding));
     }
+
     // Without the subresource, writing the status makes another generation.
     let generation = if has_status { meta.generation } else { 0 };
     let of_types = |types: &'static [&str]| {
-        types.iter().flat_map(|kind| conditions.iter().filter(move |one| one.kind == *kind))
+        types.iter().flat_map(|kind| conditions.iter().filter(move |condition| condition.is(kind)))
     };
     let summary = of_types(&SUMMARIES).next();
     let wanted = summary.into_iter().chain(of_types(&PARTS).filter(|_| summary.is_none()));
-    let is_fault = |one: &&Condition| {
-        one.status == "True" && (FAULTS.contains(&&*one.kind) || one.kind.ends_with("Error"))
+
+    let is_fault = |condition: &&Condition| {
+        let kind = condition.kind.as_str();
+        condition.is_true() && (FAULTS.contains(&kind) || kind.ends_with("Error"))
     };
-    let faults = conditions.iter().filter(is_fault).map(|one| {
-        let state = if one.kind == "Degraded" { State::Warning } else { State::Failing };
-        (one.kind.clone(), Some(finding(state, one, &one.kind)))
+    let faults = conditions.iter().filter(is_fault).map(|fault| {
+        let state = if fault.is("Degraded") { State::Warning } else { State::Failing };
+        (fault.kind.clone(), Some(finding(state, fault, &fault.kind)))
     });
-    let all = faults.chain(wanted.map(|one| judge(one, generation)));
+
+    let all = faults.chain(wanted.map(|condition| judge(condition, generation)));
     let worst =
-        all.min_by_key(|(_, finding)| finding.as_ref().map_or(State::Fine, |one| one.state));
+        all.min_by_key(|(_, finding)| finding.as_ref().map_or(State::Fine, |found| found.state));
     worst.unwrap_or_else(|| without_conditions(status, has_status))
 }
 
@@ -131,19 +161,20 @@ fn without_conditions(status: &Value, has_status: bool) -> (String, Option<Findi
 /// The verdict of a condition that should be true.
 fn judge(condition: &Condition, generation: i64) -> (String, Option<Finding>) {
     let kind = &condition.kind;
+    if condition.is_true() {
+        if condition.generation.is_none_or(|seen| seen >= generation) {
+            return (kind.clone(), None);
+        }
+        let cause = Cause::Custom(CustomCause::Outdated);
+        return ("Outdated".to_owned(), Some(Finding::new(State::Pending, Show::Events, cause)));
+    }
+
     let negated = match kind.as_str() {
         "ResolvedRefs" => "Unresolved references".to_owned(),
         _ => format!("Not {}", kind.to_lowercase()),
     };
-    match condition.status.as_str() {
-        "True" if condition.generation.is_some_and(|seen| seen < generation) => {
-            let cause = Cause::Custom(CustomCause::Outdated);
-            ("Outdated".to_owned(), Some(Finding::new(State::Pending, Show::Events, cause)))
-        }
-        "True" => (kind.clone(), None),
-        "False" => (negated.clone(), Some(finding(State::Failing, condition, &negated))),
-        _ => (negated.clone(), Some(finding(State::Pending, condition, &negated))),
-    }
+    let state = if condition.is_false() { State::Failing } else { State::Pending };
+    (negated.clone(), Some(finding(state, condition, &negated)))
 }
 
 /// As in `DoesNotExist: issuing a certificate`. Without a reason, the cause begins with `words`.
