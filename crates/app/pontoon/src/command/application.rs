@@ -217,9 +217,9 @@ async fn wait_for_startup(client: &DaemonClient, options: &RunOptions) -> Applic
     for check in 1..=checks_max {
         tokio::time::sleep((began.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         // Ignore errors, for example during an election: the objects exist already.
-        let Ok(mut list) = client.get(&path).await else { continue };
-        let Value::Array(pods) = list["items"].take() else { continue };
-        let pods = Vec::from_iter(pods.into_iter().filter_map(pod_problem::decode));
+        let Ok(list) = client.get(&path).await else { continue };
+        let items = list["items"].as_array().into_iter().flatten();
+        let pods = Vec::from_iter(items.filter_map(pod_problem::decode));
         if pods.iter().any(has_started) {
             return ApplicationStartup::Running;
         }

@@ -115,7 +115,7 @@ impl Application<'_> {
         let deployment = std::slice::from_ref(&self.created["deployment"]);
         let sets = self.owned("apis/apps/v1", "replicasets", deployment).await?;
         let pods = self.owned("api/v1", "pods", &sets).await?;
-        let pods = Vec::from_iter(pods.into_iter().filter_map(pod_problem::decode));
+        let pods = Vec::from_iter(pods.iter().filter_map(pod_problem::decode));
         if let Some(reason) = pods.iter().find_map(pod_problem::image_error) {
             return Ok(State::Failed(Failure::Image(reason)));
         }
@@ -260,7 +260,7 @@ mod tests {
         let exit = |status: Value| {
             let status = json!({"containerStatuses": [status]});
             let pod = json!({"metadata": {}, "spec": {"containers": []}, "status": status});
-            exit_of(&pod_problem::decode(pod).unwrap())
+            exit_of(&pod_problem::decode(&pod).unwrap())
         };
         let restarted =
             |exit: Value| json!({"state": {"running": {}}, "lastState": {"terminated": exit}});

@@ -10,6 +10,7 @@ use pontoon_diagnosis::cause::{ContainerCause, Exit, PodCause};
 use pontoon_diagnosis::pod::PodCase;
 use pontoon_diagnosis::warnings::{Warning, Warnings};
 use pontoon_http::percent::encode;
+use pontoon_model::codec::Codec;
 use serde_json::Value;
 
 use crate::client::DaemonClient;
@@ -24,8 +25,8 @@ const HEALTHY: [&str; 6] =
     ["Running", "Completed", "Succeeded", "Terminating", "ContainerCreating", "PodInitializing"];
 
 /// `None` if the JSON is no pod.
-pub(super) fn decode(pod: Value) -> Option<Pod> {
-    serde_json::from_value(pod).ok()
+pub(super) fn decode(pod: &Value) -> Option<Pod> {
+    Pod::from_json_value(pod).ok()
 }
 
 /// The causes of all that is not fine in a pod.
@@ -113,7 +114,7 @@ fn reason_with_events(pod: &Pod, events: &Value) -> Option<String> {
 /// Like [`look_up_reason`], by the pod's name. `None` if the pod has been deleted meanwhile.
 async fn look_up_by_name(client: &DaemonClient, namespace: &str, name: &str) -> Option<String> {
     let path = format!("/api/v1/namespaces/{}/pods/{}", encode(namespace), encode(name));
-    let pod = decode(client.get(&path).await.ok()?)?;
+    let pod = decode(&client.get(&path).await.ok()?)?;
     look_up_reason(client, &pod).await
 }
 
@@ -176,7 +177,7 @@ mod tests {
     fn pod(node: Option<&str>, status: Value) -> Pod {
         let metadata = json!({"name": "p", "namespace": "n", "uid": "u"});
         let spec = json!({"nodeName": node, "containers": [{"name": "a"}, {"name": "b"}]});
-        decode(json!({"metadata": metadata, "spec": spec, "status": status})).unwrap()
+        decode(&json!({"metadata": metadata, "spec": spec, "status": status})).unwrap()
     }
 
     /// A pod with a running container, and one that waits for this reason.
@@ -190,7 +191,8 @@ mod tests {
     }
 
     fn event(reason: &str, second: u8) -> Value {
-        let object = json!({"kind": "Pod", "name": "p", "uid": "u", "fieldPath": (reason == "Unhealthy").then_some("spec.containers{a}")});
+        let path = (reason == "Unhealthy").then_some("spec.containers{a}");
+        let object = json!({"kind": "Pod", "name": "p", "uid": "u", "fieldPath": path});
         json!({"metadata": {"namespace": "n"}, "involvedObject": object, "reason": reason,
             "message": "why", "lastTimestamp": format!("2026-01-01T00:00:0{second}Z")})
     }
