@@ -1,8 +1,8 @@
 //! Which of a pod's requests the nodes have no room for.
 //!
 //! The message of the condition `PodScheduled` is kube-scheduler's text, and is meant for people.
-//! For programs, the leader writes this value as a second condition in the same patch. The value
-//! follows from the message, so it never causes a write of its own. The binding removes it.
+//! For programs, the leader writes this value as a second condition in the same patch. A pod has
+//! that condition only while CPU or memory is lacking, and its binding removes it.
 
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_model::conditions::ConditionExt;

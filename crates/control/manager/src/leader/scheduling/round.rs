@@ -15,6 +15,7 @@ use pontoon_controllers::volumes::{self, ClaimsOfPod};
 use pontoon_controllers::{EventType, PlanAction};
 use pontoon_model::conditions::ConditionStatus;
 use pontoon_model::names::{CONDITION_NO_ROOM, MANAGER_SCHEDULER};
+use pontoon_model::pod_state::{PodConditionType, PodPhase};
 use pontoon_model::resource;
 use pontoon_scheduler::{Explanation, NoRoom, Placement, SchedulingOutcome, schedule};
 use serde_json::json;
@@ -221,8 +222,8 @@ impl Scheduling {
                 }
                 SchedulingOutcome::Unschedulable(why) => {
                     metrics::UNSCHEDULABLE.increment();
-                    let reason = self.reason(&pod, &why);
-                    if self.is_reported(&key, &pod, &reason) {
+                    let (reason, no_room) = (self.reason(&pod, &why), why.no_room());
+                    if self.is_reported(&key, &pod, &reason, no_room) {
                         self.park(key, &pod, Some(reason));
                         round.unschedulable.push(pod);
                         continue;
@@ -232,7 +233,7 @@ impl Scheduling {
                         self.pending.insert(key, pod);
                         continue;
                     }
-                    PendingUpdate::Unschedulable(reason, why.no_room())
+                    PendingUpdate::Unschedulable(reason, no_room)
                 }
             };
             round.updates.push((pod, update));
@@ -251,10 +252,13 @@ impl Scheduling {
     }
 
     /// Whether this reason was the last one that was reported for this generation of the pod.
-    fn is_reported(&self, key: &PodKey, pod: &Pod, reason: &str) -> bool {
+    fn is_reported(&self, key: &PodKey, pod: &Pod, reason: &str, no_room: NoRoom) -> bool {
         let known = self.unschedulable.get(key);
         // After a rebuild or a change of leader, only the pod's status has the last reason.
-        let in_status = || unschedulable_condition(pod)?.message.as_deref();
+        // A leader of an earlier release has written the message alone.
+        let in_status = || {
+            unschedulable_condition(pod)?.message.as_deref().filter(|_| NoRoom::of(pod) == no_room)
+        };
         let reported_reason = known.and_then(|known| known.reported_reason.as_deref());
         let is_outdated = unschedulable_condition(pod)
             .is_some_and(|condition| condition.observed_generation != pod.metadata.generation);
@@ -274,7 +278,7 @@ impl Scheduling {
                 (volumes::why_unbound(&self.leader.view.read(), pod)?, NoRoom::default())
             }
         };
-        if !self.is_reported(&key_of(pod), pod, &reason) {
+        if !self.is_reported(&key_of(pod), pod, &reason, no_room) {
             self.report_unschedulable(pod, &reason, no_room).await;
         }
         Some(reason)
@@ -294,20 +298,23 @@ impl Scheduling {
         let ((namespace, name), uid) = (key_of(pod), pod.metadata.uid.clone().unwrap_or_default());
         let since = unschedulable_condition(pod).and_then(|old| old.last_transition_time.as_ref());
         let since = since.map_or_else(Timestamp::now, |time| time.0);
-        let condition = json!({
-            "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": reason,
-            "lastTransitionTime": format!("{since:.0}"), "observedGeneration": pod.metadata.generation,
+        let since = format!("{since:.0}");
+        let scheduled = json!({
+            "type": PodConditionType::Scheduled, "status": ConditionStatus::False,
+            "reason": "Unschedulable", "message": reason,
+            "lastTransitionTime": since, "observedGeneration": pod.metadata.generation,
         });
-        let mut conditions = vec![condition];
-        if no_room != NoRoom::default() || NoRoom::of(pod) != no_room {
-            let reason = no_room.reason();
-            let status = ConditionStatus::from(reason.is_some());
-            conditions.push(json!({"type": CONDITION_NO_ROOM, "status": status, "reason": reason}));
-        }
+        let room = match no_room.reason() {
+            Some(reason) => json!({
+                "type": CONDITION_NO_ROOM, "status": ConditionStatus::True,
+                "reason": reason, "lastTransitionTime": since,
+            }),
+            None => json!({"type": CONDITION_NO_ROOM, "$patch": "delete"}),
+        };
 
         let patch = Patch::Strategic(json!({
             "metadata": { "uid": uid },
-            "status": { "phase": "Pending", "conditions": conditions },
+            "status": { "phase": PodPhase::Pending, "conditions": [scheduled, room] },
         }));
         self.patch(Key::new(resource::PODS, Some(&namespace), &name), patch, WrittenPart::Status)
             .await;

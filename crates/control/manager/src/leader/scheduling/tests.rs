@@ -1,7 +1,7 @@
 //! Tests of scheduling rounds on a real store, with limits of four pods.
 
 use k8s_openapi::api::core::v1::Event;
-use pontoon_apiserver::WriteOptions;
+use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
 use pontoon_model::object::Object;
 use pontoon_model::status::Status;
 use serde_json::{Value, json};
@@ -125,12 +125,23 @@ async fn the_lacking_resource_is_recorded_beside_the_message_while_it_is_the_obs
     let (reason, pod) = round("a", false).await;
     assert_eq!(reason, Some("InsufficientCPU"));
     assert_eq!(round("a", false).await.1, pod, "the same reason is not written again");
-    assert_eq!(round("a", true).await.0, None);
+    let conditions = |pod: &Pod| {
+        Vec::from_iter(pod.conditions().iter().map(|c| format!("{}={}", c.type_, c.status)))
+    };
+    assert_eq!(conditions(&pod), ["PodScheduled=False", "pontoon.io/NoRoom=True"]);
+    assert_eq!(conditions(&round("a", true).await.1), ["PodScheduled=False"]);
     assert_eq!(round("a", false).await.0, Some("InsufficientCPU"));
 
-    let conditions = round("b", false).await.1.status.unwrap().conditions.unwrap();
-    let conditions = Vec::from_iter(conditions.iter().map(|c| (&*c.type_, &*c.status)));
-    assert_eq!(conditions, [("PodScheduled", "True")]);
+    // A leader of an earlier release writes only the message.
+    let deleted = json!({"type": "pontoon.io/NoRoom", "$patch": "delete"});
+    let patch = Patch::Strategic(json!({"status": {"conditions": [deleted]}}));
+    let (part, options) = (WrittenPart::Status, WriteOptions::default());
+    let older =
+        leader.objects.patch(resource::PODS, Some("default"), "second", &patch, part, &options);
+    leader.view.apply_written(older.await.unwrap());
+    assert_eq!(round("a", false).await.0, Some("InsufficientCPU"));
+
+    assert_eq!(conditions(&round("b", false).await.1), ["PodScheduled=True"]);
 }
 
 #[tokio::test]
