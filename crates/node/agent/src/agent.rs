@@ -27,6 +27,7 @@ use pontoon_agent_state::{
 };
 use pontoon_container::{RuntimeEvent, SandboxRuntime, host};
 use pontoon_image::ImageStore;
+use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_mounts::VolumeManager;
 use pontoon_mounts::host_mounts::remove_tree;
 use pontoon_network::Network;
@@ -419,7 +420,7 @@ impl Agent {
         let directory = self.inner.config.data_dir.join("pods").join(&id.uid);
         let record = PodRecord::read(&directory);
         let must_stop = update.stop.is_some();
-        if record.is_none() && is_terminal(&update.pod) && !must_stop {
+        if record.is_none() && update.pod.is_finished() && !must_stop {
             return None;
         }
         // A pod waits until the node's network is up. The node's status says why the network is
@@ -543,11 +544,5 @@ impl Agent {
 
 /// Whether the pod has failed. Its containers may still be stopping.
 fn has_failed(status: &PodStatus) -> bool {
-    status.reason.is_some() || status.phase.as_deref() == Some("Failed")
-}
-
-/// Whether the pod's reported phase is terminal.
-fn is_terminal(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    matches!(phase, Some("Succeeded" | "Failed"))
+    status.reason.is_some() || PodPhase::of(status) == PodPhase::Failed
 }

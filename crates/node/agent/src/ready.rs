@@ -2,6 +2,8 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::ProblemKind;
+use pontoon_model::conditions;
+use pontoon_model::pod_state::{PodConditionType, PodExt, PodPhase};
 
 use crate::agent::Agent;
 use crate::pod::worker::PodSnapshot;
@@ -50,11 +52,9 @@ impl Agent {
 
 /// Whether the pod is ready, terminating, or in a terminal phase.
 fn is_settled(snapshot: &PodSnapshot) -> bool {
-    let phase = snapshot.status.phase.as_deref().unwrap_or_default();
-    let mut conditions = snapshot.status.conditions.iter().flatten();
-    matches!(phase, "Succeeded" | "Failed")
-        || snapshot.pod.metadata.deletion_timestamp.is_some()
-        || conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
+    PodPhase::of(&snapshot.status).is_finished()
+        || snapshot.pod.is_terminating()
+        || conditions::is_true(snapshot.status.conditions.iter().flatten(), PodConditionType::Ready)
 }
 
 fn describe(pod: &Pod, state: &str) -> String {

@@ -10,10 +10,12 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_agent_state::{NodeEvent, ProblemKind, ProblemMap};
+use pontoon_model::conditions::{ConditionExt, ConditionStatus};
 use pontoon_model::names::{
     CONDITION_INGRESS_UNAVAILABLE, FIREWALL_BLOCKS_PODS, LABEL_ARCH, LABEL_HOSTNAME, LABEL_OS,
     RESOURCE_VOLUMES,
 };
+use pontoon_model::node_state::NodeConditionType;
 use pontoon_routes::gateway::CONDITION_PORTS_IN_USE;
 
 use super::facts::Facts;
@@ -23,7 +25,7 @@ use crate::config::AgentConfig;
 pub(crate) const RESERVED_MEMORY: u64 = 100 << 20;
 /// The condition of a node whose firewall drops pods' packets. This condition and the next ones are
 /// reported only while they are true.
-const NETWORK_CONDITION: &str = "NetworkUnavailable";
+const NETWORK_CONDITION: &str = NodeConditionType::NetworkUnavailable.as_str();
 /// The condition of a node whose DNS server does not run.
 const DNS_CONDITION: &str = "NamesUnavailable";
 /// The condition of a node on which programs of the host or pods have ports of Services.
@@ -172,7 +174,7 @@ struct NodeConditionValue {
 impl NodeConditionValue {
     /// A condition that is true if a resource is low.
     fn pressure(
-        kind: &'static str,
+        kind: NodeConditionType,
         resource: &str,
         is_low: bool,
         reason_if_low: &'static str,
@@ -180,7 +182,8 @@ impl NodeConditionValue {
     ) -> Self {
         let reason = if is_low { reason_if_low } else { usual_reason };
         let has = if is_low { "has insufficient" } else { "has sufficient" };
-        Self { kind, is_true: is_low, reason, message: format!("the node {has} {resource}") }
+        let message = format!("the node {has} {resource}");
+        Self { kind: kind.as_str(), is_true: is_low, reason, message }
     }
 
     /// The condition `Ready`.
@@ -192,7 +195,8 @@ impl NodeConditionValue {
                 (*first_reason, problems.collect::<Vec<_>>().join("; "))
             }
         };
-        Self { kind: "Ready", is_true: health.not_ready.is_empty(), reason, message }
+        let kind = NodeConditionType::Ready.as_str();
+        Self { kind, is_true: health.not_ready.is_empty(), reason, message }
     }
 
     /// A condition that is reported only while there is this problem.
@@ -202,7 +206,7 @@ impl NodeConditionValue {
 
     /// The condition in the API's format.
     fn at(self, now: Timestamp, last_reported: Option<&NodeStatus>) -> NodeCondition {
-        let status = if self.is_true { "True" } else { "False" };
+        let status = ConditionStatus::from(self.is_true).as_str();
         let mut reported = last_reported.into_iter().flat_map(|s| s.conditions.iter().flatten());
         let unchanged = reported.find(|c| c.type_ == self.kind && c.status == status);
         let changed_at = unchanged.and_then(|condition| condition.last_transition_time.clone());
@@ -229,21 +233,21 @@ fn conditions(
         facts.max_processes > 0 && facts.processes > facts.max_processes - facts.max_processes / 10;
     let always_reported = [
         NodeConditionValue::pressure(
-            "MemoryPressure",
+            NodeConditionType::MemoryPressure,
             "memory available",
             health.memory_pressure,
             "KubeletHasInsufficientMemory",
             "KubeletHasSufficientMemory",
         ),
         NodeConditionValue::pressure(
-            "DiskPressure",
+            NodeConditionType::DiskPressure,
             "disk space and inodes",
             health.disk_pressure,
             "KubeletHasDiskPressure",
             "KubeletHasNoDiskPressure",
         ),
         NodeConditionValue::pressure(
-            "PIDPressure",
+            NodeConditionType::PidPressure,
             "process ids",
             has_low_pids,
             "KubeletHasInsufficientPID",
@@ -283,14 +287,14 @@ pub(crate) fn condition_events(
     let event = |condition: &NodeCondition| {
         let mut reported = last_reported.into_iter().flat_map(|s| s.conditions.iter().flatten());
         let known = reported.find(|known| known.type_ == condition.type_);
-        let (reason, warning) = (condition.reason.as_deref()?, condition.status == "True");
+        let (reason, warning) = (condition.reason.as_deref()?, condition.is_true());
         let (reason, message) = if condition.type_ == DNS_CONDITION {
             let is_new = known.is_none_or(|known| known.message != condition.message);
             (reason.to_owned(), condition.message.clone().filter(|_| is_new)?)
         } else {
             // The event for the reason `KubeletHasDiskPressure` is `NodeHasDiskPressure`.
             let has = reason.strip_prefix("KubeletHas")?;
-            let is_new = known.is_some_and(|known| known.status == "True") != warning;
+            let is_new = known.is_some_and(ConditionExt::is_true) != warning;
             let message = format!("Node {} status is now: NodeHas{has}", config.node_name);
             is_new.then(|| (format!("NodeHas{has}"), message))?
         };

@@ -5,9 +5,11 @@ pub(crate) mod ledger;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_agent_state::pod_spec::{is_docker_container, spec};
+use pontoon_model::conditions::ConditionExt;
 use pontoon_model::names::{
     LABEL_DOCKER_SERVICE, LABEL_OS, TAINT_MEMORY_PRESSURE, TAINT_NOT_READY, TAINT_UNREACHABLE,
 };
+use pontoon_model::node_state::{NodeConditionType, NodeExt};
 use pontoon_model::priority::MAX_USER_PRIORITY;
 use pontoon_scheduler::{HostPort, NodeInfo, PodInfo, Resources, Taint, TaintEffect};
 
@@ -74,12 +76,13 @@ fn pressure_against<'n>(pod: &Pod, node: &'n Node) -> Option<&'n str> {
     let mut tolerations = spec(pod).tolerations.iter().flatten();
     let tolerates_memory_pressure = qos_class(pod) != "BestEffort"
         || tolerations.any(|own| own.key.as_deref().is_none_or(|key| key == TAINT_MEMORY_PRESSURE));
-    let conditions = node.status.as_ref()?.conditions.iter().flatten();
-    let mut kinds = conditions.filter(|c| c.status == "True").map(|c| c.type_.as_str());
-    let against = kinds.find(|kind| {
-        *kind == "DiskPressure" || (*kind == "MemoryPressure" && !tolerates_memory_pressure)
+    let against = node.conditions().iter().filter(|c| c.is_true()).find(|c| {
+        c.is(NodeConditionType::DiskPressure)
+            || (c.is(NodeConditionType::MemoryPressure) && !tolerates_memory_pressure)
     });
-    against.filter(|_| spec(pod).priority.unwrap_or(0) <= MAX_USER_PRIORITY)
+    against
+        .map(ConditionExt::type_)
+        .filter(|_| spec(pod).priority.unwrap_or(0) <= MAX_USER_PRIORITY)
 }
 
 /// The verdict on a new pod. `node` is the node's own object.

@@ -13,7 +13,9 @@ use pontoon_agent_state::pod_spec::{
     PodId, containers, ephemeral_containers, init_containers, is_sidecar, spec, uses_host_network,
 };
 use pontoon_go_compat::duration::GoDuration;
+use pontoon_model::conditions::{ConditionExt, ConditionStatus};
 use pontoon_model::names::CONDITION_HOST_PORTS;
+use pontoon_model::pod_state::{PodConditionType, PodExt, PodPhase};
 use pontoon_model::task_ports;
 use pontoon_model::to_container;
 
@@ -63,7 +65,7 @@ pub(crate) fn status(
         state.ip.map(|ip| ip.to_string())
     };
     let mut status = PodStatus {
-        phase: Some(phase.to_owned()),
+        phase: Some(phase.to_string()),
         host_ip: Some(host_ip.to_owned()),
         host_ips: Some(vec![HostIP { ip: host_ip.to_owned() }]),
         pod_ips: ip.clone().map(|ip| vec![PodIP { ip }]),
@@ -92,7 +94,7 @@ fn rejected(
 ) -> PodStatus {
     let start_time = last_reported.and_then(|status| status.start_time.clone());
     PodStatus {
-        phase: Some("Failed".to_owned()),
+        phase: Some(PodPhase::Failed.to_string()),
         reason: Some(failure.reason.clone()),
         message: Some(failure.message.clone()),
         start_time: start_time.or(Some(Time(now))),
@@ -111,9 +113,10 @@ pub(crate) fn shutting_down(now: Timestamp, last_reported: &PodStatus) -> PodSta
         container.ready = false;
     }
     // The conditions `Ready` and `ContainersReady`.
-    let is_ready = |c: &&mut PodCondition| c.type_.ends_with("Ready") && c.status == "True";
+    let is_ready =
+        |c: &&mut PodCondition| c.type_.ends_with(PodConditionType::Ready.as_str()) && c.is_true();
     for condition in status.conditions.iter_mut().flatten().filter(is_ready) {
-        "False".clone_into(&mut condition.status);
+        condition.status = ConditionStatus::False.to_string();
         condition.reason = Some("NodeShutdown".to_owned());
         condition.message = Some("The node is shutting down.".to_owned());
         condition.last_transition_time = Some(Time(now));
@@ -123,18 +126,18 @@ pub(crate) fn shutting_down(now: Timestamp, last_reported: &PodStatus) -> PodSta
 
 /// The phase that the node reports. It is not terminal while a container runs: after a terminal
 /// phase, other nodes may use the pod's volumes.
-fn reported_phase(pod: &Pod, state: &PodState) -> &'static str {
+fn reported_phase(pod: &Pod, state: &PodState) -> PodPhase {
     let is_running = state.containers.values().any(TrackedContainer::is_running);
     match phase(pod, state) {
-        "Succeeded" | "Failed" if is_running => "Running",
+        phase if phase.is_finished() && is_running => PodPhase::Running,
         phase => phase,
     }
 }
 
 /// `Pending`, `Running`, `Succeeded` or `Failed`.
-pub(crate) fn phase(pod: &Pod, state: &PodState) -> &'static str {
+pub(crate) fn phase(pod: &Pod, state: &PodState) -> PodPhase {
     if state.failure.is_some() {
-        return "Failed";
+        return PodPhase::Failed;
     }
     let is_stopped = state.stop.is_some() && state.sandbox == SandboxState::Absent;
     let has_ended = is_stopped
@@ -145,11 +148,11 @@ pub(crate) fn phase(pod: &Pod, state: &PodState) -> &'static str {
             && state.containers.values().all(|container_state| container_state.exit().is_none())
         {
             // Stopped before anything ran.
-            "Pending"
+            PodPhase::Pending
         } else if all_succeeded(pod, state) {
-            "Succeeded"
+            PodPhase::Succeeded
         } else {
-            "Failed"
+            PodPhase::Failed
         };
     }
     let has_begun = |container: &Container| {
@@ -158,9 +161,9 @@ pub(crate) fn phase(pod: &Pod, state: &PodState) -> &'static str {
     };
     // The phase stays `Running` when init containers run again in a new sandbox.
     if containers(pod).iter().all(has_begun) && !containers(pod).is_empty() {
-        "Running"
+        PodPhase::Running
     } else {
-        "Pending"
+        PodPhase::Pending
     }
 }
 
@@ -346,11 +349,14 @@ fn conditions(
     let reported = last_reported.or(pod.status.as_ref()).map(conditions_of).unwrap_or_default();
     let containers_ready = containers_ready(pod, state, phase);
     let own_conditions = [
-        ("PodReadyToStartContainers", bare_condition(state.sandbox == SandboxState::Ready)),
-        ("Initialized", initialized(pod, state, phase)),
-        ("Ready", pod_ready(pod, &containers_ready)),
-        ("ContainersReady", containers_ready),
-        ("PodScheduled", bare_condition(true)),
+        (
+            PodConditionType::ReadyToStartContainers,
+            bare_condition(state.sandbox == SandboxState::Ready),
+        ),
+        (PodConditionType::Initialized, initialized(pod, state, phase)),
+        (PodConditionType::Ready, pod_ready(pod, &containers_ready)),
+        (PodConditionType::ContainersReady, containers_ready),
+        (PodConditionType::Scheduled, bare_condition(true)),
     ];
     let resize = state.resize.iter().map(|PendingChange { condition, reason, message }| {
         let text = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
@@ -363,10 +369,11 @@ fn conditions(
     });
     let mut all: Vec<PodCondition> = own_conditions
         .into_iter()
+        .map(|(kind, value)| (kind.as_str(), value))
         .chain(resize)
         .chain(ports)
         .map(|(kind, PodConditionValue { is_true, reason, message })| {
-            let status = if is_true { "True" } else { "False" }.to_owned();
+            let status = ConditionStatus::from(is_true).to_string();
             let unchanged = reported.iter().find(|c| c.type_ == kind && c.status == status);
             PodCondition {
                 type_: kind.to_owned(),
@@ -412,8 +419,8 @@ fn false_condition(reason: &str, message: String) -> PodConditionValue {
 }
 
 /// The condition `Initialized`.
-fn initialized(pod: &Pod, state: &PodState, phase: &str) -> PodConditionValue {
-    if phase == "Succeeded" {
+fn initialized(pod: &Pod, state: &PodState, phase: PodPhase) -> PodConditionValue {
+    if phase == PodPhase::Succeeded {
         return PodConditionValue {
             reason: Some("PodCompleted".to_owned()),
             ..bare_condition(true)
@@ -430,10 +437,10 @@ fn initialized(pod: &Pod, state: &PodState, phase: &str) -> PodConditionValue {
 }
 
 /// The condition `ContainersReady`, for which sidecars count, too.
-fn containers_ready(pod: &Pod, state: &PodState, phase: &str) -> PodConditionValue {
+fn containers_ready(pod: &Pod, state: &PodState, phase: PodPhase) -> PodConditionValue {
     match phase {
-        "Succeeded" => return false_condition("PodCompleted", String::new()),
-        "Failed" => return false_condition("PodFailed", String::new()),
+        PodPhase::Succeeded => return false_condition("PodCompleted", String::new()),
+        PodPhase::Failed => return false_condition("PodFailed", String::new()),
         _ => {}
     }
     let lasting = init_containers(pod).iter().filter(|c| is_sidecar(c)).chain(containers(pod));
@@ -449,9 +456,8 @@ fn pod_ready(pod: &Pod, containers_ready: &PodConditionValue) -> PodConditionVal
     if !containers_ready.is_true {
         return containers_ready.clone();
     }
-    let reported = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let true_gates: Vec<&str> =
-        reported.filter(|c| c.status == "True").map(|c| c.type_.as_str()).collect();
+        pod.conditions().iter().filter(|c| c.is_true()).map(ConditionExt::type_).collect();
     let gates = spec(pod).readiness_gates.iter().flatten().map(|gate| &gate.condition_type);
     let missing: Vec<&String> = gates.filter(|gate| !true_gates.contains(&gate.as_str())).collect();
     if missing.is_empty() {

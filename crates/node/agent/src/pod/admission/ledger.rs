@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::Assignments;
 use pontoon_agent_state::pod_spec::is_docker_container;
 use pontoon_backoff::Schedule;
+use pontoon_model::pod_state::{PodConditionType, PodExt};
 
 use super::{Demand, Usage, Verdict, has_started, judge};
 use crate::pod::state::{KUBELET_BACKOFF, after};
@@ -83,8 +84,7 @@ impl Ledger {
     pub(crate) fn apply(&self, now: Timestamp, pod: &Pod) -> Application {
         let earlier = controller(pod).and_then(|controller| self.rejections.get(controller));
         let round = earlier.filter(|it| it.is_recent(now)).map_or(0, |it| it.rounds);
-        let mut conditions = pod.status.iter().flat_map(|s| s.conditions.iter().flatten());
-        let is_scheduled = conditions.any(|c| c.type_ == "PodScheduled" && c.status == "True");
+        let is_scheduled = pod.has_true_condition(PodConditionType::Scheduled);
         let first = if is_scheduled { PATIENCE_IF_SCHEDULED } else { PATIENCE };
         let patience = Schedule::new(first, KUBELET_BACKOFF.max()).delay(round);
         Application { reject_at: after(now, patience), round }
@@ -115,7 +115,7 @@ impl Ledger {
     fn usage(&self, new: &Pod, assignments: &Assignments) -> Usage {
         let mut usage = Usage::default();
         let mut wanted = HashSet::new();
-        for pod in assignments.pods.values().filter(|pod| is_wanted(pod)) {
+        for pod in assignments.pods.values().filter(|pod| pod.is_active()) {
             wanted.insert(uid(pod));
             if self.pods.contains_key(uid(pod)) || uid(pod) == uid(new) {
                 continue;
@@ -154,12 +154,6 @@ fn uid(pod: &Pod) -> &str {
 fn controller(pod: &Pod) -> Option<&str> {
     let mut owners = pod.metadata.owner_references.iter().flatten();
     owners.find(|owner| owner.controller == Some(true)).map(|owner| owner.uid.as_str())
-}
-
-/// Whether the pod is neither deleted nor in a terminal phase.
-fn is_wanted(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    pod.metadata.deletion_timestamp.is_none() && !matches!(phase, Some("Succeeded" | "Failed"))
 }
 
 /// Of pods that arrive together, the oldest is admitted first.

@@ -189,9 +189,9 @@ fn a_stopped_pod_is_terminal_after_its_sandbox_was_removed() {
     let mut state = ready_state();
     state.stop = Some(crate::pod::state::StopRequest { grace: Duration::ZERO, delete: true });
     state.container_mut("a").set_exited(exit(143));
-    assert_eq!(phase(&pod, &state), "Running");
+    assert_eq!(phase(&pod, &state), PodPhase::Running);
     state.sandbox = SandboxState::Absent;
-    assert_eq!(phase(&pod, &state), "Failed");
+    assert_eq!(phase(&pod, &state), PodPhase::Failed);
 }
 
 #[test]

@@ -11,6 +11,7 @@ use pontoon_backoff::Schedule;
 use pontoon_container::{ResourceLimits, SwapLimit};
 use pontoon_model::names::ANNOTATION_CONTAINER;
 use pontoon_model::pod_resources::{Amounts, RequestsOrLimits, add, amounts, format, of_pod};
+use pontoon_model::pod_state::PodExt;
 use tracing::debug;
 
 use super::{PodEventType, PodWorker};
@@ -180,9 +181,7 @@ impl PodWorker {
         let (wanted, present) = (requests(newest), requests(&self.pod));
         let mut used = Amounts::new();
         for pod in self.shared.assignments.borrow().pods.values() {
-            let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-            let has_ended = matches!(phase, Some("Succeeded" | "Failed"));
-            if !has_ended && pod.metadata.uid.as_deref() != Some(self.id.uid.as_str()) {
+            if !pod.is_finished() && pod.metadata.uid.as_deref() != Some(self.id.uid.as_str()) {
                 add(&mut used, &allocated(pod));
             }
         }
