@@ -7,7 +7,8 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_network::{PodMembership, PodNetwork, PodPort, PodPorts, resolv_conf};
-use pontoon_agent_state::{Assignments, ReportQueue};
+use pontoon_agent_state::pod_spec::is_docker_container;
+use pontoon_agent_state::{Assignments, Report, ReportQueue};
 use pontoon_mounts::VolumeManager;
 use tokio::sync::watch;
 
@@ -55,6 +56,15 @@ pub(crate) struct WorkerContext {
 impl WorkerContext {
     pub(crate) fn now(&self) -> Timestamp {
         (self.clock)()
+    }
+
+    /// Sends a report to the managers. They know a local pod only by its mirror, so its reports
+    /// stay on the node.
+    pub(crate) fn report(&self, pod: &Pod, report: Report) {
+        match is_docker_container(pod) {
+            true => self.report_queue.tell(&report),
+            false => self.report_queue.put(report),
+        }
     }
 
     /// Publishes the host ports of a pod; none withdraws them.

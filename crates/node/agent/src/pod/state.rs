@@ -18,6 +18,9 @@ use crate::images::LocalImage;
 /// kubelet's back-off for restarts and image pulls.
 pub(crate) const KUBELET_BACKOFF: Schedule =
     Schedule::new(Duration::from_secs(10), Duration::from_secs(300));
+/// First and longest back-off after a failure to create or remove a sandbox.
+pub(crate) const SANDBOX_BACKOFF: Schedule =
+    Schedule::new(Duration::from_secs(1), Duration::from_secs(60));
 /// A container that ran for this long resets its back-off.
 const STABLE_AFTER: SignedDuration = SignedDuration::from_mins(10);
 
@@ -322,6 +325,13 @@ impl PodState {
         let is_pulling =
             |container_state: &TrackedContainer| container_state.image == ImageState::Pulling;
         self.containers.values().all(is_waiting) && self.containers.values().any(is_pulling)
+    }
+
+    /// When to try again to create the sandbox: later after each failure.
+    pub(crate) fn delay_sandbox(&mut self, now: Timestamp) -> Timestamp {
+        let pause = SANDBOX_BACKOFF.delay(self.sandbox_failures);
+        self.sandbox_failures = self.sandbox_failures.saturating_add(1);
+        after(now, pause)
     }
 
     /// Records that the sandbox was lost, and with it all running containers.

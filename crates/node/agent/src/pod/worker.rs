@@ -1,6 +1,9 @@
 //! The pod worker, one task for each pod, as in kubelet. It plans, executes the planned actions,
 //! reports the status, and waits for the next update, event or timeout. All decisions are in
 //! `plan`.
+//!
+//! The worker owns the pod, its state and its sandbox. A part with state of its own, such as
+//! [`ImagePuller`] or [`Resizer`], borrows from those only what each call needs.
 
 mod added_ports;
 mod admit;
@@ -13,12 +16,13 @@ mod event_recorder;
 mod health;
 mod hidden_files;
 mod hostname;
-mod image_volumes;
 mod networks;
 mod next_task;
 mod pod_events;
 mod probes;
+mod pulls;
 mod resize;
+mod run_files;
 mod sandbox;
 mod shutdown;
 mod start;
@@ -34,13 +38,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use pontoon_agent_network::PodNetworkError;
 use pontoon_agent_state::pod_spec::{PodId, all_containers};
 use pontoon_agent_state::{Assignments, Report, StartFailure};
 use pontoon_model::volumes::{Sharing, claim_names};
 use pontoon_mounts::{PodDirs, PodVolumes};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, info_span, warn};
@@ -56,12 +58,15 @@ use crate::probe::counts::PodProbeCounts;
 use crate::probe::health::ContainerHealth;
 use crate::runtime::SandboxHandle;
 use crate::shared::WorkerContext;
-use admit::Candidate;
+use added_ports::Relays;
+use admit::Admission;
 pub(crate) use attach_first::WaitingClients;
-use event_recorder::{PodEventType, RecentWarnings};
+use event_recorder::{EventRecorder, PodEventType};
 use networks::PodNetworks;
 pub(crate) use pod_events::PodEvent;
-use resize::Resize;
+use pulls::ImagePuller;
+use resize::Resizer;
+use run_files::RunFiles;
 pub(crate) use sandbox::{LABEL_ADDRESS, LABEL_UID, has_no_network};
 pub(crate) use shutdown::ShutdownGuard;
 use stop::StopTask;
@@ -171,12 +176,12 @@ pub(crate) struct PodWorker {
     /// The newest pod from the assignments, but with the resources that the pod has on the node.
     pod: Arc<Pod>,
     state: PodState,
-    /// Set while the pod waits for its admission.
-    candidate: Option<Candidate>,
+    admission: Admission,
     sandbox: Option<Arc<dyn SandboxHandle>>,
     volumes: PodVolumes,
     tokens: TokenKeeper,
     dirs: PodDirs,
+    files: RunFiles,
     /// The versions of the ConfigMaps and Secrets that the pod uses; see
     /// [`PodUpdate::object_versions`].
     object_versions: Vec<String>,
@@ -185,23 +190,20 @@ pub(crate) struct PodWorker {
     /// The health of the containers that Docker's health check is for.
     health: BTreeMap<String, Arc<ContainerHealth>>,
     probe_counts: Arc<PodProbeCounts>,
-    pulls: JoinSet<()>,
+    pulls: ImagePuller,
     /// Background tasks send their results to this worker itself.
     pod_events: mpsc::UnboundedSender<PodEvent>,
     /// The status that was reported last.
     reported_status: Option<PodStatus>,
     /// The record that was written last; `None` if this worker has not written one.
     saved_record: Option<PodRecord>,
-    recent_warnings: RecentWarnings,
+    recorder: EventRecorder,
     networks: PodNetworks,
     /// The relays of its host ports on IPv6.
-    relays: added_ports::Relays,
-    /// Connects a new sandbox to the pod network. No program may start before that.
-    attaching: Option<AbortOnDropHandle<Result<(), PodNetworkError>>>,
+    relays: Relays,
     /// For [`PodHandle::snapshot`].
     snapshot: Arc<Mutex<Option<PodSnapshot>>>,
-    /// A change of the pod's resources that is not completely in force.
-    resize: Option<Resize>,
+    resizer: Resizer,
     /// Whether the pod was removed from the node.
     finished: bool,
     /// Dropped when no container is running. Empty unless the machine is shutting down.
@@ -236,29 +238,30 @@ impl PodWorker {
         let (mut state, sandbox) =
             recovered.map(|recovered| (recovered.state, recovered.sandbox)).unwrap_or_default();
         state.holds_address = state.ip.is_some();
+        let recorder = EventRecorder::new(id.clone(), shared.clone());
         let mut worker = Self {
             id: id.clone(),
             pod: update.pod.clone(),
             state,
-            candidate: None,
+            admission: Admission::new(shared.clone(), recorder.clone()),
             sandbox,
             volumes: PodVolumes::new(shared.volumes.clone(), dirs.clone()),
             tokens: TokenKeeper::new(id.clone(), shared.config.tokens.clone(), pod_events.clone()),
+            files: RunFiles { shared: shared.clone(), dirs: dirs.clone() },
             dirs,
             object_versions: update.object_versions.clone(),
             tasks: BTreeMap::new(),
             health: BTreeMap::new(),
             probe_counts,
-            pulls: JoinSet::new(),
+            pulls: ImagePuller::new(shared.clone(), recorder.clone(), pod_events.clone()),
             pod_events: pod_events.clone(),
             reported_status: update.pod.status.clone(),
             saved_record: None,
-            recent_warnings: RecentWarnings::default(),
-            networks: PodNetworks::default(),
-            relays: BTreeMap::new(),
-            attaching: None,
+            networks: PodNetworks::new(id.uid.clone(), shared.clone()),
+            relays: Relays::new(id.clone(), shared.clone(), pod_events.clone()),
             snapshot: snapshot.clone(),
-            resize: None,
+            resizer: Resizer::new(shared.clone(), recorder.clone()),
+            recorder,
             finished: false,
             shutdown_guards: Vec::new(),
             shutdown_cancelled: false,
@@ -267,7 +270,7 @@ impl PodWorker {
         if let Some(stop) = &update.stop {
             worker.request_stop(stop);
         }
-        worker.apply_for_admission();
+        worker.admission.apply(&worker.pod, &mut worker.state, worker.sandbox.is_some());
         let (updates, update_receiver) = watch::channel(update);
         let span = info_span!("pod", namespace = %id.namespace, name = %id.name);
         let run = async move {
@@ -316,7 +319,7 @@ impl PodWorker {
                 () = self.volumes.disks_responded() => if self.knows_used_objects() {
                     self.refresh_volumes().await;
                 },
-                () = Candidate::changed(&mut self.candidate) => {}
+                () = self.admission.changed() => {}
                 () = timeout => {}
             }
         }
@@ -335,9 +338,12 @@ impl PodWorker {
     async fn sync_pod(&mut self) -> Option<Timestamp> {
         loop {
             self.end_cancelled_shutdown();
-            let admission_at = self.admit();
-            let (resize_at, networks_at) = (self.resize().await, self.update_networks().await);
-            self.sync_relays();
+            let has_sandbox = self.sandbox.is_some();
+            let admission_at = self.admission.admit(&self.pod, &mut self.state, has_sandbox);
+            let sandbox = self.sandbox.as_deref();
+            let resize_at = self.resizer.resize(&mut self.pod, &mut self.state, sandbox).await;
+            let networks_at = self.update_networks().await;
+            self.relays.sync(&self.pod, &self.state);
             let plan = plan(self.shared.now(), &self.pod, &self.state);
             self.report_status();
             // The record need not be current while there are actions. But the exits of containers
@@ -362,11 +368,11 @@ impl PodWorker {
     async fn execute(&mut self, action: PodAction) {
         match action {
             PodAction::PrepareSandbox => self.prepare_sandbox().await,
-            PodAction::Pull(container) => self.pull(&container),
+            PodAction::Pull(container) => self.pulls.pull(&self.pod, &mut self.state, &container),
             PodAction::Start(container) => self.start(&container).await,
             PodAction::Stop(container) => self.stop(&container),
             PodAction::Fail { reason, message } => {
-                self.record_event(PodEventType::Warning, reason, message.clone());
+                self.recorder.warn(&self.pod, None, reason, message.clone());
                 self.state.failure = Some(PodFailure { reason: reason.to_owned(), message });
             }
             PodAction::TearDown => self.tear_down().await,
@@ -383,7 +389,7 @@ impl PodWorker {
         let metadata_changed =
             annotations_changed || self.pod.metadata.labels != update.pod.metadata.labels;
         let objects_changed = self.object_versions != update.object_versions;
-        let newest = self.hold_resources(update.pod);
+        let newest = self.resizer.hold_resources(&self.pod, &mut self.state, update.pod);
         // Status updates, which the managers send back, fix no failure.
         let may_fix_failures = self.pod.spec != newest.spec || objects_changed;
         self.restart_for_new_images(&newest);
@@ -471,7 +477,7 @@ impl PodWorker {
             self.reported_status = Some(status.clone());
             let status = Box::new(status);
             let PodId { namespace, name, uid } = self.id.clone();
-            self.report(Report::PodStatus { namespace, name, uid, status });
+            self.shared.report(&self.pod, Report::PodStatus { namespace, name, uid, status });
         }
     }
 
@@ -513,10 +519,10 @@ impl PodWorker {
     async fn finish(&mut self) {
         self.remove_leftovers().await;
         self.disconnect().await;
-        self.keep_last_logs();
+        self.files.keep_last_logs(&self.pod);
         self.volumes.remove_pod(&self.resolve_volumes(&self.pod)).await;
         let PodId { namespace, name, uid } = self.id.clone();
-        self.report(Report::PodRemoved { namespace, name, uid });
+        self.shared.report(&self.pod, Report::PodRemoved { namespace, name, uid });
         self.finished = true;
     }
 }

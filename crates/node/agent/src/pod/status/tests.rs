@@ -139,7 +139,7 @@ fn the_phase_depends_on_exit_codes_and_restart_policy() {
         let mut state = ready_state();
         state.container_mut("a").set_exited(exit(codes[0]));
         state.container_mut("b").set_exited(exit(codes[1]));
-        assert_eq!(phase(&pod, &state), expected, "{policy} {codes:?}");
+        assert_eq!(phase(&pod, &state).as_str(), expected, "{policy} {codes:?}");
     }
 }
 

@@ -10,21 +10,27 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
-use pontoon_agent_network::PodNetworkError;
+use pontoon_agent_network::{
+    LocalNetworking, PodNetworkError, PodPort, all_host_ports, gateway_endpoint,
+};
 use pontoon_agent_state::Assignments;
-use pontoon_agent_state::pod_spec::{containers, docker_settings, is_docker_container, is_task};
+use pontoon_agent_state::pod_spec::{
+    PodId, containers, docker_settings, is_docker_container, is_task,
+};
 use pontoon_backoff::Schedule;
 use pontoon_discovery::policy::{Peers, Ports, Rule, Surroundings};
 use pontoon_discovery::services::PortProtocol;
 use pontoon_model::task_ports::CHOSEN_MAX;
 use pontoon_network::TransportProtocol;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{PodEvent, PodWorker};
+use super::PodEvent;
 use crate::pod::relay::{ClientFilter, Relay, RelayedPort, has_ipv6};
-use crate::pod::state::SandboxState;
+use crate::pod::state::{PodState, SandboxState};
+use crate::shared::WorkerContext;
 
 /// How often the kernel is asked for a port that no pod or Service has.
 const ATTEMPTS_MAX: usize = 100;
@@ -34,128 +40,37 @@ const RELEASE_TIME: Duration = Duration::from_secs(10);
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(10), Duration::from_millis(500));
 
 /// The tasks that relay a pod's ports.
-pub(super) type Relays = BTreeMap<RelayedPort, AbortOnDropHandle<()>>;
+pub(super) struct Relays {
+    id: PodId,
+    shared: Arc<WorkerContext>,
+    pod_events: mpsc::UnboundedSender<PodEvent>,
+    tasks: BTreeMap<RelayedPort, AbortOnDropHandle<()>>,
+}
 
-impl PodWorker {
-    /// Chooses the ports that the node adds for the next task. Returns the sockets that keep others
-    /// from choosing the same ones, until the ports are published.
-    pub(super) fn add_ports(&mut self) -> Result<Vec<OwnedFd>, PodNetworkError> {
-        let has_ports = is_task(&self.pod) && self.state.ip.is_some();
-        let Some(settings) = docker_settings(&self.pod).filter(|_| has_ports) else {
-            return Ok(Vec::new());
-        };
-
-        let (mut added, mut reserved) = (Vec::new(), Vec::new());
-        for target in settings.any_host_ports.into_iter().take(CHOSEN_MAX) {
-            let protocol = protocol(Some(&target.protocol));
-            let (socket, number) = self
-                .free_port(protocol)
-                .map_err(|source| PodNetworkError::NoFreePort { target: target.port, source })?;
-            reserved.push(socket);
-            added.push(ContainerPort {
-                container_port: target.port.into(),
-                host_port: Some(number.into()),
-                protocol: Some(target.protocol),
-                ..ContainerPort::default()
-            });
-        }
-
-        let on_ipv4 = stated_ports(&self.pod).chain(&added).filter(|port| is_everywhere(port));
-        let host_ip = Some(Ipv6Addr::UNSPECIFIED.to_string());
-        let on_ipv6: Vec<_> = on_ipv4
-            .map(|port| ContainerPort { host_ip: host_ip.clone(), ..port.clone() })
-            .collect();
-        if !on_ipv6.is_empty() && self.shared.config.ipv6_ports && has_ipv6() {
-            added.extend(on_ipv6);
-        }
-
-        self.state.added_ports = added;
-        if !self.state.added_ports.is_empty() {
-            // The next daemon finds them nowhere else.
-            self.save_record();
-        }
-        Ok(reserved)
-    }
-
-    /// Asks the kernel for a port. It does not know the ports that nftables redirects.
-    fn free_port(&self, protocol: TransportProtocol) -> io::Result<(OwnedFd, u16)> {
-        let kind = match protocol {
-            TransportProtocol::Tcp => SocketType::STREAM,
-            TransportProtocol::Udp => SocketType::DGRAM,
-        };
-        for _ in 0..ATTEMPTS_MAX {
-            let socket =
-                rustix::net::socket_with(AddressFamily::INET, kind, SocketFlags::CLOEXEC, None)?;
-            rustix::net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0))?;
-            let number = SocketAddr::try_from(rustix::net::getsockname(&socket)?)?.port();
-
-            let is_of_pod = self
-                .shared
-                .pod_ports
-                .borrow()
-                .values()
-                .flatten()
-                .any(|port| (port.protocol, port.host_port) == (protocol, number));
-            if !is_of_pod && self.shared.assignments.borrow().service_at(protocol, number).is_none()
-            {
-                return Ok((socket, number));
-            }
-        }
-        Err(io::ErrorKind::AddrInUse.into())
-    }
-
-    /// The pod's ports on IPv6.
-    fn ipv6_ports(&self) -> Vec<RelayedPort> {
-        let stated = stated_ports(&self.pod).filter(|_| is_docker_container(&self.pod));
-        let mut all = stated.chain(&self.state.added_ports).peekable();
-        let Some(target) = all.peek().and_then(|_| self.port_target()) else { return Vec::new() };
-        let relayed = |port: &ContainerPort| {
-            let address = port.host_ip.as_ref()?.parse().ok()?;
-            Some(RelayedPort {
-                protocol: protocol(port.protocol.as_ref()),
-                address: SocketAddrV6::new(address, u16::try_from(port.host_port?).ok()?, 0, 0),
-                target: SocketAddrV4::new(target, u16::try_from(port.container_port).ok()?),
-            })
-        };
-        all.filter_map(relayed).collect()
-    }
-
-    /// Fails if a port on IPv6 cannot be opened. One at all addresses of both families is exempt,
-    /// so that a program at `[::1]` keeps its port as one at 127.0.0.1 does.
-    pub(super) async fn check_ipv6_ports(&self) -> Result<(), PodNetworkError> {
-        let on_ipv4 = self.host_ports();
-        let is_optional = |port: &RelayedPort| {
-            port.address.ip().is_unspecified()
-                && on_ipv4.iter().any(|other| {
-                    (other.host_ip, other.protocol, other.host_port)
-                        == (None, port.protocol, port.address.port())
-                })
-        };
-        let mut required = self.ipv6_ports();
-        required.retain(|port| !is_optional(port));
-
-        for port in required {
-            let opened = open_when_free(port, Relay::open(port)).await;
-            opened.map_err(|source| not_opened(port, source))?;
-        }
-        Ok(())
+impl Relays {
+    pub(super) fn new(
+        id: PodId,
+        shared: Arc<WorkerContext>,
+        pod_events: mpsc::UnboundedSender<PodEvent>,
+    ) -> Self {
+        Self { id, shared, pod_events, tasks: BTreeMap::new() }
     }
 
     /// Opens and closes the ports on IPv6, which the pod has while it has a sandbox.
-    pub(super) fn sync_relays(&mut self) {
-        let is_ready = self.state.sandbox == SandboxState::Ready;
-        let wanted = if is_ready { self.ipv6_ports() } else { Vec::new() };
-        let mut before = std::mem::take(&mut self.relays);
+    pub(super) fn sync(&mut self, pod: &Pod, state: &PodState) {
+        let is_ready = state.sandbox == SandboxState::Ready;
+        let wanted = if is_ready { ipv6_ports(pod, state) } else { Vec::new() };
+        let mut before = std::mem::take(&mut self.tasks);
         for port in wanted {
-            let relay = before.remove(&port).unwrap_or_else(|| self.start_relay(port));
-            self.relays.insert(port, relay);
+            let relay = before.remove(&port).unwrap_or_else(|| self.start(port, state));
+            self.tasks.insert(port, relay);
         }
     }
 
-    fn start_relay(&self, port: RelayedPort) -> AbortOnDropHandle<()> {
+    fn start(&self, port: RelayedPort, state: &PodState) -> AbortOnDropHandle<()> {
         // Usually the port is open before the container starts.
         let first_attempt = Relay::open(port);
-        let (filter, pod_events) = (self.client_filter(port), self.pod_events.clone());
+        let (filter, pod_events) = (self.client_filter(port, state), self.pod_events.clone());
         let relaying = async move {
             match open_when_free(port, first_attempt).await {
                 Ok(relay) => relay.run(filter).await,
@@ -170,9 +85,8 @@ impl PodWorker {
 
     /// Relayed connections come from the node, which NetworkPolicies always let in. So the relay
     /// applies them itself.
-    fn client_filter(&self, port: RelayedPort) -> ClientFilter {
-        let (assignments, has_policies) =
-            (self.shared.assignments.clone(), self.state.ip.is_some());
+    fn client_filter(&self, port: RelayedPort, state: &PodState) -> ClientFilter {
+        let (assignments, has_policies) = (self.shared.assignments.clone(), state.ip.is_some());
         let key = (self.id.namespace.clone(), self.id.name.clone());
         Arc::new(move |client| {
             let all = assignments.borrow().clone();
@@ -180,6 +94,118 @@ impl PodWorker {
             !has_policies || client.is_loopback() || (all.complete && is_open())
         })
     }
+}
+
+/// Chooses the ports that the node adds for the next task. Returns the sockets that keep others
+/// from choosing the same ones, until the ports are published.
+pub(super) fn add_ports(
+    shared: &WorkerContext,
+    pod: &Pod,
+    state: &mut PodState,
+) -> Result<Vec<OwnedFd>, PodNetworkError> {
+    let has_ports = is_task(pod) && state.ip.is_some();
+    let Some(settings) = docker_settings(pod).filter(|_| has_ports) else {
+        return Ok(Vec::new());
+    };
+
+    let (mut added, mut reserved) = (Vec::new(), Vec::new());
+    for target in settings.any_host_ports.into_iter().take(CHOSEN_MAX) {
+        let protocol = protocol(Some(&target.protocol));
+        let (socket, number) = free_port(shared, protocol)
+            .map_err(|source| PodNetworkError::NoFreePort { target: target.port, source })?;
+        reserved.push(socket);
+        added.push(ContainerPort {
+            container_port: target.port.into(),
+            host_port: Some(number.into()),
+            protocol: Some(target.protocol),
+            ..ContainerPort::default()
+        });
+    }
+
+    let on_ipv4 = stated_ports(pod).chain(&added).filter(|port| is_everywhere(port));
+    let host_ip = Some(Ipv6Addr::UNSPECIFIED.to_string());
+    let on_ipv6: Vec<_> =
+        on_ipv4.map(|port| ContainerPort { host_ip: host_ip.clone(), ..port.clone() }).collect();
+    if !on_ipv6.is_empty() && shared.config.ipv6_ports && has_ipv6() {
+        added.extend(on_ipv6);
+    }
+
+    state.added_ports = added;
+    Ok(reserved)
+}
+
+/// Asks the kernel for a port. It does not know the ports that nftables redirects.
+fn free_port(shared: &WorkerContext, protocol: TransportProtocol) -> io::Result<(OwnedFd, u16)> {
+    let kind = match protocol {
+        TransportProtocol::Tcp => SocketType::STREAM,
+        TransportProtocol::Udp => SocketType::DGRAM,
+    };
+    for _ in 0..ATTEMPTS_MAX {
+        let socket =
+            rustix::net::socket_with(AddressFamily::INET, kind, SocketFlags::CLOEXEC, None)?;
+        rustix::net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0))?;
+        let number = SocketAddr::try_from(rustix::net::getsockname(&socket)?)?.port();
+
+        let is_of_pod = shared
+            .pod_ports
+            .borrow()
+            .values()
+            .flatten()
+            .any(|port| (port.protocol, port.host_port) == (protocol, number));
+        if !is_of_pod && shared.assignments.borrow().service_at(protocol, number).is_none() {
+            return Ok((socket, number));
+        }
+    }
+    Err(io::ErrorKind::AddrInUse.into())
+}
+
+/// The pod's host ports, which lead to its address in the pod network or in a bridge network.
+pub(super) fn host_ports(pod: &Pod, state: &PodState) -> Vec<PodPort> {
+    let Some(address) = port_target(pod, state) else { return Vec::new() };
+    all_host_ports(pod, &state.added_ports, address)
+}
+
+/// The address to which the pod's host ports lead.
+fn port_target(pod: &Pod, state: &PodState) -> Option<Ipv4Addr> {
+    let on_bridge = || Some(gateway_endpoint(&LocalNetworking::of(pod)?.bridges)?.address);
+    state.ip.or_else(on_bridge)
+}
+
+/// The pod's ports on IPv6.
+fn ipv6_ports(pod: &Pod, state: &PodState) -> Vec<RelayedPort> {
+    let stated = stated_ports(pod).filter(|_| is_docker_container(pod));
+    let mut all = stated.chain(&state.added_ports).peekable();
+    let Some(target) = all.peek().and_then(|_| port_target(pod, state)) else { return Vec::new() };
+    let relayed = |port: &ContainerPort| {
+        let address = port.host_ip.as_ref()?.parse().ok()?;
+        Some(RelayedPort {
+            protocol: protocol(port.protocol.as_ref()),
+            address: SocketAddrV6::new(address, u16::try_from(port.host_port?).ok()?, 0, 0),
+            target: SocketAddrV4::new(target, u16::try_from(port.container_port).ok()?),
+        })
+    };
+    all.filter_map(relayed).collect()
+}
+
+/// Fails if a port on IPv6 cannot be opened. One at all addresses of both families is exempt,
+/// so that a program at `[::1]` keeps its port as one at 127.0.0.1 does.
+pub(super) async fn check_ipv6_ports(pod: &Pod, state: &PodState) -> Result<(), PodNetworkError> {
+    let on_ipv4 = host_ports(pod, state);
+    let is_optional = |port: &RelayedPort| {
+        port.address.ip().is_unspecified()
+            && on_ipv4.iter().any(|other| {
+                (other.host_ip, other.protocol, other.host_port)
+                    == (None, port.protocol, port.address.port())
+            })
+    };
+    let mut required = ipv6_ports(pod, state);
+    required.retain(|port| !is_optional(port));
+
+    for port in required {
+        let opened = open_when_free(port, Relay::open(port)).await;
+        opened.map_err(|source| not_opened(port, source))?;
+    }
+    Ok(())
 }
 
 /// Whether the NetworkPolicies let every client reach a pod's port.

@@ -7,6 +7,7 @@ use pontoon_container::{ContainerInfo, ContainerPhase};
 use tracing::{info, warn};
 
 use super::PodWorker;
+use super::hostname::filled_in;
 use crate::pod::record::parse_container_id;
 use crate::pod::state::{ContainerRun, SandboxState};
 
@@ -31,8 +32,8 @@ impl PodWorker {
             return self.mark_sandbox_lost();
         }
         self.state.sandbox = SandboxState::Ready;
-        self.adopt_networks();
-        match self.filled_in(0) {
+        self.networks.adopt(&self.pod, &mut self.state);
+        match filled_in(&self.shared, &self.pod, &self.state, 0) {
             Ok(_) if self.knows_used_objects() => self.refresh_volumes().await,
             // Without a manager, the values of some placeholders are not known either.
             filled => {

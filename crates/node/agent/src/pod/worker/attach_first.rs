@@ -4,13 +4,14 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
+use k8s_openapi::api::core::v1::Pod;
 use pontoon_container::{AttachStdin, AttachedStreams, ContainerInfo, Result};
 use tokio::sync::oneshot;
 use tracing::debug;
 
-use super::PodWorker;
 use crate::kept::ContainerDirectory;
 use crate::runtime::SandboxHandle;
+use crate::shared::WorkerContext;
 
 /// The most clients that wait for one container.
 const CLIENTS_MAX: usize = 8;
@@ -53,30 +54,29 @@ impl WaitingClients {
     }
 }
 
-impl PodWorker {
-    /// Starts the program of a created container, with the clients that wait for it.
-    pub(super) async fn start_program(
-        &self,
-        sandbox: &dyn SandboxHandle,
-        container: &str,
-    ) -> Result<ContainerInfo> {
-        let directory = ContainerDirectory::of_pod(&self.shared.config.data_dir, &self.pod);
-        let id = directory.as_ref().and_then(ContainerDirectory::id);
-        let clients = id.map(|id| self.shared.waiting_clients.take(id)).unwrap_or_default();
-        if clients.is_empty() {
-            return sandbox.start(container).await;
-        }
-        let stdins: Vec<AttachStdin> = clients.iter().map(|client| client.stdin).collect();
-        let (info, streams) = sandbox.start_attached(container, &stdins).await?;
-        for (client, streams) in clients.into_iter().zip(streams) {
-            match streams {
-                // It may have disconnected meanwhile.
-                Ok(streams) => drop(client.streams.send(streams)),
-                Err(error) => debug!(container, %error, "cannot attach a client at the start"),
-            }
-        }
-        Ok(info)
+/// Starts the program of a created container, with the clients that wait for it.
+pub(super) async fn start_program(
+    shared: &WorkerContext,
+    pod: &Pod,
+    sandbox: &dyn SandboxHandle,
+    container: &str,
+) -> Result<ContainerInfo> {
+    let directory = ContainerDirectory::of_pod(&shared.config.data_dir, pod);
+    let id = directory.as_ref().and_then(ContainerDirectory::id);
+    let clients = id.map(|id| shared.waiting_clients.take(id)).unwrap_or_default();
+    if clients.is_empty() {
+        return sandbox.start(container).await;
     }
+    let stdins: Vec<AttachStdin> = clients.iter().map(|client| client.stdin).collect();
+    let (info, streams) = sandbox.start_attached(container, &stdins).await?;
+    for (client, streams) in clients.into_iter().zip(streams) {
+        match streams {
+            // It may have disconnected meanwhile.
+            Ok(streams) => drop(client.streams.send(streams)),
+            Err(error) => debug!(container, %error, "cannot attach a client at the start"),
+        }
+    }
+    Ok(info)
 }
 
 #[cfg(test)]

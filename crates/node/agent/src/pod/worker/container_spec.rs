@@ -1,25 +1,28 @@
 //! Builds the container runtime's spec for a container's next run.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
 use pontoon_agent_state::pod_spec::{
-    containers, docker_settings, ephemeral_containers, find_container, spec,
+    PodId, containers, docker_settings, ephemeral_containers, find_container, spec,
 };
 use pontoon_container::{ContainerSpec, LogConfig, Mount, MountKind, PidNamespace, Rootfs};
 use pontoon_model::docker::ContainerSettings;
 use pontoon_model::volumes::absolute_path;
-use pontoon_mounts::{Medium, SubPath};
+use pontoon_mounts::{Medium, PodVolumes, SubPath};
 use rustix::process::{Resource, getrlimit};
 
-use super::PodWorker;
+use super::hostname::{filled_in, hostname};
+use super::run_files::{RunFiles, kept};
 use crate::container::environment::environment;
 use crate::container::program::{ContainerProgram, program};
 use crate::container::service_variables::service_links;
 use crate::container::{ConfigError, docker, exec_limits, limits, security};
-use crate::kept::ContainerDirectory;
 use crate::mount_points;
 use crate::pod::record::container_id;
+use crate::pod::state::PodState;
+use crate::shared::WorkerContext;
 use crate::volume::{self, ContainerMounts};
 
 /// The default of `terminationMessagePath`.
@@ -38,12 +41,23 @@ pub(super) struct PreparedContainer {
     pub filled_volumes: Vec<(PathBuf, String)>,
 }
 
-impl PodWorker {
+/// Everything that a container's spec is built from.
+pub(super) struct SpecBuilder<'a> {
+    pub id: &'a PodId,
+    pub shared: &'a WorkerContext,
+    pub pod: &'a Arc<Pod>,
+    pub state: &'a PodState,
+    pub files: &'a RunFiles,
+    pub volumes: &'a PodVolumes,
+    pub sandbox_pid: u32,
+}
+
+impl SpecBuilder<'_> {
     /// Builds the spec for the next run of container `name`.
     pub(super) fn prepare_container(&self, name: &str) -> Result<PreparedContainer, ConfigError> {
         let missing = || ConfigError::NoObject { kind: "container", name: name.to_owned() };
         let restarts = self.state.container(name).restarts;
-        let pod = self.filled_in(restarts)?;
+        let pod = filled_in(self.shared, self.pod, self.state, restarts)?;
         let container = &*find_container(&pod, name).ok_or_else(missing)?;
         let mut image = self.state.images.get(name).cloned().unwrap_or_default();
         // An ephemeral container has no part in them.
@@ -56,16 +70,15 @@ impl PodWorker {
         let context = self.shared.context(&pod, self.state.ip, &assignments);
         let variables = environment(&context, container)?;
         let ContainerMounts { mut mounts, mut sub_paths, propagation } =
-            volume::mounts(container, self.volumes.prepared(), &variables, &self.dirs)?;
+            volume::mounts(container, self.volumes.prepared(), &variables, &self.files.dirs)?;
         self.note_upgrade(&mut sub_paths);
         self.add_standard_files(name, container.termination_message_path.as_deref(), &mut mounts);
-        let ContainerProgram { argv, environment, directory } =
+        let ContainerProgram { argv, environment: mut env, directory } =
             program(container, &image.defaults, variables, settings.is_some())?;
-        let mut env = environment;
+        let hostname = || hostname(self.shared, self.pod, self.state);
         if !env.iter().any(|(name, _)| name == "HOSTNAME") {
-            env.push(("HOSTNAME".to_owned(), self.hostname()));
+            env.push(("HOSTNAME".to_owned(), hostname()));
         }
-        let node_memory_bytes = self.shared.node_memory_bytes;
         let pid_namespace = pid_namespace(&pod);
         // The container inherits the limit of this process.
         let stack_bytes = getrlimit(Resource::Stack).current;
@@ -74,6 +87,7 @@ impl PodWorker {
             (Some(_), data_dir) => mount_points::add_below_docker(data_dir, image.layers),
             (None, data_dir) => mount_points::add_below(data_dir, &mounts, image.layers),
         };
+        let log = self.files.log_path(self.pod, name, restarts);
         let mut spec = ContainerSpec {
             id: container_id(name, restarts),
             rootfs: Rootfs { layers },
@@ -83,13 +97,13 @@ impl PodWorker {
             user: security::user(&pod, container, &image.defaults.user)?,
             volumes: uncovered_volumes(image.defaults.volumes, &mounts),
             mounts,
-            oom_score_adj: limits::oom_score_adj(&pod, container, node_memory_bytes)?,
+            oom_score_adj: limits::oom_score_adj(&pod, container, self.shared.node_memory_bytes)?,
             limits: limits::container_limits(container)?,
             security: security::security(&pod, container)?,
             apparmor: self.shared.config.apparmor && security::wants_apparmor(&pod, container),
             tty: container.tty.unwrap_or(false),
             stdin: container.stdin.unwrap_or(false),
-            log: LogConfig { path: Some(self.log_path(name, restarts)), ..LogConfig::default() },
+            log: LogConfig { path: Some(log), ..LogConfig::default() },
             join_pid_namespace_of: match pid_namespace {
                 PidNamespace::Own => self.process_target(name)?,
                 // The target's processes are visible anyway.
@@ -97,14 +111,14 @@ impl PodWorker {
             },
             pid_namespace,
             propagation,
-            writable_layer: self.kept(name).map(|kept| kept.layer()),
+            writable_layer: kept(self.shared, self.pod, name).map(|kept| kept.layer()),
             volatile_layer: settings.as_ref().is_some_and(|settings| settings.auto_remove),
             ..ContainerSpec::default()
         };
         let mut filled_volumes = Vec::new();
         if let Some(settings) = &settings {
             let pids_max = self.shared.config.pod_pids_limit;
-            docker::apply(settings, self.hostname(), pids_max, &mut spec)?;
+            docker::apply(settings, hostname(), pids_max, &mut spec)?;
             self.adapt_standard_files(name, &mut spec);
             volume::share_binds(settings, &pod, container, &mut spec.propagation);
             filled_volumes = self.filled_volumes(container, settings);
@@ -121,7 +135,7 @@ impl PodWorker {
         let is_own = |path: &Path| {
             let mut claims =
                 self.volumes.prepared().values().filter(|one| one.medium == Medium::Claimed);
-            path.starts_with(&self.dirs.data) || claims.any(|claim| claim.path == path)
+            path.starts_with(&self.files.dirs.data) || claims.any(|claim| claim.path == path)
         };
         for sub_path in sub_paths.iter_mut().filter(|sub_path| is_own(&sub_path.volume)) {
             sub_path.upgraded = mount_points::upgraded(&self.shared.config.data_dir);
@@ -134,36 +148,22 @@ impl PodWorker {
         container: &Container,
         settings: &ContainerSettings,
     ) -> Vec<(PathBuf, String)> {
-        let sandbox = self.sandbox.as_ref().map(|sandbox| sandbox.pid());
         let place = |mount: &VolumeMount| {
             let is_copied = !settings.volumes.get(&mount.name)?.no_copy;
             // Of a volume that is mounted in part, nothing is copied.
             let is_whole = mount.sub_path.as_ref().is_none_or(String::is_empty);
             let volume =
                 self.volumes.prepared().get(&mount.name).filter(|volume| !volume.read_only)?;
-            let path = volume.path_on_node(sandbox).filter(|_| is_copied && is_whole)?;
-            Some((path, absolute_path(&mount.mount_path)))
+            let path = volume.path_on_node(Some(self.sandbox_pid));
+            Some((path.filter(|_| is_copied && is_whole)?, absolute_path(&mount.mount_path)))
         };
         container.volume_mounts.iter().flatten().filter_map(place).collect()
-    }
-
-    /// What a container keeps between two runs, if it is one of `docker run`. Ephemeral containers
-    /// in its pod keep nothing.
-    pub(super) fn kept(&self, name: &str) -> Option<ContainerDirectory> {
-        let is_main = containers(&self.pod).iter().any(|container| container.name == name);
-        let of_pod = || ContainerDirectory::of_pod(&self.shared.config.data_dir, &self.pod);
-        is_main.then(of_pod).flatten()
-    }
-
-    /// The log of a run of a container.
-    pub(super) fn log_path(&self, name: &str, restarts: u32) -> PathBuf {
-        self.kept(name).map_or_else(|| self.dirs.log(name, restarts), |kept| kept.log())
     }
 
     /// The id of the container whose processes container `name` shares: the target of an ephemeral
     /// container.
     fn process_target(&self, name: &str) -> Result<Option<String>, ConfigError> {
-        let ephemeral = ephemeral_containers(&self.pod).iter().find(|c| c.name == name);
+        let ephemeral = ephemeral_containers(self.pod).iter().find(|c| c.name == name);
         let target = ephemeral.and_then(|container| container.target_container_name.as_deref());
         let Some(target) = target.filter(|target| !target.is_empty()) else { return Ok(None) };
         let target_state = self.state.container(target);
@@ -175,14 +175,14 @@ impl PodWorker {
 
     /// Mounts the files that every container has, unless the pod mounts its own.
     fn add_standard_files(&self, name: &str, message_path: Option<&str>, mounts: &mut Vec<Mount>) {
-        let etc = self.dirs.data.join("etc");
+        let etc = self.files.dirs.data.join("etc");
         let message = message_path.filter(|path| !path.is_empty()).unwrap_or(TERMINATION_LOG);
         let message = &*absolute_path(message);
         let files = [
             ("/etc/resolv.conf", etc.join("resolv.conf")),
             ("/etc/hosts", etc.join("hosts")),
             ("/etc/hostname", etc.join("hostname")),
-            (message, self.dirs.termination_message(name)),
+            (message, self.files.dirs.termination_message(name)),
         ];
         for (target, source) in files {
             if !mounts.iter().any(|mount| mount.target == target) {
@@ -194,7 +194,7 @@ impl PodWorker {
 
     /// Makes the files in `/etc` read-only, except for `hosts`, as kubelet and containerd do.
     fn protect_standard_files(&self, mounts: &mut [Mount]) {
-        let files = ["etc/hostname", "etc/resolv.conf"].map(|file| self.dirs.data.join(file));
+        let files = ["etc/hostname", "etc/resolv.conf"].map(|file| self.files.dirs.data.join(file));
         for Mount { kind, read_only, .. } in mounts {
             *read_only |= matches!(kind, MountKind::Bind { source } if files.contains(source));
         }
@@ -203,7 +203,8 @@ impl PodWorker {
     /// Docker's containers have no termination message, and the files in `/etc` are as writable as
     /// their root.
     fn adapt_standard_files(&self, name: &str, spec: &mut ContainerSpec) {
-        let (etc, message) = (self.dirs.data.join("etc"), self.dirs.termination_message(name));
+        let (etc, message) =
+            (self.files.dirs.data.join("etc"), self.files.dirs.termination_message(name));
         spec.mounts.retain_mut(|mount| {
             let MountKind::Bind { source } = &mount.kind else { return true };
             mount.read_only |= spec.security.read_only_root && source.starts_with(&etc);

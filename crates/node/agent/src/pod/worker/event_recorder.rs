@@ -2,13 +2,14 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::ObjectReference;
-use pontoon_agent_state::pod_spec::{ephemeral_containers, init_containers, is_docker_container};
+use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use pontoon_agent_state::pod_spec::{PodId, ephemeral_containers, init_containers};
 use pontoon_agent_state::{EventCause, NodeEvent, Report};
 
-use super::PodWorker;
+use crate::shared::WorkerContext;
 
 /// The same warning is recorded at most once in this interval.
 const REPEAT_INTERVAL: SignedDuration = SignedDuration::from_secs(60);
@@ -24,7 +25,7 @@ pub(super) enum PodEventType {
 
 /// The times of the recent warnings, by reason and message.
 #[derive(Default)]
-pub(super) struct RecentWarnings(BTreeMap<(String, String), Timestamp>);
+struct RecentWarnings(BTreeMap<(String, String), Timestamp>);
 
 impl RecentWarnings {
     /// Whether to record a warning. If so, remembers it.
@@ -39,44 +40,32 @@ impl RecentWarnings {
     }
 }
 
-impl PodWorker {
-    /// Records an event about the pod.
-    pub(super) fn record_event(
-        &mut self,
-        event_type: PodEventType,
-        reason: impl Into<Cow<'static, str>>,
-        message: String,
-    ) {
-        let no_container = None;
-        self.record(no_container, (event_type, reason), message, None);
+/// Records the events of one pod. Its clones share the limit on warnings.
+#[derive(Clone)]
+pub(super) struct EventRecorder {
+    id: PodId,
+    shared: Arc<WorkerContext>,
+    recent_warnings: Arc<Mutex<RecentWarnings>>,
+}
+
+impl EventRecorder {
+    pub(super) fn new(id: PodId, shared: Arc<WorkerContext>) -> Self {
+        Self { id, shared, recent_warnings: Arc::default() }
     }
 
-    /// Records an event about one of the pod's containers.
-    pub(super) fn record_container_event(
-        &mut self,
-        name: &str,
-        event_type: PodEventType,
-        reason: &'static str,
-        message: String,
-    ) {
-        self.record(Some(name), (event_type, reason), message, None);
+    /// Records a normal event about the container `name`, or about the pod.
+    pub(super) fn normal(&self, pod: &Pod, name: Option<&str>, reason: &'static str, text: String) {
+        self.record(pod, name, (PodEventType::Normal, reason), text, None);
     }
 
-    /// The field of a container in the pod, such as `spec.containers{web}`.
-    fn field_path(&self, name: &str) -> String {
-        let list = if init_containers(&self.pod).iter().any(|c| c.name == name) {
-            "initContainers"
-        } else if ephemeral_containers(&self.pod).iter().any(|c| c.name == name) {
-            "ephemeralContainers"
-        } else {
-            "containers"
-        };
-        format!("spec.{list}{{{name}}}")
+    pub(super) fn warn(&self, pod: &Pod, name: Option<&str>, reason: &'static str, text: String) {
+        self.record(pod, name, (PodEventType::Warning, reason), text, None);
     }
 
     /// Records an event about a container or, without one, about the pod as a whole.
     pub(super) fn record(
-        &mut self,
+        &self,
+        pod: &Pod,
         container: Option<&str>,
         (event_type, reason): (PodEventType, impl Into<Cow<'static, str>>),
         message: String,
@@ -85,8 +74,9 @@ impl PodWorker {
         let reason = reason.into();
         let now = self.shared.now();
         let warning = event_type == PodEventType::Warning;
+        let recent = || self.recent_warnings.lock().unwrap_or_else(PoisonError::into_inner);
         // Normal events, such as those of a restarted container, are always recorded.
-        if warning && !self.recent_warnings.is_new(&reason, &message, now) {
+        if warning && !recent().is_new(&reason, &message, now) {
             return;
         }
         let regarding = ObjectReference {
@@ -95,19 +85,22 @@ impl PodWorker {
             namespace: Some(self.id.namespace.clone()),
             name: Some(self.id.name.clone()),
             uid: Some(self.id.uid.clone()),
-            resource_version: self.pod.metadata.resource_version.clone(),
-            field_path: container.map(|name| self.field_path(name)),
+            resource_version: pod.metadata.resource_version.clone(),
+            field_path: container.map(|name| field_path(pod, name)),
         };
         let event = NodeEvent { regarding, warning, reason, message, cause, at: now };
-        self.report(Report::Event(Box::new(event)));
+        self.shared.report(pod, Report::Event(Box::new(event)));
     }
+}
 
-    /// Sends a report to the managers. They know a local pod only by its mirror, so its reports
-    /// stay on the node.
-    pub(super) fn report(&self, report: Report) {
-        match is_docker_container(&self.pod) {
-            true => self.shared.report_queue.tell(&report),
-            false => self.shared.report_queue.put(report),
-        }
-    }
+/// The field of a container in the pod, such as `spec.containers{web}`.
+fn field_path(pod: &Pod, name: &str) -> String {
+    let list = if init_containers(pod).iter().any(|c| c.name == name) {
+        "initContainers"
+    } else if ephemeral_containers(pod).iter().any(|c| c.name == name) {
+        "ephemeralContainers"
+    } else {
+        "containers"
+    };
+    format!("spec.{list}{{{name}}}")
 }

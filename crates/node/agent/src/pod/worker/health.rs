@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use pontoon_agent_state::EventCause;
-use pontoon_agent_state::pod_spec::docker_settings;
-use pontoon_model::names::LABEL_DOCKER_SERVICE;
+use pontoon_agent_state::pod_spec::{docker_settings, is_task};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{PodEvent, PodEventType, PodWorker};
@@ -55,7 +54,7 @@ impl PodWorker {
         };
         if let Some(result) = health.log.last().filter(|result| result.exit_code != 0) {
             let message = format!("Health check failed: {}", result.output.trim_end());
-            self.record_container_event(&name, PodEventType::Warning, "Unhealthy", message);
+            self.recorder.warn(&self.pod, Some(&name), "Unhealthy", message);
         }
         let status = health.status;
         let before = self.health.insert(name.clone(), Arc::new(health));
@@ -66,13 +65,15 @@ impl PodWorker {
         let is_healthy = status == HealthStatus::Healthy;
         let cause = (is_healthy || status == HealthStatus::Unhealthy)
             .then(|| EventCause::HealthChanged { container: name.clone(), is_healthy });
-        self.record(Some(&name), (PodEventType::Normal, "HealthStatus"), message, cause);
-        let labels = self.pod.metadata.labels.as_ref();
-        let is_task = labels.is_some_and(|labels| labels.contains_key(LABEL_DOCKER_SERVICE));
+        let kind = (PodEventType::Normal, "HealthStatus");
+        self.recorder.record(&self.pod, Some(&name), kind, message, cause);
         let container_state = self.state.container_mut(&name);
         container_state.is_unhealthy = status != HealthStatus::Healthy;
         // Containers of `docker run` keep running.
-        if is_task && status == HealthStatus::Unhealthy && container_state.kill_reason.is_none() {
+        if is_task(&self.pod)
+            && status == HealthStatus::Unhealthy
+            && container_state.kill_reason.is_none()
+        {
             container_state.kill_reason =
                 Some(format!("Container {name} is unhealthy, will be stopped"));
         }

@@ -9,7 +9,8 @@ use pontoon_mounts::hidden_files::{ListedMount, MountedFiles, hidden_files};
 use pontoon_mounts::{DISK_TIMEOUT, Medium};
 use tracing::warn;
 
-use super::{PodEventType, PodWorker};
+use super::PodWorker;
+use super::hostname::filled_in;
 use crate::mount_points;
 use crate::pod::record::container_id;
 
@@ -19,7 +20,8 @@ impl PodWorker {
         let Some(upgraded) = mount_points::upgraded(&self.shared.config.data_dir) else { return };
         let state = self.state.container(name);
         let (restarts, has_run) = (state.restarts, state.restarts > 0 || state.is_running());
-        let (Some(sandbox), Ok(pod)) = (&self.sandbox, self.filled_in(restarts)) else { return };
+        let filled = filled_in(&self.shared, &self.pod, &self.state, restarts);
+        let (Some(sandbox), Ok(pod)) = (&self.sandbox, filled) else { return };
         let Some(container) = find_container(&pod, name) else { return };
         let listed = |(index, mount): (usize, &VolumeMount)| ListedMount {
             target: absolute_path(&mount.mount_path),
@@ -36,7 +38,7 @@ impl PodWorker {
         let found = tokio::time::timeout(DISK_TIMEOUT, search).await;
         for message in found.into_iter().flatten().flatten() {
             warn!(container = name, "{message}");
-            self.record_container_event(name, PodEventType::Warning, "HiddenFiles", message);
+            self.recorder.warn(&self.pod, Some(name), "HiddenFiles", message);
         }
     }
 

@@ -14,19 +14,21 @@ use pontoon_model::pod_resources::{Amounts, RequestsOrLimits, add, amounts, form
 use pontoon_model::pod_state::PodExt;
 use tracing::debug;
 
-use super::{PodEventType, PodWorker};
+use super::event_recorder::EventRecorder;
 use crate::container::{ConfigError, docker, limits};
 use crate::node::status::RESERVED_MEMORY;
 use crate::pod::plan::is_pending;
 use crate::pod::record::container_id;
-use crate::pod::state::{PendingChange, SandboxState, after};
+use crate::pod::state::{PendingChange, PodState, SandboxState, after};
 use crate::pod::status::{RESIZE_IN_PROGRESS, RESIZE_PENDING};
+use crate::runtime::SandboxHandle;
+use crate::shared::WorkerContext;
 
 /// First and longest pause before the next attempt.
 const BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// A change of the pod's resources that is not completely applied.
-pub(super) struct Resize {
+struct Resize {
     /// The newest pod, with the requested resources.
     newest: Arc<Pod>,
     /// Whether the containers have the new resources, or get them when they restart. The pod's own
@@ -36,16 +38,32 @@ pub(super) struct Resize {
     attempts: u32,
 }
 
-impl PodWorker {
+/// Resizes one pod.
+pub(super) struct Resizer {
+    shared: Arc<WorkerContext>,
+    recorder: EventRecorder,
+    resize: Option<Resize>,
+}
+
+impl Resizer {
+    pub(super) fn new(shared: Arc<WorkerContext>, recorder: EventRecorder) -> Self {
+        Self { shared, recorder, resize: None }
+    }
+
     /// The newest pod with the resources that it has on the node. [`Self::resize`] changes them.
-    pub(super) fn hold_resources(&mut self, newest: Arc<Pod>) -> Arc<Pod> {
+    pub(super) fn hold_resources(
+        &mut self,
+        pod: &Pod,
+        state: &mut PodState,
+        newest: Arc<Pod>,
+    ) -> Arc<Pod> {
         let is_known = |resize: &&mut Resize| has_same_resources(&resize.newest, &newest);
         if let Some(resize) = self.resize.as_mut().filter(is_known) {
             resize.newest = Arc::clone(&newest);
-        } else if self.state.sandbox != SandboxState::Ready
-            || (self.resize.is_none() && has_same_resources(&self.pod, &newest))
+        } else if state.sandbox != SandboxState::Ready
+            || (self.resize.is_none() && has_same_resources(pod, &newest))
         {
-            self.finish_resize();
+            self.finish_resize(state);
             return newest;
         } else {
             self.resize = Some(Resize {
@@ -60,12 +78,12 @@ impl PodWorker {
         let containers =
             spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
         for container in containers {
-            if let Some(present) = all_containers(&self.pod).find(|c| c.name == container.name) {
+            if let Some(present) = all_containers(pod).find(|c| c.name == container.name) {
                 container.resources.clone_from(&present.resources);
             }
         }
         // This annotation has the limits for which Kubernetes has no fields.
-        let annotations = self.pod.metadata.annotations.as_ref();
+        let annotations = pod.metadata.annotations.as_ref();
         if let Some(present) = annotations.and_then(|all| all.get(ANNOTATION_CONTAINER)) {
             let held = held.metadata.annotations.get_or_insert_default();
             held.insert(ANNOTATION_CONTAINER.to_owned(), present.clone());
@@ -73,15 +91,20 @@ impl PodWorker {
         Arc::new(held)
     }
 
-    fn finish_resize(&mut self) {
+    fn finish_resize(&mut self, state: &mut PodState) {
         self.resize = None;
-        self.state.resize = None;
+        state.resize = None;
     }
 
     /// Carries out a requested change of the pod's resources. Returns when to continue.
-    pub(super) async fn resize(&mut self) -> Option<Timestamp> {
+    pub(super) async fn resize(
+        &mut self,
+        pod: &mut Arc<Pod>,
+        state: &mut PodState,
+        sandbox: Option<&dyn SandboxHandle>,
+    ) -> Option<Timestamp> {
         let resize = self.resize.as_ref()?;
-        if self.state.stop.is_some() || self.state.sandbox != SandboxState::Ready {
+        if state.stop.is_some() || state.sandbox != SandboxState::Ready {
             return None;
         }
         let now = self.shared.now();
@@ -90,22 +113,22 @@ impl PodWorker {
         }
         let (newest, has_containers) = (Arc::clone(&resize.newest), resize.has_containers);
         let result = if has_containers {
-            self.resize_sandbox().await
+            self.resize_sandbox(pod, state, sandbox).await
         } else {
-            self.resize_containers(&newest).await
+            self.resize_containers(pod, state, sandbox, &newest).await
         };
         let Err(problem) = result else {
-            self.finish_resize();
+            self.finish_resize(state);
             let message = "Pod resize completed".to_owned();
-            self.record_event(PodEventType::Normal, "ResizeCompleted", message);
+            self.recorder.normal(pod, None, "ResizeCompleted", message);
             return None;
         };
         debug!(reason = problem.reason, why = problem.message, "a resize is not complete");
-        if !problem.reason.is_empty() && self.state.resize.as_ref() != Some(&problem) {
+        if !problem.reason.is_empty() && state.resize.as_ref() != Some(&problem) {
             let reason = if problem.reason == "Error" { "ResizeError" } else { "ResizeDeferred" };
-            self.record_event(PodEventType::Warning, reason, problem.message.clone());
+            self.recorder.warn(pod, None, reason, problem.message.clone());
         }
-        self.state.resize = Some(problem);
+        state.resize = Some(problem);
         let resize = self.resize.as_mut()?;
         resize.retry_at = after(now, BACKOFF.delay(resize.attempts));
         resize.attempts = resize.attempts.saturating_add(1);
@@ -114,18 +137,24 @@ impl PodWorker {
 
     /// Gives the containers the newest resources, if the node has room for them, and then the
     /// sandbox.
-    async fn resize_containers(&mut self, newest: &Arc<Pod>) -> Result<(), PendingChange> {
-        self.check_room(newest)?;
-        let present = Arc::clone(&self.pod);
+    async fn resize_containers(
+        &mut self,
+        pod: &mut Arc<Pod>,
+        state: &mut PodState,
+        sandbox: Option<&dyn SandboxHandle>,
+        newest: &Arc<Pod>,
+    ) -> Result<(), PendingChange> {
+        check_room(&self.shared, pod, newest)?;
+        let present = Arc::clone(pod);
         let pids = self.shared.config.pod_pids_limit;
         let pod_limits = |pod: &Pod| limits::pod_limits(pod, pids).map_err(|e| failure(&e));
         // While containers have new and old limits, the sandbox has the higher ones.
         let higher = limits::higher(&pod_limits(&present)?, &pod_limits(newest)?);
-        self.set_limits(None, higher, None).await?;
+        set_limits(sandbox, None, higher, None).await?;
         let mut restarts = Vec::new();
         for container in all_containers(newest) {
-            let state = self.state.container(&container.name);
-            if !state.is_running() {
+            let tracked = state.container(&container.name);
+            if !tracked.is_running() {
                 continue;
             }
             let before = all_containers(&present).find(|c| c.name == container.name);
@@ -135,81 +164,86 @@ impl PodWorker {
             }
             // Set the limits even if the container seems to have them: an earlier attempt may have
             // failed half-way.
-            let id = container_id(&container.name, state.restarts);
+            let id = container_id(&container.name, tracked.restarts);
             let changed = changed_limits(&present, newest, before, container, pids);
             let (limits, swap) = changed.map_err(|e| failure(&e))?;
-            self.set_limits(Some(&id), limits, swap).await?;
+            set_limits(sandbox, Some(&id), limits, swap).await?;
         }
         for name in restarts {
-            self.state.container_mut(&name).kill_reason =
+            state.container_mut(&name).kill_reason =
                 Some(format!("Container {name} resize requires restart"));
         }
-        self.pod = Arc::clone(newest);
+        *pod = Arc::clone(newest);
         if let Some(resize) = &mut self.resize {
             resize.has_containers = true;
             resize.attempts = 0;
         }
-        self.resize_sandbox().await
+        self.resize_sandbox(pod, state, sandbox).await
     }
 
     /// Gives the sandbox its new limits, once no container has the old ones.
-    async fn resize_sandbox(&mut self) -> Result<(), PendingChange> {
-        let mut containers = self.state.containers.values();
+    async fn resize_sandbox(
+        &self,
+        pod: &Pod,
+        state: &PodState,
+        sandbox: Option<&dyn SandboxHandle>,
+    ) -> Result<(), PendingChange> {
+        let mut containers = state.containers.values();
         if containers.any(|state| state.is_running() && state.kill_reason.is_some()) {
             let (reason, message) = ("", String::new());
             return Err(PendingChange { condition: RESIZE_IN_PROGRESS, reason, message });
         }
         let pids = self.shared.config.pod_pids_limit;
-        let limits = limits::pod_limits(&self.pod, pids).map_err(|e| failure(&e))?;
-        self.set_limits(None, limits, None).await
+        let limits = limits::pod_limits(pod, pids).map_err(|e| failure(&e))?;
+        set_limits(sandbox, None, limits, None).await
     }
+}
 
-    /// Changes the limits of a container, or of the sandbox.
-    async fn set_limits(
-        &self,
-        container: Option<&str>,
-        limits: ResourceLimits,
-        swap: Option<SwapLimit>,
-    ) -> Result<(), PendingChange> {
-        let Some(sandbox) = &self.sandbox else { return Ok(()) };
-        sandbox.set_limits(container, limits, swap).await.map_err(|e| failure(&e))
-    }
+/// Changes the limits of a container, or of the sandbox.
+async fn set_limits(
+    sandbox: Option<&dyn SandboxHandle>,
+    container: Option<&str>,
+    limits: ResourceLimits,
+    swap: Option<SwapLimit>,
+) -> Result<(), PendingChange> {
+    let Some(sandbox) = sandbox else { return Ok(()) };
+    sandbox.set_limits(container, limits, swap).await.map_err(|e| failure(&e))
+}
 
-    /// Checks that the node has what the pod requests in addition.
-    fn check_room(&self, newest: &Pod) -> Result<(), PendingChange> {
-        let requests = |pod: &Pod| of_pod(spec(pod), RequestsOrLimits::Requests);
-        let (wanted, present) = (requests(newest), requests(&self.pod));
-        let mut used = Amounts::new();
-        for pod in self.shared.assignments.borrow().pods.values() {
-            if !pod.is_finished() && pod.metadata.uid.as_deref() != Some(self.id.uid.as_str()) {
-                add(&mut used, &allocated(pod));
-            }
+/// Checks that the node has what the pod requests in addition.
+fn check_room(shared: &WorkerContext, pod: &Pod, newest: &Pod) -> Result<(), PendingChange> {
+    let requests = |pod: &Pod| of_pod(spec(pod), RequestsOrLimits::Requests);
+    let (wanted, present) = (requests(newest), requests(pod));
+    let mut used = Amounts::new();
+    for other in shared.assignments.borrow().pods.values() {
+        if !other.is_finished() && other.metadata.uid != pod.metadata.uid {
+            add(&mut used, &allocated(other));
         }
-        let memory = i128::from(self.shared.node_memory_bytes) - i128::from(RESERVED_MEMORY);
-        let cpu = i128::from(self.shared.node_cpu_millis) * 1_000_000;
-        for (name, capacity) in [("cpu", cpu), ("memory", memory * 1_000_000_000)] {
-            let amount = |amounts: &Amounts| amounts.get(name).copied().unwrap_or(0);
-            let (wanted, used) = (amount(&wanted), amount(&used));
-            if wanted <= amount(&present) || wanted.saturating_add(used) <= capacity {
-                continue;
-            }
-            let [wanted_text, used_text, capacity_text] =
-                [wanted, used, capacity].map(|amount| format(name, amount));
-            let (reason, message) = if wanted > capacity {
-                let message = format!(
-                    "Node didn't have enough capacity: {name}, requested: {wanted_text}, capacity: {capacity_text}"
-                );
-                ("Infeasible", message)
-            } else {
-                let message = format!(
-                    "Node didn't have enough resource: {name}, requested: {wanted_text}, used: {used_text}, capacity: {capacity_text}"
-                );
-                ("Deferred", message)
-            };
-            return Err(PendingChange { condition: RESIZE_PENDING, reason, message });
-        }
-        Ok(())
     }
+    let memory = i128::from(shared.node_memory_bytes) - i128::from(RESERVED_MEMORY);
+    let cpu = i128::from(shared.node_cpu_millis) * 1_000_000;
+    for (name, capacity) in [("cpu", cpu), ("memory", memory * 1_000_000_000)] {
+        let amount = |amounts: &Amounts| amounts.get(name).copied().unwrap_or(0);
+        let (wanted, used) = (amount(&wanted), amount(&used));
+        if wanted <= amount(&present) || wanted.saturating_add(used) <= capacity {
+            continue;
+        }
+        let [wanted_text, used_text, capacity_text] =
+            [wanted, used, capacity].map(|amount| format(name, amount));
+        let (reason, message) = if wanted > capacity {
+            let message = format!(
+                "Node didn't have enough capacity: {name}, requested: {wanted_text}, capacity: {capacity_text}"
+            );
+            ("Infeasible", message)
+        } else {
+            let message = format!(
+                "Node didn't have enough resource: {name}, requested: {wanted_text}, used: {used_text}, capacity: {capacity_text}"
+            );
+            ("Deferred", message)
+        };
+        return Err(PendingChange { condition: RESIZE_PENDING, reason, message });
+    }
+    Ok(())
 }
 
 fn failure(error: &dyn std::fmt::Display) -> PendingChange {

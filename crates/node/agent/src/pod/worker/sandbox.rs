@@ -1,17 +1,15 @@
 //! Creates and removes a pod's sandbox, with its volumes, address and files in `/etc`.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use pontoon_agent_network::{PodNetworkError, PodPort, PortConflict};
 use pontoon_agent_state::pod_spec::{
-    docker_settings, hostname, is_docker_container, spec, uses_host_network,
+    PodId, docker_settings, hostname, is_docker_container, spec, uses_host_network,
 };
 use pontoon_agent_state::{Assignments, EventCause, lease_file};
-use pontoon_backoff::Schedule;
 use pontoon_container::SandboxSpec;
 use pontoon_model::docker::docker_name;
 use pontoon_model::volumes::{self, BoundClaim};
@@ -20,19 +18,17 @@ use pontoon_network::Netns;
 use thiserror::Error;
 use tracing::info;
 
-use super::hostname::write_if_changed;
+use super::added_ports::{add_ports, check_ipv6_ports, host_ports};
+use super::hostname::EtcFiles;
+use super::networks::shared_namespace;
 use super::{PodEventType, PodWorker};
-use crate::container::docker_hosts;
-use crate::container::etc_files::{hosts, resolv_conf};
 use crate::container::{ConfigError, limits};
 use crate::kept::ContainerDirectory;
 use crate::pod::plan::is_terminal;
-use crate::pod::state::{SandboxState, after};
+use crate::pod::state::{SANDBOX_BACKOFF, SandboxState, after};
 use crate::pod::sysctls::sysctls;
+use crate::shared::WorkerContext;
 use crate::start_failure;
-
-/// First and longest back-off after a failure to create or remove a sandbox.
-const BACKOFF: Schedule = Schedule::new(Duration::from_secs(1), Duration::from_secs(60));
 
 // The labels of a sandbox, by which the next daemon identifies its pod.
 pub(crate) const LABEL_UID: &str = "pontoon.io/pod-uid";
@@ -74,9 +70,9 @@ impl PodWorker {
     /// Creates the sandbox. After a failure, the next attempt is delayed.
     pub(super) async fn prepare_sandbox(&mut self) {
         self.state.start_time.get_or_insert_with(|| self.shared.now());
-        if self.pull_volume_images() {
+        if self.pulls.pull_volume_images(&self.pod, &self.state) {
             // The end of a pull shortens the pause.
-            let retry_at = after(self.shared.now(), BACKOFF.first());
+            let retry_at = after(self.shared.now(), SANDBOX_BACKOFF.first());
             self.state.sandbox = SandboxState::Failed { retry_at };
             return;
         }
@@ -103,25 +99,14 @@ impl PodWorker {
             SandboxError::Network(error) => start_failure::of_network(error),
             _ => None,
         };
-        self.record(
-            None,
-            (PodEventType::Warning, reason),
-            message,
-            cause.map(EventCause::StartFailed),
-        );
+        let cause = cause.map(EventCause::StartFailed);
+        self.recorder.record(&self.pod, None, (PodEventType::Warning, reason), message, cause);
         self.drop_sandbox().await;
-        let next_attempt = self.delay_sandbox();
+        let next_attempt = self.state.delay_sandbox(self.shared.now());
         let rejection = error.rejection().filter(|_| docker_settings(&self.pod).is_some());
         let next_run = rejection.and_then(|message| self.reject_run(message));
         let retry_at = next_run.unwrap_or(next_attempt);
         self.state.sandbox = SandboxState::Failed { retry_at };
-    }
-
-    /// When to try again to create the sandbox: later after each failure.
-    pub(super) fn delay_sandbox(&mut self) -> Timestamp {
-        let pause = BACKOFF.delay(self.state.sandbox_failures);
-        self.state.sandbox_failures = self.state.sandbox_failures.saturating_add(1);
-        after(self.shared.now(), pause)
     }
 
     /// Makes one attempt: address, volumes, files, sandbox, mounts, networks. When this returns,
@@ -134,158 +119,56 @@ impl PodWorker {
         };
         self.state.holds_address = has_address;
         self.state.added_ports.clear();
-        let ports = self.host_ports();
-        self.check_services(&ports)?;
+        let ports = host_ports(&self.pod, &self.state);
+        check_services(&self.shared, &self.pod, &ports)?;
         self.shared.pod_network.check_ports(&ports).await?;
-        let _reserved = self.add_ports()?;
-        self.check_ipv6_ports().await?;
-        self.announce_networks();
+        let _reserved = add_ports(&self.shared, &self.pod, &mut self.state)?;
+        if !self.state.added_ports.is_empty() {
+            // The next daemon finds them nowhere else.
+            self.save_record();
+        }
+        check_ipv6_ports(&self.pod, &self.state).await?;
+        self.networks.announce(&self.pod, &mut self.state);
         self.set_volumes_aside().await?;
         let volumes = self.set_up_volumes().await?;
         self.volumes.own_claims(&volumes).await?;
-        self.write_etc_files()?;
+        self.etc_files().write_all()?;
         // Stays open until the shim has joined it.
-        let shared = self.shared_namespace()?;
-        let spec = self.sandbox_spec(shared.as_deref().map(Netns::path_for_others))?;
+        let shared = shared_namespace(&self.shared, &self.pod)?;
+        let netns = shared.as_deref().map(Netns::path_for_others);
+        let spec = sandbox_spec(&self.shared, &self.pod, &self.id, self.state.ip, netns)?;
         let sandbox = self.shared.runtime.create_sandbox(spec).await?;
         // Set before the next steps, so that the sandbox is removed if one of them fails.
         self.sandbox = Some(sandbox.clone());
         if let Some(ip) = self.state.ip {
-            self.attach(&*sandbox, ip).await;
+            self.networks.attach(&*sandbox, ip).await;
         }
         self.mount_volumes(&volumes, sandbox.pid()).await?;
-        if self.has_networks() {
-            self.wait_until_attached().await?;
+        if self.networks.has_networks() {
+            self.networks.wait_until_attached().await?;
         }
-        self.connect_networks(&*sandbox).await?;
+        self.networks.connect(&*sandbox).await?;
         Ok(())
     }
 
-    /// Writes the files that are mounted in `/etc` of each container.
-    fn write_etc_files(&self) -> std::io::Result<()> {
-        let config = &self.shared.config;
-        let node_resolv_conf = self.shared.resolv_conf();
-        let dns_server = self.shared.pod_network.gateway().unwrap_or(config.node_address);
-        let domain = &config.network.cluster_domain;
-        let etc = self.dirs.data.join("etc");
-        std::fs::create_dir_all(&etc)?;
-        if !self.share_etc_files()? {
-            let text = resolv_conf(&self.pod, dns_server, domain, &node_resolv_conf);
-            std::fs::write(etc.join("resolv.conf"), text)?;
-        }
-        self.write_names()
-    }
-
-    /// Writes the file that is mounted at `/etc/hosts` of each container.
-    pub(super) fn write_hosts(&self) -> std::io::Result<()> {
-        if self.share_etc_files()? {
-            return Ok(());
-        }
-        let node_hosts = if uses_host_network(&self.pod) {
-            pontoon_agent_network::resolv_conf::content(Path::new("/etc/hosts"))
-        } else {
-            String::new()
-        };
-        let domain = &self.shared.config.network.cluster_domain;
-        let (addresses, hostname) = (self.addresses_in_hosts(), self.hostname());
-        let text = if docker_settings(&self.pod).is_some() {
-            let node = self.shared.config.node_address;
-            docker_hosts::hosts(&self.pod, &addresses, &hostname, node, &node_hosts)
-        } else {
-            hosts(&self.pod, addresses.first().copied(), &hostname, domain, &node_hosts)
-        };
-        write_if_changed(&self.dirs.data.join("etc/hosts"), &text)
-    }
-
-    /// Whether the pod must not run on two nodes at the same time.
-    pub(super) fn runs_once(&self) -> bool {
-        let assignments = self.shared.assignments.borrow();
-        volumes::runs_once(&self.pod, |claim| self.bound_claim(&assignments, claim))
-    }
-
-    /// Whether the pod must stop when the node's lease ends.
-    fn has_lease(&self) -> bool {
-        let assignments = self.shared.assignments.borrow();
-        volumes::has_lease(&self.pod, |claim| self.bound_claim(&assignments, claim))
-    }
-
-    /// A claim of the pod with its volume.
-    fn bound_claim<'a>(&self, assignments: &'a Assignments, claim: &str) -> Option<BoundClaim<'a>> {
-        let claim = assignments.claims.get(&(self.id.namespace.clone(), claim.to_owned()))?;
-        let volume = (String::new(), volumes::volume_name(claim)?.to_owned());
-        Some((&**claim, &**assignments.volumes.get(&volume)?))
-    }
-
-    fn sandbox_spec(&self, shared_network: Option<PathBuf>) -> Result<SandboxSpec, ConfigError> {
-        let spec = spec(&self.pod);
-        let host_network = uses_host_network(&self.pod);
-        let mut labels = BTreeMap::from([
-            (LABEL_UID.to_owned(), self.id.uid.clone()),
-            (LABEL_NAMESPACE.to_owned(), self.id.namespace.clone()),
-            (LABEL_NAME.to_owned(), self.id.name.clone()),
-        ]);
-        if let Some(ip) = self.state.ip {
-            labels.insert(LABEL_ADDRESS.to_owned(), ip.to_string());
-        }
-        let ipv6 = Path::new("/proc/sys/net/ipv6").exists();
-        let mut sysctls = sysctls(&self.pod, ipv6);
-        // The defaults must not replace what the owner of the namespace has set.
-        sysctls.retain(|name, _| {
-            shared_network.is_none() || !name.starts_with("net.") || is_set(spec, name)
-        });
-        let kept = ContainerDirectory::of_pod(&self.shared.config.data_dir, &self.pod);
-        Ok(SandboxSpec {
-            id: self.id.uid.clone(),
-            // Without a hostname, the sandbox has the node's hostname.
-            hostname: if host_network { String::new() } else { hostname(&self.pod) },
-            host_network,
-            host_pid: spec.host_pid.unwrap_or(false),
-            host_ipc: spec.host_ipc.unwrap_or(false),
-            shared_network,
-            sysctls,
-            labels,
-            cgroup: limits::pod_limits(&self.pod, self.shared.config.pod_pids_limit)?,
-            lease: self.has_lease().then(|| lease_file(&self.shared.config.run_dir)),
-            cgroup_parent: kept.and_then(|kept| kept.cgroup_parent()).unwrap_or_default(),
-        })
+    pub(super) fn etc_files(&self) -> EtcFiles<'_> {
+        let Self { shared, pod, state, dirs, .. } = self;
+        EtcFiles { shared, pod, state, dirs, addresses: self.networks.addresses_in_hosts(state) }
     }
 
     /// Publishes the pod's host ports, or withdraws them if it has no sandbox.
     pub(super) fn publish_ports(&self) {
         let is_ready = self.state.sandbox == SandboxState::Ready && self.sandbox.is_some();
-        let ports = if is_ready { self.host_ports() } else { Vec::new() };
+        let ports = if is_ready { host_ports(&self.pod, &self.state) } else { Vec::new() };
         self.shared.set_ports(&self.id.uid, ports);
-    }
-
-    /// Fails if a container of `docker run` wants a port that a Service has on all nodes: it would
-    /// get the clients of that Service on this node.
-    fn check_services(&self, ports: &[PodPort]) -> Result<(), PodNetworkError> {
-        if !is_docker_container(&self.pod) {
-            return Ok(());
-        }
-        let assignments = self.shared.assignments.borrow();
-        let taken = ports.iter().find_map(|port| {
-            let service = assignments.service_at(port.protocol, port.host_port)?;
-            let meta = &service.metadata;
-            let name = meta.name.as_deref().unwrap_or_default();
-            let name = docker_name(name, meta.annotations.as_ref());
-            let holder = format!("the service {name}");
-            Some(PortConflict {
-                port: port.host_port,
-                protocol: port.protocol,
-                address: None,
-                holder,
-            })
-        });
-        taken.map_or(Ok(()), |taken| Err(PodNetworkError::PortInUse(taken)))
     }
 
     /// Removes the sandbox of a pod that has ended. Retries until that succeeds.
     pub(super) async fn tear_down(&mut self) {
         self.tasks.clear();
-        self.pulls.abort_all();
+        self.pulls.abort();
         // Its address is released below.
-        drop(self.wait_until_attached().await);
+        drop(self.networks.wait_until_attached().await);
         if let Some(sandbox) = self.sandbox.clone() {
             let mut failures = 0;
             while let Err(error) = sandbox.remove().await {
@@ -310,10 +193,10 @@ impl PodWorker {
     /// Disconnects the pod and releases its address. No process may use the address any more.
     pub(super) async fn disconnect(&mut self) {
         if std::mem::take(&mut self.state.holds_address) {
-            self.leave_networks().await;
+            self.networks.leave().await;
             self.shared.pod_network.detach(&self.id.uid).await;
         } else if is_docker_container(&self.pod) {
-            self.leave_networks().await;
+            self.networks.leave().await;
         }
     }
 
@@ -332,15 +215,93 @@ impl PodWorker {
         error: &pontoon_container::ContainerError,
         failures: &mut u32,
     ) {
-        let pause = BACKOFF.delay(*failures);
+        let pause = SANDBOX_BACKOFF.delay(*failures);
         *failures = failures.saturating_add(1);
-        self.record_event(
-            PodEventType::Warning,
-            "FailedKillPod",
-            format!("error killing pod: {error}"),
-        );
+        let message = format!("error killing pod: {error}");
+        self.recorder.warn(&self.pod, None, "FailedKillPod", message);
         tokio::time::sleep(pause).await;
     }
+}
+
+fn sandbox_spec(
+    shared: &WorkerContext,
+    pod: &Pod,
+    id: &PodId,
+    ip: Option<Ipv4Addr>,
+    shared_network: Option<PathBuf>,
+) -> Result<SandboxSpec, ConfigError> {
+    let spec = spec(pod);
+    let host_network = uses_host_network(pod);
+    let mut labels = BTreeMap::from([
+        (LABEL_UID.to_owned(), id.uid.clone()),
+        (LABEL_NAMESPACE.to_owned(), id.namespace.clone()),
+        (LABEL_NAME.to_owned(), id.name.clone()),
+    ]);
+    if let Some(ip) = ip {
+        labels.insert(LABEL_ADDRESS.to_owned(), ip.to_string());
+    }
+    let ipv6 = Path::new("/proc/sys/net/ipv6").exists();
+    let mut sysctls = sysctls(pod, ipv6);
+    // The defaults must not replace what the owner of the namespace has set.
+    sysctls.retain(|name, _| {
+        shared_network.is_none() || !name.starts_with("net.") || is_set(spec, name)
+    });
+    let kept = ContainerDirectory::of_pod(&shared.config.data_dir, pod);
+    Ok(SandboxSpec {
+        id: id.uid.clone(),
+        // Without a hostname, the sandbox has the node's hostname.
+        hostname: if host_network { String::new() } else { hostname(pod) },
+        host_network,
+        host_pid: spec.host_pid.unwrap_or(false),
+        host_ipc: spec.host_ipc.unwrap_or(false),
+        shared_network,
+        sysctls,
+        labels,
+        cgroup: limits::pod_limits(pod, shared.config.pod_pids_limit)?,
+        lease: has_lease(shared, pod).then(|| lease_file(&shared.config.run_dir)),
+        cgroup_parent: kept.and_then(|kept| kept.cgroup_parent()).unwrap_or_default(),
+    })
+}
+
+/// Fails if a container of `docker run` wants a port that a Service has on all nodes: it would
+/// get the clients of that Service on this node.
+fn check_services(
+    shared: &WorkerContext,
+    pod: &Pod,
+    ports: &[PodPort],
+) -> Result<(), PodNetworkError> {
+    if !is_docker_container(pod) {
+        return Ok(());
+    }
+    let assignments = shared.assignments.borrow();
+    let taken = ports.iter().find_map(|port| {
+        let service = assignments.service_at(port.protocol, port.host_port)?;
+        let meta = &service.metadata;
+        let name = meta.name.as_deref().unwrap_or_default();
+        let name = docker_name(name, meta.annotations.as_ref());
+        let holder = format!("the service {name}");
+        Some(PortConflict { port: port.host_port, protocol: port.protocol, address: None, holder })
+    });
+    taken.map_or(Ok(()), |taken| Err(PodNetworkError::PortInUse(taken)))
+}
+
+/// Whether the pod must not run on two nodes at the same time.
+pub(super) fn runs_once(shared: &WorkerContext, pod: &Pod) -> bool {
+    let assignments = shared.assignments.borrow();
+    volumes::runs_once(pod, |claim| bound_claim(pod, &assignments, claim))
+}
+
+/// Whether the pod must stop when the node's lease ends.
+fn has_lease(shared: &WorkerContext, pod: &Pod) -> bool {
+    let assignments = shared.assignments.borrow();
+    volumes::has_lease(pod, |claim| bound_claim(pod, &assignments, claim))
+}
+
+/// A claim of the pod with its volume.
+fn bound_claim<'a>(pod: &Pod, assignments: &'a Assignments, claim: &str) -> Option<BoundClaim<'a>> {
+    let claim = assignments.claims.get(&(pod.metadata.namespace.clone()?, claim.to_owned()))?;
+    let volume = (String::new(), volumes::volume_name(claim)?.to_owned());
+    Some((&**claim, &**assignments.volumes.get(&volume)?))
 }
 
 /// Whether the pod is in no network at all, as with `docker run --network none`.

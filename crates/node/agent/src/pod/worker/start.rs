@@ -1,12 +1,11 @@
 //! Creates and starts a container.
 
-use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::EventCause;
 use pontoon_agent_state::pod_spec::{containers, docker_settings};
 use pontoon_backoff::Schedule;
@@ -18,13 +17,16 @@ use pontoon_mounts::{VolumeError, bind_sub_paths};
 use thiserror::Error;
 use tracing::debug;
 
-use super::container_spec::PreparedContainer;
+use super::attach_first::start_program;
+use super::container_spec::{PreparedContainer, SpecBuilder};
+use super::run_files::kept;
 use super::{PodEventType, PodWorker};
 use crate::container::ConfigError;
 use crate::pod::record::container_id;
 use crate::pod::restart::{RestartPolicy, restart_policy};
 use crate::pod::state::{ContainerExit, ContainerRun, ImageState, SandboxState, Wait, after};
 use crate::runtime::SandboxHandle;
+use crate::shared::WorkerContext;
 use crate::start_failure;
 
 /// First and longest back-off after a container could not be created.
@@ -86,13 +88,13 @@ impl PodWorker {
         self.remove_last_run(name).await;
         self.begin_run(name);
         let created = self.create(name).await;
-        if let Err(error) = self.wait_until_attached().await {
+        if let Err(error) = self.networks.wait_until_attached().await {
             return self.sandbox_failed(error.into()).await;
         }
         self.state.sandbox_failures = 0;
         let started = match created {
             Ok((sandbox, id)) => {
-                let started = self.start_program(&*sandbox, &id).await;
+                let started = start_program(&self.shared, &self.pod, &*sandbox, &id).await;
                 started.map_err(ContainerStartError::Program)
             }
             Err(error) => Err(error),
@@ -103,12 +105,8 @@ impl PodWorker {
                 let started_at = started_at.unwrap_or_else(|| self.shared.now());
                 let id = self.full_container_id(name, self.state.container(name).restarts);
                 self.state.container_mut(name).set_running(id, started_at);
-                self.record_container_event(
-                    name,
-                    PodEventType::Normal,
-                    "Started",
-                    format!("Started container {name}"),
-                );
+                let message = format!("Started container {name}");
+                self.recorder.normal(&self.pod, Some(name), "Started", message);
                 self.run_post_start(name);
             }
             Err(error) => self.start_failed(name, &error),
@@ -144,15 +142,18 @@ impl PodWorker {
             return Err(io::Error::other("the pod has no sandbox").into());
         };
         self.check_disks(Some(sandbox.pid())).await?;
-        self.prepare_files(name)?;
+        self.files.prepare(&self.pod, name, self.state.container(name).restarts)?;
         if docker_settings(&self.pod).is_some() {
             // It can be another one in each run.
-            self.write_names()?;
+            self.etc_files().write_names()?;
         }
+        let Self { id, shared, pod, state, files, volumes, .. } = &*self;
+        let sandbox_pid = sandbox.pid();
+        let builder = SpecBuilder { id, shared, pod, state, files, volumes, sandbox_pid };
         let PreparedContainer { mut spec, sub_paths, must_not_be_root, filled_volumes } =
-            self.prepare_container(name)?;
+            builder.prepare_container(name)?;
         if spec.docker.is_some() && sandbox.writes_json_logs() {
-            self.use_docker_root(name, &mut spec)?;
+            builder.use_docker_root(name, &mut spec)?;
         }
         bind_sub_paths(sandbox.pid(), sub_paths).await?;
         for mount in &spec.mounts {
@@ -163,7 +164,7 @@ impl PodWorker {
             }
         }
         let new_volumes = find_new(filled_volumes).await?;
-        spec.join_pid_namespace_at = self.process_owner(name).await?;
+        spec.join_pid_namespace_at = process_owner(&self.shared, &self.pod, name).await?;
         let id = spec.id.clone();
         let created = sandbox.create(spec).await.map_err(ContainerStartError::Create)?;
         if must_not_be_root && created.uid == 0 {
@@ -176,47 +177,9 @@ impl PodWorker {
             let text = format!("cannot copy the image's files to a new volume: {error}");
             return Err(io::Error::other(text).into());
         }
-        self.record_container_event(
-            name,
-            PodEventType::Normal,
-            "Created",
-            format!("Created container: {name}"),
-        );
+        let message = format!("Created container: {name}");
+        self.recorder.normal(&self.pod, Some(name), "Created", message);
         Ok((sandbox, id))
-    }
-
-    /// The first process of the container that `docker run --pid container:` has named.
-    async fn process_owner(&self, name: &str) -> Result<Option<u32>, ConfigError> {
-        let settings = self.kept(name).and_then(|_| docker_settings(&self.pod));
-        let owner = settings.map(|settings| settings.run.processes_of).unwrap_or_default();
-        if owner.is_empty() {
-            return Ok(None);
-        }
-
-        let not_running = || {
-            ConfigError::Docker(format!(
-                "failed to join PID namespace: container {owner} is not running"
-            ))
-        };
-        let (sandbox, id) = (self.shared.find_container)(&owner).ok_or_else(not_running)?;
-        let mut containers = sandbox.list().await.unwrap_or_default().into_iter();
-        let pid = containers.find(|info| info.id == id).and_then(|info| info.pid);
-        pid.map(Some).ok_or_else(not_running)
-    }
-
-    /// Creates the file for the termination message, and removes old logs.
-    fn prepare_files(&self, name: &str) -> io::Result<()> {
-        let message = self.dirs.termination_message(name);
-        if let Some(parent) = message.parent() {
-            fs::create_dir_all(parent)?;
-        }
-        fs::write(&message, "")?;
-        fs::set_permissions(&message, fs::Permissions::from_mode(0o666))?;
-        let log = self.dirs.log(name, 0);
-        let directory = log.parent().unwrap_or(&log);
-        fs::create_dir_all(directory)?;
-        // `kubectl logs --previous` reads the log of the last run.
-        self.retire_logs(name, self.state.container(name).restarts.saturating_sub(1))
     }
 
     /// Deletes the container of the previous run, which was kept for its files and exit status.
@@ -239,12 +202,8 @@ impl PodWorker {
         };
         self.state.container_mut(name).start_failure.clone_from(&failure);
         let cause = failure.map(EventCause::StartFailed);
-        self.record(
-            Some(name),
-            (PodEventType::Warning, "Failed"),
-            format!("Error: {message}"),
-            cause,
-        );
+        let (kind, text) = ((PodEventType::Warning, "Failed"), format!("Error: {message}"));
+        self.recorder.record(&self.pod, Some(name), kind, text, cause);
 
         let now = self.shared.now();
         if let ContainerStartError::Program(_) = error {
@@ -280,4 +239,27 @@ impl PodWorker {
         };
         self.record_exit(name, exit);
     }
+}
+
+/// The first process of the container that `docker run --pid container:` has named.
+async fn process_owner(
+    shared: &WorkerContext,
+    pod: &Pod,
+    name: &str,
+) -> Result<Option<u32>, ConfigError> {
+    let settings = kept(shared, pod, name).and_then(|_| docker_settings(pod));
+    let owner = settings.map(|settings| settings.run.processes_of).unwrap_or_default();
+    if owner.is_empty() {
+        return Ok(None);
+    }
+
+    let not_running = || {
+        ConfigError::Docker(format!(
+            "failed to join PID namespace: container {owner} is not running"
+        ))
+    };
+    let (sandbox, id) = (shared.find_container)(&owner).ok_or_else(not_running)?;
+    let mut containers = sandbox.list().await.unwrap_or_default().into_iter();
+    let pid = containers.find(|info| info.id == id).and_then(|info| info.pid);
+    pid.map(Some).ok_or_else(not_running)
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
-use super::{PodEvent, PodEventType, PodWorker, endpoints};
+use super::{PodEvent, PodWorker, endpoints};
 use crate::pod::plan::{is_terminal, stop_turn};
 use crate::probe::action::{ProbeAction, ProbeTarget};
 
@@ -77,7 +77,7 @@ impl PodWorker {
             (None, Some(kill_reason)) => kill_reason,
             _ => format!("Stopping container {name}"),
         };
-        self.record_container_event(name, PodEventType::Normal, "Killing", message);
+        self.recorder.normal(&self.pod, Some(name), "Killing", message);
         let Some(target) = self.probe_target(name) else { return };
         let pod = self.pod.clone();
         let container = all_containers(&pod).find(|c| c.name == name);

@@ -8,10 +8,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use pontoon_backoff::Schedule;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tracing::error;
 
-use super::{PodEvent, PodEventType, PodWorker};
+use super::{PodEvent, PodWorker};
 use crate::pod::state::ImageState;
 use crate::pod::update::PodUpdate;
 
@@ -36,7 +35,7 @@ impl PodWorker {
             let pause = backoff.next_exact_delay();
             error!(panic_message, "pod worker panicked; restarting it in {pause:?}");
             let message = format!("internal error in Pontoon, please report it: {panic_message}");
-            self.record_event(PodEventType::Warning, "InternalError", message);
+            self.recorder.warn(&self.pod, None, "InternalError", message);
             tokio::time::sleep(pause).await;
             self.reset();
         }
@@ -46,7 +45,7 @@ impl PodWorker {
     /// probes. The next plan restarts terminations and pulls, since none is marked as in progress.
     fn reset(&mut self) {
         self.tasks.clear();
-        self.pulls = JoinSet::new();
+        self.pulls.abort();
         for container_state in self.state.containers.values_mut() {
             container_state.stopping = false;
             if container_state.image == ImageState::Pulling {

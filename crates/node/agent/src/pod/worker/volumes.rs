@@ -4,8 +4,11 @@
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_mounts::{PodVolumeSpec, VolumeError};
 
+use super::PodWorker;
+use super::hostname::filled_in;
+use super::next_task::present_run;
+use super::pulls::mount_volume_images;
 use super::sandbox::SandboxError;
-use super::{PodEventType, PodWorker};
 use crate::container::file_templates;
 use crate::pod::state::SandboxState;
 use crate::volume::{files, sources};
@@ -21,7 +24,8 @@ impl PodWorker {
     /// Fails if the disk of a volume does not respond, or an NFS server that is mounted in the
     /// sandbox with this pid.
     pub(super) async fn check_disks(&mut self, sandbox: Option<u32>) -> Result<(), VolumeError> {
-        let pod = self.filled_in(0).unwrap_or_else(|_| self.pod.clone());
+        let pod =
+            filled_in(&self.shared, &self.pod, &self.state, 0).unwrap_or_else(|_| self.pod.clone());
         let spec = self.resolve_volumes(&pod);
         self.volumes.check_disks(&spec, sandbox).await
     }
@@ -42,8 +46,10 @@ impl PodWorker {
 
         // Volumes outlive the restarts of containers, so template variables in them have the values
         // of the first run.
-        let (shared, pod, ip) = (self.shared.clone(), self.filled_in(0)?, self.state.ip);
-        let (assignments, run) = (shared.assignments.borrow().clone(), self.present_run());
+        let (shared, ip) = (self.shared.clone(), self.state.ip);
+        let pod = filled_in(&shared, &self.pod, &self.state, 0)?;
+        let (assignments, run) =
+            (shared.assignments.borrow().clone(), present_run(&self.pod, &self.state));
         let assignments =
             file_templates::expand(&shared.context(&self.pod, ip, &assignments), run)?;
         let context = shared.context(&pod, ip, &assignments);
@@ -62,9 +68,10 @@ impl PodWorker {
     ) -> Result<(), SandboxError> {
         self.volumes.mount_memory(spec, sandbox).await?;
         for warning in self.volumes.mount_published(sandbox).await.map_err(SandboxError::Mount)? {
-            self.record_event(PodEventType::Warning, "LocalLocks", warning);
+            self.recorder.warn(&self.pod, None, "LocalLocks", warning);
         }
-        self.mount_volume_images(sandbox).await.map_err(SandboxError::Mount)
+        let mounted = mount_volume_images(&mut self.volumes, &mut self.state, sandbox).await;
+        mounted.map_err(SandboxError::Mount)
     }
 
     /// Updates the files of ConfigMaps, Secrets, tokens and the downward API after a change.
@@ -73,7 +80,7 @@ impl PodWorker {
             return;
         }
         if let Err(error) = self.set_up_volumes().await {
-            self.record_event(PodEventType::Warning, "FailedMount", error.to_string());
+            self.recorder.warn(&self.pod, None, "FailedMount", error.to_string());
         }
     }
 }
