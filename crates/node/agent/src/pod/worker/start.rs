@@ -129,6 +129,7 @@ impl PodWorker {
     pub(super) fn reject_run(&mut self, message: String) -> Option<Timestamp> {
         let name = containers(&self.pod).first()?.name.clone();
         self.begin_run(&name);
+        self.state.container_mut(&name).start_failure = None;
         self.record_failed_start(&name, REASON_REJECTED, message);
         restart_policy(&self.pod, &name)?.restart_at(&self.state.container(&name))
     }
