@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use http::{Method, Response, request};
-use pontoon_cluster::rpc::{Body, RpcError, json};
-use pontoon_http::UrlQuery;
+use pontoon_cluster::rpc::{RpcError, json};
+use pontoon_http::{Body, UrlQuery};
 use pontoon_store::Read;
 
 use crate::daemon::Daemon;

@@ -7,9 +7,9 @@ use futures::{FutureExt, TryStreamExt};
 use http::Response;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use pontoon_cluster::rpc::{Body, RpcError, error_chain, read_json};
+use pontoon_cluster::rpc::{RpcError, error_chain, read_json};
 use pontoon_distribution::changes::{self, ChangedImage, ImageChangeError};
-use pontoon_http::UrlQuery;
+use pontoon_http::{Body, UrlQuery};
 use pontoon_image::{
     ImageError, ImageReference, ImportChanges, Keychain, Progress, ProgressEvent,
     RegistryCredentials, Removed,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::Response;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use pontoon_cluster::rpc::Body;
+use pontoon_http::Body;
 use serde_json::Value;
 use tokio::sync::mpsc;
 

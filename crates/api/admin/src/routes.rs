@@ -5,8 +5,8 @@ use std::sync::Arc;
 use http::{Method, Request, Response, request};
 use hyper::body::Incoming;
 use pontoon_audit::{AuditedClient, RequestAudit};
-use pontoon_cluster::rpc::{Body, RpcError, json, read_json};
-use pontoon_http::{UrlQuery, percent};
+use pontoon_cluster::rpc::{RpcError, json, read_json};
+use pontoon_http::{Body, UrlQuery, percent};
 use pontoon_rbac::Identity;
 use serde_json::Value;
 

@@ -9,7 +9,8 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use pontoon_backup::CONFIRMED;
 use pontoon_cluster::records::CLUSTER_KEY;
-use pontoon_cluster::rpc::{Body, RpcError, error_chain};
+use pontoon_cluster::rpc::{RpcError, error_chain};
+use pontoon_http::Body;
 use pontoon_store::{MemberFiles, MemberHash, Range, Read, Store};
 use serde_json::{Value, json};
 

@@ -13,8 +13,9 @@ use pontoon_cluster::admins::{
     AdminCertificate, AdminCertificates, CertificateUser, Revocation, USERS_PROTOCOL,
 };
 use pontoon_cluster::records::ClusterRecords;
-use pontoon_cluster::rpc::{self, Body, RpcError, read_json};
+use pontoon_cluster::rpc::{self, RpcError, read_json};
 use pontoon_cluster::users::check_user;
+use pontoon_http::Body;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, Resource};
 use pontoon_page::sessions::end_sessions;

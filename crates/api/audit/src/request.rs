@@ -11,7 +11,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Frame, Incoming, SizeHint};
 use jiff::Timestamp;
 use pontoon_apiserver::AdmissionNotes;
-use pontoon_cluster::rpc::Body;
+use pontoon_http::Body;
 use pontoon_model::resource;
 use pontoon_rbac::UNAUTHENTICATED;
 use serde_json::Value;

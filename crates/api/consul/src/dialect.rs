@@ -25,12 +25,13 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_apiserver::ClusterListener;
 use pontoon_cluster::listen;
-use pontoon_cluster::rpc::{Body, RpcError};
+use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{CONSUL_DNS_PORT, CONSUL_PORT, ConsulOptions};
 use pontoon_dialect::{
     CatalogApi, Dialect, DialectContext, ExtendedCommand, Requester, RetryingListener,
 };
 use pontoon_discovery::dns::{CachedDnsRecords, DnsDomain};
+use pontoon_http::Body;
 use pontoon_store::DeleteRange;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;

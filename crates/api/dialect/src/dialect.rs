@@ -8,8 +8,9 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use pontoon_apiserver::ClusterListener;
 use pontoon_cluster::records::NodeRecord;
-use pontoon_cluster::rpc::{Body, RpcError};
+use pontoon_cluster::rpc::RpcError;
 use pontoon_discovery::dns::DnsDomain;
+use pontoon_http::Body;
 use pontoon_store::DeleteRange;
 use serde_json::Value;
 

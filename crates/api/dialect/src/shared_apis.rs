@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use pontoon_audit::AuditedBody;
-use pontoon_cluster::rpc::Body;
+use pontoon_http::Body;
 use pontoon_rbac::{AccessRequest, Identity};
 use tokio_util::sync::CancellationToken;
 

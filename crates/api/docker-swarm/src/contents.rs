@@ -7,7 +7,7 @@ use http::{Method, Response, StatusCode};
 use jiff::Timestamp;
 use pontoon_apiserver::{WriteOptions, WrittenPart};
 use pontoon_cache::{Cache, CachedObject};
-use pontoon_docker_types::call::{Body, DockerCall, Routed};
+use pontoon_docker_types::call::{DockerCall, Routed};
 use pontoon_docker_types::contents::{
     ContentBody, check_template, content, new_object, set_content,
 };
@@ -17,6 +17,7 @@ use pontoon_docker_types::lookup::{self, LookupCandidate};
 use pontoon_docker_types::names::{Labels, set_annotation, set_labels, shown_labels, shown_name};
 use pontoon_docker_types::spec::{self, ReferenceKind};
 use pontoon_docker_types::{engine, id, respond};
+use pontoon_http::Body;
 use pontoon_model::names::{ANNOTATION_DOCKER_UPDATED, ANNOTATION_TEMPLATING, NAMESPACE_DEFAULT};
 use pontoon_model::object::Object;
 use serde::Serialize;

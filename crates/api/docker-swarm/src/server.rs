@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use http::{Request, Response};
-use pontoon_docker_types::call::Body;
 use pontoon_docker_types::error::HostFuture;
+use pontoon_http::Body;
 
 use crate::host::SwarmHost;
 

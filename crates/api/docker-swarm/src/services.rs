@@ -17,10 +17,11 @@ use std::sync::Arc;
 use http::{Method, Response, StatusCode};
 use pontoon_apiserver::ClientRequest;
 use pontoon_cache::{Cache, CachedObject};
-use pontoon_docker_types::call::{Body, DockerCall, Routed, complete};
+use pontoon_docker_types::call::{DockerCall, Routed, complete};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::filters::Filters;
 use pontoon_docker_types::{respond, spec};
+use pontoon_http::Body;
 use pontoon_model::names::LABEL_DOCKER_SERVICE;
 
 use crate::deletion::delete;

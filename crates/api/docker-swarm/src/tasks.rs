@@ -11,11 +11,12 @@ use std::sync::Arc;
 use http::{Method, Response};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use pontoon_cache::{Cache, CachedObject};
-use pontoon_docker_types::call::{Body, DockerCall, Routed};
+use pontoon_docker_types::call::{DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::filters::Filters;
 use pontoon_docker_types::lookup::{self, LookupCandidate};
 use pontoon_docker_types::{id, respond};
+use pontoon_http::Body;
 use pontoon_model::task_id::pod_of;
 use serde::Serialize;
 

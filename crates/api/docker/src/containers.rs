@@ -30,7 +30,7 @@ mod wait;
 
 use http::{Method, Response, StatusCode};
 use pontoon_container::WindowSize;
-use pontoon_docker_types::call::{Body, DockerCall, Routed, complete};
+use pontoon_docker_types::call::{DockerCall, Routed, complete};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::respond;
 use pontoon_engine::containers::{
@@ -38,6 +38,7 @@ use pontoon_engine::containers::{
     signal_number, start, stop, wait_for_records,
 };
 use pontoon_engine::events::record_event;
+use pontoon_http::Body;
 use serde_json::{Map, Value};
 
 use crate::server::DockerServer;

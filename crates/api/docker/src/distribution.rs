@@ -3,9 +3,10 @@
 //! send its name, which is the same image on all nodes.
 
 use http::{Method, Response};
-use pontoon_docker_types::call::{Body, DockerCall, Routed};
+use pontoon_docker_types::call::{DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::{registry_auth, respond};
+use pontoon_http::Body;
 use pontoon_image::{ImagePlatform, ImageReference, RegistryConfig};
 use serde_json::{Value, json};
 

@@ -12,12 +12,13 @@ use http::{Method, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use pontoon_agent::AccessError;
 use pontoon_container::{ContainerError, ExecExit, ExecSpec, User, WindowSize};
-use pontoon_docker_types::call::{Body, DockerCall, Routed};
+use pontoon_docker_types::call::{DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::respond;
 use pontoon_docker_types::stream::{FrameKind, RawConnection, StreamFormat, hijack};
 use pontoon_engine::containers::{access_error, exec_failure, find, running_key};
 use pontoon_engine::events::record_event;
+use pontoon_http::Body;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -121,7 +122,7 @@ async fn create_elsewhere(
     if let Some(id) = answer["Id"].as_str().filter(|_| parts.status.is_success()) {
         server.execs.add(id, ExecLocation::Remote(node))?;
     }
-    Ok(Response::from_parts(parts, respond::full(body)))
+    Ok(Response::from_parts(parts, pontoon_http::full(body)))
 }
 
 /// Records an event with the command.

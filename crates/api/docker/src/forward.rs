@@ -12,8 +12,9 @@ use hyper::body::{Frame, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use pontoon_cluster::dialer::NodeDialer;
-use pontoon_cluster::rpc::{Body, RpcError};
+use pontoon_cluster::rpc::RpcError;
 use pontoon_docker_types::error::DockerError;
+use pontoon_http::Body;
 use pontoon_http::client::{self, ResponseConnection};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, split};
 
@@ -86,7 +87,7 @@ fn connect(
     response: Response<Incoming>,
     connection: ResponseConnection,
 ) -> Response<Body> {
-    let mut answer = Response::new(pontoon_cluster::rpc::full(Bytes::new()));
+    let mut answer = Response::new(pontoon_http::full(Bytes::new()));
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     *answer.headers_mut() = response.headers().clone();
     let copying = async move {

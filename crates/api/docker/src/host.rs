@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use http::{Request, Response};
 use pontoon_docker_swarm::SwarmHost;
-use pontoon_docker_types::call::Body;
 use pontoon_docker_types::error::HostFuture;
+use pontoon_http::Body;
 use pontoon_image::{
     Image, ImageReference, ImageStore, ImportChanges, Keychain, Progress, RegistryConfig, Removed,
 };

@@ -14,12 +14,13 @@ use std::sync::Arc;
 
 use http::{Method, Response, StatusCode};
 use jiff::Timestamp;
-use pontoon_docker_types::call::{Body, DockerCall, Routed};
+use pontoon_docker_types::call::{DockerCall, Routed};
 use pontoon_docker_types::engine::image_architecture;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::events::DockerEvent;
 use pontoon_docker_types::respond;
 use pontoon_go_compat::json as go_json;
+use pontoon_http::Body;
 use pontoon_image::{Digest, Image};
 use serde_json::Value;
 use tokio::io::AsyncReadExt;

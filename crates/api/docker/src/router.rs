@@ -11,12 +11,12 @@ use http_body_util::{BodyExt, Limited};
 use hyper::upgrade::OnUpgrade;
 use pontoon_apiserver::ClientRequest;
 use pontoon_docker_swarm::{Engines, SwarmServer, follow_cluster, follow_leader};
-use pontoon_docker_types::call::{ApiVersion, Body, CallBody, DockerCall};
+use pontoon_docker_types::call::{ApiVersion, CallBody, DockerCall};
 use pontoon_docker_types::engine::{API_VERSION, API_VERSION_MIN};
 use pontoon_docker_types::error::{DockerError, DockerResult, HostFuture};
 use pontoon_docker_types::respond;
 use pontoon_engine::networks::DEFAULT_ID;
-use pontoon_http::{UrlQuery, percent};
+use pontoon_http::{Body, UrlQuery, percent};
 use pontoon_manager::view::View;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -130,7 +130,7 @@ impl DockerServer {
 
     /// The JSON that clients get from another part of the API.
     pub(crate) async fn get_json(&self, target: &'static str) -> DockerResult<Value> {
-        let mut request = Request::new(respond::full(Bytes::new()));
+        let mut request = Request::new(pontoon_http::full(Bytes::new()));
         *request.uri_mut() = Uri::from_static(target);
         let response = self.handle(request).await;
         let status = response.status();

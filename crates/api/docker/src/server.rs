@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use http::Response;
 use pontoon_docker_swarm::{ClusterAccess, SwarmMembership, SwarmState};
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_engine::containers::ContainerConfig;
 use pontoon_engine::{Engine, EngineHost};
+use pontoon_http::Body;
 use pontoon_image::Digest;
 
 use crate::exec::ExecSessions;

@@ -10,7 +10,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_audit::RequestAudit;
 use pontoon_cluster::listen;
-use pontoon_docker_types::call::Body;
+use pontoon_http::Body;
 use tokio::net::UnixStream;
 
 use crate::server::DockerServer;

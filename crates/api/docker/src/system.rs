@@ -11,12 +11,13 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE, PRAGMA};
 use http::{HeaderName, HeaderValue, Method, Response};
 use pontoon_agent::Facts;
 use pontoon_docker_swarm::{SwarmMembership, SwarmState};
-use pontoon_docker_types::call::{Body, DockerCall, Routed};
+use pontoon_docker_types::call::{DockerCall, Routed};
 use pontoon_docker_types::engine::{
     API_VERSION, API_VERSION_MIN, PONTOON_VERSION, engine_version, image_architecture,
 };
 use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::respond;
+use pontoon_http::Body;
 use serde_json::json;
 
 use crate::server::DockerServer;
@@ -38,7 +39,7 @@ pub(crate) async fn route(server: &DockerServer, call: &mut DockerCall) -> Route
 
 /// Responds without waiting for the node: clients time out after two seconds.
 fn ping(server: &DockerServer) -> Response<Body> {
-    let mut response = Response::new(respond::full("OK"));
+    let mut response = Response::new(pontoon_http::full("OK"));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store, must-revalidate"));

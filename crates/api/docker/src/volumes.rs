@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use http::{Method, Response, StatusCode};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::{ContainerAccess, DockerRoot};
-use pontoon_docker_types::call::{ApiVersion, Body, DockerCall, Routed};
+use pontoon_docker_types::call::{ApiVersion, DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
 use pontoon_docker_types::filters::{Filters, is_true};
 use pontoon_docker_types::names::Labels;
@@ -16,6 +16,7 @@ use pontoon_engine::containers::{
     ANONYMOUS, ContainerVolumes, check_pods_known, container_volumes,
 };
 use pontoon_engine::events::record_volume_event;
+use pontoon_http::Body;
 use pontoon_model::pod_state::PodExt;
 use pontoon_mounts::{NamedVolume, NamedVolumes};
 use serde::Deserialize;

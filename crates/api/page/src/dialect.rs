@@ -16,13 +16,14 @@ use hyper::body::Incoming;
 use pontoon_apiserver::ClusterListener;
 use pontoon_cluster::listen::{self, AnonymousLimits};
 use pontoon_cluster::membership::Membership;
-use pontoon_cluster::rpc::{Body, RpcError, error_chain, json};
+use pontoon_cluster::rpc::{RpcError, error_chain, json};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, Tls, allow_stalled_reader};
 use pontoon_config::{DaemonConfig, PAGE_PORT};
 use pontoon_dialect::{
     CatalogApi, Dialect, DialectContext, ExtendedCommand, Requester, RetryingListener,
     no_such_request,
 };
+use pontoon_http::Body;
 use serde_json::Value;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;

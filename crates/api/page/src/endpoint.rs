@@ -1,16 +1,12 @@
 //! The interface of what a manager computes for the page, such as `/ui/live`.
 
-use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Request, Response};
-use http_body_util::combinators::UnsyncBoxBody;
+use pontoon_http::Body;
 use pontoon_model::status::Status;
-
-/// The body of a response: complete, or a stream that may fail.
-pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// Handles requests below `/ui` for users who are signed in.
 pub trait Endpoint: Send + Sync + 'static {

@@ -15,7 +15,7 @@ pub mod server;
 pub mod sessions;
 
 pub use dialect::PageDialect;
-pub use endpoint::{Action, Body, Endpoint, PageUser, Permissions};
+pub use endpoint::{Action, Endpoint, PageUser, Permissions};
 
 /// Builds the headers of a request for tests.
 #[cfg(test)]

@@ -42,10 +42,11 @@ use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{Method, Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use pontoon_http::Body;
 use pontoon_model::status::Status;
 use tokio_util::sync::CancellationToken;
 
-use crate::endpoint::{Action, Body, Endpoint, PageUser};
+use crate::endpoint::{Action, Endpoint, PageUser};
 use crate::respond;
 use hub::Hub;
 use tab::Tab;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Method, Request, Response};
 use pontoon_apiserver::Objects;
+use pontoon_http::Body;
 use pontoon_http::percent::encode;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::resource::{NAMESPACES, ResourceRegistry};
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use crate::{Body, Endpoint, PageUser, respond};
+use crate::{Endpoint, PageUser, respond};
 
 const TEXT_BYTES_MAX: usize = 2 << 20;
 const OBJECTS_MAX: usize = 1000;

@@ -3,15 +3,8 @@
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Response, StatusCode};
-use http_body_util::{BodyExt, Full};
+use pontoon_http::{Body, full};
 use pontoon_model::status::Status;
-
-use crate::Body;
-
-/// A body from memory.
-pub fn full(bytes: impl Into<Bytes>) -> Body {
-    Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
-}
 
 /// 200 with JSON that is already encoded.
 pub fn json(bytes: impl Into<Bytes>) -> Response<Body> {

@@ -13,6 +13,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, LengthLimitError, Limited, StreamBody};
 use hyper::body::{Body as _, Incoming};
 use pontoon_dialect::origin;
+use pontoon_http::Body;
 use pontoon_model::status::Status;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -25,7 +26,7 @@ use crate::forward::{ConsulPermission, Halves, authorize_consul, take_credential
 use crate::ledger::{Grant, Ledger};
 use crate::oidc::{Callback, OidcSignIn, redirect_uri};
 use crate::sessions::{Session, Sessions, not_signed_in, now};
-use crate::{Body, Endpoint, PageUser, Permissions, respond};
+use crate::{Endpoint, PageUser, Permissions, respond};
 
 const SESSION_PATH: &str = "/ui/session";
 const OIDC_PATH: &str = "/ui/oidc";
@@ -131,7 +132,7 @@ impl PageServer {
         Box::pin(async move {
             let (method, path) = (request.method(), request.uri().path());
             if let Some(file) = files::serve(PageMode::Cluster, method, path, request.headers()) {
-                return file.map(respond::full);
+                return file.map(pontoon_http::full);
             }
             let response = self.authenticate(&connection, request).await;
             let mut response = response.unwrap_or_else(|status| respond::status(&status));

@@ -1,10 +1,12 @@
 //! File operations that several crates need: removing directory trees that containers or images
-//! have filled, durable atomic writes, and locks.
+//! have filled, durable atomic writes, locks, and the check of names.
 
 mod lock;
+mod name;
 mod remove;
 mod write;
 
 pub use lock::LockedFile;
+pub use name::is_safe_file_name;
 pub use remove::remove_tree;
 pub use write::{sync_dir, write_private};

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use pontoon_files::is_safe_file_name;
 use pontoon_model::docker::{ContainerSettings, annotation};
 use pontoon_model::names::{ANNOTATION_CONTAINER, LABEL_DOCKER_CONTAINER, LABEL_DOCKER_SERVICE};
 use pontoon_model::to_container;
@@ -34,14 +35,6 @@ impl std::fmt::Display for PodId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}_{}({})", self.name, self.namespace, self.uid)
     }
-}
-
-/// Whether a text, such as a uid, is safe as the name of a file or directory.
-pub fn is_safe_file_name(text: &str) -> bool {
-    !text.is_empty()
-        && text.len() <= 253
-        && text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))
-        && !text.starts_with('.')
 }
 
 /// The pod's spec, or an empty one.

@@ -7,27 +7,21 @@ mod metrics;
 mod port_forward;
 mod query;
 
-use std::io;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::TryStreamExt;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, StreamBody};
+use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use pontoon_http::{ByteStream, percent};
+use pontoon_http::{Body, ByteStream, full, percent};
 use serde_json::json;
 use tracing::debug;
 
 use crate::access::AccessError;
 use crate::agent::Agent;
 use query::NodeApiQuery;
-
-/// The body of a response.
-pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// How long a client has to upgrade its connection.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -149,10 +143,6 @@ fn refuse(status: StatusCode, reason: &str, message: &str) -> Response<Body> {
 
 fn text(status: StatusCode, text: &str) -> Response<Body> {
     respond(status, "text/plain; charset=utf-8", full(text.to_owned()))
-}
-
-fn full(text: String) -> Body {
-    Full::from(text).map_err(|never| match never {}).boxed_unsync()
 }
 
 fn respond(status: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::Assignments;
-use pontoon_agent_state::pod_spec::{containers, is_safe_file_name};
+use pontoon_agent_state::pod_spec::containers;
+use pontoon_files::is_safe_file_name;
 use pontoon_model::docker::{SwarmSettings, TaskRestartPolicy, annotation, service_id, task_slot};
 use pontoon_model::names::{ANNOTATION_RESTART, ANNOTATION_SWARM, LABEL_DOCKER_SERVICE};
 use pontoon_model::task_id::container_id;

@@ -12,7 +12,8 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use pontoon_agent::Agent;
 use pontoon_cluster::quorum::Quorum;
-use pontoon_cluster::rpc::{Body, RpcError, error_chain};
+use pontoon_cluster::rpc::{RpcError, error_chain};
+use pontoon_http::Body;
 use pontoon_image::{
     Image, ImageError, ImageReference, ImportChanges, Keychain, Origin, Progress, Removed, builtin,
 };

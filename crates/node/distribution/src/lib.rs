@@ -17,8 +17,8 @@ use http::{Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 use pontoon_agent::ImageSource;
-use pontoon_cluster::rpc::{Body, RpcError, full};
-use pontoon_http::UrlQuery;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_http::{Body, UrlQuery, full};
 use pontoon_image::{
     BlobSource, Digest, Image, ImageError, ImageReference, ImageStore, Keychain, Origin, Progress,
     RegistryConfig, builtin,

@@ -1,24 +1,20 @@
 //! A request of a Docker client, and its parts: path, query, body and upgrade.
 
-use std::io;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
-use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Limited};
 use hyper::upgrade::OnUpgrade;
 use pontoon_go_compat::json as go_json;
-use pontoon_http::{UrlQuery, percent};
+use pontoon_http::{Body, UrlQuery, percent};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::error::{DockerError, DockerResult};
 
-/// The body of a request or a response.
-pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 /// What a part of the API returns for a request: `None` if the path is not one of its own.
 pub type Routed = Option<DockerResult<Response<Body>>>;
 

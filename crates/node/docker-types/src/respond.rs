@@ -1,23 +1,15 @@
 //! Responses.
 
-use std::io;
-
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
-use http_body_util::{BodyExt, Full};
+use pontoon_http::{Body, full};
 use serde::Serialize;
 
-use crate::call::Body;
 use crate::error::{DockerError, DockerResult};
 
 /// The Go clients compare the content type of errors with exactly this.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
-
-/// A body that is complete.
-pub fn full(bytes: impl Into<Bytes>) -> Body {
-    Full::new(bytes.into()).map_err(|never| -> io::Error { match never {} }).boxed_unsync()
-}
 
 /// A JSON response with this status.
 pub fn json_with<T: Serialize>(status: StatusCode, value: &T) -> DockerResult<Response<Body>> {

@@ -10,10 +10,11 @@ use http::{HeaderValue, Response, StatusCode, Version};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper_util::rt::TokioIo;
+use pontoon_http::Body;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio_util::io::{ReaderStream, StreamReader};
 
-use crate::call::{ApiVersion, Body, DockerCall};
+use crate::call::{ApiVersion, DockerCall};
 use crate::respond;
 
 /// How long a client may take to accept its upgraded connection.

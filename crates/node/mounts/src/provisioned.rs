@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_container::quota;
+use pontoon_files::is_safe_file_name;
 use pontoon_model::volumes::{VolumeState, capacity, must_be_removed};
 use tracing::{info, warn};
 
@@ -68,7 +69,7 @@ impl VolumeStore {
             (volume.metadata.name.as_deref().unwrap_or_default(), local_path(volume));
         let is_below = path.file_name().is_some()
             && path.parent() == Some(self.directory.join(name).as_path());
-        if is_name(name) && is_below {
+        if is_safe_file_name(name) && is_below {
             return Ok(path);
         }
         let (path, directory) = (path.display(), self.directory.display());
@@ -155,12 +156,6 @@ impl VolumeStore {
             }
         }
     }
-}
-
-/// Whether a volume's name is safe as that of its directory.
-fn is_name(name: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
-    (1..=253).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(is_allowed)
 }
 
 fn local_path(volume: &PersistentVolume) -> PathBuf {

@@ -10,9 +10,9 @@ use futures::FutureExt;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use pontoon_cluster::rpc::{Body, RpcError, full, json, lines, read_json};
+use pontoon_cluster::rpc::{RpcError, json, lines, read_json};
 use pontoon_files::remove_tree;
-use pontoon_http::UrlQuery;
+use pontoon_http::{Body, UrlQuery, full};
 use pontoon_tree::{
     FileRange, FileTree, LocalSource, TreeSource, WINDOW, decode, encode, pack_volume, write_item,
 };

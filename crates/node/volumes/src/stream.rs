@@ -10,7 +10,7 @@ use futures::TryStreamExt;
 use http::Response;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
-use pontoon_cluster::rpc::Body;
+use pontoon_http::Body;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;

@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 
 use http::{Method, Response};
 use jiff::{SignedDuration, Timestamp};
+use pontoon_http::Body;
 
-use crate::rpc::{Body, client, json};
+use crate::rpc::{client, json};
 
 /// Where the manager port and the node API tell the time, to anybody.
 pub const PATH: &str = "/v1/time";

@@ -5,20 +5,15 @@ pub mod client;
 pub mod lines;
 mod reason;
 
-use std::io;
-
 use bytes::Bytes;
 use http::{Response, StatusCode, header};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Collected, Full, Limited};
+use http_body_util::{BodyExt, Collected, Limited};
+use pontoon_http::{Body, full};
 use pontoon_model::status::Status;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use reason::RpcReason;
-
-/// An HTTP body: in memory, streamed or proxied.
-pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// The largest request or response body that is read into memory.
 pub const BODY_BYTES_MAX: usize = 4 << 20;
@@ -155,11 +150,6 @@ pub fn error_chain(error: &(dyn std::error::Error + 'static)) -> String {
     text
 }
 
-/// A body from memory.
-pub fn full(bytes: impl Into<Bytes>) -> Body {
-    Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
-}
-
 /// A JSON response.
 pub fn json(value: &impl Serialize) -> Response<Body> {
     let bytes = serde_json::to_vec(value).expect("plain data becomes JSON");
@@ -211,6 +201,8 @@ fn unreadable_body(error: &dyn std::fmt::Display) -> RpcError {
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+
     use super::*;
 
     #[test]

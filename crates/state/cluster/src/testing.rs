@@ -8,6 +8,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
+use pontoon_http::Body;
 use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
 use tokio_util::sync::CancellationToken;
@@ -20,7 +21,6 @@ use crate::identity::token::JoinToken;
 use crate::listen;
 use crate::ports::{ClusterPorts, Ports};
 use crate::records::{ClusterRecord, NodeRecord, TokenTimes};
-use crate::rpc::Body;
 use crate::tls::{ALPN_H2, Tls};
 
 /// A single member has no peers to connect to.

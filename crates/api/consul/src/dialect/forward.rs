@@ -13,8 +13,9 @@ use hyper::body::{Body as HttpBody, Incoming};
 use pontoon_cluster::identity::ANY_MANAGER;
 use pontoon_cluster::records::NodeRecord;
 use pontoon_cluster::rpc::client::ManagerClient;
-use pontoon_cluster::rpc::{Body, RpcError, error_chain, full, read_json};
+use pontoon_cluster::rpc::{RpcError, error_chain, read_json};
 use pontoon_dialect::LeaveRequests;
+use pontoon_http::{Body, full};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::leave::Leaving;

@@ -6,8 +6,9 @@ use http::{Method, Request, Response};
 use hyper::body::Incoming;
 use pontoon_cluster::quorum::LeaderContact;
 use pontoon_cluster::records::NodeRecord;
-use pontoon_cluster::rpc::{Body, RpcError, json, lines, read_json};
+use pontoon_cluster::rpc::{RpcError, json, lines, read_json};
 use pontoon_dialect::{Requester, no_such_request};
+use pontoon_http::Body;
 use pontoon_store::Store;
 
 use super::{acl, forward, probes};

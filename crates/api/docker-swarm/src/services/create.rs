@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use http::{Response, StatusCode};
 use pontoon_apiserver::{ClientRequest, WriteOptions};
-use pontoon_docker_types::call::{Body, DockerCall, complete};
+use pontoon_docker_types::call::{DockerCall, complete};
 use pontoon_docker_types::error::{DockerError, DockerResult, invalid};
 use pontoon_docker_types::names::{self, check_name, shown_name};
 use pontoon_docker_types::spec::{
     self, DockerServiceSpec, ReferenceKind, References, ServiceObjects, ServiceTarget, WorkloadKind,
 };
 use pontoon_docker_types::{id, registry_auth, respond};
+use pontoon_http::Body;
 use pontoon_image::ImageReference;
 use pontoon_model::object::Object;
 use serde_json::{Value, json};

@@ -11,11 +11,11 @@ use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use jiff::Timestamp;
 use pontoon_cache::{Cache, CacheChange};
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::stream::{FrameKind, StreamFormat};
-use pontoon_docker_types::{respond, spec, stream as output};
-use pontoon_http::percent;
+use pontoon_docker_types::{spec, stream as output};
+use pontoon_http::{Body, percent};
 use pontoon_model::resource::PODS;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc};
@@ -162,7 +162,7 @@ impl TaskLogReader {
     /// Asks the node for a log; `None` if the container does not exist any more.
     async fn open(&self, source: &TaskLog, query: &str) -> DockerResult<Option<Body>> {
         let target = format!("/v1.51/containers/{}/logs?{query}", source.container);
-        let request = Request::get(target).body(respond::full(Bytes::new()));
+        let request = Request::get(target).body(pontoon_http::full(Bytes::new()));
         let request = request.map_err(DockerError::internal)?;
         let response = self.engines.send(&source.node, request).await?;
         match response.status() {

@@ -14,13 +14,14 @@ use hyper::body::Frame;
 use pontoon_agent::{ContainerFiles, ContainerKey, FileArchive, FileStat, file_changes};
 use pontoon_backoff::Schedule;
 use pontoon_container::{Mount, MountKind, Rootfs, StoppedContainer};
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::spec::TaskMount;
 use pontoon_docker_types::{engine, respond};
 use pontoon_engine::containers::{
     DockerContainer, FoundContainer, access_error, check_pods_known, no_such_container, running_key,
 };
+use pontoon_http::Body;
 use pontoon_model::volumes::absolute_path;
 use pontoon_mounts::NamedVolumes;
 use pontoon_mounts::fill::fill_volumes;

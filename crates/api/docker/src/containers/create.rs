@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::header::CONTENT_TYPE;
 use http::{Response, StatusCode};
 use jiff::Timestamp;
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::networks::builtin;
 use pontoon_docker_types::{id, respond};
@@ -13,6 +13,7 @@ use pontoon_engine::containers::{
     ContainerRecord, ContainerResources, DockerRun, FoundContainer, HostConfig, add, check_name,
     find, forget, has_unified_cgroups,
 };
+use pontoon_http::Body;
 use pontoon_image::Image;
 use pontoon_model::ingress_label::LABEL_ROUTES;
 use serde_json::{Map, Value, json};

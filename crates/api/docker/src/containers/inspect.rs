@@ -3,10 +3,11 @@
 use http::Response;
 use pontoon_agent::DockerRoot;
 use pontoon_container::apparmor;
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::{engine, respond};
 use pontoon_engine::containers::{FoundContainer, RunPhase};
+use pontoon_http::Body;
 use serde_json::{Value, json};
 
 use super::view::{ContainerView, complete_view};

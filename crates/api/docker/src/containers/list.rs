@@ -2,11 +2,12 @@
 
 use http::Response;
 use jiff::Timestamp;
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::filters::Filters;
 use pontoon_docker_types::respond;
 use pontoon_engine::containers::{FoundContainer, RunPhase, find};
+use pontoon_http::Body;
 use serde_json::{Map, Value, json};
 
 use super::view::{ContainerView, ContainerViewer};

@@ -9,13 +9,14 @@ use futures::{Stream, StreamExt};
 use http::Response;
 use jiff::Timestamp;
 use pontoon_agent::{ContainerKey, EndedTaskLog, EndedTasks};
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::id;
 use pontoon_docker_types::spec::LogDriver;
 use pontoon_docker_types::stream::{FrameKind, StreamFormat, output};
 use pontoon_engine::containers::{FoundContainer, LogConfigBody, others};
 use pontoon_go_compat::json as go_json;
+use pontoon_http::Body;
 use pontoon_logs::{LogOptions, read_log};
 
 use super::inspect::describe;

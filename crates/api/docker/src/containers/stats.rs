@@ -13,10 +13,11 @@ use hyper::body::Frame;
 use jiff::Timestamp;
 use pontoon_agent::{ContainerAccess, ContainerKey, Facts, Interface};
 use pontoon_container::ContainerUsage;
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::engine;
 use pontoon_docker_types::error::DockerResult;
 use pontoon_engine::containers::{FoundContainer, running_key};
+use pontoon_http::Body;
 use pontoon_metrics::process::NANOSECONDS_PER_TICK;
 use serde_json::{Map, Value, json};
 

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use http::{Response, StatusCode};
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::respond;
 use pontoon_engine::containers::{self, DockerContainer, HostConfig, check_name};
+use pontoon_http::Body;
 use serde_json::{Value, json};
 
 use super::create::check_host;

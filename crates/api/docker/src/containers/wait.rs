@@ -6,9 +6,9 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use pontoon_docker_types::call::Body;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_engine::containers::{FoundContainer, WaitCondition, watch_exit};
+use pontoon_http::Body;
 use serde_json::json;
 
 use crate::server::DockerServer;

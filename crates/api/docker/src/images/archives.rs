@@ -6,9 +6,10 @@ use futures::TryStreamExt;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
 use http_body_util::BodyExt;
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
-use pontoon_docker_types::{id, respond};
+use pontoon_docker_types::id;
+use pontoon_http::Body;
 use pontoon_image::{ImageReference, ImportChanges, Progress};
 use serde_json::{Value, json};
 use tokio_util::io::StreamReader;
@@ -112,7 +113,7 @@ pub(super) async fn import(
 /// A response of JSON objects, each in a line.
 fn lines(objects: &[Value]) -> Response<Body> {
     let text: String = objects.iter().map(|object| format!("{object}\r\n")).collect();
-    let mut response = Response::new(respond::full(text));
+    let mut response = Response::new(pontoon_http::full(text));
     let kind = HeaderValue::from_static("application/json");
     response.headers_mut().insert(CONTENT_TYPE, kind);
     response

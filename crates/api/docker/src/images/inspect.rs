@@ -2,10 +2,11 @@
 
 use http::Response;
 use jiff::Timestamp;
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::engine::time;
 use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::respond;
+use pontoon_http::Body;
 use pontoon_image::Image;
 use serde_json::{Map, Value, json};
 

@@ -5,10 +5,11 @@ use std::path::Path;
 
 use http::Response;
 use jiff::Timestamp;
-use pontoon_docker_types::call::{ApiVersion, Body, DockerCall};
+use pontoon_docker_types::call::{ApiVersion, DockerCall};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::filters::{Filters, is_true};
 use pontoon_docker_types::respond;
+use pontoon_http::Body;
 use regex::Regex;
 use serde_json::json;
 

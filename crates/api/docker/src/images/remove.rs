@@ -1,11 +1,12 @@
 //! `docker rmi` and `docker image prune`.
 
 use http::{Response, StatusCode};
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::filters::{Filters, is_true};
 use pontoon_docker_types::respond;
 use pontoon_engine::containers::check_pods_known;
+use pontoon_http::Body;
 use pontoon_image::{Image, ImageReference};
 use serde_json::{Value, json};
 

@@ -2,12 +2,13 @@
 //! while it runs: the pod's annotation lists its networks.
 
 use http::{Response, StatusCode};
-use pontoon_docker_types::call::{Body, DockerCall, complete};
+use pontoon_docker_types::call::{DockerCall, complete};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::events::DockerEvent;
 use pontoon_docker_types::respond;
 use pontoon_engine::containers::{find_for_network, join, leave};
 use pontoon_engine::networks::{KnownNetwork, find};
+use pontoon_http::Body;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -8,7 +8,7 @@ use http::{Response, StatusCode};
 use pontoon_apiserver::WriteOptions;
 use pontoon_cache::Key;
 use pontoon_docker_swarm::{ClusterAccess, SwarmState};
-use pontoon_docker_types::call::{Body, DockerCall, complete};
+use pontoon_docker_types::call::{DockerCall, complete};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::names::check_name;
 use pontoon_docker_types::networks::{
@@ -16,6 +16,7 @@ use pontoon_docker_types::networks::{
 };
 use pontoon_docker_types::{id, respond};
 use pontoon_engine::networks::{already_exists, create_bridge, known, uses_pod_network};
+use pontoon_http::Body;
 use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::object::Object;
 use pontoon_model::resource::NETWORKS;

@@ -1,9 +1,10 @@
 //! `POST /auth`: checks the credentials of `docker login`. The client keeps them.
 
 use http::{Response, StatusCode};
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::respond;
+use pontoon_http::Body;
 use pontoon_image::{LoginError, RegistryCredentials, check_login};
 use serde::Deserialize;
 use serde_json::json;

@@ -1,9 +1,10 @@
 //! `GET /system/df`: the disk space of images, containers and volumes.
 
 use http::Response;
-use pontoon_docker_types::call::{Body, DockerCall};
+use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::respond;
+use pontoon_http::Body;
 use serde_json::{Value, json};
 
 use crate::server::DockerServer;

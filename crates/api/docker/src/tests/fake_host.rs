@@ -21,10 +21,9 @@ use pontoon_docker_swarm::{
     ClusterAccess, JoinTokens, SwarmHost, SwarmInit, SwarmJoin, SwarmManager, SwarmMembership,
     SwarmState,
 };
-use pontoon_docker_types::call::Body;
 use pontoon_docker_types::error::{DockerError, HostFuture};
-use pontoon_docker_types::respond;
 use pontoon_engine::{EngineHost, OwnPodRequest};
+use pontoon_http::Body;
 use pontoon_image::{
     Image, ImageReference, ImageStore, ImportChanges, Keychain, Progress, RegistryConfig, Removed,
 };
@@ -206,7 +205,7 @@ impl FakeNode {
 }
 
 fn request(method: Method, target: &str, body: impl Into<Bytes>) -> Request<Body> {
-    let mut request = Request::new(respond::full(body));
+    let mut request = Request::new(pontoon_http::full(body));
     (*request.method_mut(), *request.uri_mut()) = (method, target.parse().unwrap());
     let json = HeaderValue::from_static("application/json");
     request.headers_mut().insert(CONTENT_TYPE, json);
@@ -415,7 +414,7 @@ impl ImageHost for FakeHost {
             tokio::spawn(self.images.save(&references, writer).await?);
             let mut bytes = Vec::new();
             archive.read_to_end(&mut bytes).await.map_err(DockerError::internal)?;
-            Ok(respond::full(bytes))
+            Ok(pontoon_http::full(bytes))
         })
     }
 }

@@ -6,7 +6,6 @@ use http::{Method, Request};
 use jiff::Timestamp;
 use pontoon_docker_swarm::{SwarmManager, SwarmMembership};
 use pontoon_docker_types::events::DockerEvent;
-use pontoon_docker_types::respond;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -38,7 +37,7 @@ async fn the_engine_answers_as_dockerd_does() {
 async fn pings_have_the_headers_with_which_clients_choose_a_version() {
     let node = manager().await;
     for target in ["/_ping", "/v1.12/_ping", "/v1.24/_ping", "/v1.99/_ping", "/v2//_ping"] {
-        let mut request = Request::new(respond::full(""));
+        let mut request = Request::new(pontoon_http::full(""));
         (*request.method_mut(), *request.uri_mut()) = (Method::HEAD, target.parse().unwrap());
         let response = node.server.handle(request).await;
         assert!(response.status().is_success(), "{target}");

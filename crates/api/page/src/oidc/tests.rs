@@ -10,6 +10,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_apiserver::{WriteOptions, WrittenPart};
 use pontoon_cluster::listen::serve_http;
+use pontoon_http::Body;
 use pontoon_oidc::FakeIssuer;
 use pontoon_store::{BoxedStream, Store, StoreConfig, StoreMember, Transport};
 use tempfile::TempDir;
@@ -17,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::server::{OwnRequest, PageBackend, PageClient, PageConnection, PageServer};
-use crate::{Action, Body, Permissions, respond};
+use crate::{Action, Permissions, respond};
 
 struct NoPeers;
 

@@ -11,10 +11,11 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::{Agent, AgentError};
 use pontoon_agent_network::Bridge;
 use pontoon_api_docker::{DockerHost, OwnNetworkRequest, dialect, forward};
-use pontoon_cluster::rpc::{Body, RpcReason};
+use pontoon_cluster::rpc::RpcReason;
 use pontoon_docker_swarm::{SwarmMembership, SwarmState};
 use pontoon_docker_types::error::{DockerError, ErrorReason, HostFuture};
 use pontoon_engine::{EngineHost, OwnPodRequest};
+use pontoon_http::Body;
 use serde_json::Value;
 
 use super::error::docker_error;

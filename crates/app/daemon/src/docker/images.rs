@@ -4,9 +4,9 @@ use std::slice;
 use std::sync::Arc;
 
 use pontoon_api_docker::{ImageArchive, ImageHost, NewImages};
-use pontoon_cluster::rpc::Body;
 use pontoon_distribution::changes::{self, ChangedImage, ImageChangeError, ImageNode};
 use pontoon_docker_types::error::{DockerError, HostFuture};
+use pontoon_http::Body;
 use pontoon_image::{
     Image, ImageReference, ImageStore, ImportChanges, Keychain, Progress, RegistryConfig, Removed,
 };

@@ -6,11 +6,12 @@ use pontoon_agent_state::Assignments;
 use pontoon_api_docker::{DockerServer, dialect, forward};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::is_alive;
-use pontoon_cluster::rpc::{Body, RpcError};
+use pontoon_cluster::rpc::RpcError;
 use pontoon_dialect::DialectContext;
 use pontoon_docker_swarm::{SwarmManager, SwarmMembership, SwarmState, SwarmTrust};
 use pontoon_docker_types::error::DockerError;
 use pontoon_engine::{containers, mirrors};
+use pontoon_http::Body;
 
 use super::ClusterMember;
 

@@ -18,9 +18,7 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::quorum::LeaderContact;
 use pontoon_cluster::records::{ClusterRecords, NodeEndpoint, NodeRecord, manager_addresses};
-use pontoon_cluster::rpc::{
-    Body, RpcError, decode_json, error_chain, json, lines, read_body, read_json,
-};
+use pontoon_cluster::rpc::{RpcError, decode_json, error_chain, json, lines, read_body, read_json};
 use pontoon_cluster::signing::{RenewRequest, RenewResponse, sign};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_STORE, Tls};
 use pontoon_cluster::{address, expired_certificate, listen};
@@ -28,7 +26,7 @@ use pontoon_config::Ports;
 use pontoon_dialect::{Dialects, Requester};
 use pontoon_distribution::records::ImageRecords;
 use pontoon_distribution::shared;
-use pontoon_http::in_own_task;
+use pontoon_http::{Body, in_own_task};
 use pontoon_join::doctor::probe;
 use pontoon_join::{JoinRequest, admit};
 use pontoon_manager::node_removal::NodeRemoval;

@@ -12,10 +12,11 @@ use pontoon_assignments::reboots;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::listen::{self, AnonymousLimits};
-use pontoon_cluster::rpc::{Body, RpcError, json};
+use pontoon_cluster::rpc::{RpcError, json};
 use pontoon_cluster::tls::{ALPN_H2, ALPN_HTTP1, allow_stalled_reader};
 use pontoon_cluster::{clock, readiness};
 use pontoon_distribution::Images;
+use pontoon_http::Body;
 use pontoon_volumes::LocalVolumes;
 use tokio::net::TcpListener;
 

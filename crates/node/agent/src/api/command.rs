@@ -6,6 +6,7 @@ use pontoon_container::{
     AttachedStreams, ExecExit, ExecInput, ExecOutput, ExecSession, ProgramExit, ProgramFailure,
     Resizer, WindowSize,
 };
+use pontoon_http::Body;
 use pontoon_streaming::{
     BLOCK_BYTES, ChannelReader, ChannelWriter, CommandClient, CommandHandshake, CommandResult,
     TerminalSize, TerminalSizes,
@@ -16,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
 use super::query::NodeApiQuery;
-use super::{Body, refuse, switching_protocols, upgraded};
+use super::{refuse, switching_protocols, upgraded};
 use crate::access::{AccessError, AttachedClient};
 use crate::agent::Agent;
 

@@ -6,10 +6,11 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 
 use http::{Response, StatusCode};
+use pontoon_http::{Body, full};
 use pontoon_network::{EMBEDDED_DNS, Netns, tcp_listeners};
 use serde_json::json;
 
-use super::{Body, full, respond};
+use super::respond;
 use crate::agent::Agent;
 
 /// A pod with more listeners is left out.

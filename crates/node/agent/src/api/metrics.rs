@@ -8,13 +8,14 @@ mod summary;
 
 use http::{Response, StatusCode};
 use jiff::Timestamp;
+use pontoon_http::{Body, full};
 use pontoon_metrics::health::HealthChecks;
 use pontoon_metrics::registry::{self, Endpoint};
 use pontoon_metrics::series::{self, Output};
 use serde::Serialize;
 
 use super::query::NodeApiQuery;
-use super::{Body, full, refuse, respond};
+use super::{refuse, respond};
 use crate::agent::Agent;
 use crate::usage::Samples;
 use crate::usage::pod::PodSamples;

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use http::{Request, Response, StatusCode};
-use pontoon_http::ByteStream;
+use pontoon_http::{Body, ByteStream};
 use pontoon_network::Netns;
 use pontoon_streaming::{ConnectPort, ForwardHandshake};
 use tokio::net::{TcpSocket, TcpStream};
 use tracing::debug;
 
 use super::query::NodeApiQuery;
-use super::{Body, refuse, refuse_access, switching_protocols, upgraded};
+use super::{refuse, refuse_access, switching_protocols, upgraded};
 use crate::agent::Agent;
 
 /// How long a program in the pod has to accept a connection.

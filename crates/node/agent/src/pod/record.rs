@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use pontoon_agent_state::pod_spec::{PodId, is_safe_file_name};
+use pontoon_agent_state::pod_spec::PodId;
+use pontoon_files::is_safe_file_name;
 use serde::{Deserialize, Serialize};
 
 use super::state::PodState;

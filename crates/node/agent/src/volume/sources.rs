@@ -2,7 +2,8 @@
 //! volumes in the API apart. Pure.
 
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, Volume};
-use pontoon_agent_state::pod_spec::{docker_settings, is_safe_file_name, spec};
+use pontoon_agent_state::pod_spec::{docker_settings, spec};
+use pontoon_files::is_safe_file_name;
 use pontoon_model::docker::{ContainerSettings, VolumeSettings};
 use pontoon_model::quantity::bytes;
 use pontoon_mounts::{FilesSpec, MEMORY_MODE, PodVolumeSpec, Tmpfs, VolumeSource, VolumeSpec};

@@ -12,6 +12,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use pontoon_dial::tls::is_unknown_ca;
 use pontoon_http::client::http2::{self, Http2Settings, KeepAlive, Sender};
+use pontoon_http::full;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpStream;
@@ -20,7 +21,7 @@ use tokio::time::Instant;
 use tokio_rustls::client::TlsStream;
 
 use super::lines::KEEPALIVE_INTERVAL;
-use super::{RpcError, RpcReason, full, read_json};
+use super::{RpcError, RpcReason, read_json};
 use crate::identity::ANY_MANAGER;
 use crate::known_nodes::ManagerAddress;
 use crate::ports::MANAGER_PORT;

@@ -10,11 +10,12 @@ use futures::StreamExt;
 use http::Response;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
+use pontoon_http::Body;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
-use super::{Body, RpcError};
+use super::RpcError;
 
 /// How often the sender of a stream sends a keepalive.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);

@@ -9,6 +9,7 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use http::Request;
 use http_body_util::BodyExt;
+use pontoon_http::Body;
 use pontoon_manager::view::View;
 use pontoon_metrics::usage::{History, PodUsage, Subject, Usage, UsageSource};
 use pontoon_model::status::Status;
@@ -21,7 +22,7 @@ use super::objects::{
     without_image,
 };
 use super::{Cluster, everything};
-use crate::endpoint::{Action, Body, Endpoint, PageUser};
+use crate::endpoint::{Action, Endpoint, PageUser};
 use crate::live::host_errors;
 use crate::live::hub::{LINGER, STREAMS_MAX, STREAMS_PER_USER_MAX};
 use crate::live::{CopyOfVolume, Live, Manager, Managers, Source};
