@@ -4,7 +4,9 @@ The servers of both sides run in the same network: one network namespace per nod
 Pontoon uses TLS, Consul does not. Both acknowledge a write when it is on the disks of two servers.
 """
 
+import contextlib
 import functools
+import http.client
 import json
 import resource
 import shutil
@@ -36,9 +38,10 @@ class Servers(Nodes):
         command = [self.options.bin / "examples/consul_load", *args]
         return subprocess.Popen([str(arg) for arg in command], stdout=subprocess.PIPE, text=True, **options)
 
-    def run_load(self, op, count):
+    def run_load(self, op, count, at_followers=False):
         """The output of `count` clients."""
-        with self.start_client(op, ",".join(self.endpoints), count, self.options.seconds, KEYS, BYTES) as client:
+        endpoints = self.leader_first()[1:] if at_followers else self.leader_first()
+        with self.start_client(op, ",".join(endpoints), count, self.options.seconds, KEYS, BYTES) as client:
             output = client.stdout.read()
         if client.returncode:
             raise RuntimeError(f"{self.name}: the client failed in the load {op}")
@@ -119,6 +122,18 @@ class Consul(Servers):
     def pid(self, name):
         return self.processes[name].pid  # nsenter has executed consul in its own process.
 
+    def leader(self):
+        names = {self.cluster.machine(name)["address"]: name for name in self.cluster.names}
+        deadline = time.monotonic() + TIMEOUT
+        while time.monotonic() < deadline:
+            with contextlib.closing(http.client.HTTPConnection(self.endpoints[0], timeout=TIMEOUT)) as connection:
+                connection.request("GET", "/v1/status/leader")
+                address = json.load(connection.getresponse()).partition(":")[0]
+            if address:
+                return names[address]
+            time.sleep(0.2)
+        raise TimeoutError("Consul has no leader")
+
 
 def answer_blocking_queries(servers):
     """Blocking queries of one key, distributed over the servers. Returns the time from a write to the last response, and the
@@ -147,6 +162,9 @@ def measure(options, rows, group):
             loads = [(servers, functools.partial(servers.run_load, op)) for servers in sides]
             ours, *theirs = measure_in_turn(op, CLIENTS, group, loads, describe_rates)
             rows.add(f"{name}, {SERVERS} servers; {joined(CLIENTS)} clients", ours, "Consul", *theirs, more_is_better=True)
+        loads = [(servers, functools.partial(servers.run_load, "get", at_followers=True)) for servers in sides]
+        ours, *theirs = measure_in_turn("get at a follower", [1], group, loads, describe_rates)
+        rows.add(f"gets at a follower, {SERVERS} servers; 1 client", ours, "Consul", *theirs, more_is_better=True)
         with CpuOfOthers(group) as others:
             rounds = [[answer_blocking_queries(servers) for servers in sides] for _ in range(options.repeats)]
     times = [summary([took for took, _ in of_side], "ms", others) for of_side in zip(*rounds)]

@@ -100,6 +100,21 @@ class Nodes:
     def endpoint(self, name):
         return self.endpoints[self.cluster.names.index(name)]
 
+    def leader(self):
+        leaders = []
+
+        def has_leader():
+            leaders.append(self.cluster.leader())
+            return leaders[-1] in self.cluster.names
+
+        self.cluster.wait_until(has_leader, "there is a leader")
+        return leaders[-1]
+
+    def leader_first(self):
+        """The endpoints, beginning with the leader's. A single client uses the first, which must have the same role on both sides."""
+        leader = self.endpoint(self.leader())
+        return sorted(self.endpoints, key=lambda endpoint: endpoint != leader)
+
     def inside(self, name, *command, **options):
         """Starts a process in the network namespace of a machine."""
         namespace = f"--net=/proc/{self.cluster.machine(name)['pid']}/ns/net"
@@ -151,16 +166,6 @@ class Pontoon(Nodes):
 
     def pid(self, name):
         return self.cluster.daemon(name)
-
-    def leader(self):
-        leaders = []
-
-        def has_leader():
-            leaders.append(self.cluster.leader())
-            return leaders[-1] in self.cluster.names
-
-        self.cluster.wait_until(has_leader, "there is a leader")
-        return leaders[-1]
 
     def kill(self, name):
         """Kills the daemon, and stops the machine's init process, which would restart it."""
@@ -220,9 +225,9 @@ class Etcd(Nodes):
         deadline = time.monotonic() + TIMEOUT
         while time.monotonic() < deadline:
             result = subprocess.run(command, capture_output=True, text=True, check=False, env={**os.environ, "ETCDCTL_API": "3"})
-            for name, member in zip(self.cluster.names, json.loads(result.stdout or "[]")):
-                if member["Status"]["leader"] == member["Status"]["header"]["member_id"]:
-                    return name
+            for member in json.loads(result.stdout or "[]") or []:
+                if member["Status"].get("leader") == member["Status"]["header"]["member_id"]:
+                    return self.cluster.names[self.endpoints.index(member["Endpoint"])]
         raise TimeoutError("etcd has no leader")
 
     def kill(self, name):
@@ -245,7 +250,7 @@ class Clients:
         is_ours = op in ("mixed", "lease")
         program = self.options.bin / "examples/etcd_load" if is_ours else self.etcd_bench
         seconds = seconds or self.options.seconds
-        args = [op, ",".join(nodes.endpoints), clients, min(clients, CONNECTIONS), seconds, *args]
+        args = [op, ",".join(nodes.leader_first()), clients, min(clients, CONNECTIONS), seconds, *args]
         return subprocess.run([program, *map(str, args)], capture_output=True, text=True, check=True).stdout
 
     def measure(self, op, sides, clients, group, *args, describe=describe_rates):
