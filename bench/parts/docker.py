@@ -18,7 +18,7 @@ from peers import SWARM_ONE
 from table import combined, joined, summary
 
 # The peers' command, if it is installed.
-DOCKER = os.environ.get("DOCKER_CLI") or ("/usr/bin/docker" if os.path.exists("/usr/bin/docker") else "docker")
+DOCKER = os.environ.get("DOCKER_CLI") or "docker"
 COUNTS = (10, 50, 100)
 REPEATS = 5
 NETWORKS = ("bridge", "none", "host")

@@ -58,6 +58,7 @@ class Table:
         """`path` is the file with the rows of earlier runs, or None. `started` identifies this run; `origin` describes its program
         and machine."""
         self.path, self.run, self.benchmark, self.rows = path, {"started": started, "origin": origin}, None, []
+        self.versions = []
         if path:
             path.touch()
             self.rows = [json.loads(line) for line in path.read_text().splitlines()]
@@ -68,7 +69,7 @@ class Table:
         if peer:
             texts |= {"peer": f"{name} {peer[1]}", "ratio": format_ratios(ours, peer, more_is_better)}
         share = round(max(cell[2].share for cell in (ours, peer) if cell))
-        row = {"benchmark": self.benchmark, **self.run, **texts, "others": share}
+        row = {"benchmark": self.benchmark, **self.run, **texts, "others": share, "versions": self.versions if peer else []}
         self.rows.append(row)
         if self.path:
             with self.path.open("a") as file:
@@ -89,4 +90,8 @@ class Table:
         for row in self.latest():
             origins.setdefault(row["origin"], {})[f"`{row['benchmark']}`"] = True
         header = [f"- {', '.join(names)}: {origin}" for origin, names in origins.items()]
-        return "\n".join((header if len(header) > 1 else list(origins)) + report.markdown(self.lines(), groups))
+        header = header if len(header) > 1 else list(origins)
+        versions = {version for row in self.latest() for version in row.get("versions", [])}
+        if versions:
+            header += ["", f"Peers: {', '.join(sorted(versions, key=str.lower))}."]
+        return "\n".join(header + report.markdown(self.lines(), groups))

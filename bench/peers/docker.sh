@@ -1,8 +1,7 @@
 # shellcheck shell=bash
 # Part of lib.sh: Docker engines, each in a network namespace of its own. NODE is the name and host name of one.
 
-DOCKER_CLI=${DOCKER_CLI:-/usr/bin/docker}
-[ -x "$DOCKER_CLI" ] || DOCKER_CLI=$(command -v "$DOCKER_CLI" || echo docker)
+DOCKER_CLI=${DOCKER_CLI:-docker}
 # The image of services, in the registry that `registry_start` runs.
 IMAGE=10.99.0.1:5000/busybox:1
 declare -A DOCKERD_PIDS=()
@@ -14,7 +13,7 @@ dk() {
 
 # api NODE PATH: a GET request to the engine.
 api() {
-    curl --silent --globoff --max-time 60 --unix-socket "$PEERS_TMP/$1/docker.sock" "http://docker/v1.41$2"
+    curl --silent --globoff --max-time 60 --unix-socket "$PEERS_TMP/$1/docker.sock" "http://docker$2"
 }
 
 # dockerd_start NODE NAMESPACE
