@@ -6,6 +6,8 @@ import math
 import re
 from dataclasses import dataclass, replace
 
+from headlines import HEADLINES
+
 # Rows are marked if other processes used a larger share of the cores, in %.
 OTHERS_MAX = 15
 # Several measurements in one row: `1 · 16 · 64`.
@@ -41,9 +43,17 @@ class Row:
             return []
         return [float(ratio) for ratio in self.ratio.split(" · ") if ratio != "–"]
 
+    def is_behind(self) -> bool:
+        return any(ratio < 1 for ratio in self.ratios())
+
+    def is_headline(self) -> bool:
+        return self.what in HEADLINES and not self.peer.startswith(BASELINES)
+
+    def mark(self) -> str:
+        return " †" if self.others > OTHERS_MAX else ""
+
     def line(self) -> str:
-        mark = " †" if self.others > OTHERS_MAX else ""
-        return f"| {self.what}{mark} | {self.ours} | {self.peer} | {self.ratio} |"
+        return f"| {self.what}{self.mark()} | {self.ours} | {self.peer} | {self.ratio} |"
 
 
 def pick(text: str, index: int) -> str:
@@ -73,13 +83,23 @@ def table(title: str, rows: list[Row]) -> list[str]:
     return head + [row.line() for row in rows] if rows else []
 
 
-def markdown(rows: list[Row], groups: dict[str, tuple[str, ...]]) -> list[str]:
-    """A table for each group of benchmarks, and one of the rows in which a competitor is ahead."""
-    rows = [one for names in groups.values() for name in names for one in of(name, rows)]
-    lines = table("Where a peer is ahead", [row for row in rows if min(row.ratios() or [1]) < 1])
+def in_order(rows: list[Row], groups: dict[str, tuple[str, ...]]) -> list[Row]:
+    """A row for each measurement, in the order of the groups."""
+    return [row for names in groups.values() for name in names for row in of(name, rows)]
+
+
+def markdown(rows: list[Row], groups: dict[str, tuple[str, ...]], is_short: bool) -> list[str]:
+    """A table of the rows in which a competitor is ahead, and one for each group of benchmarks.
+    If `is_short`, the groups have only their headlines."""
+    rows = in_order(rows, groups)
+    behind = [row for row in rows if row.is_behind()]
+    shown = [row for row in rows if row.is_headline() or not is_short]
+
+    lines = table("Where a peer is ahead", behind)
     for title, names in groups.items():
-        lines += table(title, [row for row in rows if row.benchmark in names])
-    most = max((row.others for row in rows), default=0)
+        lines += table(title, [row for row in shown if row.benchmark in names])
+
+    most = max((row.others for row in behind + shown), default=0)
     if most > OTHERS_MAX:
         rest = f"in the other rows, at most {OTHERS_MAX} %"
         lines += ["", f"† Other processes used up to {most} % of the cores; {rest}."]

@@ -84,7 +84,7 @@ class Table:
     def lines(self):
         return [report.Row(*(row[key] for key in ("benchmark", "what", "Pontoon", "peer", "ratio", "others"))) for row in self.latest()]
 
-    def markdown(self, groups):
+    def markdown(self, groups, is_short=False):
         """The tables, below the runs' origins. `groups` has the names of the benchmarks by title."""
         origins = {}
         for row in self.latest():
@@ -94,4 +94,4 @@ class Table:
         versions = {version for row in self.latest() for version in row.get("versions", [])}
         if versions:
             header += ["", f"Peers: {', '.join(sorted(versions, key=str.lower))}."]
-        return "\n".join(header + report.markdown(self.lines(), groups))
+        return "\n".join(header + report.markdown(self.lines(), groups, is_short))

@@ -1,0 +1,41 @@
+"""The rows that `bench/run --print` shows, besides those in which a peer is ahead. They are chosen
+by what a user does most, not by their ratio."""
+
+HEADLINES = {
+    # Containers and nodes
+    "container, create → running → removed",
+    "1 replica created → running, 1 node",
+    "30 replicas created → running, 3 nodes",
+    "follower powered off → its pods run elsewhere",
+    "leader powered off → its pods run elsewhere",
+    "leader, idle, no pods: RSS",
+    "worker, idle, no pods: RSS",
+    "a pod's shim: PSS",
+    "5,000 pods on 1,000 simulated nodes: scheduled",
+    # Docker's API
+    "`service create` → 50 tasks run, 1 node",
+    "`docker run --rm` of `true`, network bridge",
+    "TCP between two nodes, overlay network",
+    # Services
+    "proxy on one core: plain",
+    "proxy on one core: TLS",
+    "a new route answers on 3 nodes, beside 3,000 others",
+    "leader powered off → its address of the pool responds again",
+    # Kubernetes' API
+    "get a pod; 16 clients",
+    "list 500 pods; 16 clients",
+    "create a pod; 1 client",
+    "create a pod; 16 clients",
+    "a change reaches 10,000 watchers",
+    # etcd's API
+    "puts, 3 nodes; 1 client",
+    "puts, 3 nodes; 256 clients",
+    "linearizable reads, 3 nodes; 256 clients",
+    "leader killed → next put acknowledged, 3 nodes",
+    "1,000,000 keys of 256 B: RSS",
+    # Consul's API and DNS
+    "puts, 3 servers; 64 clients",
+    "gets, 3 servers; 64 clients",
+    "10,000 blocking queries of one key, 3 servers: put → all answered",
+    "DNS, A with 3 instances",
+}
