@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use futures::stream::unfold;
 use http::header::{CONTENT_TYPE, TE, USER_AGENT};
-use http::{HeaderMap, Request, StatusCode};
+use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::body::Incoming;
@@ -79,24 +79,26 @@ impl GrpcClient {
         path: &str,
         request: &impl Message,
     ) -> Result<Resp, GrpcError> {
-        Resp::decode(self.send(path, frame(request)).await?).map_err(transport_error)
+        let body = self.send(path, frame(request)).await?;
+
+        let message = only_message(&body, self.settings.response_max).ok().flatten();
+        let message =
+            message.ok_or_else(|| transport_error("the response is not a gRPC message"))?;
+        Resp::decode(message).map_err(transport_error)
     }
 
-    /// Makes a unary call with a request that is already framed. Returns the encoded response
-    /// message.
+    /// Makes a call with a request that is already framed. Returns the framed messages of the
+    /// response, if any.
     ///
     /// # Errors
     /// When the server returns an error, or the connection fails.
     pub async fn send(&self, path: &str, request: Bytes) -> Result<Bytes, GrpcError> {
-        let bytes_max = self.settings.response_max;
-        let body = Limited::new(self.open(path, full(request)).await?, bytes_max);
+        let (head, body) = self.open(path, full(request)).await?.into_parts();
+        let body = Limited::new(body, self.settings.response_max);
         let body = body.collect().await.map_err(transport_error)?;
-        check_status(
-            body.trailers().ok_or_else(|| transport_error("the response was truncated"))?,
-        )?;
 
-        let message = only_message(&body.to_bytes(), bytes_max).ok().flatten();
-        message.ok_or_else(|| transport_error("the response is not a gRPC message"))
+        check_status(body.trailers().unwrap_or(&head.headers))?;
+        Ok(body.to_bytes())
     }
 
     /// Opens a bidirectional stream and sends its first message. A server may send no response
@@ -112,13 +114,13 @@ impl GrpcClient {
             Some((Ok(Frame::data(message)), receiver))
         });
 
-        let body = self.open(path, StreamBody::new(frames).boxed_unsync()).await?;
+        let body = self.open(path, StreamBody::new(frames).boxed_unsync()).await?.into_body();
         let bytes_max = self.settings.response_max;
         Ok(GrpcStream { messages, body, buffer: BytesMut::new(), bytes_max })
     }
 
-    /// Sends a request, and returns the response's body unless its headers report an error.
-    async fn open(&self, path: &str, body: Body) -> Result<Incoming, GrpcError> {
+    /// Sends a request, and returns the response unless its headers report an error.
+    async fn open(&self, path: &str, body: Body) -> Result<Response<Incoming>, GrpcError> {
         let request = Request::post(format!("{}{path}", self.settings.base))
             .header(CONTENT_TYPE, GRPC_CONTENT_TYPE)
             .header(TE, "trailers")
@@ -136,7 +138,7 @@ impl GrpcClient {
         if response.headers().contains_key(GRPC_STATUS) {
             check_status(response.headers())?;
         }
-        Ok(response.into_body())
+        Ok(response)
     }
 }
 

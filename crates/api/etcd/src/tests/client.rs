@@ -58,7 +58,9 @@ impl EtcdTestClient {
 
     /// Makes a unary call with any request body, even an invalid one.
     pub(super) async fn send(&self, path: &str, body: Bytes) -> Result<Bytes, FailedStatus> {
-        self.0.send(path, body).await.map_err(code_and_message)
+        let framed = self.0.send(path, body).await.map_err(code_and_message)?;
+        // Without the prefix of the first message.
+        Ok(framed.slice(framed.len().min(5)..))
     }
 
     /// Opens a bidirectional stream.
