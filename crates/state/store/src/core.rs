@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use openraft::ServerState;
@@ -55,6 +56,8 @@ pub(crate) struct Core {
     /// This member neither votes nor starts an election before this time. Before its restart it may
     /// have promised a leader not to.
     pub(crate) votes_from: Instant,
+    /// Set before this member first transfers its leadership, which voids a leader lease.
+    pub(crate) has_transferred: AtomicBool,
     /// The lock on the data directory.
     pub(crate) lock: DirectoryLock,
 }

@@ -1,21 +1,24 @@
 //! Linearizable reads by ReadIndex or leader lease. The leader confirms its leadership and returns
 //! the read index, up to which entries must be applied before the read; concurrent reads share one
-//! request. A leader without other voters reads its state at once.
+//! request. A leader reads its state at once if there are no other voters, or if its lease is valid
+//! and no write is under way.
 //!
 //! Indexes here are one more than raft's, so that 0 means an empty log. `Replica::applied` counts
 //! in the same way.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::ReadPolicy;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::linearizable_read::LinearizerOption;
+use openraft::{ReadPolicy, ServerState};
 
 use crate::config::SHORTEST_LEASE;
 use crate::core::Core;
 use crate::error::ReadError;
 use crate::log::LogHealth;
-use crate::raft::{CallError, PeerCall, PeerError, PeerResponse, Proof};
+use crate::raft::{CallError, PeerCall, PeerError, PeerResponse, Proof, Vote};
 use crate::range::Read;
 use crate::read_queue::{MAX_WAITING, ProofQueue};
 use crate::retry::Retry;
@@ -32,9 +35,12 @@ impl Core {
             Read::Leased => Proof::Lease,
             Read::Local => return Ok(()),
         };
-        if !self.stop.is_cancelled() && self.leads_alone() {
+        let is_current =
+            || self.leads_alone() || (proof == Proof::Lease && self.is_current_by_lease());
+        if !self.stop.is_cancelled() && is_current() {
             return Ok(());
         }
+
         if !self.in_cluster() {
             return Err(ReadError::NotInCluster);
         }
@@ -72,6 +78,31 @@ impl Core {
                 return Err(ReadError::NoLeader { waited_ms: retry.waited_ms() });
             }
         }
+    }
+
+    /// Whether this member has applied its whole log, and holds the leader lease. Then no member
+    /// has committed anything that its state lacks, and a read saves the trip to the engine's
+    /// thread. `false` only sends the read on that trip.
+    ///
+    /// The engine publishes its metrics late, so they may show a lease that this member has given
+    /// up. It can do that in two ways: by a vote, which the log has before anybody learns of it,
+    /// and by a transfer. The target of a transfer may start its election at any later time, so a
+    /// member that has ever begun one always asks the engine.
+    fn is_current_by_lease(&self) -> bool {
+        let (_, Some(last)) = self.log.purged_and_last() else { return false };
+        if *self.replica.applied().borrow() <= last.index {
+            return false;
+        }
+
+        let metrics = self.engine.metrics();
+        let metrics = metrics.borrow_watched();
+        let saved_vote = self.log.vote().and_then(|vote| postcard::from_bytes::<Vote>(&vote).ok());
+        metrics.running_state.is_ok()
+            && metrics.state == ServerState::Leader
+            && last.term == metrics.current_term
+            && saved_vote.is_some_and(|vote| vote == metrics.vote)
+            && metrics.last_quorum_acked.as_ref().is_some_and(|at| at.elapsed() < SHORTEST_LEASE)
+            && !self.has_transferred.load(Ordering::SeqCst)
     }
 
     /// The read index from the local engine, after it has confirmed that this member leads. Fails

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use openraft::{Config, RaftMetrics, SnapshotPolicy};
 use tokio::sync::{Mutex, Semaphore};
@@ -57,6 +58,7 @@ pub(crate) async fn open(
     let now = Instant::now();
     let core = Arc::new(Core {
         votes_from: if is_new { now } else { now + config.tuning.election_max },
+        has_transferred: AtomicBool::new(false),
         engine,
         replica,
         health: log.health(),

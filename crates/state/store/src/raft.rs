@@ -28,5 +28,5 @@ pub(crate) use rpc::CallError;
 pub(crate) use server::{CallHandler, PeerServer};
 pub(crate) use space::{expected_shortage, snapshot_bytes};
 pub(crate) use state_machine::{RaftEngine, StateMachine, load_backup};
-pub(crate) use types::{Types, position};
+pub(crate) use types::{Types, Vote, position};
 pub(crate) use wire::{PeerCall, PeerError, PeerResponse, Proof};

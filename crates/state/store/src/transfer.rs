@@ -1,5 +1,6 @@
 //! Leadership transfer: on request, on shutdown, and when the leader's disk is full.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::core::Core;
@@ -31,6 +32,8 @@ impl Core {
         if target == self.me() {
             return Ok(());
         }
+
+        self.has_transferred.store(true, Ordering::SeqCst);
         let mut leadership = self.leadership.subscribe();
         let triggered = self.engine.trigger().transfer_leader(target).await;
         triggered.map_err(|_| MemberError::Stopped)?;

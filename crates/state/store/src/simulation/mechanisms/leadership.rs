@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::join_all;
 
 use super::{leader, long_timeouts, process, run_on, run_simulated, world, write};
+use crate::config::SHORTEST_LEASE;
 use crate::{MemberId, Range, Read};
 
 #[test]
@@ -76,6 +78,30 @@ fn lease_reads_send_no_messages() {
         assert_eq!(sent_for_reads(Read::Leased).await, 0);
         let sent = sent_for_reads(Read::Linearizable).await;
         assert!(sent >= 100, "each read needs a round of heartbeats: {sent}");
+    });
+}
+
+#[test]
+fn an_idle_leader_serves_a_lease_read_without_waiting() {
+    run_simulated(async {
+        let world = world(3, long_timeouts()).await;
+        let (id, _) = leader(&world).await;
+        write(&process(&world, id), 0..1, 1).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+
+        let leading = process(&world, id);
+        let count_at_once = |read| {
+            run_on(&leading, move |store| async move {
+                let found = store.range(Range::prefix(""), read).now_or_never();
+                found.map(|found| found.expect("read").count)
+            })
+        };
+        assert_eq!(count_at_once(Read::Leased).await, Some(1));
+        assert_eq!(count_at_once(Read::Linearizable).await, None);
+
+        world.net.isolate(id);
+        tokio::time::sleep(2 * SHORTEST_LEASE).await;
+        assert_eq!(count_at_once(Read::Leased).await, None, "the lease has expired");
     });
 }
 
