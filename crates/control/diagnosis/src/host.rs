@@ -213,10 +213,16 @@ mod tests {
         let routes = vec![route(), route()];
         let host =
             HostSummary { host: "*".to_owned(), routes, certificate: None, problems: Vec::new() };
-        let mut cache = Cache::new(ClusterSettings::default());
         let container = json!({"name": "c", "ports": [{"name": "http", "containerPort": 8080}]});
-        put(&mut cache, PODS, json!({"spec": {"containers": [container]}}));
-        assert!(idle_backends(&cache, &host).is_empty(), "the Ingress names a missing Service");
+        let with_pod = || {
+            let mut cache = Cache::new(ClusterSettings::default());
+            put(&mut cache, PODS, json!({"spec": {"containers": [container]}}));
+            cache
+        };
+        assert!(
+            idle_backends(&with_pod(), &host).is_empty(),
+            "the Ingress names a missing Service"
+        );
 
         for (app, target, why) in [
             ("wbe", json!(8080), ": its selector app=wbe matches no pod"),
@@ -224,7 +230,7 @@ mod tests {
             ("web", json!("http"), ""),
             ("web", json!(3000), ""),
         ] {
-            let ports = json!([{"port": 80, "targetPort": target}]);
+            let (mut cache, ports) = (with_pod(), json!([{"port": 80, "targetPort": target}]));
             put(&mut cache, SERVICES, json!({"spec": {"selector": {"app": app}, "ports": ports}}));
             let causes = idle_backends(&cache, &host);
             let sentences = Vec::from_iter(causes.iter().map(HostCause::sentence));
