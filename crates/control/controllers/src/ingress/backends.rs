@@ -1,6 +1,6 @@
 //! The endpoints of a route's backend.
 
-use k8s_openapi::api::core::v1::{EndpointAddress, Endpoints, Service};
+use k8s_openapi::api::core::v1::{EndpointAddress, Endpoints, Pod, Service};
 use pontoon_cache::Cache;
 use pontoon_routes::ingress::ServicePort;
 
@@ -47,20 +47,36 @@ pub(super) fn ready_endpoints(cache: &Cache, port: &ServicePort) -> Option<usize
 }
 
 /// Some of the ready pods or, without any, of the others: a probe of the wrong port fails, too.
-/// Only their nodes know whether a program listens on the port.
+/// Only their nodes know whether a program listens on the port. A pod in which no container runs is
+/// left out, because the port is not its problem.
 pub(super) fn sample_pods(cache: &Cache, port: &ServicePort) -> Vec<BackendPod> {
     let Some(service) = service_of(cache, port) else { return Vec::new() };
     let has_ready = addresses(cache, service, port, true).next().is_some();
+    let namespace = service.metadata.namespace.as_deref();
     let pods = addresses(cache, service, port, has_ready).filter_map(|(address, port)| {
         let pod = address.target_ref.as_ref()?;
+        let name = pod.name.clone()?;
+        if cache.get::<Pod>(namespace, &name).is_some_and(|pod| runs_nothing(pod)) {
+            return None;
+        }
+
         Some(BackendPod {
-            name: pod.name.clone()?,
+            name,
             uid: pod.uid.clone()?,
             node: address.node_name.clone()?,
             port: u16::try_from(port).ok()?,
         })
     });
     pods.take(SAMPLE_MAX).collect()
+}
+
+/// Whether the node has reported the pod's containers, and none of them runs.
+fn runs_nothing(pod: &Pod) -> bool {
+    let statuses = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref());
+    statuses.is_some_and(|statuses| {
+        let mut states = statuses.iter().filter_map(|status| status.state.as_ref());
+        !states.any(|state| state.running.is_some())
+    })
 }
 
 #[cfg(test)]
@@ -108,5 +124,23 @@ mod tests {
             (sample_pods(&cache, &port).len(), ready_endpoints(&cache, &port)),
             (1, Some(0))
         );
+    }
+
+    #[test]
+    fn a_pod_in_which_nothing_runs_is_not_sampled() {
+        let sampled = |state: &str| {
+            let mut cache = Cache::new(ClusterSettings::default());
+            let container = json!({"name": "c", "state": {state: {}}});
+            put(&mut cache, PODS, json!({"status": {"containerStatuses": [container]}}));
+            put(&mut cache, SERVICES, json!({"spec": {"ports": [{"port": 80}]}}));
+            let target = json!({"name": "web", "uid": "u"});
+            let address = json!({"ip": "10.244.0.2", "nodeName": "a", "targetRef": target});
+            let subset = json!({"notReadyAddresses": [address], "ports": [{"port": 80}]});
+            put(&mut cache, ENDPOINTS, json!({"subsets": [subset]}));
+
+            let port = ServicePort::of_backend(&("shop".to_owned(), "web".to_owned(), 80));
+            sample_pods(&cache, &port).len()
+        };
+        assert_eq!(["running", "waiting", "terminated"].map(sampled), [1, 0, 0]);
     }
 }
