@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_diagnosis::Clock;
-use pontoon_diagnosis::cause::{ContainerCause, Exit, PodCause};
+use pontoon_diagnosis::cause::{ContainerCause, Exit, ExitKind, PodCause};
 use pontoon_diagnosis::pod::PodCase;
 use pontoon_diagnosis::warnings::{Warning, Warnings};
 use pontoon_http::percent::encode;
@@ -50,6 +50,12 @@ fn line(pod: &Pod, cause: &PodCause) -> Option<String> {
             | ContainerCause::CannotStart { reason, message } => (reason.as_str(), message),
             ContainerCause::LivenessFailed(probe) | ContainerCause::NotReady(Some(probe)) => {
                 ("Unhealthy", probe)
+            }
+            // A program that never ran has no output to point to.
+            ContainerCause::Exited { exit, is_backing_off: true, .. }
+                if exit.kind == ExitKind::NotStarted =>
+            {
+                ("CrashLoopBackOff", &exit.message)
             }
             ContainerCause::Exited { exit, is_backing_off: true, .. } => {
                 let (code, name) = (exit.code, pod.metadata.name.as_deref()?);
@@ -146,13 +152,29 @@ pub(super) async fn print_reasons(client: &DaemonClient, table: &Value) {
             reasons.entry(reason).or_default().push(name);
         }
     }
-    for (reason, pods) in reasons.iter().take(REASONS_MAX) {
-        let others = match pods.len() {
-            1 => String::new(),
-            many => format!(" and {} more", many - 1),
-        };
-        note(&format!("{}{others}: {reason}", pods[0]));
+
+    for line in summary(&reasons) {
+        note(&line);
     }
+}
+
+/// A line for each of the first reasons, and one that counts the pods with the other reasons.
+fn summary(pods_by_reason: &BTreeMap<String, Vec<String>>) -> Vec<String> {
+    let pods_text = |first: &str, others: usize| match others {
+        0 => first.to_owned(),
+        _ => format!("{first} and {others} more"),
+    };
+    let shown = pods_by_reason.iter().take(REASONS_MAX);
+    let mut lines = Vec::from_iter(
+        shown.map(|(reason, pods)| format!("{}: {reason}", pods_text(&pods[0], pods.len() - 1))),
+    );
+
+    let mut unexplained = pods_by_reason.values().skip(REASONS_MAX).flatten();
+    if let Some(first) = unexplained.next() {
+        let pods = pods_text(first, unexplained.count());
+        lines.push(format!("{pods}: other problems, which `kubectl describe pod NAME` shows"));
+    }
+    lines
 }
 
 /// Adds to a request's error why the pod does not run, if it has a problem.
@@ -170,6 +192,7 @@ pub(super) async fn explain(
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::task_runs::REASON_NOT_STARTED;
     use serde_json::json;
 
     use super::*;
@@ -214,6 +237,26 @@ mod tests {
         let unscheduled = pod(None, json!({"conditions": [condition]}));
         assert_eq!(reason(&unscheduled).unwrap(), "Unschedulable: 0/1 nodes are available");
         assert_eq!(reason(&Pod::default()), None);
+    }
+
+    #[test]
+    fn a_program_that_cannot_start_is_explained_without_its_log() {
+        let end = json!({"exitCode": 128, "reason": REASON_NOT_STARTED, "message": "no such file"});
+        let container = json!({"name": "a", "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+            "lastState": {"terminated": end}});
+
+        let crashing = pod(Some("a"), json!({"containerStatuses": [container]}));
+        assert_eq!(reason(&crashing).unwrap(), "CrashLoopBackOff: no such file");
+    }
+
+    #[test]
+    fn the_pods_beyond_the_last_reason_are_counted() {
+        let lines = |count: usize| {
+            let pods = |number| vec![format!("a{number}"), format!("b{number}")];
+            summary(&(0..count).map(|number| (format!("why {number}"), pods(number))).collect())
+        };
+        assert_eq!(lines(REASONS_MAX).last().unwrap(), "a4 and 1 more: why 4");
+        assert!(lines(REASONS_MAX + 2)[REASONS_MAX].starts_with("a5 and 3 more: other problems"));
     }
 
     #[test]
