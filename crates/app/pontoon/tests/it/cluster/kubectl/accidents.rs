@@ -64,13 +64,18 @@ fn set_up() -> Option<Kubectl> {
     world.pontoon("a", &["image", "import", &box_archive(&world), "box:1"]).expect_ok();
     world.wait_for_nodes("a", 2);
     let kubectl = Kubectl::new(world);
-    start_pod(&kubectl, "modest", "echo little > /disk/file");
+    start_modest_pod(&kubectl);
     Some(kubectl)
 }
 
-fn start_pod(kubectl: &Kubectl, name: &str, script: &str) {
-    kubectl.apply(&greedy_pod(name, "w", script).to_string());
-    kubectl.wait_for_field(&format!("pod {name}"), ".status.phase", "Running");
+/// A greedy pod can use up the memory before its eviction is over. The kernel then kills a process,
+/// and does not count files in memory for it. Without a request, this pod would be as likely a
+/// victim as the greedy one.
+fn start_modest_pod(kubectl: &Kubectl) {
+    let mut pod = greedy_pod("modest", "w", "echo little > /disk/file");
+    pod["spec"]["containers"][0]["resources"] = json!({"requests": {"memory": "16Mi"}});
+    kubectl.apply(&pod.to_string());
+    kubectl.wait_for_field("pod modest", ".status.phase", "Running");
 }
 
 fn docker(kubectl: &Kubectl, line: &str) -> String {
@@ -164,7 +169,7 @@ fn the_grace_period_is_a_setting(kubectl: &Kubectl) {
     });
     settings("unset failover-grace-period").expect_ok();
     kubectl.run("delete pod modest --ignore-not-found");
-    start_pod(kubectl, "modest", "echo little > /disk/file");
+    start_modest_pod(kubectl);
 }
 
 /// Lets a pod take all of a resource. It must be the only one that suffers.
