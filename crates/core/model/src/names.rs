@@ -188,7 +188,7 @@ pub const ANNOTATION_SHARE_HOSTS: &str = "pontoon.io/share-hosts";
 pub const LABEL_MANAGED_CERTIFICATE: &str = "pontoon.io/managed-certificate";
 /// On such a Secret: why it has no certificate from the CA, or no new one.
 pub const ANNOTATION_CERTIFICATE_PROBLEM: &str = "pontoon.io/certificate-problem";
-/// The values of that annotation that are no failure. The second follows a host.
+/// These two values of the annotation do not indicate a failure. The second follows a host name.
 pub const PROBLEM_ACME_IS_OFF: &str =
     "no CA issues or renews certificates until you run `pontoon acme enable`";
 pub const PROBLEM_PRIVATE_NAME: &str = "is a private name, which only a CA of your own can certify \

@@ -24,7 +24,7 @@ const REASONS_MAX: usize = 5;
 const HEALTHY: [&str; 6] =
     ["Running", "Completed", "Succeeded", "Terminating", "ContainerCreating", "PodInitializing"];
 
-/// `None` if the JSON is no pod.
+/// Decodes a pod. Returns `None` if the JSON is not a valid pod.
 pub(super) fn decode(pod: &Value) -> Option<Pod> {
     Pod::from_json_value(pod).ok()
 }

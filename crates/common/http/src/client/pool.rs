@@ -95,8 +95,8 @@ impl<Server: Clone + Eq + Hash> Pool<Server> {
         Ok(Response::from_parts(head, body))
     }
 
-    /// Closes the connections that are no longer used. Never returns. Without it, they stay open
-    /// until their server gets another request or the pool is dropped.
+    /// Closes idle connections in an endless loop. Without this task, an idle connection stays open
+    /// until the next request to its server, or until the pool is dropped.
     pub async fn close_unused(self: Arc<Self>) {
         let idle_time = self.settings.idle_time;
         loop {

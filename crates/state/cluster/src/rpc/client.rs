@@ -1,5 +1,5 @@
 //! Clients of managers: [`ManagerClient`] keeps one HTTP/2 connection to any manager, with failover
-//! to the next. [`call_without_certificate`] sends a single request for a node that is no member.
+//! to the next. [`call_without_certificate`] sends a single request for a non-member node.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
