@@ -1,4 +1,4 @@
-"""Creates, runs and removes a container: the container crate's example `start_latency` against `crun run` and `runc run`."""
+"""Creates, runs and removes a container: the example `start_latency` against `crun run` and `runc run`."""
 
 import re
 import subprocess

@@ -1,5 +1,5 @@
 //! Measures how long containers take to start, in milliseconds, and how much memory their shims
-//! use. Run it as root: `cargo run --example start_latency -- [RUNS] [PROGRAM]`.
+//! use. Run it as root: `cargo run -p pontoon-bench --example start_latency -- [RUNS] [PROGRAM]`.
 //!
 //! Each run creates a sandbox with one container of a static program,
 //! `/bin/busybox true` by default.

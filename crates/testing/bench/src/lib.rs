@@ -1,0 +1,1 @@
+//! The examples of this crate are the load generators and stand-alone servers that `bench/run` uses.
