@@ -39,15 +39,23 @@ pub(super) fn connect(node: impl Into<IpAddr>, port: u16) -> io::Result<TcpStrea
     Ok(stream)
 }
 
-/// Sends a request for `HOST[/PATH]`.
+/// Sends a request for `HOST[/PATH]`, and reads the response.
 pub(super) fn request(
     mut stream: impl Read + Write,
     method: &str,
     url: &str,
 ) -> io::Result<Response> {
+    send(&mut stream, method, url)?;
+    receive(stream)
+}
+
+pub(super) fn send(mut stream: impl Write, method: &str, url: &str) -> io::Result<()> {
     let (host, path) = url.split_once('/').unwrap_or((url, ""));
     let head = format!("{method} /{path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: test\r\n\r\n");
-    stream.write_all(head.as_bytes())?;
+    stream.write_all(head.as_bytes())
+}
+
+pub(super) fn receive(stream: impl Read) -> io::Result<Response> {
     let mut reader = BufReader::new(stream);
     let mut lines = reader.by_ref().lines();
     let first = lines.next().ok_or(io::ErrorKind::UnexpectedEof)??;

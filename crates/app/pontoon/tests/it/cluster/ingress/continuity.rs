@@ -6,7 +6,7 @@ use std::io::Write;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 
-use super::client::{connect, get, request, under_load};
+use super::client::{connect, get, receive, request, send, under_load};
 use super::{INGRESSES, NAMES, addresses, create, delete, proxies, rule, serve, wait_for_status};
 use crate::world::{World, binary, text, wait_until};
 
@@ -118,12 +118,16 @@ pub(super) fn idle_connections_delay_nobody(world: &World) {
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
     let node = world.address("b");
     while_posting(world, || {
-        let open = |_| {
-            let stream = connect(node, 80).unwrap();
-            assert_eq!(request(&stream, "GET", "none.test").unwrap().status, 404);
-            stream
+        // The proxy closes a connection that is idle for 70 s. On a busy computer 10,000 round trips
+        // take longer than that, so each batch shares one.
+        let open_batch = |_| {
+            let streams = Vec::from_iter((0..250).map(|_| connect(node, 80).unwrap()));
+            streams.iter().for_each(|stream| send(stream, "GET", "none.test").unwrap());
+            streams.iter().for_each(|stream| assert_eq!(receive(stream).unwrap().status, 404));
+            streams
         };
-        let idle: Vec<_> = (0..10_000).map(open).collect();
+        let idle: Vec<_> = (0..40).flat_map(open_batch).collect();
+
         let mut slow: Vec<_> = (0..500).map(|_| connect(node, 80).unwrap()).collect();
         slow.iter_mut().for_each(|stream| stream.write_all(b"GET / HTTP/1.1\r\nHo").unwrap());
         for stream in idle.iter().step_by(500) {
