@@ -8,7 +8,8 @@ use super::{Check, State, tests};
 tests![
     checks_share_one_state,
     a_check_alone_runs_after_what_it_needs,
-    a_failure_hides_no_other_check
+    a_failure_hides_no_other_check,
+    a_prerequisite_never_runs_after_a_later_check
 ];
 
 /// The names of the checks, and of those that each needs.
@@ -57,4 +58,10 @@ fn a_failure_hides_no_other_check() {
     let passed = || Outcome::Passed;
     assert_eq!(outcomes, [passed(), failed("wrong"), passed(), needs_b, passed()]);
     assert_eq!(histories, ["a", "ab", "a", "ac", "ace"]);
+}
+
+fn a_prerequisite_never_runs_after_a_later_check() {
+    let (outcomes, histories) = run(&[3, 4], "");
+    assert_eq!(outcomes, [Outcome::Passed, Outcome::Passed]);
+    assert_eq!(histories, ["b", "bd", "a", "ac", "ace"]);
 }

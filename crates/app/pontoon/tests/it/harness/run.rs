@@ -77,6 +77,14 @@ struct Progress {
     passed: BTreeSet<usize>,
 }
 
+impl Progress {
+    /// Whether one of these checks has not run, although a later one has.
+    fn has_skipped_any(&self, steps: &BTreeSet<usize>) -> bool {
+        let first_missing = steps.difference(&self.passed).next();
+        first_missing.zip(self.passed.last()).is_some_and(|(missing, last)| missing < last)
+    }
+}
+
 impl Scenario {
     /// A test that shares nothing.
     pub(crate) fn alone(module: &str, name: &str, test: fn()) -> Self {
@@ -133,6 +141,13 @@ impl Scenario {
             }
             return Err(self.inherited(step, outcome));
         }
+
+        // Checks must see the state in the order of their list. After a failure, the new state can
+        // be past a prerequisite that has not run on it.
+        if let Some(unusable) = progress.take_if(|current| current.has_skipped_any(&steps)) {
+            in_thread(&name, || drop(unusable))?;
+        }
+
         let mut current = match progress.take() {
             Some(current) => current,
             None => {
