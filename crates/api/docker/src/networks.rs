@@ -22,6 +22,7 @@ use pontoon_docker_types::respond;
 use pontoon_engine::networks::{KnownNetwork, find, find_in, known, remove_bridge};
 use pontoon_http::Body;
 use pontoon_model::names::ANNOTATION_DOCKER_UPDATED;
+use pontoon_model::networks::NetworkUsers;
 use pontoon_model::resource::NETWORKS;
 use pontoon_model::status::Status;
 use serde_json::{Map, Value, json};
@@ -177,12 +178,9 @@ async fn delete_object(access: &ClusterAccess, network: &KnownNetwork) -> Docker
 }
 
 fn deletion_error(access: &ClusterAccess, network: &KnownNetwork, status: Status) -> DockerError {
-    let mut causes = status.details.iter().flat_map(|details| &details.causes);
-    let Some(cause) = causes.find(|cause| cause.reason == "NetworkInUse") else {
-        return status.into();
-    };
-    let users = cause.message.strip_prefix("it is in use by ").unwrap_or(&cause.message);
-    let (users, has_container) = members::shown_users(&access.view.read(), users);
+    let Some(users) = NetworkUsers::of(&status) else { return status.into() };
+    let (users, has_container) = members::shown_users(&access.view.read(), &users);
+
     let KnownNetwork { id, name, .. } = network;
     let error = if network.is_local {
         let why = format!(

@@ -1,6 +1,6 @@
 //! Which names a CA can certify, and by which challenge.
 
-use pontoon_model::names::{PROBLEM_ACME_IS_OFF, PROBLEM_PRIVATE_NAME};
+use std::fmt;
 
 use crate::config::{Config, DnsConfig};
 
@@ -32,20 +32,49 @@ fn is_private(host: &str) -> bool {
     })
 }
 
-/// Why no CA is asked to certify this host; `None` if one is.
-pub(crate) fn obstacle(host: &str, config: Option<&Config>) -> Option<String> {
-    if is_private(host) && !config.is_some_and(|config| config.private_names) {
-        return Some(format!("{host} {PROBLEM_PRIVATE_NAME}"));
+/// Why no CA is asked to certify a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Obstacle<'h> {
+    WildcardWithoutDns(&'h str),
+    PrivateName(&'h str),
+    AcmeIsOff,
+}
+
+impl Obstacle<'_> {
+    /// Whether users can be assumed to want no certificate from a CA.
+    pub(crate) fn is_chosen(&self) -> bool {
+        matches!(self, Self::PrivateName(_) | Self::AcmeIsOff)
     }
-    let Some(config) = config else {
-        return Some(PROBLEM_ACME_IS_OFF.to_owned());
-    };
-    (host.starts_with("*.") && config.dns.is_none()).then(|| {
-        format!(
-            "{host} is a wildcard, which needs DNS-01: run `pontoon acme enable` with \
-             --dns-server and --dns-key-file"
-        )
-    })
+}
+
+impl fmt::Display for Obstacle<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::WildcardWithoutDns(host) => write!(
+                f,
+                "{host} is a wildcard, which needs DNS-01: run `pontoon acme enable` with \
+                 --dns-server and --dns-key-file"
+            ),
+            Self::PrivateName(host) => write!(
+                f,
+                "{host} is a private name, which only a CA of your own can certify \
+                 (`pontoon acme enable --private-names`)"
+            ),
+            Self::AcmeIsOff => f.write_str(
+                "no CA issues or renews certificates until you run `pontoon acme enable`",
+            ),
+        }
+    }
+}
+
+/// `None` if a CA is asked to certify this host.
+pub(crate) fn obstacle<'h>(host: &'h str, config: Option<&Config>) -> Option<Obstacle<'h>> {
+    if is_private(host) && !config.is_some_and(|config| config.private_names) {
+        return Some(Obstacle::PrivateName(host));
+    }
+
+    let Some(config) = config else { return Some(Obstacle::AcmeIsOff) };
+    (host.starts_with("*.") && config.dns.is_none()).then_some(Obstacle::WildcardWithoutDns(host))
 }
 
 /// Whether the host is validated by DNS-01, and not by HTTP-01.

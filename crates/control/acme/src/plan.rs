@@ -6,10 +6,11 @@ mod tests;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use pontoon_model::certificate_problem::{CertificateProblem, CertificateProblemKind};
 
 use crate::budget::{Budget, Purpose};
 use crate::config::Config;
-use crate::hosts;
+use crate::hosts::{self, Obstacle};
 use crate::state::{Account, Issued, Order, Record, Request, digest, is_awaited, later};
 
 /// Without ARI, a certificate is renewed when one part in so many of its lifetime is left.
@@ -54,7 +55,7 @@ pub enum SecretState {
     /// One that it may change.
     Managed {
         certificate: Option<Certificate>,
-        problem: Option<String>,
+        problem: Option<CertificateProblem>,
         /// False for one of cert-manager that Pontoon has not written to yet.
         is_labelled: bool,
     },
@@ -93,8 +94,8 @@ pub enum Step {
     /// Nothing until this time, or until something changes.
     Wait(Option<Timestamp>),
     /// Put a self-signed certificate into the Secret, with this problem.
-    SelfSign(Option<String>),
-    SetProblem(Option<String>),
+    SelfSign(Option<CertificateProblem>),
+    SetProblem(Option<CertificateProblem>),
     DeleteSecret,
     /// Remove Pontoon's label and annotations from the Secret.
     Release,
@@ -292,8 +293,10 @@ impl Situation {
         match &self.secret {
             SecretState::Replaced => Some(Step::Release),
             SecretState::Managed { problem, .. } if self.is_left_to_cert_manager => {
-                let is_news = problem.as_deref() != Some(AWAITS_CERT_MANAGER);
-                let step = Step::SetProblem(Some(AWAITS_CERT_MANAGER.to_owned()));
+                let kind = CertificateProblemKind::AwaitsCertManager;
+                let is_news = problem.as_ref().is_none_or(|old| old.kind != kind);
+                let text = AWAITS_CERT_MANAGER.to_owned();
+                let step = Step::SetProblem(Some(CertificateProblem { kind, text }));
                 (is_news && self.valid_ca_certificate().is_some()).then_some(step)
             }
             _ => None,
@@ -301,14 +304,14 @@ impl Situation {
     }
 
     /// Why the Secret lacks a certificate from the CA for some host, or gets no new one.
-    fn problem(&self, hosts: &[String], due: Option<&Request>) -> Option<String> {
+    fn problem(&self, hosts: &[String], due: Option<&Request>) -> Option<CertificateProblem> {
         let config = self.config.as_ref();
         let failure = config.zip(due).and_then(|(config, request)| {
             let of_order = self.record.backoff.as_ref();
             let of_order = of_order.filter(|backoff| backoff.is_about(config, &request.hosts));
             self.account.as_ref().and_then(|account| account.failed(config)).or(of_order)
         });
-        let mut obstacles: Vec<String> =
+        let mut obstacles: Vec<_> =
             hosts.iter().filter_map(|host| hosts::obstacle(host, config)).collect();
         obstacles.sort();
         obstacles.dedup();
@@ -321,15 +324,23 @@ impl Situation {
                 c.not_after
             )
         });
-        let problems = expiry.into_iter().chain(of_order);
-        let problems: Vec<_> = problems.chain(obstacles.into_iter().take(OBSTACLES_MAX)).collect();
-        (!problems.is_empty()).then(|| problems.join("; "))
+
+        let only_by_choice = expiry.is_none() && obstacles.iter().all(Obstacle::is_chosen);
+        let kind = match (failure, waiting) {
+            (None, Some(_)) => CertificateProblemKind::AwaitsBudget,
+            (None, None) if only_by_choice => CertificateProblemKind::NotRequested,
+            _ => CertificateProblemKind::NotIssued,
+        };
+
+        let obstacles = obstacles.iter().take(OBSTACLES_MAX).map(Obstacle::to_string);
+        let texts = Vec::from_iter(expiry.into_iter().chain(of_order).chain(obstacles));
+        (!texts.is_empty()).then(|| CertificateProblem { kind, text: texts.join("; ") })
     }
 
     /// Once true, this holds until the order begins: another one may take the room in the budget.
     fn waits_for_budget(&self, request: &Request) -> bool {
         let has_waited = matches!(&self.secret, SecretState::Managed { problem: Some(old), .. }
-            if old.contains(WAITS_FOR_BUDGET));
+            if old.kind == CertificateProblemKind::AwaitsBudget);
         self.record.order.is_none() && (has_waited || self.exhausted_until(request).is_some())
     }
 

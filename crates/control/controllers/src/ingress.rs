@@ -17,8 +17,9 @@ use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::operators::CERT_MANAGER;
 use pontoon_cache::relations::{Relation, has_foreign_status};
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
+use pontoon_model::ingress_problem::{self, Problem};
 use pontoon_model::load_balancer::{INGRESS_SERVICE, status_addresses};
-use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, NAMESPACE_SYSTEM};
+use pontoon_model::names::NAMESPACE_SYSTEM;
 use pontoon_model::resource;
 use pontoon_routes::ingress::{References, names_issuer};
 use serde_json::json;
@@ -31,7 +32,7 @@ pub use backends::BackendPod;
 pub use certificates::{
     WantedCertificate, certificate_keys, is_left_to_cert_manager, wanted_certificate,
 };
-pub use problems::{ProblemKind, closed_route_on};
+pub use problems::closed_route_on;
 pub use served::{
     changes_classes, changes_node_labels, has_same_routes, is_secret_used, is_served, may_serve,
     secrets_of, serving_nodes,
@@ -144,7 +145,7 @@ fn outdated_by_nodes(cache: &Cache) -> Vec<Key> {
     let (addresses, of_nodes) = (addresses(cache), problems::of_nodes(cache));
     let outdated = cache.list::<Ingress>(None).filter(|ingress| {
         !listed_addresses(ingress).eq(&addresses)
-            || !problems::written_of_nodes(ingress).eq(&of_nodes)
+            || !problems::written_of_nodes(ingress).eq(of_nodes.iter().map(Problem::borrowed))
     });
     outdated.filter(|ingress| is_served(cache, ingress)).map(|ingress| key_of(ingress)).collect()
 }
@@ -169,9 +170,8 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     problems.truncate(PROBLEMS_MAX);
     let mut patch = json!({});
     let written = problems::written(ingress);
-    if problems != written {
-        let text = (!problems.is_empty()).then(|| problems.join("\n"));
-        patch["metadata"]["annotations"][ANNOTATION_INGRESS_PROBLEMS] = json!(text);
+    if !problems.iter().map(Problem::borrowed).eq(written.iter().cloned()) {
+        patch["metadata"]["annotations"] = json!(ingress_problem::annotations(&problems));
     }
     let addresses = if is_served { addresses(cache) } else { Vec::new() };
     // Another controller may serve an Ingress without a class, too. Its status stays.
@@ -188,8 +188,9 @@ pub(crate) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         ));
     }
     let regarding = edit::object_reference(cache, key);
-    for problem in problems.into_iter().filter(|problem| !written.contains(&problem.as_str())) {
-        plan.event(&regarding, EventType::Warning, ProblemKind::of(&problem).reason(), problem);
+    let is_new = |problem: &Problem| written.iter().all(|old| old.text != problem.text);
+    for problem in problems.into_iter().filter(is_new) {
+        plan.event(&regarding, EventType::Warning, problem.kind.event_reason(), problem.text);
     }
     plan
 }

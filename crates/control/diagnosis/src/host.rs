@@ -3,11 +3,10 @@
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use pontoon_cache::Cache;
-use pontoon_controllers::ingress::{self, CertificateSummary, HostSummary, ProblemKind};
+use pontoon_controllers::ingress::{self, CertificateSummary, HostSummary};
 use pontoon_controllers::service_backends::{has_target_port, selector};
-use pontoon_model::names::{
-    ANNOTATION_INGRESS_PROBLEMS, PROBLEM_ACME_IS_OFF, PROBLEM_PRIVATE_NAME,
-};
+use pontoon_model::certificate_problem::CertificateProblemKind;
+use pontoon_model::ingress_problem::{self, Problem, ProblemKind};
 use pontoon_model::object::Meta;
 use pontoon_model::resource::{ENDPOINTS, SECRETS};
 use pontoon_routes::ingress::ServicePort;
@@ -15,7 +14,7 @@ use pontoon_routes::ingress::ServicePort;
 use crate::cause::{BackendMistake, Cause, HostCause};
 use crate::clock::Clock;
 use crate::finding::{Finding, Show, State};
-use crate::words::{created, cut, pairs, quote, text};
+use crate::words::{created, cut, pairs, quote};
 
 /// The most problems in an Ingress's annotation that become findings.
 const PROBLEMS_MAX: usize = 3;
@@ -34,11 +33,6 @@ pub enum Expiry {
         since: i64,
     },
     Expired,
-}
-
-/// The lines of an Ingress's annotation `pontoon.io/ingress-problems`, each with its kind.
-pub fn written_problems(annotation: &str) -> impl Iterator<Item = (ProblemKind, &str)> {
-    annotation.lines().map(|line| (ProblemKind::of(line), line))
 }
 
 /// The finding of an Ingress that no node is meant to serve.
@@ -61,9 +55,9 @@ pub fn findings(
         !host.routes.is_empty() && host.routes.iter().all(|route| route.endpoints == Some(0));
     let mut findings = Vec::new();
 
-    let annotation = ingress.annotations.get(ANNOTATION_INGRESS_PROBLEMS);
-    for (kind, line) in written_problems(annotation.map_or("", String::as_str)).take(PROBLEMS_MAX) {
-        let written = |state| finding(state, Show::Yaml, HostCause::Written(kind, cut(line)));
+    let problems = ingress_problem::read(&ingress.annotations);
+    for Problem { kind, text } in problems.into_iter().take(PROBLEMS_MAX) {
+        let written = |state| finding(state, Show::Yaml, HostCause::Written(kind, cut(text)));
         if is_down && kind == ProblemKind::BackendNotFound {
             findings.push(written(State::Failing).read_from(ENDPOINTS));
         }
@@ -172,10 +166,10 @@ fn of_certificate(certificate: &CertificateSummary, clock: &Clock) -> Option<Fin
     Some(finding(state, Show::Events, cause).since(since))
 }
 
-/// Whether no CA was meant to be asked. The Secret stores the leader's reasons only as text.
+/// Whether no CA was meant to be asked.
 fn is_self_signed_by_choice(certificate: &CertificateSummary) -> bool {
-    let is_chosen = |why: &str| why == PROBLEM_ACME_IS_OFF || why.ends_with(PROBLEM_PRIVATE_NAME);
-    certificate.self_signed && text(&certificate.problem).split("; ").all(is_chosen)
+    certificate.self_signed
+        && certificate.problem_kind == Some(CertificateProblemKind::NotRequested)
 }
 
 fn finding(state: State, show: Show, cause: HostCause) -> Finding {
@@ -250,6 +244,7 @@ mod tests {
                 not_before: Timestamp::UNIX_EPOCH,
                 not_after: Timestamp::from_second(life * DAY).unwrap(),
                 problem: None,
+                problem_kind: None,
             };
             expiry(&certificate, &Clock::new(day * DAY))
         };

@@ -20,6 +20,14 @@ macro_rules! api_enum {
                     $(Self::$variant => $text,)+
                 }
             }
+
+            /// The value that the API spells so.
+            pub fn from_name(name: &str) -> Option<Self> {
+                match name {
+                    $($text => Some(Self::$variant),)+
+                    _ => None,
+                }
+            }
         }
 
         impl AsRef<str> for $name {

@@ -4,6 +4,7 @@
 pub mod account_token;
 mod api_enum;
 pub mod autoscale_label;
+pub mod certificate_problem;
 pub mod certificate_request;
 pub mod codec;
 pub mod completion_indexes;
@@ -16,6 +17,7 @@ pub mod docker;
 mod ephemeral;
 pub mod flow_control;
 pub mod ingress_label;
+pub mod ingress_problem;
 mod kinds;
 pub mod limit_range;
 pub mod load_balancer;

@@ -178,6 +178,8 @@ pub const LABEL_FROM_LABELS: &str = "pontoon.io/from-labels";
 pub const CONDITION_INGRESS_UNAVAILABLE: &str = "IngressUnavailable";
 /// What is wrong with an Ingress, a sentence a line. The ingress controller writes it.
 pub const ANNOTATION_INGRESS_PROBLEMS: &str = "pontoon.io/ingress-problems";
+/// The kind of each of these lines, with commas.
+pub const ANNOTATION_INGRESS_PROBLEM_KINDS: &str = "pontoon.io/ingress-problem-kinds";
 /// On an Ingress: why its routes refuse all requests.
 pub const ANNOTATION_CLOSED: &str = "pontoon.io/closed";
 /// On an Ingress, by the server: when updates have added hosts, as `HOST=TIME` with commas.
@@ -188,11 +190,8 @@ pub const ANNOTATION_SHARE_HOSTS: &str = "pontoon.io/share-hosts";
 pub const LABEL_MANAGED_CERTIFICATE: &str = "pontoon.io/managed-certificate";
 /// On such a Secret: why it has no certificate from the CA, or no new one.
 pub const ANNOTATION_CERTIFICATE_PROBLEM: &str = "pontoon.io/certificate-problem";
-/// These two values of the annotation do not indicate a failure. The second follows a host name.
-pub const PROBLEM_ACME_IS_OFF: &str =
-    "no CA issues or renews certificates until you run `pontoon acme enable`";
-pub const PROBLEM_PRIVATE_NAME: &str = "is a private name, which only a CA of your own can certify \
-    (`pontoon acme enable --private-names`)";
+/// On such a Secret: the kind of that problem.
+pub const ANNOTATION_CERTIFICATE_PROBLEM_KIND: &str = "pontoon.io/certificate-problem-kind";
 /// The thumbprint of the ACME account's key, on the namespace `kube-system`.
 pub const ANNOTATION_ACME_THUMBPRINT: &str = "pontoon.io/acme-thumbprint";
 /// `true` on a node whose version serves Ingresses, load balancers and NetworkPolicies.

@@ -2,6 +2,7 @@
 //! addresses.
 
 mod overlay;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -13,6 +14,7 @@ use crate::names::{ANNOTATION_ATTACHMENTS, ANNOTATION_NETWORKS};
 use crate::validate::name::SUBDOMAIN_MAX;
 
 pub use overlay::{DRIVER_BRIDGE, DRIVER_OVERLAY, OverlayNetwork, OverlayNetworkSpec};
+pub use users::NetworkUsers;
 
 /// The most networks of one pod.
 pub const NETWORKS_MAX: usize = 32;

@@ -13,9 +13,9 @@ use pontoon_docker_types::names::{Labels, shown_name};
 use pontoon_docker_types::networks::builtin::{BRIDGE, GATEWAY, HOST};
 use pontoon_engine::networks::{KnownNetwork, format_mac};
 use pontoon_model::names::{ANNOTATION_NETWORKS, LABEL_DOCKER_SERVICE};
-use pontoon_model::networks::{NetworkAttachment, attachments, parse_requests};
+use pontoon_model::networks::{NetworkAttachment, NetworkUsers, attachments, parse_requests};
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::resource::{PODS, SERVICES};
+use pontoon_model::resource::{PODS, Resource, SERVICES};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
@@ -163,29 +163,27 @@ pub(super) fn services(cache: &Cache, network: &KnownNetwork) -> Map<String, Val
     services.collect()
 }
 
-/// Names the users of a network as Docker's clients know them. `text` is the list in the error of
-/// the network's deletion: `the pod default/web-1, the service default/web and others`.
-/// Also returns whether one of them is a container that is not a task.
-pub(super) fn shown_users(cache: &Cache, text: &str) -> (String, bool) {
+/// Names the users of a network as Docker's clients know them. Also returns whether one of them is
+/// a container that is not a task.
+pub(super) fn shown_users(cache: &Cache, users: &NetworkUsers<'_>) -> (String, bool) {
     let mut has_container = false;
-    let mut shown = |user: &str| {
-        let (kind, key) = user.strip_prefix("the ")?.split_once(' ')?;
-        let (namespace, name) = key.split_once('/')?;
-        if kind == PODS.singular {
+    let mut shown = |resource: &'static Resource, namespace: &str, name: &str| {
+        if resource == PODS {
             let pod = cache.get::<Pod>(Some(namespace), name)?;
             has_container |= !is_task(pod);
             return Some(describe_pod(cache, pod));
         }
-        let service = cache.entry(&Key::new(SERVICES, Some(namespace), name))?;
+        let service = cache.entry(&Key::new(resource, Some(namespace), name))?;
         Some(format!("service {}", shown_name(service.meta())))
     };
-    let (users, others) = match text.strip_suffix(" and others") {
-        Some(users) => (users, " and others"),
-        None => (text, ""),
-    };
-    let users = users.split(", ").map(|user| shown(user).unwrap_or_else(|| user.to_owned()));
-    let users = users.collect::<Vec<_>>().join(", ");
-    (format!("{users}{others}"), has_container)
+
+    let named = users.named.iter().map(|&(resource, namespace, name)| {
+        let as_in_kubernetes = || format!("the {} {namespace}/{name}", resource.singular);
+        shown(resource, namespace, name).unwrap_or_else(as_in_kubernetes)
+    });
+    let named = Vec::from_iter(named).join(", ");
+    let others = if users.has_others { " and others" } else { "" };
+    (format!("{named}{others}"), has_container)
 }
 
 /// The namespaces and names of the networks that pods and Services ask for; on a worker, those of

@@ -1,11 +1,12 @@
 //! The Ingress of `pontoon run --host`. It has the application's name, and its Deployment as owner.
 
+use std::collections::BTreeMap;
+
 use anyhow::anyhow;
 use http::Method;
-use pontoon_controllers::ingress::ProblemKind;
-use pontoon_diagnosis::host;
 use pontoon_http::percent::encode;
-use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, INGRESS_CLASS};
+use pontoon_model::ingress_problem::{self, ProblemKind};
+use pontoon_model::names::INGRESS_CLASS;
 use serde_json::{Value, json};
 
 use crate::cli::RunOptions;
@@ -48,11 +49,16 @@ pub(super) struct IngressProblems {
 }
 
 pub(super) fn problems(ingress: &Value) -> IngressProblems {
-    let all = ingress["metadata"]["annotations"][ANNOTATION_INGRESS_PROBLEMS].as_str();
+    let annotations = ingress["metadata"]["annotations"].clone();
+    let annotations: BTreeMap<String, String> =
+        serde_json::from_value(annotations).unwrap_or_default();
+    let all = ingress_problem::read(&annotations);
+
     let first = |is_of_node: bool| {
-        let mut lines = host::written_problems(all.unwrap_or_default());
-        let found = lines.find(|(kind, _)| (*kind == ProblemKind::NodeUnavailable) == is_of_node);
-        found.map(|(_, line)| line.to_owned())
+        let mut problems = all.iter();
+        let found =
+            problems.find(|problem| (problem.kind == ProblemKind::NodeUnavailable) == is_of_node);
+        found.map(|problem| problem.text.to_owned())
     };
     IngressProblems { of_routes: first(false), of_node: first(true) }
 }

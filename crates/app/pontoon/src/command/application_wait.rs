@@ -250,7 +250,7 @@ fn site_state(ingress: &Value) -> State {
 
 #[cfg(test)]
 mod tests {
-    use pontoon_model::names::ANNOTATION_INGRESS_PROBLEMS;
+    use pontoon_model::ingress_problem::{self, Problem, ProblemKind};
     use serde_json::json;
 
     use super::*;
@@ -277,9 +277,11 @@ mod tests {
 
     #[test]
     fn a_site_works_if_any_node_serves_its_routes() {
-        let state = |problems: &str, addresses: &[Value]| {
+        let state = |problems: &[Problem], addresses: &[Value]| {
+            let mut annotations = ingress_problem::annotations(problems);
+            annotations.retain(|_, value| value.is_some());
             let ingress = json!({
-                "metadata": {"annotations": {ANNOTATION_INGRESS_PROBLEMS: problems}},
+                "metadata": {"annotations": annotations},
                 "status": {"loadBalancer": {"ingress": addresses}},
             });
             match site_state(&ingress) {
@@ -288,12 +290,15 @@ mod tests {
                 _ => panic!("neither"),
             }
         };
-        let (served, of_node) = ([json!({"ip": "192.0.2.1"})], "node a: nginx has the port");
-        assert_eq!(state("", &served), Ok(None));
-        assert_eq!(state(of_node, &served), Ok(Some(of_node.to_owned())));
-        assert_eq!(state(of_node, &[]), Err(of_node.to_owned()));
-        assert!(state("", &[]).is_err());
-        let taken = "the older Ingress default/blog has blog.test/";
-        assert_eq!(state(&format!("{of_node}\n{taken}"), &served), Err(taken.to_owned()));
+        let served = [json!({"ip": "192.0.2.1"})];
+        let of_node = ProblemKind::NodeUnavailable.with("node a: nginx has the port");
+        let taken = ProblemKind::PathConflict.with("the older Ingress default/blog has blog.test/");
+        let both = [of_node.clone(), taken.clone()];
+
+        assert_eq!(state(&[], &served), Ok(None));
+        assert_eq!(state(&both[..1], &served), Ok(Some(of_node.text.clone())));
+        assert_eq!(state(&both[..1], &[]), Err(of_node.text));
+        assert!(state(&[], &[]).is_err());
+        assert_eq!(state(&both, &served), Err(taken.text));
     }
 }

@@ -11,6 +11,7 @@ use pontoon_diagnosis::pod::PodCase;
 use pontoon_diagnosis::warnings::{Warning, Warnings};
 use pontoon_http::percent::encode;
 use pontoon_model::codec::Codec;
+use pontoon_model::pod_state::NODE_NOT_READY;
 use serde_json::Value;
 
 use crate::client::DaemonClient;
@@ -41,6 +42,9 @@ fn line(pod: &Pod, cause: &PodCause) -> Option<String> {
     let (reason, message) = match cause {
         PodCause::Unschedulable { message, .. } | PodCause::Preempting { message, .. } => {
             ("Unschedulable", message)
+        }
+        PodCause::NodeLost { node, .. } => {
+            return Some(format!("{NODE_NOT_READY}: node {node} does not respond"));
         }
         PodCause::Gated(message) => ("SchedulingGated", message),
         PodCause::MountFailed(message) => ("FailedMount", message),
@@ -237,6 +241,10 @@ mod tests {
         let unscheduled = pod(None, json!({"conditions": [condition]}));
         assert_eq!(reason(&unscheduled).unwrap(), "Unschedulable: 0/1 nodes are available");
         assert_eq!(reason(&Pod::default()), None);
+
+        let condition = json!({"type": "Ready", "status": "False", "reason": NODE_NOT_READY});
+        let stranded = pod(Some("a"), json!({"phase": "Running", "conditions": [condition]}));
+        assert_eq!(reason(&stranded).unwrap(), "NodeNotReady: node a does not respond");
     }
 
     #[test]

@@ -80,14 +80,19 @@ impl Model {
 
     fn problem(&self) -> Option<&str> {
         let SecretState::Managed { problem, .. } = &self.situation.secret else { return None };
-        problem.as_deref()
+        problem.as_ref().map(|problem| problem.text.as_str())
+    }
+
+    fn problem_kind(&self) -> Option<CertificateProblemKind> {
+        let SecretState::Managed { problem, .. } = &self.situation.secret else { return None };
+        problem.as_ref().map(|problem| problem.kind)
     }
 
     fn certificate(&self) -> &Certificate {
         self.situation.certificate().unwrap()
     }
 
-    fn write(&mut self, certificate: Option<Certificate>, problem: Option<String>) {
+    fn write(&mut self, certificate: Option<Certificate>, problem: Option<CertificateProblem>) {
         assert!(!matches!(self.situation.secret, SecretState::Foreign));
         self.situation.secret = SecretState::Managed { certificate, problem, is_labelled: true };
     }
@@ -190,6 +195,7 @@ fn a_self_signed_certificate_comes_first_and_is_renewed() {
     model.run(DAY * 400);
     assert!(model.certificate().is_self_signed);
     assert!(model.problem().unwrap().contains("pontoon acme enable"));
+    assert_eq!(model.problem_kind(), Some(CertificateProblemKind::NotRequested));
     assert_eq!((model.writes, model.orders.len()), (2, 0));
     model.situation.hosts = Some(names(&[BLOG, "www.example.com"]));
     model.settle();
@@ -251,6 +257,7 @@ fn private_names_and_wildcards_need_options() {
     assert_eq!(model.certificate().names, [BLOG]);
     let problem = model.problem().unwrap();
     assert!(problem.contains("--dns-server") && problem.contains("--private-names"), "{problem}");
+    assert_eq!(model.problem_kind(), Some(CertificateProblemKind::NotIssued));
     model.enable(|config| (config.private_names, config.dns) = (true, dns()));
     model.settle();
     assert_eq!((model.certificate().names.len(), model.problem()), (3, None));
@@ -268,6 +275,7 @@ fn refusals_back_off_within_the_limits_of_lets_encrypt() {
     model.run(HOUR * 18);
     assert_eq!(model.order_times(HOUR / 60), [0, 1, 5, 21, 85, 341, 701, 1061]);
     assert_eq!(model.problem(), Some("no such name"));
+    assert_eq!(model.problem_kind(), Some(CertificateProblemKind::NotIssued));
     // Not even a new Ingress ends the back-off, but a new configuration does.
     let hosts = model.situation.hosts.take();
     model.settle();
@@ -363,6 +371,7 @@ fn new_hosts_wait_for_their_share_of_orders_and_block_no_renewal() {
 
     let last = &mut many[19];
     assert_eq!(last.problem(), Some(WAITS_FOR_BUDGET));
+    assert_eq!(last.problem_kind(), Some(CertificateProblemKind::AwaitsBudget));
     assert_eq!(last.settle(), Some(later(now, HOUR * 3)));
     last.situation.now = later(now, HOUR * 3);
     assert!(matches!(plan(&last.situation), Step::Begin(_)));

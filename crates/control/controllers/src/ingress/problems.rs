@@ -10,7 +10,8 @@ use k8s_openapi::api::core::v1::{Secret, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, Key};
-use pontoon_model::names::{ANNOTATION_INGRESS_PROBLEMS, CLUSTER_DOMAIN, LABEL_INGRESS};
+use pontoon_model::ingress_problem::{self, Problem, ProblemKind};
+use pontoon_model::names::{CLUSTER_DOMAIN, LABEL_INGRESS};
 use pontoon_model::resource::SECRETS;
 use pontoon_model::settings::INGRESS_CROSS_NAMESPACE;
 use pontoon_routes::certificate::inspect;
@@ -35,62 +36,6 @@ const MISSING: &str =
 const NOT_ISSUED: &str = "is missing; see `kubectl describe certificates`, or, if only \
     cert-manager's definitions are left, run `pontoon settings set defer-to-cert-manager=false`";
 
-/// What kind of problem an Ingress has. Its annotation stores only a sentence for each problem, and
-/// [`ProblemKind::of`] is the one place that reads these sentences.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProblemKind {
-    /// All routes answer 503.
-    AllRoutesClosed,
-    RouteClosed,
-    HostConflict,
-    PathConflict,
-    BackendNotFound,
-    InvalidCertificate,
-    /// One node's proxy does not serve. Other nodes may.
-    NodeUnavailable,
-    NoNode,
-    InvalidAnnotation,
-}
-
-impl ProblemKind {
-    /// The kind of a line in an Ingress's annotation.
-    #[must_use]
-    pub fn of(problem: &str) -> Self {
-        [
-            ("the routes are closed", Self::AllRoutesClosed),
-            ("the path ", Self::RouteClosed),
-            ("a backend is closed", Self::RouteClosed),
-            ("the host ", Self::HostConflict),
-            ("the older Ingress ", Self::PathConflict),
-            ("the canary ", Self::PathConflict),
-            ("the Service ", Self::BackendNotFound),
-            ("the certificate ", Self::InvalidCertificate),
-            ("node ", Self::NodeUnavailable),
-            ("no node ", Self::NoNode),
-        ]
-        .into_iter()
-        .find_map(|(start, kind)| problem.starts_with(start).then_some(kind))
-        .unwrap_or(Self::InvalidAnnotation)
-    }
-
-    /// The reason of the problem's event.
-    pub(super) fn reason(self) -> &'static str {
-        match self {
-            Self::AllRoutesClosed | Self::RouteClosed => "RouteClosed",
-            Self::HostConflict => "HostConflict",
-            Self::PathConflict => "PathConflict",
-            Self::BackendNotFound => "BackendNotFound",
-            Self::InvalidCertificate => "InvalidCertificate",
-            Self::NodeUnavailable | Self::NoNode => "ProxyUnavailable",
-            Self::InvalidAnnotation => "InvalidAnnotation",
-        }
-    }
-
-    fn closes_a_route(self) -> bool {
-        matches!(self, Self::AllRoutesClosed | Self::RouteClosed)
-    }
-}
-
 /// Why the proxy answers 503 on some route that an Ingress of the namespace has on a host.
 #[must_use]
 pub fn closed_route_on<'c>(cache: &'c Cache, namespace: &str, host: &str) -> Option<&'c str> {
@@ -99,22 +44,21 @@ pub fn closed_route_on<'c>(cache: &'c Cache, namespace: &str, host: &str) -> Opt
         ingresses.filter(|ingress| ingress.metadata.namespace.as_deref() == Some(namespace));
     own.find_map(|ingress| {
         let mut problems = written(ingress).into_iter();
-        let closed = problems.find(|problem| ProblemKind::of(problem).closes_a_route());
+        let closed = problems.find(|problem| problem.kind.closes_a_route());
+        let closed = closed.map(|problem| problem.text);
         closed.or_else(|| site(cache, ingress).is_in_maintenance().then_some("maintenance is on"))
     })
 }
 
-/// The problems in an Ingress's annotation.
-pub(super) fn written(ingress: &Ingress) -> Vec<&str> {
-    let text =
-        ingress.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION_INGRESS_PROBLEMS));
-    text.map(|text| text.lines().collect()).unwrap_or_default()
+/// The problems in an Ingress's annotations.
+pub(super) fn written(ingress: &Ingress) -> Vec<Problem<&str>> {
+    ingress.metadata.annotations.as_ref().map(ingress_problem::read).unwrap_or_default()
 }
 
 /// Those of them that come from [`of_nodes`].
-pub(super) fn written_of_nodes(ingress: &Ingress) -> impl Iterator<Item = &str> {
+pub(super) fn written_of_nodes(ingress: &Ingress) -> impl Iterator<Item = Problem<&str>> {
     written(ingress).into_iter().filter(|problem| {
-        matches!(ProblemKind::of(problem), ProblemKind::NodeUnavailable | ProblemKind::NoNode)
+        matches!(problem.kind, ProblemKind::NodeUnavailable | ProblemKind::NoNode)
     })
 }
 
@@ -124,11 +68,11 @@ pub(super) fn find(
     ingress: &Arc<Ingress>,
     cache: &Cache,
     plan: &mut Plan,
-) -> Vec<String> {
+) -> Vec<Problem> {
     let own = site(cache, ingress);
     let mut problems = own.problems.clone();
     // What closes a route matters most.
-    problems.sort_by_key(|problem| !ProblemKind::of(problem).closes_a_route());
+    problems.sort_by_key(|problem| !problem.kind.closes_a_route());
     for (host, tls) in &own.references.hosts {
         let rivals = rivals(cache, host, ingress);
         let assembled =
@@ -140,24 +84,28 @@ pub(super) fn find(
             tls.as_ref().and_then(|tls| of_certificate(now, cache, &own, (host, tls), plan)),
         );
     }
+
     for port in own.backends() {
         let (namespace, name) = &port.service;
         let is_external = |service: &Service| {
             service.spec.as_ref().is_some_and(|spec| spec.external_name.is_some())
         };
-        problems.extend(match cache.get::<Service>(Some(namespace), name) {
+        let missing = match cache.get::<Service>(Some(namespace), name) {
             // Such a Service comes and goes a moment apart from its route.
             None if name.starts_with(SOLVER_SERVICES) => None,
             None => Some(format!("the Service {name} does not exist")),
             Some(service) if port.find(service).is_some() => None,
             Some(service) if is_external(service) && port.port.parse::<u16>().is_ok() => None,
             Some(_) => Some(format!("the Service {name} has no TCP port {}", port.port)),
-        });
-        problems.extend(crossing(cache, namespace, name));
+        };
+        let texts = missing.into_iter().chain(crossing(cache, namespace, name));
+        problems.extend(texts.map(|text| ProblemKind::BackendNotFound.with(text)));
     }
     problems.extend(of_nodes(cache));
+
     let mut seen = BTreeSet::new();
-    problems.iter().map(|text| line(text)).filter(|line| seen.insert(line.clone())).collect()
+    let lines = problems.iter().map(|problem| problem.kind.with(line(&problem.text)));
+    lines.filter(|problem| seen.insert(problem.text.clone())).collect()
 }
 
 /// The problem of an ExternalName whose name tells that it leads to another namespace. The proxy
@@ -186,7 +134,7 @@ fn of_certificate(
     site: &Site,
     (host, tls): (&str, &HostTls),
     plan: &mut Plan,
-) -> Option<String> {
+) -> Option<Problem> {
     let name = tls.secret.as_ref()?;
     let key = Key::new(SECRETS, Some(&site.namespace), name);
     let is_issued = is_left_to_cert_manager(cache, &key);
@@ -207,7 +155,9 @@ fn of_certificate(
         }
         None => MISSING.to_owned(),
     };
-    Some(format!("the certificate in the Secret {name} {why}"))
+    Some(
+        ProblemKind::InvalidCertificate.with(format!("the certificate in the Secret {name} {why}")),
+    )
 }
 
 /// The other Ingresses on a host that can take something from this one: the oldest, and those with
@@ -247,14 +197,15 @@ fn check_certificate(
 }
 
 /// The problems that all served Ingresses have.
-pub(super) fn of_nodes(cache: &Cache) -> Vec<String> {
+pub(super) fn of_nodes(cache: &Cache) -> Vec<Problem> {
     if expected_nodes(cache).next().is_none() {
-        return vec![format!(
+        return vec![ProblemKind::NoNode.with(format!(
             "no node serves Ingresses; see the nodes' versions, and their label {LABEL_INGRESS}"
-        )];
+        ))];
     }
     let problems = expected_nodes(cache).filter_map(|node| {
-        Some(line(&format!("node {}: {}", node.metadata.name.as_deref()?, proxy_problem(node)?)))
+        let text = format!("node {}: {}", node.metadata.name.as_deref()?, proxy_problem(node)?);
+        Some(ProblemKind::NodeUnavailable.with(line(&text)))
     });
     problems.take(NODES_MAX).collect()
 }

@@ -8,9 +8,10 @@ use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use pontoon_cache::relations::{Relation, ingress_label};
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
 use pontoon_model::conditions::ConditionExt;
+use pontoon_model::ingress_problem;
 use pontoon_model::names::{
-    ANNOTATION_DEFAULT_INGRESS_CLASS, ANNOTATION_INGRESS_PROBLEMS, ANNOTATION_SERVES_TRAFFIC,
-    CONDITION_INGRESS_UNAVAILABLE, INGRESS_CLASS, INGRESS_CONTROLLER, NAMESPACE_SYSTEM,
+    ANNOTATION_DEFAULT_INGRESS_CLASS, ANNOTATION_SERVES_TRAFFIC, CONDITION_INGRESS_UNAVAILABLE,
+    INGRESS_CLASS, INGRESS_CONTROLLER, NAMESPACE_SYSTEM,
 };
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::object::newest_marked;
@@ -149,7 +150,8 @@ pub fn is_secret_used(cache: &Cache, secret: &Key) -> bool {
 #[must_use]
 pub fn has_same_routes(change: &CacheChange) -> bool {
     fn annotations(entry: &CachedObject) -> impl Iterator<Item = (&String, &String)> {
-        entry.meta().annotations.iter().filter(|(name, _)| *name != ANNOTATION_INGRESS_PROBLEMS)
+        let all = entry.meta().annotations.iter();
+        all.filter(|(name, _)| !ingress_problem::ANNOTATIONS.contains(&name.as_str()))
     }
     change.old.as_ref().zip(change.new.as_ref()).is_some_and(|(old, new)| {
         old.meta().uid == new.meta().uid

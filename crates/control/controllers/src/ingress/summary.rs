@@ -8,7 +8,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::Cache;
 use pontoon_cache::relations::Relation;
-use pontoon_model::names::ANNOTATION_CERTIFICATE_PROBLEM;
+use pontoon_model::certificate_problem::{CertificateProblem, CertificateProblemKind};
+use pontoon_model::ingress_problem::Problem;
 use pontoon_routes::certificate::describe;
 use pontoon_routes::ingress::{References, ServicePort, Site, assemble};
 use pontoon_routes::table::{ANY_HOST, Certificate};
@@ -58,6 +59,8 @@ pub struct CertificateSummary {
     pub not_after: Timestamp,
     /// Why the cluster has got no certificate from the CA, or no new one.
     pub problem: Option<String>,
+    #[serde(skip)]
+    pub problem_kind: Option<CertificateProblemKind>,
 }
 
 /// All hosts, by name.
@@ -139,7 +142,7 @@ fn host(
     cache: &Cache,
     name: &str,
     sites: &[&Site],
-    written: fn(&Ingress) -> Vec<&str>,
+    written: fn(&Ingress) -> Vec<Problem<&str>>,
 ) -> Option<HostSummary> {
     let assembled = assemble(name, sites.to_vec(), oldest_claim(cache, name, None))?;
     let certificate = assembled
@@ -148,8 +151,8 @@ fn host(
     let (mut routes, mut problems) = (Vec::new(), Vec::new());
     for site in sites {
         let own = written(&site.ingress).into_iter().map(|problem| match sites.len() {
-            1 => problem.to_owned(),
-            _ => format!("{}: {problem}", site.source),
+            1 => problem.text.to_owned(),
+            _ => format!("{}: {}", site.source, problem.text),
         });
         problems.extend(own);
         for (path, port) in
@@ -175,11 +178,7 @@ fn host(
 fn certificate(cache: &Cache, namespace: &str, name: &str) -> Option<CertificateSummary> {
     let secret = secret(cache, namespace, name)?;
     let info = describe(&Certificate::of(&secret)?).ok()?;
-    let problem = secret
-        .metadata
-        .annotations
-        .as_ref()
-        .and_then(|all| all.get(ANNOTATION_CERTIFICATE_PROBLEM));
+    let problem = secret.metadata.annotations.as_ref().and_then(CertificateProblem::read);
     Some(CertificateSummary {
         secret: format!("{namespace}/{name}"),
         names: info.names,
@@ -187,7 +186,8 @@ fn certificate(cache: &Cache, namespace: &str, name: &str) -> Option<Certificate
         self_signed: info.is_self_signed,
         not_before: info.not_before,
         not_after: info.not_after,
-        problem: problem.cloned(),
+        problem_kind: problem.as_ref().map(|problem| problem.kind),
+        problem: problem.map(|problem| problem.text),
     })
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
 use pontoon_cache::{Cache, CachedObject, Key};
+use pontoon_model::ingress_problem;
 use pontoon_model::names::{
     ANNOTATION_ADDED_HOSTS, ANNOTATION_INGRESS_PROBLEMS, INGRESS_CLASS, LABEL_FROM_LABELS,
 };
@@ -148,7 +149,8 @@ impl RouteObjects<'_> {
             let written = written_part(entry);
             let is_added = |name: &str| {
                 written["metadata"]["annotations"][name].is_null()
-                    && ![ANNOTATION_INGRESS_PROBLEMS, ANNOTATION_ADDED_HOSTS].contains(&name)
+                    && name != ANNOTATION_ADDED_HOSTS
+                    && !ingress_problem::ANNOTATIONS.contains(&name)
             };
             found.extend(
                 entry.meta().annotations.clone().into_iter().filter(|(name, _)| is_added(name)),

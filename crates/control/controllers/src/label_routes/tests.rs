@@ -31,8 +31,9 @@ fn examples() -> Vec<Labels> {
 fn problems(annotations: &Value) -> Vec<String> {
     let ingress = json!({"metadata": {"namespace": "default", "annotations": annotations}});
     let secret = serde_json::from_value(json!({"data": {"auth": ""}})).unwrap();
-    Site::read(&Arc::new(serde_json::from_value(ingress).unwrap()), |_| Some(Arc::new(secret)))
-        .problems
+    let ingress = Arc::new(serde_json::from_value(ingress).unwrap());
+    let site = Site::read(&ingress, |_| Some(Arc::new(secret)));
+    site.problems.into_iter().map(|problem| problem.text).collect()
 }
 
 /// The site of a router that has all middlewares in these labels.

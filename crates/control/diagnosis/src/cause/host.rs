@@ -1,7 +1,7 @@
 //! The causes of the hosts of Ingresses.
 
 use jiff::Timestamp;
-use pontoon_controllers::ingress::ProblemKind;
+use pontoon_model::ingress_problem::ProblemKind;
 
 use crate::words::{because, sentence};
 

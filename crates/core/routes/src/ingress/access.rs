@@ -89,9 +89,11 @@ pub(super) fn basic_auth(
     let mut users = users.map_err(|why| annotations.close(why)).ok()?;
     users.retain(|user, hash| {
         let is_usable = is_supported(hash);
-        annotations.problems.extend((!is_usable).then(|| {
-            format!("the password hash of {user:?} is not supported; make one with `htpasswd -B`")
-        }));
+        if !is_usable {
+            annotations.warn(format!(
+                "the password hash of {user:?} is not supported; make one with `htpasswd -B`"
+            ));
+        }
         is_usable
     });
     Some(Filter::BasicAuth(Box::new(BasicAuth {

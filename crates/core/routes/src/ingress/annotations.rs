@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use http::{HeaderName, HeaderValue};
 use k8s_openapi::api::networking::v1::Ingress;
+use pontoon_model::ingress_problem::{Problem, ProblemKind};
 use pontoon_model::names::ANNOTATION_CLOSED;
 
 use super::own::names::PREFIX;
@@ -75,7 +76,7 @@ pub(super) fn nginx_value<'i>(ingress: &'i Ingress, name: &str) -> Option<&'i st
 pub(super) struct Annotations<'i> {
     pub(super) ingress: &'i Ingress,
     read: BTreeSet<&'static str>,
-    pub(super) problems: Vec<String>,
+    pub(super) problems: Vec<Problem>,
     /// Whether one of the problems may leave a backend less protected than its owner meant.
     pub(super) is_closed: bool,
 }
@@ -103,9 +104,7 @@ impl<'i> Annotations<'i> {
         };
         match may_restrict(name) {
             true => self.close(format!("{NGINX}{name} is invalid: {why}")),
-            false => {
-                self.problems.push(format!("{NGINX}{name} is invalid, and has no effect: {why}"))
-            }
+            false => self.warn(format!("{NGINX}{name} is invalid, and has no effect: {why}")),
         }
         None
     }
@@ -127,9 +126,15 @@ impl<'i> Annotations<'i> {
         })
     }
 
+    /// Reports a problem that leaves the routes open.
+    pub(super) fn warn(&mut self, text: impl Into<String>) {
+        self.problems.push(ProblemKind::InvalidAnnotation.with(text));
+    }
+
     /// Makes all routes refuse their requests.
     pub(super) fn close(&mut self, why: impl std::fmt::Display) {
-        self.problems.push(format!("the routes are closed: {why}"));
+        let text = format!("the routes are closed: {why}");
+        self.problems.push(ProblemKind::AllRoutesClosed.with(text));
         self.is_closed = true;
     }
 
@@ -154,7 +159,7 @@ impl<'i> Annotations<'i> {
             {
                 self.close(format!("{key} may restrict access, and is not supported; remove it"));
             } else if is_nginx {
-                self.problems.push(format!("{key} is not supported, and has no effect"));
+                self.warn(format!("{key} is not supported, and has no effect"));
             }
         }
     }

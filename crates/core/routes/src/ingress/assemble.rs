@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pontoon_model::ingress_problem::{Problem, ProblemKind};
+
 use super::hosts::HostTls;
 use super::site::{Rule, Site, Target};
 use crate::claim::{Claim, Rank};
@@ -18,8 +20,8 @@ pub struct Assembled<'s> {
     pub tls: Option<(&'s Site, &'s HostTls)>,
     /// The sources of the Ingresses that may have routes here.
     pub admitted: Vec<&'s str>,
-    /// What an Ingress cannot have here, a sentence each.
-    pub conflicts: Vec<(&'s Site, String)>,
+    /// What an Ingress cannot have here.
+    pub conflicts: Vec<(&'s Site, Problem)>,
 }
 
 /// A rule that has won its path.
@@ -44,7 +46,9 @@ pub fn assemble<'s>(
         // Only the first can be the page.
         let is_admitted =
             std::mem::take(&mut is_page) || name == ANY_HOST || owner.admits(&site.namespace, None);
-        conflicts.extend((!is_admitted).then(|| (*site, owner.refusal(name))));
+        conflicts.extend(
+            (!is_admitted).then(|| (*site, ProblemKind::HostConflict.with(owner.refusal(name)))),
+        );
         is_admitted
     });
     let tls =
@@ -78,7 +82,7 @@ pub fn assemble<'s>(
 fn choose<'s>(
     name: &str,
     sites: &[&'s Site],
-    conflicts: &mut Vec<(&'s Site, String)>,
+    conflicts: &mut Vec<(&'s Site, Problem)>,
 ) -> Vec<Chosen<'s>> {
     let mut chosen: BTreeMap<_, Chosen<'s>> = BTreeMap::new();
     for &site in sites {
@@ -90,11 +94,12 @@ fn choose<'s>(
                     rule.text.trim_start_matches('*')
                 )
             };
+            let conflict = |text: String| (site, ProblemKind::PathConflict.with(text));
             let is_canary = site.options.canary.is_some();
             let Some(main) = chosen.get_mut(&rule.rank()) else {
                 match is_canary {
                     true => conflicts
-                        .push((site, format!("the canary of {} has no main Ingress", path()))),
+                        .push(conflict(format!("the canary of {} has no main Ingress", path()))),
                     false => drop(chosen.insert(rule.rank(), Chosen { site, rule, canary: None })),
                 }
                 continue;
@@ -114,12 +119,15 @@ fn choose<'s>(
                         main.site.source
                     )
                 };
-                conflicts.extend(is_weaker.then(|| (site, why())));
+                conflicts.extend(is_weaker.then(|| conflict(why())));
                 main.canary = (!is_weaker).then_some((site, rule));
             } else if main.site.source != site.source {
                 let other = main.canary.filter(|_| is_canary).map_or(main.site, |(site, _)| site);
-                conflicts
-                    .push((site, format!("the older Ingress {} has {}", other.source, path())));
+                conflicts.push(conflict(format!(
+                    "the older Ingress {} has {}",
+                    other.source,
+                    path()
+                )));
             }
         }
     }

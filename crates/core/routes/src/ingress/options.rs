@@ -125,7 +125,7 @@ fn own_filters(
     for fault in &own.faults {
         match fault.closes {
             true => annotations.close(&fault.text),
-            false => annotations.problems.push(fault.text.clone()),
+            false => annotations.warn(&fault.text),
         }
     }
 
@@ -135,8 +135,7 @@ fn own_filters(
     }
     let mut filters = own.early.iter().chain(&own.before_auth).chain(&own.after_auth);
     if is_passthrough && filters.any(|filter| !matches!(filter, Filter::RateLimit(_))) {
-        let why = "with ssl-passthrough the proxy cannot change requests or responses";
-        annotations.problems.push(why.to_owned());
+        annotations.warn("with ssl-passthrough the proxy cannot change requests or responses");
     }
     own
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
+use pontoon_model::ingress_problem::{Problem, ProblemKind};
 
 use super::ServicePort;
 use super::annotations::Annotations;
@@ -27,8 +28,8 @@ pub struct Site {
     /// `NAMESPACE/NAME`.
     pub source: String,
     pub references: References,
-    /// What is wrong with it, a sentence each.
-    pub problems: Vec<String>,
+    /// What is wrong with the Ingress in itself.
+    pub problems: Vec<Problem>,
     pub(super) rules: BTreeMap<String, Vec<Rule>>,
     pub(super) options: Options,
     pub(super) is_closed: bool,
@@ -149,7 +150,8 @@ impl Site {
                 match Pattern::try_from(format!("(?is)^(?:{text})")) {
                     Ok(pattern) => PathMatch::Regex(pattern),
                     Err(why) => {
-                        self.problems.push(format!("the path {text:?} is closed: {why}"));
+                        let problem = format!("the path {text:?} is closed: {why}");
+                        self.problems.push(ProblemKind::RouteClosed.with(problem));
                         target = Target::Closed;
                         let wider = Pattern::try_from(format!("(?is)^{}", literal_start(&text)));
                         wider.map_or(PathMatch::Prefix(String::new()), PathMatch::Regex)
@@ -166,7 +168,8 @@ impl Site {
 
     fn target(&mut self, backend: &IngressBackend) -> Target {
         let Some(service) = &backend.service else {
-            self.problems.push("a backend is closed: it is a resource; name a Service".to_owned());
+            let problem = "a backend is closed: it is a resource; name a Service";
+            self.problems.push(ProblemKind::RouteClosed.with(problem));
             return Target::Closed;
         };
         let port = service.port.clone().unwrap_or_default();

@@ -151,7 +151,7 @@ fn expressions_match_prefixes_in_any_case_and_only_in_their_ingress() {
     let rewriting = ingress("n/1", &["a Prefix /api(/|$)(.*) api"], &[("rewrite-target", "/$2")]);
     let plain = ingress("n/2", &["a Prefix /v1.0 plain"], &[]);
     let broken = ingress("n/3", &["a Prefix /v1.0/in(?!dex) x"], &[("use-regex", "true")]);
-    assert!(site(&broken).problems[0].contains("look-around"));
+    assert!(site(&broken).problems[0].text.contains("look-around"));
     let cases = [("a/API/x", "api"), ("a/apix", "none"), ("a/v1.0", "plain"), ("a/v1x0", "none")];
     check(&table(&[rewriting, plain.clone()]), &cases);
     check(&table(&[plain, broken]), &[("a/v1.0/in", "closed"), ("a/v1.0", "plain")]);
@@ -165,7 +165,7 @@ fn a_host_belongs_to_the_namespace_of_its_oldest_ingress() {
     let sites = [site(&first), site(&late)];
     let conflicts = assemble("a", sites.iter().collect(), None).unwrap().conflicts;
     assert!(
-        matches!(&conflicts[..], [(site, why)] if site.source == "b/2" && why.contains("namespace z"))
+        matches!(&conflicts[..], [(site, why)] if site.source == "b/2" && why.text.contains("namespace z"))
     );
     let sharing = ingress("z/1", &["a Prefix /app first"], &[("pontoon.io/share-hosts", "c, b")]);
     let same_path = ingress("b/3", &["a Prefix /app/ second"], &[]);
@@ -218,7 +218,7 @@ fn what_may_restrict_access_is_served_or_closes_the_route() {
         ("example.com/author", "me", "web"),
     ] {
         let ingress = ingress("n/1", &["a Prefix / web"], &[(name, value)]);
-        let says_so = site(&ingress).problems.iter().any(|problem| problem.contains("closed"));
+        let says_so = site(&ingress).problems.iter().any(|problem| problem.kind.closes_a_route());
         assert_eq!(outcome_with(&table(&[ingress]), "a/", &[]), expected, "{name}: {value}");
         assert_eq!(says_so, expected == "closed", "{name}: {value}");
     }
@@ -226,7 +226,7 @@ fn what_may_restrict_access_is_served_or_closes_the_route() {
     check(&table(&[any_host]), &[("a/", "closed")]);
     let unknown = site(&ingress("n/1", &[], &[("mirror-target", "x"), ("proxy-buffering", "on")]));
     assert!(
-        matches!(&unknown.problems[..], [one] if one.contains("mirror-target is not supported"))
+        matches!(&unknown.problems[..], [one] if one.text.contains("mirror-target is not supported"))
     );
 }
 

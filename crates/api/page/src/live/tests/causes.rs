@@ -1,10 +1,8 @@
 //! The sentence of each row that is not fine.
 
 use pontoon_cache::Key;
-use pontoon_model::names::{
-    ANNOTATION_CERTIFICATE_PROBLEM, ANNOTATION_INGRESS_PROBLEMS, PROBLEM_ACME_IS_OFF,
-    PROBLEM_PRIVATE_NAME,
-};
+use pontoon_model::certificate_problem::{CertificateProblem, CertificateProblemKind};
+use pontoon_model::ingress_problem::{self, ProblemKind};
 use pontoon_model::resource::INGRESSES;
 use serde_json::{Value, json};
 
@@ -297,7 +295,8 @@ fn hosts_name_their_causes() {
 
 #[test]
 fn a_closed_route_is_the_cause_with_and_without_requests() {
-    let problems = json!({ANNOTATION_INGRESS_PROBLEMS: "the routes are closed: Back at noon"});
+    let problem = ProblemKind::AllRoutesClosed.with("the routes are closed: Back at noon");
+    let problems = ingress_problem::annotations(&[problem]);
     let closed = ingress("closed", "cart.example", "cart");
     let closed = with(closed, json!({"metadata": {"annotations": problems}}));
     let open = ingress("open", "cart.example", "cart");
@@ -325,20 +324,20 @@ fn a_closed_route_is_the_cause_with_and_without_requests() {
 
 #[test]
 fn a_self_signed_certificate_is_a_problem_only_if_a_ca_has_failed() {
-    let private = format!("cart.internal {PROBLEM_PRIVATE_NAME}");
-    for (problem, expected) in [
-        (PROBLEM_ACME_IS_OFF.to_owned(), "fine | The certificate is self-signed: "),
-        (format!("{private}; {PROBLEM_ACME_IS_OFF}"), "fine | The certificate is self-signed: "),
-        (format!("the CA refuses; {private}"), "warning | The CA has issued no certificate: "),
+    for (kind, expected) in [
+        (CertificateProblemKind::NotRequested, "fine | The certificate is self-signed: why"),
+        (CertificateProblemKind::NotIssued, "warning | The CA has issued no certificate: why"),
     ] {
-        let meta = json!({"metadata": {"annotations": {ANNOTATION_CERTIFICATE_PROBLEM: problem}}});
+        let problem = CertificateProblem { kind, text: "why".to_owned() };
+        let annotations = CertificateProblem::annotations(Some(&problem));
+        let meta = json!({"metadata": {"annotations": annotations}});
         let site = with_tls(ingress("cart", "cart.example", "cart"));
         let secret = with(certificate(100), meta);
         let cluster = Cluster::of([site, service("cart", "cart"), endpoints("cart"), secret]);
         let shown = cluster.show(json!({"list": "hosts"}), &["state", "cause"]);
-        assert_eq!(shown, [format!("{expected}{problem}")]);
+        assert_eq!(shown, [expected]);
         let problems = cluster.show(json!({"list": "problems"}), &["name"]);
-        assert_eq!(problems.is_empty(), expected.starts_with("fine"), "{problem}");
+        assert_eq!(problems.is_empty(), expected.starts_with("fine"), "{kind}");
     }
 }
 

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Secret;
 use pontoon_acme::{Certificate, Issued, STATE_KEY, SecretState, Stored, certificate_id};
 use pontoon_apiserver::{DeleteOptions, Patch, WriteOptions, WrittenPart};
 use pontoon_cache::{Cache, CachedObject, Key};
+use pontoon_model::certificate_problem::CertificateProblem;
 use pontoon_model::names::{
     ANNOTATION_CERTIFICATE_PROBLEM, LABEL_MANAGED_CERTIFICATE, NAMESPACE_SYSTEM,
 };
@@ -83,7 +84,7 @@ impl Slot {
             id: data(&secret, CHAIN).and_then(certificate_id),
             issued: issued.and_then(|json| serde_json::from_str(json).ok()),
         });
-        let problem = meta.annotations.get(ANNOTATION_CERTIFICATE_PROBLEM).cloned();
+        let problem = CertificateProblem::read(&meta.annotations);
         SecretState::Managed { certificate, problem, is_labelled }
     }
 
@@ -102,7 +103,7 @@ impl Slot {
         leader: &Leader,
         (chain, key): (&str, &str),
         issued: Option<&Issued>,
-        problem: Option<&str>,
+        problem: Option<&CertificateProblem>,
     ) -> Result<(), Status> {
         let mut secret = with_problem(problem);
         // From now on the label alone says whose it is.
@@ -120,7 +121,7 @@ impl Slot {
     pub(super) async fn set_problem(
         &mut self,
         leader: &Leader,
-        problem: Option<&str>,
+        problem: Option<&CertificateProblem>,
     ) -> Result<(), Status> {
         self.write(leader, with_problem(problem)).await
     }
@@ -192,10 +193,8 @@ fn data<'s>(secret: &'s Secret, key: &str) -> Option<&'s [u8]> {
     Some(&secret.data.as_ref()?.get(key)?.0)
 }
 
-fn with_problem(problem: Option<&str>) -> Value {
-    json!({"metadata": {
-        "annotations": {ANNOTATION_CERTIFICATE_PROBLEM: problem},
-    }})
+fn with_problem(problem: Option<&CertificateProblem>) -> Value {
+    json!({"metadata": {"annotations": CertificateProblem::annotations(problem)}})
 }
 
 fn remove_nulls(value: &mut Value) {

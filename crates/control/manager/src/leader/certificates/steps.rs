@@ -15,6 +15,7 @@ use pontoon_cache::Key;
 use pontoon_cache::operators::CERT_MANAGER;
 use pontoon_controllers::EventType;
 use pontoon_controllers::ingress::{is_left_to_cert_manager, serving_nodes, wanted_certificate};
+use pontoon_model::certificate_problem::CertificateProblem;
 use pontoon_model::status::Status;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -160,10 +161,8 @@ impl Certifier {
                 let pause = until.map(|until| until.duration_since(Timestamp::now()));
                 return Ok(pause.map(|pause| Duration::try_from(pause).unwrap_or_default()));
             }
-            Step::SelfSign(problem) => self.self_sign(case, problem.as_deref()).await?,
-            Step::SetProblem(problem) => {
-                case.secret.set_problem(leader, problem.as_deref()).await?
-            }
+            Step::SelfSign(problem) => self.self_sign(case, problem.as_ref()).await?,
+            Step::SetProblem(problem) => case.secret.set_problem(leader, problem.as_ref()).await?,
             // The certificate may only seem to have expired.
             Step::DeleteSecret
                 if case.situation.seems_expired() && pontoon_clock::skipped().is_some() =>
@@ -195,7 +194,11 @@ impl Certifier {
         self.store(case, record).await
     }
 
-    async fn self_sign(&self, case: &mut Case, problem: Option<&str>) -> Result<(), Status> {
+    async fn self_sign(
+        &self,
+        case: &mut Case,
+        problem: Option<&CertificateProblem>,
+    ) -> Result<(), Status> {
         let Situation { hosts, now, .. } = &case.situation;
         let (chain, key) =
             self_signed(hosts.as_deref().unwrap_or_default(), *now).map_err(internal)?;

@@ -54,6 +54,7 @@ fn a_fault_is_named_and_closes_the_site_unless_it_is_cosmetic() {
     ] {
         let site = site(name, value);
         let [problem] = &site.problems[..] else { panic!("{name}: {:?}", site.problems) };
+        let problem = &problem.text;
         assert!(problem.contains(expected) && !problem.contains("secret\""), "{problem}");
         assert_eq!(site.is_closed, closes, "{problem}");
     }

@@ -3,7 +3,7 @@
 //! application can be deleted in any order.
 
 use pontoon_model::names::{ANNOTATION_NETWORKS, FINALIZER_NETWORK, FINALIZER_ORPHAN};
-use pontoon_model::networks::parse_requests;
+use pontoon_model::networks::{NetworkUsers, parse_requests};
 use pontoon_model::object::{Object, OwnerReference};
 use pontoon_model::resource::{ALL, Admission, NAMESPACES, NETWORKS, Resource, SERVICES};
 use pontoon_model::status::Status;
@@ -68,7 +68,7 @@ async fn check_unused(storage: &Storage, network: &Object) -> Result<bool, Statu
     for member in &members {
         let key = String::from_utf8_lossy(&member.value);
         if is_staying(storage, &key).await? {
-            users.push(describe(&key));
+            users.push(key.into_owned());
         }
         if users.len() > NAMED_MAX {
             break;
@@ -80,11 +80,26 @@ async fn check_unused(storage: &Storage, network: &Object) -> Result<bool, Statu
     if users.is_empty() {
         return Ok(!members.is_empty());
     }
-    let others = if users.len() > NAMED_MAX { " and others" } else { "" };
-    users.sort_unstable();
-    users.truncate(NAMED_MAX);
-    let why = format!("it is in use by {}{others}", users.join(", "));
-    Err(refused(NETWORKS, &network.meta.name, "", "NetworkInUse", &why))
+    Err(in_use(network, users))
+}
+
+/// The refusal for a network whose users have these keys. Its causes name the first of them.
+fn in_use(network: &Object, mut keys: Vec<String>) -> Status {
+    let has_others = keys.len() > NAMED_MAX;
+    keys.sort_unstable_by_key(|key| describe(key));
+    keys.truncate(NAMED_MAX);
+
+    let named = Vec::from_iter(keys.iter().map(|key| describe(key))).join(", ");
+    let why = format!("it is in use by {named}{}", if has_others { " and others" } else { "" });
+    let mut status = refused(NETWORKS, &network.meta.name, "", NetworkUsers::REASON, &why);
+
+    let named = keys.iter().filter_map(|key| parse_holder(key)).collect();
+    status
+        .details
+        .get_or_insert_default()
+        .causes
+        .extend(NetworkUsers { named, has_others }.causes());
+    status
 }
 
 /// Whether the pod or Service with this key is not being deleted, directly or through an owner.
@@ -143,7 +158,7 @@ async fn find(
     }
 }
 
-/// The headless Services in the network. They have no address there.
+/// The keys of the headless Services in the network. They have no address there.
 async fn headless_users(storage: &Storage, network: &Object) -> Result<Vec<String>, Status> {
     let own_namespace = network.meta.namespace.as_deref().unwrap_or_default();
     let mut users = Vec::new();
@@ -156,7 +171,7 @@ async fn headless_users(storage: &Storage, network: &Object) -> Result<Vec<Strin
         });
         let value = service.value().map_err(|e| object_error(&e))?;
         if is_user && value["spec"]["clusterIP"] == "None" && !service.meta.is_terminating() {
-            users.push(describe(&service.key()));
+            users.push(service.key());
         }
     }
     Ok(users)
