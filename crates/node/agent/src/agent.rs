@@ -12,7 +12,7 @@ pub(crate) mod removal;
 mod sampling;
 mod shutdown;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -28,14 +28,13 @@ use pontoon_agent_state::{
 use pontoon_container::{RuntimeEvent, SandboxRuntime, host};
 use pontoon_image::ImageStore;
 use pontoon_model::pod_state::{PodExt, PodPhase};
-use pontoon_mounts::VolumeManager;
-use pontoon_mounts::host_mounts::remove_tree;
+use pontoon_mounts::{PodDirs, VolumeManager};
 use pontoon_network::Network;
 use thiserror::Error;
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::config::AgentConfig;
 use crate::images::{ImageManager, ImageSource, NodeImages};
@@ -225,7 +224,10 @@ impl Agent {
                 applied.clone_from(&newest);
             }
             if (newest.complete || !self.inner.config.in_cluster) && !has_removed_stale_pods {
-                self.remove_stale_pods(&newest, &shared, shutdown);
+                let abandoned = self.end_stale_pods(&newest, &shared, shutdown);
+                for (uid, error) in self.remove_abandoned_pods(abandoned).await {
+                    warn!(uid, %error, "cannot remove a pod directory without a record");
+                }
                 self.inner.stopped_pods.store(0, Ordering::Relaxed);
                 has_removed_stale_pods = true;
             }
@@ -371,13 +373,14 @@ impl Agent {
         }
     }
 
-    /// Removes what an earlier daemon left of pods that are neither assigned nor running.
-    fn remove_stale_pods(
+    /// Ends the pods of an earlier daemon that are neither assigned nor running. Returns the uids
+    /// of those that have left a directory, but no record.
+    fn end_stale_pods(
         &self,
         newest: &Assignments,
         shared: &Arc<WorkerContext>,
         shutdown: &CancellationToken,
-    ) {
+    ) -> BTreeSet<String> {
         let assigned: HashSet<String> =
             newest.pods.values().filter_map(|pod| PodId::of(pod)).map(|id| id.uid).collect();
         let mut pods = self.lock();
@@ -385,24 +388,17 @@ impl Agent {
         let data_dir = &self.inner.config.data_dir;
         let records: Vec<_> =
             PodRecord::read_all(data_dir).into_iter().filter(|(id, _)| is_stale(&id.uid)).collect();
-        let recorded: HashSet<String> = records.iter().map(|(id, _)| id.uid.clone()).collect();
-        for directory in [data_dir.join("pods"), self.inner.config.run_dir.join("pods")] {
-            for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
-                let uid = entry.file_name().to_string_lossy().into_owned();
-                if is_stale(&uid) && !recorded.contains(&uid) {
-                    info!(uid, "removing a pod directory without a record");
-                    if let Err(error) = remove_tree(&entry.path()) {
-                        warn!(uid, %error, "cannot remove a pod directory without a record");
-                    }
-                }
-            }
-        }
+        let mut abandoned = PodDirs::uids(data_dir, &self.inner.config.run_dir);
+        abandoned.retain(|uid| is_stale(uid));
+
         for (id, record) in records {
             let (uid, update) = (id.uid.clone(), PodUpdate::unassigned(&record.pod));
             let recovered = Some(RecoveredPod { state: record.state, sandbox: None });
             let handle = PodWorker::spawn(id, update, recovered, shared.clone(), shutdown.clone());
+            abandoned.remove(&uid);
             pods.insert(uid, handle);
         }
+        abandoned
     }
 
     /// Starts a pod's worker, except for a pod in a terminal phase: such a pod must not run again

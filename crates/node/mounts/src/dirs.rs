@@ -1,5 +1,6 @@
 //! The layout of a pod's directories. Running pods outlive an upgrade, so these paths never change.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// A pod's directories.
@@ -15,6 +16,13 @@ impl PodDirs {
     /// The directories of the pod with this uid, which must be safe in a path.
     pub fn new(data_dir: &Path, run_dir: &Path, uid: &str) -> Self {
         Self { data: data_dir.join("pods").join(uid), run: run_dir.join("pods").join(uid) }
+    }
+
+    /// The uids of the pods that have a directory on this node.
+    pub fn uids(data_dir: &Path, run_dir: &Path) -> BTreeSet<String> {
+        let parents = [data_dir.join("pods"), run_dir.join("pods")];
+        let entries = parents.iter().flat_map(std::fs::read_dir).flatten().flatten();
+        entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
     }
 
     /// A volume on disk.

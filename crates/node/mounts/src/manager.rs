@@ -1,12 +1,16 @@
 //! The node's part of the volume manager: it knows the drivers, and chooses one for each call.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
+use tokio::task::spawn_blocking;
+
+use crate::dirs::PodDirs;
 use crate::driver::VolumeDriver;
 use crate::driver::local::LocalDriver;
 use crate::driver::nfs::{HostResolver, NfsDriver};
+use crate::host_mounts::remove_tree;
 use crate::named::NamedVolumes;
 use crate::spec::Storage;
 
@@ -57,6 +61,33 @@ impl VolumeManager {
         Ok(None)
     }
 
+    /// The driver is found by the pod's directory, because the claim may be gone.
+    pub(crate) async fn unpublish(&self, target: &Path) -> io::Result<()> {
+        match self.recover(target).await? {
+            Some(published) => published.driver.unpublish(target).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Deletes the directories of a pod that has no sandbox, without the pod's spec: the drivers
+    /// are asked about every volume there. The volumes stay staged until the next
+    /// [`Self::unstage_unused`].
+    ///
+    /// # Errors
+    /// If a volume cannot be unpublished, and then nothing is deleted; or if the deletion fails.
+    pub async fn remove_abandoned_pod(&self, dirs: PodDirs) -> io::Result<()> {
+        let volumes = dirs.run.join("volumes");
+        for target in spawn_blocking(move || list(&volumes)).await?? {
+            self.unpublish(&target).await?;
+        }
+
+        let remove = |directory: &PathBuf| match remove_tree(directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        };
+        spawn_blocking(move || [dirs.run, dirs.data].iter().try_for_each(remove)).await?
+    }
+
     /// Releases the staged volumes that no pod uses.
     ///
     /// # Errors
@@ -67,5 +98,14 @@ impl VolumeManager {
             result = result.and(driver.unstage().await);
         }
         result
+    }
+}
+
+/// The entries of a directory that may be missing. Blocking.
+fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    use io::ErrorKind::{NotADirectory, NotFound};
+    match fs::read_dir(directory) {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(Vec::new()),
+        entries => entries?.map(|entry| Ok(entry?.path())).collect(),
     }
 }

@@ -322,7 +322,7 @@ impl PodVolumes {
         let targets = self.targets(spec);
         let mut is_unpublished = true;
         for target in &targets {
-            if let Err(error) = self.unpublish(target).await {
+            if let Err(error) = self.manager.unpublish(target).await {
                 warn!(path = %target.display(), %error, "cannot unpublish a volume");
                 is_unpublished = false;
             }
@@ -352,14 +352,6 @@ impl PodVolumes {
             }
         }
         targets
-    }
-
-    /// The driver is found by the pod's directory, because the claim may be gone.
-    async fn unpublish(&self, target: &Path) -> io::Result<()> {
-        match self.manager.recover(target).await? {
-            Some(published) => published.driver.unpublish(target).await,
-            None => Ok(()),
-        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Removes everything that the agent created on its node.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use pontoon_agent_state::{ProblemKind, lease_file};
 use pontoon_backoff::Schedule;
+use pontoon_mounts::PodDirs;
 use pontoon_mounts::host_mounts::remove_tree;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -51,11 +52,20 @@ impl Agent {
             note_failure("the runtime's directories", released.err().map(|e| e.to_string()));
             let with_bridges = scope == RemovalScope::Everything;
             inner.networking.remove_networks(with_bridges, &mut note_failure).await;
-            for directory in self.unused_directories(&spared) {
+
+            let (data_dir, run_dir) = (&inner.config.data_dir, &inner.config.run_dir);
+            let mut abandoned = PodDirs::uids(data_dir, run_dir);
+            abandoned.retain(|uid| !spared.contains(uid));
+            let left = self.remove_abandoned_pods(abandoned).await;
+            for directory in self.unused_directories(spared.is_empty() && left.is_empty()) {
                 let error = remove_tree(&directory).err();
                 let error = error.filter(|e| e.kind() != std::io::ErrorKind::NotFound);
                 note_failure(&directory.display().to_string(), error.map(|e| e.to_string()));
             }
+            for (uid, error) in left {
+                note_failure(&format!("the directories of pod {uid}"), Some(error.to_string()));
+            }
+
             let removed = DockerRoot::new(&inner.config.data_dir).remove_leftovers();
             note_failure("the logs of tasks", removed.err().map(|e| e.to_string()));
             let unmounted = inner.volumes.unstage_unused().await;
@@ -106,19 +116,33 @@ impl Agent {
         spared
     }
 
-    /// The agent's directories, without those that the pods with these uids need.
-    fn unused_directories(&self, spared: &HashSet<String>) -> Vec<PathBuf> {
-        let (data_dir, run_dir) = (&self.inner.config.data_dir, &self.inner.config.run_dir);
-        let of_pods = [data_dir.join("pods"), run_dir.join("pods")];
-        let of_tasks = data_dir.join(ended_tasks::DIRECTORY);
-        if spared.is_empty() {
-            let others = [data_dir.join(mount_points::DIRECTORY), of_tasks];
-            return of_pods.into_iter().chain(others).collect();
+    /// Removes the volumes and directories of pods that have neither a sandbox nor a worker.
+    /// Returns the uids of those that remain, each with its error.
+    pub(super) async fn remove_abandoned_pods(
+        &self,
+        uids: BTreeSet<String>,
+    ) -> Vec<(String, std::io::Error)> {
+        let (config, volumes) = (&self.inner.config, &self.inner.volumes);
+        let mut failures = Vec::new();
+        for uid in uids {
+            info!(uid, "removing the directories of a pod");
+            let dirs = PodDirs::new(&config.data_dir, &config.run_dir, &uid);
+            if let Err(error) = volumes.remove_abandoned_pod(dirs).await {
+                failures.push((uid, error));
+            }
         }
-        let entries = of_pods.iter().flat_map(std::fs::read_dir).flatten().flatten();
-        let others =
-            entries.filter(|entry| !spared.contains(&*entry.file_name().to_string_lossy()));
-        others.map(|entry| entry.path()).chain([of_tasks]).collect()
+        failures
+    }
+
+    /// The agent's directories, without those that remaining pods need.
+    fn unused_directories(&self, are_all_pods_gone: bool) -> Vec<PathBuf> {
+        let (data_dir, run_dir) = (&self.inner.config.data_dir, &self.inner.config.run_dir);
+        let mut directories = vec![data_dir.join(ended_tasks::DIRECTORY)];
+        if are_all_pods_gone {
+            let mount_points = data_dir.join(mount_points::DIRECTORY);
+            directories.extend([data_dir.join("pods"), run_dir.join("pods"), mount_points]);
+        }
+        directories
     }
 
     /// Removes the logs of ended tasks when their time has come, until `shutdown`.

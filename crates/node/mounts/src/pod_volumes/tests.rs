@@ -283,6 +283,24 @@ async fn nothing_is_deleted_while_a_volume_is_published() {
 }
 
 #[tokio::test]
+async fn the_volumes_of_an_abandoned_pod_are_unpublished_first() {
+    let (mut node, driver) = (Node::new(), Arc::new(FakeDriver::default()));
+    node.manager.nfs = driver.clone();
+    let file = node.set_up("u", &claim(Storage::Nfs(share()))).await.unwrap().path.join("file");
+    assert_eq!(driver.take_calls(), "stage publish");
+
+    let (data_dir, run_dir) = (node.path("data"), node.path("run"));
+    for is_busy in [true, false] {
+        *driver.is_busy.lock().unwrap() = is_busy;
+        let dirs = PodDirs::new(&data_dir, &run_dir, "u");
+        assert_eq!(node.manager.remove_abandoned_pod(dirs).await.is_err(), is_busy);
+        assert_eq!(driver.take_calls(), "recover unpublish");
+        assert_eq!(file.exists(), is_busy);
+        assert_eq!(PodDirs::uids(&data_dir, &run_dir).contains("u"), is_busy);
+    }
+}
+
+#[tokio::test]
 async fn a_hung_server_holds_up_no_other_pod() {
     let mut node = Node::new();
     node.manager.nfs = Arc::new(FakeDriver::default());
