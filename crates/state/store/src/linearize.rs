@@ -87,7 +87,8 @@ impl Core {
     /// The engine publishes its metrics late, so they may show a lease that this member has given
     /// up. It can do that in two ways: by a vote, which the log has before anybody learns of it,
     /// and by a transfer. The target of a transfer may start its election at any later time, so a
-    /// member that has ever begun one always asks the engine.
+    /// member that has ever begun one always asks the engine. So does a leader that is being
+    /// removed: the engine begins that transfer by itself, after it has published the membership.
     fn is_current_by_lease(&self) -> bool {
         let (_, Some(last)) = self.log.purged_and_last() else { return false };
         if *self.replica.applied().borrow() <= last.index {
@@ -97,8 +98,10 @@ impl Core {
         let metrics = self.engine.metrics();
         let metrics = metrics.borrow_watched();
         let saved_vote = self.log.vote().and_then(|vote| postcard::from_bytes::<Vote>(&vote).ok());
+        let future_voters = metrics.membership_config.get_joint_config().last();
         metrics.running_state.is_ok()
             && metrics.state == ServerState::Leader
+            && future_voters.is_some_and(|voters| voters.contains(&metrics.id))
             && last.term == metrics.current_term
             && saved_vote.is_some_and(|vote| vote == metrics.vote)
             && metrics.last_quorum_acked.as_ref().is_some_and(|at| at.elapsed() < SHORTEST_LEASE)

@@ -105,6 +105,37 @@ fn an_idle_leader_serves_a_lease_read_without_waiting() {
     });
 }
 
+/// The engine hands the leadership over within the lease, and the successor tells only members.
+#[test]
+fn a_removed_leader_serves_no_stale_lease_read() {
+    run_simulated(async {
+        let world = world(3, long_timeouts()).await;
+        let (id, others) = leader(&world).await;
+        let removed = process(&world, id);
+        write(&removed, 0..1, 1).await;
+        run_on(
+            &removed,
+            move |store| async move { store.remove_member(id).await.expect("removed") },
+        )
+        .await;
+
+        let leads = |id: &&MemberId| process(&world, **id).store.leadership().borrow().is_me;
+        let successor = loop {
+            match others.iter().find(leads) {
+                Some(successor) => break process(&world, *successor),
+                None => tokio::time::sleep(Duration::from_millis(1)).await,
+            }
+        };
+        write(&successor, 1..2, 1).await;
+
+        let count = run_on(&removed, |store| async move {
+            let found = store.range(Range::prefix(""), Read::Leased).await;
+            found.ok().map(|found| found.count)
+        });
+        assert_ne!(count.await, Some(1));
+    });
+}
+
 /// The number of keys that a leader returns after a pause, during which another leader wrote a
 /// second key. The old leader stays partitioned from the others for one more second.
 async fn count_after_pause(read: Read) -> u64 {
