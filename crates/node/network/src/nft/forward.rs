@@ -121,13 +121,6 @@ impl ForwardGuard {
 fn add_rules(batch: &mut NftBatch, forwarding: &ForwardingSettings, is_router: bool) {
     let ForwardingSettings { cluster_cidr, service_cidr, devices, from, .. } = forwarding;
     batch.add_hook(HOOK);
-
-    // The other rules are about UDP or new connections, so most traffic can skip them. An
-    // established UDP flow cannot: any of its packets may be a forged VXLAN packet.
-    batch.add_rule(HOOK.chain, |rule| {
-        rule.if_established_tcp().verdict(RuleVerdict::Accept);
-    });
-
     let from_pods = |rule: &mut RuleWriter<'_>| {
         rule.if_in(PacketEnd::Source, *cluster_cidr);
     };

@@ -23,9 +23,8 @@ const TRANSPORT: u32 = libc::NFT_PAYLOAD_TRANSPORT_HEADER as u32;
 
 /// The mark of packets to masquerade, the same as kube-proxy's.
 const MASQUERADE_BIT: u32 = 0x4000;
-/// `NF_CT_STATE_BIT` of `IP_CT_NEW` and of `IP_CT_ESTABLISHED`, and `NF_CT_STATE_INVALID_BIT`.
+/// `NF_CT_STATE_BIT(IP_CT_NEW)` and `NF_CT_STATE_INVALID_BIT`.
 const STATE_NEW: u32 = 8;
-const STATE_ESTABLISHED: u32 = 2;
 const STATE_INVALID: u32 = 1;
 /// `IPS_DST_NAT`
 const STATUS_DNAT: u32 = 32;
@@ -344,13 +343,6 @@ impl<'m> RuleWriter<'m> {
     /// Matches packets without an established or related connection.
     pub(super) fn if_new_or_invalid(&mut self) -> &mut Self {
         self.if_state(STATE_NEW | STATE_INVALID)
-    }
-
-    /// Matches the packets of established TCP connections.
-    pub(super) fn if_established_tcp(&mut self) -> &mut Self {
-        self.meta(libc::NFT_META_L4PROTO as u32, KEY)
-            .if_equal(KEY, &[TransportProtocol::Tcp.number()])
-            .if_state(STATE_ESTABLISHED)
     }
 
     fn if_state(&mut self, state: u32) -> &mut Self {
