@@ -166,10 +166,11 @@ fn of_certificate(certificate: &CertificateSummary, clock: &Clock) -> Option<Fin
     Some(finding(state, Show::Events, cause).since(since))
 }
 
-/// Whether no CA was meant to be asked.
+/// Whether no CA was meant to be asked. That is the default, so it is assumed during an upgrade,
+/// until the new leader has written the problem's kind.
 fn is_self_signed_by_choice(certificate: &CertificateSummary) -> bool {
-    certificate.self_signed
-        && certificate.problem_kind == Some(CertificateProblemKind::NotRequested)
+    use CertificateProblemKind::{NotRequested, Unknown};
+    certificate.self_signed && matches!(certificate.problem_kind, Some(NotRequested | Unknown))
 }
 
 fn finding(state: State, show: Show, cause: HostCause) -> Finding {

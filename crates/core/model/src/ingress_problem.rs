@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::api_enum::api_enum;
 use crate::names::{ANNOTATION_INGRESS_PROBLEM_KINDS, ANNOTATION_INGRESS_PROBLEMS};
+use crate::problem_kinds;
 
 /// The annotations that hold the problems.
 pub const ANNOTATIONS: [&str; 2] = [ANNOTATION_INGRESS_PROBLEMS, ANNOTATION_INGRESS_PROBLEM_KINDS];
@@ -68,10 +69,7 @@ impl Problem {
 #[must_use]
 pub fn read(annotations: &BTreeMap<String, String>) -> Vec<Problem<&str>> {
     let [lines, kinds] = ANNOTATIONS.map(|name| annotations.get(name).map_or("", String::as_str));
-
-    // A leader before 0.4.0 rewrites only the lines, and leaves the kinds of former problems.
-    let do_match = kinds.split(',').count() == lines.lines().count();
-    let mut kinds = kinds.split(',').filter(|_| do_match);
+    let mut kinds = problem_kinds::read(kinds, lines);
 
     let problem = |text| {
         let kind = kinds.next().and_then(ProblemKind::from_name).unwrap_or(ProblemKind::Unknown);
@@ -84,7 +82,7 @@ pub fn read(annotations: &BTreeMap<String, String>) -> Vec<Problem<&str>> {
 #[must_use]
 pub fn annotations(problems: &[Problem]) -> BTreeMap<&'static str, Option<String>> {
     let lines = Vec::from_iter(problems.iter().map(|problem| problem.text.as_str())).join("\n");
-    let kinds = Vec::from_iter(problems.iter().map(|problem| problem.kind.as_str())).join(",");
+    let kinds = problem_kinds::write(problems.iter().map(|problem| problem.kind.as_str()), &lines);
 
     let values = [lines, kinds].map(|value| (!problems.is_empty()).then_some(value));
     ANNOTATIONS.into_iter().zip(values).collect()
@@ -111,10 +109,10 @@ mod tests {
 
     #[test]
     fn the_lines_of_an_older_leader_have_no_kind() {
-        let unknown = |text| Problem { kind: ProblemKind::Unknown, text };
+        let unknown = Problem { kind: ProblemKind::Unknown, text: "newer" };
         for mut annotations in [stored(&[]), stored(&[ProblemKind::NoNode.with("former")])] {
-            annotations.insert(ANNOTATION_INGRESS_PROBLEMS.to_owned(), "a\nb".to_owned());
-            assert_eq!(read(&annotations), [unknown("a"), unknown("b")]);
+            annotations.insert(ANNOTATION_INGRESS_PROBLEMS.to_owned(), "newer".to_owned());
+            assert_eq!(read(&annotations), std::slice::from_ref(&unknown));
         }
     }
 }

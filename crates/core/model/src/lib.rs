@@ -35,6 +35,7 @@ pub mod pod_state;
 pub mod pontoon_object;
 pub mod printer;
 pub mod priority;
+mod problem_kinds;
 pub mod quantity;
 pub mod quota;
 pub mod resource;

@@ -178,7 +178,7 @@ pub const LABEL_FROM_LABELS: &str = "pontoon.io/from-labels";
 pub const CONDITION_INGRESS_UNAVAILABLE: &str = "IngressUnavailable";
 /// What is wrong with an Ingress, a sentence a line. The ingress controller writes it.
 pub const ANNOTATION_INGRESS_PROBLEMS: &str = "pontoon.io/ingress-problems";
-/// The kind of each of these lines, with commas.
+/// The kind of each of these lines.
 pub const ANNOTATION_INGRESS_PROBLEM_KINDS: &str = "pontoon.io/ingress-problem-kinds";
 /// On an Ingress: why its routes refuse all requests.
 pub const ANNOTATION_CLOSED: &str = "pontoon.io/closed";

@@ -54,10 +54,10 @@ pub(super) fn problems(ingress: &Value) -> IngressProblems {
         serde_json::from_value(annotations).unwrap_or_default();
     let all = ingress_problem::read(&annotations);
 
+    // The problem of an older leader may be that of one node, so it must not fail the command.
+    let may_be_of_node = |kind| matches!(kind, ProblemKind::NodeUnavailable | ProblemKind::Unknown);
     let first = |is_of_node: bool| {
-        let mut problems = all.iter();
-        let found =
-            problems.find(|problem| (problem.kind == ProblemKind::NodeUnavailable) == is_of_node);
+        let found = all.iter().find(|problem| may_be_of_node(problem.kind) == is_of_node);
         found.map(|problem| problem.text.to_owned())
     };
     IngressProblems { of_routes: first(false), of_node: first(true) }

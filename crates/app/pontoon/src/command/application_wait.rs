@@ -300,5 +300,6 @@ mod tests {
         assert_eq!(state(&both[..1], &[]), Err(of_node.text));
         assert!(state(&[], &[]).is_err());
         assert_eq!(state(&both, &served), Err(taken.text));
+        assert_eq!(state(&[ProblemKind::Unknown.with("why")], &served), Ok(Some("why".to_owned())));
     }
 }
