@@ -78,12 +78,12 @@ impl VolumeManager {
     pub async fn remove_abandoned_pod(&self, dirs: PodDirs) -> io::Result<()> {
         let volumes = dirs.run.join("volumes");
         for target in spawn_blocking(move || list(&volumes)).await?? {
-            self.unpublish(&target).await?;
+            self.unpublish(&target).await.map_err(|error| at(&target, &error))?;
         }
 
         let remove = |directory: &PathBuf| match remove_tree(directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
+            removed => removed.map_err(|error| at(directory, &error)),
         };
         spawn_blocking(move || [dirs.run, dirs.data].iter().try_for_each(remove)).await?
     }
@@ -99,6 +99,11 @@ impl VolumeManager {
         }
         result
     }
+}
+
+/// The error with the path at which it has occurred.
+fn at(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 /// The entries of a directory that may be missing. Blocking.

@@ -63,7 +63,7 @@ impl Agent {
                 note_failure(&directory.display().to_string(), error.map(|e| e.to_string()));
             }
             for (uid, error) in left {
-                note_failure(&format!("the directories of pod {uid}"), Some(error.to_string()));
+                note_failure(&format!("pod {uid}"), Some(error.to_string()));
             }
 
             let removed = DockerRoot::new(&inner.config.data_dir).remove_leftovers();
