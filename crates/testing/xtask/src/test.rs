@@ -1,7 +1,8 @@
 //! `cargo xtask test`: gets what the tests need while they are compiled, and runs them all.
 //!
-//! The cluster tests mostly wait for timers, so they run beside the others, which go one program
-//! after another. `cargo test` cannot do that, so this module starts the programs itself.
+//! This module starts the test programs itself, to time them. The cluster tests run last and alone.
+//! Beside busy unit tests they would end sooner, but fail now and then: the kernel gives pods
+//! without a CPU request next to no time on a full core.
 
 mod libraries;
 mod programs;
@@ -34,13 +35,9 @@ pub(crate) fn run(workspace: &Workspace, report: &Report, args: &[String]) {
     let runner = Runner::new(workspace, &tools, report);
     let (clusters, units): (Vec<_>, Vec<_>) =
         built.tests.iter().partition(|program| program.starts_clusters());
-    let (in_clusters, (in_units, has_libraries)) = side_by_side(
-        || report.step("cluster tests", || run_clusters(&runner, &clusters, args)),
-        || {
-            let passed = report.step("unit tests", || run_units(&runner, &units, args));
-            (passed, libraries::run(&runner, args))
-        },
-    );
+    let in_units = report.step("unit tests", || run_units(&runner, &units, args));
+    let has_libraries = libraries::run(&runner, args);
+    let in_clusters = report.step("cluster tests", || run_clusters(&runner, &clusters, args));
 
     if let Some(product) = built.product.filter(|_| args.is_empty()) {
         report.step("size", || size::of(&product).map(|size| report.note(size)));
