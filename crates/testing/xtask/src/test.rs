@@ -1,8 +1,7 @@
 //! `cargo xtask test`: gets what the tests need while they are compiled, and runs them all.
 //!
 //! This module starts the test programs itself, to time them. The cluster tests run last and alone.
-//! Beside busy unit tests they would end sooner, but fail now and then: the kernel gives pods
-//! without a CPU request next to no time on a full core.
+//! Beside busy unit tests they would end sooner, but now and then run into a timeout.
 
 mod libraries;
 mod programs;
