@@ -49,7 +49,7 @@ pub use admission::classes::TRAFFIC_PROTOCOL;
 pub use admission::client::{AdmissionNotes, ClientRequest};
 pub use admission::plugin::{AdmissionPlugin, AdmissionRequest, BuiltInMutation};
 pub use admission::time_zone::load_time_zone;
-pub use admission::volumes::VOLUMES_PROTOCOL;
+pub use admission::volumes::{STORAGE_PROTOCOL, VOLUMES_PROTOCOL};
 pub use aggregated::{AggregatedObjects, AggregatedRead, AggregatedServers};
 pub use allocation::allocator::Allocator;
 pub use allocation::networks::DOCKER_PROTOCOL;

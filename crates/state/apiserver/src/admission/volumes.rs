@@ -16,6 +16,10 @@ use crate::storage::Storage;
 /// mount propagation, StatefulSets and Jobs.
 pub const VOLUMES_PROTOCOL: u32 = 5;
 
+/// The first protocol version with backups off the cluster, claims for Docker's volumes, CSI
+/// drivers and device plugins.
+pub const STORAGE_PROTOCOL: u32 = 8;
+
 /// Rejects what managers of the previous version could not handle.
 pub(crate) fn check_volumes_protocol(
     storage: &Storage,
