@@ -85,7 +85,7 @@ impl MembershipBody {
             "--default-addr-pool: networks get a /24 of 10.0.0.0/8; `docker network create --subnet` \
              chooses another range"
         } else if self.force_new_cluster {
-            "--force-new-cluster: run `pontoon init --force-new-cluster --yes`; docs/guides/backup.md says when"
+            "--force-new-cluster: run `pontoon init --force-new-cluster --yes`; docs/guides/recovery.md says when"
         } else if self.auto_lock_managers {
             settings::AUTOLOCK
         } else {

@@ -13,7 +13,7 @@ use crate::rpc::{RpcError, RpcReason};
 
 /// What to do if silent managers cannot be started again.
 const RECOVERY_ADVICE: &str = "have they moved? `pontoon join ADDR` makes this one contact the new address; lost for good? \
-                             `pontoon init --force-new-cluster --yes` makes this the only manager; first read docs/guides/backup.md";
+                             `pontoon init --force-new-cluster --yes` makes this the only manager; first read docs/guides/recovery.md";
 /// How long a manager that has just started assumes a quorum: gossip has not seen the others yet.
 const START_GRACE: Duration = Duration::from_secs(10);
 
@@ -252,7 +252,7 @@ impl Voters {
             return Some(RECOVERY_ADVICE.to_owned());
         }
         Some(format!(
-            "lost for good? first read docs/guides/backup.md: the certificate authority was replaced while this manager or {} \
+            "lost for good? first read docs/guides/recovery.md: the certificate authority was replaced while this manager or {} \
              was off, and one that was off must not go on alone",
             self.untrusted.join(" and ")
         ))

@@ -33,7 +33,7 @@ pub(super) fn check(
         bail!(
             "the managers have agreed on protocol version {protocol}, which pontoon {version} does not support, so it cannot \
              read their state: use a newer binary, or restore a backup that was made before the upgrade \
-             (`pontoon store snapshot restore`, docs/guides/backup.md)"
+             (`pontoon store snapshot restore`, docs/guides/recovery.md)"
         );
     }
     Ok(())

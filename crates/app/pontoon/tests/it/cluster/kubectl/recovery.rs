@@ -1,4 +1,4 @@
-//! The recovery procedures of `docs/guides/backup.md` and `docs/guides/storage.md`, with data on every node.
+//! The recovery procedures of `docs/guides/recovery.md` and `docs/guides/storage.md`, with data on every node.
 
 use std::fs;
 
