@@ -219,6 +219,25 @@ pub const ANNOTATION_VOLUMES_DIRECTORY: &str = "pontoon.io/volumes-directory";
 pub const ANNOTATION_VOLUME_HOLD: &str = "pontoon.io/volume-hold";
 /// A resource of nodes: the bytes that all their volumes of [`PROVISIONER_LOCAL`] can have.
 pub const RESOURCE_VOLUMES: &str = "pontoon.io/volumes";
+/// The schedule by which a claim's volume is copied to other nodes, such as `every=1h`.
+pub const ANNOTATION_COPIES: &str = "pontoon.io/copies";
+/// How the scheduled copies of a PersistentVolume have fared. The leader writes it.
+pub const ANNOTATION_COPIES_STATUS: &str = "pontoon.io/copies-status";
+/// `false` on a claim keeps its volume out of backups. Or options, such as `pause=30s`.
+pub const ANNOTATION_BACKUP: &str = "pontoon.io/backup";
+/// How the backups of a PersistentVolume have fared. The leader writes it.
+pub const ANNOTATION_BACKUP_STATUS: &str = "pontoon.io/backup-status";
+/// A command that runs in a pod before each backup of its volumes.
+pub const ANNOTATION_BACKUP_HOOK: &str = "pontoon.io/backup-hook";
+/// The container in which that command runs.
+pub const ANNOTATION_BACKUP_HOOK_CONTAINER: &str = "pontoon.io/backup-hook-container";
+/// How long that command may take.
+pub const ANNOTATION_BACKUP_HOOK_TIMEOUT: &str = "pontoon.io/backup-hook-timeout";
+/// The ConfigMap with the settings of backups, and the Secret with their password and credentials.
+/// Both are in `kube-system`.
+pub const BACKUP_SETTINGS_NAME: &str = "pontoon-backup";
+/// The ConfigMap in `kube-system` that says how backups have fared. The leader writes it.
+pub const BACKUP_STATUS_NAME: &str = "pontoon-backup-status";
 /// `true` on a workload replaces its pods when a ConfigMap or Secret that they use changes.
 pub const ANNOTATION_RESTART_ON_CHANGE: &str = "pontoon.io/restart-on-change";
 /// The hash of these ConfigMaps and Secrets.
