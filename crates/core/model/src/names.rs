@@ -217,6 +217,12 @@ pub const ANNOTATION_VOLUMES_DIRECTORY: &str = "pontoon.io/volumes-directory";
 /// Who holds a PersistentVolume whose data is being moved or restored, and when that was renewed.
 /// No pod may use the volume meanwhile.
 pub const ANNOTATION_VOLUME_HOLD: &str = "pontoon.io/volume-hold";
+/// Marks a PersistentVolume whose data has yet to come back from a backup, and says from which. The
+/// volume is held meanwhile, and is not backed up.
+pub const ANNOTATION_AWAITS_RESTORE: &str = "pontoon.io/awaits-restore";
+/// The ConfigMap in `kube-system` that describes an unfinished restore of the whole cluster. While
+/// it exists, nothing is backed up or pruned.
+pub const RESTORE_STATUS_NAME: &str = "pontoon-restore";
 /// A resource of nodes: the bytes that all their volumes of [`PROVISIONER_LOCAL`] can have.
 pub const RESOURCE_VOLUMES: &str = "pontoon.io/volumes";
 /// The schedule by which a claim's volume is copied to other nodes, such as `every=1h`.
