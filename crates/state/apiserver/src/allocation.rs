@@ -28,7 +28,8 @@ pub(crate) const PREFIX: &str = "/pontoon/reservations/";
 pub(crate) const ADDRESS_PREFIX: &str = "/pontoon/reservations/service-address/";
 pub(crate) const PORT_PREFIX: &str = "/pontoon/reservations/node-port/";
 const NETWORK_PREFIX: &str = "/pontoon/reservations/network-address/";
-const RANGE_PREFIX: &str = "/pontoon/reservations/pod-range/";
+/// That of the nodes' pod ranges.
+pub const POD_RANGES_PREFIX: &str = "/pontoon/reservations/pod-range/";
 /// How many candidates are looked up one by one before all allocations are listed, which is slow if
 /// there are many.
 const LOOKUPS: usize = 8;
@@ -55,7 +56,7 @@ impl Allocation {
             Self::NodePort(port, None) => format!("{PORT_PREFIX}{port}"),
             Self::NodePort(port, Some(protocol)) => format!("{PORT_PREFIX}{port}/{protocol}"),
             Self::Member(network, address) => format!("{NETWORK_PREFIX}{network}/{address}"),
-            Self::PodRange(range) => format!("{RANGE_PREFIX}{range}"),
+            Self::PodRange(range) => format!("{POD_RANGES_PREFIX}{range}"),
         }
     }
 

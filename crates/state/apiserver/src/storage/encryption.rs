@@ -134,7 +134,7 @@ impl SecretsKeyring {
     }
 
     /// Encrypts a value for the object with this key in the store.
-    pub(crate) fn encrypt(
+    pub fn encrypt(
         &self,
         id: &str,
         object_key: &[u8],
@@ -155,11 +155,7 @@ impl SecretsKeyring {
     }
 
     /// Decrypts a stored value. One that was stored as plain text is returned as it is.
-    pub(crate) fn decrypt(
-        &self,
-        object_key: &[u8],
-        stored: &Bytes,
-    ) -> Result<Bytes, EncryptionError> {
+    pub fn decrypt(&self, object_key: &[u8], stored: &Bytes) -> Result<Bytes, EncryptionError> {
         // A JSON object. An encrypted value does not become one by a flipped bit.
         if stored.trim_ascii_start().starts_with(b"{") {
             return Ok(stored.clone());
