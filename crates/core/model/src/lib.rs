@@ -4,6 +4,7 @@
 pub mod account_token;
 mod api_enum;
 pub mod autoscale_label;
+pub mod backups;
 pub mod certificate_problem;
 pub mod certificate_request;
 pub mod codec;

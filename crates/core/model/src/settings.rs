@@ -396,7 +396,7 @@ fn has_only_certificates(text: &str) -> bool {
 }
 
 /// Parses a time with units, such as `90s` or `1h30m`; `0` needs none.
-fn seconds(text: &str) -> Option<i64> {
+pub fn seconds(text: &str) -> Option<i64> {
     if text == "0" {
         return Some(0);
     }
