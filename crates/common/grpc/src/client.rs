@@ -119,6 +119,21 @@ impl GrpcClient {
         Ok(GrpcStream { messages, body, buffer: BytesMut::new(), bytes_max })
     }
 
+    /// Makes a call in which only the server streams. Go's servers wait for the end of its request.
+    ///
+    /// # Errors
+    /// When the server returns an error, or the connection fails.
+    pub async fn subscribe(
+        &self,
+        path: &str,
+        request: &impl Message,
+    ) -> Result<GrpcStream, GrpcError> {
+        let body = self.open(path, full(frame(request))).await?.into_body();
+        let (messages, _closed) = mpsc::channel::<Bytes>(1);
+        let bytes_max = self.settings.response_max;
+        Ok(GrpcStream { messages, body, buffer: BytesMut::new(), bytes_max })
+    }
+
     /// Sends a request, and returns the response unless its headers report an error.
     async fn open(&self, path: &str, body: Body) -> Result<Response<Incoming>, GrpcError> {
         let request = Request::post(format!("{}{path}", self.settings.base))
