@@ -190,6 +190,34 @@ pub struct DeviceMapping {
     pub cgroup_permissions: String,
 }
 
+impl DeviceMapping {
+    /// The class of the GPUs of whichever vendor a node has, in a name such as `gpu=all`.
+    pub const ANY_GPU: &str = "gpu";
+
+    /// A device of the Container Device Interface, such as `nvidia.com/gpu=0`. Its name takes the
+    /// place of a path, which a node without CDI refuses, and Pod Security forbids like any other.
+    #[must_use]
+    pub fn cdi(name: &str) -> Self {
+        let (path_on_host, path_in_container) = (name.to_owned(), name.to_owned());
+        Self { path_on_host, path_in_container, cgroup_permissions: "rwm".to_owned() }
+    }
+
+    /// Whether the text is `VENDOR/CLASS=NAME` or `gpu=NAME`.
+    #[must_use]
+    pub fn is_cdi_name(text: &str) -> bool {
+        let is_word = |word: &str, signs: &str| {
+            word.starts_with(|first: char| first.is_ascii_alphanumeric())
+                && word.chars().all(|one| one.is_ascii_alphanumeric() || signs.contains(one))
+        };
+        let Some((kind, name)) = text.split_once('=') else { return false };
+        let is_kind = match kind.split_once('/') {
+            Some((vendor, class)) => is_word(vendor, "_-.") && is_word(class, "_-."),
+            None => kind == Self::ANY_GPU,
+        };
+        is_kind && is_word(name, "_-.:")
+    }
+}
+
 /// Where the tasks of a service may run, for the scheduler: [`names::ANNOTATION_PLACEMENT`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -13,6 +13,13 @@ pub const DAEMON_DOWN: &str = "NodeDaemonDown";
 /// The reason of a node's Ready condition when the agent does not report.
 pub const AGENT_SILENT: &str = "NodeAgentSilent";
 
+/// Whether an administrator or a device plugin can add the resource to a node.
+#[must_use]
+pub fn is_extended_resource(name: &str) -> bool {
+    let domain = name.split_once('/').map(|(domain, _)| domain);
+    domain.is_some_and(|domain| domain != "pontoon.io" && !domain.ends_with("kubernetes.io"))
+}
+
 api_enum! {
     /// The conditions that Kubernetes defines for nodes. All but `Ready` are problems if true.
     NodeConditionType {

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::conditions::ConditionExt;
 use crate::names::LABEL_NODE_ROLE_PREFIX;
-use crate::node_state::NodeConditionType;
+use crate::node_state::{NodeConditionType, is_extended_resource};
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{NONE, UNKNOWN, condition, flag, list, or_none, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, name, string, wide};
@@ -125,20 +125,17 @@ fn address<'n>(node: &'n Value, address_type: &str) -> &'n str {
     address.map_or(NONE, |address| text(address, "/address"))
 }
 
-/// Whether an administrator can add the resource to a node. Nodes report all others themselves.
-fn is_added_resource(name: &str) -> bool {
-    let domain = name.split_once('/').map(|(domain, _)| domain);
-    domain.is_some_and(|domain| domain != "pontoon.io" && !domain.ends_with("kubernetes.io"))
-}
-
 impl Typed for Node {
     const RESOURCE: &'static Resource = NODES;
 
     /// Keeps the resources that an administrator has added to the capacity, such as licenses, and
-    /// makes them allocatable, as a kubelet does.
+    /// makes them allocatable, as a kubelet does. Those of device plugins are in the report.
     fn prepare_for_status_update(new: &mut Value, old: &Value) {
         let capacity = old["status"]["capacity"].as_object().into_iter().flatten();
-        for (name, amount) in capacity.filter(|(name, _)| is_added_resource(name)) {
+        for (name, amount) in capacity.filter(|(name, _)| is_extended_resource(name)) {
+            if !new["status"]["capacity"][name].is_null() {
+                continue;
+            }
             for field in ["capacity", "allocatable"] {
                 new["status"][field][name] = amount.clone();
             }
@@ -208,5 +205,13 @@ mod tests {
         let expected = json!({"cpu": "4", "pontoon.io/volumes": "8Mi", "example.com/license": "3"});
         assert_eq!(new["status"]["capacity"], expected);
         assert_eq!(new["status"]["allocatable"], expected);
+    }
+
+    #[test]
+    fn a_report_changes_the_resources_of_device_plugins() {
+        let status = |all: &str, healthy: &str| json!({"status": {"capacity": {"a.io/gpu": all}, "allocatable": {"a.io/gpu": healthy}}});
+        let mut new = status("3", "1");
+        Node::prepare_for_status_update(&mut new, &status("2", "2"));
+        assert_eq!(new, status("3", "1"));
     }
 }
