@@ -49,6 +49,8 @@ pub enum ProblemKind {
     PidsLimit,
     /// The host has AppArmor, but the profile of containers cannot be loaded.
     AppArmor,
+    /// The kubelet's directory cannot be made, or somebody else uses it.
+    KubeletDir,
     /// Memory is low, or was lately.
     MemoryPressure,
     /// The same for disk space or inodes.
@@ -59,6 +61,7 @@ impl ProblemKind {
     /// Whether the node works in spite of it.
     pub fn is_warning(self) -> bool {
         self.is_protection()
+            || self == Self::KubeletDir
             || matches!(
                 self,
                 Self::Ingress | Self::GatewayPorts | Self::MemoryPressure | Self::DiskPressure

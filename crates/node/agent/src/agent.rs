@@ -7,6 +7,7 @@ pub(crate) mod local_pods;
 mod node_status;
 mod observe;
 pub(crate) mod pause;
+mod plugins;
 mod protection;
 pub(crate) mod removal;
 mod sampling;
@@ -195,6 +196,7 @@ impl Agent {
         if let Err(error) = mount_points::create(&self.inner.config.data_dir) {
             warn!(%error, "containers share no layer with mount points, and start more slowly");
         }
+        self.create_kubelet_dir();
         let events = self.inner.runtime.events();
         let sandboxes = self.inner.runtime.recover().await.map_err(AgentError::Recover)?;
         // The assignments with the local pods, which all other parts of the agent follow.
@@ -301,6 +303,7 @@ impl Agent {
         let volumes = VolumeDirectories { config, assignments: assignments.clone(), report_queue };
         tasks.spawn(volumes.run(shutdown.clone()).boxed());
         if self.inner.config.in_cluster {
+            tasks.spawn(self.clone().register_plugins(shutdown.clone()).boxed());
             tasks.spawn(self.clone().sample(assignments, shutdown.clone()).boxed());
         }
         tasks.spawn(self.clone().report_node_status(shutdown.clone()).boxed());

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_network::NetworkConfig;
 use pontoon_container::json_log::LogAttributes;
 use pontoon_mounts::HostResolver;
+use pontoon_plugins::KubeletDir;
 
 use crate::volume::tokens::TokenSource;
 
@@ -36,6 +37,8 @@ pub struct AgentConfig {
     pub data_dir: PathBuf,
     /// Runtime data, preferably on a tmpfs: Secrets and ConfigMaps of pods are in `pods/`.
     pub run_dir: PathBuf,
+    /// What plugins know as `/var/lib/kubelet`.
+    pub kubelet_dir: KubeletDir,
     /// Whether the node belongs to a cluster. See [`Self::without_cluster`].
     pub in_cluster: bool,
     /// The settings of the node's networking.
@@ -85,6 +88,7 @@ impl AgentConfig {
             node_name,
             node_address,
             public_address: None,
+            kubelet_dir: KubeletDir::in_data_dir(&data_dir),
             data_dir,
             run_dir,
             in_cluster: true,

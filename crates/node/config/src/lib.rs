@@ -67,6 +67,8 @@ pub struct DaemonConfig {
     pub data_dir: PathBuf,
     /// Sockets and other state that does not survive a reboot.
     pub run_dir: PathBuf,
+    /// The kubelet's directory, for plugins; `None` keeps it in the data directory.
+    pub kubelet_dir: Option<PathBuf>,
     /// This node's name: a DNS label, unique in the cluster.
     pub node_name: String,
     /// The advertised address. If `None`, it is detected when the node enters a cluster.
@@ -397,6 +399,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         apparmor: true,
         docker_pod_network: false,
         ipv6_ports: true,
+        kubelet_dir: None,
         docker_symlink: false,
         docker_group: None,
         rebalance: true,

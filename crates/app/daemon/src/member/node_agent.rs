@@ -17,6 +17,7 @@ use pontoon_discovery::dns::OtherDomain;
 use pontoon_distribution::{Images, shared};
 use pontoon_mounts::HostResolver;
 use pontoon_network::Network;
+use pontoon_plugins::KubeletDir;
 
 /// The prefix of the names of the network devices and nftables tables that the node creates.
 pub(crate) const OWNER: &str = "pontoon";
@@ -40,6 +41,7 @@ pub(super) fn create_agent(
     .map_err(|e| RpcError::internal(&e))?;
     let network = Network::new(OWNER).map_err(|e| RpcError::internal(&e))?;
     let mut agent = cluster_settings(config, membership)?;
+    agent.kubelet_dir = KubeletDir::choose(&config.data_dir, config.kubelet_dir.as_deref());
     agent.public_address = config.public_address;
     agent.network.listen_address = config.listen;
     agent.max_pods = config.max_pods;

@@ -50,6 +50,10 @@ pub(crate) struct DaemonOptions {
     /// Parent of all cgroups that this daemon creates
     #[arg(long, default_value = "pontoon", value_name = "PATH", value_parser = cgroup_path)]
     pub cgroup_parent: String,
+    /// Directory that CSI drivers and device plugins get as /var/lib/kubelet [default: that path;
+    /// with another --data-dir, `kubelet` in there]
+    #[arg(long, env = "PONTOON_KUBELET_DIR", hide_env_values = true, value_name = "DIR")]
+    pub kubelet_dir: Option<PathBuf>,
     #[command(flatten)]
     pub registries: Registries,
     /// Label for this node, KEY=VALUE; repeatable

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -75,6 +75,7 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
     let config = DaemonConfig {
         data_dir: global.data_dir.clone(),
         run_dir: global.run_dir.clone(),
+        kubelet_dir: kubelet_dir(options.kubelet_dir, &global.data_dir)?,
         node_name: options.node_name.map_or_else(host_name, Ok)?,
         advertise: options.advertise_addr.or(listen.map(Into::into)),
         listen,
@@ -127,6 +128,12 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
     };
     config.address_to_advertise(None).map_err(anyhow::Error::msg)?;
     Ok(config)
+}
+
+/// Only the node with the usual data directory takes the host's kubelet directory unasked.
+fn kubelet_dir(option: Option<PathBuf>, data_dir: &Path) -> anyhow::Result<Option<PathBuf>> {
+    let usual = (data_dir == Path::new(cli::DATA_DIR)).then(|| pontoon_plugins::KUBELET_DIR.into());
+    option.or(usual).map(std::path::absolute).transpose().context("--kubelet-dir")
 }
 
 /// The options of the audit log.

@@ -70,6 +70,7 @@ impl Agent {
             note_failure("the logs of tasks", removed.err().map(|e| e.to_string()));
             let unmounted = inner.volumes.unstage_unused().await;
             note_failure("volumes in memory", unmounted.err().map(|e| e.to_string()));
+            inner.config.kubelet_dir.remove();
             let lease = lease_file(&inner.config.run_dir);
             let error = std::fs::remove_file(&lease).err();
             let error = error.filter(|e| e.kind() != std::io::ErrorKind::NotFound);

@@ -9,6 +9,7 @@ use pontoon_model::quantity::bytes;
 use pontoon_mounts::{FilesSpec, MEMORY_MODE, PodVolumeSpec, Tmpfs, VolumeSource, VolumeSpec};
 
 use super::{nested, persistent, tokens};
+use crate::config::AgentConfig;
 use crate::container::limits::pod_limits;
 use crate::container::{ConfigError, PodContext};
 use crate::node::status::RESERVED_MEMORY;
@@ -29,6 +30,22 @@ pub(crate) fn resolve(context: &PodContext<'_>, copies_files: bool) -> PodVolume
         fs_group: fs_group(pod),
         trusts_root_group: policy == Some("OnRootMismatch"),
     }
+}
+
+/// As [`resolve`], with the node's settings. A pod that mounts the kubelet's directory gets the
+/// node's own, whereas Docker's containers get the host's paths as they are.
+pub(crate) fn resolve_on_node(context: &PodContext<'_>, config: &AgentConfig) -> PodVolumeSpec {
+    let mut spec = resolve(context, config.writable_config_volumes);
+    for volume in &mut spec.volumes {
+        if let VolumeSource::HostPath { source, .. } = &mut volume.source
+            && source.path.starts_with(pontoon_plugins::KUBELET_DIR)
+            && docker_settings(context.pod).is_none()
+        {
+            let path = config.kubelet_dir.on_node(source.path.as_ref());
+            source.path = path.to_string_lossy().into_owned();
+        }
+    }
+    spec
 }
 
 /// `settings` are those of a pod of Docker's services and containers.

@@ -9,6 +9,7 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::rpc::error_chain;
 use pontoon_container::{apparmor, host};
 use pontoon_network::{Firewall, HostAddress, NetworkError, RequiredTraffic};
+use pontoon_plugins::{KUBELET_DIR, has_kubelet};
 
 use super::{DoctorOptions, Finding, Verdict};
 use crate::host::host_network;
@@ -28,6 +29,7 @@ pub(super) async fn examine(options: &DoctorOptions, role: NodeRole) -> Vec<Find
         true => Finding::new("ports", Verdict::Skipped, "this server's daemon has them"),
         false => Finding::of("ports", free_ports(options, role)),
     });
+    findings.extend(foreign_kubelet().filter(|_| !options.is_member));
     let address = match host_network() {
         Ok(network) => network.default_address().await.map_err(|e| error_chain(&e)),
         Err(error) => Err(error.message),
@@ -73,6 +75,15 @@ fn confinement() -> Finding {
         Some(Err(why)) => (Verdict::Warning, format!("containers would have no profile: {why}")),
     };
     Finding::new("AppArmor", result, detail)
+}
+
+/// A warning if a new node could not have the kubelet's directory. A member reports that itself.
+fn foreign_kubelet() -> Option<Finding> {
+    let detail = format!(
+        "a kubelet or k3s uses {KUBELET_DIR}: plugins would get another directory in its place, \
+         and CSI drivers that enter the host's mount namespace would not work"
+    );
+    has_kubelet(Path::new(KUBELET_DIR)).then(|| Finding::new("kubelet", Verdict::Warning, detail))
 }
 
 fn free_ports(options: &DoctorOptions, role: NodeRole) -> Result<String, String> {

@@ -18,7 +18,7 @@ impl PodWorker {
     pub(super) fn resolve_volumes(&self, pod: &Pod) -> PodVolumeSpec {
         let assignments = self.shared.assignments.borrow().clone();
         let context = self.shared.context(pod, self.state.ip, &assignments);
-        sources::resolve(&context, self.shared.config.writable_config_volumes)
+        sources::resolve_on_node(&context, &self.shared.config)
     }
 
     /// Fails if the disk of a volume does not respond, or an NFS server that is mounted in the
@@ -54,7 +54,7 @@ impl PodWorker {
             file_templates::expand(&shared.context(&self.pod, ip, &assignments), run)?;
         let context = shared.context(&pod, ip, &assignments);
 
-        let spec = sources::resolve(&context, shared.config.writable_config_volumes);
+        let spec = sources::resolve_on_node(&context, &shared.config);
         self.volumes.set_up(&spec, &|name| files::render(&context, &tokens, name)).await?;
         Ok(spec)
     }
