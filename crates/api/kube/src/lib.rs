@@ -18,6 +18,7 @@ mod content;
 mod custom_version;
 mod dialect;
 mod discovery;
+mod driver_tokens;
 mod escalation;
 mod flow_control;
 mod gzip;

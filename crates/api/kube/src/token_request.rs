@@ -14,6 +14,7 @@ use pontoon_tokens::{
 use serde_json::Value;
 
 use crate::authenticate::find;
+use crate::driver_tokens;
 use crate::server::ServerContext;
 
 /// The object to which a token is to be bound.
@@ -155,7 +156,9 @@ pub(crate) async fn issue_for_pod(
         token["audience"].as_str().unwrap_or_default() == audience
             && token["expirationSeconds"] == seconds
     };
-    if !account_token::in_volumes(&value).any(is_requested) {
+    if !account_token::in_volumes(&value).any(is_requested)
+        && !driver_tokens::is_requested(objects, &found, (&audience, seconds)).await?
+    {
         return refuse("none of its volumes has such a token");
     }
     let account = found.field("spec.serviceAccountName");

@@ -16,7 +16,9 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass, NetworkPolicy};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::ClusterRole;
-use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::api::storage::v1::{
+    CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment,
+};
 use pontoon_crd::Definition;
 use pontoon_model::object::{BadObject, Meta, Object};
 use pontoon_model::resource::{CUSTOM_RESOURCE_DEFINITIONS, Typed};
@@ -195,6 +197,10 @@ cached! {
     PersistentVolume,
     PersistentVolumeClaim,
     StorageClass,
+    CSIDriver,
+    CSINode,
+    CSIStorageCapacity,
+    VolumeAttachment,
     PodDisruptionBudget,
     HorizontalPodAutoscaler,
     ResourceQuota,

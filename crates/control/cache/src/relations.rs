@@ -4,8 +4,9 @@
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::networking::v1::Ingress;
+use k8s_openapi::api::storage::v1::{CSINode, CSIStorageCapacity, VolumeAttachment};
 use pontoon_model::names::{ANNOTATION_ANY_PORT, LABEL_INGRESS, MANAGER_CONTROLLERS};
-use pontoon_model::{load_balancer, networks, volumes};
+use pontoon_model::{csi, load_balancer, networks, volumes};
 use pontoon_routes::gateway::objects::Reference;
 use pontoon_routes::ingress::References;
 use serde_json::Value;
@@ -43,6 +44,20 @@ pub enum Relation {
     Free(String),
     /// Volumes that can be used on this node only.
     On(String),
+    /// PersistentVolumes that stand for this volume of a CSI driver, and nodes that list it.
+    Handle(String),
+    /// Volumes that nodes mount with the Secret of this namespace and name.
+    MountedWith(String, String),
+    /// Claims and volumes that have this VolumeAttributesClass, or are getting it.
+    WithAttributes(String),
+    /// VolumeAttachments of this PersistentVolume.
+    AttachmentOf(String),
+    /// VolumeAttachments to this node.
+    AttachedTo(String),
+    /// CSINodes with this driver.
+    Runs(String),
+    /// CSIStorageCapacities of this StorageClass.
+    CapacityOf(String),
     /// Pods and Services with an address in the `Network` with this uid.
     MemberOf(String),
     /// Services whose status the controller of load balancers writes, unless a setting forbids it.
@@ -56,6 +71,45 @@ pub enum Relation {
 
 /// The relations of an object. Most pods have none.
 pub(crate) fn of(entry: &CachedObject) -> Vec<Relation> {
+    let mut all = of_kind(entry);
+    all.extend(of_csi(entry));
+    all
+}
+
+/// The relations that an object has because of CSI drivers.
+pub fn of_csi(entry: &CachedObject) -> Vec<Relation> {
+    let mut all = Vec::new();
+    if let Some(volume) = entry.get::<PersistentVolume>() {
+        all.extend(csi::VolumeId::of(volume).map(|id| Relation::Handle(id.to_string())));
+        let secrets = csi::node_secrets(volume);
+        all.extend(secrets.map(|(space, name)| Relation::MountedWith(space.into(), name.into())));
+        let class = volume.spec.as_ref().and_then(|s| s.volume_attributes_class_name.clone());
+        all.extend(class.map(Relation::WithAttributes));
+    } else if let Some(claim) = entry.get::<PersistentVolumeClaim>() {
+        let (spec, status) = (claim.spec.as_ref(), claim.status.as_ref());
+        let change = status.and_then(|status| status.modify_volume_status.as_ref());
+        let classes = [
+            spec.and_then(|spec| spec.volume_attributes_class_name.clone()),
+            status.and_then(|status| status.current_volume_attributes_class_name.clone()),
+            change.and_then(|change| change.target_volume_attributes_class_name.clone()),
+        ];
+        all.extend(classes.into_iter().flatten().map(Relation::WithAttributes));
+    } else if let Some(node) = entry.get::<Node>() {
+        let names = csi::attached_to(node).chain(csi::in_use_on(node));
+        all.extend(names.map(|name| Relation::Handle(name.to_owned())));
+    } else if let Some(attachment) = entry.get::<VolumeAttachment>() {
+        let spec = &attachment.spec;
+        all.extend(spec.source.persistent_volume_name.clone().map(Relation::AttachmentOf));
+        all.push(Relation::AttachedTo(spec.node_name.clone()));
+    } else if let Some(node) = entry.get::<CSINode>() {
+        all.extend(node.spec.drivers.iter().map(|driver| Relation::Runs(driver.name.clone())));
+    } else if let Some(capacity) = entry.get::<CSIStorageCapacity>() {
+        all.push(Relation::CapacityOf(capacity.storage_class_name.clone()));
+    }
+    all
+}
+
+fn of_kind(entry: &CachedObject) -> Vec<Relation> {
     let memberships = || {
         let attachments = networks::attachments(&entry.meta().annotations).into_iter();
         attachments.map(|attachment| Relation::MemberOf(attachment.uid))

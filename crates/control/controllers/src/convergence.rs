@@ -7,6 +7,7 @@
 //! never become ready.
 
 mod cluster;
+mod csi;
 mod daemons;
 mod failover;
 mod generations;

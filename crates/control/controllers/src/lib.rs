@@ -7,6 +7,7 @@
 
 mod account_secrets;
 mod api_service;
+mod attachments;
 mod auto_remove;
 pub mod autoscaler;
 mod availability;
@@ -389,6 +390,29 @@ pub const ALL: &[Controller] = &[
         ],
         keys: volumes::keys,
         reconcile: volumes::reconcile,
+    },
+    Controller {
+        name: "attachdetach-controller",
+        watches: &[
+            resource::PODS,
+            resource::NODES,
+            resource::PERSISTENT_VOLUME_CLAIMS,
+            resource::PERSISTENT_VOLUMES,
+            resource::VOLUME_ATTACHMENTS,
+            resource::CSI_DRIVERS,
+        ],
+        keys: attachments::keys,
+        reconcile: attachments::reconcile,
+    },
+    Controller {
+        name: "volumeattributesclass-protection-controller",
+        watches: &[
+            resource::VOLUME_ATTRIBUTES_CLASSES,
+            resource::PERSISTENT_VOLUME_CLAIMS,
+            resource::PERSISTENT_VOLUMES,
+        ],
+        keys: volumes::protection::attributes_keys,
+        reconcile: volumes::protection::reconcile_attributes,
     },
     Controller {
         name: "ephemeral-volume-controller",

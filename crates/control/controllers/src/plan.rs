@@ -94,9 +94,9 @@ pub enum PlanAction {
         /// seen the object, but not yet its owner or node.
         only_if_absent: Vec<Absent>,
     },
-    /// Force-deletes the pod with this uid, if its node still has this resourceVersion: after
-    /// another report, the node may run the pod again. The check and the deletion are one
-    /// transaction. Succeeds if the pod does not exist.
+    /// Force-deletes the pod or VolumeAttachment with this uid, if its node still has this
+    /// resourceVersion: after another report, the node may use it again. The check and the deletion
+    /// are one transaction. Succeeds if the object does not exist.
     DeleteFenced { key: Key, uid: String, node: Key, node_version: u64 },
     /// Deletes the pod with this uid, whatever its disruption budget says. Its condition
     /// `DisruptionTarget` gets the reason and the message. Succeeds if the pod does not exist.

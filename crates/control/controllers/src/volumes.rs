@@ -5,7 +5,8 @@
 
 mod choice;
 mod claim;
-mod conditions;
+pub(crate) mod conditions;
+mod drivers;
 pub(crate) mod ephemeral;
 mod needs;
 pub(crate) mod protection;
@@ -26,6 +27,7 @@ use pontoon_model::{resource, volumes};
 use pontoon_scheduler::{NodeInfo, PodInfo};
 
 use crate::plan::Plan;
+pub use drivers::missing_driver;
 pub use needs::{
     ClaimsOfPod, claims_of_pod, prepare_scheduling, storage_shortage, where_volumes_are,
     why_unbound,
@@ -156,7 +158,7 @@ fn name_of(meta: &ObjectMeta) -> (String, String) {
     (meta.namespace.clone().unwrap_or_default(), meta.name.clone().unwrap_or_default())
 }
 
-fn claim_key(claim: &PersistentVolumeClaim) -> Key {
+pub(crate) fn claim_key(claim: &PersistentVolumeClaim) -> Key {
     let (namespace, name) = name_of(&claim.metadata);
     Key::new(resource::PERSISTENT_VOLUME_CLAIMS, Some(&namespace), &name)
 }

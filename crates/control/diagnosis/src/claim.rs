@@ -23,7 +23,19 @@ pub fn findings(
     clock: &Clock,
 ) -> Vec<Finding> {
     let of_volume = volume.and_then(|volume| of_volume(cache, volume));
-    unbound(claim, clock).into_iter().chain(of_volume).collect()
+    unbound(claim, clock).into_iter().chain(of_volume).chain(unattached(claim, clock)).collect()
+}
+
+/// A volume that moves to another node cannot be attached for a moment.
+fn unattached(claim: &PersistentVolumeClaim, clock: &Clock) -> Option<Finding> {
+    let all = claim.status.as_ref()?.conditions.iter().flatten();
+    let error = conditions::find(all, pontoon_model::names::CONDITION_ATTACH_ERROR)?;
+    let since = seconds(&error.last_transition_time);
+
+    let has_lasted = clock.has_passed(since, SETTLING_SECONDS);
+    let state = if has_lasted { State::Failing } else { State::Pending };
+    let cause = Cause::Claim(ClaimCause::Unusable(quote(&error.message)));
+    Some(Finding::new(state, Show::Pods, cause).since(since))
 }
 
 fn unbound(claim: &PersistentVolumeClaim, clock: &Clock) -> Option<Finding> {

@@ -65,7 +65,7 @@ impl Warning {
     pub fn read(event: &[u8], now: i64) -> Option<Self> {
         let event: Event = serde_json::from_slice(event).ok()?;
         let topic = match event.reason.as_str() {
-            "FailedMount" => Topic::Mount,
+            "FailedMount" | "FailedMapVolume" | "FailedAttachVolume" => Topic::Mount,
             "FailedCreatePodSandBox" => Topic::Sandbox,
             // Kubernetes has one reason for all probes, and names the probe only in the message.
             "Unhealthy" if event.message.starts_with("Liveness") => Topic::Liveness,

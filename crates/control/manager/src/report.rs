@@ -2,6 +2,7 @@
 //! As with Kubernetes' node authorizer, a node may change only its own Node object and the pods
 //! bound to it.
 
+mod csi;
 mod limiter;
 mod volumes;
 
@@ -13,14 +14,17 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeStatus, ObjectReference, Pod, PodStatus, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use pontoon_apiserver::{DeleteOptions, Objects, WriteOptions, WrittenPart};
+use pontoon_apiserver::{DeleteOptions, Objects, STORAGE_PROTOCOL, WriteOptions, WrittenPart};
 use pontoon_cache::Key;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::node_labels;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::EventType;
 use pontoon_model::conditions;
-use pontoon_model::names::{ANNOTATION_ANY_PORT, ANNOTATION_SERVES_TRAFFIC, MANAGER_NODE};
+use pontoon_model::csi::NodeReport;
+use pontoon_model::names::{
+    ANNOTATION_ANY_PORT, ANNOTATION_SERVES_CSI, ANNOTATION_SERVES_TRAFFIC, MANAGER_NODE,
+};
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::object::Object;
 use pontoon_model::status::Status;
@@ -68,6 +72,9 @@ pub enum WireReport {
         /// The annotations that it wants to have.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         annotations: BTreeMap<String, String>,
+        /// Nodes report it from protocol version 8 on.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        csi: Option<Box<NodeReport>>,
     },
     /// The state of a volume on the node's disk. Nodes get volumes, and report them, from protocol
     /// version 5 on.
@@ -102,7 +109,8 @@ pub struct OwnAnnotation {
 }
 
 /// Those that every node may set, whatever its dialects.
-const BUILT_IN: [OwnAnnotation; 2] = [
+const BUILT_IN: [OwnAnnotation; 3] = [
+    OwnAnnotation { key: ANNOTATION_SERVES_CSI, accept: |_| Some("true".to_owned()) },
     volumes::DIRECTORY,
     OwnAnnotation { key: ANNOTATION_SERVES_TRAFFIC, accept: |_| Some("true".to_owned()) },
 ];
@@ -242,10 +250,19 @@ impl ReportHandler {
                     _ => Ok(()),
                 }
             }
-            WireReport::NodeStatus { status, labels, annotations } => {
+            WireReport::NodeStatus { mut status, labels, mut annotations, csi } => {
+                // An older manager would drop the lists of volumes with the next heartbeat.
+                let csi = csi.filter(|_| self.objects.store().protocol() >= STORAGE_PROTOCOL);
+                if csi.is_some() {
+                    annotations.insert(ANNOTATION_SERVES_CSI.to_owned(), String::new());
+                }
+                (status.volumes_attached, status.volumes_in_use) = (None, None);
+
                 let written = self.apply_node_status(reporter, &status, labels, &annotations).await;
                 // The node takes success for a heartbeat, which extends its lease on pods.
-                written.map_err(|error| Status::service_unavailable(error.message))
+                written.map_err(|error| Status::service_unavailable(error.message))?;
+                let Some(csi) = csi else { return Ok(()) };
+                Box::pin(self.apply_csi(node, &csi)).await
             }
             WireReport::Volume { name, uid, state } => {
                 self.apply_volume_state(node, &name, &uid, &state).await

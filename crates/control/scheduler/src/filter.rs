@@ -3,6 +3,7 @@
 use crate::node_info::{NodeInfo, Taint};
 use crate::pod_info::PodInfo;
 use crate::topology::{Topology, Violation};
+use crate::volume_use::NO_STORAGE;
 
 const OLDER_VERSION: &str = "node(s) ran an older version, which does not support the pod";
 
@@ -37,12 +38,14 @@ pub(crate) fn passes_static_filters(pod: &PodInfo, node: &NodeInfo) -> bool {
 /// Why the pod's volumes cannot be used on the node, whatever other pods use.
 pub(crate) fn volume_mismatch(pod: &PodInfo, node: &NodeInfo) -> Option<&'static str> {
     let needs = pod.volumes.as_ref()?;
-    if !node.has_volumes {
+    if !node.has_volumes || (needs.needs_csi && !node.has_csi) {
         Some(OLDER_VERSION)
     } else if !needs.accept(&node.name, &node.labels) {
         Some("node(s) didn't match PersistentVolume's node affinity")
     } else if !needs.have_choices(&node.name, &node.labels) {
         Some("node(s) didn't find available persistent volumes to bind")
+    } else if !needs.have_capacity(&node.labels) {
+        Some(NO_STORAGE)
     } else {
         None
     }

@@ -6,6 +6,7 @@
 //! bound already. Pods with equal requirements share one search over the nodes.
 
 mod class;
+mod driver_use;
 mod explanation;
 mod filter;
 pub mod fnv;
@@ -26,6 +27,7 @@ mod verdict;
 mod volume_needs;
 mod volume_use;
 
+pub use driver_use::{DriverSlots, NodeDrivers};
 pub use explanation::Explanation;
 pub use filter::Rejection;
 pub use no_room::NoRoom;

@@ -96,6 +96,8 @@ pub struct NodeInfo {
     /// The node can use claims, NFS volumes and mount propagation, and has a lease on pods that
     /// must not run on two nodes. Older versions do not support that.
     pub has_volumes: bool,
+    /// The node serves CSI drivers and `volumeDevices`.
+    pub has_csi: bool,
     /// What Docker's services can ask about the node.
     pub docker: DockerNodeInfo,
     pub allocatable: Resources,
@@ -121,6 +123,7 @@ impl NodeInfo {
         let annotations = node.metadata.annotations.as_ref();
         self.has_volumes =
             annotations.is_some_and(|a| a.contains_key(ANNOTATION_VOLUMES_DIRECTORY));
+        self.has_csi = pontoon_model::csi::is_served_on(node);
         self.docker = DockerNodeInfo::of(node);
         self.allocatable = Resources::of_node(node);
         let taints = spec.into_iter().flat_map(|s| s.taints.iter().flatten());

@@ -181,6 +181,11 @@ impl ClusterSnapshot {
         self.volume_needs = needs;
     }
 
+    /// Sets where the CSI drivers of the next pods run.
+    pub fn set_drivers(&mut self, nodes: crate::NodeDrivers) {
+        self.volume_use.drivers.nodes = nodes;
+    }
+
     /// Sets on which nodes the tasks of Docker's services have failed too often, by the namespace
     /// and name of the service. Pods of such a service get another node if there is one.
     pub fn set_failing_nodes(&mut self, nodes: FnvMap<(String, String), Vec<String>>) {

@@ -1,10 +1,12 @@
 //! What the volumes of a pod require of its node. The caller knows the claims and volumes, and
 //! gives the scheduler only this.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use pontoon_model::volumes::Sharing;
 
 use crate::pod_info::NodeTerm;
-use crate::requirement::Labels;
+use crate::requirement::{LabelMatcher, Labels};
 
 /// The requirements of a pod's volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -19,6 +21,12 @@ pub struct VolumeNeeds {
     pub bytes: i64,
     /// The claims that only one pod may use at a time, or only the pods of one node.
     pub exclusive: Vec<(String, Sharing)>,
+    /// Whether only nodes that serve CSI can run the pod.
+    pub needs_csi: bool,
+    /// The CSI drivers that the node must run, each with the volumes that count for its limit.
+    pub drivers: BTreeMap<String, BTreeSet<String>>,
+    /// For each volume that a driver with published capacity has to create, where it has room.
+    pub capacity: Vec<Vec<LabelMatcher>>,
 }
 
 /// A volume that a claim could get.
@@ -34,6 +42,11 @@ impl VolumeNeeds {
     #[must_use]
     pub fn accept(&self, node: &str, labels: &Labels) -> bool {
         self.affinity.iter().all(|terms| matches_any(terms, node, labels))
+    }
+
+    /// Whether the drivers have room for each new volume on a node.
+    pub(crate) fn have_capacity(&self, labels: &Labels) -> bool {
+        self.capacity.iter().all(|places| places.iter().any(|place| place.matches(labels)))
     }
 
     /// Whether a node can use a volume for each claim that needs an existing one.

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_model::volumes::{self, Sharing};
 
+use crate::driver_use::DriverUse;
 use crate::fnv::FnvMap;
 use crate::node_info::NodeInfo;
 use crate::pod_info::PodInfo;
@@ -20,6 +21,7 @@ pub(crate) struct VolumeUse {
     created: FnvMap<String, (String, i64)>,
     /// The sum of these sizes on each node, and of what the volumes of assumed pods will take.
     bytes: FnvMap<String, i128>,
+    pub(crate) drivers: DriverUse,
 }
 
 impl VolumeUse {
@@ -65,14 +67,17 @@ impl VolumeUse {
                 self.pods_by_claim.remove(&claim);
             }
         }
+        if let Some(needs) = &pod.volumes {
+            self.drivers.count(needs, &node.name, change);
+        }
         let bytes = pod.volumes.as_ref().map_or(0, |needs| i128::from(needs.bytes));
         if bytes > 0 {
             self.add_bytes(&node.name, if change == CountChange::Add { bytes } else { -bytes });
         }
     }
 
-    /// Why a node cannot provide the pod's volumes now: it lacks storage, or other pods use a claim
-    /// that may not be shared.
+    /// Why a node cannot provide the pod's volumes now: it lacks storage or a driver, or other pods
+    /// use a claim that may not be shared.
     pub(crate) fn conflict(
         &self,
         pod: &PodInfo,
@@ -83,6 +88,9 @@ impl VolumeUse {
         let used = self.bytes.get(&node.name).copied().unwrap_or(0);
         if needs.bytes > 0 && used + i128::from(needs.bytes) > i128::from(node.volume_bytes()) {
             return Some(NO_STORAGE);
+        }
+        if let Some(conflict) = self.drivers.conflict(needs, &node.name) {
+            return Some(conflict);
         }
         needs.exclusive.iter().find_map(|(claim, sharing)| {
             let users = self.pods_by_claim.get(&(pod.namespace.clone(), claim.clone()))?;

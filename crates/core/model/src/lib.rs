@@ -11,6 +11,7 @@ pub mod codec;
 pub mod completion_indexes;
 pub mod conditions;
 pub mod cron_schedule;
+pub mod csi;
 pub mod defaults;
 pub mod disruption;
 pub mod dns_service;

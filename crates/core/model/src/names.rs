@@ -211,6 +211,17 @@ pub const ANNOTATION_SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 pub const ANNOTATIONS_STORAGE_PROVISIONER: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 
+/// `true` on a node that serves CSI drivers, once all managers do.
+pub const ANNOTATION_SERVES_CSI: &str = "pontoon.io/serves-csi";
+/// On a node: the names by which its CSI drivers know it, as a JSON object by driver.
+pub const ANNOTATION_CSI_NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
+/// On a node: which of its reports `status.volumesInUse` is from.
+pub const ANNOTATION_VOLUMES_REPORT: &str = "pontoon.io/volumes-report";
+/// The condition of a claim whose volume cannot be attached to the node of one of its pods.
+pub const CONDITION_ATTACH_ERROR: &str = "AttachError";
+/// Keeps a VolumeAttributesClass as long as a claim or a volume has it.
+pub const FINALIZER_ATTRIBUTES_PROTECTION: &str = "kubernetes.io/vac-protection";
+
 /// The directory in which a node keeps volumes. Nodes before protocol version 5 do not report it:
 /// they can use no PersistentVolumes.
 pub const ANNOTATION_VOLUMES_DIRECTORY: &str = "pontoon.io/volumes-directory";

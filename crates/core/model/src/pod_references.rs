@@ -30,6 +30,9 @@ pub fn of_pod(pod: &Pod) -> Vec<PodReference> {
     found.extend(pull_secrets.map(|secret| PodReference::new(SECRETS, &secret.name, Some(true))));
     let of_service = docker::registry_secret_of_pod(&pod.metadata);
     found.extend(of_service.map(|secret| PodReference::new(SECRETS, &secret, Some(true))));
+    let inline = spec.volumes.iter().flatten().filter_map(|volume| volume.csi.as_ref());
+    let of_drivers = inline.filter_map(|csi| csi.node_publish_secret_ref.as_ref());
+    found.extend(of_drivers.map(|reference| secret(&reference.name, None)));
     let claims = claim_names(pod);
     found.extend(claims.map(|claim| PodReference::new(PERSISTENT_VOLUME_CLAIMS, &claim, None)));
     found

@@ -73,7 +73,6 @@ pub const FIELDS: &[UnsupportedField] = &[
     ),
     reject(&["securityContext", "seccompProfile", "type"], When::Is("Localhost")),
     reject(&["securityContext", "supplementalGroupsPolicy"], When::Not(&["Merge"])),
-    reject(&["containers", "*", "volumeDevices"], When::Set),
     reject(&["containers", "*", "restartPolicyRules"], When::Set),
     reject(&["containers", "*", "resources", "claims"], When::Set),
     reject(&["containers", "*", "livenessProbe", "httpGet", "protocol"], When::Not(&["HTTP1"])),
@@ -130,18 +129,9 @@ pub const FIELDS: &[UnsupportedField] = &[
     reject(&["volumes", "*", "azureFile"], When::Set),
     reject(&["volumes", "*", "cephfs"], When::Set),
     reject(&["volumes", "*", "cinder"], When::Set),
-    reject(&["volumes", "*", "ephemeral", "volumeClaimTemplate", "spec", "dataSource"], When::Set),
     reject(
-        &["volumes", "*", "ephemeral", "volumeClaimTemplate", "spec", "dataSourceRef"],
+        &["volumes", "*", "ephemeral", "volumeClaimTemplate", "spec", "dataSourceRef", "namespace"],
         When::Set,
-    ),
-    reject(
-        &["volumes", "*", "ephemeral", "volumeClaimTemplate", "spec", "volumeAttributesClassName"],
-        When::Set,
-    ),
-    reject(
-        &["volumes", "*", "ephemeral", "volumeClaimTemplate", "spec", "volumeMode"],
-        When::Not(&["Filesystem"]),
     ),
     reject(&["volumes", "*", "fc"], When::Set),
     reject(&["volumes", "*", "flexVolume"], When::Set),
@@ -160,8 +150,6 @@ pub const FIELDS: &[UnsupportedField] = &[
 ];
 
 const NO_APP_ARMOR: &str = "the profile is applied only on nodes with AppArmor";
-pub(crate) const NO_CSI: &str =
-    "this cluster runs no CSI drivers, so pods with this volume cannot start";
 const NO_SELINUX: &str = "this cluster gives containers no SELinux label";
 
 /// Fields of pod specifications that are accepted with a warning.
@@ -175,7 +163,6 @@ pub const WARNINGS: &[IgnoredField] = &[
     warn(&["securityContext", "seLinuxOptions"], When::Set, NO_SELINUX),
     warn(&["securityContext", "seLinuxChangePolicy"], When::Set, NO_SELINUX),
     warn(&["containers", "*", "securityContext", "seLinuxOptions"], When::Set, NO_SELINUX),
-    warn(&["volumes", "*", "csi"], When::Set, NO_CSI),
 ];
 
 /// Adds an error for each field with an unsupported value.

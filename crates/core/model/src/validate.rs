@@ -5,6 +5,7 @@ pub(crate) mod autoscaler;
 pub(crate) mod claim_template;
 mod container;
 mod create_only;
+pub(crate) mod csi;
 pub(crate) mod data;
 mod decode;
 pub(crate) mod definition_shape;

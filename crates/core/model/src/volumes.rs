@@ -17,6 +17,7 @@ use crate::names::{
 };
 use crate::object::{Meta, newest_marked};
 use crate::quantity;
+pub use crate::validate::persistent_volume::protect;
 
 /// The resource `storage` in requests and capacities.
 const STORAGE: &str = "storage";
@@ -91,6 +92,18 @@ pub fn class_of_volume(volume: &PersistentVolume) -> &str {
 
 fn former_class(metadata: &ObjectMeta) -> Option<&str> {
     metadata.annotations.as_ref()?.get(ANNOTATION_STORAGE_CLASS).map(String::as_str)
+}
+
+/// Whether the claim asks for a raw block device.
+#[must_use]
+pub fn wants_block(claim: &PersistentVolumeClaim) -> bool {
+    claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()) == Some("Block")
+}
+
+/// Whether the claim's new volume has to begin with the data of something else.
+#[must_use]
+pub fn has_data_source(claim: &PersistentVolumeClaim) -> bool {
+    claim.spec.as_ref().is_some_and(|s| s.data_source.is_some() || s.data_source_ref.is_some())
 }
 
 /// The size of a volume in bytes.

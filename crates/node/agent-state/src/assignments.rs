@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::Ingress;
+use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use pontoon_discovery::policy::Policies;
 pub use pontoon_discovery::services::{ObjectKey, ObjectMap, is_ready, old_and_new};
 use pontoon_model::load_balancer::Grant;
@@ -32,12 +33,16 @@ pub struct Assignments {
     pub pods: ObjectMap<Pod>,
     /// The ConfigMaps that those pods use.
     pub config_maps: ObjectMap<ConfigMap>,
-    /// The Secrets that those pods use.
+    /// The Secrets that those pods use, and that the node needs for their CSI volumes.
     pub secrets: ObjectMap<Secret>,
     /// The claims that those pods use.
     pub claims: ObjectMap<PersistentVolumeClaim>,
     /// The volumes of these claims, and all that the node keeps on its disk. None has a namespace.
     pub volumes: ObjectMap<PersistentVolume>,
+    /// All CSIDrivers. None has a namespace.
+    pub csi_drivers: ObjectMap<CSIDriver>,
+    /// The VolumeAttachments of this node. See [`CsiReports::attachment`](crate::CsiReports).
+    pub attachments: ObjectMap<VolumeAttachment>,
     /// All Services.
     pub services: ObjectMap<Service>,
     /// All EndpointSlices.

@@ -3,6 +3,7 @@
 
 mod assignments;
 mod cause;
+mod csi;
 pub mod pod_spec;
 mod problems;
 mod report;
@@ -11,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 pub use assignments::{Assignments, ObjectKey, ObjectMap, is_ready, old_and_new, same_objects};
 pub use cause::{EventCause, StartFailure};
+pub use csi::{CsiReports, CsiState, NotAttached};
 pub use problems::{ProblemKind, ProblemMap, Problems};
 pub use report::{NodeEvent, Report, ReportError, ReportQueue, Reports, UrgentPod};
 

@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{NodeStatus, ObjectReference, PodStatus};
 use pontoon_backoff::Schedule;
+use pontoon_model::csi::NodeReport;
 use pontoon_model::pod_state::PodPhase;
 use pontoon_model::volumes::VolumeState;
 use thiserror::Error;
@@ -19,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use crate::cause::EventCause;
+use crate::csi::CsiReports;
 use crate::problems::{ProblemKind, Problems};
 pub use urgent::UrgentPod;
 
@@ -47,7 +49,7 @@ pub enum Report {
     /// The pod was removed from the node: its object can be deleted.
     PodRemoved { namespace: String, name: String, uid: String },
     /// The newest status of the node, and the labels and annotations that it sets on itself.
-    NodeStatus { status: Box<NodeStatus>, labels: Texts, annotations: Texts },
+    NodeStatus { status: Box<NodeStatus>, labels: Texts, annotations: Texts, csi: Box<NodeReport> },
     /// The newest state of a volume on the node's disk.
     Volume { name: String, uid: String, state: VolumeState },
     /// A Kubernetes event.
@@ -99,8 +101,8 @@ struct PendingReports {
     urgent: BTreeSet<String>,
     /// The pods that were removed from the node.
     removed: BTreeSet<ReportedPod>,
-    /// The node's status, labels and annotations.
-    node: Option<(Box<NodeStatus>, Texts, Texts)>,
+    /// The newest [`Report::NodeStatus`].
+    node: Option<Report>,
     /// The state of each volume, with its uid.
     volumes: BTreeMap<String, (String, VolumeState)>,
     /// The events, each with the time when it is due.
@@ -119,9 +121,7 @@ impl PendingReports {
             Report::PodRemoved { namespace, name, uid } => {
                 self.removed.insert((namespace, name, uid));
             }
-            Report::NodeStatus { status, labels, annotations } => {
-                self.node = Some((status, labels, annotations));
-            }
+            Report::NodeStatus { .. } => self.node = Some(report),
             Report::Volume { name, uid, state } => {
                 self.volumes.insert(name, (uid, state));
             }
@@ -151,8 +151,8 @@ impl PendingReports {
                 Report::PodStatus { namespace, name, uid, status } => {
                     self.statuses.entry((namespace, name, uid)).or_insert((now, status)).0 = now;
                 }
-                Report::NodeStatus { status, labels, annotations } => {
-                    self.node.get_or_insert((status, labels, annotations));
+                Report::NodeStatus { .. } => {
+                    self.node.get_or_insert(report);
                 }
                 Report::Volume { name, uid, state } => {
                     self.volumes.entry(name).or_insert((uid, state));
@@ -181,11 +181,7 @@ impl PendingReports {
     /// Takes the reports that are due, in an order in which they can be applied: a pod's last
     /// status before its removal.
     fn take_due(&mut self, now: Instant) -> Vec<Report> {
-        let node = self.node.take().map(|(status, labels, annotations)| Report::NodeStatus {
-            status,
-            labels,
-            annotations,
-        });
+        let node = self.node.take();
         let removed = std::mem::take(&mut self.removed);
         let is_due =
             |key: &ReportedPod, (due, _): &mut (Instant, _)| *due <= now || removed.contains(key);
@@ -229,12 +225,18 @@ pub struct ReportQueue {
     added: Notify,
     /// Gets every report immediately, even if a newer report replaces it in the queue.
     subscribers: broadcast::Sender<Report>,
+    csi: CsiReports,
 }
 
 impl Default for ReportQueue {
     fn default() -> Self {
         let (subscribers, _) = broadcast::channel(REPORTS_BUFFERED);
-        Self { pending: Mutex::default(), added: Notify::new(), subscribers }
+        Self {
+            pending: Mutex::default(),
+            added: Notify::new(),
+            subscribers,
+            csi: CsiReports::default(),
+        }
     }
 }
 
@@ -244,6 +246,11 @@ impl ReportQueue {
         let pending =
             PendingReports { starting_delay: STARTING_DELAY, ..PendingReports::default() };
         Self { pending: Mutex::new(pending), ..Self::default() }
+    }
+
+    /// What the node's status says about CSI.
+    pub fn csi(&self) -> &CsiReports {
+        &self.csi
     }
 
     /// The reports from now on, as they are added.

@@ -306,7 +306,9 @@ impl Agent {
             tasks.spawn(self.clone().register_plugins(shutdown.clone()).boxed());
             tasks.spawn(self.clone().sample(assignments, shutdown.clone()).boxed());
         }
-        tasks.spawn(self.clone().report_node_status(shutdown.clone()).boxed());
+        tasks.spawn(
+            self.clone().report_node_status(shared.assignments.clone(), shutdown.clone()).boxed(),
+        );
         tasks.spawn(self.clone().remove_leftovers(shutdown.clone()).boxed());
         tasks.spawn(self.clone().sweep_ended_tasks(shared.clone(), shutdown.clone()).boxed());
         tasks.spawn(self.clone().protect_host(shutdown.clone()).boxed());

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::storage::v1::VolumeAttachment;
+use pontoon_cache::relations::Relation;
 use pontoon_cache::{CacheChange, CachedObject, Key};
 use pontoon_cluster::gossip_keys::GossipKeys;
 use pontoon_cluster::known_nodes::KnownNode;
@@ -14,6 +16,7 @@ use pontoon_cluster::records::{CaBundle, NodeRecord, manager_addresses};
 use pontoon_controllers::volumes::{is_claim_used_on, is_needed_on, volumes_on};
 use pontoon_discovery::dns::LatestDnsRecords;
 use pontoon_manager::view::{Lagged, NodeChanges, View};
+use pontoon_model::csi::has_volume_devices;
 use pontoon_model::names::{ANNOTATION_ATTACHMENTS, ANNOTATION_RUNTIME_HANDLER, NAMESPACE_SYSTEM};
 use pontoon_model::pod_references::{self, PodReference};
 use pontoon_model::resource::{self, Resource};
@@ -31,7 +34,7 @@ use crate::ingresses::IngressFeed;
 use crate::pacing::StreamPacing;
 use crate::policies::PolicyStream;
 use crate::shared_list::SharedList;
-use crate::{AssignedKind, AssignmentEvent};
+use crate::{AssignedKind, AssignmentEvent, csi};
 
 /// The minimum interval between two full node lists on a stream, per node in the list. It limits
 /// the traffic while many nodes join: each join changes the list for all of them.
@@ -292,9 +295,16 @@ impl NodeWatch {
         for key in volumes_on(&cache, &self.node) {
             found.extend(cache.entry(&key).map(|entry| (AssignedKind::Volume, entry.clone())));
         }
+        let drivers = cache.entries(resource::CSI_DRIVERS, None);
+        found.extend(drivers.map(|(_, entry)| (AssignedKind::Driver, entry.clone())));
+        for one in cache.related::<VolumeAttachment>(&Relation::AttachedTo(self.node.clone())) {
+            let name = one.metadata.name.as_deref().unwrap_or_default();
+            let entry = cache.entry(&Key::new(resource::VOLUME_ATTACHMENTS, None, name));
+            found.extend(entry.map(|entry| (AssignedKind::Attachment, entry.clone())));
+        }
         // What a pod uses is sent before the pod.
         for pod in cache.pods_on(&self.node) {
-            found.extend(referenced_entries(&cache, pod).into_values());
+            found.extend(referenced_entries(&cache, pod, self.serves).into_values());
         }
         for pod in cache.pods_on(&self.node) {
             let (namespace, name) = namespace_and_name(pod);
@@ -326,10 +336,13 @@ impl NodeWatch {
             AssignedKind::ConfigMap
             | AssignedKind::Secret
             | AssignedKind::Claim
-            | AssignedKind::Volume => {
+            | AssignedKind::Volume
+            | AssignedKind::Driver
+            | AssignedKind::Attachment => {
                 let id = (kind, change.key.namespace().to_owned(), change.key.name.clone());
                 match &change.new {
                     Some(entry) if self.sent.contains(&id) || self.is_needed(&id) => {
+                        self.send_volume_secrets(entry).await?;
                         self.send_object(kind, entry).await
                     }
                     None if self.sent.contains(&id) => self.send_removal(kind, &change.key).await,
@@ -337,6 +350,21 @@ impl NodeWatch {
                 }
             }
         }
+    }
+
+    /// Sends the Secrets that a claim or a volume leads to, if it was bound after its pod came.
+    async fn send_volume_secrets(&mut self, entry: &CachedObject) -> Result<(), Ended> {
+        let missing: Vec<_> = {
+            let cache = self.source.view.read();
+            let needed = csi::secrets_for(&cache, &self.node, entry).into_iter();
+            let needed =
+                needed.filter(|key| self.serves.csi && !self.sent.contains(&secret_id(key)));
+            needed.filter_map(|key| cache.entry(&key).cloned()).collect()
+        };
+        for secret in missing {
+            self.send_object(AssignedKind::Secret, &secret).await?;
+        }
+        Ok(())
     }
 
     /// Sends a change of a pod of this node, after the objects that it references.
@@ -357,7 +385,10 @@ impl NodeWatch {
         };
         let needed = {
             let cache = self.source.view.read();
-            entry.get::<Pod>().map(|pod| referenced_entries(&cache, pod)).unwrap_or_default()
+            entry
+                .get::<Pod>()
+                .map(|pod| referenced_entries(&cache, pod, self.serves))
+                .unwrap_or_default()
         };
         for (id, (kind, entry)) in needed {
             if !self.sent.contains(&id) {
@@ -374,16 +405,18 @@ impl NodeWatch {
             let cache = self.source.view.read();
             // Claims of any namespace have volumes.
             let pods = cache.pods_on(&self.node);
-            let referenced = pods.flat_map(|pod| referenced_entries(&cache, pod).into_keys());
+            let referenced =
+                pods.flat_map(|pod| referenced_entries(&cache, pod, self.serves).into_keys());
             let kept = volumes_on(&cache, &self.node).into_iter();
             let kept = kept.map(|key| (AssignedKind::Volume, String::new(), key.name));
             referenced.chain(kept).collect()
         };
         let is_unused = |id: &&AssignedObjectId| match id.0 {
-            AssignedKind::ConfigMap | AssignedKind::Secret | AssignedKind::Claim => {
+            AssignedKind::ConfigMap | AssignedKind::Claim => {
                 id.1 == namespace && !used.contains(*id)
             }
-            AssignedKind::Volume => !used.contains(*id),
+            // The Secrets of a volume may be in another namespace.
+            AssignedKind::Volume | AssignedKind::Secret => !used.contains(*id),
             _ => false,
         };
         let unused: Vec<_> = self.sent.iter().filter(is_unused).cloned().collect();
@@ -400,6 +433,17 @@ impl NodeWatch {
         match kind {
             AssignedKind::Claim => return is_claim_used_on(&cache, &self.node, namespace, name),
             AssignedKind::Volume => return is_needed_on(&cache, &self.node, name),
+            AssignedKind::Driver => return true,
+            AssignedKind::Attachment => {
+                let attachment = cache.get::<VolumeAttachment>(None, name);
+                return attachment.is_some_and(|one| one.spec.node_name == self.node);
+            }
+            AssignedKind::Secret
+                if self.serves.csi
+                    && csi::is_secret_needed(&cache, &self.node, namespace, name) =>
+            {
+                return true;
+            }
             _ => {}
         }
         let is_it = |reference: &PodReference| {
@@ -478,7 +522,18 @@ impl NodeWatch {
         if kind == AssignedKind::Namespace && !self.serves.traffic {
             return Ok(());
         }
+        if matches!(kind, AssignedKind::Driver | AssignedKind::Attachment) && !self.serves.csi {
+            return Ok(());
+        }
         let meta = entry.meta();
+        if !self.serves.csi && entry.get::<Pod>().is_some_and(|pod| has_volume_devices(pod)) {
+            tracing::warn!(
+                node = self.node,
+                pod = meta.name,
+                "a pod waits, because its node's version would ignore its volumeDevices"
+            );
+            return Ok(());
+        }
         let is_in_network = || meta.annotations.contains_key(ANNOTATION_ATTACHMENTS);
         if kind == AssignedKind::Pod && !self.serves.networks && is_in_network() {
             tracing::warn!(
@@ -534,9 +589,13 @@ async fn changed(domain: &mut Option<watch::Receiver<LatestDnsRecords>>) -> Resu
 /// Referenced objects by their id.
 type Referenced = BTreeMap<AssignedObjectId, (AssignedKind, Arc<CachedObject>)>;
 
-/// The ConfigMaps, Secrets and claims that a pod references, and the volumes of the claims, as far
-/// as they exist.
-fn referenced_entries(cache: &pontoon_cache::Cache, pod: &Pod) -> Referenced {
+/// The ConfigMaps, Secrets and claims that a pod references, and the volumes of the claims with
+/// their Secrets, as far as they exist.
+fn referenced_entries(
+    cache: &pontoon_cache::Cache,
+    pod: &Pod,
+    serves: ServedFeatures,
+) -> Referenced {
     let namespace = namespace_and_name(pod).0;
     let entry = |PodReference { resource, name, .. }: PodReference| {
         let kind = AssignedKind::of(resource)?;
@@ -555,7 +614,18 @@ fn referenced_entries(cache: &pontoon_cache::Cache, pod: &Pod) -> Referenced {
     };
     let volumes: Vec<_> = found.values().filter_map(volume).collect();
     found.extend(volumes);
+
+    let claims = found.values().filter_map(|(_, entry)| entry.get::<PersistentVolumeClaim>());
+    let secrets = claims.filter(|_| serves.csi).flat_map(|claim| csi::secrets_of(cache, claim));
+    for key in Vec::from_iter(secrets) {
+        let secret = cache.entry(&key).map(|entry| (AssignedKind::Secret, entry.clone()));
+        found.extend(secret.map(|secret| (secret_id(&key), secret)));
+    }
     found
+}
+
+fn secret_id(key: &Key) -> AssignedObjectId {
+    (AssignedKind::Secret, key.namespace().to_owned(), key.name.clone())
 }
 
 /// The resource of a referenced object.

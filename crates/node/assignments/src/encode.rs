@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::Ingress;
-use pontoon_apiserver::{DOCKER_PROTOCOL, TOKENS_PROTOCOL, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL};
+use pontoon_apiserver::{
+    DOCKER_PROTOCOL, STORAGE_PROTOCOL, TOKENS_PROTOCOL, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL,
+};
 use pontoon_cache::CachedObject;
 use pontoon_model::codec::Codec;
 use pontoon_model::names::ANNOTATION_LAST_APPLIED;
@@ -26,6 +28,8 @@ pub(crate) struct ServedFeatures {
     pub networks: bool,
     /// Ingresses, load balancers, NetworkPolicies and the cluster's settings.
     pub traffic: bool,
+    /// CSI drivers and `volumeDevices`.
+    pub csi: bool,
 }
 
 impl ServedFeatures {
@@ -36,6 +40,7 @@ impl ServedFeatures {
             volumes: protocol >= VOLUMES_PROTOCOL,
             networks: protocol >= DOCKER_PROTOCOL,
             traffic: protocol >= TRAFFIC_PROTOCOL,
+            csi: protocol >= STORAGE_PROTOCOL,
         }
     }
 }

@@ -4,6 +4,7 @@
 //! In the other direction, the node sends its agent's `reports`, which renew its `pod_lease`.
 
 pub mod compressed;
+mod csi;
 pub mod disk_cache;
 pub mod dispatch;
 pub mod encode;
@@ -100,6 +101,9 @@ pub enum AssignedKind {
     IngressSecret,
     /// A Gateway or a route of Gateway API, as [`Served`](pontoon_routes::gateway::Served).
     Gateway,
+    /// A CSIDriver, and a VolumeAttachment to the node, from protocol version 8 on.
+    Driver,
+    Attachment,
 }
 
 impl AssignedKind {
@@ -116,6 +120,8 @@ impl AssignedKind {
             (resource::PERSISTENT_VOLUME_CLAIMS, Self::Claim),
             (resource::PERSISTENT_VOLUMES, Self::Volume),
             (resource::NAMESPACES, Self::Namespace),
+            (resource::CSI_DRIVERS, Self::Driver),
+            (resource::VOLUME_ATTACHMENTS, Self::Attachment),
         ];
         let found =
             table.iter().find(|(r, _)| r.plural == resource.plural && r.group == resource.group);

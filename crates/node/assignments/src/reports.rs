@@ -54,8 +54,8 @@ fn to_wire(report: Report) -> WireReport {
             WireReport::PodStatus { namespace, name, uid, status }
         }
         Report::PodRemoved { namespace, name, uid } => WireReport::PodGone { namespace, name, uid },
-        Report::NodeStatus { status, labels, annotations } => {
-            WireReport::NodeStatus { status, labels, annotations }
+        Report::NodeStatus { status, labels, annotations, csi } => {
+            WireReport::NodeStatus { status, labels, annotations, csi: Some(csi) }
         }
         Report::Volume { name, uid, state } => WireReport::Volume { name, uid, state },
         Report::Event(event) => WireReport::Event {

@@ -218,7 +218,8 @@ impl JoinedNode {
         let labels =
             [("kubernetes.io/hostname", self.name.as_str()), ("kubernetes.io/os", "linux")];
         let labels = labels.map(|(label, value)| (label.to_owned(), value.to_owned())).into();
-        let report = WireReport::NodeStatus { status, labels, annotations: BTreeMap::new() };
+        let report =
+            WireReport::NodeStatus { status, labels, annotations: BTreeMap::new(), csi: None };
         self.send_reports(serde_json::to_string(&[report])?).await
     }
 

@@ -26,9 +26,9 @@
 - why: A Node is created when its node joins, and has its condition from the start.
   docs: the taint `node.kubernetes.io/not-ready`
   lines: [".spec.taints[]"]
-- why: Nothing reads the annotation, and no claim can use such a class.
+- why: Nothing reads the annotation.
   docs: "`deprecated.daemonset.template.generation`"
-  lines: [deprecated.daemonset.template.generation, kubernetes.io/vac-protection]
+  lines: [deprecated.daemonset.template.generation]
 - why: Kubernetes counts the changes of this kind alone from none, and nothing observes the count.
   docs: the `generation` of a CSIDriver
   lines: ["CSIDriver/example.test step 1 .metadata.generation: 1, here none"]

@@ -46,9 +46,13 @@ fn describe(action: &PlanAction) -> Option<(&'static str, Key, Value)> {
             ("create", Key::new(resource, namespace.as_deref(), name), body.clone())
         }
         PlanAction::Patch { key, patch, .. } => ("patch", key.clone(), patch.clone()),
-        PlanAction::Delete { key, .. } => ("delete", key.clone(), Value::Null),
+        PlanAction::Delete { key, .. } | PlanAction::DeleteFenced { key, .. } => {
+            ("delete", key.clone(), Value::Null)
+        }
         PlanAction::CountQuota { key } => ("count", key.clone(), Value::Null),
-        PlanAction::Event { .. } | PlanAction::CheckUnchanged { .. } => return None,
+        PlanAction::Event { .. }
+        | PlanAction::CheckUnchanged { .. }
+        | PlanAction::CheckAbsent(_) => return None,
         unexpected => panic!("{unexpected:?}"),
     })
 }
@@ -79,9 +83,10 @@ fn is_expected(cache: &Cache, (verb, key, content): &(&str, Key, Value), line: &
 
 #[test]
 fn plans() {
-    for case in ["volumes", "disruption", "resource_quota", "replication_controller", "restarts"]
-        .into_iter()
-        .flat_map(read_cases)
+    for case in
+        ["volumes", "csi", "disruption", "resource_quota", "replication_controller", "restarts"]
+            .into_iter()
+            .flat_map(read_cases)
     {
         let run = case.iter().position(|line| line.starts_with("run ")).unwrap();
         let mut cache = Cache::default();

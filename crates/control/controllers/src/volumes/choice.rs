@@ -5,7 +5,9 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
 use pontoon_cache::relations::Relation;
-use pontoon_model::volumes::{capacity, class_of_claim, class_of_volume, requested_size};
+use pontoon_model::volumes::{
+    capacity, class_of_claim, class_of_volume, has_data_source, requested_size, wants_block,
+};
 use pontoon_scheduler::NodeTerm;
 use pontoon_scheduler::requirement::{LabelMatcher, Labels};
 
@@ -21,18 +23,30 @@ pub(super) fn mismatch(
     let claim_modes = claim.spec.as_ref().and_then(|spec| spec.access_modes.as_ref());
     let has_mode = |mode: &String| volume_modes.is_some_and(|modes| modes.contains(mode));
     let has_class = class_of_volume(volume) == class_of_claim(claim).unwrap_or_default();
+    let is_block =
+        volume.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()) == Some("Block");
+    let [offered, wanted] = [
+        volume.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.as_deref()),
+        claim.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.as_deref()),
+    ]
+    .map(Option::unwrap_or_default);
     if capacity(volume) < requested_size(claim) {
         Some("requested PV is too small")
     } else if !has_class && claim_ref(volume).is_none() {
         Some("storageClassName does not match")
     } else if !claim_modes.into_iter().flatten().all(has_mode) {
         Some("accessModes do not match")
+    } else if is_block != wants_block(claim) {
+        Some("incompatible volumeMode")
+    } else if offered != wanted {
+        Some("volumeAttributesClassName does not match")
     } else {
         None
     }
 }
 
-/// The free volumes that the claim could get, the smallest first.
+/// The free volumes that the claim could get, the smallest first. None of them has the data that a
+/// claim with a source expects.
 pub(super) fn candidates<'c>(
     cache: &'c Cache,
     claim: &PersistentVolumeClaim,
@@ -47,7 +61,7 @@ pub(super) fn candidates<'c>(
     };
     let free = cache.related::<PersistentVolume>(&Relation::Free(class));
     let mut candidates: Vec<_> = free
-        .filter(|volume| volume.metadata.deletion_timestamp.is_none())
+        .filter(|volume| volume.metadata.deletion_timestamp.is_none() && !has_data_source(claim))
         .filter(|volume| mismatch(volume, claim).is_none() && is_selected(volume))
         .collect();
     candidates.sort_by_key(|volume| capacity(volume));

@@ -10,6 +10,7 @@ use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, Key};
 use pontoon_model::names::{
     ANNOTATION_BIND_COMPLETED, ANNOTATION_BOUND_BY_CONTROLLER, ANNOTATION_SELECTED_NODE,
+    PROVISIONER_LOCAL,
 };
 use pontoon_model::{resource, volumes};
 use serde_json::{Value, json};
@@ -84,7 +85,12 @@ impl<'c> ClaimSync<'c> {
     fn find_in_class(&mut self, name: &str) {
         let class = self.cache.get::<StorageClass>(None, name);
         let node = selected_node(self.claim);
-        if node.is_none() && class.is_some_and(|class| waits_for_pod(class)) {
+        // A claim that will be refused says so at once.
+        let is_refused = |class: &StorageClass| {
+            class.provisioner == PROVISIONER_LOCAL
+                && provisioning::local_refusal(self.claim).is_some()
+        };
+        if node.is_none() && class.is_some_and(|class| waits_for_pod(class) && !is_refused(class)) {
             let message = "waiting for first consumer to be created before binding".to_owned();
             return self.wait(EventType::Normal, "WaitForFirstConsumer", message);
         }

@@ -23,17 +23,17 @@ pub(super) const SIZE_ENFORCED: &str = "SizeEnforced";
 
 /// A condition that a claim should have, with the Event that reports it.
 #[derive(Clone, Debug)]
-pub(super) struct Finding {
-    pub(super) condition: &'static str,
-    pub(super) is_true: bool,
-    pub(super) kind: EventType,
-    pub(super) reason: &'static str,
-    pub(super) message: String,
+pub(crate) struct Finding {
+    pub(crate) condition: &'static str,
+    pub(crate) is_true: bool,
+    pub(crate) kind: EventType,
+    pub(crate) reason: &'static str,
+    pub(crate) message: String,
 }
 
 impl Finding {
     /// Whether the claim has the condition with this reason and message.
-    pub(super) fn is_known(&self, status: Option<&PersistentVolumeClaimStatus>) -> bool {
+    pub(crate) fn is_known(&self, status: Option<&PersistentVolumeClaimStatus>) -> bool {
         let mut conditions = status.into_iter().flat_map(|s| s.conditions.iter().flatten());
         conditions.any(|condition| self.is_in(condition))
     }
@@ -47,7 +47,7 @@ impl Finding {
 }
 
 /// Replaces the conditions of these types. Keeps the conditions of other components.
-pub(super) fn set(
+pub(crate) fn set(
     now: Timestamp,
     status: &mut PersistentVolumeClaimStatus,
     types: &[&str],

@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::claim::{selected_node, waits_for_pod};
 use super::conditions::BOUND;
-use super::{annotation, choice, claim_key, name_of, provisioning, tasks};
+use super::{annotation, choice, claim_key, drivers, name_of, provisioning, tasks};
 use crate::plan::{PatchedPart, PlanAction};
 use crate::{edit, failover};
 
@@ -61,7 +61,7 @@ pub fn why_unbound(cache: &Cache, pod: &Pod) -> Option<String> {
 /// Tells the scheduler what the volumes of these pods need. It forgets the node that it has chosen
 /// for a pod in an earlier round if the volumes cannot be there.
 pub fn prepare_scheduling(cache: &Cache, snapshot: &mut ClusterSnapshot, pods: &[Arc<Pod>]) {
-    let mut all_needs = FnvMap::default();
+    let mut all_needs: FnvMap<String, VolumeNeeds> = FnvMap::default();
     for pod in pods {
         let Some(needs) = needs_of(cache, pod) else { continue };
         let (namespace, name) = name_of(&pod.metadata);
@@ -79,6 +79,8 @@ pub fn prepare_scheduling(cache: &Cache, snapshot: &mut ClusterSnapshot, pods: &
         }
         all_needs.insert(pod.metadata.uid.clone().unwrap_or_default(), needs);
     }
+    let needed = all_needs.values().flat_map(|needs| needs.drivers.keys());
+    snapshot.set_drivers(drivers::on_nodes(cache, &needed.collect()));
     snapshot.set_volume_needs(all_needs);
 }
 
@@ -108,7 +110,10 @@ pub fn where_volumes_are(cache: &Cache, pod: &Pod) -> Option<String> {
 /// How much storage the pod's new volumes need, and what the best of the nodes that lack it has.
 #[must_use]
 pub fn storage_shortage(cache: &Cache, pod: &Pod) -> Option<String> {
-    let numbers = provisioning::best_shortage(cache, needs_of(cache, pod)?.bytes)?;
+    let numbers = provisioning::best_shortage(
+        cache,
+        Some(needs_of(cache, pod)?.bytes).filter(|bytes| *bytes > 0)?,
+    )?;
     Some(format!("Each claim reserves its whole size: {numbers}."))
 }
 
@@ -142,9 +147,15 @@ fn needs_of(cache: &Cache, pod: &Pod) -> Option<VolumeNeeds> {
         }
     }
     needs.affinity.extend(tasks::node_with_volume(cache, pod).as_deref().map(only_node));
+    drivers::add_drivers(cache, pod, &mut needs);
     // Former versions have no lease on the pods of StatefulSets.
     let needs_lease = volumes::runs_once(pod, |_| None);
-    if claims.is_empty() && needs.affinity.is_empty() && !needs_lease && !has_new_mounts(spec) {
+    if claims.is_empty()
+        && needs.affinity.is_empty()
+        && !needs_lease
+        && !has_new_mounts(spec)
+        && !needs.needs_csi
+    {
         return None;
     }
     // Each gets the smallest volume that fits, so small claims come first.
@@ -241,11 +252,13 @@ fn add_claim(
             let candidates = choice::candidates(cache, claim);
             needs.choices.push(candidates.into_iter().map(choice).collect());
         }
-        PROVISIONER_LOCAL if !provisioning::is_for_one_node(claim) => {
-            return Err(provisioning::ONE_NODE.to_owned());
-        }
-        PROVISIONER_LOCAL => needs.bytes = needs.bytes.saturating_add(size),
-        _ => {}
+        PROVISIONER_LOCAL => match provisioning::local_refusal(claim) {
+            Some(why) => return Err(why),
+            None => needs.bytes = needs.bytes.saturating_add(size),
+        },
+        // An existing volume needs no room.
+        _ if !choice::candidates(cache, claim).is_empty() => {}
+        _ => needs.capacity.extend(drivers::places_with_room(cache, class, size)),
     }
     Ok(())
 }

@@ -1,9 +1,13 @@
-//! Keeps claims that pods use and volumes that are bound: removes their finalizers only after that.
+//! Keeps claims that pods use, volumes that are bound, and VolumeAttributesClasses that either
+//! have: removes their finalizers only after that.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use pontoon_cache::relations::{self, Relation};
 use pontoon_cache::{Cache, CacheChange, Key};
-use pontoon_model::names::{FINALIZER_CLAIM_PROTECTION, FINALIZER_VOLUME_PROTECTION};
+use pontoon_model::names::{
+    FINALIZER_ATTRIBUTES_PROTECTION, FINALIZER_CLAIM_PROTECTION, FINALIZER_VOLUME_PROTECTION,
+};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::{resource, volumes};
 
@@ -44,6 +48,25 @@ pub(crate) fn reconcile_volume(_now: Timestamp, key: &Key, cache: &Cache) -> Pla
     let volume = cache.get::<PersistentVolume>(None, &key.name);
     let is_bound = volume.is_some_and(|volume| reclaim::is_bound(volume, cache));
     release(key, cache, FINALIZER_VOLUME_PROTECTION, is_bound)
+}
+
+/// The VolumeAttributesClass, or those that a claim or a volume had, if they are being deleted.
+pub(crate) fn attributes_keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
+    let classes = resource::VOLUME_ATTRIBUTES_CLASSES;
+    let relations = change.old.iter().flat_map(|old| relations::of_csi(old));
+    let former = relations.filter_map(|relation| match relation {
+        Relation::WithAttributes(class) => Some(Key::new(classes, None, &class)),
+        _ => None,
+    });
+    let own = change.key.is(classes).then(|| change.key.clone());
+    former.chain(own).filter(|key| is_terminating(key, cache)).collect()
+}
+
+pub(crate) fn reconcile_attributes(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
+    let relation = Relation::WithAttributes(key.name.clone());
+    let is_used = cache.related::<PersistentVolumeClaim>(&relation).next().is_some()
+        || cache.related::<PersistentVolume>(&relation).next().is_some();
+    release(key, cache, FINALIZER_ATTRIBUTES_PROTECTION, is_used)
 }
 
 fn is_terminating(key: &Key, cache: &Cache) -> bool {

@@ -35,14 +35,29 @@ pub(super) fn is_ready(volume: &PersistentVolume) -> bool {
 }
 
 /// Why volumes of the class `local` do not support an access mode.
-pub(super) const ONE_NODE: &str = "volumes of the provisioner pontoon.io/local are on one node and \
-                                   support only ReadWriteOnce and ReadWriteOncePod; use an NFS \
-                                   volume to share data between nodes";
+const ONE_NODE: &str = "volumes of the provisioner pontoon.io/local are on one node and support \
+                        only ReadWriteOnce and ReadWriteOncePod; use an NFS volume to share data \
+                        between nodes";
 
-/// Whether all pods of the claim will be on one node.
-pub(super) fn is_for_one_node(claim: &PersistentVolumeClaim) -> bool {
-    let modes = claim.spec.as_ref().and_then(|spec| spec.access_modes.as_ref());
-    Sharing::of(modes) != Sharing::Cluster
+/// Why a directory on a node cannot be the claim's volume.
+pub(super) fn local_refusal(claim: &PersistentVolumeClaim) -> Option<String> {
+    let spec = claim.spec.as_ref();
+    if Sharing::of(spec.and_then(|spec| spec.access_modes.as_ref())) == Sharing::Cluster {
+        return Some(ONE_NODE.to_owned());
+    }
+
+    let attributes = spec.and_then(|spec| spec.volume_attributes_class_name.as_deref());
+    let (_, field) = [
+        (volumes::wants_block(claim), "volumeMode: Block"),
+        (volumes::has_data_source(claim), "dataSource"),
+        (attributes.is_some_and(|class| !class.is_empty()), "volumeAttributesClassName"),
+    ]
+    .into_iter()
+    .find(|(is_set, _)| *is_set)?;
+    Some(format!(
+        "the provisioner {PROVISIONER_LOCAL} makes empty directories, and does not support \
+         {field}; use the storage class of a CSI driver"
+    ))
 }
 
 impl<'c> ClaimSync<'c> {
@@ -88,8 +103,8 @@ impl<'c> ClaimSync<'c> {
 
     /// Creates the PersistentVolume for which a node makes a directory.
     fn create_on_node(&mut self, class: &StorageClass, selected: Option<&str>) {
-        if !is_for_one_node(self.claim) {
-            return self.wait(EventType::Warning, "ProvisioningFailed", ONE_NODE.to_owned());
+        if let Some(why) = local_refusal(self.claim) {
+            return self.wait(EventType::Warning, "ProvisioningFailed", why);
         }
         let node = match selected {
             Some(name) => self.cache.node(name).map(|node| &**node),

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_cache::{Cache, Key, Liveness};
+use pontoon_model::csi;
 use pontoon_model::names::{
     ANNOTATION_BOUND_BY_CONTROLLER, ANNOTATION_PROVISIONED_BY, FINALIZER_PROVISIONER,
 };
@@ -69,10 +70,19 @@ pub(super) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         VolumeOwner::Binding if current_phase(volume) == "Available" => ("Available", None),
         VolumeOwner::Binding => ("Pending", None),
         VolumeOwner::Elsewhere if !has_provisioner => (current_phase(volume), None),
-        _ if is_deleting && !has_provisioner => ("Failed", Some(NO_PROVISIONER)),
+        // A driver's provisioner also deletes the volumes that were made by hand.
+        _ if is_deleting && !has_provisioner && csi::source(volume).is_none() => {
+            ("Failed", Some(NO_PROVISIONER))
+        }
         _ => ("Released", obstacle.as_deref()),
     };
     if let Some(patch) = phase_patch(now, key, volume, phase, message) {
+        // An external provisioner deletes the data once it sees the phase, and the cache may not
+        // have seen a new claim yet.
+        if let Some(key) = owner_key(volume).filter(|_| owner == VolumeOwner::Deleted && !is_ours) {
+            let uid = claim_ref(volume).and_then(owner_uid).map(str::to_owned);
+            plan.push(PlanAction::CheckAbsent(Absent { key, uid }));
+        }
         plan.push(patch);
         if let Some(message) = message {
             let subject = edit::object_reference(cache, key);

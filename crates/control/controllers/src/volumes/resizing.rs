@@ -30,6 +30,8 @@ impl ClaimSync<'_> {
             // Later sizes are written by whoever resizes the volume.
             if is_new {
                 status.capacity = spec.and_then(|spec| spec.capacity.clone());
+                status.current_volume_attributes_class_name =
+                    spec.and_then(|spec| spec.volume_attributes_class_name.clone());
             }
             return self.update_status(status, &[conditions::BOUND], Vec::new());
         }

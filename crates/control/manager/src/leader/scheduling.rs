@@ -193,7 +193,9 @@ impl Scheduling {
                 None => self.snapshot.remove_volume(&key.name),
             }
             self.retry_soon();
-        } else if key.is(resource::PERSISTENT_VOLUME_CLAIMS) || key.is(resource::STORAGE_CLASSES) {
+        } else if key.is(resource::PERSISTENT_VOLUME_CLAIMS)
+            || key.resource.group == resource::STORAGE_CLASSES.group
+        {
             self.retry_soon();
         } else if key.is(resource::NAMESPACES) {
             match change.new.as_ref().and_then(|entry| entry.get::<Namespace>()) {

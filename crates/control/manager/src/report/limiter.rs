@@ -69,8 +69,8 @@ mod tests {
         let limiter = ReportLimiter::default();
         let large = limiter.turn(&pods(2 * IN_FLIGHT_MAX)).now_or_never().unwrap();
         assert!(limiter.turn(&pods(1)).now_or_never().is_none());
-        let (status, labels, annotations) = Default::default();
-        let heartbeat = [WireReport::NodeStatus { status, labels, annotations }];
+        let (status, labels, annotations, csi) = Default::default();
+        let heartbeat = [WireReport::NodeStatus { status, labels, annotations, csi }];
         let heartbeat = serde_json::to_vec(&heartbeat).unwrap();
         assert!(limiter.turn(&heartbeat).now_or_never().is_some());
         assert!(limiter.turn(&pods(1)).await.is_none(), "it proceeds without a turn");

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::storage::v1::VolumeAttachment;
 use pontoon_cache::{Cache, CacheChange, CachedObject};
 use pontoon_controllers::{gateway_routes, ingress};
 use pontoon_model::names::NAMESPACE_SYSTEM;
@@ -20,7 +21,8 @@ const SHARED_BUFFERED: usize = 4096;
 
 /// The resources whose objects several nodes may need. A change of any other must not wake the
 /// streams of all nodes.
-pub const SHARED_RESOURCES: [&Resource; 8] = [
+pub const SHARED_RESOURCES: [&Resource; 9] = [
+    resource::CSI_DRIVERS,
     resource::INGRESSES,
     resource::INGRESS_CLASSES,
     resource::SERVICES,
@@ -47,7 +49,7 @@ pub(super) struct NodeSenders {
 /// The changes that one node may need.
 pub struct NodeChanges {
     node: String,
-    /// Changes of the node's pods and of its Node object.
+    /// Changes of the node's pods, its VolumeAttachments and its Node object.
     own: mpsc::Receiver<Arc<CacheChange>>,
     /// Changes of objects that several nodes may need.
     shared: broadcast::Receiver<Arc<CacheChange>>,
@@ -104,6 +106,12 @@ impl NodeSenders {
         let key = &change.key;
         let is_shared = if key.is(resource::PODS) {
             let mut nodes: Vec<&str> = change.states().filter_map(|pod| node_of(pod)).collect();
+            nodes.dedup();
+            nodes.into_iter().for_each(|node| self.send_to(node, change));
+            false
+        } else if key.is(resource::VOLUME_ATTACHMENTS) {
+            let all = change.states().filter_map(|entry| entry.get::<VolumeAttachment>());
+            let mut nodes: Vec<&str> = all.map(|one| one.spec.node_name.as_str()).collect();
             nodes.dedup();
             nodes.into_iter().for_each(|node| self.send_to(node, change));
             false

@@ -1,4 +1,6 @@
-//! CSIDrivers. This cluster stores them only.
+//! CSIDrivers: how the cluster treats the volumes of a driver.
+
+use std::collections::BTreeSet;
 
 use k8s_openapi::api::storage::v1::CSIDriver;
 use serde_json::{Value, json};
@@ -8,7 +10,7 @@ use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{flag, list, or_none, scalar, text};
 use crate::printer::{AGE, NAME, Printer, age, boolean, name, string};
 use crate::resource::{Admission, Resource, Typed, resource, typed};
-use crate::validate::{ErrorList, SPEC};
+use crate::validate::{ErrorList, SPEC, token_lifetime_fault};
 
 /// The resource `csidrivers`.
 pub const CSI_DRIVERS: &Resource = &RESOURCE;
@@ -90,6 +92,25 @@ impl Typed for CSIDriver {
         for mode in self.spec.volume_lifecycle_modes.iter().flatten() {
             let at = SPEC.child("volumeLifecycleModes");
             errors.one_of(&at, mode, &["Ephemeral", "Persistent"]);
+        }
+        if let Some(period) = self.spec.node_allocatable_update_period_seconds.filter(|s| *s < 10) {
+            let at = SPEC.child("nodeAllocatableUpdatePeriodSeconds");
+            errors.invalid(&at, period, "must be greater than or equal to 10 seconds");
+        }
+
+        let (list, mut audiences) = (SPEC.child("tokenRequests"), BTreeSet::new());
+        for (i, (audience, seconds)) in crate::csi::token_requests(self).enumerate() {
+            let at = list.index(i);
+            if !audiences.insert(audience) {
+                errors.duplicate(&at.child("audience"), audience);
+            } else if let Some(why) = token_lifetime_fault(seconds) {
+                errors.invalid(&at.child("expirationSeconds"), seconds, why);
+            }
+        }
+        let in_secrets = self.spec.service_account_token_in_secrets;
+        if let Some(in_secrets) = in_secrets.filter(|_| audiences.is_empty()) {
+            let why = "serviceAccountTokenInSecrets is set but no tokenRequests are specified";
+            errors.invalid(&SPEC.child("serviceAccountTokenInSecrets"), in_secrets, why);
         }
     }
 

@@ -1,4 +1,4 @@
-//! CSINodes. This cluster stores them only.
+//! CSINodes: the drivers that are registered on each node.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,11 @@ use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::list;
 use crate::printer::{AGE, NAME, Printer, age, name, number};
 use crate::resource::{Admission, Resource, Typed, resource, typed};
-use crate::validate::{ErrorList, SPEC};
+use crate::validate::name::qualified_name;
+use crate::validate::{ErrorList, SPEC, csi};
+
+/// The longest name by which a driver knows a node.
+const NODE_ID_BYTES_MAX: usize = 256;
 
 /// The resource `csinodes`.
 pub const CSI_NODES: &Resource = &RESOURCE;
@@ -46,13 +50,36 @@ impl Typed for CSINode {
         let mut seen = BTreeSet::new();
         for (i, driver) in self.spec.drivers.iter().enumerate() {
             let at = list.index(i);
-            for (field, value) in [("name", &driver.name), ("nodeID", &driver.node_id)] {
-                if value.is_empty() {
-                    errors.required(&at.child(field), "");
-                }
+            csi::check_driver_name(&at.child("name"), &driver.name, errors);
+            if driver.node_id.is_empty() {
+                errors.required(&at.child("nodeID"), "");
+            } else if driver.node_id.len() > NODE_ID_BYTES_MAX {
+                let why = format!("must be {NODE_ID_BYTES_MAX} characters or less");
+                errors.invalid(&at.child("nodeID"), &driver.node_id, &why);
             }
+            let count = driver.allocatable.as_ref().and_then(|allocatable| allocatable.count);
+            errors.not_negative(&at.child("allocatable").child("count"), count.map(i64::from));
             if !seen.insert(&driver.name) {
                 errors.duplicate(&at.child("name"), &driver.name);
+            }
+
+            let mut keys = BTreeSet::new();
+            for key in driver.topology_keys.iter().flatten() {
+                if !keys.insert(key) {
+                    errors.duplicate(&at, key);
+                }
+                errors.all_invalid(&at, key, qualified_name(key));
+            }
+        }
+    }
+
+    fn validate_update(&self, old: &Self, errors: &mut ErrorList) {
+        for new in &self.spec.drivers {
+            let old = old.spec.drivers.iter().find(|old| old.name == new.name);
+            if old.is_some_and(|old| {
+                old.node_id != new.node_id || old.topology_keys != new.topology_keys
+            }) {
+                errors.invalid(&SPEC.child("drivers"), new, "field is immutable");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! CSIStorageCapacities. This cluster stores them only.
+//! CSIStorageCapacities: where a StorageClass has room for new volumes.
 
 use k8s_openapi::api::storage::v1::CSIStorageCapacity;
 
@@ -6,7 +6,8 @@ use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{text, text_or};
 use crate::printer::{NAME, Printer, name, string};
 use crate::resource::{Admission, Resource, Typed, resource, typed};
-use crate::validate::{ErrorList, FieldPath};
+use crate::validate::name::dns_subdomain;
+use crate::validate::{ErrorList, FieldPath, check_quantity, label_selector};
 
 /// The resource `csistoragecapacities`.
 pub const CSI_STORAGE_CAPACITIES: &Resource = &RESOURCE;
@@ -47,8 +48,17 @@ impl Typed for CSIStorageCapacity {
     const RESOURCE: &'static Resource = CSI_STORAGE_CAPACITIES;
 
     fn validate(&self, errors: &mut ErrorList) {
-        if self.storage_class_name.is_empty() {
-            errors.required(&FieldPath::root("storageClassName"), "");
+        if let Some(selector) = &self.node_topology {
+            label_selector(&FieldPath::root("nodeTopology"), selector, errors);
+        }
+        let at = FieldPath::root("storageClassName");
+        errors.required_name(&at, &self.storage_class_name, dns_subdomain);
+        for (field, size) in
+            [("capacity", &self.capacity), ("maximumVolumeSize", &self.maximum_volume_size)]
+        {
+            if let Some(size) = size {
+                check_quantity(&FieldPath::root(field), &size.0, errors);
+            }
         }
     }
 

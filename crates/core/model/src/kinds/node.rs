@@ -131,6 +131,7 @@ impl Typed for Node {
     /// Keeps the resources that an administrator has added to the capacity, such as licenses, and
     /// makes them allocatable, as a kubelet does. Those of device plugins are in the report.
     fn prepare_for_status_update(new: &mut Value, old: &Value) {
+        crate::csi::keep_volume_lists(new, old);
         let capacity = old["status"]["capacity"].as_object().into_iter().flatten();
         for (name, amount) in capacity.filter(|(name, _)| is_extended_resource(name)) {
             if !new["status"]["capacity"][name].is_null() {

@@ -9,7 +9,7 @@ use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{list, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, name, string, wide};
 use crate::resource::{Admission, Resource, Typed, resource, status, typed};
-use crate::unsupported::{NO_CSI, UnsupportedField, When, reject, warn};
+use crate::unsupported::{UnsupportedField, When, reject};
 use crate::validate::persistent_volume;
 use crate::validate::{ErrorList, SPEC};
 
@@ -45,17 +45,14 @@ static RESOURCE: Resource = Resource {
     },
     quantities: &[&["spec", "capacity", "*"]],
     unsupported_fields: UNSUPPORTED,
-    ignored_fields: &[warn(&["csi"], When::Set, NO_CSI)],
     admission: &[Admission::Volumes],
     printer: PRINTER,
     strategy: typed::<PersistentVolume>(),
     ..resource!("", "v1", "PersistentVolume", "persistentvolume", "persistentvolumes")
 };
 
-/// All sources but `hostPath`, `local` and `nfs`, and what only other sources have.
+/// All sources but `csi`, `hostPath`, `local` and `nfs`, and what only other sources have.
 const UNSUPPORTED: &[UnsupportedField] = &[
-    reject(&["volumeMode"], When::Not(&["Filesystem"])),
-    reject(&["volumeAttributesClassName"], When::Set),
     reject(&["persistentVolumeReclaimPolicy"], When::Is("Recycle")),
     reject(&["local", "fsType"], When::Set),
     reject(&["awsElasticBlockStore"], When::Set),

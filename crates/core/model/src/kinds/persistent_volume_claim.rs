@@ -16,7 +16,7 @@ use crate::quantity;
 use crate::quota::{ObjectUsage, QuotaAmounts, QuotaUsage};
 use crate::resource::{Admission, Resource, RoleAccess, Typed, resource, status, typed};
 use crate::unsupported::{UnsupportedField, When, reject};
-use crate::validate::{ErrorList, SPEC, persistent_volume, volume_claim};
+use crate::validate::{ErrorList, SPEC, csi, persistent_volume, volume_claim};
 
 /// The resource `persistentvolumeclaims`.
 pub const PERSISTENT_VOLUME_CLAIMS: &Resource = &RESOURCE;
@@ -58,12 +58,7 @@ static RESOURCE: Resource = Resource {
 };
 
 /// Templates of ephemeral volumes have the same fields: see `unsupported`.
-const UNSUPPORTED: &[UnsupportedField] = &[
-    reject(&["dataSource"], When::Set),
-    reject(&["dataSourceRef"], When::Set),
-    reject(&["volumeAttributesClassName"], When::Set),
-    reject(&["volumeMode"], When::Not(&["Filesystem"])),
-];
+const UNSUPPORTED: &[UnsupportedField] = &[reject(&["dataSourceRef", "namespace"], When::Set)];
 
 const PRINTER: Printer = Printer {
     columns: &[
@@ -108,8 +103,11 @@ pub(super) fn is_storage(name: &str) -> bool {
 }
 
 fn add_usage(claim: &Value, usage: &mut ObjectUsage) {
-    let requested = text(claim, "/spec/resources/requests/storage");
-    let storage = quantity::nanos(requested).unwrap_or(0);
+    // A volume may still be growing to a size that the claim no longer requests.
+    let [requested, allocated] =
+        ["/spec/resources/requests/storage", "/status/allocatedResources/storage"]
+            .map(|pointer| quantity::nanos(text(claim, pointer)).unwrap_or(0));
+    let storage = requested.max(allocated);
     usage.amounts.insert("requests.storage".to_owned(), storage);
     let class = text(claim, "/spec/storageClassName");
     if !class.is_empty() {
@@ -117,6 +115,26 @@ fn add_usage(claim: &Value, usage: &mut ObjectUsage) {
         usage.amounts.insert(format!("{prefix}/requests.storage"), storage);
         usage.amounts.insert(format!("{prefix}/persistentvolumeclaims"), ONE);
     }
+}
+
+/// Makes `dataSource` and `dataSourceRef` name the same object: provisioners read either.
+fn mirror_data_source(claim: &mut Value) {
+    with(claim.get_mut("spec"), |spec| {
+        let [source, reference] = ["dataSource", "dataSourceRef"]
+            .map(|field| spec.get(field).filter(|value| value.is_object()).cloned());
+        let is_plain =
+            |one: &Value| csi::is_plain_source(text(one, "/apiGroup"), text(one, "/kind"));
+        match (source, reference) {
+            (Some(source), None) if is_plain(&source) => {
+                spec.insert("dataSourceRef".to_owned(), source);
+            }
+            (None, Some(mut reference)) => {
+                with(Some(&mut reference), |fields| _ = fields.remove("namespace"));
+                spec.insert("dataSource".to_owned(), reference);
+            }
+            _ => {}
+        }
+    });
 }
 
 impl Typed for PersistentVolumeClaim {
@@ -129,6 +147,11 @@ impl Typed for PersistentVolumeClaim {
     fn prepare_for_create(object: &mut Value) {
         set(object, "status", json!({"phase": "Pending"}));
         persistent_volume::protect(object, FINALIZER_CLAIM_PROTECTION);
+        mirror_data_source(object);
+    }
+
+    fn prepare_for_update(new: &mut Value, _old: &Value) {
+        mirror_data_source(new);
     }
 
     fn validate(&self, errors: &mut ErrorList) {

@@ -1,4 +1,4 @@
-//! VolumeAttachments. CSI drivers use them; this cluster stores them only.
+//! VolumeAttachments: requests to a CSI driver to attach a volume to a node.
 
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use serde_json::{Value, json};
@@ -7,6 +7,7 @@ use crate::defaults::set;
 use crate::printer::value::{flag, text};
 use crate::printer::{AGE, NAME, Printer, age, boolean, name, string};
 use crate::resource::{Admission, Resource, Typed, resource, status, typed};
+use crate::validate::name::dns_subdomain;
 use crate::validate::{ErrorList, SPEC};
 
 /// The resource `volumeattachments`.
@@ -53,14 +54,15 @@ impl Typed for VolumeAttachment {
         if self.spec.attacher.is_empty() {
             errors.required(&SPEC.child("attacher"), "");
         }
-        if self.spec.node_name.is_empty() {
-            errors.required(&SPEC.child("nodeName"), "");
-        }
+        errors.required_name(&SPEC.child("nodeName"), &self.spec.node_name, dns_subdomain);
         let source = &self.spec.source;
         let volume = source.persistent_volume_name.as_deref().unwrap_or_default();
         if volume.is_empty() == source.inline_volume_spec.is_none() {
             let why = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
             errors.required(&SPEC.child("source"), why);
+        } else if !volume.is_empty() {
+            let at = SPEC.child("source");
+            errors.all_invalid(&at.child("persistentVolumeName"), volume, dns_subdomain(volume));
         }
     }
 

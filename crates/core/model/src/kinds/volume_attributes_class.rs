@@ -1,4 +1,4 @@
-//! VolumeAttributesClasses. Only CSI drivers use them; this cluster stores them only.
+//! VolumeAttributesClasses: what a CSI driver can change about a volume, such as its speed.
 
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{
 use super::error_list::ErrorList;
 use super::path::FieldPath;
 use super::pod_spec::{check_id, check_seccomp};
-use super::{ADDRESS_RULE, name, probe, resize, resources};
+use super::{ADDRESS_RULE, csi, name, probe, resize, resources};
 
 pub(super) const PULL_POLICIES: &[&str] = &["Always", "IfNotPresent", "Never"];
 const MESSAGE_POLICIES: &[&str] = &["File", "FallbackToLogsOnError"];
@@ -94,6 +94,7 @@ impl ContainerValidator<'_> {
         check_env_from(at, container, errors);
         self.check_mounts(at, container.volume_mounts.as_deref().unwrap_or_default(), errors);
         check_propagation(at, container, errors);
+        csi::check_devices(at, container, self.spec, errors);
         if let Some(resources) = &container.resources {
             resources::check_requirements(&at.child("resources"), resources, errors);
         }

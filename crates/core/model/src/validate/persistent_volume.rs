@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::error_list::ErrorList;
 use super::path::{FieldPath, SPEC};
 use super::volume::{check_host_path, check_nfs};
-use super::{name, scheduling};
+use super::{csi, name, scheduling};
 use crate::defaults::{set_default, with};
 use crate::quantity;
 
@@ -16,7 +16,7 @@ const RECLAIM_POLICIES: &[&str] = &["Delete", "Recycle", "Retain"];
 const VOLUME_MODES: &[&str] = &["Block", "Filesystem"];
 
 /// Adds a finalizer to a new object, as Kubernetes' admission controllers do.
-pub(crate) fn protect(object: &mut Value, finalizer: &str) {
+pub fn protect(object: &mut Value, finalizer: &str) {
     with(object.get_mut("metadata"), |metadata| {
         set_default(metadata, "finalizers", json!([]));
         if let Some(Value::Array(finalizers)) = metadata.get_mut("finalizers")
@@ -62,13 +62,20 @@ fn check_source(at: &FieldPath<'_>, spec: &PersistentVolumeSpec, errors: &mut Er
     if let Some(nfs) = &spec.nfs {
         check_nfs(&at.child("nfs"), nfs, errors);
     }
-    if let Some(csi) = &spec.csi {
-        errors.required_name(
-            &at.child("csi.driver"),
-            &csi.driver.to_lowercase(),
-            name::dns_subdomain,
-        );
-        errors.required_name(&at.child("csi.volumeHandle"), &csi.volume_handle, |_| Vec::new());
+    if let Some(source) = &spec.csi {
+        csi::check_persistent(&at.child("csi"), source, errors);
+    } else if spec.volume_mode.as_deref() == Some("Block") {
+        let why = "this cluster supports the value \"Block\" only for volumes of CSI drivers";
+        errors.forbidden(&at.child("volumeMode"), why);
+    }
+    if let Some(class) = &spec.volume_attributes_class_name {
+        errors.required_name(&at.child("volumeAttributesClassName"), class, name::dns_subdomain);
+        if spec.csi.is_none() {
+            errors.required(
+                &at.child("csi"),
+                "has to be specified when using volumeAttributesClassName",
+            );
+        }
     }
     if let Some(local) = &spec.local {
         let at_path = at.child("local");
@@ -122,7 +129,14 @@ pub(crate) fn check_update(
     old: &PersistentVolumeSpec,
     errors: &mut ErrorList,
 ) {
-    if source_of(new) != source_of(old) {
+    // A volume may get the Secret with which it is expanded later.
+    let mut allowed = old.clone();
+    if let (Some(allowed), Some(new)) = (&mut allowed.csi, &new.csi)
+        && allowed.controller_expand_secret_ref.is_none()
+    {
+        allowed.controller_expand_secret_ref.clone_from(&new.controller_expand_secret_ref);
+    }
+    if source_of(new) != source_of(&allowed) {
         let why = "spec.persistentvolumesource is immutable after creation";
         errors.forbidden(&SPEC, why);
     }

@@ -14,7 +14,7 @@ use super::container::{
 use super::error_list::ErrorList;
 use super::path::FieldPath;
 use super::resources::check_quantity;
-use super::{meta, name, volume_claim};
+use super::{csi, meta, name, volume_claim};
 
 const HOST_PATH_TYPES: &[&str] = &[
     "",
@@ -99,9 +99,8 @@ fn check_volume(at: &FieldPath<'_>, volume: &Volume, errors: &mut ErrorList) {
     if volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.claim_name.is_empty()) {
         errors.required(&at.child("persistentVolumeClaim").child("claimName"), "");
     }
-    if let Some(csi) = &volume.csi {
-        let driver = csi.driver.to_lowercase();
-        errors.required_name(&at.child("csi").child("driver"), &driver, name::dns_subdomain);
+    if let Some(source) = &volume.csi {
+        csi::check_inline(&at.child("csi"), source, errors);
     }
     if let Some(ephemeral) = &volume.ephemeral {
         check_ephemeral(&at.child("ephemeral"), ephemeral, errors);

@@ -8,6 +8,7 @@ use super::persistent_volume::{
     check_access_modes, check_class_name, check_size, check_volume_mode,
 };
 use super::workload::check_label_selector;
+use super::{csi, name};
 use crate::volumes::{claimed_size, requested_size};
 
 pub(crate) fn check(at: &FieldPath<'_>, spec: &PersistentVolumeClaimSpec, errors: &mut ErrorList) {
@@ -29,10 +30,15 @@ pub(crate) fn check(at: &FieldPath<'_>, spec: &PersistentVolumeClaimSpec, errors
     }
     check_volume_mode(at, spec.volume_mode.as_deref(), errors);
     check_class_name(at, spec.storage_class_name.as_deref(), errors);
+    csi::check_data_sources(at, spec, errors);
+    if let Some(class) = spec.volume_attributes_class_name.as_ref().filter(|c| !c.is_empty()) {
+        let at = at.child("volumeAttributesClassName");
+        errors.all_invalid(&at, class, name::dns_subdomain(class));
+    }
 }
 
 /// The specification may change in three ways: the cluster binds the claim, the claim gets the
-/// default class, and a bound claim requests another size.
+/// default class, and a bound claim requests another size or other attributes.
 pub(crate) fn check_update(
     new: &PersistentVolumeClaim,
     old: &PersistentVolumeClaim,
@@ -48,6 +54,15 @@ pub(crate) fn check_update(
     }
     let is_bound = old.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Bound");
     if is_bound {
+        let class = &new_spec.volume_attributes_class_name;
+        let applied = old.status.as_ref().map(|s| &s.current_volume_attributes_class_name);
+        let is_dropped = *class != old_spec.volume_attributes_class_name
+            && class.as_deref().unwrap_or_default().is_empty();
+        if is_dropped && applied.is_some_and(Option::is_some) {
+            let why = "cannot be removed once status.currentVolumeAttributesClassName is set";
+            errors.forbidden(&SPEC.child("volumeAttributesClassName"), why);
+        }
+        allowed.volume_attributes_class_name.clone_from(class);
         allowed.resources.clone_from(&new_spec.resources);
         let is_smaller = requested_size(new) < requested_size(old);
         if is_smaller && requested_size(new) < claimed_size(old) {

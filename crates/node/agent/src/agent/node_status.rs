@@ -1,12 +1,14 @@
 //! Checks the host, and reports the node's status.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeStatus;
-use pontoon_agent_state::{ProblemKind, Report};
+use pontoon_agent_state::{Assignments, ProblemKind, Report};
 use pontoon_container::apparmor;
 use pontoon_model::names::ANNOTATION_SERVES_TRAFFIC;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{Agent, CHECK_INTERVAL};
@@ -20,7 +22,12 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 
 impl Agent {
     /// Reports the node's status when it changes, and at every heartbeat.
-    pub(super) async fn report_node_status(self, shutdown: CancellationToken) {
+    pub(super) async fn report_node_status(
+        self,
+        assignments: watch::Receiver<Arc<Assignments>>,
+        shutdown: CancellationToken,
+    ) {
+        let mut csi = self.inner.report_queue.csi().subscribe();
         let config = &self.inner.config;
         let mut problems = self.inner.problems.subscribe();
         let mut reported: Option<(NodeStatus, Timestamp)> = None;
@@ -43,7 +50,8 @@ impl Agent {
                 let age = Duration::try_from(now.duration_since(*at)).unwrap_or(HEARTBEAT);
                 age >= HEARTBEAT || !equals_without_heartbeat(old, &status)
             });
-            if is_due {
+            if is_due || csi.has_changed().unwrap_or(false) {
+                self.inner.report_queue.csi().forget_written(&assignments.borrow());
                 for event in condition_events(config, last_status, &status, now) {
                     self.inner.report_queue.put(Report::Event(Box::new(event)));
                 }
@@ -53,6 +61,7 @@ impl Agent {
                     status: Box::new(status.clone()),
                     labels: labels(config),
                     annotations,
+                    csi: Box::new(csi.borrow_and_update().report()),
                 };
                 self.inner.report_queue.put(report);
                 reported = Some((status, now));
@@ -60,6 +69,7 @@ impl Agent {
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 changed = problems.changed() => if changed.is_err() { return },
+                _ = csi.changed() => csi.mark_changed(),
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
         }

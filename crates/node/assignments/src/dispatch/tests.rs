@@ -223,10 +223,68 @@ async fn a_managers_own_node_shares_the_pods_of_the_watch_cache() {
     assert_eq!(received[0], received[1], "a worker decodes the same pod");
 }
 
+#[tokio::test]
+async fn a_node_gets_only_the_secrets_with_which_it_mounts_its_own_volumes() {
+    let fixture = SourceFixture::new();
+    let (view, (mut stream, mut events)) = (&fixture.source.view, fixture.stream());
+    let put = |resource: &'static Resource, namespace: Option<&str>, name: &str, spec: Value| {
+        let metadata = json!({"name": name, "namespace": namespace, "uid": name});
+        let body = json!({"metadata": metadata, "spec": spec});
+        let (object, mut changed) = (Object::from_value(resource, body, 1).unwrap(), None);
+        view.change(|cache| {
+            changed = cache.apply(resource, namespace, name, Some(object)).unwrap();
+            None
+        });
+        changed.unwrap()
+    };
+    let volume = |name: &str, claim: &str| {
+        let secret = |name: &str| json!({"namespace": "driver", "name": name});
+        let csi = json!({
+            "driver": "d", "volumeHandle": name,
+            "nodeStageSecretRef": secret(name), "controllerPublishSecretRef": secret("cloud"),
+        });
+        let owner = json!({"namespace": "n", "name": claim, "uid": claim});
+        put(resource::PERSISTENT_VOLUMES, None, name, json!({"csi": csi, "claimRef": owner}))
+    };
+    let claim = |name: &str, volume: &str| {
+        put(resource::PERSISTENT_VOLUME_CLAIMS, Some("n"), name, json!({"volumeName": volume}))
+    };
+    let attachment = |node: &str| {
+        let spec = json!({"attacher": "d", "nodeName": node, "source": {}});
+        put(resource::VOLUME_ATTACHMENTS, None, node, spec)
+    };
+    let secret = |name: &str| put(resource::SECRETS, Some("driver"), name, json!({}));
+
+    let claims =
+        ["mine", "thief"].map(|c| json!({"name": c, "persistentVolumeClaim": {"claimName": c}}));
+    let pod = json!({"nodeName": "here", "containers": [], "volumes": claims});
+    let changes: [(&dyn Fn() -> CacheChange, &[&str]); 11] = [
+        (&|| secret("own"), &[]),
+        (&|| secret("foreign"), &[]),
+        (&|| put(resource::PODS, Some("n"), "p", pod.clone()), &["Pod p"]),
+        (&|| volume("foreign", "other"), &[]),
+        (&|| claim("thief", "foreign"), &["Claim thief"]),
+        (&|| claim("mine", "own"), &["Claim mine"]),
+        (&|| volume("own", "mine"), &["Secret own", "Volume own"]),
+        (&|| secret("cloud"), &[]),
+        (&|| attachment("there"), &[]),
+        (&|| attachment("here"), &["Attachment here"]),
+        (
+            &|| apply(view, resource::PODS, None, "p"),
+            &["no Pod p", "no Secret own", "no Claim mine", "no Claim thief", "no Volume own"],
+        ),
+    ];
+    for (change, expected) in changes {
+        assert!(stream.send_change(&change()).await.is_ok());
+        assert_eq!(received(&mut events), expected);
+    }
+}
+
 #[test]
 fn streams_are_told_of_all_that_nodes_receive() {
     for served in ResourceRegistry::default().iter() {
-        let is_own = [resource::PODS, resource::NODES].contains(&served);
+        let is_own =
+            [resource::PODS, resource::NODES, resource::VOLUME_ATTACHMENTS].contains(&served);
         let is_told = is_own || SHARED_RESOURCES.contains(&served);
         let is_sent = AssignedKind::of(served).is_some()
             || [resource::INGRESSES, resource::INGRESS_CLASSES].contains(&served);

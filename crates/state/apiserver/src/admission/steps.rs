@@ -4,7 +4,7 @@
 use futures::future::BoxFuture;
 use pontoon_model::certificate_request::{self, Requester};
 use pontoon_model::object::Object;
-use pontoon_model::resource::{Admission, Resource};
+use pontoon_model::resource::{Admission, Resource, VOLUME_ATTRIBUTES_CLASSES};
 use pontoon_model::runtime_class;
 use pontoon_model::status::Status;
 use serde_json::Value;
@@ -53,6 +53,16 @@ const MUTATIONS: &[Step<Mutate>] = &[
     Step {
         applies: |write| write.resource.admits(Admission::StorageClass),
         run: |write, claim| Box::pin(volumes::set_default_class(write.storage, claim)),
+    },
+    Step {
+        applies: |write| {
+            write.resource == VOLUME_ATTRIBUTES_CLASSES
+                && write.storage.protocol() >= volumes::STORAGE_PROTOCOL
+        },
+        run: |_, class| {
+            volumes::protect_attributes_class(class);
+            Box::pin(std::future::ready(Ok(())))
+        },
     },
     Step {
         applies: |write| write.resource.admits(Admission::IngressClass),
@@ -191,6 +201,7 @@ fn check_protocol(write: &Subject<'_>, object: &Value) -> Result<(), Status> {
         )?;
     }
     volumes::check_volumes_protocol(storage, resource, name, object)?;
+    volumes::check_csi_protocol(storage, resource, name, object)?;
     if resource.admits(Admission::TrafficProtocol) && storage.protocol() < TRAFFIC_PROTOCOL {
         let why = "this kind is served once all managers have run a version that supports it for \
                    an hour";

@@ -1,8 +1,10 @@
 //! Admission of claims and pods with volumes, as Kubernetes' DefaultStorageClass and
 //! PersistentVolumeClaimResize admission controllers.
 
-use pontoon_model::names::ANNOTATION_STORAGE_CLASS;
-use pontoon_model::resource::{Admission, Resource, STORAGE_CLASSES};
+use pontoon_model::names::{ANNOTATION_STORAGE_CLASS, FINALIZER_ATTRIBUTES_PROTECTION};
+use pontoon_model::resource::{
+    Admission, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Resource, STORAGE_CLASSES,
+};
 use pontoon_model::status::Status;
 use pontoon_model::volumes;
 use pontoon_store::Read;
@@ -38,6 +40,43 @@ pub(crate) fn check_volumes_protocol(
     let why = "PersistentVolumes, NFS volumes, mount propagation, StatefulSets and Jobs are \
                served once all managers have run a version that supports them for an hour";
     Err(Status::forbidden(resource, name, why))
+}
+
+/// Rejects what only CSI drivers serve while a manager of an earlier version may lead. It would give
+/// such a claim an empty directory.
+pub(crate) fn check_csi_protocol(
+    storage: &Storage,
+    resource: &'static Resource,
+    name: &str,
+    object: &Value,
+) -> Result<(), Status> {
+    if storage.protocol() >= STORAGE_PROTOCOL || !needs_driver(resource, &object["spec"]) {
+        return Ok(());
+    }
+    let why = "block volumes, data sources and VolumeAttributesClasses are served once all \
+               managers have run a version that supports them for an hour";
+    Err(Status::forbidden(resource, name, why))
+}
+
+fn needs_driver(resource: &Resource, spec: &Value) -> bool {
+    let is_new = |spec: &Value| {
+        spec["volumeMode"] == "Block"
+            || spec["volumeAttributesClassName"].as_str().is_some_and(|name| !name.is_empty())
+            || ["dataSource", "dataSourceRef"].iter().any(|field| !spec[*field].is_null())
+    };
+    if resource != PODS {
+        return [PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES].contains(&resource) && is_new(spec);
+    }
+
+    let items = |list: &str| spec[list].as_array().into_iter().flatten();
+    let mut containers = items("containers").chain(items("initContainers"));
+    items("volumes").any(|volume| is_new(&volume["ephemeral"]["volumeClaimTemplate"]["spec"]))
+        || containers.any(|container| !container["volumeDevices"][0].is_null())
+}
+
+/// Gives a new VolumeAttributesClass its finalizer.
+pub(crate) fn protect_attributes_class(class: &mut Value) {
+    volumes::protect(class, FINALIZER_ATTRIBUTES_PROTECTION);
 }
 
 /// Gives a claim without a class the default one.

@@ -9,13 +9,17 @@ use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
 /// The resources that the scheduler reads. If some were not listed yet, nodes could get too many
 /// pods.
-pub(super) const NEEDED: [&Resource; 7] = [
+pub(super) const NEEDED: [&Resource; 11] = [
     resource::PODS,
     resource::NODES,
     resource::NAMESPACES,
     resource::PERSISTENT_VOLUMES,
     resource::PERSISTENT_VOLUME_CLAIMS,
     resource::STORAGE_CLASSES,
+    resource::CSI_DRIVERS,
+    resource::CSI_NODES,
+    resource::CSI_STORAGE_CAPACITIES,
+    resource::VOLUME_ATTACHMENTS,
     resource::POD_DISRUPTION_BUDGETS,
 ];
 

@@ -245,7 +245,8 @@ impl Scheduling {
     fn reason(&self, pod: &Pod, why: &Explanation) -> String {
         let cache = self.leader.view.read();
         let shortage = || why.lacks_storage().then(|| volumes::storage_shortage(&cache, pod))?;
-        match volumes::where_volumes_are(&cache, pod).or_else(shortage) {
+        let driver = || volumes::missing_driver(&cache, pod);
+        match volumes::where_volumes_are(&cache, pod).or_else(driver).or_else(shortage) {
             Some(volumes) => format!("{why} {volumes}"),
             None => why.to_string(),
         }
