@@ -207,6 +207,8 @@ pub const ANNOTATION_BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 pub const ANNOTATION_BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 /// The node on which the first pod of a claim will run.
 pub const ANNOTATION_SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+/// On a claim whose CSI driver has expanded the volume without the help of nodes.
+pub const ANNOTATION_NO_NODE_EXPANSION: &str = "volume.kubernetes.io/node-expansion-not-required";
 /// The provisioner that has to create a claim's volume, and its former name.
 pub const ANNOTATIONS_STORAGE_PROVISIONER: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
