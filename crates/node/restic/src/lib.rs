@@ -1,1 +1,59 @@
-//! Repositories in the format of restic.
+//! Backups in the format of restic, in an S3 bucket or a directory.
+//!
+//! A [`Repository`] says where the backups are and how to open them. A [`Client`] works on one.
+//! Each of its calls runs in a child process, and dropping the call's future ends that process.
+//! The crate's README says how a backup gets one moment of a tree that is in use.
+//!
+//! ```no_run
+//! # use pontoon_restic::{Backup, Client, Error, Repository, Source};
+//! # async fn example() -> Result<(), Error> {
+//! let mut repository = Repository::new("/mnt/backups".parse()?, "a password");
+//! repository.id = Some(Client::new(repository.clone()).init().await?.id);
+//!
+//! let backup = Backup::new("node-a", vec![Source::new("/srv/data", "/volumes/default/data")]);
+//! let saved = Client::new(repository).backup(&backup, None).await?;
+//! # Ok(()) }
+//! ```
+
+mod backup;
+mod blobs;
+mod child;
+mod chunker;
+mod cipher;
+mod client;
+mod entry;
+mod error;
+mod halt;
+mod index;
+mod job;
+mod keys;
+mod library;
+mod lock;
+mod maintenance;
+mod meter;
+mod node;
+mod packer;
+mod parallel;
+mod protocol;
+mod repository;
+mod requests;
+mod restore;
+mod results;
+mod session;
+mod settings;
+mod snapshots;
+mod storage;
+mod store;
+mod target;
+mod trees;
+
+pub use crate::child::run_if_restic;
+pub use crate::client::{Client, Pause, Paused};
+pub use crate::error::{Error, Reason};
+pub use crate::repository::{Credentials, Repository, Secret};
+pub use crate::requests::{Backup, Restore, Source, Subset};
+pub use crate::results::{Checked, Opened, Phase, Progress, Pruned, Restored, Saved, Snapshot};
+pub use crate::target::{Bucket, Target};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,150 @@
+//! The process that does one job. Its standard input is a socket to the client.
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::sync::mpsc::{self, Receiver};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use std::{fs, process, thread};
+
+use rustix::process::{getpriority_process, setpriority_process};
+use serde_json::Value;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::error::{Error, Result};
+use crate::halt::{Halt, catching, locked};
+use crate::meter::Caller;
+use crate::protocol::{Answer, Event, Job, line};
+use crate::results::Progress;
+use crate::store::Store;
+use crate::{job, storage};
+
+/// The name under which this binary does a job.
+pub(crate) const NAME: &str = "pontoon-restic";
+/// How long a cancelled job has to release its lock.
+const GRACE: Duration = Duration::from_secs(5);
+/// The niceness of work in the background. The kernel derives the priority on disks from it.
+const BACKGROUND: i32 = 10;
+/// When memory runs out, a backup should go before an application, and long before the daemon.
+const OOM_SCORE: &str = "1000";
+
+/// Does a job and exits, if this process was started for that. Call it first in `main`.
+pub fn run_if_restic() {
+    if std::env::args_os().next().is_none_or(|name| name != NAME) {
+        return;
+    }
+    // The job works without these.
+    fs::write("/proc/self/comm", NAME).ok();
+    fs::write("/proc/self/oom_score_adj", OOM_SCORE).ok();
+    // A panic becomes the job's error.
+    std::panic::set_hook(Box::new(|_| {}));
+
+    let halt = Arc::new(Halt::default());
+    let socket = watch_signals(&halt).and_then(|()| io::stdin().as_fd().try_clone_to_owned());
+    let served = socket.and_then(|socket| serve(socket.into(), &halt, exit_soon));
+    process::exit(i32::from(served.is_err()));
+}
+
+/// Ends a cancelled job that is stuck in a request.
+fn exit_soon() {
+    thread::sleep(GRACE);
+    process::exit(1);
+}
+
+/// Lets signals cancel the job, so that it leaves no lock.
+fn watch_signals(halt: &Arc<Halt>) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let (mut terminate, mut interrupt) = {
+        let _context = runtime.enter();
+        // restic sends this one to the holder of a lock, to see whether it is alive.
+        drop(signal(SignalKind::hangup())?);
+        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
+    };
+
+    let halt = Arc::clone(halt);
+    let watch = move || {
+        runtime.block_on(async {
+            tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
+        });
+        halt.cancel();
+        exit_soon();
+    };
+    thread::Builder::new().spawn(watch).map(drop)
+}
+
+/// Does the job that the client sends. Calls `on_hang_up`, on another thread, if the client leaves.
+pub(crate) fn serve(socket: UnixStream, halt: &Arc<Halt>, on_hang_up: fn()) -> io::Result<()> {
+    let mut lines = BufReader::new(socket.try_clone()?).lines();
+    let first = lines.next().ok_or(io::ErrorKind::UnexpectedEof)??;
+    let job: Job = serde_json::from_str(&first)?;
+
+    let (sender, answers) = mpsc::channel();
+    let hung_up = Arc::clone(halt);
+    thread::Builder::new().spawn(move || {
+        let parsed = lines.map_while(|line| serde_json::from_str::<Answer>(&line.ok()?).ok());
+        parsed.map_while(|answer| sender.send(answer).ok()).for_each(drop);
+        hung_up.cancel();
+        drop(sender);
+        on_hang_up();
+    })?;
+
+    let normal = getpriority_process(None).ok().filter(|_| job.settings.background);
+    let client =
+        Arc::new(Peer { socket: Mutex::new(socket), answers: Mutex::new(answers), normal });
+    client.set_urgent(false);
+    let result = catching(|| run(&job, halt, Arc::clone(&client)));
+    client.send(&Event::Done(result)).map_err(io::Error::other)
+}
+
+fn run(job: &Job, halt: &Arc<Halt>, client: Arc<Peer>) -> Result<Value> {
+    let storage = storage::connect(&job.repository, job.settings.stall_time())?;
+    let store = Store { storage, halt: Arc::clone(halt), settings: job.settings.clone() };
+    job::run(&job.repository, &job.task, &store, client)
+}
+
+/// The client, as the job sees it.
+struct Peer {
+    socket: Mutex<UnixStream>,
+    answers: Mutex<Receiver<Answer>>,
+    /// The niceness that the job began with, if it is to work in the background.
+    normal: Option<i32>,
+}
+
+impl Peer {
+    fn send(&self, event: &Event) -> Result<()> {
+        locked(&self.socket).write_all(&line(event)?).map_err(Error::crashed)
+    }
+
+    fn ask(&self, event: &Event) -> Result<bool> {
+        self.send(event)?;
+        Ok(locked(&self.answers).recv().map_err(Error::crashed)?.0)
+    }
+
+    /// Sets the priority of this thread, and so of those that it starts.
+    fn set_urgent(&self, is_urgent: bool) {
+        if let Some(normal) = self.normal {
+            // Only root may go back up. The job then merely takes longer.
+            setpriority_process(None, if is_urgent { normal } else { normal.max(BACKGROUND) }).ok();
+        }
+    }
+}
+
+impl Caller for Peer {
+    fn report(&self, progress: Progress) {
+        // If the client has left, the job is being cancelled.
+        self.send(&Event::Progress(progress)).ok();
+    }
+
+    fn pause(&self) -> Result<()> {
+        // An application waits from now on.
+        self.set_urgent(true);
+        self.ask(&Event::Pause).map(drop)
+    }
+
+    fn resume(&self) -> Result<bool> {
+        let has_held = self.ask(&Event::Resume);
+        self.set_urgent(false);
+        has_held
+    }
+}

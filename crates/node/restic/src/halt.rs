@@ -1,0 +1,49 @@
+//! Stops all threads of a job.
+
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::error::{Error, Result};
+
+/// The first reason for which a job cannot go on.
+#[derive(Debug, Default)]
+pub(crate) struct Halt {
+    reason: Mutex<Option<Error>>,
+    changed: Condvar,
+}
+
+impl Halt {
+    /// Halts the job, and returns the first reason: later errors are mostly its consequences.
+    pub(crate) fn fail(&self, error: Error) -> Error {
+        let first = locked(&self.reason).get_or_insert(error).clone();
+        self.changed.notify_all();
+        first
+    }
+
+    pub(crate) fn cancel(&self) -> Error {
+        self.fail(Error::crashed("it was stopped"))
+    }
+
+    pub(crate) fn check(&self) -> Result<()> {
+        locked(&self.reason).clone().map_or(Ok(()), Err)
+    }
+
+    /// Waits for this long, or until the job halts.
+    pub(crate) fn sleep(&self, time: Duration) -> Result<()> {
+        drop(self.changed.wait_timeout_while(locked(&self.reason), time, |why| why.is_none()));
+        self.check()
+    }
+}
+
+/// Locks a mutex also after a panic, which halts the job anyway.
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Turns a panic into an error.
+pub(crate) fn catching<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        Err(Error::crashed(text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic")))
+    })
+}

@@ -1,0 +1,90 @@
+//! Forgets snapshots, prunes and checks. `rustic_core` does the last two.
+
+use std::sync::Arc;
+
+use rustic_core::{CheckOptions, CheckResults, Id, PruneOptions, ReadSubsetOption};
+
+use crate::error::{Error, Reason, Result, shortened};
+use crate::index::Index;
+use crate::library::{self, explain};
+use crate::lock::{Access, Lock};
+use crate::requests::Subset;
+use crate::results::{Checked, Phase, Pruned};
+use crate::session::{Damage, Session};
+use crate::snapshots;
+use crate::store::Kind;
+
+/// How much data one prune rewrites at most. Backups wait meanwhile.
+const REPACK_MAX: &str = "2GiB";
+
+pub(crate) fn forget(session: &Arc<Session>, snapshots: &[String]) -> Result<()> {
+    let parse = |text: &String| {
+        let message = format!("{} is not the whole id of a snapshot", shortened(text));
+        text.parse::<Id>().map_err(|_| Error::new(Reason::Invalid, message))
+    };
+    let ids = snapshots.iter().map(parse).collect::<Result<Vec<_>>>()?;
+
+    // The lock only spares a running prune or `restic check` a snapshot that vanishes.
+    let _lock = Lock::acquire_if_possible(session)?;
+    ids.into_iter().try_for_each(|id| session.store.remove(Kind::Snapshot, id))
+}
+
+pub(crate) fn prune(session: &Arc<Session>) -> Result<Pruned> {
+    let lock = Lock::acquire(session, Access::Exclusive)?;
+    session.meter.begin(Phase::Pruning, None);
+    let size_before = data_size(session)?;
+    if Index::load(session, Damage::Fail)?.has_tree_as_data() {
+        let message = "another program has saved a file that equals a directory's listing, which \
+                       Pontoon cannot prune safely; run `restic prune`";
+        return Err(Error::new(Reason::Foreign, message));
+    }
+
+    // restic does not know the library's marks on packs that are to be deleted later.
+    let mut options = PruneOptions::default().instant_delete(true);
+    options.max_repack = REPACK_MAX.parse().map_err(Error::crashed)?;
+    let repository = library::open(session, Some(&lock.fence))?;
+    let plan = repository.prune_plan(&options).map_err(|error| explain(session.halt(), &error))?;
+
+    // Had the lock been lost, the packs of a running backup would look abandoned.
+    lock.fence.check()?;
+    repository.prune(&options, plan).map_err(|error| explain(session.halt(), &error))?;
+    session.store.retry(|storage| storage.sweep())?;
+
+    let size = data_size(session)?;
+    Ok(Pruned { freed: size_before.saturating_sub(size), size })
+}
+
+pub(crate) fn check(session: &Arc<Session>, data: Option<Subset>) -> Result<Checked> {
+    let mut options = CheckOptions::default();
+    if let Some(Subset { part, of }) = data {
+        if of == 0 {
+            return Err(Error::new(Reason::Invalid, "the data cannot be checked in 0 parts"));
+        }
+        options = options.read_data(true).read_data_subset(ReadSubsetOption::IdSubSet((part, of)));
+    }
+
+    // Snapshots, index and packs are listed in the opposite order of their writing, so a running
+    // backup does not look like damage.
+    let _lock = Lock::acquire_if_possible(session)?;
+    session.meter.begin(Phase::Checking, None);
+    let trees: Vec<_> = snapshots::load(session, Damage::Fail)?.iter().map(|it| it.tree).collect();
+    let snapshots = trees.len() as u64;
+    let results = library::open(session, None)?.check_with_trees(options, trees);
+    let results = results.map_err(|error| explain(session.halt(), &error))?;
+    session.halt().check()?;
+
+    // The library does not export the levels of its findings. Packs without an index are warnings.
+    let mut faults = results.0.into_iter().filter_map(|finding| {
+        let text = finding.1.to_string();
+        CheckResults(vec![finding]).is_ok().is_err().then_some(text)
+    });
+    if let Some(first) = faults.next() {
+        let (first, count) = (library::summary(&first), faults.count() + 1);
+        return Err(Error::damaged(format!("{first} (1 of {count} findings)")));
+    }
+    Ok(Checked { snapshots, size: data_size(session)?, read: session.meter.bytes() })
+}
+
+fn data_size(session: &Session) -> Result<u64> {
+    Ok(session.store.list(Kind::Pack)?.iter().map(|(_, pack)| pack.size).sum())
+}

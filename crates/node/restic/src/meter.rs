@@ -1,0 +1,54 @@
+//! What a job tells and asks its caller while it runs.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use crate::error::Result;
+use crate::halt::locked;
+use crate::results::{Phase, Progress};
+
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The process that has started the job.
+pub(crate) trait Caller: Send + Sync {
+    fn report(&self, progress: Progress);
+
+    /// Returns once nothing writes to the sources.
+    fn pause(&self) -> Result<()>;
+
+    /// Ends the pause, and returns whether it has held.
+    fn resume(&self) -> Result<bool>;
+}
+
+/// Counts the progress, and reports it now and then.
+pub(crate) struct Meter {
+    pub(crate) caller: Arc<dyn Caller>,
+    /// With the time of the last report.
+    progress: Mutex<(Progress, Instant)>,
+}
+
+impl Meter {
+    pub(crate) fn new(caller: Arc<dyn Caller>) -> Self {
+        Self { caller, progress: Mutex::new((Progress::default(), Instant::now())) }
+    }
+
+    pub(crate) fn begin(&self, phase: Phase, total_bytes: Option<u64>) {
+        let progress = Progress { phase, files: 0, bytes: 0, total_bytes };
+        *locked(&self.progress) = (progress, Instant::now());
+        self.caller.report(progress);
+    }
+
+    pub(crate) fn add(&self, files: u64, bytes: u64) {
+        let (progress, reported) = &mut *locked(&self.progress);
+        progress.files += files;
+        progress.bytes += bytes;
+        if reported.elapsed() >= REPORT_INTERVAL {
+            *reported = Instant::now();
+            self.caller.report(*progress);
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        locked(&self.progress).0.bytes
+    }
+}

@@ -1,0 +1,71 @@
+//! What callers ask for.
+
+use std::path::PathBuf;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// A snapshot to make.
+///
+/// Only what differs from the parent is read. The parent is the newest snapshot with the same
+/// host and the same paths.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    pub host: String,
+    /// A tag is not empty, and has no comma.
+    pub tags: Vec<String>,
+    /// The snapshot's time. By default, the moment that it shows.
+    pub time: Option<Timestamp>,
+    /// At least one. No source's path lies within another's.
+    pub sources: Vec<Source>,
+    /// Where the files that changed wait between a pause and their upload. A backup with a
+    /// [`crate::Pause`] needs it. The directory is made if it is missing. Nothing in it has a
+    /// name, so backups can share it, and a crash leaves nothing behind. On the file system of
+    /// the sources, the copies may share their blocks.
+    pub spool: Option<PathBuf>,
+}
+
+impl Backup {
+    pub fn new(host: impl Into<String>, sources: Vec<Source>) -> Self {
+        Self { host: host.into(), tags: Vec::new(), time: None, sources, spool: None }
+    }
+}
+
+/// A directory in a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// Where the files are. This path is trusted, and nothing below it is.
+    pub directory: PathBuf,
+    /// The absolute path under which the snapshot shows them, such as `/volumes/default/data`.
+    pub path: String,
+}
+
+impl Source {
+    pub fn new(directory: impl Into<PathBuf>, path: impl Into<String>) -> Self {
+        Self { directory: directory.into(), path: path.into() }
+    }
+}
+
+/// A directory to bring back.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// The snapshot's id, or a prefix that only one id has.
+    pub snapshot: String,
+    /// A directory in the snapshot: the path of a [`Source`], or one above or below it.
+    pub path: String,
+    /// Becomes that directory, with its owner and mode. It is missing or empty, and its parent
+    /// exists. After a failure it holds a part of the files, which the caller removes.
+    pub destination: PathBuf,
+}
+
+/// One of `of` parts of a repository's data. Checks of the parts 0 to `of - 1` read all of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Subset {
+    /// Counts modulo `of`, so the number of the check, or of the day, will do.
+    pub part: u32,
+    pub of: u32,
+}
+
+impl Subset {
+    pub const ALL: Self = Self { part: 0, of: 1 };
+}

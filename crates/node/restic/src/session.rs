@@ -1,0 +1,124 @@
+//! An open repository, and its files of encrypted JSON.
+
+use std::collections::HashSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rustic_core::Id;
+use rustic_core::repofile::{ConfigFile, MasterKey};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::cipher::{Cipher, hash};
+use crate::error::{Error, Result, unless_damaged};
+use crate::halt::Halt;
+use crate::meter::Meter;
+use crate::parallel::map_ordered;
+use crate::store::{Kind, Store};
+
+/// How many snapshots are fetched at a time. They are small, so the time is that of round trips.
+const SNAPSHOT_READERS: usize = 8;
+const INDEX_READERS: usize = 3;
+
+pub(crate) struct Session {
+    pub(crate) store: Store,
+    pub(crate) meter: Arc<Meter>,
+    pub(crate) key: MasterKey,
+    pub(crate) cipher: Cipher,
+    pub(crate) config: ConfigFile,
+}
+
+/// What to do about a file that cannot be decrypted or understood.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Damage {
+    /// One damaged file must not stand in the way of all other backups and restores.
+    Skip,
+    /// Also reads past the cache, which would hide the damage.
+    Fail,
+}
+
+impl Session {
+    pub(crate) fn halt(&self) -> &Halt {
+        &self.store.halt
+    }
+
+    pub(crate) fn compresses(&self) -> bool {
+        self.config.version >= 2
+    }
+
+    /// The id and the content of a file.
+    pub(crate) fn encode(&self, value: &impl Serialize) -> Result<(Id, Bytes)> {
+        let json = serde_json::to_vec(value).map_err(Error::crashed)?;
+        let sealed = self.cipher.seal_file(json, self.compresses())?;
+        Ok((hash(&sealed), sealed.into()))
+    }
+
+    /// Reads a file; `None` if it has been removed.
+    pub(crate) fn load<T: DeserializeOwned>(
+        &self,
+        kind: Kind,
+        id: Id,
+        cache: Option<&Path>,
+    ) -> Result<Option<T>> {
+        let damaged = |why: &str| Error::damaged(format!("{} {why}", kind.path(id)));
+        let copy = cache.map(|cache| cache.join(id.to_hex()));
+        let cached = copy.as_ref().and_then(|copy| fs::read(copy).ok());
+        let sealed = match cached.filter(|content| hash(content) == id) {
+            Some(content) => Bytes::from(content),
+            None => {
+                let Some(content) = self.store.read(kind, id)? else { return Ok(None) };
+                if hash(&content) != id {
+                    return Err(damaged("is corrupt"));
+                }
+                // A copy that is missing or incomplete is fetched again.
+                copy.and_then(|copy| fs::write(copy, &content).ok());
+                content
+            }
+        };
+
+        let json = self.cipher.open_file(&sealed).ok_or_else(|| damaged("cannot be decrypted"))?;
+        serde_json::from_slice(&json).map_err(|why| damaged(&format!("is malformed: {why}")))
+    }
+
+    /// Reads all snapshots or all index files.
+    pub(crate) fn load_all<T: DeserializeOwned + Send>(
+        &self,
+        kind: Kind,
+        damage: Damage,
+        mut sink: impl FnMut(Id, T),
+    ) -> Result<()> {
+        let ids: Vec<Id> = self.store.list(kind)?.into_iter().map(|(id, _)| id).collect();
+        let cache = if damage == Damage::Skip { self.cache(kind, &ids) } else { None };
+        let load = |id: Id| {
+            let file = self.load::<T>(kind, id, cache.as_deref());
+            let file = if damage == Damage::Skip { unless_damaged(file)?.flatten() } else { file? };
+            Ok(file.map(|file| (id, file)))
+        };
+
+        let threads = if kind == Kind::Snapshot { SNAPSHOT_READERS } else { INDEX_READERS };
+        map_ordered(self.halt(), threads, ids.into_iter().map(Ok), load, |file| {
+            if let Some((id, file)) = file {
+                sink(id, file);
+            }
+            Ok(())
+        })
+    }
+
+    /// The cache's directory for a kind, cleared of the files that the repository no longer has.
+    fn cache(&self, kind: Kind, ids: &[Id]) -> Option<PathBuf> {
+        let directory = self.store.settings.cache.as_ref()?.join(kind.directory());
+        fs::create_dir_all(&directory).ok()?;
+
+        let current: HashSet<&Id> = ids.iter().collect();
+        for copy in fs::read_dir(&directory).ok()?.flatten() {
+            let id = copy.file_name().to_str().and_then(|name| name.parse::<Id>().ok());
+            if id.is_some_and(|id| !current.contains(&id)) {
+                // Another job may have been faster.
+                fs::remove_file(copy.path()).ok();
+            }
+        }
+        Some(directory)
+    }
+}

@@ -1,0 +1,50 @@
+//! How a job works, as opposed to what it does.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// [`crate::Client`] describes the fields that callers can set. Only tests change the others.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Settings {
+    pub(crate) background: bool,
+    pub(crate) patience: Duration,
+    pub(crate) lock_wait: Duration,
+    pub(crate) cache: Option<PathBuf>,
+    /// A file that changed more recently may change again without a new time. The clock of file
+    /// systems is coarse, and a write through `mmap` sets the time only when it makes a clean page
+    /// dirty. By default the kernel cleans pages after 35 seconds at most.
+    pub(crate) settle_time: Duration,
+    /// A pack is uploaded once it has this size. A backup keeps five in memory.
+    pub(crate) pack_bytes: usize,
+    /// The parameter N of scrypt for a new key. The default takes 32 MiB, like restic's.
+    pub(crate) key_cost: u32,
+    pub(crate) lock_refresh: Duration,
+    /// After this time without a refresh, a lock of ours is stale.
+    pub(crate) lock_expiry: Duration,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            background: false,
+            patience: Duration::from_mins(2),
+            lock_wait: Duration::from_mins(10),
+            cache: None,
+            settle_time: Duration::from_mins(1),
+            pack_bytes: 8 << 20,
+            key_cost: 1 << 15,
+            lock_refresh: Duration::from_mins(1),
+            lock_expiry: Duration::from_mins(5),
+        }
+    }
+}
+
+impl Settings {
+    /// For how long one request may move no data.
+    pub(crate) fn stall_time(&self) -> Duration {
+        self.patience.min(Duration::from_mins(1)).max(self.patience / 2)
+    }
+}

@@ -1,0 +1,210 @@
+//! A repository in a directory, which may be on a network's file system.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock, mpsc};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use pontoon_files::sync_dir;
+use pontoon_tree::path_of;
+use rustix::fs::{Mode, OFlags};
+use tempfile::NamedTempFile;
+
+use super::pace::{PIECE, Pace};
+use super::{Listed, READ_BYTES_MAX, Storage};
+use crate::error::{Error, Reason, Result};
+
+/// Where files are until they are whole. restic does not look there.
+const TEMPORARY: &str = "tmp";
+/// No write takes this long.
+const TEMPORARY_AGE_MAX: Duration = Duration::from_mins(60);
+
+pub(super) struct Directory {
+    path: PathBuf,
+    /// Opened once, so that nothing is written to the mount point if its disk is unmounted.
+    root: Arc<OnceLock<File>>,
+    pace: Pace,
+    stall_time: Duration,
+}
+
+impl Directory {
+    pub(super) fn new(path: &Path, pace: Pace, stall_time: Duration) -> Self {
+        Self { path: path.to_owned(), root: Arc::default(), pace, stall_time }
+    }
+
+    /// Runs `work` on a thread that is left behind if the file system hangs.
+    fn watched<T: Send + 'static>(
+        &self,
+        action: &str,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (sender, receiver) = mpsc::channel();
+        thread::Builder::new().spawn(move || sender.send(work()).ok()).map_err(Error::crashed)?;
+
+        let result = receiver.recv_timeout(self.stall_time);
+        let result = result.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
+        result.map_err(|cause| {
+            let (reason, advice) = diagnose(cause.kind());
+            Error::new(reason, format!("{action} {}: {cause}; {advice}", self.path.display()))
+        })
+    }
+
+    /// Like `watched`, and gives `work` a path to the open root.
+    fn in_root<T: Send + 'static>(
+        &self,
+        action: &str,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (path, root) = (self.path.clone(), Arc::clone(&self.root));
+        self.watched(action, move || {
+            if let Some(root) = root.get() {
+                return work(&path_of(root));
+            }
+            let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+            let opened = rustix::fs::open(&path, flags, Mode::empty())?;
+            work(&path_of(root.get_or_init(|| opened.into())))
+        })
+    }
+
+    fn put(&self, path: &str, content: Bytes, replace: bool) -> Result<()> {
+        for piece in content.chunks(PIECE) {
+            thread::sleep(self.pace.delay(piece.len(), Instant::now()));
+        }
+
+        let path = path.to_owned();
+        self.in_root("write to", move |root| {
+            let (path, temporary) = (root.join(path), root.join(TEMPORARY));
+            let parent = path.parent().unwrap_or(root);
+            make_directories(&temporary)?;
+            make_directories(parent)?;
+
+            let mut file = NamedTempFile::new_in(temporary)?;
+            file.as_file_mut().write_all(&content)?;
+            file.as_file().sync_all()?;
+            let moved = if replace { file.persist(&path) } else { file.persist_noclobber(&path) };
+            match moved {
+                Err(failed) if failed.error.kind() != ErrorKind::AlreadyExists => Err(failed.error),
+                _ => sync_dir(parent),
+            }
+        })
+    }
+}
+
+impl Storage for Directory {
+    fn prepare(&self) -> Result<()> {
+        let path = self.path.clone();
+        self.watched("create", move || make_directory(&path))
+    }
+
+    fn list(&self, directory: &str, limit: usize) -> Result<Vec<Listed>> {
+        let (mut files, mut directories) = (Vec::new(), vec![directory.to_owned()]);
+        while let Some(directory) = directories.pop().filter(|_| files.len() < limit) {
+            let (found, below) = self.in_root("list", move |root| list_one(root, &directory))?;
+            files.extend(found);
+            directories.extend(below);
+        }
+        files.truncate(limit);
+        Ok(files)
+    }
+
+    fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
+        let (path, range) = (path.to_owned(), range.unwrap_or(0..READ_BYTES_MAX));
+        self.in_root("read from", move |root| {
+            let Some(mut file) = if_found(File::open(root.join(path)))? else { return Ok(None) };
+            let length = range.end.min(file.metadata()?.len()).saturating_sub(range.start);
+            let mut content = Vec::with_capacity(length as usize);
+            file.seek(SeekFrom::Start(range.start))?;
+            file.take(length).read_to_end(&mut content)?;
+            Ok(Some(content.into()))
+        })
+    }
+
+    fn write(&self, path: &str, content: Bytes) -> Result<()> {
+        self.put(path, content, true)
+    }
+
+    fn create(&self, path: &str, content: Bytes) -> Result<()> {
+        self.put(path, content, false)
+    }
+
+    fn remove(&self, path: &str) -> Result<()> {
+        let path = path.to_owned();
+        self.in_root("remove from", move |root| {
+            let path = root.join(path);
+            if_found(fs::remove_file(&path))?;
+            if_found(sync_dir(path.parent().unwrap_or(root))).map(drop)
+        })
+    }
+
+    fn sweep(&self) -> Result<()> {
+        let is_old =
+            |file: &Listed| file.modified.elapsed().is_ok_and(|age| age > TEMPORARY_AGE_MAX);
+        let files = self.list(TEMPORARY, usize::MAX)?;
+        files.into_iter().filter(is_old).try_for_each(|file| self.remove(&file.path))
+    }
+}
+
+fn diagnose(kind: ErrorKind) -> (Reason, &'static str) {
+    match kind {
+        ErrorKind::NotFound | ErrorKind::NotADirectory => {
+            (Reason::NoRepository, "check the path, and that its disk is mounted")
+        }
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+            (Reason::Full, "make room there, or keep fewer backups")
+        }
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
+            (Reason::Denied, "check its permissions, and the options of its mount")
+        }
+        ErrorKind::TimedOut => (Reason::Stalled, "check its disk or its server"),
+        _ => (Reason::Unreachable, "check its disk or its server"),
+    }
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The files and the directories in a directory, without what file systems keep there.
+fn list_one(root: &Path, directory: &str) -> io::Result<(Vec<Listed>, Vec<String>)> {
+    let (mut files, mut directories) = (Vec::new(), Vec::new());
+    for entry in if_found(fs::read_dir(root.join(directory)))?.into_iter().flatten() {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with('.') && directory != TEMPORARY || name == "lost+found" {
+            continue;
+        }
+
+        let Some(about) = if_found(entry.metadata())? else { continue };
+        let path = if directory.is_empty() { name } else { format!("{directory}/{name}") };
+        if about.is_dir() {
+            directories.push(path);
+        } else {
+            files.push(Listed { path, size: about.len(), modified: about.modified()? });
+        }
+    }
+    Ok((files, directories))
+}
+
+/// Makes a directory of the repository, and those above it.
+fn make_directories(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    path.parent().map_or(Ok(()), make_directories)?;
+    make_directory(path)
+}
+
+fn make_directory(path: &Path) -> io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        made => made.and_then(|()| sync_dir(path.parent().unwrap_or(path))),
+    }
+}

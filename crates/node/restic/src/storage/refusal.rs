@@ -1,0 +1,76 @@
+//! Why a request to an S3 server has failed, and what the user can do about it; pure.
+
+use crate::error::{Reason, shortened};
+
+#[derive(Debug, Clone, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("{0}")]
+    Connection(String),
+    #[error("no data has moved for {0} s")]
+    Stalled(u64),
+    #[error("the server answers {status} {code}{}{message}", if message.is_empty() { "" } else { ": " })]
+    Refused { status: u16, code: String, message: String, region: Option<String> },
+}
+
+impl Failure {
+    /// Keeps only a part of the body: the rest may repeat the request with its session token.
+    pub(super) fn refused(status: u16, region: Option<&str>, body: &str) -> Self {
+        let element = |name: &str| {
+            let (_, rest) = body.split_once(&format!("<{name}>"))?;
+            rest.split('<').next()
+        };
+        let text = |name: &str| shortened(element(name).unwrap_or("").trim_end_matches('.'));
+        let region = region.or(element("Region")).filter(|region| is_region(region));
+        let region = region.map(str::to_owned);
+        Self::Refused { status, code: text("Code"), message: text("Message"), region }
+    }
+
+    /// Whether the bucket exists, and has answered with one of these statuses.
+    pub(super) fn is_status(&self, statuses: &[u16]) -> bool {
+        matches!(self, Self::Refused { status, code, .. }
+            if statuses.contains(status) && code != "NoSuchBucket")
+    }
+
+    /// The reason, and advice.
+    pub(super) fn diagnose(&self) -> (Reason, &'static str) {
+        let (status, code, message) = match self {
+            Self::Connection(cause) if cause.contains("certificate") => {
+                return (Reason::Unreachable, "check the address, or give the server's CA");
+            }
+            Self::Connection(_) => {
+                return (Reason::Unreachable, "check the address, the network and the server");
+            }
+            Self::Stalled(_) => return (Reason::Stalled, "check the network and the server"),
+            Self::Refused { status, code, message, .. } => (*status, code.as_str(), message),
+        };
+
+        // S3 has no code for this, so each server has its own words.
+        let words = format!("{code} {message}").to_lowercase();
+        let full = ["quota", "storagefull", "insufficientstorage", "storage cap", "no space"];
+        if status == 507 || full.iter().any(|word| words.contains(word)) {
+            return (Reason::Full, "make room there, or keep fewer backups");
+        }
+
+        match (status, code) {
+            (404, _) => (Reason::NoSuchBucket, "check the bucket's name, or create the bucket"),
+            (_, "RequestTimeTooSkewed") => (Reason::Denied, "set this node's clock"),
+            (_, "ExpiredToken" | "InvalidToken") => (Reason::Denied, "renew the session token"),
+            (301 | 307, _) | (_, "AuthorizationHeaderMalformed") => {
+                (Reason::Invalid, "check the region and the address")
+            }
+            (401 | 403, _) => {
+                (Reason::Denied, "check the keys, and that they may list, read, write and delete")
+            }
+            (408 | 409 | 429 | 500 | 502..=599, _) | (_, "RequestTimeout") => {
+                (Reason::Unreachable, "check that the server is healthy, and has room")
+            }
+            _ => (Reason::Invalid, "check that the address is that of an S3 server"),
+        }
+    }
+}
+
+/// Whether the text can be a region, which becomes a part of a host's name.
+pub(super) fn is_region(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    (1..=64).contains(&text.len()) && text.bytes().all(is_allowed)
+}

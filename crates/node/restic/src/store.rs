@@ -1,0 +1,122 @@
+//! The files of a repository by their kinds and ids, with retries.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use pontoon_backoff::Schedule;
+use rustic_core::Id;
+
+use crate::error::{Error, Reason, Result};
+use crate::halt::Halt;
+use crate::settings::Settings;
+use crate::storage::{Listed, Storage};
+
+const RETRIES: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(10));
+pub(crate) const CONFIG: &str = "config";
+
+/// The kinds of files that are named by the hash of their content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Key,
+    Lock,
+    Snapshot,
+    Index,
+    Pack,
+}
+
+impl Kind {
+    pub(crate) fn directory(self) -> &'static str {
+        match self {
+            Self::Key => "keys",
+            Self::Lock => "locks",
+            Self::Snapshot => "snapshots",
+            Self::Index => "index",
+            Self::Pack => "data",
+        }
+    }
+
+    pub(crate) fn path(self, id: Id) -> String {
+        let (directory, hex) = (self.directory(), id.to_hex());
+        let name = hex.as_str();
+        match self {
+            Self::Pack => format!("{directory}/{}/{name}", &name[..2]),
+            _ => format!("{directory}/{name}"),
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Store {
+    /// For cleaning up after a halt, with one attempt.
+    pub(crate) storage: Arc<dyn Storage>,
+    pub(crate) halt: Arc<Halt>,
+    pub(crate) settings: Settings,
+}
+
+impl Store {
+    /// Calls the storage until it works, fails for good, or has failed for too long.
+    pub(crate) fn retry<T>(&self, call: impl Fn(&dyn Storage) -> Result<T>) -> Result<T> {
+        let (mut backoff, mut first_failure) = (RETRIES.start(), None);
+        loop {
+            self.halt.check()?;
+            let error = match call(&*self.storage) {
+                Err(error) if matches!(error.reason, Reason::Unreachable | Reason::Stalled) => {
+                    error
+                }
+                result => return result,
+            };
+
+            // A stall has used up some patience before it shows.
+            let is_stall = error.reason == Reason::Stalled;
+            let used = if is_stall { self.settings.stall_time() } else { Duration::ZERO };
+            let (since, used) = *first_failure.get_or_insert((Instant::now(), used));
+            let left = self.settings.patience.saturating_sub(since.elapsed() + used);
+            if left.is_zero() {
+                return Err(error);
+            }
+            self.halt.sleep(backoff.next_delay().min(left))?;
+        }
+    }
+
+    /// The files of a kind, sorted by their ids. Files with other names are not the repository's.
+    pub(crate) fn list(&self, kind: Kind) -> Result<Vec<(Id, Listed)>> {
+        let files = self.retry(|storage| storage.list(kind.directory(), usize::MAX))?;
+        let identify = |file: Listed| {
+            let id = file.path.rsplit('/').next()?.parse().ok()?;
+            (kind.path(id) == file.path).then_some((id, file))
+        };
+        let mut files: Vec<_> = files.into_iter().filter_map(identify).collect();
+        files.sort_unstable_by_key(|(id, _)| *id);
+        Ok(files)
+    }
+
+    pub(crate) fn read(&self, kind: Kind, id: Id) -> Result<Option<Bytes>> {
+        self.retry(|storage| storage.read(&kind.path(id), None))
+    }
+
+    pub(crate) fn read_config(&self) -> Result<Option<Bytes>> {
+        self.retry(|storage| storage.read(CONFIG, None))
+    }
+
+    /// A range of a pack. The pack may end within the range, but not before `needed_end`.
+    pub(crate) fn read_pack(&self, id: Id, range: Range<u64>, needed_end: u64) -> Result<Bytes> {
+        let read = self.retry(|storage| storage.read(&Kind::Pack.path(id), Some(range.clone())))?;
+        read.filter(|read| range.start + read.len() as u64 >= needed_end)
+            .ok_or_else(|| Error::damaged(format!("the pack {id} is missing or too short")))
+    }
+
+    pub(crate) fn write(&self, kind: Kind, id: Id, content: &Bytes) -> Result<()> {
+        self.retry(|storage| storage.write(&kind.path(id), content.clone()))
+    }
+
+    pub(crate) fn remove(&self, kind: Kind, id: Id) -> Result<()> {
+        self.retry(|storage| storage.remove(&kind.path(id)))
+    }
+
+    /// Tries once to remove a file that does no harm if it stays, also after a halt.
+    pub(crate) fn discard(&self, kind: Kind, id: Id) {
+        self.storage.remove(&kind.path(id)).ok();
+    }
+}
