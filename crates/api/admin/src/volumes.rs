@@ -8,7 +8,7 @@ use http::{Method, Response, request};
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::{self, RpcError};
 use pontoon_http::{Body, UrlQuery};
-use pontoon_volumes::{ClaimName, ReportStep, RestoreSource};
+use pontoon_volumes::{ReportStep, RestoreSource};
 use pontoon_volumes::{parse_pause, parse_rate};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -46,7 +46,7 @@ pub(crate) async fn serve(
             return Err(RpcError::not_found(format!("{method} {path:?}: no such request")));
         }
     };
-    let claim = ClaimName { namespace: namespace.to_owned(), name: name.to_owned() };
+    let claim = volumes.resolve(namespace, name).await?;
     let (node, copy) = (option("node"), option("copy"));
     let is_set = |name: &str| option(name).is_some_and(|value| value == "true");
     if is_set("nodeIsOff") {

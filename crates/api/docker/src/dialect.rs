@@ -1,12 +1,13 @@
-//! The mirrors of the containers of `docker run`, and the `Network`s of single nodes. Only a
-//! manager can write these objects, so a worker sends its requests to a manager. A worker may
-//! create and change only objects of its own node, and its pods must not refer to the cluster's
-//! objects: root on a worker can already run anything there, but must not read other nodes' Secrets
-//! or act as a service account.
+//! The mirrors of the containers of `docker run`, the records of named volumes, and the `Network`s
+//! of single nodes. Only a manager can write these objects, so a worker sends its requests to a
+//! manager. A worker may create and change only objects of its own node, and its pods must not
+//! refer to the cluster's objects: root on a worker can already run anything there, but must not
+//! read other nodes' Secrets or act as a service account.
 //!
 //! Unlike the rest of Docker's API, this runs only on a member of a cluster.
 
 mod check;
+mod volumes;
 
 use std::sync::{Arc, OnceLock};
 
@@ -19,6 +20,7 @@ use pontoon_cluster::rpc::{RpcError, RpcReason, json, read_json};
 use pontoon_dialect::{Dialect, DialectContext, ManagerContext, Requester, no_such_request};
 use pontoon_docker_swarm::{ClusterAccess, limit_availability};
 use pontoon_docker_types::error::{DockerError, ErrorReason};
+use pontoon_engine::volumes::{VolumeAnswer, VolumeReport};
 use pontoon_engine::{OwnPodRequest, PodIdentity};
 use pontoon_http::Body;
 use pontoon_model::codec::{Codec, Embedded};
@@ -33,6 +35,7 @@ use crate::networks::handle_network_request;
 /// The paths on the manager port.
 const PODS_PATH: &str = "/docker/v1/pods";
 const NETWORKS_PATH: &str = "/docker/v1/networks";
+const VOLUMES_PATH: &str = "/docker/v1/volumes";
 /// The maximum number of pods on a node, above which `docker run` is refused.
 const PODS_MAX: usize = 1000;
 
@@ -52,7 +55,7 @@ impl Dialect for DockerDialect {
     }
 
     fn paths(&self) -> &'static [&'static str] {
-        &[PODS_PATH, NETWORKS_PATH]
+        &[PODS_PATH, NETWORKS_PATH, VOLUMES_PATH]
     }
 
     fn handle<'a>(
@@ -73,6 +76,10 @@ impl Dialect for DockerDialect {
                     let request: OwnNetworkRequest = read_json(request.into_body()).await?;
                     let networks = handle_network_request(access, &node.name, request).await;
                     Ok(json(&networks.map_err(rpc_error)?))
+                }
+                (&Method::POST, VOLUMES_PATH) => {
+                    let reports = read_json(request.into_body()).await?;
+                    Ok(json(&volumes::apply(access, &node.name, reports).await?))
                 }
                 _ => Err(no_such_request(&request)),
             }
@@ -232,6 +239,18 @@ pub async fn request(
                 context.client.call(Method::POST, PODS_PATH, &request).await?;
             Ok(pod.map(|Embedded(pod)| pod))
         }
+    }
+}
+
+/// Reports this node's named volumes to a manager, which may be this node.
+pub async fn report_volumes(
+    context: &DialectContext,
+    reports: Vec<VolumeReport>,
+) -> Result<Vec<VolumeAnswer>, RpcError> {
+    let node = &context.membership.node;
+    match &context.manager {
+        Some(manager) => volumes::apply(&access_of_nodes(manager), node, reports).await,
+        None => context.client.call(Method::POST, VOLUMES_PATH, &reports).await,
     }
 }
 

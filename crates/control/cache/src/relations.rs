@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::api::storage::v1::{CSINode, CSIStorageCapacity, VolumeAttachment};
 use pontoon_model::names::{ANNOTATION_ANY_PORT, LABEL_INGRESS, MANAGER_CONTROLLERS};
-use pontoon_model::{csi, load_balancer, networks, volumes};
+use pontoon_model::{csi, docker_volumes, load_balancer, networks, volumes};
 use pontoon_routes::gateway::objects::Reference;
 use pontoon_routes::ingress::References;
 use serde_json::Value;
@@ -58,6 +58,10 @@ pub enum Relation {
     Runs(String),
     /// CSIStorageCapacities of this StorageClass.
     CapacityOf(String),
+    /// The records of the volumes that have this name in Docker.
+    RecordOf(String),
+    /// Such records that a task of this slot has had.
+    UsedInSlot(String),
     /// Pods and Services with an address in the `Network` with this uid.
     MemberOf(String),
     /// Services whose status the controller of load balancers writes, unless a setting forbids it.
@@ -150,7 +154,9 @@ fn of_kind(entry: &CachedObject) -> Vec<Relation> {
         None => Relation::Free(volumes::class_of_volume(volume).to_owned()),
     };
     let node = volumes::only_node(volume).map(|node| Relation::On(node.to_owned()));
-    [owner].into_iter().chain(node).collect()
+    let name = docker_volumes::recorded_name(volume).map(|name| Relation::RecordOf(name.into()));
+    let slots = docker_volumes::VolumeUse::of(volume).slots.into_keys().map(Relation::UsedInSlot);
+    [owner].into_iter().chain(node).chain(name).chain(slots).collect()
 }
 
 /// The relations by which the cache finds an Ingress, or a node that is chosen to serve.

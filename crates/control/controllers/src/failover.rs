@@ -110,8 +110,9 @@ pub(crate) fn why_it_waits(cache: &Cache, pod: &Pod) -> Option<String> {
 /// `docker service ps` shows its first 30 characters.
 pub(crate) fn waiting_message(node: &str, volume: &str) -> String {
     format!(
-        "waiting for node {node}, which has the volume {volume}; to start elsewhere with an empty \
-         volume, give the service the label pontoon.wait-for-node=false"
+        "waiting for node {node}, which has the volume {volume}; if the node is lost, see `pontoon \
+         volume restore --node-is-off`; to start elsewhere with an empty volume, give the service \
+         the label pontoon.wait-for-node=false"
     )
 }
 

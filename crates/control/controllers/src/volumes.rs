@@ -8,6 +8,7 @@ mod claim;
 pub(crate) mod conditions;
 mod drivers;
 pub(crate) mod ephemeral;
+mod named;
 mod needs;
 pub(crate) mod protection;
 mod provisioning;
@@ -26,16 +27,26 @@ use pontoon_model::pod_state::PodExt;
 use pontoon_model::{resource, volumes};
 use pontoon_scheduler::{NodeInfo, PodInfo};
 
+use crate::placement::NodeConstraints;
 use crate::plan::Plan;
 pub use drivers::missing_driver;
+pub use named::{claims_used_by, record_on, records_named, records_volumes, would_mount};
 pub use needs::{
     ClaimsOfPod, claims_of_pod, prepare_scheduling, storage_shortage, where_volumes_are,
     why_unbound,
 };
 
-/// The pods that use a claim, finished ones included.
+/// The pods that use a claim, finished ones included. For one of Docker's named volumes, these are
+/// tasks and the mirrors of containers.
 #[must_use]
 pub fn pods_using_claim(cache: &Cache, namespace: &str, claim: &str) -> Vec<Arc<Pod>> {
+    let mut pods = pods_naming_claim(cache, namespace, claim);
+    pods.extend(named::users(cache, namespace, claim));
+    pods
+}
+
+/// The pods that have a claim among their volumes.
+fn pods_naming_claim(cache: &Cache, namespace: &str, claim: &str) -> Vec<Arc<Pod>> {
     let relation = Relation::UserOf(namespace.to_owned(), claim.to_owned());
     cache.related::<Pod>(&relation).cloned().collect()
 }
@@ -43,7 +54,7 @@ pub fn pods_using_claim(cache: &Cache, namespace: &str, claim: &str) -> Vec<Arc<
 /// Whether a pod on the node uses the claim.
 #[must_use]
 pub fn is_claim_used_on(cache: &Cache, node: &str, namespace: &str, claim: &str) -> bool {
-    let pods = pods_using_claim(cache, namespace, claim);
+    let pods = pods_naming_claim(cache, namespace, claim);
     pods.iter().any(|pod| pod.node_name() == Some(node))
 }
 
@@ -52,7 +63,8 @@ pub fn is_claim_used_on(cache: &Cache, node: &str, namespace: &str, claim: &str)
 #[must_use]
 pub fn why_pods_avoid(cache: &Cache, node: &str, namespace: &str, claim: &str) -> Option<String> {
     let mut info = NodeInfo::unknown(node);
-    info.refresh(cache.node(node)?);
+    let object = cache.node(node)?;
+    info.refresh(object);
     let obstacle = |pod: &Arc<Pod>| {
         let name = pod.metadata.name.as_deref().unwrap_or_default();
         let mut replacement = Pod::clone(pod);
@@ -60,6 +72,9 @@ pub fn why_pods_avoid(cache: &Cache, node: &str, namespace: &str, claim: &str) -
         let needs = PodInfo::of(&replacement);
         if let Some(taint) = info.untolerated_taint(&needs.tolerances) {
             return Some(format!("the pod {name} does not tolerate its taint {}", taint.key));
+        }
+        if NodeConstraints::of_pod(pod).is_some_and(|rules| !rules.accept(object)) {
+            return Some(format!("it does not meet the constraints of the task {name}"));
         }
         (!needs.matches_node(node, &info.labels))
             .then(|| format!("it does not match the node selector or affinity of the pod {name}"))
@@ -73,7 +88,7 @@ pub fn why_pods_avoid(cache: &Cache, node: &str, namespace: &str, claim: &str) -
 #[must_use]
 pub fn is_needed_on(cache: &Cache, node: &str, volume: &str) -> bool {
     let Some(volume) = cache.get::<PersistentVolume>(None, volume) else { return false };
-    if volumes::is_provisioned_here(volume) && volumes::only_node(volume) == Some(node) {
+    if volumes::is_kept_by_node(volume) && volumes::only_node(volume) == Some(node) {
         return true;
     }
     claim_ref(volume).is_some_and(|owner| {
@@ -86,7 +101,7 @@ pub fn is_needed_on(cache: &Cache, node: &str, volume: &str) -> bool {
 #[must_use]
 pub fn volumes_on(cache: &Cache, node: &str) -> Vec<Key> {
     let on_node = cache.related::<PersistentVolume>(&Relation::On(node.to_owned()));
-    let created = on_node.filter(|volume| volumes::is_provisioned_here(volume));
+    let created = on_node.filter(|volume| volumes::is_kept_by_node(volume));
     created.map(|volume| volume_key(volume)).collect()
 }
 

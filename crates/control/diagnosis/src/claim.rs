@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
 use pontoon_model::conditions::{self, ConditionExt};
+use pontoon_model::docker_volumes;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::{NODES, PERSISTENT_VOLUMES};
 use pontoon_model::volumes::{self, VolumeState};
@@ -61,7 +62,10 @@ fn unbound(claim: &PersistentVolumeClaim, clock: &Clock) -> Option<Finding> {
 }
 
 fn of_volume(cache: &Cache, volume: &PersistentVolume) -> Option<Finding> {
-    let node = volumes::only_node(volume).filter(|_| volumes::is_provisioned_here(volume));
+    // Nobody misses most of Docker's volumes on a lost node, such as those of global services.
+    let is_missed = volumes::is_provisioned_here(volume)
+        || (docker_volumes::is_record(volume) && docker_volumes::is_worth_restoring(volume));
+    let node = volumes::only_node(volume).filter(|_| is_missed);
     let away = node.filter(|node| cache.node(node).is_none_or(|node| node.is_recorded_down()));
 
     let finding = match away {

@@ -178,6 +178,19 @@ pub struct VolumeSettings {
     /// on. In Kubernetes, only privileged containers can ask for that.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
+    /// The StorageClass that a service has named as the driver. The pod's volume is a claim then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub class: Option<VolumeClass>,
+}
+
+/// A StorageClass as the driver of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct VolumeClass {
+    pub name: String,
+    /// The driver's options, such as `size`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, String>,
 }
 
 /// A device of the host in a container, as in Docker's API.
@@ -457,7 +470,9 @@ pub fn local_volume(pod: &ObjectMeta) -> Option<String> {
         annotation(pod.annotations.as_ref(), names::ANNOTATION_CONTAINER)?;
     let is_local = |volume: &VolumeSettings| {
         let device = volume.options.get("device");
-        !volume.name.is_empty() && device.is_none_or(|device| device.starts_with("/dev/"))
+        !volume.name.is_empty()
+            && volume.class.is_none()
+            && device.is_none_or(|device| device.starts_with("/dev/"))
     };
     settings.volumes.into_values().find(is_local).map(|volume| volume.name)
 }

@@ -16,6 +16,7 @@ pub mod defaults;
 pub mod disruption;
 pub mod dns_service;
 pub mod docker;
+pub mod docker_volumes;
 mod ephemeral;
 pub mod flow_control;
 pub mod ingress_label;

@@ -141,6 +141,10 @@ fn check_pod(ranges: &[LimitRange], pod: &Value, errors: &mut Vec<String>) {
 }
 
 fn check_claim(ranges: &[LimitRange], claim: &Value, errors: &mut Vec<String>) {
+    if crate::docker_volumes::is_exempt_claim(claim) {
+        return;
+    }
+
     let requests = claim.pointer("/spec/resources/requests").and_then(Value::as_object);
     let amount = |value: &Value| quantity::nanos(value.as_str().unwrap_or_default()).ok();
     let requests = requests.into_iter().flatten();

@@ -347,6 +347,15 @@ pub const ANNOTATION_JOB_ITERATION: &str = "pontoon.io/job-iteration";
 pub const ANNOTATION_AUTO_REMOVE: &str = "pontoon.io/auto-remove";
 /// `false` on a Docker service's workload: its tasks leave a lost node without their volumes.
 pub const ANNOTATION_WAIT_FOR_NODE: &str = "pontoon.io/wait-for-node";
+/// Docker's name of the volume that a PersistentVolume and its claim record.
+pub const ANNOTATION_DOCKER_VOLUME: &str = "pontoon.io/docker-volume";
+/// The [`crate::docker_volumes::VolumeUse`] of such a PersistentVolume.
+pub const ANNOTATION_DOCKER_VOLUME_USE: &str = "pontoon.io/docker-volume-use";
+/// `true` on a node whose named volumes have such records.
+pub const ANNOTATION_RECORDS_VOLUMES: &str = "pontoon.io/records-docker-volumes";
+/// The provisioner and the class in these records. No StorageClass has this name.
+pub const PROVISIONER_DOCKER: &str = "pontoon.io/docker";
+pub const STORAGE_CLASS_DOCKER: &str = "docker.pontoon.io";
 /// The directory of Docker's named volumes, in the data directory.
 pub const DOCKER_VOLUMES_DIRECTORY: &str = "docker-volumes";
 /// The directory of the containers of `docker run` in a node's data directory.

@@ -197,6 +197,13 @@ pub fn is_provisioned_here(volume: &PersistentVolume) -> bool {
     provisioner.is_some_and(|name| name == PROVISIONER_LOCAL)
 }
 
+/// Whether the volume is a directory that a node can copy, back up, restore and move: one that it
+/// has made for a claim, or one of Docker's named volumes.
+#[must_use]
+pub fn is_kept_by_node(volume: &PersistentVolume) -> bool {
+    is_provisioned_here(volume) || crate::docker_volumes::is_record(volume)
+}
+
 /// Whether the node has to delete the directory of a volume that [`is_provisioned_here`]: the
 /// volume is deleted, nothing uses it, and its reclaim policy says so.
 #[must_use]

@@ -48,8 +48,10 @@ pub use request::{
     RestartBody, decode,
 };
 pub use start::{restart, start};
+pub(crate) use stop::stop_for_volume;
 pub use stop::{access_error, kill, set_paused, signal_number, stop};
 pub use table::{ContainerTable, DockerContainer};
 pub use update::{rename, update};
+pub(crate) use users::volumes_of;
 pub use users::{ANONYMOUS, ContainerVolumes, check_pods_known, container_volumes};
 pub use wait::{WaitCondition, watch_exit};

@@ -12,6 +12,7 @@ pub mod mirrors;
 pub mod networks;
 #[cfg(test)]
 mod tests;
+pub mod volumes;
 
 pub use engine::Engine;
 pub use host::{ClusterView, EngineHost, MemberState, Membership, OwnPodRequest, PodIdentity};

@@ -26,6 +26,7 @@ mod ownership;
 mod pod_volumes;
 mod prepared;
 mod provisioned;
+mod recorded;
 mod sandbox_mounts;
 mod spec;
 mod sub_path;
@@ -37,10 +38,11 @@ pub use driver::nfs::HostResolver;
 pub use error::{Cause, VolumeError};
 pub use links::users;
 pub use manager::VolumeManager;
-pub use named::{NamedVolume, NamedVolumes};
+pub use named::{NamedVolume, NamedVolumes, is_name as is_volume_name};
 pub use pod_volumes::{PodVolumes, RenderFiles};
 pub use prepared::{Medium, PreparedVolume};
 pub use provisioned::{VolumeStore, volumes_dir};
+pub use recorded::{Standing, VolumeMark, missing};
 pub use sandbox_mounts::bind_sub_paths;
 pub use spec::{
     FilesSpec, LocalVolume, MEMORY_MODE, NfsShare, PodVolumeSpec, Storage, Tmpfs, VolumeFile,

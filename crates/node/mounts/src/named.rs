@@ -6,21 +6,34 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use jiff::Timestamp;
 use pontoon_files::{sync_dir, write_private};
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use tracing::warn;
 
 use crate::disk_usage::disk_usage;
 use crate::host_mounts::remove_tree;
 
-const DATA: &str = "_data";
+pub(crate) const DATA: &str = "_data";
+/// Marks a volume whose data is being taken away, because the volume is on another node now.
+pub(crate) const LEAVING: &str = "leaving";
 const DESCRIPTION: &str = "volume.json";
 /// The prefix of the directories of volumes that are being created or removed.
 const TEMPORARY: &str = ".temporary-";
 const NAME_MAX: usize = 255;
+
+/// Tells the task that keeps the volumes' records of changes, whichever API has made them.
+static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(|| watch::Sender::new(()));
+
+/// Held while the files in a volume's directory are written or renamed.
+pub(crate) fn lock_directories() -> MutexGuard<'static, ()> {
+    static LOCK: Mutex<()> = Mutex::new(());
+    LOCK.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// A named volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,6 +107,44 @@ impl NamedVolumes {
         Self(data_dir.join(DOCKER_VOLUMES_DIRECTORY))
     }
 
+    /// Changes when this process has created, changed or removed a volume, or one of its users.
+    #[must_use]
+    pub fn watch() -> watch::Receiver<()> {
+        CHANGES.subscribe()
+    }
+
+    /// Wakes those who [`Self::watch`].
+    pub fn note_change() {
+        CHANGES.send_replace(());
+    }
+
+    pub(crate) fn data_dir(&self) -> &Path {
+        self.0.parent().unwrap_or(&self.0)
+    }
+
+    pub(crate) fn directory(&self, name: &str) -> PathBuf {
+        self.0.join(name)
+    }
+
+    /// The [`NamedVolume::path`] of a volume, which need not exist.
+    #[must_use]
+    pub fn data_path(&self, name: &str) -> PathBuf {
+        self.directory(name).join(DATA)
+    }
+
+    /// Durably replaces the labels of a volume.
+    ///
+    /// # Errors
+    /// If the volume does not exist, or its description cannot be written.
+    pub fn set_labels(&self, name: &str, labels: &BTreeMap<String, String>) -> io::Result<()> {
+        let _lock = lock_directories();
+        let path = self.directory(name).join(DESCRIPTION);
+        let description = Description { labels: labels.clone(), ..Description::read(&path)? };
+        write_private(&path, &serde_json::to_vec(&description)?)?;
+        Self::note_change();
+        Ok(())
+    }
+
     /// Returns the volume with this name. If it does not exist, creates it with these options and
     /// labels.
     ///
@@ -127,6 +178,7 @@ impl NamedVolumes {
         }
         // The directory of all volumes may be new, too.
         self.0.ancestors().take(2).try_for_each(sync_dir)?;
+        Self::note_change();
         self.get(name)?.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
@@ -178,7 +230,15 @@ impl NamedVolumes {
             return Ok(false);
         }
         let removed = self.temporary();
-        fs::rename(self.0.join(name), &removed)?;
+        {
+            let _lock = lock_directories();
+            // A full disk must not keep a volume. Its record then says that the data is missing.
+            if let Err(error) = self.give_up_record_locked(name) {
+                warn!(volume = name, %error, "cannot note the removal of a volume");
+            }
+            fs::rename(self.0.join(name), &removed)?;
+        }
+        Self::note_change();
         sync_dir(&self.0)?;
         remove_tree(&removed)?;
         Ok(true)
@@ -190,7 +250,9 @@ impl NamedVolumes {
     /// If something cannot be removed.
     pub fn remove_leftovers(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
-            if entry.file_name().to_string_lossy().starts_with(TEMPORARY) {
+            let has = |name: &str| entry.path().join(name).symlink_metadata().is_ok();
+            let has_left = has(LEAVING) && !has(DATA);
+            if has_left || entry.file_name().to_string_lossy().starts_with(TEMPORARY) {
                 remove_tree(&entry.path())?;
             }
         }
@@ -206,7 +268,8 @@ impl NamedVolumes {
 }
 
 /// Whether a volume can have this name, by Docker's rules.
-fn is_name(name: &str) -> bool {
+#[must_use]
+pub fn is_name(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     let begins_well = name.starts_with(|first: char| first.is_ascii_alphanumeric());
     begins_well && name.len() <= NAME_MAX && name.bytes().all(is_allowed)

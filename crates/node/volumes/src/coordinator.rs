@@ -12,10 +12,11 @@ use pontoon_apiserver::{ListOptions, Objects, VOLUMES_PROTOCOL};
 use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::records::ClusterRecords;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_controllers::volumes::claims_used_by;
 use pontoon_gossip::GossipMember;
 use pontoon_manager::view::View;
 use pontoon_model::pod_state::PodExt;
-use pontoon_model::volumes::{claim_names, is_provisioned_here, only_node};
+use pontoon_model::volumes::{is_kept_by_node, only_node};
 use pontoon_tree::{CopyTotals, SourceUser};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -59,7 +60,7 @@ pub(crate) struct ClaimedVolume {
 /// Where the data of a volume is: its node and its directory. `None` if this cluster does not keep
 /// it on a node.
 pub(crate) fn location(volume: &PersistentVolume) -> Option<(&str, VolumeData)> {
-    let node = only_node(volume).filter(|_| is_provisioned_here(volume))?;
+    let node = only_node(volume).filter(|_| is_kept_by_node(volume))?;
     let path = Path::new(&volume.spec.as_ref()?.local.as_ref()?.path);
     let directory = path.file_name()?.to_str()?.to_owned();
     Some((node, VolumeData { volume: volume.metadata.name.clone()?, directory }))
@@ -202,10 +203,11 @@ impl VolumeCoordinator {
         let (namespace, options) = (Some(claim.namespace.as_str()), ListOptions::default());
         let pods = self.objects.list_as::<Pod>(namespace, &options).await;
         let mut pods = pods?;
+        let cache = self.view.read();
         pods.retain(|pod| {
-            claim_names(pod).any(|name| name == claim.name)
-                && pod.node_name().is_some()
+            pod.node_name().is_some()
                 && !pod.is_finished()
+                && claims_used_by(&cache, pod).contains(&claim.name)
         });
         Ok(pods)
     }

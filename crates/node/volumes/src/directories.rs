@@ -13,6 +13,8 @@ use std::time::{Duration, SystemTime};
 
 use pontoon_container::quota;
 use pontoon_files::{remove_tree, write_private};
+use pontoon_model::docker_volumes::is_record_name;
+use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
 use pontoon_tree::{BasisTree, FileTree};
 use rustix::fs::{statvfs, syncfs};
 use uuid::Uuid;
@@ -81,7 +83,36 @@ impl TreeDirectories {
     }
 
     fn volume(&self, data: &VolumeData) -> io::Result<PathBuf> {
+        let path = self.entry(data)?;
+        Ok(fs::read_link(&path).ok().filter(|_| is_record_name(&data.volume)).unwrap_or(path))
+    }
+
+    /// The path in the PersistentVolume. For the present data of one of Docker's volumes, it is a
+    /// link to the directory that containers mount.
+    fn entry(&self, data: &VolumeData) -> io::Result<PathBuf> {
         Ok(self.volumes().join(component(&data.volume)?).join(component(&data.directory)?))
+    }
+
+    /// Whether this is the data that one of Docker's volumes has now.
+    pub(crate) fn is_named_volume(&self, data: &VolumeData) -> bool {
+        is_record_name(&data.volume) && self.entry(data).is_ok_and(|path| path.is_symlink())
+    }
+
+    /// Fails unless renames can make an incoming tree the data of one of Docker's volumes.
+    fn check_named_place(&self, partial: &PartialTree, volume: &str) -> io::Result<()> {
+        let named = self.data_dir.join(DOCKER_VOLUMES_DIRECTORY);
+        let name = format!(".temporary-{}", Uuid::new_v4().simple());
+        fs::create_dir_all(&named)?;
+        fs::create_dir(partial.root.join(&name))?;
+        fs::rename(partial.root.join(&name), named.join(&name)).map_err(|error| {
+            let (named, data_dir) = (named.display(), self.data_dir.display());
+            io::Error::other(format!("{named} must be on the file system of {data_dir}: {error}"))
+        })?;
+        fs::remove_dir(named.join(name))?;
+
+        let links = entries(&self.volumes().join(component(volume)?));
+        let mut present = links.iter().filter(|path| path.is_symlink()).flat_map(fs::canonicalize);
+        present.try_for_each(|path| refuse_mounts(path.parent().unwrap_or(&path)))
     }
 
     fn copies(&self) -> PathBuf {
@@ -248,9 +279,12 @@ impl TreeDirectories {
     ) -> io::Result<PathBuf> {
         let partial = self.partial(claim, IncomingTree::Volume)?;
         partial.check_complete(operation)?;
+        if is_record_name(volume) {
+            self.check_named_place(&partial, volume)?;
+        }
         sync(&partial.tree)?;
         let (volume, directory) = (volume.to_owned(), operation.to_owned());
-        let path = self.volume(&VolumeData { volume, directory })?;
+        let path = self.entry(&VolumeData { volume, directory })?;
         fs::create_dir_all(path.parent().unwrap_or(&self.data_dir))?;
         fs::rename(&partial.tree, &path)?;
         remove(&partial.root)?;
@@ -260,8 +294,10 @@ impl TreeDirectories {
 
     /// Turns former data of a volume into a copy. After an interruption, the data is unchanged.
     pub(crate) fn retire(&self, data: &VolumeData, copy: &VolumeCopy) -> io::Result<()> {
-        let (path, directory) = (self.volume(data)?, self.copy(copy)?);
-        fs::metadata(&path)?;
+        let (path, directory) = (self.entry(data)?, self.copy(copy)?);
+        if !fs::symlink_metadata(&path)?.is_dir() {
+            return Err(io::Error::other("the volume still has this data"));
+        }
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
         write_description(&directory, copy)?;
         fs::rename(&path, directory.join("data"))?;

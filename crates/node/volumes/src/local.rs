@@ -13,6 +13,7 @@ use futures::FutureExt;
 use pontoon_agent::{Agent, PausedPods};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_distribution::Peers;
+use pontoon_model::docker_volumes::is_record_name;
 use pontoon_tree::{
     BasisTree, CopyJob, CopyTotals, FileTree, LocalSource, SourceUser, TreeSource, copy_tree,
     missing_bytes, unpack_volume,
@@ -38,6 +39,10 @@ const TICKET_LIFETIME: Duration = Duration::from_secs(60 * 60);
 const SPACE_CHECK_BYTES: u64 = 64 << 20;
 /// How often interrupted copies are looked for.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60 * 60);
+/// How long one of Docker's volumes may take to release its former data, and how often that is
+/// checked.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
 /// The largest archive when decompressed.
 const ARCHIVE_BYTES_MAX: u64 = 1 << 50;
 
@@ -318,6 +323,17 @@ impl LocalVolumes {
 
     /// Turns former data of a volume into a copy. Blocking.
     pub(crate) fn retire(&self, data: &VolumeData, copy: &VolumeCopy) -> io::Result<()> {
+        // The engine takes the data out of one of Docker's volumes when it sees the new path. The
+        // link is gone a moment before the directory is there.
+        let started = Instant::now();
+        while is_record_name(&data.volume) && started.elapsed() < RELEASE_TIMEOUT {
+            let path = self.directories.path(&StoredTree::Volume(data.clone()))?;
+            if !self.directories.is_named_volume(data) && path.is_dir() {
+                break;
+            }
+            std::thread::sleep(RELEASE_INTERVAL);
+        }
+
         self.check_unused(data)?;
         self.directories.retire(data, copy)
     }

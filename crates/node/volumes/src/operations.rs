@@ -12,7 +12,8 @@ use pontoon_apiserver::ListOptions;
 use pontoon_cluster::records::no_such_node;
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_http::{Body, full, percent};
-use pontoon_model::volumes::only_node;
+use pontoon_model::docker_volumes::{VolumeUse, is_record};
+use pontoon_model::volumes::{VolumeState, only_node};
 use pontoon_store::Read;
 use pontoon_tree::{CopyTotals, SourceUser};
 use serde_json::{Value, json};
@@ -24,6 +25,7 @@ use crate::coordinator::{
 };
 use crate::copy_rules::{CopyPurpose, CopySchedule, VolumeCopy};
 use crate::hold::VolumeLocation;
+use crate::named::{shown_name, user_names};
 use crate::requests::{
     ArchiveRequest, ClaimName, IncomingTree, PlaceRequest, RemoveRequest, StoredTree,
     StoredVolumes, VolumeData,
@@ -63,7 +65,9 @@ impl VolumeCoordinator {
                 namespace: claim.metadata.namespace.clone().unwrap_or_default(),
                 name: claim.metadata.name.clone().unwrap_or_default(),
             };
-            items.push(describe(&claim, &volumes, copies.remove(&name).unwrap_or_default()));
+            let mut item = describe(&claim, &volumes, copies.remove(&name).unwrap_or_default());
+            item["users"] = json!(user_names(&self.view.read(), &claim));
+            items.push(item);
         }
         // The remaining copies belong to deleted claims.
         copies.retain(|claim, _| namespace.is_none_or(|namespace| namespace == claim.namespace));
@@ -304,6 +308,16 @@ fn describe(
         "schedule": schedule,
         "copies": copies,
     });
+    described["name"] = json!(shown_name(claim));
+    if let Some(record) = found.filter(|volume| is_record(volume)) {
+        // Docker's volumes have no size limit.
+        described["capacity"] = Value::Null;
+        described["usedBytes"] = json!(VolumeUse::of(record).bytes);
+        described["docker"] = json!(true);
+    }
+    if let Some(problem) = found.and_then(|volume| VolumeState::of(volume).problem) {
+        described["problem"] = json!(problem);
+    }
     // No copies are made by such a schedule.
     if let Some(problem) = schedule.and_then(|text| text.parse::<CopySchedule>().err()) {
         described["scheduleProblem"] = json!(problem);

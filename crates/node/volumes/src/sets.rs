@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::Cache;
-use pontoon_controllers::volumes::pods_using_claim;
-use pontoon_model::volumes::{claim_names, volume_name};
+use pontoon_controllers::volumes::{claims_used_by, pods_using_claim};
+use pontoon_model::volumes::volume_name;
 
 use crate::coordinator::location;
 use crate::copy_rules::VolumeCopy;
@@ -25,7 +25,7 @@ pub(crate) fn nodes_of_other_claims(cache: &Cache, claim: &ClaimName) -> BTreeMa
         Some((name, node.to_owned()))
     };
     let pods = pods_using_claim(cache, &claim.namespace, &claim.name);
-    let names = pods.iter().flat_map(|pod| claim_names(pod));
+    let names = pods.iter().flat_map(|pod| claims_used_by(cache, pod));
     names.filter(|name| *name != claim.name).filter_map(with_node).collect()
 }
 

@@ -8,6 +8,7 @@ use pontoon_apiserver::{DeleteOptions, EvictOptions};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::fencing::is_out_of_service;
 use pontoon_controllers::volumes::why_pods_avoid;
+use pontoon_model::docker_volumes::is_container;
 use pontoon_model::names::TAINT_OUT_OF_SERVICE;
 use pontoon_model::status::Status;
 use tokio::time::Instant;
@@ -35,7 +36,8 @@ impl VolumeCoordinator {
             )));
         }
         let pods = self.pods_of(claim).await?;
-        let alone = pods.iter().find(|pod| {
+        // A node stops and starts its containers of `docker run` itself, when it sees the hold.
+        let alone = pods.iter().filter(|pod| !is_container(pod)).find(|pod| {
             let mut owners = pod.metadata.owner_references.iter().flatten();
             !owners.any(|owner| owner.controller == Some(true))
         });
@@ -50,6 +52,7 @@ impl VolumeCoordinator {
 
     /// Fails if the application could not start on the node that is to get its volume.
     pub(crate) fn check_target(&self, volume: &ClaimedVolume, node: &str) -> Result<(), RpcError> {
+        self.check_named_target(volume, node)?;
         let cache = self.view.read();
         let spec = cache.get::<Node>(None, node).and_then(|node| node.spec.as_ref());
         if spec.and_then(|spec| spec.unschedulable) == Some(true) {
@@ -155,7 +158,10 @@ impl VolumeCoordinator {
     pub(crate) async fn evict_pods(&self, volume: &ClaimedVolume) -> Result<bool, RpcError> {
         let (started, mut had_pods) = (Instant::now(), false);
         loop {
-            let pods = self.pods_of(&volume.claim).await?;
+            let mut pods = self.pods_of(&volume.claim).await?;
+            // Only its node removes the mirror of a container.
+            let is_off = is_out_of_service(&self.view.read(), &volume.node);
+            pods.retain(|pod| !(is_off && is_container(pod)));
             let Some(first) = pods.first() else { return Ok(had_pods) };
             had_pods = true;
             if started.elapsed() > STOP_TIMEOUT {
@@ -164,14 +170,14 @@ impl VolumeCoordinator {
                 return Err(RpcError::unavailable(message));
             }
             for pod in &pods {
-                if pod.metadata.deletion_timestamp.is_some() {
+                if pod.metadata.deletion_timestamp.is_some() || is_container(pod) {
                     continue;
                 }
                 let name = pod.metadata.name.as_deref().unwrap_or_default();
                 let delete =
                     DeleteOptions { uid: pod.metadata.uid.clone(), ..DeleteOptions::default() };
                 // On a node that is off, the pod does not run anyway.
-                let overrides_budget = is_out_of_service(&self.view.read(), &volume.node);
+                let overrides_budget = is_off;
                 let options = EvictOptions { delete, overrides_budget, ..EvictOptions::default() };
                 match self.objects.evict(&volume.claim.namespace, name, &options).await {
                     Err(status) if !status.is_not_found() && !status.is_conflict() => {

@@ -10,7 +10,7 @@ use pontoon_cluster::rpc::RpcError;
 use pontoon_dialect::DialectContext;
 use pontoon_docker_swarm::{SwarmManager, SwarmMembership, SwarmState, SwarmTrust};
 use pontoon_docker_types::error::DockerError;
-use pontoon_engine::{containers, mirrors};
+use pontoon_engine::{containers, mirrors, volumes};
 use pontoon_http::Body;
 
 use super::ClusterMember;
@@ -28,6 +28,7 @@ impl ClusterMember {
             return;
         }
         self.spawn_until_stop(containers::follow(server.engine(), self.agent().clone()));
+        self.keep_volume_records(&server);
         if let Some(manager) = &self.inner.manager {
             self.spawn_until_stop(server.follow_leader(manager.store.leadership()));
             let view = manager.view.clone();
@@ -54,6 +55,21 @@ impl ClusterMember {
 
         let (agent, assignments) = (self.agent().clone(), self.inner.assignments.clone());
         self.spawn_until_stop(mirrors::run(ask_manager, agent, assignments));
+    }
+
+    /// Keeps a record in the cluster for each named volume, until this member stops.
+    fn keep_volume_records(&self, server: &DockerServer) {
+        let context = self.context().clone();
+        let report: Box<volumes::ReportVolumes> = Box::new(move |reports| {
+            let context = context.clone();
+            Box::pin(async move {
+                let answers = dialect::report_volumes(&context, reports).await;
+                answers.map_err(|error| DockerError::unavailable(error.message))
+            })
+        });
+
+        let (agent, assignments) = (self.agent().clone(), self.inner.assignments.clone());
+        self.spawn_until_stop(volumes::run(report, server.engine().clone(), agent, assignments));
     }
 
     /// Handles a request for Docker's API that a manager has forwarded.

@@ -89,10 +89,9 @@ pub fn prepare_scheduling(cache: &Cache, snapshot: &mut ClusterSnapshot, pods: &
 #[must_use]
 pub fn where_volumes_are(cache: &Cache, pod: &Pod) -> Option<String> {
     if pod.node_name().is_none()
-        && let Some(node) = tasks::node_with_volume(cache, pod)
+        && let Some(why) = why_task_waits(&tasks::nodes_of_task(cache, pod))
     {
-        let volume = pontoon_model::docker::local_volume(&pod.metadata)?;
-        return Some(format!("- {}", failover::waiting_message(&node, &volume)));
+        return Some(format!("- {why}"));
     }
     claims(cache, pod).find_map(|claim| {
         let volume = cache.get::<PersistentVolume>(None, volumes::volume_name(claim)?)?;
@@ -146,8 +145,8 @@ fn needs_of(cache: &Cache, pod: &Pod) -> Option<VolumeNeeds> {
             Err(problem) => return Some(VolumeNeeds { problem: Some(problem), ..needs }),
         }
     }
-    needs.affinity.extend(tasks::node_with_volume(cache, pod).as_deref().map(only_node));
     drivers::add_drivers(cache, pod, &mut needs);
+    add_named_volumes(tasks::nodes_of_task(cache, pod), &mut needs);
     // Former versions have no lease on the pods of StatefulSets.
     let needs_lease = volumes::runs_once(pod, |_| None);
     if claims.is_empty()
@@ -167,6 +166,32 @@ fn needs_of(cache: &Cache, pod: &Pod) -> Option<VolumeNeeds> {
         }
     }
     Some(needs)
+}
+
+fn add_named_volumes(nodes: tasks::TaskNodes, needs: &mut VolumeNeeds) {
+    let required = nodes.required.into_iter().map(|(_, nodes)| RequirementOperator::In(nodes));
+    let held = (!nodes.held.is_empty()).then_some(RequirementOperator::NotIn(nodes.held));
+    for operator in required.chain(held) {
+        let fields = vec![Requirement { key: "metadata.name".to_owned(), operator }];
+        needs.affinity.push(vec![NodeTerm { labels: Vec::new(), fields }]);
+    }
+}
+
+/// What the named volumes of a task without a node have to do with that.
+fn why_task_waits(nodes: &tasks::TaskNodes) -> Option<String> {
+    if let Some(node) = nodes.held.first() {
+        return Some(format!("waiting for the move or restore of a volume on node {node}"));
+    }
+
+    let (volume, first) = nodes.required.first()?;
+    let node = first.first()?;
+    Some(match nodes.required.iter().find(|(_, others)| !others.contains(node)) {
+        Some((other, _)) => format!(
+            "the volumes {volume} and {other} are on different nodes; `pontoon volume move` brings \
+             them together"
+        ),
+        None => failover::waiting_message(node, volume),
+    })
 }
 
 /// Whether the pod has NFS volumes or mount propagation, which former versions do not support.
@@ -198,6 +223,11 @@ fn usable_claim<'c>(
         Err(format!("persistentvolumeclaim \"{name}\" is being deleted"))
     } else if claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Lost") {
         Err(format!("persistentvolumeclaim \"{name}\" has lost its persistentvolume"))
+    } else if pontoon_model::docker_volumes::docker_name(&claim.metadata).is_some() {
+        Err(format!(
+            "persistentvolumeclaim \"{name}\" is a volume of Docker, which only Docker's services \
+             and containers can mount"
+        ))
     } else if volume.ephemeral.is_some() && !is_of_pod() {
         Err(format!(
             "persistentvolumeclaim \"{name}\" was not created for the pod; delete or rename one"

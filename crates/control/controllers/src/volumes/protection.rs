@@ -11,7 +11,7 @@ use pontoon_model::names::{
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::{resource, volumes};
 
-use super::{pods_using_claim, reclaim};
+use super::{pods_naming_claim, reclaim};
 use crate::edit;
 use crate::plan::Plan;
 
@@ -33,7 +33,7 @@ pub(crate) fn claim_keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
 /// Removes the finalizer of a claim that no pod uses. A pod without a node does not count: it
 /// cannot start with a terminating claim.
 pub(crate) fn reconcile_claim(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
-    let pods = pods_using_claim(cache, key.namespace(), &key.name);
+    let pods = pods_naming_claim(cache, key.namespace(), &key.name);
     let is_used = pods.iter().any(|pod| pod.node_name().is_some());
     release(key, cache, FINALIZER_CLAIM_PROTECTION, is_used)
 }

@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Persis
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pontoon_cache::{Cache, Key, Liveness};
 use pontoon_model::csi;
+use pontoon_model::docker_volumes::is_record;
 use pontoon_model::names::{
     ANNOTATION_BOUND_BY_CONTROLLER, ANNOTATION_PROVISIONED_BY, FINALIZER_PROVISIONER,
 };
@@ -94,7 +95,7 @@ pub(super) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         if is_ours && is_held && is_done && owner != VolumeOwner::Bound {
             plan.push(edit::remove_finalizer(entry, key, FINALIZER_PROVISIONER));
         }
-    } else if is_unbound && is_deleting && is_ours {
+    } else if is_unbound && ((is_deleting && is_ours) || is_given_up(volume, &state, cache)) {
         // Somebody may have decided to keep the data just now.
         plan.push(edit::check_unchanged(cache, key));
         plan.push(delete(key, volume, owner));
@@ -119,6 +120,12 @@ fn current_phase(volume: &PersistentVolume) -> &str {
 /// Whether the node with the data exists. One that was removed from the cluster cannot delete it.
 fn has_node(volume: &PersistentVolume, cache: &Cache) -> bool {
     volumes::only_node(volume).is_some_and(|node| cache.node(node).is_some())
+}
+
+/// Whether the record of one of Docker's volumes goes with its claim, so that services can start
+/// over. No data is deleted. A node that has the volume reports it, and the claim returns.
+fn is_given_up(volume: &PersistentVolume, state: &VolumeState, cache: &Cache) -> bool {
+    is_record(volume) && (!has_node(volume, cache) || obstacle(volume, state, cache).is_some())
 }
 
 /// Why the node does not delete the data.

@@ -1,22 +1,133 @@
-//! The node of a task with a local named volume. Swarm starts the next task of a slot anywhere, with
-//! an empty volume. Here it starts where the last one has run, unless someone has decided otherwise.
+//! The node of a task with a named volume. Swarm starts the next task of a slot anywhere, with an
+//! empty volume. Here it starts where the volume is, unless someone has decided otherwise.
 
-use k8s_openapi::api::apps::v1::ReplicaSet;
-use k8s_openapi::api::core::v1::Pod;
-use pontoon_cache::Cache;
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use pontoon_cache::relations::Relation;
+use pontoon_cache::{Cache, CachedObject};
 use pontoon_model::docker;
-use pontoon_model::pod_state::{PodExt, PodPhase};
-use pontoon_model::task_record::{TaskEnd, TaskRecord, TaskRecordSpec};
+use pontoon_model::docker_volumes::{VolumeUse, has_run, recorded_name, slot_of};
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::task_record::{TaskEnd, TaskRecord};
+use pontoon_model::volumes::{hold, only_node};
 
+use super::named::{names_on, records_volumes};
 use crate::placement::NodeConstraints;
 use crate::task_history::workload_of;
 use crate::{failover, slots};
 
-/// The node that has the volume of a new task. `None` if any will do: the slot has not run yet, or
-/// the node is drained, or no longer meets the constraints.
-pub(super) fn node_with_volume(cache: &Cache, pod: &Pod) -> Option<String> {
-    docker::local_volume(&pod.metadata)?;
-    let (slot, (_, workload)) = (slots::of_pod(pod)?, workload_of(pod, cache)?);
+/// Where the named volumes of a new task let it start.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct TaskNodes {
+    /// For each volume that the task must have, its name and the nodes that have one.
+    pub required: Vec<(String, Vec<String>)>,
+    /// The nodes on which a volume of the task is being moved or restored.
+    pub held: Vec<String>,
+}
+
+/// The record of a volume that a task would have on the volume's node.
+struct Candidate<'c> {
+    name: &'c str,
+    node: &'c str,
+    is_held: bool,
+    is_empty: bool,
+    /// When the last task of the slot that had this volume was created.
+    used_at: Option<i64>,
+}
+
+pub(super) fn nodes_of_task(cache: &Cache, pod: &Pod) -> TaskNodes {
+    let Some(first_volume) = docker::local_volume(&pod.metadata) else {
+        return TaskNodes::default();
+    };
+    let candidates = candidates(cache, pod);
+    let held = candidates.iter().filter(|one| one.is_held).map(|one| one.node.to_owned());
+    let mut nodes = TaskNodes { required: Vec::new(), held: held.collect() };
+    let (Some(slot), Some((_, workload))) = (slots::of_pod(pod), workload_of(pod, cache)) else {
+        return nodes;
+    };
+
+    let stays_on = |node: &str| {
+        let is_allowed = |node| NodeConstraints::of_pod(pod).is_none_or(|rules| rules.accept(node));
+        cache.node(node).is_none_or(|node| is_allowed(node))
+            && failover::stays_on(cache, workload, node)
+    };
+    // A task that was stopped for a move or restore waits for its end in any case.
+    let binds = |one: &&Candidate<'_>| one.is_held || stays_on(one.node);
+    let require = |one: &Candidate<'_>| (one.name.to_owned(), vec![one.node.to_owned()]);
+
+    let last = last_node(cache, workload, slot);
+    let is_unrecorded = |node: &&str| cache.node(node).is_some() && !records_volumes(cache, node);
+    let own = of_slot(&candidates);
+    let on_last: Vec<_> = candidates.iter().filter(|one| Some(one.node) == last).collect();
+    nodes.required = if let Some(node) = last.filter(is_unrecorded) {
+        stays_on(node).then(|| (first_volume, vec![node.to_owned()])).into_iter().collect()
+    } else if !own.is_empty() {
+        own.into_iter().filter(binds).map(require).collect()
+    } else if !on_last.is_empty() {
+        on_last.into_iter().filter(binds).map(require).collect()
+    } else if has_one_replica(workload) {
+        with_most_data(candidates.iter().filter(binds)).into_iter().collect()
+    } else {
+        Vec::new()
+    };
+    nodes
+}
+
+fn candidates<'c>(cache: &'c Cache, pod: &Pod) -> Vec<Candidate<'c>> {
+    let slot = slot_of(pod);
+    // Only the slot finds the volumes whose names depend on their node.
+    let by_name = names_on(cache, pod, "").into_iter().map(Relation::RecordOf);
+    let relations: Vec<Relation> = by_name.chain(slot.clone().map(Relation::UsedInSlot)).collect();
+    let records = relations.iter().flat_map(|one| cache.related::<PersistentVolume>(one));
+    let records: BTreeMap<_, _> =
+        records.map(|record| (&record.metadata.name, &**record)).collect();
+
+    let candidate = |record: &'c PersistentVolume| {
+        let (name, node) = (recorded_name(record)?, only_node(record)?);
+        let used = VolumeUse::of(record);
+        names_on(cache, pod, node).iter().any(|mounted| mounted == name).then(|| Candidate {
+            name,
+            node,
+            is_held: hold(record).is_some(),
+            is_empty: used.bytes == Some(0),
+            used_at: slot.as_ref().and_then(|slot| used.slots.get(slot).copied()),
+        })
+    };
+    records.into_values().filter_map(candidate).collect()
+}
+
+/// The volumes that the last task of the slot has had.
+fn of_slot<'a, 'c>(candidates: &'a [Candidate<'c>]) -> Vec<&'a Candidate<'c>> {
+    let last = candidates.iter().filter_map(|one| one.used_at).max();
+    let of_last = candidates.iter().filter(|one| last.is_some() && one.used_at == last);
+    let by_name: BTreeMap<_, _> = of_last.map(|one| (one.name, one)).collect();
+    by_name.into_values().collect()
+}
+
+/// The nodes that have data in the most of a task's volumes, and the name of one such volume.
+fn with_most_data<'a, 'c: 'a>(
+    candidates: impl Iterator<Item = &'a Candidate<'c>>,
+) -> Option<(String, Vec<String>)> {
+    let mut by_node: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for one in candidates.filter(|one| !one.is_empty) {
+        by_node.entry(one.node).or_default().push(one.name);
+    }
+
+    let most = by_node.values().map(Vec::len).max()?;
+    by_node.retain(|_, names| names.len() == most);
+    let name = *by_node.values().next()?.first()?;
+    Some((name.to_owned(), by_node.into_keys().map(str::to_owned).collect()))
+}
+
+fn has_one_replica(workload: &CachedObject) -> bool {
+    workload.get::<Deployment>().is_some_and(|one| one.spec.replicas.unwrap_or(1) == 1)
+}
+
+/// The node of the slot's last task. It decides only where no record names the slot: a node before
+/// protocol version 8 reports no volumes, and the slot may not have run since the upgrade.
+fn last_node<'c>(cache: &'c Cache, workload: &'c CachedObject, slot: u32) -> Option<&'c str> {
     let uid = &workload.meta().uid;
     let sets = cache.controlled::<ReplicaSet>(uid).filter_map(|set| set.metadata.uid.as_deref());
     let pods = sets.flat_map(|set| cache.controlled::<Pod>(set));
@@ -24,22 +135,14 @@ pub(super) fn node_with_volume(cache: &Cache, pod: &Pod) -> Option<String> {
     let present = pods.map(|other| {
         (other.metadata.creation_timestamp.as_ref().map(|time| time.0), true, other.node_name())
     });
+
     let records = cache.controlled::<TaskRecord>(uid).map(|record| &record.spec);
-    let records = records.filter(|task| task.slot == Some(slot) && has_ended_there(task));
+    let records = records.filter(|task| {
+        task.slot == Some(slot) && task.node_name.is_some() && task.end != TaskEnd::Rejected
+    });
     let past = records.map(|task| (task.created_at, false, task.node_name.as_deref()));
-    let node = present.chain(past).max()?.2?;
-    let is_allowed = |node| NodeConstraints::of_pod(pod).is_none_or(|rules| rules.accept(node));
-    let is_allowed = cache.node(node).is_none_or(|node| is_allowed(node));
-    (is_allowed && failover::stays_on(cache, workload, node)).then(|| node.to_owned())
+    present.chain(past).max()?.2
 }
 
-/// Whether the container of a task has ever started.
-fn has_run(pod: &Pod) -> bool {
-    let statuses = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
-    let mut states = statuses.flat_map(|status| status.state.iter().chain(&status.last_state));
-    pod.phase() == PodPhase::Running || states.any(|state| state.terminated.is_some())
-}
-
-fn has_ended_there(task: &TaskRecordSpec) -> bool {
-    task.node_name.is_some() && task.end != TaskEnd::Rejected
-}
+#[cfg(test)]
+mod tests;

@@ -35,7 +35,7 @@ const HARMLESS: &[&str] = &[
 ];
 /// The same of a volume. Its name and options are checked by their values.
 const HARMLESS_OF_VOLUME: &[&str] =
-    &["exec", "labels", "mode", "mountOptions", "name", "noCopy", "options", "owner"];
+    &["class", "exec", "labels", "mode", "mountOptions", "name", "noCopy", "options", "owner"];
 /// The limits that let a process take the CPUs from those of other pods.
 const PRIORITY_LIMITS: [&str; 2] = ["nice", "rtprio"];
 

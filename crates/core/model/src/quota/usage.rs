@@ -81,7 +81,8 @@ impl ObjectUsage {
     /// `None` for objects that no quota counts.
     #[must_use]
     pub fn of(resource: &Resource, object: &Value) -> Option<Self> {
-        if !can_count(resource) {
+        let is_claim = *resource == *crate::resource::PERSISTENT_VOLUME_CLAIMS;
+        if !can_count(resource) || (is_claim && crate::docker_volumes::is_exempt_claim(object)) {
             return None;
         }
         let amounts = Amounts::from([(format!("count/{}", resource.qualified()), ONE)]);

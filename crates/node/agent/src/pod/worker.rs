@@ -16,6 +16,7 @@ mod event_recorder;
 mod health;
 mod hidden_files;
 mod hostname;
+mod named_volumes;
 mod networks;
 mod next_task;
 mod pod_events;

@@ -53,6 +53,9 @@ pub async fn add(
             }
             Err(error) => return Err(error),
             Ok(container) => {
+                if !volumes_in(&record.mounts).is_empty() {
+                    NamedVolumes::note_change();
+                }
                 record_event(engine, &FoundContainer::Own(Arc::clone(&container)), "create", &[]);
                 return Ok(container);
             }

@@ -56,6 +56,9 @@ pub struct DockerRun {
     /// Whether a user stopped the container. Its restart policy then does not start it again,
     /// except `always` when the daemon starts.
     pub stopped_by_user: bool,
+    /// Whether the container was stopped for the restore of a volume, and starts again after it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub waits_for_volume: bool,
     /// How many runs have ended since the daemon started. Shows an exit to waiting clients even if
     /// the next run has begun already.
     #[serde(skip)]

@@ -66,6 +66,7 @@ pub fn forget(engine: &Engine, container: &Arc<DockerContainer>, volumes: bool) 
         return;
     }
     record_event(engine, &FoundContainer::Own(Arc::clone(container)), "destroy", &[]);
+    NamedVolumes::note_change();
     let volumes = if volumes { volumes_of(container) } else { Vec::new() };
     if volumes.is_empty() {
         return;

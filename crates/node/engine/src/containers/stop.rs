@@ -39,12 +39,31 @@ pub async fn stop(
         return stop_other(engine, found, grace, signal).await.map(|()| true);
     };
 
+    container.change_if(|record| std::mem::take(&mut record.run.waits_for_volume));
     let was_running = stop_run(engine, container, grace, signal).await?;
     if !was_running {
         // The container may be waiting for a manager, to be started again.
         container.change_if(|record| !std::mem::replace(&mut record.run.stopped_by_user, true));
     }
     Ok(was_running)
+}
+
+/// Stops a container until the data of its volume is restored. It stays, even with `--rm`.
+pub(crate) async fn stop_for_volume(
+    engine: &Engine,
+    container: &Arc<DockerContainer>,
+) -> DockerResult<()> {
+    let _guard = container.actions.lock().await;
+    // A run that is starting may fail because of the volume, and its client hears of that.
+    if !container.begun_run().await?.is_active() {
+        return Ok(());
+    }
+
+    container.change(|record| record.run.waits_for_volume = true);
+    container.note(|record| record.is_restarting = true);
+    let stopped = stop_run(engine, container, None, None).await;
+    container.note(|record| record.is_restarting = false);
+    stopped.map(drop)
 }
 
 /// Stops the present run of a container of `docker run`, like [`stop`].

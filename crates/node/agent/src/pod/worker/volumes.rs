@@ -55,6 +55,9 @@ impl PodWorker {
         let context = shared.context(&pod, ip, &assignments);
 
         let spec = sources::resolve_on_node(&context, &shared.config);
+        if self.state.sandbox != SandboxState::Ready {
+            super::named_volumes::check(&shared, &spec).await?;
+        }
         self.volumes.set_up(&spec, &|name| files::render(&context, &tokens, name)).await?;
         Ok(spec)
     }

@@ -1,0 +1,149 @@
+//! What is particular to Docker's named volumes: users call them by Docker's names, and containers
+//! of `docker run` stay on their node.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use pontoon_cache::Cache;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_controllers::volumes::{pods_using_claim, record_on, records_named, records_volumes};
+use pontoon_model::docker;
+use pontoon_model::docker_volumes::{self, VolumeUse, is_container, recorded_name};
+use pontoon_model::names::{LABEL_DOCKER_SERVICE, NAMESPACE_DEFAULT};
+use pontoon_model::pod_state::PodExt;
+use pontoon_model::volumes::{only_node, volume_name};
+use tokio::time::Instant;
+
+use crate::coordinator::{ClaimedVolume, VolumeCoordinator};
+use crate::requests::ClaimName;
+
+/// How long a name is looked for, and how often. A new volume gets its claim within a second.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(100);
+
+impl VolumeCoordinator {
+    /// The claim that a user means by a name: that of a claim, that of a volume in Docker, or
+    /// `NAME@NODE` for the volume of one node. An unknown name is taken for that of a claim, which
+    /// may have been deleted and still have copies.
+    ///
+    /// # Errors
+    /// When several nodes have a volume with the name.
+    pub async fn resolve(&self, namespace: &str, typed: &str) -> Result<ClaimName, RpcError> {
+        let started = Instant::now();
+        let name = loop {
+            let found = resolve(&self.view.read(), namespace, typed)?;
+            match found {
+                Some(name) => break name,
+                None if namespace == NAMESPACE_DEFAULT && started.elapsed() < LOOKUP_TIMEOUT => {
+                    tokio::time::sleep(LOOKUP_INTERVAL).await;
+                }
+                None => break typed.to_owned(),
+            }
+        };
+        Ok(ClaimName { namespace: namespace.to_owned(), name })
+    }
+
+    /// Fails if a named volume cannot go from its node to another.
+    pub(crate) fn check_named_target(
+        &self,
+        volume: &ClaimedVolume,
+        target: &str,
+    ) -> Result<(), RpcError> {
+        let is_alive = self.live_nodes().contains(&volume.node);
+        let cache = self.view.read();
+        let record = cache.get::<PersistentVolume>(None, &volume.data.volume);
+        let name = record.and_then(|record| recorded_name(record));
+        let (Some(record), Some(name), false) = (record, name, volume.node == target) else {
+            return Ok(());
+        };
+
+        let running = pods_using_claim(&cache, &volume.claim.namespace, &volume.claim.name);
+        let running = running.iter().filter(|pod| is_container(pod) && !pod.is_finished());
+        let mut containers =
+            running.map(|pod| user_name(pod)).chain(VolumeUse::of(record).containers);
+        let why = if let Some(container) = containers.next().filter(|_| is_alive) {
+            format!(
+                "the container {container} has it, and cannot leave node {}; remove the container \
+                 first, or run it as a service",
+                volume.node
+            )
+        } else if record_on(&cache, target, name).is_some() {
+            format!("{target} has a volume of this name; remove that with `docker volume rm` there")
+        } else if !records_volumes(&cache, target) {
+            format!("{target} has not reported its volumes; if its version is older, upgrade it")
+        } else {
+            return Ok(());
+        };
+        Err(RpcError::conflict(format!("the volume {name} cannot go to node {target}: {why}")))
+    }
+}
+
+/// The name of the claim; `None` if nothing has the typed name.
+fn resolve(cache: &Cache, namespace: &str, typed: &str) -> Result<Option<String>, RpcError> {
+    if cache.get::<PersistentVolumeClaim>(Some(namespace), typed).is_some() {
+        return Ok(Some(typed.to_owned()));
+    }
+    if namespace != NAMESPACE_DEFAULT {
+        return Ok(None);
+    }
+
+    let (name, node) = typed.split_once('@').map_or((typed, None), |(name, at)| (name, Some(at)));
+    let records = records_named(cache, name);
+    let claimed = records.iter().filter_map(|record| {
+        let claim = record.spec.as_ref()?.claim_ref.as_ref()?.name.as_deref()?;
+        let claim = cache.get::<PersistentVolumeClaim>(Some(namespace), claim)?;
+        Some((only_node(record)?, claim.metadata.name.clone()?))
+    });
+    let mut claimed: Vec<_> =
+        claimed.filter(|(at, _)| node.is_none_or(|node| node == *at)).collect();
+    claimed.sort();
+    if claimed.len() > 1 {
+        let choices: Vec<String> = match node {
+            None => claimed.iter().map(|(at, _)| format!("{name}@{at}")).collect(),
+            Some(_) => claimed.into_iter().map(|(_, claim)| claim).collect(),
+        };
+        return Err(RpcError::conflict(format!(
+            "several volumes have the name {name}; choose one of {}",
+            choices.join(", ")
+        )));
+    }
+
+    // A service has named a StorageClass as the driver of this volume.
+    let of_class = || {
+        let mut claims = cache.list::<PersistentVolumeClaim>(Some(namespace));
+        let has_name = |claim: &PersistentVolumeClaim| {
+            docker::docker_name("", claim.metadata.annotations.as_ref()) == typed
+        };
+        claims.find(|claim| has_name(claim))?.metadata.name.clone()
+    };
+    Ok(claimed.pop().map(|(_, claim)| claim).or_else(of_class))
+}
+
+/// The name by which users know a claim's volume: Docker's, if it has one.
+#[must_use]
+pub fn shown_name(claim: &PersistentVolumeClaim) -> &str {
+    let metadata = &claim.metadata;
+    let own = metadata.name.as_deref().unwrap_or_default();
+    docker_volumes::docker_name(metadata)
+        .unwrap_or_else(|| docker::docker_name(own, metadata.annotations.as_ref()))
+}
+
+/// The names of the services, containers and other pods that use a claim.
+pub(crate) fn user_names(cache: &Cache, claim: &PersistentVolumeClaim) -> BTreeSet<String> {
+    let [namespace, name] = [&claim.metadata.namespace, &claim.metadata.name]
+        .map(|text| text.as_deref().unwrap_or_default());
+    let pods = pods_using_claim(cache, namespace, name);
+    let pods = pods.iter().filter(|pod| !pod.is_finished()).map(|pod| user_name(pod));
+
+    let volume = volume_name(claim).and_then(|name| cache.get::<PersistentVolume>(None, name));
+    pods.chain(volume.into_iter().flat_map(|volume| VolumeUse::of(volume).containers)).collect()
+}
+
+/// The name of a pod's container or service in Docker, or else its own.
+fn user_name(pod: &Pod) -> String {
+    let metadata = &pod.metadata;
+    let service = metadata.labels.as_ref().and_then(|labels| labels.get(LABEL_DOCKER_SERVICE));
+    let own = service.or(metadata.name.as_ref()).map_or("", String::as_str);
+    docker::docker_name(own, metadata.annotations.as_ref()).to_owned()
+}
