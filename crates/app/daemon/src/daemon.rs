@@ -18,6 +18,7 @@ use pontoon_config::DaemonConfig;
 use pontoon_distribution::OWN_BINARY;
 use pontoon_files::LockedFile;
 use pontoon_model::names::{DOCKER_CONTAINERS_DIRECTORY, DOCKER_NETWORKS_DIRECTORY};
+use pontoon_plugins::IN_DATA_DIR;
 use rustls::crypto::CryptoProvider;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
@@ -132,10 +133,9 @@ impl Daemon {
     /// When a daemon runs, or something cannot be removed.
     pub async fn clear(config: &DaemonConfig) -> Result<(), DaemonStartError> {
         let membership = Membership::load(&config.membership_file())?;
-        let of_docker = [DOCKER_CONTAINERS_DIRECTORY, DOCKER_NETWORKS_DIRECTORY];
+        let traces = [DOCKER_CONTAINERS_DIRECTORY, DOCKER_NETWORKS_DIRECTORY, IN_DATA_DIR];
         // A node that has had neither a cluster nor containers has created nothing.
-        if membership.is_none() && !of_docker.iter().any(|name| config.data_dir.join(name).exists())
-        {
+        if membership.is_none() && !traces.iter().any(|name| config.data_dir.join(name).exists()) {
             return Ok(());
         }
         drop(CryptoProvider::install_default(provider().as_ref().clone()));

@@ -22,5 +22,5 @@ pub use framing::{decode, frame};
 pub use messages::ClientMessages;
 pub use response_body::GrpcResponseBody;
 pub use server::{ServerSettings, serve};
-pub use status::{Code, GRPC_STATUS, GrpcStatus};
+pub use status::{Code, GRPC_STATUS, GrpcStatus, code_name};
 pub use timeout::call_timeout;

@@ -22,6 +22,34 @@ pub enum Code {
     Unauthenticated = 16,
 }
 
+/// Go's names of gRPC status codes, each at the position of its number.
+const CODES: [&str; 17] = [
+    "OK",
+    "Canceled",
+    "Unknown",
+    "InvalidArgument",
+    "DeadlineExceeded",
+    "NotFound",
+    "AlreadyExists",
+    "PermissionDenied",
+    "ResourceExhausted",
+    "FailedPrecondition",
+    "Aborted",
+    "OutOfRange",
+    "Unimplemented",
+    "Internal",
+    "Unavailable",
+    "DataLoss",
+    "Unauthenticated",
+];
+
+/// The name of any status code, as in Go's messages.
+#[must_use]
+pub fn code_name(code: u32) -> String {
+    let name = usize::try_from(code).ok().and_then(|code| CODES.get(code).copied());
+    name.map_or_else(|| format!("Code({code})"), str::to_owned)
+}
+
 /// The status of a failed call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GrpcStatus {

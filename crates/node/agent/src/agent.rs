@@ -3,6 +3,7 @@
 
 mod adoption;
 pub(crate) mod containers;
+mod csi;
 pub(crate) mod local_pods;
 mod node_status;
 mod observe;
@@ -141,7 +142,8 @@ impl Agent {
             report_queue.clone(),
         )?;
         let volumes =
-            VolumeManager::new(&config.data_dir, &config.run_dir, config.resolver.clone());
+            VolumeManager::new(&config.data_dir, &config.run_dir, config.resolver.clone())
+                .with_kubelet_dir(config.kubelet_dir.clone());
         let images = Arc::new(NodeImages { store: images, source });
         Ok(Self {
             inner: Arc::new(AgentInner {
@@ -204,12 +206,18 @@ impl Agent {
         let (merged, assignments) = watch::channel(local::merge(&inputs.0, &inputs.1));
         let network_run = self.inner.networking.prepare(assignments.clone());
         let shared = self.create_shared(assignments, &network_run);
+        let serves_csi = self.load_csi_volumes(&shared.assignments).await;
         self.adopt(sandboxes, &shared, shutdown).await;
         self.inner.adopted.store(true, Ordering::Release);
         self.inner.problems.set(ProblemKind::Agent, None);
         let mut network_up = self.inner.networking.up();
         let mut local = self.inner.local.subscribe();
         let mut tasks = self.spawn_tasks(&shared, network_run, events, shutdown);
+        if serves_csi {
+            tasks.spawn(
+                self.clone().serve_csi(shared.assignments.clone(), shutdown.clone()).boxed(),
+            );
+        }
         let mut has_removed_stale_pods = false;
         let mut applied = Arc::default();
         let result = loop {
@@ -226,13 +234,11 @@ impl Agent {
                 applied.clone_from(&newest);
             }
             if (newest.complete || !self.inner.config.in_cluster) && !has_removed_stale_pods {
-                let abandoned = self.end_stale_pods(&newest, &shared, shutdown);
-                for (uid, error) in self.remove_abandoned_pods(abandoned).await {
-                    warn!(uid, %error, "cannot remove a pod directory without a record");
-                }
+                self.clean_up_after(self.end_stale_pods(&newest, &shared, shutdown)).await;
                 self.inner.stopped_pods.store(0, Ordering::Relaxed);
                 has_removed_stale_pods = true;
             }
+            self.release_forgotten_volumes(&newest);
             tokio::select! {
                 () = shutdown.cancelled() => break Ok(()),
                 changed = assigned.changed() => if changed.is_err() { break Ok(()) },

@@ -20,7 +20,7 @@ impl Agent {
     pub fn warnings(&self) -> Vec<String> {
         let problems = self.problems_by_kind().into_iter();
         let warnings = problems.filter(|(kind, _)| kind.is_warning()).map(|(_, text)| text);
-        warnings.chain(self.stopped_pods_warning()).collect()
+        warnings.chain(self.stopped_pods_warning()).chain(self.csi().warning()).collect()
     }
 
     /// The node's problems and the pods that are not ready, one sentence each.

@@ -1,6 +1,7 @@
 //! Translates a pod's volumes from the Kubernetes API for [`pontoon_mounts`], which sets them up:
 //! their [sources], the [files] from API objects, and the mounts of each container.
 
+pub(crate) mod csi;
 pub(crate) mod directories;
 pub(crate) mod files;
 mod nested;
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use pontoon_agent_state::pod_spec::spec;
-use pontoon_container::{Mount, MountKind, MountPropagation};
+use pontoon_container::{HostDevice, Mount, MountKind, MountPropagation};
 use pontoon_model::docker::ContainerSettings;
 use pontoon_model::volumes::absolute_path;
 use pontoon_mounts::{Medium, PodDirs, PreparedVolume, SubPath, in_current_version};
@@ -29,6 +30,8 @@ pub(crate) struct ContainerMounts {
     pub sub_paths: Vec<SubPath>,
     /// The propagation of the mounts, by target.
     pub propagation: BTreeMap<String, MountPropagation>,
+    /// Its `volumeDevices`.
+    pub block_devices: Vec<HostDevice>,
 }
 
 /// Computes the volume mounts of `container`.
@@ -38,7 +41,8 @@ pub(crate) fn mounts(
     variables: &EnvironmentVariables,
     dirs: &PodDirs,
 ) -> Result<ContainerMounts, ConfigError> {
-    let mut result = ContainerMounts::default();
+    let block_devices = csi::devices(container, volumes)?;
+    let mut result = ContainerMounts { block_devices, ..ContainerMounts::default() };
     for (index, mount) in container.volume_mounts.iter().flatten().enumerate() {
         if mount.recursive_read_only.as_deref() == Some("Enabled") {
             return Err(ConfigError::Unsupported("recursiveReadOnly Enabled"));

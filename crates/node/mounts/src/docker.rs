@@ -84,7 +84,7 @@ fn place(
 ) -> Result<(Storage, Target), String> {
     let (storage, read_only) = parse_options(options, directory)?;
     let path = match storage {
-        Storage::Local(_) => dirs.run_volume(name),
+        Storage::Local(_) | Storage::Csi(_) => dirs.run_volume(name),
         // The usual place has the link.
         Storage::Nfs(_) => dirs.nfs_mount(name),
     };

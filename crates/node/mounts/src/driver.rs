@@ -12,7 +12,11 @@
 //! idempotent, and a driver remembers nothing in memory: what it has published, it must be able to
 //! tell from the pod's directory, without the claim and without a manager. Calls for different
 //! pods overlap. A call may wait for a disk or a server, but never on a thread of the runtime.
+//!
+//! The [`csi`] driver keeps its own records, and works in the background: it answers
+//! [`Cause::Pending`] until a volume is published.
 
+pub(crate) mod csi;
 pub(crate) mod local;
 pub(crate) mod nfs;
 

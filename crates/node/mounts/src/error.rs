@@ -23,6 +23,9 @@ pub enum Cause {
     /// Something that the volume needs is missing, such as a bound claim, a Secret or a token.
     #[error("{0}")]
     Unavailable(String),
+    /// The driver is at work. The pod's worker is woken when there is news.
+    #[error("its driver has not published it yet")]
+    Pending,
     #[error("cannot {action} {path}: {source}", path = path.display())]
     File { action: &'static str, path: PathBuf, source: io::Error },
     #[error("hostPath type check failed: {path} is not {expected}", path = path.display())]

@@ -37,7 +37,7 @@ pub fn users(run_dir: &Path, directory: &Path) -> io::Result<Vec<String>> {
 }
 
 /// The paths in a directory; none if it does not exist.
-fn paths_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn paths_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     match fs::read_dir(directory) {
         Err(error)
             if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>

@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use pontoon_plugins::KubeletDir;
 use tokio::task::spawn_blocking;
 
 use crate::dirs::PodDirs;
 use crate::driver::VolumeDriver;
+use crate::driver::csi::Csi;
 use crate::driver::local::LocalDriver;
 use crate::driver::nfs::{HostResolver, NfsDriver};
 use crate::host_mounts::remove_tree;
@@ -19,6 +21,7 @@ use crate::spec::Storage;
 pub struct VolumeManager {
     pub(crate) local: Arc<dyn VolumeDriver>,
     pub(crate) nfs: Arc<dyn VolumeDriver>,
+    pub(crate) csi: Arc<Csi>,
     pub(crate) named: NamedVolumes,
 }
 
@@ -36,19 +39,31 @@ impl VolumeManager {
         Self {
             local: Arc::new(local),
             nfs: Arc::new(NfsDriver { resolver }),
+            csi: Arc::new(Csi::new(KubeletDir::in_data_dir(data_dir))),
             named: NamedVolumes::new(data_dir),
         }
     }
 
-    pub(crate) fn driver(&self, storage: &Storage) -> &Arc<dyn VolumeDriver> {
+    /// The same with a kubelet's directory that need not be in the data directory.
+    #[must_use]
+    pub fn with_kubelet_dir(self, dir: KubeletDir) -> Self {
+        Self { csi: Arc::new(Csi::new(dir)), ..self }
+    }
+
+    pub fn csi(&self) -> &Csi {
+        &self.csi
+    }
+
+    pub(crate) fn driver(&self, storage: &Storage) -> Arc<dyn VolumeDriver> {
         match storage {
-            Storage::Local(_) => &self.local,
-            Storage::Nfs(_) => &self.nfs,
+            Storage::Local(_) => self.local.clone(),
+            Storage::Nfs(_) => self.nfs.clone(),
+            Storage::Csi(_) => self.csi.clone(),
         }
     }
 
-    fn drivers(&self) -> [&dyn VolumeDriver; 2] {
-        [&*self.local, &*self.nfs]
+    fn drivers(&self) -> [&dyn VolumeDriver; 3] {
+        [&*self.local, &*self.csi, &*self.nfs]
     }
 
     /// Asks the drivers which of them has published a volume at `target`.
@@ -71,7 +86,7 @@ impl VolumeManager {
 
     /// Deletes the directories of a pod that has no sandbox, without the pod's spec: the drivers
     /// are asked about every volume there. The volumes stay staged until the next
-    /// [`Self::unstage_unused`].
+    /// [`Self::unstage_unused`]. No CSI driver is waited for: its volumes lie elsewhere.
     ///
     /// # Errors
     /// If a volume cannot be unpublished, and then nothing is deleted; or if the deletion fails.

@@ -94,7 +94,9 @@ impl PodVolumes {
             let Some(volume) = self.prepared.get(name) else { continue };
             // A running pod keeps its volume while the claim is unknown, or its data is moved.
             let is_kept = matches!(source, VolumeSource::Persistent { storage: Err(_), .. });
-            if is_kept || matches!(volume.medium, Medium::Nfs(_)) {
+            let is_csi =
+                matches!(source, VolumeSource::Persistent { storage: Ok(Storage::Csi(_)), .. });
+            if is_kept || (is_csi && sandbox.is_some()) || matches!(volume.medium, Medium::Nfs(_)) {
                 paths.extend(volume.path_on_node(sandbox).map(|path| (name.clone(), path)));
             }
         }
@@ -118,13 +120,24 @@ impl PodVolumes {
         render: &RenderFiles<'_>,
     ) -> Result<(), VolumeError> {
         let (mut prepared, mut drivers) = (BTreeMap::new(), BTreeMap::new());
+        let mut pending = None;
         for volume in &spec.volumes {
             let name = &volume.name;
             let set_up = self.set_up_volume(volume, spec.fs_group, render).await;
             let (volume, driver) =
-                set_up.map_err(|cause| VolumeError { volume: name.clone(), cause })?;
+                match set_up.map_err(|cause| VolumeError { volume: name.clone(), cause }) {
+                    // The drivers of the other volumes begin their work meanwhile.
+                    Err(error) if matches!(error.cause, Cause::Pending) => {
+                        pending.get_or_insert(error);
+                        continue;
+                    }
+                    set_up => set_up?,
+                };
             prepared.insert(name.clone(), volume);
             drivers.extend(driver.map(|driver| (name.clone(), driver)));
+        }
+        if let Some(error) = pending {
+            return Err(error);
         }
 
         (self.prepared, self.drivers, self.is_set_up) = (prepared, drivers, true);
@@ -162,7 +175,11 @@ impl PodVolumes {
             }
             VolumeSource::Image => Box::new(move || ephemeral::image(dirs.run_volume(&name))),
             VolumeSource::HostPath { source, must_exist } => {
-                Box::new(move || host_path::set_up(&source, must_exist))
+                let csi = self.manager.csi.clone();
+                Box::new(move || {
+                    csi.share_if_inside(Path::new(&source.path));
+                    host_path::set_up(&source, must_exist)
+                })
             }
         };
         Ok((spawn_blocking(work).await??, None))
@@ -171,7 +188,7 @@ impl PodVolumes {
     async fn publish(&self, storage: &Storage, target: &Target) -> Result<VolumeWithDriver, Cause> {
         let driver = self.manager.driver(storage);
         driver.stage(storage).await?;
-        Ok((driver.publish(storage, target).await?, Some(driver.clone())))
+        Ok((driver.publish(storage, target).await?, Some(driver)))
     }
 
     /// Gives the data of the pod's claims to its `fsGroup`.
@@ -306,6 +323,13 @@ impl PodVolumes {
         spawn_blocking(move || anonymous::set_aside(&spec, &dirs, run, history)).await?
     }
 
+    /// Has the CSI drivers take their volumes from a pod whose sandbox is gone. Returns whether they
+    /// have done so.
+    pub fn release(&self) -> bool {
+        let uid = self.dirs.run.file_name().unwrap_or_default();
+        self.manager.csi.release_pod(&uid.to_string_lossy())
+    }
+
     /// Tears down the volumes of a pod whose sandbox is gone, and leaves its logs and its record.
     pub async fn remove_volumes(&self, spec: &PodVolumeSpec) {
         self.tear_down(spec, [self.dirs.data.join("volumes"), self.dirs.run.join("volumes")]).await;
@@ -328,6 +352,7 @@ impl PodVolumes {
             }
         }
 
+        self.release();
         if !targets.is_empty()
             && let Err(error) = self.manager.unstage_unused().await
         {

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::HostPathVolumeSource;
 use pontoon_model::docker::{FileOwner, VolumeSettings};
 
+use crate::driver::csi::CsiVolume;
+
 /// The modes of the root of a pod's own volume, as in Kubernetes: on the disk, and in a tmpfs.
 pub(crate) const DISK_MODE: u32 = 0o777;
 pub const MEMORY_MODE: u32 = 0o1777;
@@ -43,7 +45,7 @@ pub enum VolumeSource {
     Image,
     /// A path of the node. Docker refuses a missing one, where Kubernetes creates a directory.
     HostPath { source: HostPathVolumeSource, must_exist: bool },
-    /// A claim or an NFS volume. The error says why the claim has no usable storage now; a volume
+    /// A claim, NFS or CSI. The error says why the claim has no usable storage now; a volume
     /// that was published before can still be recovered and unpublished.
     Persistent { storage: Result<Storage, String>, read_only: bool },
     /// A named or anonymous volume of Docker. Its storage follows from the options with which it
@@ -58,6 +60,7 @@ pub enum VolumeSource {
 pub enum Storage {
     Local(LocalVolume),
     Nfs(NfsShare),
+    Csi(Box<CsiVolume>),
 }
 
 /// Data on this node.

@@ -20,7 +20,7 @@ const DEVICE_PLUGINS: &str = "device-plugins";
 const SUBDIRECTORIES: [&str; 4] = [PLUGINS, REGISTRY, PODS, DEVICE_PLUGINS];
 
 /// The name of the directory in a node's data directory.
-const IN_DATA_DIR: &str = "kubelet";
+pub const IN_DATA_DIR: &str = "kubelet";
 /// The file that names the data directory of the node to which the directory belongs.
 const OWNER_FILE: &str = "pontoon-data-dir";
 /// Files that a kubelet writes, also the one in k3s, and that no plugin does.

@@ -7,4 +7,4 @@ pub mod registration;
 pub mod registry;
 pub mod socket;
 
-pub use directory::{KUBELET_DIR, KubeletDir, has_kubelet};
+pub use directory::{IN_DATA_DIR, KUBELET_DIR, KubeletDir, has_kubelet};

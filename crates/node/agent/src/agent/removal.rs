@@ -45,7 +45,9 @@ impl Agent {
             let mut note_failure = |step: &str, error: Option<String>| {
                 failures.extend(error.map(|error| format!("{step}: {error}")));
             };
+            Box::pin(self.release_all_csi_volumes()).await;
             let spared = self.remove_sandboxes(scope, &mut note_failure).await;
+            note_failure("CSI volumes", self.csi().abandon().await.err().map(|e| e.to_string()));
             inner.networking.remove_services(&mut note_failure).await;
             // After the proxy, which is in a cgroup of the runtime.
             let released = inner.runtime.release().await;
@@ -117,12 +119,22 @@ impl Agent {
         spared
     }
 
+    /// Removes what the pods with these uids have left under an earlier daemon, without a record.
+    pub(super) async fn clean_up_after(&self, uids: BTreeSet<String>) {
+        if uids.is_empty() {
+            return;
+        }
+        for (uid, error) in self.remove_abandoned_pods(uids).await {
+            warn!(uid, %error, "cannot remove a pod directory without a record");
+        }
+        if let Err(error) = self.inner.volumes.unstage_unused().await {
+            warn!(%error, "cannot unmount the volumes that no pod uses");
+        }
+    }
+
     /// Removes the volumes and directories of pods that have neither a sandbox nor a worker.
     /// Returns the uids of those that remain, each with its error.
-    pub(super) async fn remove_abandoned_pods(
-        &self,
-        uids: BTreeSet<String>,
-    ) -> Vec<(String, std::io::Error)> {
+    async fn remove_abandoned_pods(&self, uids: BTreeSet<String>) -> Vec<(String, std::io::Error)> {
         let (config, volumes) = (&self.inner.config, &self.inner.volumes);
         let mut failures = Vec::new();
         for uid in uids {

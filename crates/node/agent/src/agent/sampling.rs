@@ -70,6 +70,7 @@ impl Agent {
             };
             let assignments = assignments.borrow().clone();
             self.inner.sampler.volumes.measure(&self.running_pods(), &assignments);
+            self.inner.sampler.volumes.set_csi(self.csi());
         }
     }
 

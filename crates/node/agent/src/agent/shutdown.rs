@@ -34,6 +34,7 @@ impl Agent {
     pub async fn prepare_leave(&self, max_grace: Duration) {
         let stop = |deadline, guard| PodEvent::Leaving { deadline, guard };
         self.stop_containers(max_grace, RemovalScope::Cluster, stop).await;
+        self.flush_csi_volumes().await;
     }
 
     /// Reverts one call of [`Self::shut_down`] or [`Self::prepare_leave`], which need not have

@@ -39,7 +39,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use pontoon_agent_state::pod_spec::{PodId, all_containers};
+use pontoon_agent_state::pod_spec::{PodId, all_containers, ephemeral_containers};
 use pontoon_agent_state::{Assignments, Report, StartFailure};
 use pontoon_model::volumes::{Sharing, claim_names};
 use pontoon_mounts::{PodDirs, PodVolumes};
@@ -207,6 +207,8 @@ pub(crate) struct PodWorker {
     resizer: Resizer,
     /// Whether the pod was removed from the node.
     finished: bool,
+    /// When to try that again, if the pod waits for a CSI driver to unpublish its volumes.
+    finish_at: Option<Timestamp>,
     /// Dropped when no container is running. Empty unless the machine is shutting down.
     shutdown_guards: Vec<ShutdownGuard>,
     /// Whether the last shutdown was cancelled. It ends when no container is being stopped.
@@ -264,6 +266,7 @@ impl PodWorker {
             resizer: Resizer::new(shared.clone(), recorder.clone()),
             recorder,
             finished: false,
+            finish_at: None,
             shutdown_guards: Vec::new(),
             shutdown_cancelled: false,
             shared,
@@ -291,7 +294,10 @@ impl PodWorker {
         pod_events: &mut mpsc::UnboundedReceiver<PodEvent>,
     ) {
         if self.was_never_started() {
-            return self.finish().await;
+            self.finish().await;
+            if self.finished {
+                return;
+            }
         }
         self.adopt().await;
         loop {
@@ -363,6 +369,10 @@ impl PodWorker {
             if self.finished {
                 return None;
             }
+            if self.finish_at.is_some() {
+                self.drop_shutdown_guards();
+                return self.finish_at.take();
+            }
         }
     }
 
@@ -393,13 +403,15 @@ impl PodWorker {
         let newest = self.resizer.hold_resources(&self.pod, &mut self.state, update.pod);
         // Status updates, which the managers send back, fix no failure.
         let may_fix_failures = self.pod.spec != newest.spec || objects_changed;
+        let has_new_containers = ephemeral_containers(&self.pod) != ephemeral_containers(&newest);
         self.restart_for_new_images(&newest);
         self.pod = newest;
         if annotations_changed {
             self.change_networks();
         }
-        // Volumes can have files from ConfigMaps, Secrets, labels and annotations.
-        if objects_changed || metadata_changed || !self.volumes.is_set_up() {
+        // Volumes can have files from ConfigMaps, Secrets, labels and annotations. A CSI volume is
+        // set up when the first container uses it.
+        if objects_changed || metadata_changed || has_new_containers || !self.volumes.is_set_up() {
             self.object_versions = update.object_versions;
             self.refresh_volumes().await;
         }
@@ -520,6 +532,10 @@ impl PodWorker {
     async fn finish(&mut self) {
         self.remove_leftovers().await;
         self.disconnect().await;
+        self.finish_at = self.release_volumes();
+        if self.finish_at.is_some() {
+            return;
+        }
         self.files.keep_last_logs(&self.pod);
         self.volumes.remove_pod(&self.resolve_volumes(&self.pod)).await;
         let PodId { namespace, name, uid } = self.id.clone();

@@ -9,26 +9,6 @@ use pontoon_probe::grpc::{self, ServingStatus};
 
 use super::{USER_AGENT, dial_error};
 
-/// Go's names of gRPC status codes, each at the position of its number.
-const CODES: [&str; 17] = [
-    "OK",
-    "Canceled",
-    "Unknown",
-    "InvalidArgument",
-    "DeadlineExceeded",
-    "NotFound",
-    "AlreadyExists",
-    "PermissionDenied",
-    "ResourceExhausted",
-    "FailedPrecondition",
-    "Aborted",
-    "OutOfRange",
-    "Unimplemented",
-    "Internal",
-    "Unavailable",
-    "DataLoss",
-    "Unauthenticated",
-];
 const UNKNOWN: u32 = 2;
 const UNIMPLEMENTED: u32 = 12;
 const UNAVAILABLE: u32 = 14;
@@ -62,8 +42,7 @@ fn rpc_error(code: u32, message: impl Display) -> String {
             "error: this server does not implement the grpc health protocol (grpc.health.v1.Health): {message}"
         );
     }
-    let name = usize::try_from(code).ok().and_then(|code| CODES.get(code).copied());
-    let name = name.map_or_else(|| format!("Code({code})"), str::to_owned);
+    let name = pontoon_grpc::code_name(code);
     format!("error: health rpc probe failed: rpc error: code = {name} desc = {message}")
 }
 

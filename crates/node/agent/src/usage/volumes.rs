@@ -1,5 +1,5 @@
 //! How full the pods' volumes are. No volume is walked for this: a claim has the metrics of its
-//! file system, or of its quota, and an `emptyDir` those from the check of its limit.
+//! file system, its quota or its CSI driver, and an `emptyDir` those from the check of its limit.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::Assignments;
 use pontoon_agent_state::pod_spec::spec;
 use pontoon_model::volumes::claim_name;
+use pontoon_mounts::{Csi, CsiUsage};
 
 use crate::volume::persistent;
 
@@ -66,6 +67,20 @@ impl VolumeSamples {
             inodes: Space { used: files, ..Space::default() },
         };
         self.lock().insert((uid.to_owned(), name.to_owned()), sample);
+    }
+
+    /// Notes what the CSI drivers have said last.
+    pub(crate) fn set_csi(&self, csi: &Csi) {
+        for (volume, _, usage) in csi.published() {
+            let Some(CsiUsage { at, bytes, inodes }) = usage else { continue };
+            let [bytes, inodes] = [bytes, inodes].map(|usage| {
+                let amounts = [usage.used, usage.total, usage.available];
+                let [used, capacity, available] = amounts.map(|it| it.max(0).unsigned_abs());
+                Space { used, capacity, available }
+            });
+            let sample = VolumeSample { at, claim: volume.claim.clone(), bytes, inodes };
+            self.lock().insert((volume.pod.uid.clone(), volume.name_in_pod.clone()), sample);
+        }
     }
 
     /// Starts to measure the claims of these pods. That has a thread of its own, and never a

@@ -8,6 +8,7 @@ use pontoon_agent_state::Assignments;
 use pontoon_model::volumes::{claim_name, hold, only_node, volume_name};
 use pontoon_mounts::{LocalVolume, NfsShare, Storage, VolumeSource};
 
+use super::csi;
 use crate::container::PodContext;
 
 /// The source of a claim or an NFS volume; `None` for other kinds.
@@ -20,7 +21,9 @@ pub(super) fn source(context: &PodContext<'_>, volume: &Volume) -> Option<Volume
     let claim = claim_name(context.pod.metadata.name.as_deref().unwrap_or_default(), volume)?;
     let bound = bound_volume(context.pod, context.assignments, &claim);
     let share = bound.as_ref().ok().and_then(|bound| bound.spec.as_ref()?.nfs.as_ref());
+    let of_driver = bound.as_ref().ok().and_then(|bound| bound.spec.as_ref()?.csi.as_ref());
     let read_only = share.is_some_and(|share| share.read_only == Some(true))
+        || of_driver.is_some_and(|source| source.read_only == Some(true))
         || volume.persistent_volume_claim.as_ref().is_some_and(|it| it.read_only == Some(true));
 
     let storage = bound.and_then(|bound| {
@@ -32,7 +35,13 @@ pub(super) fn source(context: &PodContext<'_>, volume: &Volume) -> Option<Volume
         if let Some(node) = only_node(bound).filter(|node| *node != context.node_name) {
             return Err(format!("its persistentvolume is on the node \"{node}\""));
         }
-        storage(bound)
+        csi::check_mode(context.pod, &volume.name, bound)?;
+        match of_driver {
+            Some(source) => {
+                Ok(Storage::Csi(Box::new(csi::claimed(context.pod, volume, bound, source))))
+            }
+            None => storage(bound),
+        }
     });
     Some(VolumeSource::Persistent { storage, read_only })
 }
@@ -61,18 +70,18 @@ fn bound_volume<'a>(
     Ok(volume)
 }
 
-/// The storage of a PersistentVolume, which decides its driver.
+/// The storage of a PersistentVolume without a CSI driver.
 fn storage(volume: &PersistentVolume) -> Result<Storage, String> {
     let unsupported = || "its persistentvolume has no supported source".to_owned();
     let spec = volume.spec.as_ref().ok_or_else(unsupported)?;
-    if let Some(nfs) = &spec.nfs {
+    if csi::is_block(volume) {
+        Err("only CSI drivers provide volumes with the volumeMode Block".to_owned())
+    } else if let Some(nfs) = &spec.nfs {
         Ok(nfs_share(nfs, spec.mount_options.clone().unwrap_or_default()))
     } else if let Some(host_path) = &spec.host_path {
         Ok(Storage::Local(LocalVolume::ClaimedHostPath(host_path.clone())))
     } else if let Some(local) = &spec.local {
         Ok(Storage::Local(LocalVolume::Claimed(local.path.clone())))
-    } else if let Some(csi) = &spec.csi {
-        Err(format!("it needs the CSI driver {}, and Pontoon runs none", csi.driver))
     } else {
         Err(unsupported())
     }
@@ -90,7 +99,7 @@ pub(crate) fn paths(pod: &Pod, assignments: &Assignments) -> Vec<(String, PathBu
         let claim = claim_name(pod_name, volume)?;
         match storage(bound_volume(pod, assignments, &claim).ok()?).ok()? {
             Storage::Local(local) => Some((volume.name.clone(), local.path().to_owned())),
-            Storage::Nfs(_) => None,
+            Storage::Nfs(_) | Storage::Csi(_) => None,
         }
     };
     volumes.filter_map(path).collect()

@@ -8,7 +8,7 @@ use pontoon_model::docker::{ContainerSettings, VolumeSettings};
 use pontoon_model::quantity::bytes;
 use pontoon_mounts::{FilesSpec, MEMORY_MODE, PodVolumeSpec, Tmpfs, VolumeSource, VolumeSpec};
 
-use super::{nested, persistent, tokens};
+use super::{csi, nested, persistent, tokens};
 use crate::config::AgentConfig;
 use crate::container::limits::pod_limits;
 use crate::container::{ConfigError, PodContext};
@@ -26,7 +26,7 @@ pub(crate) fn resolve(context: &PodContext<'_>, copies_files: bool) -> PodVolume
     let security = spec(pod).security_context.as_ref();
     let policy = security.and_then(|security| security.fs_group_change_policy.as_deref());
     PodVolumeSpec {
-        volumes: volumes.collect(),
+        volumes: volumes.filter(|volume| !csi::is_unused(pod, volume)).collect(),
         fs_group: fs_group(pod),
         trusts_root_group: policy == Some("OnRootMismatch"),
     }
@@ -83,6 +83,9 @@ fn source(
     if volume.image.is_some() {
         return Ok(VolumeSource::Image);
     }
+    if let Some(source) = &volume.csi {
+        return Ok(csi::inline(context.pod, name, source));
+    }
     if let Some(source) = persistent::source(context, volume) {
         return Ok(source);
     }
@@ -97,10 +100,7 @@ fn source(
             mount_points: nested::mount_points(context.pod, name),
         }));
     }
-    Err(ConfigError::Unsupported(match volume.csi {
-        Some(_) => "a volume of a CSI driver",
-        None => "this kind of volume",
-    }))
+    Err(ConfigError::Unsupported("this kind of volume"))
 }
 
 fn host_path(mut source: HostPathVolumeSource, is_docker: bool) -> VolumeSource {

@@ -69,7 +69,7 @@ impl SpecBuilder<'_> {
         let assignments = self.shared.assignments.borrow().clone();
         let context = self.shared.context(&pod, self.state.ip, &assignments);
         let variables = environment(&context, container)?;
-        let ContainerMounts { mut mounts, mut sub_paths, propagation } =
+        let ContainerMounts { mut mounts, mut sub_paths, propagation, block_devices } =
             volume::mounts(container, self.volumes.prepared(), &variables, &self.files.dirs)?;
         self.note_upgrade(&mut sub_paths);
         self.add_standard_files(name, container.termination_message_path.as_deref(), &mut mounts);
@@ -125,6 +125,7 @@ impl SpecBuilder<'_> {
         } else if spec.security.read_only_root {
             self.protect_standard_files(&mut spec.mounts);
         }
+        spec.devices.extend(block_devices);
         let must_not_be_root = security::must_not_be_root(&pod, container);
         Ok(PreparedContainer { spec, sub_paths, must_not_be_root, filled_volumes })
     }

@@ -57,6 +57,8 @@ pub(crate) enum PodEvent {
     PostStartFinished { container_id: String, problem: Option<String> },
     /// A manager has issued a new token for the volumes.
     TokenRenewed { key: TokenKey, issued: PodToken },
+    /// A CSI driver has published or unpublished a volume, or has failed to.
+    VolumesChanged,
 }
 
 impl PodWorker {
@@ -68,6 +70,7 @@ impl PodWorker {
                 warn!("{why}");
                 self.recorder.warn(&self.pod, None, "PortInUse", why);
             }
+            PodEvent::VolumesChanged => self.retry_volumes().await,
             PodEvent::Resync => self.resync().await,
             PodEvent::Pulled { container, took, result } => {
                 self.pulls.pulled(&self.pod, &mut self.state, &container, took, result)

@@ -54,6 +54,11 @@ pub(super) enum SandboxError {
 }
 
 impl SandboxError {
+    /// Whether nothing has failed, and a volume's driver only needs more time.
+    pub(super) fn is_pending(&self) -> bool {
+        matches!(self, Self::Volume(VolumeError { cause: Cause::Pending, .. }))
+    }
+
     /// What the user has to change, unless the next attempt can succeed without that.
     fn rejection(&self) -> Option<String> {
         match self {
@@ -100,7 +105,9 @@ impl PodWorker {
             _ => None,
         };
         let cause = cause.map(EventCause::StartFailed);
-        self.recorder.record(&self.pod, None, (PodEventType::Warning, reason), message, cause);
+        if !error.is_pending() {
+            self.recorder.record(&self.pod, None, (PodEventType::Warning, reason), message, cause);
+        }
         self.drop_sandbox().await;
         let next_attempt = self.state.delay_sandbox(self.shared.now());
         let rejection = error.rejection().filter(|_| docker_settings(&self.pod).is_some());

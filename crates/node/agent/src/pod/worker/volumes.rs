@@ -1,6 +1,9 @@
 //! Connects the worker to the pod's volumes: resolves them, renders their files, and records their
 //! events. [`PodVolumes`](pontoon_mounts::PodVolumes) has their state, and does the work.
 
+use std::time::Duration;
+
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_mounts::{PodVolumeSpec, VolumeError};
 
@@ -10,8 +13,11 @@ use super::next_task::present_run;
 use super::pulls::mount_volume_images;
 use super::sandbox::SandboxError;
 use crate::container::file_templates;
-use crate::pod::state::SandboxState;
+use crate::pod::state::{SandboxState, after};
 use crate::volume::{files, sources};
+
+/// How often a deleted pod whose volumes are still published checks whether it is still assigned.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(2);
 
 impl PodWorker {
     /// The volumes of `pod`, which is the worker's pod with or without its placeholders.
@@ -82,8 +88,31 @@ impl PodWorker {
         if self.state.sandbox != SandboxState::Ready || self.state.stop.is_some() {
             return;
         }
-        if let Err(error) = self.set_up_volumes().await {
+        if let Err(error) = self.set_up_volumes().await
+            && !error.is_pending()
+        {
             self.recorder.warn(&self.pod, None, "FailedMount", error.to_string());
         }
+    }
+
+    /// Goes on at once with what has waited for a CSI driver.
+    pub(super) async fn retry_volumes(&mut self) {
+        match &mut self.state.sandbox {
+            SandboxState::Failed { retry_at } => *retry_at = Timestamp::MIN,
+            _ => self.refresh_volumes().await,
+        }
+    }
+
+    /// Releases the CSI volumes of a deleted pod. Returns when to look again if they are still
+    /// published: as in Kubernetes, the pod's object stays until then. A pod whose object is gone
+    /// does not wait, because it would hold up the next pod of its name.
+    pub(super) fn release_volumes(&self) -> Option<Timestamp> {
+        if self.volumes.release() {
+            return None;
+        }
+        let assignments = self.shared.assignments.borrow().clone();
+        let pod = assignments.pods.get(&(self.id.namespace.clone(), self.id.name.clone()));
+        let is_assigned = pod.is_some_and(|pod| pod.metadata.uid.as_ref() == Some(&self.id.uid));
+        (is_assigned || !assignments.complete).then(|| after(self.shared.now(), RELEASE_INTERVAL))
     }
 }

@@ -1,0 +1,57 @@
+//! The CSI volumes of the node, which the pods' workers and the volumes' tasks share.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use pontoon_plugins::KubeletDir;
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+
+use super::drivers::CsiDrivers;
+use super::state::VolumeState;
+use super::volume::VolumeKey;
+
+#[derive(Default)]
+pub(super) struct Entry {
+    pub state: VolumeState,
+    /// Wakes the volume's task; `None` until it has one.
+    pub task: Option<Arc<Notify>>,
+}
+
+impl Entry {
+    pub(super) fn wake(&self) {
+        if let Some(task) = &self.task {
+            task.notify_one();
+        }
+    }
+}
+
+pub(super) struct CsiNode {
+    pub dir: KubeletDir,
+    pub drivers: Arc<CsiDrivers>,
+    /// Only a volume's own task removes it, or one of its publications.
+    volumes: Mutex<BTreeMap<VolumeKey, Entry>>,
+    /// Notified when a volume needs a task.
+    pub added: Notify,
+}
+
+impl CsiNode {
+    pub(super) fn new(dir: KubeletDir) -> Self {
+        Self { dir, drivers: Arc::default(), volumes: Mutex::default(), added: Notify::new() }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<VolumeKey, Entry>> {
+        self.volumes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Calls `work` with the kubelet's directory, on a thread that may block.
+    pub(super) async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let root = self.dir.root().to_owned();
+        spawn_blocking(move || work(&root)).await?
+    }
+}
