@@ -6,6 +6,7 @@
 mod api;
 mod cluster;
 mod consul;
+mod csi_driver;
 mod harness;
 mod machines;
 mod packages;
@@ -14,5 +15,9 @@ mod terminal;
 mod world;
 
 fn main() -> std::process::ExitCode {
-    harness::main()
+    let mut arguments = std::env::args().skip(1);
+    match (arguments.next().as_deref(), arguments.next()) {
+        (Some(csi_driver::ARGUMENT), Some(node)) => csi_driver::main(node),
+        _ => harness::main(),
+    }
 }

@@ -4,6 +4,7 @@
 pub(super) mod accidents;
 mod changes;
 pub(super) mod clients;
+mod csi;
 mod lifecycle;
 mod nodes;
 mod pod_problems;
