@@ -15,6 +15,8 @@ use rustix::process::{Pid, Signal};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 use tokio::io::unix::AsyncFd;
 
+use crate::spec::MountRestrictions;
+
 /// One instruction of an eBPF program, as the kernel lays it out.
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
@@ -64,6 +66,14 @@ impl MountChange {
     pub(crate) fn nosuid_nodev(self) -> Self {
         let added = libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV;
         Self { attributes: self.attributes | added, ..self }
+    }
+
+    pub(crate) fn restricted(restrictions: MountRestrictions) -> Self {
+        let flag = |is_set: bool, flag: u64| if is_set { flag } else { 0 };
+        let attributes = flag(restrictions.no_suid, libc::MOUNT_ATTR_NOSUID)
+            | flag(restrictions.no_dev, libc::MOUNT_ATTR_NODEV)
+            | flag(restrictions.no_exec, libc::MOUNT_ATTR_NOEXEC);
+        Self { attributes, propagation: 0, recursion: 0 }
     }
 
     /// Applies to the mounts below it, too.

@@ -16,12 +16,12 @@ use crate::exec::{
 };
 use crate::info::{ContainerInfo, Stats};
 use crate::protocol::{
-    ATTACH_REVISION, DOCKER_REVISION, JOIN_REVISION, JSON_LOG_REVISION, LAYER_REVISION,
-    LIMITS_REVISION, OPTIONS_REVISION, PROPAGATION_REVISION, SWAP_REVISION, SandboxInfo,
-    ShimRequest, ShimResponse, StreamSet,
+    ATTACH_REVISION, DOCKER_REVISION, EDITS_REVISION, JOIN_REVISION, JSON_LOG_REVISION,
+    LAYER_REVISION, LIMITS_REVISION, OPTIONS_REVISION, PROPAGATION_REVISION, SWAP_REVISION,
+    SandboxInfo, ShimRequest, ShimResponse, StreamSet,
 };
 use crate::runtime::SandboxRuntime;
-use crate::spec::{ContainerSpec, ExecSpec, ResourceLimits, SwapLimit, check_id};
+use crate::spec::{ContainerSpec, DeviceEdits, ExecSpec, ResourceLimits, SwapLimit, check_id};
 
 /// A running sandbox. Clones share it. Dropping them does not stop it.
 #[derive(Clone, Debug)]
@@ -108,6 +108,9 @@ impl Sandbox {
         }
         if spec.has_docker_settings() {
             self.require(DOCKER_REVISION, "obey the settings of Docker's containers")?;
+        }
+        if spec.edits != DeviceEdits::default() {
+            self.require(EDITS_REVISION, "add the devices of CDI")?;
         }
         self.request_container(ShimRequest::Create(Box::new(spec))).await
     }

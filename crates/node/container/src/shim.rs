@@ -10,6 +10,7 @@ mod client;
 mod container;
 mod device;
 mod filesystem;
+mod hooks;
 mod init;
 mod join;
 mod launch;

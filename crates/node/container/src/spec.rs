@@ -2,6 +2,7 @@
 
 mod container;
 mod docker;
+mod edits;
 mod sandbox;
 
 pub use container::{
@@ -9,6 +10,7 @@ pub use container::{
     PidNamespace, ProcessLimit, Rootfs, SeccompProfile, Security, SwapLimit, User,
 };
 pub use docker::DockerOptions;
+pub use edits::{DeviceEdits, DeviceNode, Hook, MountRestrictions};
 pub use sandbox::{ResourceLimits, SandboxSpec};
 
 use crate::error::ContainerError;

@@ -3,11 +3,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FileType, major, minor};
+use rustix::fs::{FileType, major, makedev, minor};
 
+use super::passwd::Account;
 use crate::cgroup::{DeviceAccess, DeviceRule};
 use crate::error::Refusal;
-use crate::spec::HostDevice;
+use crate::spec::{DeviceNode, HostDevice};
 
 /// The maximum number of device nodes that a privileged container gets.
 const MAX_DEVICES: usize = 4096;
@@ -57,11 +58,18 @@ impl Device {
 
 /// The device nodes in the host's `/dev`.
 pub(super) fn host_devices() -> Vec<Device> {
-    devices_below(Path::new("/dev"), "/dev")
+    devices_below(Path::new("/dev"), "/dev", Links::Skip)
+}
+
+/// What becomes of symlinks to device nodes.
+#[derive(Clone, Copy, PartialEq)]
+enum Links {
+    Skip,
+    Follow,
 }
 
 /// The device nodes in a directory of the host, which has another path in the container.
-fn devices_below(directory: &Path, path: &str) -> Vec<Device> {
+fn devices_below(directory: &Path, path: &str, links: Links) -> Vec<Device> {
     let mut devices = Vec::new();
     let mut dirs = vec![(directory.to_owned(), path.to_owned())];
     while let Some((dir, dir_path)) = dirs.pop() {
@@ -74,7 +82,8 @@ fn devices_below(directory: &Path, path: &str) -> Vec<Device> {
                 continue;
             }
             let path = format!("{dir_path}/{name}");
-            match Device::read(&host_path, &path) {
+            let target = (links == Links::Follow).then(|| host_path.canonicalize().ok()).flatten();
+            match Device::read(target.as_ref().unwrap_or(&host_path), &path) {
                 Ok(Some(device)) => devices.push(device),
                 Ok(None) if entry.file_type().is_ok_and(|kind| kind.is_dir()) => {
                     dirs.push((host_path, path));
@@ -105,7 +114,10 @@ pub(super) fn named(devices: &[HostDevice]) -> Result<Vec<(Device, DeviceRule)>,
         let found = match Device::read(&on_host, path).map_err(|e| refusal(e.to_string()))? {
             Some(device) => vec![device],
             None if on_host.starts_with("/dev") => {
-                devices_below(&on_host, path.trim_end_matches('/'))
+                let below = |links| devices_below(&on_host, path.trim_end_matches('/'), links);
+                // A directory such as `/dev/serial/by-id` has only links.
+                let nodes = below(Links::Skip);
+                if nodes.is_empty() { below(Links::Follow) } else { nodes }
             }
             // Other directories can have any number of files.
             None => Vec::new(),
@@ -122,6 +134,46 @@ pub(super) fn named(devices: &[HostDevice]) -> Result<Vec<(Device, DeviceRule)>,
         }
     }
     Ok(all)
+}
+
+/// The nodes that a specification gives by their numbers, in a container of this user.
+pub(super) fn numbered(nodes: &[DeviceNode], account: &Account) -> Vec<Device> {
+    let device = |node: &DeviceNode| Device {
+        path: node.path.clone(),
+        host_path: node.host_path.clone().into(),
+        kind: if node.is_block { FileType::BlockDevice } else { FileType::CharacterDevice },
+        number: makedev(node.major, node.minor),
+        mode: node.mode & 0o777,
+        uid: node.uid.unwrap_or(account.uid),
+        gid: node.gid.unwrap_or(account.gid),
+    };
+    nodes.iter().map(device).collect()
+}
+
+/// Checks those nodes, and returns the rules that let the container use them.
+pub(super) fn numbered_rules(nodes: &[DeviceNode]) -> Result<Vec<DeviceRule>, Refusal> {
+    if nodes.len() > MAX_NAMED_DEVICES {
+        let text = format!("a container can have {MAX_NAMED_DEVICES} device nodes of CDI");
+        return Err(Refusal::InvalidSpec(text));
+    }
+
+    let mut rules = Vec::new();
+    for DeviceNode { path, is_block, major, minor, uid, gid, access, .. } in nodes {
+        let invalid = |what| Refusal::InvalidSpec(format!("the device {path:?} has {what}"));
+        if !path.starts_with('/') || path.split('/').any(|part| part == "..") {
+            return Err(invalid("no absolute path"));
+        }
+        if *major >= 1 << 12 || *minor >= 1 << 20 || [uid, gid].contains(&&Some(u32::MAX)) {
+            return Err(invalid("a number that is too large"));
+        }
+
+        let Some(access) = access else { continue };
+        let access = DeviceAccess::parse(access);
+        let access = access.ok_or_else(|| invalid("other permissions than letters of rwm"))?;
+        let (is_block, major, minor) = (*is_block, Some(*major), Some(*minor));
+        rules.push(DeviceRule { is_block, major, minor, access });
+    }
+    Ok(rules)
 }
 
 /// Parses rules such as `c 42:* rwm`.
@@ -156,8 +208,12 @@ mod tests {
         let link = dir.path().join("link");
         std::os::unix::fs::symlink("/dev/null", &link).unwrap();
         assert_eq!(named_paths(link.to_str().unwrap(), "/dev/x"), Ok(vec!["/dev/x".to_owned()]));
-        let below = devices_below(Path::new("/dev"), "/host");
+        let below = devices_below(Path::new("/dev"), "/host", Links::Skip);
         assert!(below.iter().any(|device| device.path == "/host/null"), "{below:?}");
+
+        assert!(devices_below(dir.path(), "/by-id", Links::Skip).is_empty());
+        let linked = devices_below(dir.path(), "/by-id", Links::Follow);
+        assert_eq!((linked[0].path.as_str(), linked[0].number), ("/by-id/link", makedev(1, 3)));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FileType, Gid, Mode, Uid, chownat, makedev, mknodat, symlinkat};
+use rustix::fs::{FileType, Gid, Mode, OFlags, Uid, chownat, makedev, mknodat, symlinkat};
 use rustix::io::Errno;
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, MountPropagationFlags, UnmountFlags,
@@ -27,7 +27,7 @@ use super::{cgroupfs, masks};
 use crate::cgroup::Cgroup;
 use crate::error::Refusal;
 use crate::kernel::{self, MountChange};
-use crate::spec::{Mount, MountKind, MountPropagation};
+use crate::spec::{Mount, MountKind, MountPropagation, MountRestrictions};
 
 /// The flags of mounts that have neither programs nor devices.
 pub(super) const NO_SUID_EXEC_DEV: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NOSUID
@@ -73,6 +73,7 @@ pub(super) struct Filesystem<'a> {
     pub(super) cwd: &'a str,
     /// The propagation of the mounts, by target.
     pub(super) propagation: &'a BTreeMap<String, MountPropagation>,
+    pub(super) restrictions: &'a BTreeMap<String, MountRestrictions>,
     /// The host's mount namespace.
     pub(super) host_mounts: &'a File,
     pub(super) proc: ProcMount,
@@ -111,7 +112,8 @@ pub(super) fn check(mounts: &[Mount]) -> Result<(), Refusal> {
 
 impl Filesystem<'_> {
     /// Pivots the calling process into this root filesystem. It must be in its own mount namespace.
-    pub(super) fn enter(&self) -> io::Result<()> {
+    /// `once_mounted` is called while the root is writable, and the host's files are visible.
+    pub(super) fn enter(&self, once_mounted: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         // Device nodes get exactly their mode.
         rustix::process::umask(Mode::empty());
         let propagating = self.clone_propagating()?;
@@ -122,6 +124,13 @@ impl Filesystem<'_> {
         // First, so that a mount above one of them covers it.
         mount_all(&root, self.volumes, BTreeMap::new())?;
         mount_all(&root, self.mounts, propagating)?;
+        for (target, restrictions) in self.restrictions {
+            let change = MountChange::restricted(*restrictions).recursive();
+            root.open_at(target, OFlags::PATH)
+                .and_then(|mount| kernel::change_mount(&mount, change))
+                .map_err(|e| mount_error(target, &e))?;
+        }
+        once_mounted()?;
         // The working directory may be in a mount. If it cannot be made, the start says so.
         drop(root.create_dir(self.cwd));
         if self.is_masked {

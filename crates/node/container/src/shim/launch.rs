@@ -19,6 +19,7 @@ use rustix::thread::{
 
 use super::cgroupfs::CgroupView;
 use super::filesystem::Filesystem;
+use super::hooks::Hooks;
 use super::init;
 use super::limits;
 use super::log_error;
@@ -59,6 +60,7 @@ pub(super) enum TargetPidNamespace {
 pub(super) fn create(
     process: &ContainerProcess<'_>,
     filesystem: &Filesystem<'_>,
+    hooks: &Hooks<'_>,
     pid_namespace: &TargetPidNamespace,
     uts: Option<&File>,
 ) -> Result<(Pid, UnixStream), Refusal> {
@@ -75,7 +77,8 @@ pub(super) fn create(
             let kind = LinkNameSpaceType::HostNameAndNISDomainName;
             move_into_link_name_space(uts.as_fd(), Some(kind))?;
         }
-        filesystem.enter()?;
+        // Hooks would inherit the profile, which lets them mount nothing.
+        filesystem.enter(|| hooks.run().and_then(|()| process.select_profile()))?;
         process.close_inherited(open_sockets)?;
         process.program.apply_credentials()
     };
@@ -122,6 +125,7 @@ pub(super) fn exec(
     let target = target.map_err(|e| system_error("find the container", e))?;
     let set_up = |open_sockets: &[&UnixStream]| {
         process.prepare_child()?;
+        process.select_profile()?;
         let namespaces = ThreadNameSpaceType::MOUNT
             | ThreadNameSpaceType::CONTROL_GROUP
             | ThreadNameSpaceType::HOST_NAME_AND_NIS_DOMAIN_NAME;
@@ -198,13 +202,10 @@ impl ContainerProcess<'_> {
         Ok(pid)
     }
 
-    /// In the child: enters the container's cgroup, selects its profile and installs its stdio.
+    /// In the child: enters the container's cgroup and installs its stdio.
     fn prepare_child(&self) -> io::Result<()> {
         limits::apply(self.program.oom_score_adj)?;
         self.cgroup_handle.enter()?;
-        if self.program.privileges.has_apparmor_profile {
-            apparmor::confine_next_program()?;
-        }
         die_with_shim()?;
         rustix::process::setsid()?;
         let stdio = &self.streams.stdio;
@@ -212,6 +213,14 @@ impl ContainerProcess<'_> {
         rustix::stdio::dup2_stdout(&stdio.stdout)?;
         rustix::stdio::dup2_stderr(&stdio.stderr)?;
         Ok(())
+    }
+
+    /// In the child, while `/proc` is still the host's: selects the program's AppArmor profile.
+    fn select_profile(&self) -> io::Result<()> {
+        match self.program.privileges.has_apparmor_profile {
+            true => apparmor::confine_next_program(),
+            false => Ok(()),
+        }
     }
 
     /// In the child: closes the descriptors inherited from the shim, such as the pipes of other

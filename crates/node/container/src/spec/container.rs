@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DockerOptions, ResourceLimits};
+use super::{DeviceEdits, DockerOptions, ResourceLimits};
 use crate::json_log::LogAttributes;
 
 /// The specification of a container.
@@ -82,6 +82,8 @@ pub struct ContainerSpec {
     pub cgroup_name: Option<String>,
     /// Like `join_pid_namespace_of`, for a container of another sandbox: its first process.
     pub join_pid_namespace_at: Option<u32>,
+    /// What its devices of the Container Device Interface need.
+    pub edits: DeviceEdits,
 }
 
 impl ContainerSpec {

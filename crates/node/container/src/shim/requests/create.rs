@@ -18,6 +18,7 @@ use crate::shim::cgroupfs::CgroupView;
 use crate::shim::container::{PendingStart, ShimContainer};
 use crate::shim::device::{self, Device};
 use crate::shim::filesystem::{self, Filesystem, ProcMount};
+use crate::shim::hooks::Hooks;
 use crate::shim::join;
 use crate::shim::launch::{self, ContainerProcess, TargetPidNamespace};
 use crate::shim::limits;
@@ -78,13 +79,15 @@ impl ShimContainers {
         dirs: &Dirs,
         group: &Cgroup,
     ) -> Result<ShimContainer, Refusal> {
-        let devices = limit(group, &spec)?;
+        let named_devices = limit(group, &spec)?;
         let (root, volumes) = prepare_files(&spec, dirs)?;
         if let Some(name) = &spec.cgroup_name {
             std::fs::write(dirs.run.join(CGROUP_NAME_FILE), name)
                 .map_err(|e| system_error("write the name of the cgroup", e))?;
         }
         let (account, added_groups) = account(&spec, &root)?;
+        let mut devices = device::numbered(&spec.edits.nodes, &account);
+        devices.extend(named_devices);
         let privileges = self.privileges(&spec)?;
         let compresses = spec.docker.as_ref().is_some_and(|docker| docker.compress_log);
         let log = ContainerLog::open(&spec.log, spec.json_log.take(), compresses)
@@ -168,6 +171,7 @@ impl ShimContainers {
             mounts: &spec.mounts,
             cwd: &spec.cwd,
             propagation: &spec.propagation,
+            restrictions: &spec.edits.restrictions,
             host_mounts: &self.sandbox.host_mounts,
             proc,
             shm_bytes: spec.shm_bytes.filter(|_| host_shm.is_none()),
@@ -187,7 +191,8 @@ impl ShimContainers {
             cgroup_handle: &cgroup_handle,
         };
         let uts = docker.is_some_and(|docker| docker.host_uts).then_some(&self.sandbox.host_uts);
-        let (pid, socket) = launch::create(&process, &filesystem, &pid_namespace, uts)?;
+        let hooks = Hooks::prepare(spec, &container.env, &container.dirs)?;
+        let (pid, socket) = launch::create(&process, &filesystem, &hooks, &pid_namespace, uts)?;
         container.pid = Some(pid);
         let terminal_socket = container
             .take_streams(streams.ends)
@@ -277,6 +282,7 @@ fn joined_pid_namespace(pid: Option<Pid>) -> Result<(TargetPidNamespace, ProcMou
 fn limit(group: &Cgroup, spec: &ContainerSpec) -> Result<Vec<Device>, Refusal> {
     group.set_limits(&spec.limits, spec.swap)?;
     let (devices, mut rules): (Vec<_>, Vec<_>) = device::named(&spec.devices)?.into_iter().unzip();
+    rules.extend(device::numbered_rules(&spec.edits.nodes)?);
     group.tune(spec.docker.as_ref())?;
     if let Some(options) = &spec.docker {
         rules.extend(device::rules(&options.device_rules)?);
