@@ -4,6 +4,7 @@
 mod adoption;
 pub(crate) mod containers;
 mod csi;
+mod devices;
 pub(crate) mod local_pods;
 mod node_status;
 mod observe;
@@ -28,6 +29,7 @@ use pontoon_agent_state::{
     Assignments, ObjectMap, ProblemKind, ProblemMap, Problems, ReportQueue, Reports, same_objects,
 };
 use pontoon_container::{RuntimeEvent, SandboxRuntime, host};
+use pontoon_devices::DeviceManager;
 use pontoon_image::ImageStore;
 use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_mounts::{PodDirs, VolumeManager};
@@ -95,6 +97,7 @@ struct AgentInner {
     images: Arc<NodeImages>,
     networking: Networking,
     volumes: VolumeManager,
+    devices: DeviceManager,
     /// The local pods, until they are removed from the node.
     local: watch::Sender<ObjectMap<Pod>>,
     reports: Arc<dyn Reports>,
@@ -147,6 +150,7 @@ impl Agent {
         let images = Arc::new(NodeImages { store: images, source });
         Ok(Self {
             inner: Arc::new(AgentInner {
+                devices: DeviceManager::open(&config.data_dir),
                 config,
                 runtime,
                 images,
@@ -283,6 +287,7 @@ impl Agent {
             assignments,
             pod_ports: network_run.pod_ports(),
             volumes: inner.volumes.clone(),
+            devices: inner.devices.clone(),
             probe_counts: inner.probe_counts.clone(),
             ledger: watch::Sender::default(),
             waiting_clients: inner.waiting_clients.clone(),
@@ -310,6 +315,7 @@ impl Agent {
         tasks.spawn(volumes.run(shutdown.clone()).boxed());
         if self.inner.config.in_cluster {
             tasks.spawn(self.clone().register_plugins(shutdown.clone()).boxed());
+            tasks.spawn(self.clone().serve_devices(assignments.clone(), shutdown.clone()).boxed());
             tasks.spawn(self.clone().sample(assignments, shutdown.clone()).boxed());
         }
         tasks.spawn(

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_network::{PodMembership, PodNetwork, PodPort, PodPorts, resolv_conf};
 use pontoon_agent_state::pod_spec::is_docker_container;
 use pontoon_agent_state::{Assignments, Report, ReportQueue};
+use pontoon_devices::DeviceManager;
 use pontoon_mounts::VolumeManager;
 use tokio::sync::watch;
 
@@ -34,6 +35,7 @@ pub(crate) struct WorkerContext {
     /// The additional networks of pods.
     pub networks: Arc<dyn PodMembership>,
     pub volumes: VolumeManager,
+    pub devices: DeviceManager,
     pub report_queue: Arc<ReportQueue>,
     pub assignments: watch::Receiver<Arc<Assignments>>,
     /// Workers publish their pods' host ports here, for the service table.

@@ -11,6 +11,7 @@ use pontoon_model::names::ANNOTATION_SERVES_TRAFFIC;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::devices::Amounts;
 use super::{Agent, CHECK_INTERVAL};
 use crate::node::status::{
     ReportedProblems, condition_events, equals_without_heartbeat, labels, node_status,
@@ -32,6 +33,7 @@ impl Agent {
         let mut problems = self.inner.problems.subscribe();
         let mut reported: Option<(NodeStatus, Timestamp)> = None;
         let mut cgroups_checked_at: Option<Instant> = None;
+        let mut devices = Amounts::new();
         loop {
             let now = Timestamp::now();
             let facts = self.facts();
@@ -45,7 +47,8 @@ impl Agent {
             }
             let health = ReportedProblems::of(&problems.borrow_and_update());
             let last_status = reported.as_ref().map(|(status, _)| status);
-            let status = node_status(now, config, &facts, &health, last_status);
+            let mut status = node_status(now, config, &facts, &health, last_status);
+            self.add_devices(&mut status, &mut devices, now);
             let is_due = reported.as_ref().is_none_or(|(old, at)| {
                 let age = Duration::try_from(now.duration_since(*at)).unwrap_or(HEARTBEAT);
                 age >= HEARTBEAT || !equals_without_heartbeat(old, &status)

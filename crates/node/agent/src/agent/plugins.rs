@@ -27,7 +27,8 @@ impl Agent {
     /// Keeps the plugins registered until `shutdown`.
     pub(super) async fn register_plugins(self, shutdown: CancellationToken) {
         // One for each type of plugin.
-        let handlers: Vec<Arc<dyn PluginHandler>> = vec![self.csi().drivers().clone()];
+        let handlers: Vec<Arc<dyn PluginHandler>> =
+            vec![self.csi().drivers().clone(), Arc::new(self.inner.devices.clone())];
         let dir = self.inner.config.kubelet_dir.clone();
         shutdown.run_until_cancelled(registry::watch(dir, handlers)).await;
     }

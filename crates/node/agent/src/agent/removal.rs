@@ -150,7 +150,9 @@ impl Agent {
     /// The agent's directories, without those that remaining pods need.
     fn unused_directories(&self, are_all_pods_gone: bool) -> Vec<PathBuf> {
         let (data_dir, run_dir) = (&self.inner.config.data_dir, &self.inner.config.run_dir);
-        let mut directories = vec![data_dir.join(ended_tasks::DIRECTORY)];
+        let mut directories = [ended_tasks::DIRECTORY, pontoon_devices::DIRECTORY]
+            .map(|name| data_dir.join(name))
+            .to_vec();
         if are_all_pods_gone {
             let mount_points = data_dir.join(mount_points::DIRECTORY);
             directories.extend([data_dir.join("pods"), run_dir.join("pods"), mount_points]);

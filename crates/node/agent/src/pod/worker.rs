@@ -10,6 +10,7 @@ mod admit;
 mod adopt;
 mod attach_first;
 mod container_spec;
+mod devices;
 mod docker_files;
 mod endpoints;
 mod event_recorder;
@@ -62,6 +63,7 @@ use crate::shared::WorkerContext;
 use added_ports::Relays;
 use admit::Admission;
 pub(crate) use attach_first::WaitingClients;
+pub(crate) use devices::wants_devices;
 use event_recorder::{EventRecorder, PodEventType};
 use networks::PodNetworks;
 pub(crate) use pod_events::PodEvent;
@@ -532,6 +534,7 @@ impl PodWorker {
     async fn finish(&mut self) {
         self.remove_leftovers().await;
         self.disconnect().await;
+        self.shared.devices.release(&self.id.uid);
         self.finish_at = self.release_volumes();
         if self.finish_at.is_some() {
             return;

@@ -135,6 +135,10 @@ impl Admission {
             (true, true) => Tenure::Terminating,
             (true, false) => Tenure::Out,
         };
+        if tenure == Tenure::Out {
+            // First, because the ledger lets the next pod in.
+            self.shared.devices.release(pod.metadata.uid.as_deref().unwrap_or_default());
+        }
         self.shared.ledger.send_if_modified(|ledger| ledger.set(pod, tenure));
     }
 }

@@ -34,6 +34,8 @@ pub(crate) enum PodEvent {
     NotRelayed(String),
     /// Events were lost: the state must be compared with the sandbox.
     Resync,
+    /// A container that waits for devices may get them now.
+    DevicesChanged,
     /// The image of a container is present or was pulled, or the pull failed.
     Pulled { container: String, took: Duration, result: PullResult },
     /// The image of a volume is present or was pulled, or the pull failed.
@@ -72,6 +74,7 @@ impl PodWorker {
             }
             PodEvent::VolumesChanged => self.retry_volumes().await,
             PodEvent::Resync => self.resync().await,
+            PodEvent::DevicesChanged => self.retry_starts(),
             PodEvent::Pulled { container, took, result } => {
                 self.pulls.pulled(&self.pod, &mut self.state, &container, took, result)
             }

@@ -19,6 +19,7 @@ use tracing::debug;
 
 use super::attach_first::start_program;
 use super::container_spec::{PreparedContainer, SpecBuilder};
+use super::devices::{MissingDevice, with_devices};
 use super::run_files::kept;
 use super::{PodEventType, PodWorker};
 use crate::container::ConfigError;
@@ -47,6 +48,8 @@ enum ContainerStartError {
     /// The disk of a `hostPath` volume does not respond.
     #[error("{0}")]
     Volume(#[from] VolumeError),
+    #[error("{0}")]
+    Device(#[from] MissingDevice),
     /// The container was created, but its program cannot be executed.
     #[error("{0}")]
     Program(ContainerError),
@@ -57,7 +60,9 @@ impl ContainerStartError {
     fn reason(&self) -> &'static str {
         match self {
             Self::Config(_) => "CreateContainerConfigError",
-            Self::Create(_) | Self::Files(_) | Self::Volume(_) => "CreateContainerError",
+            Self::Create(_) | Self::Files(_) | Self::Volume(_) | Self::Device(_) => {
+                "CreateContainerError"
+            }
             Self::Program(_) => REASON_NOT_STARTED,
         }
     }
@@ -66,6 +71,7 @@ impl ContainerStartError {
     fn is_final(&self) -> bool {
         match self {
             Self::Config(error) => error.is_final(),
+            Self::Device(MissingDevice::Cdi { is_final, .. }) => *is_final,
             Self::Create(ContainerError::Refused(refusal)) => {
                 matches!(refusal, Refusal::InvalidSpec(_) | Refusal::NoSuchUser(_))
             }
@@ -113,6 +119,15 @@ impl PodWorker {
         }
     }
 
+    /// Ends the pauses after containers could not be created.
+    pub(super) fn retry_starts(&mut self) {
+        for container_state in self.state.containers.values_mut() {
+            if let ContainerRun::Waiting(wait) = &mut container_state.run {
+                wait.retry_at = None;
+            }
+        }
+    }
+
     /// Counts the next run of a container.
     fn begin_run(&mut self, name: &str) {
         let (now, policy) = (self.shared.now(), restart_policy(&self.pod, name));
@@ -156,6 +171,7 @@ impl PodWorker {
         if spec.docker.is_some() && sandbox.writes_json_logs() {
             builder.use_docker_root(name, &mut spec)?;
         }
+        spec = with_devices(&self.shared, &self.recorder, &self.pod, name, spec).await?;
         bind_sub_paths(sandbox.pid(), sub_paths).await?;
         for mount in &spec.mounts {
             if let (Some(propagation), MountKind::Bind { source }) =

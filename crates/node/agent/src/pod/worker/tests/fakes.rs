@@ -385,6 +385,7 @@ impl WorkerFixture {
                 dir.path().join("run"),
             ),
             volumes: VolumeManager::new(&dir.path().join("data"), &dir.path().join("run"), None),
+            devices: pontoon_devices::DeviceManager::open(&dir.path().join("data")),
             runtime: runtime.clone(),
             images: images.clone(),
             probe_counts: crate::probe::counts::ProbeCounts::default(),
