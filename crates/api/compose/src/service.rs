@@ -3,6 +3,7 @@
 
 mod deploy;
 mod environment;
+mod hardware;
 mod mounts;
 mod ports;
 mod program;
@@ -61,7 +62,6 @@ const WITHOUT_EFFECT: FieldsWithoutEffect = &[
     ("domainname", "write the whole name in `hostname`"),
     ("expose", ""),
     ("external_links", "put both services into one network"),
-    ("gpus", "name the devices in `devices`"),
     ("ipc", OWN_NAMESPACE),
     ("isolation", "only Windows has it"),
     ("mac_address", "the cluster chooses addresses"),
@@ -202,6 +202,7 @@ fn read(
     let mut draft = ServiceDraft::default();
     program::read(&mut fields, &mut context, &mut draft)?;
     security::read(&mut fields, &mut draft)?;
+    hardware::read_gpus(&mut fields, &mut draft)?;
     mounts::read(&mut fields, &mut context, &mut draft)?;
     reach::read(&mut fields, &mut context, &mut draft)?;
     deploy::read(&mut fields, &mut context, &mut draft)?;

@@ -149,6 +149,12 @@
   container: {Privileges: {NoNewPrivileges: true, Seccomp: {Mode: unconfined}}}
 - fields: {security_opt: ["seccomp:./profile.json"]}
   error: seccomp:./profile.json is not supported
+- fields: {devices: ["nvidia.com/gpu=0:1", {source: a.io/b=c}], gpus: all}
+  service: {Labels: {pontoon.devices: "nvidia.com/gpu=0:1,a.io/b=c,gpu=all"}}
+- fields: {gpus: [{count: 2}], deploy: {resources: {reservations: {devices: [{driver: nvidia, capabilities: [gpu]}]}}}}
+  service: {Labels: {pontoon.devices: "gpu=0,gpu=1,nvidia.com/gpu=all"}}
+- fields: {deploy: {resources: {reservations: {generic_resources: [{discrete_resource_spec: {kind: a.io/b, value: 2}}]}}}}
+  service: {TaskTemplate: {Resources: {Reservations: {GenericResources: [{DiscreteResourceSpec: {Kind: a.io/b, Value: 2}}]}}}}
 - fields: {devices: ["/dev/a:r"]}
   service: {Labels: {pontoon.devices: "/dev/a:/dev/a:r"}}
 - fields: {privileged: true, devices: [/dev/fuse, {source: /dev/a, target: /dev/b, permissions: r}]}

@@ -6,6 +6,7 @@ mod attachments;
 mod bare;
 mod container;
 mod defaults;
+mod devices;
 mod difference;
 mod draft;
 mod endpoint;
@@ -49,6 +50,7 @@ pub use container::{
     TmpfsSettings, is_default,
 };
 pub use defaults::{forget_returned_defaults, insert_defaults};
+pub use devices::{DeviceRequest, GenericResource};
 pub use difference::apply_difference;
 use draft::{TemplateDraft, TemplateSource};
 use endpoint::ServiceOwner;

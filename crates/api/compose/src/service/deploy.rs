@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{ServiceContext, ServiceDraft};
+use super::{ServiceContext, ServiceDraft, hardware};
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader};
 use crate::objects::{JsonMembers, put};
@@ -18,7 +18,8 @@ pub(super) fn read(
     draft.labels.extend(deploy.read("labels", ComposeField::labels)?.unwrap_or_default());
     put(&mut draft.service, "Mode", read_mode(&mut deploy, fields)?);
     put(&mut draft.endpoint, "Mode", deploy.read("endpoint_mode", ComposeField::text)?);
-    put(&mut draft.task, "Resources", read_resources(&mut deploy, fields, context)?);
+    let resources = read_resources(&mut deploy, fields, context, draft)?;
+    put(&mut draft.task, "Resources", resources);
     put(&mut draft.task, "Placement", read_placement(&mut deploy, fields)?);
     put(&mut draft.task, "RestartPolicy", read_restart(&mut deploy, fields)?);
     for (name, member) in [("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")]
@@ -72,6 +73,7 @@ fn read_resources(
     deploy: &mut FieldReader<'_>,
     fields: &mut FieldReader<'_>,
     context: &mut ServiceContext<'_>,
+    draft: &mut ServiceDraft,
 ) -> ComposeResult<JsonMembers> {
     let (mut limits, mut reservations) = (JsonMembers::new(), JsonMembers::new());
     put(&mut limits, "NanoCPUs", fields.read("cpus", ComposeField::cpus)?);
@@ -84,7 +86,11 @@ fn read_resources(
         let mut resources = field.reader()?;
         for (name, amounts) in [("limits", &mut limits), ("reservations", &mut reservations)] {
             if let Some(field) = resources.take(name) {
-                read_amounts(&field, amounts, context)?;
+                let mut fields = field.reader()?;
+                if name == "reservations" {
+                    hardware::read_reservations(&mut fields, amounts, context.notices, draft)?;
+                }
+                read_amounts(fields, amounts, context)?;
             }
         }
         resources.finish(&[], context.notices)?;
@@ -104,15 +110,14 @@ fn read_resources(
     Ok(resources)
 }
 
-/// What to use instead of devices as resources.
-const DEVICES_ADVICE: &str = "label the nodes that have the device, and use a constraint";
+/// What to use instead of devices as limits.
+const DEVICES_ADVICE: &str = "move it to `reservations`";
 
 fn read_amounts(
-    field: &ComposeField<'_>,
+    mut fields: FieldReader<'_>,
     amounts: &mut JsonMembers,
     context: &mut ServiceContext<'_>,
 ) -> ComposeResult<()> {
-    let mut fields = field.reader()?;
     put(amounts, "NanoCPUs", fields.read("cpus", ComposeField::cpus)?);
     put(amounts, "MemoryBytes", fields.read("memory", ComposeField::bytes)?);
     put(amounts, "Pids", fields.read("pids", ComposeField::integer)?.filter(|most| *most >= 0));

@@ -101,6 +101,8 @@ fn read_privileges(field: &ComposeField<'_>) -> ComposeResult<JsonMembers> {
 fn read_device(item: &ComposeField<'_>) -> ComposeResult<String> {
     if let Some(text) = item.node.text() {
         return Ok(match text.split_once(':') {
+            // The name of a device of CDI may have a colon.
+            _ if !text.starts_with('/') => text.to_owned(),
             Some((path, permissions)) if !permissions.starts_with('/') => format!("{path}:{text}"),
             _ => text.to_owned(),
         });
@@ -111,6 +113,10 @@ fn read_device(item: &ComposeField<'_>) -> ComposeResult<String> {
     let permissions = fields.read("permissions", ComposeField::text)?;
     fields.finish(&[], &mut Vec::new())?;
     let source = source.ok_or_else(|| item.error("needs the field `source`"))?;
+    if !source.starts_with('/') && target.as_ref().is_none_or(|target| *target == source) {
+        return Ok(source);
+    }
+
     let target = target.unwrap_or_else(|| source.clone());
     Ok(format!("{source}:{target}:{}", permissions.as_deref().unwrap_or("rwm")))
 }

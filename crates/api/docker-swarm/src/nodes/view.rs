@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use pontoon_docker_types::engine;
 use pontoon_docker_types::id::node_id;
+use pontoon_docker_types::spec::GenericResource;
 use pontoon_model::conditions::ConditionExt;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::quantity;
@@ -61,7 +62,7 @@ fn description(node: &Node, name: &str, membership: &SwarmMembership) -> Value {
     let resource = |resource: &str| capacity.and_then(|all| all.get(resource));
     let cpus = |Quantity(text): &Quantity| quantity::cpu_millis(text).ok();
     let bytes = |Quantity(text): &Quantity| quantity::bytes(text).ok();
-    json!({
+    let mut description = json!({
         "Hostname": name,
         "Platform": {"Architecture": engine::machine_architecture(architecture), "OS": "linux"},
         "Resources": {
@@ -73,7 +74,12 @@ fn description(node: &Node, name: &str, membership: &SwarmMembership) -> Value {
             "Plugins": engine::plugins(),
         },
         "TLSInfo": tls_info(membership),
-    })
+    });
+    let generic = GenericResource::all_in(capacity);
+    if !generic.is_empty() {
+        description["Resources"]["GenericResources"] = json!(generic);
+    }
+    description
 }
 
 fn status(node: &Node) -> Value {

@@ -30,6 +30,7 @@ static DEVICE_RULE: LazyLock<Regex> = LazyLock::new(|| {
 /// 400 with Docker's messages, and 501 for what is not supported.
 pub(super) fn check(config: &ContainerConfig, host: &HostConfig) -> DockerResult<()> {
     LogDriver::from(host.log_config.clone()).check()?;
+    host.all_devices()?;
     let is_empty = |paths: &Option<Vec<String>>| paths.as_ref().is_some_and(Vec::is_empty);
     if is_empty(&host.masked_paths) != is_empty(&host.readonly_paths) {
         return Err(DockerError::unsupported(

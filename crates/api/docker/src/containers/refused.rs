@@ -24,11 +24,6 @@ const OPTIONS: &[RefusedOption] = &[
     refuse(&[HOST, "IOMaximumIOps"], Refused::Any, ONLY_WINDOWS),
     refuse(&[HOST, "IOMaximumBandwidth"], Refused::Any, ONLY_WINDOWS),
     refuse(&[HOST, "Isolation"], Refused::Except(&["default"]), ONLY_WINDOWS),
-    refuse(
-        &[HOST, "DeviceRequests"],
-        Refused::Any,
-        "add the GPU's devices with --device, and its libraries with --volume",
-    ),
     refuse(&[HOST, "KernelMemory"], Refused::Any, "limit all memory with --memory"),
     refuse(&[HOST, "KernelMemoryTCP"], Refused::Any, "limit all memory with --memory"),
     refuse(&[HOST, "StorageOpt"], Refused::Any, "limit a volume instead"),
@@ -101,7 +96,6 @@ mod tests {
         for (option, value) in [
             ("BlkioWeight", json!(300)),
             ("LogConfig", json!({"Type": "syslog"})),
-            ("DeviceRequests", json!([{"Count": -1}])),
             ("Runtime", json!("runsc")),
             ("Annotations", json!({"a": "b"})),
             ("Mounts", json!([{"BindOptions": {"Propagation": "unbindable"}}])),

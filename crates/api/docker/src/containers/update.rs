@@ -59,6 +59,10 @@ fn change(host: &mut Value, body: &mut Value) -> DockerResult<HostConfig> {
             return Err(DockerError::unsupported(why));
         }
     }
+    if !wanted.device_requests.is_empty() && wanted.device_requests != present.device_requests {
+        let why = "a change of DeviceRequests is not supported: create the container again";
+        return Err(DockerError::unsupported(why));
+    }
     for name in RESOURCES {
         if let Some(value) = body.get(name).filter(|value| value.as_i64().is_some_and(|n| n != 0)) {
             host[name] = value.clone();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::Response;
 use jiff::Timestamp;
 use pontoon_agent::{DockerRoot, Facts};
+use pontoon_devices::cdi::{self, Specs};
 use pontoon_docker_swarm::SwarmMembership;
 use pontoon_docker_types::engine::{PLUGINS, PONTOON_VERSION, engine_version};
 use pontoon_docker_types::error::DockerResult;
@@ -29,6 +30,12 @@ pub(super) async fn info(server: &DockerServer) -> DockerResult<Response<Body>> 
     let host = &server.host;
     let membership = host.swarm_membership();
     let facts = Facts::read(&server.engine.data_dir()).within(&host.cgroup_parent());
+    let directories = cdi::directories(&server.engine.data_dir());
+    let spec_dirs: Vec<String> = directories.iter().map(|it| it.display().to_string()).collect();
+    let specs = tokio::task::spawn_blocking(move || Specs::read(&directories)).await;
+    let specs = specs.unwrap_or_default();
+    let devices: Vec<Value> = specs.names().map(|id| json!({"Source": "cdi", "ID": id})).collect();
+
     let mut info = Map::new();
     for part in [
         engine(server, &facts),
@@ -39,7 +46,9 @@ pub(super) async fn info(server: &DockerServer) -> DockerResult<Response<Body>> 
             "RegistryConfig": registries(&host.registries()),
             "IndexServerAddress": INDEX_SERVER,
             "Swarm": pontoon_docker_swarm::info(host.as_ref(), &membership).await,
-            "Warnings": warnings(&membership),
+            "Warnings": warnings(&membership, &specs),
+            "CDISpecDirs": spec_dirs,
+            "DiscoveredDevices": devices,
         }),
     ] {
         if let Value::Object(fields) = part {
@@ -173,8 +182,9 @@ fn registries(config: &RegistryConfig) -> Value {
 }
 
 /// The node's problems, which `docker info` prints at its end; null without one.
-fn warnings(membership: &SwarmMembership) -> Value {
-    let warnings: Vec<String> =
-        membership.warnings.iter().map(|warning| format!("WARNING: {warning}")).collect();
+fn warnings(membership: &SwarmMembership, specs: &Specs) -> Value {
+    let skipped = specs.faults().iter().map(|fault| format!("CDI skips {fault}"));
+    let all = membership.warnings.iter().cloned().chain(skipped);
+    let warnings: Vec<String> = all.map(|warning| format!("WARNING: {warning}")).collect();
     if warnings.is_empty() { Value::Null } else { json!(warnings) }
 }

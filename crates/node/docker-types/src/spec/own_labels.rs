@@ -201,8 +201,12 @@ fn boolean(label: &str, value: &str) -> DockerResult<bool> {
     value.parse().map_err(|_| malformed(label, value, "it must be true or false"))
 }
 
-/// Parses `DEVICE[:PATH[:ACCESS]]`.
+/// Parses `DEVICE[:PATH[:ACCESS]]`, or the name of a device of CDI.
 fn device(text: &str) -> DockerResult<DeviceMapping> {
+    if DeviceMapping::is_cdi_name(text) {
+        return Ok(DeviceMapping::cdi(text));
+    }
+
     let mut parts = text.split(':');
     let on_host = parts.next().unwrap_or_default();
     let in_container = parts.next().unwrap_or(on_host);
@@ -210,7 +214,11 @@ fn device(text: &str) -> DockerResult<DeviceMapping> {
     let is_path = |path: &str| path.starts_with('/') && !path.split('/').any(|part| part == "..");
     let is_access = !access.is_empty() && access.chars().all(|letter| ACCESS.contains(letter));
     if !is_path(on_host) || !is_path(in_container) || !is_access || parts.next().is_some() {
-        return Err(malformed(LABEL_DEVICES, text, "a device is written /dev/NAME[:PATH[:rwm]]"));
+        return Err(malformed(
+            LABEL_DEVICES,
+            text,
+            "a device is written /dev/NAME[:PATH[:rwm]] or VENDOR/CLASS=NAME",
+        ));
     }
     Ok(DeviceMapping {
         path_on_host: on_host.to_owned(),
@@ -243,7 +251,7 @@ mod tests {
             (LABEL_SCHEDULE, "*/5 * * * *"),
             (TIME_ZONE, "Europe/Berlin"),
             (LABEL_PRIVILEGED, "true"),
-            (LABEL_DEVICES, "/dev/fuse,/dev/sda:/dev/xvda:r"),
+            (LABEL_DEVICES, "/dev/fuse,/dev/sda:/dev/xvda:r,nvidia.com/gpu=0:1"),
             (RESTART_ON_CHANGE, "false"),
             (LABEL_ROUTES, "Blog.example.com:8080, example.com/blog:8080/http"),
         ]);

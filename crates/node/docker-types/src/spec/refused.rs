@@ -47,9 +47,9 @@ const OPTIONS: &[RefusedOption] = &[
     ),
     refuse(&[TASK, "Runtime"], Refused::Except(&["container"]), "services run containers"),
     refuse(
-        &[TASK, "Resources", "Reservations", "GenericResources"],
+        &[TASK, "Resources", "Reservations", "GenericResources", "*", "NamedResourceSpec"],
         Refused::Any,
-        "label the nodes that have the device, and use --constraint",
+        "ask for a number of devices, such as nvidia.com/gpu=1",
     ),
     refuse(
         &[TASK, "Resources", "MemorySwappiness"],

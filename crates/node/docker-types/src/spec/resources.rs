@@ -6,6 +6,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use pontoon_model::quantity;
 use serde_json::json;
 
+use super::devices::GenericResource;
 use super::draft::{Members, TemplateDraft, TemplateSource, put};
 use super::service::{ResourceAmounts, TaskResources};
 use crate::error::{DockerResult, invalid};
@@ -41,6 +42,12 @@ pub(super) fn write(resources: &TaskResources, draft: &mut TemplateDraft) -> Doc
             request_members.insert(name.to_owned(), json!(format(reservation)));
         }
     }
+    for resource in &reserved.generic_resources {
+        // Devices are not overcommitted, so their limit is their request.
+        let (name, count) = resource.as_extended()?;
+        limit_members.insert(name.clone(), json!(count));
+        request_members.insert(name, json!(count));
+    }
     let mut members = Members::new();
     put(&mut members, "limits", limit_members);
     put(&mut members, "requests", request_members);
@@ -69,7 +76,9 @@ pub(super) fn read(source: &TemplateSource<'_>) -> TaskResources {
         -1 => -1,
         both => both.saturating_sub(limits.memory_bytes).max(0),
     });
-    let reservations = amounts(resources.and_then(|resources| resources.requests.as_ref()));
+    let requests = resources.and_then(|resources| resources.requests.as_ref());
+    let generic_resources = GenericResource::all_in(requests);
+    let reservations = ResourceAmounts { generic_resources, ..amounts(requests) };
     TaskResources { limits, reservations, swap_bytes }
 }
 
@@ -82,7 +91,7 @@ fn amounts(quantities: Option<&BTreeMap<String, Quantity>>) -> ResourceAmounts {
     ResourceAmounts {
         nano_cpus: nano_cpus.unwrap_or(0),
         memory_bytes: quantity::bytes(text("memory")).unwrap_or(0),
-        pids: 0,
+        ..ResourceAmounts::default()
     }
 }
 

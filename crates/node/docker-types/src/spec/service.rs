@@ -132,6 +132,9 @@ pub struct ResourceAmounts {
     /// Only a limit.
     #[serde(skip_serializing_if = "is_default")]
     pub pids: i64,
+    /// Only a reservation.
+    #[serde(skip_serializing_if = "is_default")]
+    pub generic_resources: Vec<super::GenericResource>,
 }
 
 /// The restart policy of tasks. Durations are in nanoseconds.

@@ -101,7 +101,7 @@ pub(super) async fn next_pod(
         host_pid: processes_of.is_empty() && is_host(&host.pid_mode, "PidMode")?,
         host_ipc: is_host(&host.ipc_mode, "IpcMode")?,
         privileged: host.privileged,
-        devices: host.devices.clone(),
+        devices: host.all_devices()?,
         options: RunOptions { processes_of, ..run_options(&config, &host) },
         ports: ports.iter().map(|port| json!(port)).collect(),
         stdin_once: config.stdin_once,
@@ -285,11 +285,11 @@ pub(super) fn resources(resources: &ContainerResources) -> TaskResources {
             memory_bytes: memory,
             // -1 is unlimited.
             pids: resources.pids_limit.max(0),
+            ..ResourceAmounts::default()
         },
         reservations: ResourceAmounts {
-            nano_cpus: 0,
             memory_bytes: at_most(resources.memory_reservation, memory),
-            pids: 0,
+            ..ResourceAmounts::default()
         },
         swap_bytes: match memory_swap {
             -1 => Some(-1),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::names::Labels;
-use pontoon_docker_types::spec::{LogDriver, TaskMount};
+use pontoon_docker_types::spec::{DeviceRequest, LogDriver, TaskMount};
 use pontoon_go_compat::json as go_json;
 use pontoon_model::docker::{DeviceMapping, Healthcheck, Ulimit};
 use serde::de::DeserializeOwned;
@@ -102,6 +102,7 @@ pub struct HostConfig {
     pub oom_score_adj: i64,
     pub init: bool,
     pub devices: Vec<DeviceMapping>,
+    pub device_requests: Vec<DeviceRequest>,
     pub ulimits: Vec<Ulimit>,
     /// Decoded separately: these fields are in the same JSON object.
     #[serde(skip)]
@@ -187,6 +188,18 @@ impl HostConfig {
     pub fn parse(value: &mut Value) -> DockerResult<Self> {
         let resources = decode(value)?;
         Ok(Self { resources, ..decode(value)? })
+    }
+
+    /// The devices of `--device` and of `--gpus`.
+    ///
+    /// # Errors
+    /// For a request that is malformed or not served.
+    pub fn all_devices(&self) -> DockerResult<Vec<DeviceMapping>> {
+        let mut devices = self.devices.clone();
+        for request in &self.device_requests {
+            devices.extend(request.cdi_names()?.iter().map(|name| DeviceMapping::cdi(name)));
+        }
+        Ok(devices)
     }
 }
 

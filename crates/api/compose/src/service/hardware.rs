@@ -1,0 +1,109 @@
+//! Reads the GPUs and the generic resources that a service asks for.
+
+use pontoon_docker_types::spec::{DeviceRequest, GenericResource, LABEL_DEVICES};
+use serde_json::{Value, json};
+
+use super::ServiceDraft;
+use crate::error::ComposeResult;
+use crate::fields::{ComposeField, FieldReader};
+use crate::objects::{JsonMembers, put};
+
+/// `count` for all devices.
+const ALL: i64 = -1;
+
+/// Reads `gpus`, which is `all` or a list of requests.
+pub(super) fn read_gpus(
+    fields: &mut FieldReader<'_>,
+    draft: &mut ServiceDraft,
+) -> ComposeResult<()> {
+    let Some(field) = fields.take("gpus") else { return Ok(()) };
+    let gpu = || vec!["gpu".to_owned()];
+    match field.node.text() {
+        None => field.items()?.iter().try_for_each(|item| read_request(item, gpu(), draft)),
+        Some("all") => {
+            let request = DeviceRequest { count: ALL, capabilities: vec![gpu()], ..<_>::default() };
+            add(&request, &field, draft)
+        }
+        Some(_) => Err(field.error("must be `all` or a list")),
+    }
+}
+
+/// Reads `devices` and `generic_resources` of the reservations.
+pub(super) fn read_reservations(
+    fields: &mut FieldReader<'_>,
+    reservations: &mut JsonMembers,
+    notices: &mut Vec<String>,
+    draft: &mut ServiceDraft,
+) -> ComposeResult<()> {
+    for item in fields.read("devices", ComposeField::items)?.unwrap_or_default() {
+        read_request(&item, Vec::new(), draft)?;
+    }
+
+    let mut resources = Vec::new();
+    for item in fields.read("generic_resources", ComposeField::items)?.unwrap_or_default() {
+        resources.extend(read_generic(&item, notices)?);
+    }
+    put(reservations, "GenericResources", resources);
+    Ok(())
+}
+
+/// `capabilities` are those that the request has in any case.
+fn read_request(
+    item: &ComposeField<'_>,
+    mut capabilities: Vec<String>,
+    draft: &mut ServiceDraft,
+) -> ComposeResult<()> {
+    let mut fields = item.reader()?;
+    capabilities.extend(fields.read("capabilities", ComposeField::texts)?.unwrap_or_default());
+    let device_ids = fields.read("device_ids", ComposeField::texts)?.unwrap_or_default();
+    let count = match fields.take("count") {
+        Some(count) if count.node.text() == Some("all") => ALL,
+        Some(count) => count.integer()?,
+        None if device_ids.is_empty() => ALL,
+        None => 0,
+    };
+
+    let request = DeviceRequest {
+        driver: fields.read("driver", ComposeField::text)?.unwrap_or_default(),
+        count,
+        device_ids,
+        capabilities: vec![capabilities],
+        options: fields.read("options", ComposeField::labels)?.unwrap_or_default(),
+    };
+    fields.finish(&[], &mut Vec::new())?;
+    add(&request, item, draft)
+}
+
+/// Adds the devices to those of the field `devices`: a service has no field for requests.
+fn add(
+    request: &DeviceRequest,
+    field: &ComposeField<'_>,
+    draft: &mut ServiceDraft,
+) -> ComposeResult<()> {
+    for name in request.cdi_names().map_err(|error| field.error(error.message))? {
+        let devices = draft.labels.entry(LABEL_DEVICES.to_owned()).or_default();
+        *devices = if devices.is_empty() { name } else { format!("{devices},{name}") };
+    }
+    Ok(())
+}
+
+fn read_generic(
+    item: &ComposeField<'_>,
+    notices: &mut Vec<String>,
+) -> ComposeResult<Option<Value>> {
+    let mut fields = item.reader()?;
+    let discrete = fields.take("discrete_resource_spec");
+    fields.finish(&[("named_resource_spec", "ask for a number of devices")], notices)?;
+    let Some(discrete) = discrete else { return Ok(None) };
+
+    let mut fields = discrete.reader()?;
+    let kind = fields.read("kind", ComposeField::text)?.unwrap_or_default();
+    let value = fields.read("value", ComposeField::count)?.unwrap_or(0);
+    fields.finish(&[], notices)?;
+    if !GenericResource::is_kind(&kind) {
+        let advice = "name the resource of a device plugin, such as nvidia.com/gpu";
+        notices.push(item.message(format!("has no effect: {advice}")));
+        return Ok(None);
+    }
+    Ok((value > 0).then(|| json!({"DiscreteResourceSpec": {"Kind": kind, "Value": value}})))
+}
