@@ -6,6 +6,7 @@ pub(crate) mod containers;
 mod csi;
 mod devices;
 pub(crate) mod local_pods;
+mod mounted_claims;
 mod node_status;
 mod observe;
 pub(crate) mod pause;
@@ -114,6 +115,7 @@ struct AgentInner {
     stopped_pods: AtomicUsize,
     /// How many requests to stop the pods are in force. No pod is started while there is one.
     shutdowns: AtomicUsize,
+    pauses: pause::Pauses,
 }
 
 impl Agent {
@@ -167,6 +169,7 @@ impl Agent {
                 adopted: AtomicBool::new(false),
                 stopped_pods: AtomicUsize::new(0),
                 shutdowns: AtomicUsize::new(0),
+                pauses: pause::Pauses::default(),
             }),
         })
     }

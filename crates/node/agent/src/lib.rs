@@ -28,7 +28,7 @@ mod volume;
 pub use access::{AccessError, ExecOptions, InUseError, recorded_layers};
 pub use agent::containers::{ContainerAccess, ContainerKey};
 pub use agent::local_pods::{Bridges, LocalRuns};
-pub use agent::pause::PausedPods;
+pub use agent::pause::{PausedPods, UsedVolumes};
 pub use agent::removal::RemovalScope;
 pub use agent::{Agent, AgentError};
 pub use config::{AgentConfig, LoggedRun};

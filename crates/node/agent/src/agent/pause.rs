@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_model::volumes::claim_names;
 use pontoon_mounts::users;
 
 use super::Agent;
@@ -12,12 +15,43 @@ use crate::pod::worker::PodHandle;
 /// The ids of running containers, by their pods' uids.
 type RunningContainers = BTreeMap<String, Vec<String>>;
 
+/// Volumes, by which the pods that use them are found.
+#[derive(Clone, Debug, Default)]
+pub struct UsedVolumes {
+    /// Directories on this node's disk.
+    pub directories: Vec<PathBuf>,
+    /// Claims of any kind of storage, each with its namespace.
+    pub claims: Vec<(String, String)>,
+}
+
+impl UsedVolumes {
+    fn has_claim_of(&self, pod: &Pod) -> bool {
+        let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+        let is_wanted = |claim: String| self.claims.contains(&(namespace.to_owned(), claim));
+        claim_names(pod).any(is_wanted)
+    }
+}
+
+/// A token for each paused sandbox, which lives until the sandbox is resumed. A copy and a backup
+/// can pause one pod at the same time. The first to finish ends the pause of both, and the other
+/// must notice that even if a third has paused the pod again.
+#[derive(Default)]
+pub(super) struct Pauses(Mutex<BTreeMap<String, Arc<()>>>);
+
+impl Pauses {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<()>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// The paused pods that use a directory. There may be none. They continue when this is dropped.
 pub struct PausedPods {
     agent: Agent,
-    directories: Vec<PathBuf>,
+    volumes: UsedVolumes,
     /// The sandboxes' ids are the pods' uids.
     containers: RunningContainers,
+    /// See [`Pauses`].
+    tokens: Vec<Weak<()>>,
 }
 
 impl Agent {
@@ -28,7 +62,17 @@ impl Agent {
     /// When the agent is starting, and has not adopted its pods yet, or when their volumes cannot
     /// be read.
     pub fn uses(&self, directory: &Path) -> io::Result<bool> {
-        Ok(!self.containers_with(&[directory.to_owned()])?.is_empty())
+        let volumes = UsedVolumes { directories: vec![directory.to_owned()], claims: Vec::new() };
+        Ok(!self.containers_with(&volumes)?.is_empty())
+    }
+
+    /// The pods that use one of these volumes and have a running container.
+    ///
+    /// # Errors
+    /// As for [`Self::uses`].
+    pub fn running_users(&self, volumes: &UsedVolumes) -> io::Result<Vec<Arc<Pod>>> {
+        let uids = self.containers_with(volumes)?.into_keys();
+        Ok(uids.filter_map(|uid| Some(self.lock().get(&uid)?.snapshot()?.pod)).collect())
     }
 
     /// Stops all processes of the pods that use the directories of volumes.
@@ -36,9 +80,22 @@ impl Agent {
     /// # Errors
     /// When one of them does not stop. None stays paused then.
     pub async fn pause_users(&self, directories: Vec<PathBuf>) -> io::Result<PausedPods> {
-        let containers = self.containers_with(&directories)?;
+        self.pause_users_of(UsedVolumes { directories, claims: Vec::new() }).await
+    }
+
+    /// Like [`Self::pause_users`], for any volumes.
+    ///
+    /// # Errors
+    /// When a pod does not stop. None stays paused then.
+    pub async fn pause_users_of(&self, volumes: UsedVolumes) -> io::Result<PausedPods> {
+        let containers = self.containers_with(&volumes)?;
+        let token = |sandbox: &String| {
+            Arc::downgrade(self.inner.pauses.lock().entry(sandbox.clone()).or_default())
+        };
+        let tokens = containers.keys().map(token).collect();
+
         // Dropped on an error, so that all pods continue.
-        let paused = PausedPods { agent: self.clone(), directories, containers };
+        let paused = PausedPods { agent: self.clone(), volumes, containers, tokens };
         let pause = tokio::task::spawn_blocking(move || -> io::Result<PausedPods> {
             for sandbox in paused.containers.keys() {
                 paused.agent.inner.runtime.pause(sandbox).map_err(io::Error::other)?;
@@ -48,15 +105,23 @@ impl Agent {
         pause.await.map_err(io::Error::other)?
     }
 
-    /// The running containers of the pods that use one of the directories.
-    fn containers_with(&self, directories: &[PathBuf]) -> io::Result<RunningContainers> {
+    /// The running containers of the pods that use one of the volumes.
+    fn containers_with(&self, volumes: &UsedVolumes) -> io::Result<RunningContainers> {
         let starting = || io::Error::other("its agent is starting; try again");
         if !self.has_adopted() {
             return Err(starting());
         }
         let mut running = RunningContainers::new();
-        let users = directories.iter().map(|directory| users(&self.config().run_dir, directory));
-        for uid in users.collect::<io::Result<Vec<_>>>()?.into_iter().flatten() {
+        let mut uids = Vec::new();
+        for directory in &volumes.directories {
+            uids.extend(users(&self.config().run_dir, directory)?);
+        }
+        if !volumes.claims.is_empty() {
+            let pods = self.pods().into_iter().filter(|pod| volumes.has_claim_of(pod));
+            uids.extend(pods.filter_map(|pod| pod.metadata.uid));
+        }
+
+        for uid in uids {
             // A pod without a worker has no containers.
             let Some(snapshot) = self.lock().get(&uid).map(PodHandle::snapshot) else { continue };
             let containers = snapshot.ok_or_else(starting)?.containers.into_values();
@@ -81,13 +146,17 @@ impl PausedPods {
     pub fn is_complete(&self) -> bool {
         let mut sandboxes = self.containers.keys();
         sandboxes.all(|sandbox| self.agent.inner.runtime.is_paused(sandbox))
-            && self.agent.containers_with(&self.directories).is_ok_and(|now| now == self.containers)
+            && self.tokens.iter().all(|token| token.strong_count() > 0)
+            && self.agent.containers_with(&self.volumes).is_ok_and(|now| now == self.containers)
     }
 }
 
 impl Drop for PausedPods {
     fn drop(&mut self) {
         for sandbox in self.containers.keys() {
+            // Held until the pod runs, so that no new pause gets a token before that.
+            let mut pauses = self.agent.inner.pauses.lock();
+            pauses.remove(sandbox);
             self.agent.inner.runtime.resume(sandbox);
         }
     }

@@ -1,0 +1,60 @@
+//! Finds the files of a claim that is not on this node's disk, through a pod that has it mounted.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use pontoon_model::volumes::claim_name;
+use pontoon_mounts::PodDirs;
+
+use super::Agent;
+
+impl Agent {
+    /// The paths at which this process can read a claim's volume, one for each pod that has it
+    /// mounted. Each is valid while its pod's sandbox lives. Blocking, but the volume itself is
+    /// not accessed.
+    #[must_use]
+    pub fn mounts_of_claim(&self, namespace: &str, claim: &str) -> Vec<PathBuf> {
+        let config = self.config();
+        let mounts = self.pod_snapshots().into_iter().filter_map(|snapshot| {
+            let meta = &snapshot.pod.metadata;
+            let (name, uid) = (meta.name.as_deref()?, meta.uid.as_deref()?);
+            let mut volumes = snapshot.pod.spec.as_ref()?.volumes.iter().flatten();
+            let volume = volumes.find(|it| claim_name(name, it).as_deref() == Some(claim));
+            let volume = volume.filter(|_| meta.namespace.as_deref() == Some(namespace))?;
+
+            let target =
+                PodDirs::new(&config.data_dir, &config.run_dir, uid).run_volume(&volume.name);
+            mount_in_sandbox(&target, snapshot.sandbox.as_ref()?.pid())
+        });
+        mounts.collect()
+    }
+}
+
+/// The way to what a driver has published at `target`, or behind a link there. `None` unless
+/// something is mounted: an empty mount point must not pass for the volume.
+fn mount_in_sandbox(target: &Path, sandbox: u32) -> Option<PathBuf> {
+    let path = fs::read_link(target).unwrap_or_else(|_| target.to_owned());
+    let path = fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?);
+    let path = path.to_str()?;
+
+    let table = fs::read(format!("/proc/{sandbox}/mountinfo")).ok()?;
+    let escaped = path.replace('\\', r"\134").replace(' ', r"\040");
+    let table = String::from_utf8_lossy(&table);
+    let is_mounted = table.lines().any(|line| line.split(' ').nth(4) == Some(escaped.as_str()));
+    is_mounted.then(|| PathBuf::from(format!("/proc/{sandbox}/root{path}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_mount_counts() {
+        let (dir, me) = (tempfile::tempdir().unwrap(), std::process::id());
+        let link = dir.path().join("link");
+        std::os::unix::fs::symlink("/proc", &link).unwrap();
+
+        assert_eq!(mount_in_sandbox(&link, me), Some(format!("/proc/{me}/root/proc").into()));
+        assert_eq!(mount_in_sandbox(dir.path(), me), None);
+    }
+}
