@@ -135,7 +135,11 @@ impl ImageRecords {
         }
     }
 
-    async fn shared_images(&self, read: Read) -> Result<SharedImages, RpcError> {
+    /// The list of loaded images.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn shared_images(&self, read: Read) -> Result<SharedImages, RpcError> {
         let found = self.0.range(Range::prefix(PREFIX), read).await;
         let found = found.map_err(|e| RpcError::internal(&e))?;
         let name = |key: &[u8]| -> Option<ImageReference> {
@@ -143,13 +147,21 @@ impl ImageRecords {
         };
         let named = found.kvs.iter().filter_map(|kv| Some((name(&kv.key)?, &kv.value)));
         let images = named.map(|(name, value)| Ok((name, decode(value)?)));
-        let restored = self.0.range(Range::key(RESTORED), Read::Local).await;
-        let restored = restored.map_err(|e| RpcError::internal(&e))?.kvs;
         Ok(SharedImages {
             revision: found.revision,
-            restored: restored.first().map_or(0, |kv| kv.mod_revision),
+            restored: self.restored().await?,
             images: images.collect::<Result<_, RpcError>>()?,
         })
+    }
+
+    /// See [`SharedImages::restored`].
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn restored(&self) -> Result<u64, RpcError> {
+        let found = self.0.range(Range::key(RESTORED), Read::Local).await;
+        let found = found.map_err(|e| RpcError::internal(&e))?;
+        Ok(found.kvs.first().map_or(0, |kv| kv.mod_revision))
     }
 }
 

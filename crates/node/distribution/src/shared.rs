@@ -320,6 +320,23 @@ impl Images {
         }
     }
 
+    /// A loaded image with all its platforms. What this node lacks is copied from another one.
+    ///
+    /// # Errors
+    /// When no node that responds has the image.
+    pub async fn with_all_platforms(
+        &self,
+        name: &ImageReference,
+        image: &SharedImage,
+    ) -> Result<Arc<Image>, ImageError> {
+        match self.store.get_any_platform(name).filter(|held| held.is(&image.digest)) {
+            Some(held) if held.index.is_none() => Ok(held),
+            // This node may have fetched only its own platform, or be the only one with the image.
+            Some(held) => Ok(self.copy(name, image).await.unwrap_or(held)),
+            None => self.copy(name, image).await,
+        }
+    }
+
     /// Copies a loaded image from another node, with all its platforms.
     pub(crate) async fn copy(
         &self,

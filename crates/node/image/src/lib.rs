@@ -34,4 +34,4 @@ pub use reference::{DefaultRegistry, ImageReference, ReferenceError};
 pub use registry::{
     LoginError, PushedImage, RegistryConfig, RegistryMirror, RemoteImage, check_login,
 };
-pub use store::ImageStore;
+pub use store::{ImageLayout, ImageStore};

@@ -4,6 +4,7 @@ mod blobs;
 mod files;
 mod garbage;
 mod layers;
+mod layout;
 mod names;
 mod pins;
 
@@ -33,6 +34,7 @@ pub(crate) use self::blobs::ExpectedBlob;
 pub(crate) use self::files::ImageStoreFiles;
 use self::layers::LayerUnpacker;
 pub(crate) use self::layers::{ContentLimits, LayerInfo};
+pub use self::layout::ImageLayout;
 pub(crate) use self::names::NameAssignment;
 use self::names::{ImageNames, assemble};
 pub(crate) use self::pins::{PinSession, Pins};

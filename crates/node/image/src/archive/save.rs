@@ -1,8 +1,9 @@
 //! Saves images as an archive that is both an OCI layout and a docker-archive, like `docker save`.
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::Write;
+use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -149,18 +150,41 @@ impl SavedArchive {
             let mut file = File::open(&from).map_err(ImageError::io("open", from))?;
             append_file(&path(digest), &mut file, *size)?;
         }
+        for (name, bytes) in self.documents()? {
+            append_file(name, &mut &bytes[..], bytes.len() as u64)?;
+        }
+        tar.into_inner().and_then(|mut writer| writer.flush()).map_err(ImageError::Archive)
+    }
+
+    /// Creates a directory with the files of the archive. The blobs are hard links, so it must be
+    /// on the store's file system. Blocking.
+    pub(crate) fn link(&self, store: &StoreState, dir: &Path) -> Result<()> {
+        let blobs = dir.join("blobs/sha256");
+        fs::create_dir_all(&blobs).map_err(ImageError::io("create directory", blobs))?;
+
+        for digest in self.blobs.keys() {
+            let from = store.files.blob(digest);
+            fs::hard_link(&from, dir.join(path(digest))).map_err(ImageError::io("link", from))?;
+        }
+        for (name, bytes) in self.documents()?.into_iter().chain([("oci-layout", LAYOUT.to_vec())])
+        {
+            let file = dir.join(name);
+            fs::write(&file, bytes).map_err(ImageError::io("write", file))?;
+        }
+        Ok(())
+    }
+
+    /// The files that list the images, with their names.
+    fn documents(&self) -> Result<[(&'static str, Vec<u8>); 2]> {
         let json = |document: serde_json::Result<Vec<u8>>| {
             document.map_err(|e| ImageError::malformed("archive", e))
         };
-        let items = json(serde_json::to_vec(&self.items))?;
-        let index = json(serde_json::to_vec(&ArchiveIndex {
-            schema_version: 2,
-            media_type: INDEX_TYPE,
-            manifests: &self.entries,
-        }))?;
-        append_file("index.json", &mut &index[..], index.len() as u64)?;
-        append_file("manifest.json", &mut &items[..], items.len() as u64)?;
-        tar.into_inner().and_then(|mut writer| writer.flush()).map_err(ImageError::Archive)
+        let index =
+            ArchiveIndex { schema_version: 2, media_type: INDEX_TYPE, manifests: &self.entries };
+        Ok([
+            ("index.json", json(serde_json::to_vec(&index))?),
+            ("manifest.json", json(serde_json::to_vec(&self.items))?),
+        ])
     }
 }
 
