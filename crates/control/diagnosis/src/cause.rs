@@ -4,6 +4,7 @@
 //! message that it knows, but no rule depends on that.
 
 mod app;
+mod backup;
 mod fit;
 mod host;
 mod node;
@@ -13,6 +14,7 @@ use serde::{Serialize, Serializer};
 
 use crate::words::{because, clause, cut};
 pub use app::AppCause;
+pub use backup::{BackupCause, Saved};
 pub use fit::{Lack, Misfit};
 pub use host::{BackendMistake, HostCause};
 pub use node::{Ailment, NodeCause};
@@ -28,6 +30,7 @@ pub enum Cause {
     Node(NodeCause),
     Service(ServiceCause),
     Claim(ClaimCause),
+    Backup(BackupCause),
     Host(HostCause),
     /// Why one node does not take a pending pod.
     Fit(Misfit),
@@ -50,6 +53,7 @@ impl Cause {
             Self::Node(cause) => cause.sentence(),
             Self::Service(cause) => cause.sentence(),
             Self::Claim(cause) => cause.sentence(),
+            Self::Backup(cause) => cause.sentence(),
             Self::Host(cause) => cause.sentence(),
             Self::Fit(cause) => cause.sentence(),
             Self::Custom(cause) => cause.sentence(),

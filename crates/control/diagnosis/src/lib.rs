@@ -10,6 +10,7 @@
 //! alone shows. A caller takes the first of the worst findings that its user may see.
 
 pub mod app;
+pub mod backup;
 pub mod cause;
 pub mod claim;
 mod clock;

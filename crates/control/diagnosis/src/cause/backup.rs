@@ -1,0 +1,91 @@
+//! The causes that concern backups and copies.
+
+use jiff::Timestamp;
+use pontoon_model::backups::FailureKind;
+
+use crate::words::clause;
+
+/// What a backup holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Saved {
+    Cluster,
+    Images,
+    /// The containers of `docker run` on this node.
+    Node(String),
+    /// The volume that the finding is about.
+    Volume,
+}
+
+/// The texts are messages of the leader or of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BackupCause {
+    Failed {
+        saved: Saved,
+        kind: FailureKind,
+        message: String,
+    },
+    /// `newest` is the time of the last backup.
+    Overdue {
+        saved: Saved,
+        newest: Option<Timestamp>,
+    },
+    CheckFailed(String),
+    PruneFailed(String),
+    InvalidSettings(String),
+    /// Nothing is saved while a restore of the cluster is unfinished.
+    AwaitsRestore,
+    /// A claim's annotation is wrong, so the defaults apply.
+    InvalidOption(String),
+    CopiesStopped(String),
+    /// No node can read the volume, for this reason.
+    Unreachable(String),
+    /// So many volumes have neither copies nor backups.
+    Unprotected(usize),
+}
+
+impl Saved {
+    /// As the object of a sentence.
+    pub fn noun(&self) -> String {
+        match self {
+            Self::Cluster => "the cluster's state".to_owned(),
+            Self::Images => "the loaded images".to_owned(),
+            Self::Node(node) => format!("the containers of node {node}"),
+            Self::Volume => "the volume".to_owned(),
+        }
+    }
+}
+
+impl BackupCause {
+    pub fn sentence(&self) -> String {
+        match self {
+            Self::Failed { saved, message, .. } => {
+                format!("The backup of {} has failed: {}", saved.noun(), clause(message))
+            }
+            Self::Overdue { saved, newest: None } => {
+                format!("The first backup of {} is overdue", saved.noun())
+            }
+            Self::Overdue { saved, newest: Some(newest) } => format!(
+                "The backup of {} is overdue: the last one is from {}",
+                saved.noun(),
+                newest.strftime("%F %R UTC")
+            ),
+            Self::CheckFailed(why) => {
+                format!("The check of the backups has failed: {}", clause(why))
+            }
+            Self::PruneFailed(why) => format!("Old backups cannot be removed: {}", clause(why)),
+            Self::InvalidSettings(why) => format!(
+                "No backups are taken, because their settings are invalid: {why}; run `pontoon backup setup` again"
+            ),
+            Self::AwaitsRestore => {
+                "No backups are taken until the restore of the cluster is finished".to_owned()
+            }
+            Self::InvalidOption(why) => format!("An option of the backups is ignored: {why}"),
+            Self::CopiesStopped(why) => {
+                format!("The copies of the volume have stopped: {}", clause(why))
+            }
+            Self::Unreachable(why) => format!("The volume is not backed up: {why}"),
+            Self::Unprotected(1) => "1 volume has neither copies nor backups".to_owned(),
+            Self::Unprotected(count) => format!("{count} volumes have neither copies nor backups"),
+        }
+    }
+}
