@@ -5,8 +5,12 @@
 //! necessary (`stopping`, `hold`), and repeats copies by the schedules of the claims (`schedules`).
 
 mod api;
+pub mod backup_access;
+pub mod backup_layout;
+pub mod backup_sets;
 mod client;
 mod coordinator;
+mod copy_health;
 mod copy_rules;
 mod directories;
 mod hold;

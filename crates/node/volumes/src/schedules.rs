@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::coordinator::{ClaimedVolume, CopyOptions, VolumeCoordinator, location};
+use crate::copy_health::CopyHealth;
 use crate::copy_rules::{
     CopyChange, CopyPurpose, CopySchedule, CopyTarget, KeptCopies, VolumeCopy, choose_targets,
     is_due, review_copies,
@@ -56,6 +57,7 @@ pub async fn run(
             failed: HashMap::new(),
             reported: HashMap::new(),
             reviewed_at: None,
+            health: CopyHealth::default(),
         };
         tokio::select! {
             () = schedules.run() => {}
@@ -84,6 +86,7 @@ struct Schedules {
     reported: HashMap<ClaimName, String>,
     /// When the nodes were last asked for their copies.
     reviewed_at: Option<Instant>,
+    health: CopyHealth,
 }
 
 /// The volumes that are copied together: those whose claims have a schedule and share a pod.
@@ -151,6 +154,7 @@ impl Schedules {
             let stored = self.coordinator.stored_volumes().await;
             self.review(&scheduled, &stored).await;
             self.retire_former(&stored).await;
+            self.health.review(&self.coordinator, &stored).await;
             self.reviewed_at = Some(Instant::now());
             let held = held_volumes(&self.coordinator.view);
             let is_free = |set: &&ScheduledSet| {
@@ -250,6 +254,7 @@ impl Schedules {
     ) {
         let (claims, node) = &key;
         self.busy.retain(|claim| !claims.contains(claim));
+        self.health.note(claims, node, result.as_ref().err());
         let (kind, reason, message) = match result {
             Ok(copy) => {
                 self.failed.remove(&key);

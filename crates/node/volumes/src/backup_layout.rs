@@ -1,0 +1,227 @@
+//! What the snapshots in a repository of backups hold, and how they are tagged. Pure.
+//!
+//! ```text
+//! /cluster/store.snap         the store, as `pontoon store snapshot save` writes it
+//! /cluster/secrets.keys       the keys of Secrets, if they are encrypted
+//! /cluster/cluster.json       a `ClusterDescription`
+//! /images                     the loaded images, as an OCI layout
+//! /volumes/NAMESPACE/CLAIM    a volume; those that pods link share one snapshot
+//! /nodes/NAME/docker-containers/ID, docker-networks, docker-volumes/NAME
+//!                             the records of a node's engine, as in its data directory, but
+//!                             without writable layers, logs and the data of volumes
+//! /nodes/NAME/images          the images that only this node has, as an OCI layout
+//! ```
+//!
+//! The host of every snapshot is the ID of the cluster. The tags are:
+//!
+//! ```text
+//! pontoon=cluster|images|volumes|node
+//! round=2026-01-31T03:00:00Z          the round of backups that it belongs to
+//! writer=ID                           changes when the cluster is restored
+//! node=NAME                           the node that saved it
+//! volume=NAMESPACE/CLAIM/UID[/NAME]   one for each volume; NAME is that in Docker
+//! unpaused                            the files are not of one moment
+//! images=DIGEST                       of the list of loaded images
+//! ```
+//!
+//! Repositories outlive versions of Pontoon, so none of this may change. Tags can be added.
+
+use jiff::Timestamp;
+use pontoon_restic::Snapshot;
+use serde::{Deserialize, Serialize};
+
+use crate::requests::ClaimName;
+
+pub const CLUSTER_PATH: &str = "/cluster";
+/// The files in [`CLUSTER_PATH`].
+pub const STORE_FILE: &str = "store.snap";
+pub const SECRETS_KEYS_FILE: &str = "secrets.keys";
+pub const DESCRIPTION_FILE: &str = "cluster.json";
+
+pub const IMAGES_PATH: &str = "/images";
+/// The directory of a node's own images in its [`node_path`].
+pub const NODE_IMAGES_DIRECTORY: &str = "images";
+
+#[must_use]
+pub fn volume_path(claim: &ClaimName) -> String {
+    format!("/volumes/{}/{}", claim.namespace, claim.name)
+}
+
+#[must_use]
+pub fn node_path(node: &str) -> String {
+    format!("/nodes/{node}")
+}
+
+/// The content of [`DESCRIPTION_FILE`]: what a person wants to know before a restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClusterDescription {
+    /// The version of Pontoon, and the protocol version that the store uses.
+    pub version: String,
+    pub protocol: u32,
+    pub managers: Vec<String>,
+    pub workers: Vec<String>,
+}
+
+/// What a snapshot holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BackupKind {
+    Cluster,
+    Images,
+    Volumes,
+    Node,
+}
+
+impl BackupKind {
+    const ALL: [Self; 4] = [Self::Cluster, Self::Images, Self::Volumes, Self::Node];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Cluster => "cluster",
+            Self::Images => "images",
+            Self::Volumes => "volumes",
+            Self::Node => "node",
+        }
+    }
+}
+
+/// A volume in a snapshot, at [`volume_path`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SavedVolume {
+    pub claim: ClaimName,
+    /// The claim's uid. A later claim of the same name is another volume.
+    pub uid: String,
+    pub docker_name: Option<String>,
+}
+
+impl SavedVolume {
+    fn tag(&self) -> String {
+        let docker_name = self.docker_name.as_ref().map(|name| format!("/{name}"));
+        format!("volume={}/{}{}", self.claim, self.uid, docker_name.unwrap_or_default())
+    }
+
+    fn parse(value: &str) -> Option<Self> {
+        let mut parts = value.splitn(4, '/').map(str::to_owned);
+        let claim = ClaimName { namespace: parts.next()?, name: parts.next()? };
+        Some(Self { claim, uid: parts.next()?, docker_name: parts.next() })
+    }
+}
+
+/// What the tags of a snapshot say.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupTags {
+    pub kind: BackupKind,
+    /// When its round began. A round saves the cluster's state first, and the rest after it.
+    pub round: Timestamp,
+    /// Tells apart a cluster and one that was restored from its backup, which have the same ID.
+    pub writer: String,
+    pub node: String,
+    pub volumes: Vec<SavedVolume>,
+    /// Whether the files are of one moment.
+    pub is_consistent: bool,
+    /// In a snapshot of images, the digest of their list.
+    pub images: Option<String>,
+}
+
+impl BackupTags {
+    #[must_use]
+    pub fn new(kind: BackupKind, round: Timestamp, writer: &str, node: &str) -> Self {
+        let (writer, node) = (writer.to_owned(), node.to_owned());
+        Self { kind, round, writer, node, volumes: Vec::new(), is_consistent: true, images: None }
+    }
+
+    #[must_use]
+    pub fn to_strings(&self) -> Vec<String> {
+        let mut tags = vec![
+            format!("pontoon={}", self.kind.name()),
+            format!("round={}", self.round),
+            format!("writer={}", self.writer),
+            format!("node={}", self.node),
+        ];
+        tags.extend(self.volumes.iter().map(SavedVolume::tag));
+        tags.extend((!self.is_consistent).then(|| "unpaused".to_owned()));
+        tags.extend(self.images.as_ref().map(|digest| format!("images={digest}")));
+        tags
+    }
+
+    /// `None` for the tags of another program, or of a kind that this version does not know.
+    #[must_use]
+    pub fn parse(tags: &[String]) -> Option<Self> {
+        let pairs = || tags.iter().filter_map(|tag| tag.split_once('='));
+        let value = |name: &str| pairs().find(|(key, _)| *key == name).map(|(_, value)| value);
+        let volumes = pairs().filter(|(key, _)| *key == "volume");
+
+        Some(Self {
+            kind: BackupKind::ALL.into_iter().find(|kind| value("pontoon") == Some(kind.name()))?,
+            round: value("round")?.parse().ok()?,
+            writer: value("writer")?.to_owned(),
+            node: value("node")?.to_owned(),
+            volumes: volumes.map(|(_, value)| SavedVolume::parse(value)).collect::<Option<_>>()?,
+            is_consistent: !tags.iter().any(|tag| tag == "unpaused"),
+            images: value("images").map(str::to_owned),
+        })
+    }
+}
+
+/// A snapshot that Pontoon has made. Its host is the ID of its cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaggedSnapshot {
+    pub snapshot: Snapshot,
+    pub tags: BackupTags,
+}
+
+impl TaggedSnapshot {
+    /// Pontoon's snapshots among these, of all clusters, in the same order.
+    #[must_use]
+    pub fn among(snapshots: Vec<Snapshot>) -> Vec<Self> {
+        let tagged = |snapshot: Snapshot| {
+            BackupTags::parse(&snapshot.tags).map(|tags| Self { snapshot, tags })
+        };
+        snapshots.into_iter().filter_map(tagged).collect()
+    }
+
+    /// The snapshot of images that belongs to this one of the cluster's state. Images are saved
+    /// only when their list has changed, so it can be from a much earlier round. `None` if the
+    /// cluster had never had a loaded image.
+    #[must_use]
+    pub fn images<'a>(&self, all: &'a [Self]) -> Option<&'a Self> {
+        let fits = |other: &&Self| {
+            other.tags.kind == BackupKind::Images
+                && other.snapshot.host == self.snapshot.host
+                && other.tags.round <= self.tags.round
+        };
+        let rank = |other: &&Self| {
+            (other.tags.writer == self.tags.writer, other.tags.round, other.snapshot.time)
+        };
+        all.iter().filter(fits).max_by_key(rank)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tags_keep_their_released_form() {
+        let strings = [
+            "pontoon=volumes",
+            "round=2026-01-31T03:00:00Z",
+            "writer=w",
+            "node=a",
+            "volume=default/chat-db/u1/chat_db",
+            "volume=shop/data/u2",
+            "unpaused",
+        ]
+        .map(str::to_owned);
+
+        let tags = BackupTags::parse(&strings).unwrap();
+        assert_eq!(volume_path(&tags.volumes[0].claim), "/volumes/default/chat-db");
+        assert_eq!(tags.volumes[0].docker_name.as_deref(), Some("chat_db"));
+        assert_eq!((tags.volumes[1].uid.as_str(), tags.is_consistent), ("u2", false));
+        assert_eq!(tags.to_strings(), strings);
+        assert_eq!(BackupTags::parse(&strings[1..]), None);
+    }
+}

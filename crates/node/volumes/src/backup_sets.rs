@@ -1,0 +1,253 @@
+//! Which volumes are backed up together, and where a node finds their files. The volumes that pods
+//! link are one set, which is saved in one pause.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
+use pontoon_cache::Cache;
+use pontoon_controllers::volumes::pods_using_claim;
+use pontoon_model::backups::{ClaimOptions, JobRecord};
+use pontoon_model::docker_volumes::recorded_name;
+use pontoon_model::names::{
+    ANNOTATION_AWAITS_RESTORE, ANNOTATION_BACKUP, ANNOTATION_BACKUP_STATUS,
+};
+use pontoon_model::pod_state::{PodExt, PodPhase};
+use pontoon_model::volumes::{hold, only_node, volume_name};
+use serde::{Deserialize, Serialize};
+
+use crate::backup_layout::SavedVolume;
+use crate::coordinator::location;
+use crate::local::LocalVolumes;
+use crate::requests::{ClaimName, StoredTree, VolumeData};
+use crate::sets;
+
+/// A volume that is to be backed up.
+#[derive(Clone, Debug)]
+pub struct BackupVolume {
+    pub saved: SavedVolume,
+    /// The name of the PersistentVolume.
+    pub volume: String,
+    /// When the claim was created.
+    pub created: Timestamp,
+    pub record: JobRecord,
+}
+
+impl BackupVolume {
+    /// The claim, for events.
+    #[must_use]
+    pub fn reference(&self) -> ObjectReference {
+        ObjectReference {
+            api_version: Some("v1".to_owned()),
+            kind: Some("PersistentVolumeClaim".to_owned()),
+            namespace: Some(self.saved.claim.namespace.clone()),
+            name: Some(self.saved.claim.name.clone()),
+            uid: Some(self.saved.uid.clone()),
+            ..ObjectReference::default()
+        }
+    }
+}
+
+/// Volumes that one node saves in one snapshot.
+#[derive(Clone, Debug)]
+pub struct BackupSet {
+    pub node: String,
+    /// At least one.
+    pub volumes: Vec<(BackupVolume, VolumeFiles)>,
+    /// How long the pods may be paused. Zero: not at all.
+    pub pause_seconds: i64,
+    /// Whether the data of one of them is being moved or restored, so that the set has to wait.
+    pub is_held: bool,
+}
+
+/// All volumes that have not opted out.
+#[derive(Clone, Debug, Default)]
+pub struct BackupVolumes {
+    pub sets: Vec<BackupSet>,
+    /// Those that no node can read at present, with the reason.
+    pub unreachable: Vec<(BackupVolume, &'static str)>,
+}
+
+/// Tells a node where the files of a volume are.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeFiles(Place);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Place {
+    /// Among the volumes that the node keeps.
+    Kept(VolumeData),
+    /// In a directory of the host that an administrator has named.
+    Directory(PathBuf),
+    /// On other storage, which a pod on the node has mounted.
+    Mounted,
+}
+
+/// A volume with what decides its set.
+struct Candidate {
+    volume: BackupVolume,
+    node: String,
+    files: VolumeFiles,
+    /// The uids of its pods on that node.
+    pods: Vec<String>,
+    /// The pause that its claim states, and the one that applies to it alone.
+    stated_pause: Option<i64>,
+    pause: i64,
+    is_held: bool,
+}
+
+impl BackupVolumes {
+    #[must_use]
+    pub fn of(cache: &Cache) -> Self {
+        let mut unreachable = Vec::new();
+        let mut candidates = BTreeMap::new();
+        for claim in cache.list::<PersistentVolumeClaim>(None) {
+            match candidate(cache, claim) {
+                Some(Ok(found)) => drop(candidates.insert(found.volume.saved.claim.clone(), found)),
+                Some(Err(volume)) => unreachable.push(*volume),
+                None => {}
+            }
+        }
+
+        let mut claims_of_pod: BTreeMap<String, Vec<ClaimName>> = BTreeMap::new();
+        for (claim, candidate) in &candidates {
+            for pod in &candidate.pods {
+                claims_of_pod.entry(pod.clone()).or_default().push(claim.clone());
+            }
+        }
+        let linked = |candidate: &Candidate| -> Vec<ClaimName> {
+            candidate
+                .pods
+                .iter()
+                .filter_map(|pod| claims_of_pod.get(pod))
+                .flatten()
+                .cloned()
+                .collect()
+        };
+
+        let sets = sets::group(candidates, linked).into_iter().filter_map(into_set).collect();
+        Self { sets, unreachable }
+    }
+}
+
+/// `None` if the claim has no volume, or opts out.
+fn candidate(
+    cache: &Cache,
+    claim: &PersistentVolumeClaim,
+) -> Option<Result<Candidate, Box<(BackupVolume, &'static str)>>> {
+    let (meta, options) = (&claim.metadata, ClaimOptions::of(claim));
+    let persistent = cache.get::<PersistentVolume>(None, volume_name(claim)?)?;
+    // Anybody can name a volume in a claim. That must not let them decide about its backups.
+    let owner = persistent.spec.as_ref()?.claim_ref.as_ref()?;
+    if options.is_opted_out || owner.uid != meta.uid {
+        return None;
+    }
+
+    let name = ClaimName { namespace: meta.namespace.clone()?, name: meta.name.clone()? };
+    let mut pods = pods_using_claim(cache, &name.namespace, &name.name);
+    pods.retain(|pod| !pod.is_finished());
+    let docker_name = recorded_name(persistent).map(str::to_owned);
+    let volume = BackupVolume {
+        saved: SavedVolume { claim: name, uid: meta.uid.clone()?, docker_name },
+        volume: persistent.metadata.name.clone()?,
+        created: meta.creation_timestamp.as_ref()?.0,
+        record: JobRecord::of_volume(persistent, ANNOTATION_BACKUP_STATUS),
+    };
+    let (node, place) = match place(persistent, &pods) {
+        Ok(found) => found,
+        Err(why) => return Some(Err(Box::new((volume, why)))),
+    };
+
+    // Pods on other nodes would write during a pause, so none is worth its cost.
+    let is_shared = place == Place::Mounted && running_nodes(&pods).len() > 1;
+    let stated = meta.annotations.as_ref().and_then(|all| all.get(ANNOTATION_BACKUP));
+    let is_stated = stated.is_some_and(|text| text.contains("pause="));
+    let pause = if is_shared { 0 } else { options.pause_seconds };
+    let annotations = persistent.metadata.annotations.as_ref();
+    let awaits_restore = annotations.is_some_and(|all| all.contains_key(ANNOTATION_AWAITS_RESTORE));
+    let local_pods = pods.iter().filter(|pod| !is_shared && pod.node_name() == Some(node.as_str()));
+
+    Some(Ok(Candidate {
+        volume,
+        pods: local_pods.filter_map(|pod| pod.metadata.uid.clone()).collect(),
+        node,
+        files: VolumeFiles(place),
+        stated_pause: is_stated.then_some(pause),
+        pause,
+        is_held: awaits_restore || hold(persistent).is_some(),
+    }))
+}
+
+/// The node that saves a volume, and where it finds the files.
+fn place(volume: &PersistentVolume, pods: &[Arc<Pod>]) -> Result<(String, Place), &'static str> {
+    if let Some((node, data)) = location(volume) {
+        return Ok((node.to_owned(), Place::Kept(data)));
+    }
+
+    let spec = volume.spec.as_ref().ok_or("it has no source")?;
+    if spec.volume_mode.as_deref() == Some("Block") {
+        return Err("it is a block device, and backups hold files");
+    }
+    let local = spec.local.as_ref().map(|local| &local.path);
+    let directory = local.or(spec.host_path.as_ref().map(|host| &host.path));
+    let running = running_nodes(pods);
+
+    let Some(directory) = directory else {
+        let node = running.first().ok_or("no running pod has it mounted")?;
+        return Ok(((*node).to_owned(), Place::Mounted));
+    };
+    let node = match (only_node(volume), running.first()) {
+        (Some(node), _) => node,
+        (None, Some(node)) if running.len() == 1 => *node,
+        (None, Some(_)) => return Err("its pods have its directory on several nodes"),
+        (None, None) => return Err("it names no node, and no running pod uses it"),
+    };
+    Ok((node.to_owned(), Place::Directory(directory.into())))
+}
+
+fn running_nodes(pods: &[Arc<Pod>]) -> BTreeSet<&str> {
+    let running = pods.iter().filter(|pod| pod.phase() == PodPhase::Running);
+    running.filter_map(|pod| pod.node_name()).collect()
+}
+
+/// A pause that a claim states applies to its whole set. Of several, the longest does.
+fn into_set(mut members: Vec<Candidate>) -> Option<BackupSet> {
+    members.sort_by(|a, b| a.volume.saved.claim.cmp(&b.volume.saved.claim));
+    let first = members.first()?;
+    let stated = members.iter().filter_map(|member| member.stated_pause).max();
+
+    Some(BackupSet {
+        node: first.node.clone(),
+        pause_seconds: stated.unwrap_or(first.pause),
+        is_held: members.iter().any(|member| member.is_held),
+        volumes: members.into_iter().map(|member| (member.volume, member.files)).collect(),
+    })
+}
+
+impl VolumeFiles {
+    /// Whether the files can only be read while a pod has them mounted.
+    #[must_use]
+    pub fn needs_pod(&self) -> bool {
+        self.0 == Place::Mounted
+    }
+}
+
+impl LocalVolumes {
+    /// The paths at which this node can read the files of a claim's volume. Blocking.
+    ///
+    /// # Errors
+    /// When the node has no such volume.
+    pub fn paths_of(&self, claim: &ClaimName, files: &VolumeFiles) -> io::Result<Vec<PathBuf>> {
+        Ok(match &files.0 {
+            Place::Kept(data) => vec![self.directories.path(&StoredTree::Volume(data.clone()))?],
+            Place::Directory(path) => vec![path.clone()],
+            Place::Mounted => self.agent.mounts_of_claim(&claim.namespace, &claim.name),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

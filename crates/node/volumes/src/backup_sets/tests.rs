@@ -1,0 +1,108 @@
+//! The sets of small clusters.
+
+use pontoon_cache::{CachedObject, ClusterSettings, Key};
+use pontoon_model::object::Object;
+use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Resource};
+use serde_json::{Value, json};
+
+use super::*;
+
+struct Cluster(Cache);
+
+impl Cluster {
+    fn new() -> Self {
+        Self(Cache::new(ClusterSettings::default()))
+    }
+
+    fn add(&mut self, resource: &'static Resource, mut value: Value) {
+        value["metadata"]["creationTimestamp"] = json!("2026-01-01T00:00:00Z");
+        let object = Object::from_value(resource, value, 1).unwrap();
+        let key = Key::of(&object);
+        let entry = CachedObject::read(&key, object).unwrap();
+        self.0.insert(key, entry);
+    }
+
+    /// A claim, and its volume with this source.
+    fn claim(&mut self, name: &str, option: Option<&str>, mut spec: Value) {
+        let annotations = option.map_or(json!({}), |option| json!({ANNOTATION_BACKUP: option}));
+        let meta = json!({"namespace": "n", "name": name, "uid": name, "annotations": annotations});
+        self.add(PERSISTENT_VOLUME_CLAIMS, json!({"metadata": meta, "spec": {"volumeName": name}}));
+
+        spec["claimRef"] = json!({"namespace": "n", "name": name, "uid": name});
+        let meta = json!({"name": name, "uid": format!("volume-{name}")});
+        self.add(PERSISTENT_VOLUMES, json!({"metadata": meta, "spec": spec}));
+    }
+
+    fn pod(&mut self, name: &str, node: &str, claims: &[&str]) {
+        let volume = |claim| json!({"name": claim, "persistentVolumeClaim": {"claimName": claim}});
+        let volumes: Vec<Value> = claims.iter().map(volume).collect();
+        let pod = json!({
+            "metadata": {"namespace": "n", "name": name, "uid": name},
+            "spec": {"nodeName": node, "containers": [], "volumes": volumes},
+            "status": {"phase": "Running"},
+        });
+        self.add(PODS, pod);
+    }
+
+    fn sets(&self) -> Vec<String> {
+        let BackupVolumes { sets, unreachable } = BackupVolumes::of(&self.0);
+        let describe = |set: BackupSet| {
+            let names: Vec<_> = set.volumes.into_iter().map(|(it, _)| it.volume).collect();
+            format!("{} on {}, {} s", names.join("+"), set.node, set.pause_seconds)
+        };
+        let skipped = unreachable.into_iter().map(|(it, why)| format!("{}: {why}", it.volume));
+        sets.into_iter().map(describe).chain(skipped).collect()
+    }
+}
+
+fn local(node: &str) -> Value {
+    let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
+    let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}});
+    json!({"local": {"path": "/srv/data"}, "nodeAffinity": affinity})
+}
+
+fn share() -> Value {
+    json!({"nfs": {"server": "nas", "path": "/"}})
+}
+
+#[test]
+fn the_volumes_of_a_pod_are_one_set_with_the_pause_that_one_states() {
+    let mut cluster = Cluster::new();
+    cluster.claim("data", None, local("a"));
+    cluster.claim("wal", Some("pause=0"), local("a"));
+    cluster.claim("cache", Some("false"), local("a"));
+    cluster.claim("idle", None, local("b"));
+    cluster.pod("db", "a", &["data", "wal", "cache"]);
+
+    assert_eq!(cluster.sets(), ["data+wal on a, 0 s", "idle on b, 10 s"]);
+}
+
+#[test]
+fn other_storage_is_saved_through_a_pod_or_named_as_unreachable() {
+    let mut cluster = Cluster::new();
+    for name in ["own", "shared", "unused"] {
+        cluster.claim(name, None, share());
+    }
+    cluster.claim("disk", None, json!({"volumeMode": "Block", "local": {"path": "/dev/sdb"}}));
+    cluster.pod("one", "b", &["own", "shared"]);
+    cluster.pod("two", "a", &["shared"]);
+
+    let expected = [
+        "own on b, 10 s",
+        "shared on a, 0 s",
+        "disk: it is a block device, and backups hold files",
+        "unused: no running pod has it mounted",
+    ];
+    assert_eq!(cluster.sets(), expected);
+}
+
+#[test]
+fn a_claim_for_another_claims_volume_is_not_saved() {
+    let mut cluster = Cluster::new();
+    cluster.claim("data", None, local("a"));
+    let meta = json!({"namespace": "other", "name": "mine", "uid": "other"});
+    cluster
+        .add(PERSISTENT_VOLUME_CLAIMS, json!({"metadata": meta, "spec": {"volumeName": "data"}}));
+
+    assert_eq!(cluster.sets(), ["data on a, 10 s"]);
+}
