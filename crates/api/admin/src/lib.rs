@@ -4,6 +4,7 @@
 //! [`handle`] answers a request. It reaches the daemon through the trait [`Daemon`], which also
 //! returns the parts of the running [`Member`].
 
+mod backups;
 mod ca;
 mod certificates;
 mod cluster;

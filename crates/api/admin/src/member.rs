@@ -7,6 +7,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use pontoon_api_kube::KubeApi;
 use pontoon_apiserver::Objects;
+use pontoon_backup::offsite::BackupCoordinator;
 use pontoon_backup::schedule::SnapshotSchedule;
 use pontoon_cluster::dialer::NodeDialer;
 use pontoon_cluster::membership::Membership;
@@ -71,6 +72,7 @@ pub struct Manager {
     pub secrets_keys: SecretsKeys,
     pub snapshots: SnapshotSchedule,
     pub volumes: VolumeCoordinator,
+    pub backups: BackupCoordinator,
 }
 
 impl Member {

@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use crate::daemon::Daemon;
 use crate::{
-    ca, certificates, cluster, encryption, images, ingress, listeners, nodes, status, store,
-    upgrade, users, volumes,
+    backups, ca, certificates, cluster, encryption, images, ingress, listeners, nodes, status,
+    store, upgrade, users, volumes,
 };
 
 /// The path prefix of Pontoon's own requests.
@@ -149,7 +149,7 @@ async fn route(
     }
 }
 
-/// Handles the requests for images, pods' ports and volumes, and refuses unknown ones.
+/// Handles the requests for images, pods' ports, backups and volumes, and refuses unknown ones.
 async fn route_images(
     daemon: &Arc<dyn Daemon>,
     segments: &[&str],
@@ -170,6 +170,7 @@ async fn route_images(
         (&Method::GET, ["nodes", node, "pods", uid, "ports", port]) => {
             listeners::check_port(&daemon.member().await?, node, uid, port).await.map(|v| json(&v))
         }
+        (method, ["backups", rest @ ..]) => backups::serve(daemon, method, rest, query, body).await,
         (_, ["volumes", rest @ ..]) => volumes::serve(daemon, parts, rest, query, body).await,
         (method, _) => Err(RpcError::not_found(format!(
             "{method} {}: this daemon ({}) does not know this request; is the command of another version?",

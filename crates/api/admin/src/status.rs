@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::daemon::{Daemon, NodeStatus};
 use crate::member::ClockFault;
-use crate::{ingress, nodes};
+use crate::{backups, ingress, nodes};
 
 const FULL_LOG: &str = "the replicated log cannot grow: its disk is full, or too many files are open; \
                         until that is fixed, writes are refused";
@@ -83,6 +83,7 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     warnings.extend(pontoon_audit::problem());
     status["warning"] = one_line(&warnings);
     add_reachability(&mut status, &member.context.gossip.members().borrow());
+    problems.extend(backups::add_summary(&member, &mut status));
     status["problem"] = one_line(&problems);
     Ok(status)
 }

@@ -94,7 +94,7 @@ pub(crate) async fn serve(
 
 /// Runs `work` to its end, even if the client disconnects. The response streams what it reports as
 /// JSON lines; the last one has the result or the error.
-fn stream_progress<F>(work: impl FnOnce(Arc<ReportStep>) -> F) -> Response<Body>
+pub(crate) fn stream_progress<F>(work: impl FnOnce(Arc<ReportStep>) -> F) -> Response<Body>
 where
     F: Future<Output = Result<Value, RpcError>> + Send + 'static,
 {

@@ -5,6 +5,7 @@
 mod access;
 mod admin;
 pub(crate) mod advertise;
+mod backups;
 mod clocks;
 mod confirm_access;
 pub(crate) mod docker;

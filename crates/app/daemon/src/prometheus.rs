@@ -34,6 +34,10 @@ impl Dialect for Prometheus {
                 pontoon_manager::leader::write_metrics(out);
             });
             view.wait_until_synced().await;
+            let objects = view.clone();
+            let _backups = register(Endpoint::Objects, "backups", move |out| {
+                pontoon_backup::offsite::write_metrics(&objects, out);
+            });
             let _objects =
                 register(Endpoint::Objects, "objects", move |out| object_state::write(&view, out));
             std::future::pending::<()>().await;

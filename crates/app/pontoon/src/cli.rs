@@ -2,6 +2,7 @@
 
 mod acme;
 mod audit;
+mod backup;
 mod ca;
 mod cert;
 mod compose;
@@ -36,6 +37,7 @@ use std::path::PathBuf;
 
 pub(crate) use acme::{AcmeCommand, AcmeOptions};
 pub(crate) use audit::{AuditLevelName, AuditLogOptions, AuditQuery};
+pub(crate) use backup::{BackupCommand, BackupSetup, TargetAccess};
 pub(crate) use ca::Ca;
 pub(crate) use cert::Cert;
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -287,6 +289,12 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  eval \"$(pontoon etcd-env)\" && etcdctl get --prefix /registry/pods/"
     )]
     EtcdEnv(EtcdEnv),
+    /// Back up the cluster and all volumes to S3 or a directory, by a schedule (on a manager)
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  pontoon backup setup s3:https://s3.example.com/backups\n  pontoon backup now\n  pontoon backup status"
+    )]
+    Backup(BackupCommand),
     /// Back up, restore and verify the store
     #[command(
         subcommand,

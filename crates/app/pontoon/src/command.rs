@@ -6,6 +6,7 @@ mod application;
 mod application_ingress;
 mod application_wait;
 mod audit;
+mod backup;
 mod ca;
 mod cert;
 mod cluster;
@@ -82,6 +83,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::SecretsKey(command) => secrets_key::run(&client, output, command).await?,
         CliCommand::EtcdEnv(options) => etcd::env(&client, &global, &options).await?,
         CliCommand::Node(command) => node::run(&client, output, command).await?,
+        CliCommand::Backup(command) => return backup::run(&global, &client, command).await,
         CliCommand::Store(command) => return store::run(&global, &client, command).await,
         CliCommand::Kv(options) => kv::run(options, output).await?,
         CliCommand::Lock(options) => return lock::run(options).await,

@@ -4,6 +4,7 @@
 
 pub mod former_state;
 mod mounted;
+pub mod offsite;
 mod options;
 pub mod schedule;
 mod secrets;

@@ -136,7 +136,7 @@ impl SnapshotSchedule {
 }
 
 /// Writes a snapshot into a file, syncs it and reads it back.
-async fn save(store: &Store, path: &Path) -> io::Result<()> {
+pub(crate) async fn save(store: &Store, path: &Path) -> io::Result<()> {
     let mut options = tokio::fs::OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path).await?;
     let stream = store.snapshot_stream().await;

@@ -24,6 +24,7 @@ impl ClusterMember {
                 secrets_keys: manager.secrets_keys.clone(),
                 snapshots: manager.snapshots.clone(),
                 volumes: self.volumes()?,
+                backups: self.backups()?,
             })
         });
         Member {

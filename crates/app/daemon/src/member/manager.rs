@@ -74,6 +74,7 @@ pub(crate) struct Manager {
     pub(super) access: Access,
     pub(crate) snapshots: SnapshotSchedule,
     pub(super) usage: Arc<ClusterUsage>,
+    pub(super) recorder: Arc<Recorder>,
 }
 
 impl Manager {
@@ -89,12 +90,11 @@ impl Manager {
         bootstrap: Option<Bootstrap>,
     ) -> Result<Self, RpcError> {
         let DialectContext { membership, tls, gossip, stop, tasks, .. } = context;
-        let gossip_members = gossip.members();
         let address = SocketAddr::new(config.listen_ip(), membership.ports.manager);
         let socket = listen::bind(address).await.map_err(|e| RpcError::conflict(e.to_string()))?;
         let encryption_keys = secrets_keys::load(&config.secrets_keys_file())?;
         let threads = Arc::new(StoreThreads::start()?);
-        let store = open_store(config, membership, tls, gossip_members.clone(), &threads).await?;
+        let store = open_store(config, membership, tls, gossip.members(), &threads).await?;
         let records = ClusterRecords::new(store.clone());
         let dialer = NodeDialer::new(tls, AddressSource::Records(records.clone()));
         let objects = objects(&store, membership, dialects).with_pod_security(config.pod_security);
@@ -114,7 +114,7 @@ impl Manager {
         let (ca_bundle_sender, ca_bundle) = watch::channel(None);
         let (token_keys_sender, token_keys) = watch::channel(None);
         let raft_id = membership.raft_id;
-        let quorum = Quorum::new(store.clone(), raft_id, gossip_members, leader_contact.clone());
+        let quorum = Quorum::new(store.clone(), raft_id, gossip.members(), leader_contact.clone());
         let assignment_source = AssignmentSource {
             view: view.clone(),
             node_records: node_records.clone(),
@@ -151,6 +151,7 @@ impl Manager {
             access,
             snapshots: SnapshotSchedule::new(config, &membership.cluster),
             usage,
+            recorder: recorder.clone(),
         };
         manager.follow_store(context, senders, contact_sender);
         let leader = manager.leader(config, context, recorder, gossip_keys, token_keys);

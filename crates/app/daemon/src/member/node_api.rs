@@ -9,6 +9,7 @@ use hyper::body::Incoming;
 use pontoon_admin::upgrade;
 use pontoon_api_docker::forward;
 use pontoon_assignments::reboots;
+use pontoon_backup::offsite::{self, LocalBackups};
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::listen::{self, AnonymousLimits};
@@ -27,6 +28,7 @@ use super::scrapers::{Scrapers, Subresource};
 struct Served {
     images: Images,
     volumes: Arc<LocalVolumes>,
+    backups: Arc<LocalBackups>,
     scrapers: Scrapers,
 }
 
@@ -34,9 +36,10 @@ struct Served {
 pub(super) async fn run(member: ClusterMember, images: Images, listener: TcpListener) {
     let (tls, stop) = (member.inner.tls.clone(), member.inner.stop.clone());
     let volumes = member.start_volumes(&images);
+    let backups = member.start_backups(&volumes);
     let kube = member.inner.manager.as_ref().map(|manager| manager.kube.clone());
     let scrapers = Scrapers::new(member.inner.context.clone(), kube);
-    let served = Arc::new(Served { images, volumes, scrapers });
+    let served = Arc::new(Served { images, volumes, backups, scrapers });
     let protocols = &[ALPN_HTTP1, ALPN_H2];
     listen::serve_tls_and_tokens(listener, tls, protocols, stop, move |stream, peer, limits| {
         // Managers read logs and output no faster than their clients.
@@ -103,6 +106,9 @@ async fn handle(
     }
     if let Some(path) = volumes_path {
         return served.volumes.handle(path, request).await;
+    }
+    if let Some(path) = path.strip_prefix(offsite::PREFIX) {
+        return served.backups.handle(path, request).await;
     }
     if path.starts_with(forward::PREFIX) {
         return member.handle_forwarded_docker(request).await;

@@ -321,6 +321,7 @@ pub(super) async fn status(client: &DaemonClient, output: OutputFormat) -> anyho
         ("Revision", "revision"),
         ("Managers", "managers"),
         ("Snapshot", "lastSnapshot"),
+        ("Backups", "backups"),
         ("Secrets", "secretsEncrypted"),
         ("HTTPS", "certificates"),
         ("Page", "page"),
@@ -357,6 +358,7 @@ fn field_text(status: &Value, key: &str) -> Option<String> {
             let others: Vec<String> = others.collect();
             (!others.is_empty()).then(|| others.join("; "))
         }
+        ("backups", backups) => Some(super::backup::summary(backups)),
         ("certificates", certificates) => Some(super::ingress::certificates_text(certificates)),
         ("page", url) => Some(format!("{}; `pontoon ui` prints a link that signs in", text(url))),
         ("managers", managers) => Some(manager_names(managers)),

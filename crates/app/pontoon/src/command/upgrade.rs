@@ -216,7 +216,14 @@ fn new_problem(before: &Value, now: &Value, version: Option<&str>) -> Option<Str
         let waits_for = now["waitsFor"].as_array().into_iter().flatten().map(text);
         return Some(waits_for.collect::<Vec<_>>().join("; "));
     }
-    now["problem"].as_str().filter(|_| before["problem"].is_null()).map(str::to_owned)
+    own_problem(now).filter(|_| own_problem(before).is_none()).map(str::to_owned)
+}
+
+/// The problem in a status, without that of the backups: the restart itself can fail a backup.
+fn own_problem(status: &Value) -> Option<&str> {
+    let (all, backups) = (status["problem"].as_str()?, status["backups"]["problem"].as_str());
+    let own = backups.and_then(|backups| all.strip_suffix(backups)).unwrap_or(all);
+    Some(own.trim_end_matches("; ")).filter(|own| !own.is_empty())
 }
 
 #[cfg(test)]

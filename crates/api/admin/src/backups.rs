@@ -1,0 +1,79 @@
+//! Backups off the cluster, on managers.
+
+use std::sync::Arc;
+
+use http::{Method, Response};
+use hyper::body::Incoming;
+use pontoon_backup::offsite::{StatusSummary, summarize};
+use pontoon_cluster::rpc::{RpcError, json, read_json};
+use pontoon_http::{Body, UrlQuery};
+use pontoon_model::names::NAMESPACE_DEFAULT;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::daemon::Daemon;
+use crate::member::Member;
+use crate::volumes::stream_progress;
+
+/// The volumes to save; none for everything.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NowRequest {
+    namespace: String,
+    volumes: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct CheckRequest {
+    read_data: bool,
+}
+
+/// Handles a request. `path` has the segments after `backups`.
+pub(crate) async fn serve(
+    daemon: &Arc<dyn Daemon>,
+    method: &Method,
+    path: &[&str],
+    query: &UrlQuery,
+    body: Incoming,
+) -> Result<Response<Body>, RpcError> {
+    let member = daemon.member().await?;
+    if method == Method::GET && path.is_empty() {
+        return Ok(json(&member.manager()?.backups.status()));
+    }
+
+    let backups = member.manager()?.with_quorum()?.backups.clone();
+    match (method, path) {
+        (&Method::GET, ["snapshots"]) => {
+            let option = |name: &str| query.first(name).map(String::as_str);
+            let namespace = option("namespace").unwrap_or(NAMESPACE_DEFAULT);
+            backups.list(namespace, option("volume")).await.map(|v| json(&v))
+        }
+        (&Method::POST, ["setup"]) => {
+            let request = read_json(body).await?;
+            Ok(stream_progress(|report| async move { backups.set_up(request, report).await }))
+        }
+        (&Method::POST, ["now"]) => {
+            let NowRequest { namespace, volumes } = read_json(body).await?;
+            Ok(stream_progress(|report| async move {
+                backups.back_up(&namespace, &volumes, report).await
+            }))
+        }
+        (&Method::POST, ["check"]) => {
+            let CheckRequest { read_data } = read_json(body).await?;
+            Ok(stream_progress(|report| async move { backups.check(read_data, report).await }))
+        }
+        (&Method::POST, ["prune"]) => {
+            Ok(stream_progress(|report| async move { backups.prune(report).await }))
+        }
+        (&Method::POST, ["off"]) => backups.turn_off().await.map(|v| json(&v)),
+        _ => Err(RpcError::not_found(format!("{method} {path:?}: no such request"))),
+    }
+}
+
+/// Adds the state of the backups to a manager's status, and returns their problem.
+pub(crate) fn add_summary(member: &Member, status: &mut Value) -> Option<String> {
+    let StatusSummary { backups, problem } = summarize(&member.manager().ok()?.view.read());
+    status["backups"] = backups;
+    problem
+}

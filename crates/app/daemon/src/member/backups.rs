@@ -1,0 +1,44 @@
+//! Starts the parts that take backups off the cluster: that of this node, and on a manager the
+//! schedule.
+
+use std::sync::Arc;
+
+use pontoon_backup::offsite::{BackupCoordinator, LocalBackups, run_schedule};
+use pontoon_cluster::rpc::RpcError;
+use pontoon_volumes::{LocalVolumes, VolumeCoordinator};
+
+use super::ClusterMember;
+
+impl ClusterMember {
+    /// Takes backups.
+    ///
+    /// # Errors
+    /// When this node is a worker.
+    pub(super) fn backups(&self) -> Result<BackupCoordinator, RpcError> {
+        let (volumes, membership) = (self.volumes()?, self.membership());
+        Ok(BackupCoordinator {
+            cluster: membership.cluster,
+            node: membership.node,
+            data_dir: self.inner.config.data_dir.clone(),
+            // Backups go on when the store has reached its quota.
+            volumes: VolumeCoordinator { objects: volumes.objects.with_reserve(), ..volumes },
+            images: self.images().clone(),
+            recorder: self.manager()?.recorder.clone(),
+        })
+    }
+
+    /// Starts the schedule, and returns what the node API serves.
+    pub(super) fn start_backups(&self, volumes: &Arc<LocalVolumes>) -> Arc<LocalBackups> {
+        let backups = LocalBackups::new(
+            &self.inner.config.data_dir,
+            self.inner.agent.clone(),
+            Arc::clone(volumes),
+            self.images().store.clone(),
+            self.inner.stop.clone(),
+        );
+        if let (Some(manager), Ok(coordinator)) = (&self.inner.manager, self.backups()) {
+            self.spawn_until_stop(run_schedule(coordinator, manager.store.leadership()));
+        }
+        backups
+    }
+}

@@ -1,0 +1,140 @@
+//! Options of `pontoon backup`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use jiff::civil::Time;
+use pontoon_model::backups::EVERY_SECONDS;
+
+use super::values;
+
+/// Commands on backups off the cluster.
+#[derive(Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Name the target and the schedule; from then on, everything is backed up
+    #[command(
+        after_help = "Examples:\n  export AWS_ACCESS_KEY_ID=… AWS_SECRET_ACCESS_KEY=…\n  pontoon backup setup s3:https://s3.example.com/backups\n  pontoon backup setup /mnt/backups --every 6h\n  pontoon backup setup --at 03:00 --keep-daily 30     changes only these settings\n\nWithout a password in $RESTIC_PASSWORD or a file, the first setup generates one, and shows it once."
+    )]
+    Setup(Box<BackupSetup>),
+    /// Take a backup now, of everything or of some volumes
+    #[command(after_help = "Examples:\n  pontoon backup now\n  pontoon backup now chat_db")]
+    Now {
+        /// Claims or Docker volumes; the other volumes of their pods are saved with them [default:
+        /// everything]
+        #[arg(value_name = "VOLUME")]
+        volumes: Vec<String>,
+        /// Namespace of the volumes
+        #[arg(long, short, default_value = "default")]
+        namespace: String,
+    },
+    /// List the backups at the target
+    #[command(
+        visible_alias = "list",
+        after_help = "Examples:\n  pontoon backup ls\n  pontoon backup ls db-data -n shop"
+    )]
+    Ls {
+        /// Only those of this claim or Docker volume
+        volume: Option<String>,
+        /// Namespace of the volume
+        #[arg(long, short, default_value = "default")]
+        namespace: String,
+    },
+    /// Show the schedule, and the last backup of everything; exits with 1 if there is a problem
+    #[command(after_help = "Examples:\n  pontoon backup status")]
+    Status,
+    /// Verify that the backups are complete, and read a part of their data
+    #[command(
+        after_help = "Examples:\n  pontoon backup check\n  pontoon backup check --read-data\n\nThe cluster does this by itself once a week."
+    )]
+    Check {
+        /// Read all data, which downloads the whole repository
+        #[arg(long)]
+        read_data: bool,
+    },
+    /// Remove the backups that are no longer kept, and free their space
+    #[command(
+        after_help = "Examples:\n  pontoon backup prune\n\nThe cluster does this by itself once a day."
+    )]
+    Prune,
+    /// Stop taking backups; the existing ones stay, and can be restored
+    #[command(
+        after_help = "Examples:\n  pontoon backup off\n\n`pontoon backup setup` turns them on again."
+    )]
+    Off,
+}
+
+/// Options of `backup setup`.
+#[derive(Args)]
+pub(crate) struct BackupSetup {
+    /// s3:https://HOST/BUCKET[/PREFIX], s3://BUCKET[/PREFIX] at Amazon, or a directory that all
+    /// nodes share [default: the present one]
+    pub target: Option<String>,
+    /// Time between backups, such as 1h or 7d [default: 24h]
+    #[arg(long, value_name = "TIME", value_parser = interval)]
+    pub every: Option<u32>,
+    /// Time of day of a backup, in UTC [default: that of the first setup]
+    #[arg(long, value_name = "HH:MM", value_parser = time_of_day)]
+    pub at: Option<Time>,
+    /// Upload limit of each job in bytes per second, such as 500K or 20M; 0 for none
+    #[arg(long, value_name = "BYTES", value_parser = rate)]
+    pub rate: Option<u64>,
+    /// Accept a target that some nodes cannot reach; their backups will fail
+    #[arg(long)]
+    pub force: bool,
+    #[command(flatten)]
+    pub access: TargetAccess,
+    /// Keep the newest N backups [default: 5]
+    #[arg(long, value_name = "N", value_parser = values::number::<u16>, help_heading = "Retention")]
+    pub keep_last: Option<u16>,
+    /// Keep one backup for each of N hours [default: 24]
+    #[arg(long, value_name = "N", value_parser = values::number::<u16>, help_heading = "Retention")]
+    pub keep_hourly: Option<u16>,
+    /// Keep one backup for each of N days [default: 14]
+    #[arg(long, value_name = "N", value_parser = values::number::<u16>, help_heading = "Retention")]
+    pub keep_daily: Option<u16>,
+    /// Keep one backup for each of N weeks [default: 8]
+    #[arg(long, value_name = "N", value_parser = values::number::<u16>, help_heading = "Retention")]
+    pub keep_weekly: Option<u16>,
+    /// Keep one backup for each of N months [default: 12]
+    #[arg(long, value_name = "N", value_parser = values::number::<u16>, help_heading = "Retention")]
+    pub keep_monthly: Option<u16>,
+    /// Keep the backups of a deleted volume for N days [default: 30]
+    #[arg(long, value_name = "N", value_parser = values::number::<u16>, help_heading = "Retention")]
+    pub keep_deleted: Option<u16>,
+}
+
+/// What opens a target. Secrets are in files or variables, because all users can see arguments.
+#[derive(Args)]
+#[command(next_help_heading = "Access to the target")]
+pub(crate) struct TargetAccess {
+    /// File with the password that encrypts the backups; or $RESTIC_PASSWORD_FILE, or
+    /// $RESTIC_PASSWORD
+    #[arg(long, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+    /// File with the keys to the bucket, as ~/.aws/credentials or with lines of variables; or
+    /// $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY
+    #[arg(long, value_name = "FILE")]
+    pub credentials_file: Option<PathBuf>,
+    /// The bucket's region; or $AWS_DEFAULT_REGION
+    #[arg(long, value_name = "NAME")]
+    pub region: Option<String>,
+    /// File with the certificate of the server's private CA; or $RESTIC_CACERT
+    #[arg(long, value_name = "FILE")]
+    pub cacert: Option<PathBuf>,
+}
+
+/// In seconds.
+fn interval(text: &str) -> Result<u32, String> {
+    let is_allowed =
+        |seconds: &u32| (EVERY_SECONDS.0..=EVERY_SECONDS.1).contains(&(*seconds).into());
+    let seconds = values::time_to_live(text).ok().filter(is_allowed);
+    seconds.ok_or_else(|| format!("{text:?} is not a duration from 1m to 365d, such as 1h or 7d"))
+}
+
+fn time_of_day(text: &str) -> Result<Time, String> {
+    Time::strptime("%H:%M", text).map_err(|_| format!("{text:?} is not a time such as 03:00"))
+}
+
+fn rate(text: &str) -> Result<u64, String> {
+    if text == "0" { Ok(0) } else { pontoon_volumes::parse_rate(text) }
+}

@@ -1,0 +1,227 @@
+//! `pontoon backup`.
+
+pub(super) mod access;
+mod status;
+
+use std::process::ExitCode;
+
+use anyhow::{bail, ensure};
+use http::Method;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use pontoon_backup::offsite::SetupRequest;
+use pontoon_http::full;
+use pontoon_http::percent::encode;
+use serde_json::{Value, json};
+
+use self::access::GivenAccess;
+pub(super) use self::status::summary;
+use self::status::{retention, schedule, size};
+use crate::cli::{BackupCommand, BackupSetup, Global, OutputFormat};
+use crate::client::{DaemonClient, error_for_status, follow_progress, request};
+use crate::output::{self, TextTable, age, text};
+
+const PATH: &str = "/pontoon/v1/backups";
+
+/// Runs a command on backups off the cluster.
+///
+/// # Errors
+/// The daemon's error, or that a file cannot be read.
+pub(super) async fn run(
+    global: &Global,
+    client: &DaemonClient,
+    command: BackupCommand,
+) -> anyhow::Result<ExitCode> {
+    let output = global.output;
+    match command {
+        BackupCommand::Setup(options) => set_up(client, output, &options).await?,
+        BackupCommand::Now { volumes, namespace } => {
+            now(client, output, &json!({ "namespace": namespace, "volumes": volumes })).await?;
+        }
+        BackupCommand::Ls { volume, namespace } => list(client, output, &namespace, volume).await?,
+        BackupCommand::Status => return status::print(output, &client.get(PATH).await?),
+        BackupCommand::Check { read_data } => {
+            let checked = work(client, "check", &json!({ "readData": read_data })).await?;
+            let message = format!(
+                "found no damage in {} snapshots; read {} of {}",
+                checked["snapshots"],
+                size(&checked["read"]),
+                size(&checked["size"])
+            );
+            output::print_result(output, &checked, &message)?;
+        }
+        BackupCommand::Prune => {
+            let pruned = work(client, "prune", &Value::Null).await?;
+            let message = format!(
+                "removed {} snapshots and freed {}; the backups take {}",
+                pruned["forgotten"],
+                size(&pruned["freed"]),
+                size(&pruned["size"])
+            );
+            output::print_result(output, &pruned, &message)?;
+        }
+        BackupCommand::Off => {
+            let result = client.post(&format!("{PATH}/off"), &Value::Null).await?;
+            let message = format!(
+                "backups are off, and those in {} stay; `pontoon backup setup` turns them on again",
+                text(&result["settings"]["target"])
+            );
+            output::print_result(output, &result, &message)?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Starts long work, shows its progress and returns its result.
+async fn work(client: &DaemonClient, action: &str, body: &Value) -> anyhow::Result<Value> {
+    let request = request(Method::POST, &format!("{PATH}/{action}"), full(body.to_string()))?;
+    let response = error_for_status(client.send(request).await?).await?;
+
+    let result = follow_progress(response).await?["result"].take();
+    ensure!(!result.is_null(), "the daemon stopped before the work was done");
+    Ok(result)
+}
+
+/// `pontoon backup setup`.
+async fn set_up(
+    client: &DaemonClient,
+    output: OutputFormat,
+    options: &BackupSetup,
+) -> anyhow::Result<()> {
+    let GivenAccess { password, credentials, region, ca_certificate } =
+        GivenAccess::read(&options.access)?;
+    let keep = [
+        ("last", options.keep_last),
+        ("hourly", options.keep_hourly),
+        ("daily", options.keep_daily),
+        ("weekly", options.keep_weekly),
+        ("monthly", options.keep_monthly),
+        ("deletedDays", options.keep_deleted),
+    ];
+    let keep = keep.into_iter().filter_map(|(rule, count)| Some((rule.to_owned(), json!(count?))));
+    let today = TimeZone::UTC.to_datetime(Timestamp::now()).date();
+    let start = options.at.map(|time| TimeZone::UTC.to_timestamp(today.to_datetime(time)));
+
+    let request = SetupRequest {
+        target: options.target.as_deref().map(str::parse).transpose()?,
+        password,
+        credentials,
+        region,
+        ca_certificate,
+        upload_limit: options.rate,
+        every_seconds: options.every.map(i64::from),
+        start: start.transpose()?,
+        keep: keep.collect(),
+        force: options.force,
+    };
+    let result = work(client, "setup", &json!(request)).await?;
+    output::print_result(output, &result, &setup_message(&result))
+}
+
+fn setup_message(result: &Value) -> String {
+    let settings = &result["settings"];
+    let volumes = match result["volumes"].as_u64() {
+        Some(1) => "1 volume".to_owned(),
+        count => format!("{} volumes", count.unwrap_or(0)),
+    };
+    let mut message = format!(
+        "The cluster's state, loaded images and {volumes} are backed up to {}.\nSchedule: {}. Kept: {}.\nA backup has begun; `pontoon backup status` shows how it goes.",
+        text(&settings["target"]),
+        schedule(settings),
+        retention(&settings["keep"])
+    );
+
+    if let Some(password) = result["password"].as_str() {
+        message += &format!(
+            "\n\nThe backups are encrypted with this password:\n\n    {password}\n\nKeep it outside of the cluster, now. It is not shown again, and NOTHING CAN BE RESTORED WITHOUT IT."
+        );
+    }
+    message
+}
+
+/// `pontoon backup now`.
+async fn now(client: &DaemonClient, output: OutputFormat, request: &Value) -> anyhow::Result<()> {
+    let result = work(client, "now", request).await?;
+    let backups = result["backups"].as_array().map_or(&[][..], Vec::as_slice);
+
+    output::print(output, &result, |_| {
+        let mut table = TextTable::new(&["CONTENT", "NODE", "SNAPSHOT", "SIZE", "ADDED", "PAUSED"]);
+        for backup in backups {
+            let paused = backup["pausedMilliseconds"].as_u64().filter(|paused| *paused > 0);
+            table.row(vec![
+                text(&backup["content"]),
+                text(&backup["node"]),
+                backup["snapshot"].as_str().map_or_else(|| "failed".to_owned(), short_id),
+                size(&backup["bytes"]),
+                size(&backup["added"]),
+                paused.map_or_else(|| "-".to_owned(), |paused| format!("{paused} ms")),
+            ]);
+        }
+        table
+    })?;
+
+    let failure = |it: &Value| Some(format!("{}: {}", text(&it["content"]), it["error"].as_str()?));
+    let failures: Vec<String> = backups.iter().filter_map(failure).collect();
+    if !failures.is_empty() {
+        bail!("{} of {} backups failed\n{}", failures.len(), backups.len(), failures.join("\n"));
+    }
+    Ok(())
+}
+
+/// `pontoon backup ls`.
+async fn list(
+    client: &DaemonClient,
+    output: OutputFormat,
+    namespace: &str,
+    volume: Option<String>,
+) -> anyhow::Result<()> {
+    let volume = volume.map(|volume| format!("&volume={}", encode(&volume))).unwrap_or_default();
+    let spinner = output::spinner("reading the list of backups");
+    let listed =
+        client.get(&format!("{PATH}/snapshots?namespace={}{volume}", encode(namespace))).await;
+    drop(spinner);
+
+    output::print(output, &listed?, |listed| {
+        let now = Timestamp::now();
+        let headings =
+            ["SNAPSHOT", "TIME (UTC)", "AGE", "SIZE", "CONTENT", "NODE", "FILES", "ADDED"];
+        let mut table = TextTable::new(&headings).with_wide_columns(3);
+        for snapshot in listed["snapshots"].as_array().into_iter().flatten() {
+            let time = text(&snapshot["time"]).parse::<Timestamp>().unwrap_or_default();
+            table.row(vec![
+                short_id(&text(&snapshot["id"])),
+                time.strftime("%F %T").to_string(),
+                age(&snapshot["time"], now),
+                size(&snapshot["bytes"]),
+                content(snapshot),
+                text(&snapshot["node"]),
+                text(&snapshot["files"]),
+                size(&snapshot["added"]),
+            ]);
+        }
+        table
+    })
+}
+
+/// As restic shows it.
+fn short_id(id: &str) -> String {
+    format!("{id:.8}")
+}
+
+/// What a snapshot holds.
+fn content(snapshot: &Value) -> String {
+    let name = |volume: &Value| {
+        let claim = &volume["claim"];
+        let claim = || format!("{}/{}", text(&claim["namespace"]), text(&claim["name"]));
+        volume["dockerName"].as_str().map_or_else(claim, str::to_owned)
+    };
+    match snapshot["kind"].as_str() {
+        Some("node") => format!("containers of {}", text(&snapshot["node"])),
+        Some("volumes") => {
+            let volumes = snapshot["volumes"].as_array().into_iter().flatten();
+            let remark = if snapshot["consistent"] == false { " (not paused)" } else { "" };
+            volumes.map(name).collect::<Vec<_>>().join(", ") + remark
+        }
+        _ => text(&snapshot["kind"]),
+    }
+}

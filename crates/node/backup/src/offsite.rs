@@ -1,0 +1,26 @@
+//! Backups off the cluster, in a repository of restic (decision 42). The crate's README has an
+//! overview, and `pontoon_volumes::backup_layout` says what the snapshots hold.
+
+mod commands;
+mod coordinator;
+mod jobs;
+mod maintenance;
+mod metrics;
+mod node;
+mod plan;
+mod records;
+mod requests;
+mod retention;
+mod schedule;
+mod setup;
+mod staging;
+mod state;
+mod status;
+
+pub use coordinator::BackupCoordinator;
+pub use metrics::write_metrics;
+pub use node::LocalBackups;
+pub use requests::PREFIX;
+pub use schedule::run as run_schedule;
+pub use setup::SetupRequest;
+pub use status::{StatusSummary, summarize};

@@ -1,0 +1,240 @@
+//! `pontoon backup now`, `ls`, `prune` and `check`. They run on the manager that is asked, which
+//! records the results as the leader would.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use jiff::Timestamp;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_diagnosis::backup::{is_restoring, jobs};
+use pontoon_model::backups::{BackupSettings, JOB_CHECK};
+use pontoon_volumes::ReportStep;
+use pontoon_volumes::backup_access::{read_repository, read_settings};
+use pontoon_volumes::backup_layout::{SavedVolume, TaggedSnapshot};
+use serde_json::{Value, json};
+
+use super::coordinator::BackupCoordinator;
+use super::jobs::{Occasion, sized};
+use super::plan::{Job, Plan, is_damaged};
+use super::requests::{JobError, Outcome, client};
+
+/// Whether a user means this volume by a name in a namespace, or by `NAMESPACE/NAME`. The name is
+/// that of its claim, or that in Docker.
+fn is_meant(volume: &SavedVolume, namespace: &str, name: &str) -> bool {
+    let (namespace, name) = name.split_once('/').unwrap_or((namespace, name));
+    volume.claim.namespace == namespace
+        && (volume.claim.name == name || volume.docker_name.as_deref() == Some(name))
+}
+
+/// What users call a volume.
+fn title(volume: &SavedVolume) -> String {
+    volume.docker_name.clone().unwrap_or_else(|| volume.claim.to_string())
+}
+
+/// What users call the subject of a job.
+fn job_title(job: &Job) -> String {
+    match job {
+        Job::Node { name, .. } => format!("containers of {name}"),
+        Job::Volumes(set) => {
+            Vec::from_iter(set.volumes.iter().map(|(it, _)| title(&it.saved))).join(", ")
+        }
+        other => other.subjects().concat(),
+    }
+}
+
+impl BackupCoordinator {
+    pub(super) async fn settings(&self) -> Result<BackupSettings, RpcError> {
+        self.check_protocol()?;
+        read_settings(&self.volumes.objects).await?.ok_or_else(|| {
+            RpcError::conflict("backups are not set up; run `pontoon backup setup TARGET`")
+        })
+    }
+
+    /// Fails unless the repository may be changed.
+    async fn begin(&self, report: Arc<ReportStep>) -> Result<Occasion, RpcError> {
+        self.settings().await?;
+        self.volumes.view.wait_until_synced().await;
+        if is_restoring(&self.volumes.view.read()) {
+            return Err(RpcError::conflict(
+                "the restore of the cluster is not finished; see `pontoon backup restore --help`",
+            ));
+        }
+        Ok(Occasion { round: Timestamp::now(), is_awaited: true, report })
+    }
+
+    /// Saves these volumes, with the others of their pods. Without names, saves everything. The
+    /// result lists the jobs that have failed, too.
+    ///
+    /// # Errors
+    /// When backups are not set up, or a name is not that of a volume that can be saved.
+    pub async fn back_up(
+        &self,
+        namespace: &str,
+        names: &[String],
+        report: Arc<ReportStep>,
+    ) -> Result<Value, RpcError> {
+        let occasion = self.begin(report).await?;
+        let mut plan = Plan::of(&self.volumes.view.read());
+        let mut unreachable = std::mem::take(&mut plan.unreachable);
+        let mut jobs = plan.into_backups();
+
+        let has = |job: &Job, name: &String| match job {
+            Job::Volumes(set) => {
+                set.volumes.iter().any(|(it, _)| is_meant(&it.saved, namespace, name))
+            }
+            _ => false,
+        };
+        if let Some(name) = names.iter().find(|name| !jobs.iter().any(|job| has(job, name))) {
+            let known = unreachable.iter().find(|(it, _)| is_meant(&it.saved, namespace, name));
+            return Err(RpcError::not_found(match known {
+                Some((_, why)) => format!("the volume {name} cannot be saved: {why}"),
+                None => format!(
+                    "volume {name:?} not found, or it has opted out; see `pontoon backup status`"
+                ),
+            }));
+        }
+        if !names.is_empty() {
+            jobs.retain(|job| names.iter().any(|name| has(job, name)));
+            unreachable.clear();
+        }
+
+        let mut warnings = Vec::new();
+        for (volume, why) in &unreachable {
+            self.record_unreachable(volume, why).await?;
+            warnings.push(format!("{} was not saved: {why}", title(&volume.saved)));
+        }
+        let backups = self.run_all(jobs, &occasion).await;
+        let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
+        Ok(json!({ "backups": backups, "warning": warning }))
+    }
+
+    /// Runs jobs as the schedule would, and describes the results in their order.
+    async fn run_all(&self, jobs: Vec<Job>, occasion: &Occasion) -> Vec<Value> {
+        let total = jobs.len();
+        let mut waiting: BTreeMap<usize, Job> = jobs.into_iter().enumerate().collect();
+        let (mut running, mut tasks) = (BTreeMap::<usize, Job>::new(), FuturesUnordered::new());
+        let mut results = BTreeMap::new();
+
+        loop {
+            waiting.retain(|index, job| {
+                let fits = job.fits_beside(running.values());
+                if fits {
+                    let prefix = format!("{} of {total}, {}", index + 1, job_title(job));
+                    tasks.push(self.run_one(*index, job.clone(), prefix, occasion).boxed());
+                    running.insert(*index, job.clone());
+                }
+                !fits
+            });
+            let Some((index, result)) = tasks.next().await else { break };
+            running.remove(&index);
+            results.extend(result.map(|result| (index, result)));
+        }
+        results.into_values().collect()
+    }
+
+    /// The result is `None` if there was nothing to save.
+    async fn run_one(
+        &self,
+        index: usize,
+        job: Job,
+        prefix: String,
+        occasion: &Occasion,
+    ) -> (usize, Option<Value>) {
+        let report = Arc::clone(&occasion.report);
+        let report = Arc::new(move |step: String| report(format!("{prefix}: {step}")));
+        let result = self.run(&job, &Occasion { report, ..occasion.clone() }).await;
+        // Waiting for a move is no failure of the backups.
+        if !matches!(&job, Job::Volumes(set) if set.is_held) {
+            self.record_quietly(&job, &result).await;
+        }
+
+        let mut described = match result {
+            Ok(Outcome { snapshot: None, .. }) => return (index, None),
+            Ok(outcome) => json!(outcome),
+            Err(error) => json!({ "error": error.message, "cause": error.kind }),
+        };
+        described["content"] = json!(job_title(&job));
+        described["node"] = json!(job.node().unwrap_or(&self.node));
+        (index, Some(described))
+    }
+
+    /// The user gets the result even if it cannot be recorded.
+    async fn record_quietly(&self, job: &Job, result: &Result<Outcome, JobError>) {
+        if let Err(status) = self.record(job, result).await {
+            tracing::warn!(error = status.message, "cannot record a backup job");
+        }
+    }
+
+    /// The cluster's snapshots, the oldest first. With a name, only those with that volume.
+    ///
+    /// # Errors
+    /// When backups are not set up, or the target does not work.
+    pub async fn list(&self, namespace: &str, name: Option<&str>) -> Result<Value, RpcError> {
+        self.settings().await?;
+        let repository = read_repository(&self.volumes.objects).await?;
+        let report: Arc<ReportStep> = Arc::new(drop::<String>);
+        let snapshots = client(&repository, true, &report).snapshots().await;
+        let mut snapshots = TaggedSnapshot::among(snapshots.map_err(JobError::from)?);
+
+        let has = |it: &TaggedSnapshot, name| {
+            it.tags.volumes.iter().any(|it| is_meant(it, namespace, name))
+        };
+        snapshots
+            .retain(|it| it.snapshot.host == self.cluster && name.is_none_or(|name| has(it, name)));
+        let describe = |TaggedSnapshot { snapshot, tags }: TaggedSnapshot| {
+            json!({
+                "id": snapshot.id,
+                "time": snapshot.time,
+                "kind": tags.kind,
+                "round": tags.round,
+                "node": tags.node,
+                "volumes": tags.volumes,
+                "consistent": tags.is_consistent,
+                "paths": snapshot.paths,
+                "files": snapshot.files,
+                "bytes": snapshot.bytes,
+                "added": snapshot.added,
+            })
+        };
+        Ok(json!({ "snapshots": snapshots.into_iter().map(describe).collect::<Vec<_>>() }))
+    }
+
+    fn has_found_damage(&self) -> bool {
+        jobs(&self.volumes.view.read()).get(JOB_CHECK).is_some_and(is_damaged)
+    }
+
+    /// Removes the backups that the retention does not keep.
+    ///
+    /// # Errors
+    /// When backups are not set up, the target does not work, or the repository is damaged.
+    pub async fn prune(&self, report: Arc<ReportStep>) -> Result<Value, RpcError> {
+        let occasion = self.begin(report).await?;
+        if self.has_found_damage() {
+            return Err(RpcError::conflict(
+                "the last check has found damage; repair the repository, and run `pontoon backup check`",
+            ));
+        }
+
+        let pruned = self.prune_now(&occasion).await;
+        let result = pruned.as_ref().map(|pruned| sized(pruned.size)).map_err(Clone::clone);
+        self.record_quietly(&Job::Prune, &result).await;
+        Ok(json!(pruned?))
+    }
+
+    /// Checks the repository. After damage, only a check of all data can clear the problem.
+    ///
+    /// # Errors
+    /// When backups are not set up, the target does not work, or the repository is damaged.
+    pub async fn check(&self, reads_all: bool, report: Arc<ReportStep>) -> Result<Value, RpcError> {
+        self.settings().await?;
+        let occasion = Occasion { round: Timestamp::now(), is_awaited: true, report };
+        let reads_all = reads_all || self.has_found_damage();
+
+        let checked = self.check_now(reads_all, &occasion).await;
+        let result = checked.as_ref().map(|checked| sized(checked.size)).map_err(Clone::clone);
+        self.record_quietly(&Job::Check { reads_all }, &result).await;
+        Ok(json!(checked?))
+    }
+}

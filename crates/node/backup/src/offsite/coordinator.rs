@@ -1,0 +1,114 @@
+//! The part of backups that managers have, and their requests to nodes.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::Method;
+use hyper::body::Incoming;
+use pontoon_apiserver::STORAGE_PROTOCOL;
+use pontoon_cluster::dialer::Reader;
+use pontoon_cluster::quorum::is_alive;
+use pontoon_cluster::rpc::lines::JsonLines;
+use pontoon_cluster::rpc::{RpcError, read_json};
+use pontoon_cluster::tags;
+use pontoon_distribution::Images;
+use pontoon_http::full;
+use pontoon_manager::events::Recorder;
+use pontoon_model::backups::FailureKind;
+use pontoon_volumes::{ReportStep, VolumeCoordinator};
+
+use super::requests::{JobError, JobReport, NodeRequest, Outcome, PREFIX};
+
+/// How long a node may take to accept a job, or to answer a question.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Takes backups, on any manager.
+#[derive(Clone)]
+pub struct BackupCoordinator {
+    /// The ID of the cluster, and the name of this manager.
+    pub cluster: String,
+    pub node: String,
+    pub data_dir: PathBuf,
+    /// Has the objects, and the way to the nodes.
+    pub volumes: VolumeCoordinator,
+    pub images: Images,
+    pub recorder: Arc<Recorder>,
+}
+
+impl BackupCoordinator {
+    /// Fails while a manager could become the leader that would take no backups.
+    pub(super) fn check_protocol(&self) -> Result<(), RpcError> {
+        if self.volumes.objects.store().protocol() >= STORAGE_PROTOCOL {
+            return Ok(());
+        }
+        Err(RpcError::conflict(
+            "backups are served once all managers have run a version that supports them for an hour",
+        ))
+    }
+
+    /// Fails unless a node is alive, and can take backups.
+    pub(super) fn check_node(&self, node: &str) -> Result<(), JobError> {
+        let members = self.volumes.gossip_members.borrow();
+        let why = match members.iter().find(|member| member.name == node && is_alive(member)) {
+            Some(member) if tags::protocol(member) >= STORAGE_PROTOCOL => return Ok(()),
+            Some(_) => "has a version without backups; see `pontoon upgrade`",
+            None => "does not respond",
+        };
+        Err(JobError::new(FailureKind::Node, format!("node {node} {why}")))
+    }
+
+    /// Whether a node's engine has anything to save.
+    pub(super) async fn has_containers(&self, node: &str) -> Result<bool, JobError> {
+        let body = self.send(node, "has-containers", Vec::new()).await?;
+        let answer = tokio::time::timeout(RESPONSE_TIMEOUT, read_json(body)).await;
+        answer.map_err(|_| silent(node))?.map_err(|error| of_node(node, &error))
+    }
+
+    /// Lets a node run a job, and waits for its end. Dropping the future ends the job.
+    pub(super) async fn run_on(
+        &self,
+        node: &str,
+        request: &NodeRequest,
+        report: &ReportStep,
+    ) -> Result<Outcome, JobError> {
+        let body = serde_json::to_vec(request).expect("plain data becomes JSON");
+        let mut lines = JsonLines::new(self.send(node, "run", body).await?);
+
+        while let Some(line) = lines.next().await.map_err(|error| of_node(node, &error))? {
+            match line {
+                JobReport::Progress(step) => report(step),
+                JobReport::Done(outcome) => return Ok(outcome),
+                JobReport::Failed(JobError { kind, message }) => {
+                    return Err(JobError::new(kind, format!("on node {node}, {message}")));
+                }
+            }
+        }
+        Err(silent(node))
+    }
+
+    async fn send(&self, node: &str, request: &str, body: Vec<u8>) -> Result<Incoming, JobError> {
+        self.check_node(node)?;
+        let path = format!("{PREFIX}{request}");
+        let sending = async {
+            let dialer = &self.volumes.dialer;
+            let response =
+                dialer.send(node, Method::POST, &path, full(body), Reader::Prompt).await?;
+            if response.status().is_success() {
+                return Ok(response.into_body());
+            }
+            Err(read_json::<RpcError, _>(response.into_body()).await?)
+        };
+
+        let sent = tokio::time::timeout(RESPONSE_TIMEOUT, sending).await;
+        sent.map_err(|_| silent(node))?.map_err(|error: RpcError| of_node(node, &error))
+    }
+}
+
+fn silent(node: &str) -> JobError {
+    JobError::new(FailureKind::Node, format!("node {node} has stopped responding"))
+}
+
+fn of_node(node: &str, error: &RpcError) -> JobError {
+    JobError::new(FailureKind::Node, format!("ask node {node}: {}", error.message))
+}

@@ -1,0 +1,70 @@
+//! The diagnosis of backups and copies as metrics.
+
+use jiff::Timestamp;
+use pontoon_diagnosis::Clock;
+use pontoon_diagnosis::backup::Survey;
+use pontoon_diagnosis::cause::BackupCause;
+use pontoon_manager::view::View;
+use pontoon_metrics::series::Output;
+use pontoon_model::backups::{JOB_NODE_PREFIX, JobRecord};
+
+/// The values of the label `cause`. Each always has a series, so that alerts end.
+const CAUSES: [&str; 6] = ["failed", "overdue", "check", "prune", "settings", "copies"];
+
+fn label(cause: &BackupCause) -> &'static str {
+    match cause {
+        BackupCause::Failed { .. } | BackupCause::Unreachable(_) => "failed",
+        BackupCause::Overdue { .. } | BackupCause::AwaitsRestore => "overdue",
+        BackupCause::CheckFailed(_) => "check",
+        BackupCause::PruneFailed(_) => "prune",
+        BackupCause::CopiesStopped(_) => "copies",
+        BackupCause::InvalidSettings(_)
+        | BackupCause::InvalidOption(_)
+        | BackupCause::Unprotected(_) => "settings",
+    }
+}
+
+pub fn write_metrics(view: &View, out: &mut Output<'_>) {
+    let survey = Survey::of(&view.read(), &Clock::new(Timestamp::now().as_second()));
+
+    let is_enabled = survey.settings.as_ref().is_some_and(|settings| !settings.is_off);
+    out.gauge("pontoon_backup_enabled", "Whether backups are scheduled.", u64::from(is_enabled));
+    let help = "The volumes that have neither copies nor backups, and have not opted out.";
+    out.gauge("pontoon_backup_unprotected_volumes", help, survey.unprotected().count());
+    out.gauges("pontoon_backup_problems", "The problems of backups and copies.", |family| {
+        for cause in CAUSES {
+            let count = survey.problems().filter(|(_, found)| label(found) == cause).count();
+            family.add(&[("cause", cause)], count);
+        }
+    });
+
+    let jobs = survey.jobs.iter().map(|(job, record)| match job.strip_prefix(JOB_NODE_PREFIX) {
+        Some(node) => (["node", "", node], record),
+        None => ([job.as_str(), "", ""], record),
+    });
+    let volumes = survey.volumes.iter();
+    let volumes =
+        volumes.map(|it| (["volume", it.namespace.as_str(), it.claim.as_str()], &it.record));
+    let records: Vec<([&str; 3], &JobRecord)> = jobs.chain(volumes).collect();
+
+    let mut write = |name: &str, help: &str, value: fn(&JobRecord) -> Option<f64>| {
+        out.gauges(name, help, |family| {
+            for ([kind, namespace, name], record) in &records {
+                let labels = [("kind", *kind), ("namespace", *namespace), ("name", *name)];
+                value(record).into_iter().for_each(|value| family.add(&labels, value));
+            }
+        });
+    };
+    write(
+        "pontoon_backup_last_success_timestamp_seconds",
+        "When a job last succeeded.",
+        |record| record.succeeded.map(|time| time.as_second() as f64),
+    );
+    write("pontoon_backup_size_bytes", "The size of what a job last saved or checked.", |record| {
+        record.bytes.map(|bytes| bytes as f64)
+    });
+    write("pontoon_backup_failed_attempts", "How often a job has failed since then.", |record| {
+        let attempts = record.failure.as_ref().map(|failure| f64::from(failure.attempts));
+        attempts.or(record.succeeded.map(|_| 0.0))
+    });
+}

@@ -1,0 +1,179 @@
+//! Saves a set of volumes: runs the hooks of their pods, and pauses these for the last changes.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use pontoon_agent::{Agent, PausedPods, UsedVolumes};
+use pontoon_model::backups::FailureKind;
+use pontoon_model::names::ANNOTATION_BACKUP;
+use pontoon_restic::{Backup, Pause, Paused, Source};
+use pontoon_volumes::backup_layout::volume_path;
+use pontoon_volumes::backup_sets::VolumeFiles;
+use pontoon_volumes::{ClaimName, ReportStep};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::LocalBackups;
+use super::hook::Hook;
+use crate::offsite::requests::{JobError, Outcome, SnapshotJob, client};
+use crate::offsite::staging::scratch_in;
+
+/// How often it is checked that a volume on other storage is still mounted.
+const MOUNT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A volume, with the path at which it is read.
+#[derive(Clone)]
+struct Located {
+    claim: ClaimName,
+    files: VolumeFiles,
+    path: PathBuf,
+}
+
+impl LocalBackups {
+    pub(super) async fn save_volumes(
+        self: &Arc<Self>,
+        job: SnapshotJob,
+        volumes: Vec<(ClaimName, VolumeFiles)>,
+        pause: Duration,
+        report: &Arc<ReportStep>,
+    ) -> Result<Outcome, JobError> {
+        let volumes = self.block("find the volumes", move |this| this.locate(volumes)).await?;
+        let used = used_volumes(&volumes);
+        let client = client(&job.repository, job.is_awaited, report);
+
+        let wanted = used.clone();
+        let pods =
+            self.block("find the pods", move |this| this.agent.running_users(&wanted)).await?;
+        let hooks = pods.iter().filter_map(|pod| Hook::of(pod, &used).transpose());
+        let hooks: Vec<Hook> = hooks.collect::<Result<_, _>>()?;
+        // A dump is expensive, and would be repeated in vain while the target is down.
+        if !hooks.is_empty() {
+            client.open().await?;
+        }
+        for hook in &hooks {
+            report(format!("running the hook of {}", hook.owner));
+            hook.run(&self.agent).await?;
+        }
+
+        let source = |volume: &Located| Source::new(&volume.path, volume_path(&volume.claim));
+        let backup = Backup {
+            tags: job.tags.to_strings(),
+            spool: Some(scratch_in(&self.data_dir)),
+            ..Backup::new(&job.host, volumes.iter().map(source).collect())
+        };
+        let pauser = Pauser { agent: self.agent.clone(), volumes: used, limit: pause };
+        let pauser = (!pause.is_zero()).then_some(&pauser as &dyn Pause);
+
+        tokio::select! {
+            saved = client.backup(&backup, pauser) => {
+                saved.map(Outcome::from).map_err(|error| with_advice(error.into(), pause))
+            }
+            error = self.until_unmounted(volumes) => Err(error),
+        }
+    }
+
+    /// Blocking.
+    fn locate(&self, volumes: Vec<(ClaimName, VolumeFiles)>) -> io::Result<Vec<Located>> {
+        let locate = |(claim, files): (ClaimName, VolumeFiles)| -> io::Result<Located> {
+            let path = self.volumes.paths_of(&claim, &files)?.into_iter().next();
+            let path =
+                path.ok_or_else(|| io::Error::other(format!("no pod has {claim} mounted")))?;
+            Ok(Located { claim, files, path })
+        };
+        volumes.into_iter().map(locate).collect()
+    }
+
+    /// Returns when the pod is gone through which a volume is read. Open files would keep its
+    /// driver from unmounting the volume, and so from giving it to another node.
+    async fn until_unmounted(self: &Arc<Self>, mut volumes: Vec<Located>) -> JobError {
+        volumes.retain(|volume| volume.files.needs_pod());
+        if volumes.is_empty() {
+            return std::future::pending().await;
+        }
+
+        loop {
+            tokio::time::sleep(MOUNT_CHECK_INTERVAL).await;
+            let volumes = volumes.clone();
+            let check = move |this: &Self| -> io::Result<()> {
+                for Located { claim, files, path } in &volumes {
+                    if !this.volumes.paths_of(claim, files)?.contains(path) {
+                        return Err(io::Error::other(format!("the pod with {claim} has stopped")));
+                    }
+                }
+                Ok(())
+            };
+            if let Err(error) = self.block("read the volume", check).await {
+                return error;
+            }
+        }
+    }
+}
+
+fn used_volumes(volumes: &[Located]) -> UsedVolumes {
+    let on_disk = volumes.iter().filter(|volume| !volume.files.needs_pod());
+    let claim = |volume: &Located| (volume.claim.namespace.clone(), volume.claim.name.clone());
+    UsedVolumes {
+        directories: on_disk.map(|volume| volume.path.clone()).collect(),
+        claims: volumes.iter().map(claim).collect(),
+    }
+}
+
+fn with_advice(mut error: JobError, pause: Duration) -> JobError {
+    if error.kind == FailureKind::Pause {
+        let seconds = pause.as_secs();
+        error.message += &format!(
+            "; the limit is {seconds} s, and `{ANNOTATION_BACKUP}: pause={}s` on the volume raises it",
+            (seconds * 3).min(600)
+        );
+    }
+    error
+}
+
+/// Pauses the pods of volumes, never for longer than the limit.
+struct Pauser {
+    agent: Agent,
+    volumes: UsedVolumes,
+    limit: Duration,
+}
+
+/// The pods are taken out when the limit is reached, and continue when this is dropped.
+struct LimitedPause {
+    pods: Arc<Mutex<Option<PausedPods>>>,
+    _timer: Option<AbortOnDropHandle<()>>,
+}
+
+fn take(pods: &Mutex<Option<PausedPods>>) -> Option<PausedPods> {
+    pods.lock().unwrap_or_else(PoisonError::into_inner).take()
+}
+
+impl Pause for Pauser {
+    fn pause(&self) -> BoxFuture<'_, Result<Box<dyn Paused>, String>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + self.limit;
+            let paused = self.agent.pause_users_of(self.volumes.clone()).await;
+            let paused = paused.map_err(|error| error.to_string())?;
+
+            // If the application is not running, the backup can take its time.
+            let has_limit = !paused.is_empty();
+            let pods = Arc::new(Mutex::new(Some(paused)));
+            let shared = Arc::downgrade(&pods);
+            let end = async move {
+                tokio::time::sleep_until(deadline).await;
+                drop(shared.upgrade().and_then(|pods| take(&pods)));
+            };
+            let timer = has_limit.then(|| AbortOnDropHandle::new(tokio::spawn(end.boxed())));
+            Ok(Box::new(LimitedPause { pods, _timer: timer }) as Box<dyn Paused>)
+        })
+    }
+}
+
+impl Paused for LimitedPause {
+    fn resume(self: Box<Self>) -> BoxFuture<'static, bool> {
+        let has_lasted = take(&self.pods).is_some_and(|pods| pods.is_complete());
+        std::future::ready(has_lasted).boxed()
+    }
+}

@@ -1,0 +1,217 @@
+//! The jobs of a cluster, and which of them are due. Pure.
+//!
+//! Backups come in rounds. Each round saves everything that existed at its start, so the cluster's
+//! state in a round knows all volumes of that round. A job is due until it has succeeded in the
+//! current round.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Node;
+use pontoon_cache::Cache;
+use pontoon_diagnosis::backup::jobs;
+use pontoon_model::backups::{
+    BackupSettings, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE,
+    JobRecord,
+};
+use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
+
+/// The most jobs at the same time, on one node and in the cluster.
+pub(super) const JOBS_PER_NODE: usize = 2;
+const JOBS_MAX: usize = 8;
+
+/// The pause after the first failure, which doubles up to the longest one.
+const RETRY_FIRST: SignedDuration = SignedDuration::from_secs(30);
+const RETRY_MAX: SignedDuration = SignedDuration::from_hours(1);
+/// The pause after a check has found damage. The next one reads all data.
+const RETRY_DAMAGED: SignedDuration = SignedDuration::from_hours(24);
+/// The least time between two prunes, and between two checks. Both are a little short of a day and
+/// a week, so that they do not slip to the next round.
+const PRUNE_INTERVAL: SignedDuration = SignedDuration::from_hours(20);
+const CHECK_INTERVAL: SignedDuration = SignedDuration::from_hours(7 * 24 - 4);
+/// How far another manager's clock may be ahead. A later time is that of a wrong clock.
+const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
+
+#[derive(Clone, Debug)]
+pub(super) enum Job {
+    Cluster,
+    Images,
+    /// The records of a node's engine. Once there is a snapshot, an empty one has to follow it.
+    Node {
+        name: String,
+        has_snapshot: bool,
+    },
+    Volumes(BackupSet),
+    Prune,
+    Check {
+        reads_all: bool,
+    },
+}
+
+/// Where the record of a job is.
+pub(super) enum RecordPlace<'a> {
+    /// In this entry of the status.
+    Status(String),
+    /// In each volume of the set.
+    Volumes(&'a BackupSet),
+}
+
+impl Job {
+    pub(super) fn record_place(&self) -> RecordPlace<'_> {
+        RecordPlace::Status(match self {
+            Self::Cluster => JOB_CLUSTER.to_owned(),
+            Self::Images => JOB_IMAGES.to_owned(),
+            Self::Node { name, .. } => format!("{JOB_NODE_PREFIX}{name}"),
+            Self::Volumes(set) => return RecordPlace::Volumes(set),
+            Self::Prune => JOB_PRUNE.to_owned(),
+            Self::Check { .. } => JOB_CHECK.to_owned(),
+        })
+    }
+
+    /// The node that runs it; `None` for the manager itself.
+    pub(super) fn node(&self) -> Option<&str> {
+        match self {
+            Self::Node { name, .. } => Some(name),
+            Self::Volumes(set) => Some(&set.node),
+            _ => None,
+        }
+    }
+
+    /// What it is about. No two running jobs have a subject in common.
+    pub(super) fn subjects(&self) -> Vec<String> {
+        match self.record_place() {
+            RecordPlace::Status(entry) => vec![entry],
+            RecordPlace::Volumes(set) => {
+                set.volumes.iter().map(|(volume, _)| volume.saved.claim.to_string()).collect()
+            }
+        }
+    }
+
+    /// Whether it may start beside these jobs. A prune locks the repository, so it runs alone.
+    pub(super) fn fits_beside<'a>(&self, running: impl Iterator<Item = &'a Self>) -> bool {
+        let (subjects, running) = (self.subjects(), Vec::from_iter(running));
+        let excludes = |other: &&Self| {
+            matches!(self, Self::Prune)
+                || matches!(other, Self::Prune)
+                || other.subjects().iter().any(|subject| subjects.contains(subject))
+        };
+        let on_node = running.iter().filter(|other| other.node() == self.node()).count();
+        running.len() < JOBS_MAX && on_node < JOBS_PER_NODE && !running.iter().any(excludes)
+    }
+}
+
+/// Something that is saved, since when it exists, and how that has fared.
+#[derive(Clone, Debug)]
+struct Subject {
+    created: Timestamp,
+    record: JobRecord,
+}
+
+/// All jobs of a cluster.
+pub(super) struct Plan {
+    /// The cluster's state comes first.
+    backups: Vec<(Job, Vec<Subject>)>,
+    prune: JobRecord,
+    check: JobRecord,
+    /// The volumes that no node can read, with the reason.
+    pub unreachable: Vec<(BackupVolume, &'static str)>,
+}
+
+impl Plan {
+    pub(super) fn of(cache: &Cache) -> Self {
+        let mut records = jobs(cache);
+        let mut subject = |job: &str, created: Timestamp| Subject {
+            created,
+            record: records.remove(job).unwrap_or_default(),
+        };
+        let [cluster, images, prune, check] =
+            [JOB_CLUSTER, JOB_IMAGES, JOB_PRUNE, JOB_CHECK].map(|job| subject(job, Timestamp::MIN));
+        let mut backups = vec![(Job::Cluster, vec![cluster]), (Job::Images, vec![images])];
+
+        for node in cache.list::<Node>(None) {
+            let name = node.metadata.name.clone().unwrap_or_default();
+            let created =
+                node.metadata.creation_timestamp.as_ref().map_or(Timestamp::MIN, |it| it.0);
+            let subject = subject(&format!("{JOB_NODE_PREFIX}{name}"), created);
+            let has_snapshot = subject.record.snapshot.is_some();
+            backups.push((Job::Node { name, has_snapshot }, vec![subject]));
+        }
+
+        let BackupVolumes { sets, unreachable } = BackupVolumes::of(cache);
+        for set in sets {
+            let subjects = set.volumes.iter().map(|(volume, _)| Subject {
+                created: volume.created,
+                record: volume.record.clone(),
+            });
+            let subjects = subjects.collect();
+            backups.push((Job::Volumes(set), subjects));
+        }
+        Self { backups, prune: prune.record, check: check.record, unreachable }
+    }
+
+    /// All jobs that save something.
+    pub(super) fn into_backups(self) -> Vec<Job> {
+        self.backups.into_iter().map(|(job, _)| job).collect()
+    }
+
+    /// The jobs that are due, the most urgent first.
+    pub(super) fn due(self, settings: &BackupSettings, now: Timestamp) -> Vec<Job> {
+        let round = settings.round(now);
+        let is_due = |subject: &Subject| {
+            let existed = subject.created <= round || subject.created > now + CLOCK_SKEW;
+            existed && is_pending(&subject.record, round, now)
+        };
+        let mut due = self.backups;
+        due.retain(|(job, subjects)| {
+            let is_held = matches!(job, Job::Volumes(set) if set.is_held);
+            let may_run = subjects.iter().all(|it| may_retry(&it.record, settings, now));
+            !is_held && may_run && subjects.iter().any(is_due)
+        });
+        // A job that fails slowly must not keep the others waiting again and again.
+        due.sort_by_key(|(_, subjects)| subjects.iter().any(|it| it.record.failure.is_some()));
+        if !due.is_empty() {
+            return due.into_iter().map(|(job, _)| job).collect();
+        }
+
+        let is_due = |record: &JobRecord, interval: SignedDuration| {
+            let is_old =
+                |at: Timestamp| at < settings.since || at.duration_until(now).abs() >= interval;
+            let is_wanted = is_pending(record, round, now) && record.succeeded.is_none_or(is_old);
+            (is_wanted || record.failure.is_some()) && may_retry(record, settings, now)
+        };
+        // A prune of a damaged repository could remove what a repair needs.
+        let is_damaged = is_damaged(&self.check);
+        if !is_damaged && is_due(&self.prune, PRUNE_INTERVAL) {
+            return vec![Job::Prune];
+        }
+        let check = Job::Check { reads_all: is_damaged };
+        Vec::from_iter(is_due(&self.check, CHECK_INTERVAL).then_some(check))
+    }
+}
+
+/// Whether this record of the check says that it has found damage.
+pub(super) fn is_damaged(check: &JobRecord) -> bool {
+    check.failure.as_ref().is_some_and(|failure| failure.kind == FailureKind::Damaged)
+}
+
+/// Whether a job has yet to succeed in this round, or has failed since.
+fn is_pending(record: &JobRecord, round: Timestamp, now: Timestamp) -> bool {
+    record.failure.is_some()
+        || record
+            .succeeded
+            .is_none_or(|succeeded| succeeded < round || succeeded > now + CLOCK_SKEW)
+}
+
+/// Whether the pause after the last failure is over. New settings end it.
+fn may_retry(record: &JobRecord, settings: &BackupSettings, now: Timestamp) -> bool {
+    let Some(failure) = &record.failure else { return true };
+    let longest = RETRY_MAX.min(SignedDuration::from_secs(settings.every_seconds));
+    let pause = match failure.kind {
+        FailureKind::Damaged => RETRY_DAMAGED,
+        _ => (RETRY_FIRST * (1 << failure.attempts.saturating_sub(1).min(10))).min(longest),
+    };
+
+    let has_new_settings = failure.at < settings.since && settings.since <= now;
+    has_new_settings || failure.at > now + CLOCK_SKEW || now.duration_since(failure.at) >= pause
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,102 @@
+//! What is due, in a cluster with daily backups since the hour 0.
+
+use pontoon_model::backups::{Failure, Retention};
+
+use super::*;
+
+fn at(minutes: i64) -> Timestamp {
+    Timestamp::from_second(1_000_000_000 + minutes * 60).unwrap()
+}
+
+const DAY: i64 = 24 * 60;
+
+fn settings() -> BackupSettings {
+    BackupSettings {
+        target: "/mnt/backups".to_owned(),
+        every_seconds: DAY * 60,
+        start: at(0),
+        since: at(0),
+        keep: Retention::default(),
+        is_off: false,
+    }
+}
+
+fn succeeded(minute: i64) -> JobRecord {
+    JobRecord { succeeded: Some(at(minute)), ..JobRecord::default() }
+}
+
+fn failed(minute: i64, attempts: u32, kind: FailureKind) -> JobRecord {
+    let (since, at, message) = (at(minute), at(minute), String::new());
+    JobRecord { failure: Some(Failure { since, at, attempts, kind, message }), ..succeeded(1) }
+}
+
+fn node(name: &str) -> Job {
+    Job::Node { name: name.to_owned(), has_snapshot: true }
+}
+
+/// The due jobs, given the records of nodes with the minutes of their creation.
+fn due(nodes: &[(&str, i64, JobRecord)], prune: JobRecord, check: JobRecord, now: i64) -> String {
+    let job = |(name, created, record): &(&str, i64, JobRecord)| {
+        (node(name), vec![Subject { created: at(*created), record: record.clone() }])
+    };
+    let backups = nodes.iter().map(job).collect();
+    let due = Plan { backups, prune, check, unreachable: Vec::new() }.due(&settings(), at(now));
+    due.iter().flat_map(Job::subjects).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_round_saves_what_existed_at_its_start() {
+    let nodes = [
+        ("done", 0, succeeded(DAY + 1)),
+        ("new", DAY + 1, JobRecord::default()),
+        ("old", 0, succeeded(DAY - 1)),
+        ("wrong-clock", 0, succeeded(9 * DAY)),
+    ];
+    let due = due(&nodes, succeeded(1), succeeded(1), DAY + 2);
+    assert_eq!(due, "node.old node.wrong-clock");
+}
+
+#[test]
+fn failures_back_off_and_come_last() {
+    let nodes = |attempts| {
+        [("bad", 0, failed(DAY, attempts, FailureKind::Node)), ("good", 0, succeeded(1))]
+    };
+    let after =
+        |attempts, minutes: i64| due(&nodes(attempts), succeeded(1), succeeded(1), DAY + minutes);
+
+    assert_eq!(after(1, 1), "node.good node.bad");
+    assert_eq!(after(3, 1), "node.good");
+    assert_eq!(after(3, 2), "node.good node.bad");
+    assert_eq!(after(u32::MAX, 59), "node.good");
+    assert_eq!(after(u32::MAX, 60), "node.good node.bad");
+}
+
+#[test]
+fn a_prune_and_a_check_follow_the_backups() {
+    let done = |now: i64| [("a", 0, succeeded(now))];
+    let after = |prune, check, now| due(&done(now), prune, check, now);
+
+    assert_eq!(after(JobRecord::default(), JobRecord::default(), 5), "prune");
+    assert_eq!(after(succeeded(5), JobRecord::default(), 5), "check");
+    assert_eq!(after(succeeded(5), succeeded(5), DAY - 1), "");
+    assert_eq!(after(succeeded(5), succeeded(5), DAY + 1), "prune");
+    assert_eq!(after(succeeded(6 * DAY), succeeded(5), 6 * DAY + 1), "");
+    assert_eq!(after(succeeded(7 * DAY), succeeded(5), 7 * DAY + 1), "check");
+}
+
+#[test]
+fn a_damaged_repository_is_not_pruned() {
+    let damaged = failed(DAY, 1, FailureKind::Damaged);
+    let after = |now| due(&[("a", 0, succeeded(now))], succeeded(5), damaged.clone(), now);
+    assert_eq!((after(DAY + 90), after(2 * DAY)), (String::new(), "check".to_owned()));
+}
+
+#[test]
+fn a_prune_runs_alone_and_no_job_runs_twice() {
+    let running = [node("a"), Job::Cluster];
+    assert!(node("b").fits_beside(running.iter()));
+    assert!(!node("a").fits_beside(running.iter()));
+    assert!(!Job::Prune.fits_beside(running.iter()));
+    assert!(!node("b").fits_beside([Job::Prune].iter()));
+    assert!(!Job::Check { reads_all: false }.fits_beside([Job::Cluster, Job::Images].iter()));
+}

@@ -1,0 +1,202 @@
+//! Records the results of jobs in the store, with one small write for each subject, and tells the
+//! claims by events.
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pontoon_apiserver::{Patch, WriteOptions, WrittenPart};
+use pontoon_controllers::EventType;
+use pontoon_diagnosis::backup::jobs;
+use pontoon_diagnosis::words::cut_at;
+use pontoon_manager::events::EventDetails;
+use pontoon_model::backups::{Failure, FailureKind, JOB_NODE_PREFIX, JobRecord};
+use pontoon_model::names::{ANNOTATION_BACKUP_STATUS, BACKUP_STATUS_NAME, NAMESPACE_SYSTEM};
+use pontoon_model::resource::{CONFIG_MAPS, PERSISTENT_VOLUMES, Resource};
+use pontoon_model::status::Status;
+use pontoon_volumes::backup_sets::BackupVolume;
+use serde_json::{Map, Value, json};
+
+use super::coordinator::BackupCoordinator;
+use super::plan::{Job, RecordPlace, is_damaged};
+use super::requests::{JobError, Outcome};
+
+/// The source of events.
+const COMPONENT: &str = "backups";
+/// The most characters of a message in a record.
+const MESSAGE_MAX: usize = 800;
+
+impl BackupCoordinator {
+    pub(super) async fn record(
+        &self,
+        job: &Job,
+        result: &Result<Outcome, JobError>,
+    ) -> Result<(), Status> {
+        let now = Timestamp::now();
+        let set = match job.record_place() {
+            RecordPlace::Volumes(set) => set,
+            RecordPlace::Status(entry) => {
+                let before = jobs(&self.volumes.view.read()).remove(&entry).unwrap_or_default();
+                // A check that could not reach the target has not shown that the damage is gone.
+                let keeps_damage = matches!(job, Job::Check { .. }) && is_damaged(&before);
+                let mut record = after(before.clone(), result, now);
+                if let (true, Some(new), Some(old)) =
+                    (keeps_damage, &mut record.failure, before.failure)
+                    && new.kind != FailureKind::Damaged
+                {
+                    (new.kind, new.message) = (old.kind, old.message);
+                }
+                return self.write_status(json!({ entry: json!(record).to_string() })).await;
+            }
+        };
+
+        for (index, (volume, _)) in set.volumes.iter().enumerate() {
+            let result = result.clone().map(|outcome| Outcome {
+                bytes: outcome.volume_bytes.get(index).copied().unwrap_or(outcome.bytes),
+                ..outcome
+            });
+            self.write_volume(volume, &after(self.present_record(volume), &result, now)).await?;
+            match result {
+                Ok(Outcome { snapshot, .. }) => {
+                    let message = format!("Saved as snapshot {:.8}", snapshot.unwrap_or_default());
+                    self.tell(volume, EventType::Normal, "BackedUp", message);
+                }
+                Err(error) => self.tell(volume, EventType::Warning, "BackupFailed", error.message),
+            }
+        }
+        Ok(())
+    }
+
+    /// Records why no node can read a volume, unless that is known.
+    pub(super) async fn record_unreachable(
+        &self,
+        volume: &BackupVolume,
+        why: &str,
+    ) -> Result<(), Status> {
+        if volume.record.skipped.as_deref() == Some(why) {
+            return Ok(());
+        }
+
+        let skipped = Some(why.to_owned());
+        let record = JobRecord { skipped, failure: None, ..volume.record.clone() };
+        self.write_volume(volume, &record).await?;
+        let message = format!("The volume is not backed up: {why}");
+        self.tell(volume, EventType::Warning, "BackupSkipped", message);
+        Ok(())
+    }
+
+    /// Removes the records of the nodes that have left the cluster.
+    pub(super) async fn forget_former_nodes(&self) -> Result<(), Status> {
+        let former: Map<String, Value> = {
+            let cache = self.volumes.view.read();
+            let is_former = |entry: &String| {
+                entry.strip_prefix(JOB_NODE_PREFIX).is_some_and(|node| cache.node(node).is_none())
+            };
+            jobs(&cache).into_keys().filter(is_former).map(|entry| (entry, Value::Null)).collect()
+        };
+        if former.is_empty() { Ok(()) } else { self.write_status(former.into()).await }
+    }
+
+    /// Another job may have written it since this one was planned.
+    fn present_record(&self, volume: &BackupVolume) -> JobRecord {
+        let cache = self.volumes.view.read();
+        let found = cache.get::<PersistentVolume>(None, &volume.volume);
+        found.map(|it| JobRecord::of_volume(it, ANNOTATION_BACKUP_STATUS)).unwrap_or_default()
+    }
+
+    async fn write_volume(&self, volume: &BackupVolume, record: &JobRecord) -> Result<(), Status> {
+        let annotations = json!({ ANNOTATION_BACKUP_STATUS: json!(record).to_string() });
+        let change = json!({"metadata": {"annotations": annotations}});
+        match self.patch(PERSISTENT_VOLUMES, None, &volume.volume, change).await {
+            Err(status) if status.is_not_found() => Ok(()),
+            written => written,
+        }
+    }
+
+    /// Merges entries into the status, which the first write creates.
+    async fn write_status(&self, entries: Value) -> Result<(), Status> {
+        let change = json!({ "data": entries });
+        let patch =
+            || self.patch(CONFIG_MAPS, Some(NAMESPACE_SYSTEM), BACKUP_STATUS_NAME, change.clone());
+        match patch().await {
+            Err(status) if status.is_not_found() => {}
+            written => return written,
+        }
+
+        let metadata = ObjectMeta {
+            namespace: Some(NAMESPACE_SYSTEM.to_owned()),
+            name: Some(BACKUP_STATUS_NAME.to_owned()),
+            ..ObjectMeta::default()
+        };
+        // Another job may be faster. After any other error, the patch fails again.
+        let empty = ConfigMap { metadata, ..ConfigMap::default() };
+        let created = self.volumes.objects.create_as(&empty).await;
+        patch().await.map_err(|status| created.err().unwrap_or(status))
+    }
+
+    async fn patch(
+        &self,
+        resource: &'static Resource,
+        namespace: Option<&str>,
+        name: &str,
+        change: Value,
+    ) -> Result<(), Status> {
+        let (patch, options) = (Patch::Merge(change), WriteOptions::default());
+        let objects = &self.volumes.objects;
+        let written = objects.patch(resource, namespace, name, &patch, WrittenPart::None, &options);
+
+        // Otherwise the next plan could start the job again.
+        self.volumes.view.apply_written(written.await?);
+        Ok(())
+    }
+
+    fn tell(&self, volume: &BackupVolume, kind: EventType, reason: &'static str, message: String) {
+        let (reason, at) = (reason.into(), Timestamp::now());
+        let event = EventDetails { kind, reason, message, at, component: COMPONENT, host: None };
+        self.recorder.record(volume.reference(), event);
+    }
+}
+
+/// The record after an attempt.
+fn after(before: JobRecord, result: &Result<Outcome, JobError>, now: Timestamp) -> JobRecord {
+    match result {
+        Ok(outcome) => JobRecord {
+            succeeded: Some(now),
+            snapshot: outcome.snapshot.as_ref().map(|id| format!("{id:.8}")),
+            bytes: Some(outcome.bytes),
+            failure: None,
+            skipped: None,
+        },
+        Err(error) => {
+            let earlier = before.failure.as_ref();
+            let failure = Failure {
+                since: earlier.map_or(now, |failure| failure.since),
+                at: now,
+                attempts: earlier.map_or(1, |failure| failure.attempts.saturating_add(1)),
+                kind: error.kind,
+                message: cut_at(&error.message, MESSAGE_MAX),
+            };
+            JobRecord { failure: Some(failure), skipped: None, ..before }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_are_counted_until_a_success_and_keep_the_last_one() {
+        let at = |second: i64| Timestamp::from_second(second).unwrap();
+        let saved = Ok(Outcome { snapshot: Some("0123456789".to_owned()), ..Outcome::default() });
+        let failed = Err(JobError::new(FailureKind::Target, "x".repeat(9_999)));
+
+        let record = after(JobRecord::default(), &saved, at(1));
+        let record = after(after(record, &failed, at(2)), &failed, at(3));
+        let failure = record.failure.clone().unwrap();
+
+        assert_eq!((record.succeeded, record.snapshot.as_deref()), (Some(at(1)), Some("01234567")));
+        assert_eq!((failure.since, failure.at, failure.attempts), (at(2), at(3), 2));
+        assert_eq!(failure.message.chars().count(), MESSAGE_MAX);
+        assert_eq!(after(record, &saved, at(4)).failure, None);
+    }
+}

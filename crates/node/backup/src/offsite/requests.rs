@@ -1,0 +1,157 @@
+//! The requests of managers to nodes about backups, in JSON, and the results of jobs.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pontoon_cluster::rpc::RpcError;
+use pontoon_model::backups::FailureKind;
+use pontoon_restic::{Client, Phase, Progress, Reason, Repository, Saved};
+use pontoon_volumes::backup_layout::BackupTags;
+use pontoon_volumes::backup_sets::VolumeFiles;
+use pontoon_volumes::{ClaimName, ReportStep};
+use serde::{Deserialize, Serialize};
+
+/// The path prefix of these requests in the node API.
+pub const PREFIX: &str = "/backups/";
+
+/// `POST run`: a job for a node. The response is a stream of [`JobReport`]s, and the job ends when
+/// its reader is gone. The node keeps the repository's secrets no longer than that.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum NodeRequest {
+    /// Finds out whether the node reaches the target. `marker` is the name of a file that a
+    /// directory has if it is the one that the manager sees.
+    Probe {
+        repository: Repository,
+        marker: Option<String>,
+    },
+    Volumes {
+        job: SnapshotJob,
+        volumes: Vec<(ClaimName, VolumeFiles)>,
+        pause_seconds: u64,
+    },
+    /// Saves the records of the node's engine.
+    Engine {
+        job: SnapshotJob,
+    },
+}
+
+/// A snapshot to make.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct SnapshotJob {
+    pub repository: Repository,
+    /// The cluster's ID.
+    pub host: String,
+    pub tags: BackupTags,
+    /// Whether a person waits for it. Otherwise it yields to the applications, and is patient with
+    /// the target.
+    pub is_awaited: bool,
+}
+
+/// A line of the response to a [`NodeRequest`]. Only the last one is not `Progress`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum JobReport {
+    Progress(String),
+    Done(Outcome),
+    Failed(JobError),
+}
+
+/// The result of a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Outcome {
+    /// `None` if there was nothing to save.
+    pub snapshot: Option<String>,
+    /// The size of what was saved, and that of each volume in it.
+    pub bytes: u64,
+    pub volume_bytes: Vec<u64>,
+    /// By how much the repository has grown.
+    pub added: u64,
+    pub paused_milliseconds: u64,
+}
+
+impl From<Saved> for Outcome {
+    fn from(saved: Saved) -> Self {
+        Self {
+            snapshot: Some(saved.snapshot.id),
+            bytes: saved.snapshot.bytes,
+            volume_bytes: saved.source_bytes,
+            added: saved.snapshot.added,
+            paused_milliseconds: saved.paused.as_millis().try_into().unwrap_or(u64::MAX),
+        }
+    }
+}
+
+/// Why a job has failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct JobError {
+    pub kind: FailureKind,
+    pub message: String,
+}
+
+impl JobError {
+    pub(super) fn new(kind: FailureKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into() }
+    }
+
+    /// A node cannot do something on its own disk.
+    pub(super) fn local(action: &str, error: &io::Error) -> Self {
+        Self::new(FailureKind::Node, format!("{action}: {error}"))
+    }
+}
+
+impl From<pontoon_restic::Error> for JobError {
+    fn from(error: pontoon_restic::Error) -> Self {
+        let kind = match error.reason {
+            Reason::Damaged => FailureKind::Damaged,
+            Reason::Local => FailureKind::Node,
+            Reason::NotPaused => FailureKind::Pause,
+            Reason::Invalid | Reason::Crashed | Reason::NotFound => FailureKind::Other,
+            _ => FailureKind::Target,
+        };
+        Self::new(kind, error.message)
+    }
+}
+
+impl From<RpcError> for JobError {
+    fn from(error: RpcError) -> Self {
+        Self::new(FailureKind::Other, error.message)
+    }
+}
+
+impl From<JobError> for RpcError {
+    fn from(error: JobError) -> Self {
+        Self::conflict(error.message)
+    }
+}
+
+/// For how long a failing target is tried while a person waits.
+const SHORT_PATIENCE: Duration = Duration::from_secs(10);
+
+/// A client that reports its progress.
+pub(super) fn client(
+    repository: &Repository,
+    is_awaited: bool,
+    report: &Arc<ReportStep>,
+) -> Client {
+    let report = Arc::clone(report);
+    let client = Client::new(repository.clone()).on_progress(move |step| report(describe(step)));
+    if is_awaited { client.patience(SHORT_PATIENCE) } else { client.in_background() }
+}
+
+fn describe(progress: Progress) -> String {
+    let verb = match progress.phase {
+        Phase::Opening => return "opening the repository".to_owned(),
+        Phase::Waiting => return "waiting for a lock on the repository".to_owned(),
+        Phase::Saving => "saving",
+        Phase::Spooling => "copying the last changes",
+        Phase::Restoring => "restoring",
+        Phase::Pruning => "removing unused data",
+        Phase::Checking => "checking",
+    };
+    let total = progress.total_bytes.map(|total| format!(" of {}", total >> 20));
+    format!("{verb}, {}{} MiB", progress.bytes >> 20, total.unwrap_or_default())
+}

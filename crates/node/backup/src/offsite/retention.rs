@@ -1,0 +1,156 @@
+//! Which snapshots a cluster forgets. Pure.
+//!
+//! Each *subject* has its own history: the cluster's state, a node, or a volume. A snapshot stays
+//! while one of its subjects needs it, so a set of volumes stays whole. The rules count the periods
+//! that have a backup, and not those of the calendar. So no outage, however long, and no jump of a
+//! clock empties a history.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+use pontoon_model::backups::Retention;
+use pontoon_volumes::backup_layout::{BackupKind, TaggedSnapshot};
+
+const HOUR: i64 = 3_600;
+const DAY: i64 = 24 * HOUR;
+/// The least time for which another writer has made no snapshot before it counts as gone.
+const SILENCE_MIN: SignedDuration = SignedDuration::from_hours(7 * 24);
+
+/// Gives the same number to all times in one period.
+type Period = fn(Timestamp) -> i64;
+
+/// The cluster that forgets snapshots.
+#[derive(Clone, Debug)]
+pub(super) struct Owner {
+    pub host: String,
+    pub writer: String,
+    pub keep: Retention,
+    /// The time between two rounds.
+    pub every: SignedDuration,
+    /// The uids of its claims, and the names of its nodes.
+    pub claims: BTreeSet<String>,
+    pub nodes: BTreeSet<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject<'a> {
+    Cluster,
+    Node(&'a str),
+    /// By the uid of its claim.
+    Volume(&'a str),
+}
+
+/// The IDs of the snapshots that are no longer needed.
+pub(super) fn expired(all: &[TaggedSnapshot], owner: &Owner, now: Timestamp) -> Vec<String> {
+    // What is from the future stays, and displaces nothing: one of two clocks is wrong.
+    let mut own = own_snapshots(all, owner, now);
+    own.retain(|it| it.snapshot.time <= now && it.tags.round <= now);
+    own.sort_by_key(|it| Reverse((it.tags.round, it.snapshot.time, &it.snapshot.id)));
+
+    let mut histories: BTreeMap<Subject<'_>, Vec<&TaggedSnapshot>> = BTreeMap::new();
+    for snapshot in own.iter().copied() {
+        for subject in subjects(snapshot) {
+            histories.entry(subject).or_default().push(snapshot);
+        }
+    }
+
+    // Time counts against a deleted subject only while backups go on.
+    let latest = histories.get(&Subject::Cluster).map(|history| history[0].tags.round);
+    let deleted_kept = SignedDuration::from_secs(i64::from(owner.keep.deleted_days) * DAY);
+    let mut kept: BTreeSet<&str> = BTreeSet::new();
+    for (subject, history) in &histories {
+        let exists = match subject {
+            Subject::Cluster => true,
+            Subject::Node(name) => owner.nodes.contains(*name),
+            Subject::Volume(uid) => owner.claims.contains(*uid),
+        };
+        let newest = history[0].snapshot.time;
+        if exists || latest.is_none_or(|latest| latest.duration_since(newest) <= deleted_kept) {
+            kept.extend(thin(history, owner.keep));
+        }
+    }
+
+    let mut forgotten: BTreeSet<&str> = own.iter().map(|it| it.snapshot.id.as_str()).collect();
+    forgotten.retain(|id| !kept.contains(id));
+    for images in needed_images(all, &own, &forgotten) {
+        forgotten.remove(images);
+    }
+    forgotten.into_iter().map(str::to_owned).collect()
+}
+
+/// The snapshots of this writer, and those of the writers that it has succeeded. A cluster that was
+/// restored as a drill has the ID of one that lives on, and must leave its snapshots alone.
+fn own_snapshots<'a>(
+    all: &'a [TaggedSnapshot],
+    owner: &Owner,
+    now: Timestamp,
+) -> Vec<&'a TaggedSnapshot> {
+    let of_cluster = || all.iter().filter(|it| it.snapshot.host == owner.host);
+    let mut newest: BTreeMap<&str, Timestamp> = BTreeMap::new();
+    for it in of_cluster() {
+        let time = newest.entry(&it.tags.writer).or_insert(it.snapshot.time);
+        *time = it.snapshot.time.max(*time);
+    }
+
+    let mine = of_cluster().filter(|it| it.tags.writer == owner.writer);
+    let first = mine.map(|it| it.snapshot.time).min();
+    let silence = SILENCE_MIN.max(owner.every * 2);
+    let is_gone = |last: &Timestamp| {
+        first.is_some_and(|first| *last < first) && now.duration_since(*last) >= silence
+    };
+    let is_own = |writer: &str| writer == owner.writer || newest.get(writer).is_some_and(is_gone);
+    of_cluster().filter(|it| is_own(&it.tags.writer)).collect()
+}
+
+fn subjects(snapshot: &TaggedSnapshot) -> Vec<Subject<'_>> {
+    let tags = &snapshot.tags;
+    match tags.kind {
+        BackupKind::Cluster => vec![Subject::Cluster],
+        BackupKind::Node => vec![Subject::Node(&tags.node)],
+        BackupKind::Volumes => tags.volumes.iter().map(|it| Subject::Volume(&it.uid)).collect(),
+        BackupKind::Images => Vec::new(),
+    }
+}
+
+/// The IDs of what the rules keep of a history, which begins with the newest snapshot. Periods are
+/// those of the rounds, so all subjects keep the same rounds.
+fn thin<'a>(history: &[&'a TaggedSnapshot], keep: Retention) -> Vec<&'a str> {
+    let periods: [(u32, Period); 4] = [
+        (keep.hourly, |time| time.as_second().div_euclid(HOUR)),
+        (keep.daily, |time| time.as_second().div_euclid(DAY)),
+        // Weeks begin on Monday, and 1970 began on a Thursday.
+        (keep.weekly, |time| (time.as_second() + 3 * DAY).div_euclid(7 * DAY)),
+        (keep.monthly, |time| {
+            let date = TimeZone::UTC.to_datetime(time);
+            i64::from(date.year()) * 12 + i64::from(date.month())
+        }),
+    ];
+
+    let mut kept: Vec<&TaggedSnapshot> = history.to_vec();
+    kept.truncate(keep.last.max(1) as usize);
+    for (count, period) in periods {
+        let mut last_of_each = history.to_vec();
+        last_of_each.dedup_by_key(|it| period(it.tags.round));
+        kept.extend(last_of_each.into_iter().take(count as usize));
+    }
+    kept.into_iter().map(|it| it.snapshot.id.as_str()).collect()
+}
+
+/// The newest snapshot of images, and those that belong to a remaining one of the cluster's state.
+fn needed_images<'a>(
+    all: &'a [TaggedSnapshot],
+    own: &[&'a TaggedSnapshot],
+    forgotten: &BTreeSet<&str>,
+) -> Vec<&'a str> {
+    let states = all.iter().filter(|it| {
+        it.tags.kind == BackupKind::Cluster && !forgotten.contains(it.snapshot.id.as_str())
+    });
+    let newest = own.iter().copied().find(|it| it.tags.kind == BackupKind::Images);
+    let needed = states.filter_map(|state| state.images(all)).chain(newest);
+    needed.map(|it| it.snapshot.id.as_str()).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,146 @@
+//! Starts the jobs that are due, while this manager is the leader. All that it knows is in the
+//! store, so after a crash or an election the next leader repeats only the jobs that were running.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use jiff::Timestamp;
+use pontoon_diagnosis::backup::is_restoring;
+use pontoon_model::backups::BackupSettings;
+use pontoon_model::names::{BACKUP_SETTINGS_NAME, NAMESPACE_SYSTEM};
+use pontoon_model::resource::CONFIG_MAPS;
+use pontoon_store::{Leadership, WatchRequest};
+use pontoon_volumes::backup_access::read_settings;
+use tokio::sync::watch;
+use tokio::task::{Id, JoinSet};
+
+use super::coordinator::BackupCoordinator;
+use super::jobs::Occasion;
+use super::plan::{Job, Plan};
+
+/// How often the leader looks for jobs that are due, or for settings that it could not read.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a job keeps its place if its result cannot be recorded, so that it is not repeated
+/// without a pause.
+const UNRECORDED_PAUSE: Duration = Duration::from_secs(60);
+
+/// Runs until the manager stops. Without settings, it only waits for them.
+pub async fn run(coordinator: BackupCoordinator, mut leadership: watch::Receiver<Leadership>) {
+    while leadership.wait_for(|leadership| leadership.is_me).await.is_ok() {
+        coordinator.volumes.view.wait_until_synced().await;
+        tokio::select! {
+            () = follow_settings(&coordinator) => {}
+            lost = leadership.wait_for(|leadership| !leadership.is_me) => drop(lost),
+        }
+    }
+}
+
+/// Runs the schedule by the present settings. A change of them ends the running jobs, which may
+/// write to a former target.
+async fn follow_settings(coordinator: &BackupCoordinator) {
+    let objects = &coordinator.volumes.objects;
+    let key = CONFIG_MAPS.key(Some(NAMESPACE_SYSTEM), BACKUP_SETTINGS_NAME);
+    loop {
+        // Watch before reading, so that no change is lost.
+        let watch = objects.store().watch(WatchRequest::key(key.clone()));
+        if let (Ok(mut watch), Ok(settings)) = (watch, read_settings(objects).await) {
+            let scheduling = async {
+                match settings.filter(|settings| !settings.is_off) {
+                    Some(settings) => Schedule::new(coordinator, settings).run().await,
+                    None => std::future::pending().await,
+                }
+            };
+            let has_changed = tokio::select! {
+                () = scheduling => false,
+                change = watch.next() => matches!(change, Some(Ok(_))),
+            };
+            if has_changed {
+                continue;
+            }
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+struct Schedule<'a> {
+    coordinator: &'a BackupCoordinator,
+    settings: BackupSettings,
+    /// The running jobs. They are aborted when this is dropped.
+    tasks: JoinSet<()>,
+    running: HashMap<Id, Job>,
+}
+
+impl<'a> Schedule<'a> {
+    fn new(coordinator: &'a BackupCoordinator, settings: BackupSettings) -> Self {
+        Self { coordinator, settings, tasks: JoinSet::new(), running: HashMap::new() }
+    }
+
+    async fn run(mut self) {
+        loop {
+            self.start_due().await;
+            tokio::select! {
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+                Some(ended) = self.tasks.join_next_with_id() => match ended {
+                    Ok((id, ())) => drop(self.running.remove(&id)),
+                    // The panic is in the log, and the diagnosis will find the job overdue.
+                    Err(error) => {
+                        self.running.remove(&error.id());
+                        tokio::time::sleep(UNRECORDED_PAUSE).await;
+                    }
+                },
+            }
+        }
+    }
+
+    async fn start_due(&mut self) {
+        let coordinator = self.coordinator;
+        let mut plan = {
+            let cache = coordinator.volumes.view.read();
+            // A backup of what is not back yet would become the newest one.
+            if is_restoring(&cache) || coordinator.check_protocol().is_err() {
+                return;
+            }
+            Plan::of(&cache)
+        };
+
+        let unreachable = std::mem::take(&mut plan.unreachable);
+        let now = Timestamp::now();
+        let round = self.settings.round(now);
+        for job in plan.due(&self.settings, now) {
+            if job.fits_beside(self.running.values()) {
+                let task =
+                    self.tasks.spawn(run_job(coordinator.clone(), job.clone(), round).boxed());
+                self.running.insert(task.id(), job);
+            }
+        }
+
+        let mut result = coordinator.forget_former_nodes().await;
+        // A pod that is only being replaced is no reason for a record.
+        let is_due = |at: Option<Timestamp>| at.is_none_or(|succeeded| succeeded < round);
+        for (volume, why) in unreachable {
+            if volume.created <= round && is_due(volume.record.succeeded) {
+                result = result.and(coordinator.record_unreachable(&volume, why).await);
+            }
+        }
+        if let Err(status) = result {
+            tracing::warn!(error = status.message, "cannot update the status of the backups");
+        }
+    }
+}
+
+async fn run_job(coordinator: BackupCoordinator, job: Job, round: Timestamp) {
+    let occasion = Occasion { round, is_awaited: false, report: Arc::new(drop::<String>) };
+    let result = coordinator.run(&job, &occasion).await;
+
+    let name = job.subjects().join(", ");
+    match &result {
+        Ok(outcome) => tracing::debug!(job = name, ?outcome, "a backup job is done"),
+        Err(error) => tracing::warn!(job = name, error = error.message, "a backup job has failed"),
+    }
+    if let Err(status) = coordinator.record(&job, &result).await {
+        tracing::warn!(job = name, error = status.message, "cannot record a backup job");
+        tokio::time::sleep(UNRECORDED_PAUSE).await;
+    }
+}

@@ -1,0 +1,339 @@
+//! `pontoon backup setup` and `off`. New settings replace the present ones only after the target
+//! has proved to work.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use futures::StreamExt;
+use jiff::Timestamp;
+use pontoon_cluster::identity::NodeRole;
+use pontoon_cluster::records::new_id;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_model::backups::{BackupSettings, EVERY_SECONDS};
+use pontoon_restic::{Credentials, Reason, Repository, Secret, Target};
+use pontoon_store::Read;
+use pontoon_volumes::ReportStep;
+use pontoon_volumes::backup_access::{
+    read_repository, read_settings, write_repository, write_settings,
+};
+use pontoon_volumes::backup_sets::BackupVolumes;
+use rand::seq::IndexedRandom;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::coordinator::BackupCoordinator;
+use super::requests::{JobError, NodeRequest, client};
+
+const DAY_SECONDS: i64 = 86_400;
+/// How many nodes try the target at the same time, and how long each may take.
+const NODES_PROBED: usize = 16;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What to change. What is `None` stays as it is, or gets its default.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct SetupRequest {
+    pub target: Option<Target>,
+    pub password: Option<Secret>,
+    pub credentials: Option<Credentials>,
+    pub region: Option<String>,
+    pub ca_certificate: Option<String>,
+    /// In bytes a second; 0 for no limit.
+    pub upload_limit: Option<u64>,
+    pub every_seconds: Option<i64>,
+    /// The start of one round.
+    pub start: Option<Timestamp>,
+    /// Some fields of the retention.
+    pub keep: Map<String, Value>,
+    /// Accepts a target that some nodes cannot reach.
+    pub force: bool,
+}
+
+impl SetupRequest {
+    /// The repository, and whether its password is a new random one.
+    fn repository(&self, present: Option<Repository>) -> Result<(Repository, bool), RpcError> {
+        let target = self.target.clone().or_else(|| Some(present.as_ref()?.target.clone()));
+        let target = target.ok_or_else(|| {
+            RpcError::bad_request("name a target, such as s3:https://HOST/BUCKET or /mnt/backups")
+        })?;
+        let password = self.password.clone().or_else(|| Some(present.as_ref()?.password.clone()));
+        let is_random = password.is_none();
+        let upload_limit = self.upload_limit.or_else(|| present.as_ref()?.upload_limit);
+        // Only a target that the user has named can get a new repository. The former one may be
+        // missing because its disk is not mounted.
+        let id = present.as_ref().and_then(|it| it.id.clone()).filter(|_| self.target.is_none());
+
+        // The keys of one server are not for another.
+        let same = present.filter(|present| match (&present.target, &target) {
+            (Target::S3(old), Target::S3(new)) => old.endpoint() == new.endpoint(),
+            _ => false,
+        });
+        let is_bucket = matches!(target, Target::S3(_));
+        let credentials = self.credentials.clone().or_else(|| same.as_ref()?.credentials.clone());
+        let repository = Repository {
+            credentials: credentials.filter(|_| is_bucket),
+            region: self.region.clone().or_else(|| same.as_ref()?.region.clone()),
+            ca_certificate: self.ca_certificate.clone().or_else(|| same?.ca_certificate),
+            upload_limit: upload_limit.filter(|limit| *limit > 0),
+            id,
+            ..Repository::new(target, password.unwrap_or_else(random_password))
+        };
+        Ok((repository, is_random))
+    }
+
+    fn settings(
+        &self,
+        present: Option<&BackupSettings>,
+        target: &Target,
+        now: Timestamp,
+    ) -> Result<BackupSettings, RpcError> {
+        let every_seconds = self.every_seconds.or(present.map(|it| it.every_seconds));
+        let every_seconds = every_seconds.unwrap_or(DAY_SECONDS);
+        if !(EVERY_SECONDS.0..=EVERY_SECONDS.1).contains(&every_seconds) {
+            return Err(RpcError::bad_request("the interval is not between 1m and 365d"));
+        }
+
+        let mut keep = json!(present.map(|it| it.keep).unwrap_or_default());
+        for (rule, count) in &self.keep {
+            let unknown = || RpcError::bad_request(format!("{rule} is no rule of the retention"));
+            *keep.get_mut(rule).ok_or_else(unknown)? = count.clone();
+        }
+        Ok(BackupSettings {
+            target: target.to_string(),
+            every_seconds,
+            start: self.start.or(present.map(|it| it.start)).unwrap_or(now),
+            since: now,
+            keep: serde_json::from_value(keep).map_err(|e| RpcError::bad_request(e.to_string()))?,
+            is_off: false,
+        })
+    }
+}
+
+/// 150 random bits, in groups that can be copied by hand.
+fn random_password() -> Secret {
+    const LETTERS: &[u8] = b"abcdefghijkmnpqrstuvwxyz23456789";
+    let letter = |_| char::from(*LETTERS.choose(&mut rand::rng()).expect("there are letters"));
+    let groups: Vec<String> = (0..6).map(|_| (0..5).map(letter).collect()).collect();
+    groups.join("-").into()
+}
+
+impl BackupCoordinator {
+    /// Tests the target, creates its repository if there is none, and starts the schedule.
+    ///
+    /// # Errors
+    /// When the target does not work. The settings stay as they were.
+    pub async fn set_up(
+        &self,
+        request: SetupRequest,
+        report: Arc<ReportStep>,
+    ) -> Result<Value, RpcError> {
+        self.check_protocol()?;
+        let objects = &self.volumes.objects;
+        // Missing or invalid objects are replaced, but no password is for lack of a quorum.
+        let present = match read_repository(objects).await {
+            Err(error) if error.status >= 500 => return Err(error),
+            read => read.ok(),
+        };
+        let before = read_settings(objects).await.ok().flatten();
+        let (mut repository, is_random) = request.repository(present)?;
+        request.settings(before.as_ref(), &repository.target, Timestamp::now())?;
+
+        // The repository is created last: after a failure, nobody would know its random password.
+        let client = client(&repository, true, &report);
+        match client.open().await {
+            Err(error) if error.reason != Reason::NoRepository || repository.id.is_some() => {
+                return Err(refusal(error, &request, &repository));
+            }
+            _ => {}
+        }
+        report("trying the target from the nodes".to_owned());
+        let mut warnings = self.try_from_nodes(&repository, request.force).await?;
+        let opened = client.init().await.map_err(|error| refusal(error, &request, &repository))?;
+        repository.id = Some(opened.id);
+
+        let settings = request.settings(before.as_ref(), &repository.target, Timestamp::now())?;
+        write_repository(objects, &repository).await?;
+        write_settings(objects, &settings).await?;
+
+        let volumes = BackupVolumes::of(&self.volumes.view.read());
+        warnings.extend(self.same_disk_warning(&repository.target));
+        warnings.extend(volumes.unreachable.first().map(|(volume, why)| {
+            let count = volumes.unreachable.len();
+            format!(
+                "{count} of the volumes cannot be saved now, such as {}: {why}",
+                volume.saved.claim
+            )
+        }));
+        Ok(json!({
+            "settings": settings,
+            "created": opened.created,
+            "password": is_random.then(|| repository.password.expose()),
+            "volumes": volumes.sets.iter().map(|set| set.volumes.len()).sum::<usize>(),
+            "warning": (!warnings.is_empty()).then(|| warnings.join("; ")),
+        }))
+    }
+
+    /// Stops the schedule. The backups and the way to them stay.
+    ///
+    /// # Errors
+    /// When backups are not set up.
+    pub async fn turn_off(&self) -> Result<Value, RpcError> {
+        let settings = BackupSettings { is_off: true, ..self.settings().await? };
+        write_settings(&self.volumes.objects, &settings).await?;
+        Ok(json!({ "settings": settings }))
+    }
+
+    /// Lets the managers and the nodes with data try the target. Returns warnings.
+    async fn try_from_nodes(
+        &self,
+        repository: &Repository,
+        force: bool,
+    ) -> Result<Vec<String>, RpcError> {
+        let marker = match repository.target.clone() {
+            Target::Directory(directory) => Some(Marker::create(directory).await?),
+            Target::S3(_) => None,
+        };
+        let name = marker.as_ref().map(|marker| marker.name.clone());
+        let request = NodeRequest::Probe { repository: repository.clone(), marker: name };
+
+        let sets = BackupVolumes::of(&self.volumes.view.read()).sets;
+        let with_volumes: BTreeSet<String> = sets.into_iter().map(|set| set.node).collect();
+        let mut probes = Vec::new();
+        for node in self.volumes.records.nodes(Read::Linearizable).await? {
+            let has_data = node.role == NodeRole::Manager || with_volumes.contains(&node.name);
+            probes.push(self.try_from(node.name, has_data, &request));
+        }
+        let results: Vec<_> = futures::stream::iter(probes).buffered(NODES_PROBED).collect().await;
+
+        let mut warnings = Vec::new();
+        for result in results {
+            match result {
+                Ok(warning) => warnings.extend(warning),
+                Err(error) if force => warnings.push(error.message),
+                Err(error) => {
+                    let message = format!("{}; --force accepts the target anyway", error.message);
+                    return Err(RpcError::conflict(message));
+                }
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// Returns a warning if the node cannot be asked.
+    async fn try_from(
+        &self,
+        node: String,
+        has_data: bool,
+        request: &NodeRequest,
+    ) -> Result<Option<String>, JobError> {
+        if let Err(error) = self.check_node(&node) {
+            return Ok(Some(format!("the target was not tried from all nodes: {}", error.message)));
+        }
+        if !has_data && !self.has_containers(&node).await? {
+            return Ok(None);
+        }
+
+        let probe = self.run_on(&node, request, &drop::<String>);
+        let late = |_| RpcError::conflict(format!("on node {node}, the target does not respond"));
+        tokio::time::timeout(PROBE_TIMEOUT, probe).await.map_err(late)?.map(|_| None)
+    }
+
+    fn same_disk_warning(&self, target: &Target) -> Option<String> {
+        let Target::Directory(directory) = target else { return None };
+        let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
+        (device(directory)? == device(&self.data_dir)?).then(|| {
+            format!(
+                "{} is on the same file system as the cluster's data, and would be lost with it",
+                directory.display()
+            )
+        })
+    }
+}
+
+/// The error for a target that does not work.
+fn refusal(error: pontoon_restic::Error, request: &SetupRequest, tried: &Repository) -> RpcError {
+    let advice = match error.reason {
+        Reason::WrongPassword if request.password.is_none() => {
+            "; the target already has a repository, so give its password in RESTIC_PASSWORD or with --password-file"
+        }
+        Reason::Denied if tried.credentials.is_none() => {
+            "; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, which `sudo` passes on only with -E"
+        }
+        _ => "",
+    };
+    RpcError::conflict(format!("{}{advice}", error.message))
+}
+
+/// A file by which other nodes recognize a directory as the same one. It is deleted on drop.
+struct Marker {
+    directory: PathBuf,
+    name: String,
+}
+
+impl Marker {
+    /// The directory is created if its parent exists.
+    async fn create(directory: PathBuf) -> Result<Self, RpcError> {
+        let action = format!("write to {}", directory.display());
+        let create = move || -> io::Result<Self> {
+            if !directory.try_exists()? {
+                fs::DirBuilder::new().mode(0o700).create(&directory)?;
+            }
+            let marker = Self { directory, name: format!(".pontoon-{}", new_id()) };
+            fs::write(marker.directory.join(&marker.name), "")?;
+            Ok(marker)
+        };
+
+        let created = tokio::task::spawn_blocking(create).await.map_err(io::Error::other).flatten();
+        created.map_err(|error| RpcError::conflict(format!("{action}: {error}")))
+    }
+}
+
+impl Drop for Marker {
+    fn drop(&mut self) {
+        // If the file stays, the error about a directory that is not empty names it.
+        drop(fs::remove_file(self.directory.join(&self.name)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(value: Value) -> SetupRequest {
+        serde_json::from_value(value).unwrap()
+    }
+
+    #[test]
+    fn a_second_setup_keeps_the_password_and_gives_keys_only_to_their_server() {
+        let keys = json!({"access_key_id": "id", "secret_access_key": "key"});
+        let first = request(json!({"target": "s3:one.example/a", "credentials": keys}));
+        let (first, is_random) = first.repository(None).unwrap();
+        let first = Repository { id: Some("id".to_owned()), ..first };
+        assert!(is_random && first.password.expose().len() == 35);
+
+        let again = |value| request(value).repository(Some(first.clone())).unwrap();
+        assert_eq!(again(json!({})), (first.clone(), false));
+        let (bucket, _) = again(json!({"target": "s3:one.example/b"}));
+        assert_eq!((&bucket.credentials, bucket.id), (&first.credentials, None));
+        let (server, _) = again(json!({"target": "s3:two.example/a"}));
+        assert_eq!((server.credentials, &server.password), (None, &first.password));
+    }
+
+    #[test]
+    fn only_the_given_settings_change() {
+        let (target, now) = ("/mnt/backups".parse().unwrap(), Timestamp::UNIX_EPOCH);
+        let change = |present, value| request(value).settings(present, &target, now);
+
+        let first = change(None, json!({"everySeconds": 3_600, "keep": {"daily": 2}})).unwrap();
+        let second = change(Some(&first), json!({"keep": {"weekly": 0}})).unwrap();
+        assert_eq!((second.every_seconds, second.keep.daily, second.keep.weekly), (3_600, 2, 0));
+
+        for wrong in [json!({"everySeconds": 1}), json!({"keep": {"yearly": 1}})] {
+            assert_eq!(change(None, wrong).unwrap_err().status, 400);
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Directories in which the small files of a snapshot are gathered. They can hold the cluster's
+//! keys, so only root can read them, and none outlasts its job or the next start of the daemon.
+
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use pontoon_cluster::records::new_id;
+use pontoon_files::remove_tree;
+
+/// The directory below the data directory for these directories, and for the spool of changed files.
+pub(super) fn scratch_in(data_dir: &Path) -> PathBuf {
+    data_dir.join("backup-scratch")
+}
+
+/// A directory that is deleted when this is dropped.
+pub(super) struct Staging(PathBuf);
+
+impl Staging {
+    pub(super) fn create(data_dir: &Path) -> io::Result<Self> {
+        let path = scratch_in(data_dir).join(new_id().to_string());
+        DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+        Ok(Self(path))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        remove(&self.0);
+    }
+}
+
+/// Deletes what a crash has left. No job may be running.
+pub(super) fn remove_leftovers(data_dir: &Path) {
+    remove(&scratch_in(data_dir));
+}
+
+fn remove(path: &Path) {
+    if let Err(error) = remove_tree(path)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(path = %path.display(), %error, "cannot remove a backup's temporary files");
+    }
+}
