@@ -5,6 +5,7 @@
 //! user, `tab` finds what differs from those that were sent, and `stream` paces the lines. The rows
 //! of custom objects are computed only when a tab shows them, by `kinds`.
 
+mod backups;
 mod feed;
 mod fields;
 mod history;

@@ -82,6 +82,7 @@
  * @property {Amount} [cpu]
  * @property {Amount} [memory]
  * @property {number} problems
+ * @property {{schedule?: {target: string, isOff: boolean, at?: number}, note?: string}} [backups]
  */
 
 /** @typedef {{capacity: number, requested: number, used?: number}} Amount */
@@ -185,6 +186,7 @@
  * @property {number} [size]
  * @property {Ref[]} apps
  * @property {{node: string, at?: number}[]} copies
+ * @property {{protection: 'backups' | 'copies' | 'optedOut' | 'unprotected', at?: number, snapshot?: string}} [backup]
  */
 
 /**

@@ -5,6 +5,7 @@ import { rowsOf } from '../api/live.js';
 import { age, bytes, date, seconds } from '../core/format.js';
 import { cut, html } from '../core/html.js';
 import { linkOpen } from '../core/route.js';
+import { backupsOfVolume } from '../parts/backups.js';
 import { grid } from '../parts/grid.js';
 import { mark, shape } from '../parts/icons.js';
 import { ago, command, nameOf, nodeLink, none, refLink, statusOf } from '../parts/pieces.js';
@@ -68,7 +69,8 @@ const PARTS = {
       [hostLink(host), mark(host.state, statusOf(host)), mono(host.backends.join('\n')), certificate(host)]))),
   }),
   volumes: (volume, object) => ({
-    first: section('Copies', copies(volume, object?.metadata.annotations?.['pontoon.io/copies'])),
+    first: html`${volume.backup && section('Backups', backupsOfVolume(volume.backup))}
+      ${section('Copies', copies(volume, object?.metadata.annotations?.['pontoon.io/copies']))}`,
     facts: [
       ['Node', nodeLink(volume.node)],
       ['Size', volume.size && bytes(volume.size)],

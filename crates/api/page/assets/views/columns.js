@@ -2,6 +2,7 @@
 
 import { age, bytes, cores, duration, now, number, percent, shortImage } from '../core/format.js';
 import { html } from '../core/html.js';
+import { backupOf } from '../parts/backups.js';
 import { mark, shape } from '../parts/icons.js';
 import { ago, fullName, kindWord, meter, nameOf, none, statusOf } from '../parts/pieces.js';
 
@@ -100,6 +101,7 @@ export const COLUMNS = {
       title: 'Copies', width: 160, grow: 2, rank: 2,
       cell: (row) => several(row.copies.map(({ node, at }) => (at ? `${node} (${age(at)} old)` : node))),
     },
+    { title: 'Backup', width: 100, grow: 1, rank: 3, cell: ({ backup }) => backupOf(backup) },
     { title: 'Used by', width: 120, grow: 2, rank: 5, cell: (row) => several(row.apps.map(nameOf)) },
     created,
   ],

@@ -9,6 +9,7 @@ import { lazy, load } from '../core/frame.js';
 import { html, svg } from '../core/html.js';
 import { linkTo, route } from '../core/route.js';
 import { rowHeight } from '../core/settings.js';
+import { backupsOfCluster } from '../parts/backups.js';
 import { grid } from '../parts/grid.js';
 import { icon, shape } from '../parts/icons.js';
 import { ago, command, empty, fullName, kindWord, prose, statusOf } from '../parts/pieces.js';
@@ -66,6 +67,7 @@ export function now() {
       })}
       ${total > rows.length ? html`<p class="note">These are the ${rows.length} worst.
         <a href=${linkTo('apps')}>Apps</a> and <a href=${linkTo('nodes')}>Nodes</a> have all.</p>` : ''}
+      ${cluster.backups && !namespace ? backupsOfCluster(cluster.backups) : ''}
     </section>
     <section class="changes" aria-labelledby="changes-title">
       <h2 id="changes-title">Changed in the last hour</h2>${timeline(changes, true)}

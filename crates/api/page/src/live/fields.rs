@@ -16,6 +16,7 @@ use pontoon_model::resource::{
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
+use super::backups::{BackupFields, ScheduleFields};
 use super::row::List;
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -42,6 +43,9 @@ pub(super) enum Fields {
         keys: Vec<String>,
         #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
         kind: Option<String>,
+        /// Only in the ConfigMap with the settings of the backups.
+        #[serde(skip)]
+        backups: Option<Box<ScheduleFields>>,
     },
     /// In `problems` and `search`.
     Found {
@@ -275,6 +279,8 @@ pub(super) struct VolumeFields {
     pub size: Option<i64>,
     pub apps: Vec<Ref>,
     pub copies: Arc<[CopyFields]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupFields>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -417,6 +423,7 @@ impl Fields {
             Self::Change(change) => drop(change.note.take_if(is_hidden)),
             Self::Volume(volume) => {
                 volume.node.take_if(|_| !sight.has(PERSISTENT_VOLUMES));
+                volume.backup.take_if(|_| !sight.has(PERSISTENT_VOLUMES));
                 volume.apps.retain(|_| sight.has(PODS));
             }
             Self::Host(host) => {
@@ -453,7 +460,7 @@ impl Fields {
             Self::Service(service) => all(&[], &[&service.addresses, &service.ports]),
             Self::Change(change) => all(&[text(&change.from), text(&change.to)], &[]),
             Self::Network { subnet, .. } => all(&[text(subnet)], &[]),
-            Self::Config { keys, kind } => all(&[text(kind)], &[keys]),
+            Self::Config { keys, kind, .. } => all(&[text(kind)], &[keys]),
             Self::Kind(kind) => all(&[kind.definition.as_str()], &[&kind.short_names]),
             Self::Custom(object) => object.cells.iter().filter_map(Value::as_str).collect(),
             Self::Fit(_) | Self::Zone(_) | Self::Found { .. } => Vec::new(),

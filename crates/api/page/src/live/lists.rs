@@ -40,7 +40,7 @@ pub(super) fn rows(context: &Context, list: List, key: &Key, entry: &CachedObjec
         List::Services => services::row(context, key, entry).map(Rows::one),
         List::Volumes => volumes::row(context, key, entry).map(Rows::one),
         List::Networks => networks::row(context, key, entry).map(Rows::one),
-        List::Configs => configs::row(key, entry).map(Rows::one),
+        List::Configs => configs::row(context, key, entry).map(Rows::one),
         _ => None,
     }
 }
@@ -67,6 +67,7 @@ pub(super) fn mark_dependents(
     if let Some((_, list)) = own.into_iter().find(|(resource, _)| key.is(resource)) {
         outdated.mark(list, [key.clone()]);
     }
+    super::backups::mark_dependents(change, cache, outdated);
     if key.is(PODS) {
         let [old, new] = [&change.old, &change.new].map(|pod| Some(&pod.as_ref()?.meta().labels));
         if old != new {

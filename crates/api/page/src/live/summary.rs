@@ -5,6 +5,7 @@ use pontoon_diagnosis::words::cut;
 use pontoon_model::resource::{NAMESPACES, NODES, PODS};
 use serde::Serialize;
 
+use super::backups::BackupSummary;
 use super::fields::{Amount, Fields};
 use super::row::{List, seen};
 use super::source::Manager;
@@ -25,6 +26,8 @@ pub(super) struct Cluster {
     #[serde(skip_serializing_if = "Option::is_none")]
     memory: Option<Amount>,
     problems: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backups: Option<BackupSummary>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -63,6 +66,7 @@ pub(super) fn cluster(scene: Scene<'_>) -> Cluster {
             .map(|(_, cpu, _)| Amount { requested: Amount::cpu(0, requested.0).requested, ..cpu }),
         memory: nodes.map(|(.., memory)| Amount { requested: requested.1 as f64, ..memory }),
         problems: problems.filter(|row| row.is_problem()).count(),
+        backups: BackupSummary::of(tables, access.everywhere),
     }
 }
 

@@ -8,6 +8,8 @@ use pontoon_diagnosis::words::cut;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+use super::context::Context;
+use crate::live::backups::{self, ScheduleFields};
 use crate::live::fields::Fields;
 use crate::live::row::{List, Row, docker_title};
 use crate::live::words::items;
@@ -21,13 +23,25 @@ struct Keys {
     kind: Option<String>,
 }
 
-pub(super) fn row(key: &Key, entry: &CachedObject) -> Option<Arc<Row>> {
+pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<Arc<Row>> {
     let Keys { data, binary_data, kind } = serde_json::from_slice(&entry.object.stored()).ok()?;
     let mut keys =
         Vec::from_iter(data.into_iter().chain(binary_data).flat_map(BTreeMap::into_keys));
     let status = if keys.len() == 1 { "1 key".to_owned() } else { format!("{} keys", keys.len()) };
     keys.sort();
-    let fields = Fields::Config { keys: items(keys), kind: kind.as_deref().map(cut) };
+    let (keys, kind) = (items(keys), kind.as_deref().map(cut));
+
+    // The settings of the backups stand for all of them but those of volumes.
+    if *key == backups::settings_key() {
+        let findings = pontoon_diagnosis::backup::of_cluster(context.cache, &context.clock);
+        let status = if findings.is_empty() { status.as_str() } else { "Backups" };
+        let fields = Fields::Config { keys, kind, backups: ScheduleFields::of(context.cache) };
+        return Some(
+            Row::new(List::Configs, key, status, fields).created(entry.meta()).finish(findings),
+        );
+    }
+
+    let fields = Fields::Config { keys, kind, backups: None };
     let row = Row::new(List::Configs, key, &status, fields).titled(docker_title(entry.meta()));
     Some(row.created(entry.meta()).finish(Vec::new()))
 }

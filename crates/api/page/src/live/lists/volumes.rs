@@ -5,11 +5,13 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_cache::{Cache, CachedObject, Key};
 use pontoon_controllers::volumes::volumes_on;
+use pontoon_diagnosis::backup;
 use pontoon_diagnosis::words::cut;
 use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
 use pontoon_model::volumes;
 
 use super::context::Context;
+use crate::live::backups::BackupFields;
 use crate::live::fields::{Fields, Ref, VolumeFields};
 use crate::live::row::{List, Row};
 use crate::live::words::ITEMS_MAX;
@@ -35,6 +37,8 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
     let volume = name.and_then(|name| context.cache.get::<PersistentVolume>(None, name));
     let volume = volume.filter(|volume| claim_of(volume).as_ref() == Some(key));
     let sizes = [volumes::claimed_size(claim), volumes::requested_size(claim)];
+    let settings = backup::settings(context.cache);
+    let backups = volume.map(|it| backup::of_volume(settings.as_ref(), claim, it, &context.clock));
     let fields = VolumeFields {
         volume: name.map(cut),
         node: volume.and_then(|volume| volumes::only_node(volume)).map(cut),
@@ -42,11 +46,14 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
         size: sizes.into_iter().find(|size| *size > 0),
         apps: context.relations.apps_of_claim.get(key).take(ITEMS_MAX).map(Ref::untitled).collect(),
         copies: Arc::new([]),
+        backup: backups.as_ref().map(BackupFields::of),
     };
     let phase =
         claim.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending");
     let volume = volume.map(AsRef::as_ref);
-    let findings = pontoon_diagnosis::claim::findings(context.cache, claim, volume, &context.clock);
+    let mut findings =
+        pontoon_diagnosis::claim::findings(context.cache, claim, volume, &context.clock);
+    findings.extend(backups.into_iter().flat_map(|backups| backups.findings));
     let status = if entry.meta().is_terminating() { "Terminating" } else { phase };
     let row = Row::new(List::Volumes, key, status, Fields::Volume(Box::new(fields)));
     Some(row.created(entry.meta()).finish(findings))
