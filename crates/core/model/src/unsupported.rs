@@ -150,7 +150,7 @@ pub const FIELDS: &[UnsupportedField] = &[
 ];
 
 const NO_APP_ARMOR: &str = "the profile is applied only on nodes with AppArmor";
-const NO_SELINUX: &str = "this cluster gives containers no SELinux label";
+pub(crate) const NO_SELINUX: &str = "this cluster gives containers no SELinux label";
 
 /// Fields of pod specifications that are accepted with a warning.
 pub const WARNINGS: &[IgnoredField] = &[

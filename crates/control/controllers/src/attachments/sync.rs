@@ -16,7 +16,7 @@ use pontoon_model::csi::{self, VolumeId};
 use pontoon_model::names::{CONDITION_ATTACH_ERROR, TAINT_OUT_OF_SERVICE};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::{NODES, PERSISTENT_VOLUMES, VOLUME_ATTACHMENTS};
-use pontoon_model::volumes::Sharing;
+use pontoon_model::volumes::{Sharing, only_node};
 use serde_json::json;
 
 use crate::plan::{Absent, EventType, PatchedPart, Plan, PlanAction};
@@ -52,6 +52,9 @@ struct VolumeSync<'c> {
     cache: &'c Cache,
     /// Whether only one node may have the volume.
     is_exclusive: bool,
+    /// Whether a node stops the volume's pods when its lease ends. It has no lease on those of a
+    /// shared volume, or of one that no other node can use.
+    has_leases: bool,
     /// The node to which this plan attaches the volume.
     chosen: Option<String>,
     plan: Plan,
@@ -64,8 +67,10 @@ pub(super) fn reconcile(now: Timestamp, id: VolumeId<'_>, cache: &Cache) -> Plan
     let of_volumes = volumes.iter().map(|one| one.spec.as_ref()?.access_modes.as_ref());
     let of_claims = claims.iter().map(|(one, _)| one.spec.as_ref()?.access_modes.as_ref());
     let is_exclusive = of_volumes.chain(of_claims).any(|all| Sharing::of(all) != Sharing::Cluster);
+    let has_leases = is_exclusive && volumes.iter().all(|volume| only_node(volume).is_none());
 
-    let mut sync = VolumeSync { id, cache, is_exclusive, chosen: None, plan: Plan::none() };
+    let mut sync =
+        VolumeSync { id, cache, is_exclusive, has_leases, chosen: None, plan: Plan::none() };
     let places = sync.places(&volumes, &claims);
     let mut obstacles = Vec::new();
     for place in &places {
@@ -162,8 +167,7 @@ impl<'c> VolumeSync<'c> {
     /// Takes the volume from a node whose pods do not need it, once the node has unmounted it or is
     /// fenced. The node first loses the permission to mount it.
     fn release(&mut self, place: &Place<'_>) {
-        // A node has no lease on the pods of a shared volume.
-        let is_fenced = match self.is_exclusive {
+        let is_fenced = match self.has_leases {
             true => fencing::is_fenced(self.cache, &place.name),
             false => fencing::is_out_of_service(self.cache, &place.name),
         };
