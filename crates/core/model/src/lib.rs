@@ -10,6 +10,7 @@ pub mod certificate_request;
 pub mod codec;
 pub mod completion_indexes;
 pub mod conditions;
+pub mod copy_schedule;
 pub mod cron_schedule;
 pub mod csi;
 pub mod defaults;
