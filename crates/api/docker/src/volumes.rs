@@ -11,12 +11,14 @@ use pontoon_docker_types::call::{ApiVersion, DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult, ErrorReason};
 use pontoon_docker_types::filters::{Filters, is_true};
 use pontoon_docker_types::names::Labels;
+use pontoon_docker_types::spec::take_volume_options;
 use pontoon_docker_types::{id, local, respond};
 use pontoon_engine::containers::{
     ANONYMOUS, ContainerVolumes, check_pods_known, container_volumes,
 };
 use pontoon_engine::events::record_volume_event;
 use pontoon_http::Body;
+use pontoon_model::docker_volumes;
 use pontoon_model::pod_state::PodExt;
 use pontoon_mounts::{NamedVolume, NamedVolumes};
 use serde::Deserialize;
@@ -203,10 +205,14 @@ async fn list(server: &DockerServer, call: &DockerCall) -> DockerResult<Response
 }
 
 async fn create(server: &DockerServer, call: &mut DockerCall) -> DockerResult<Response<Body>> {
-    let request: VolumeRequest = call.json().await?;
+    let mut request: VolumeRequest = call.json().await?;
     let name = if request.name.is_empty() { id::random() } else { request.name.clone() };
+    let mut labels = request.labels.take().unwrap_or_default();
+    take_volume_options(&request.driver, request.driver_opts.get_or_insert_default(), &mut labels)
+        .map_err(|why| DockerError::bad_request(format!("create {name}: {why}")))?;
     check(&request, &name)?;
-    let mut labels = request.labels.unwrap_or_default();
+    let own = docker_volumes::options(&labels);
+    labels.retain(|key, value| !(own.contains_key(key) && value.is_empty()));
     if request.name.is_empty() {
         labels.insert(ANONYMOUS.to_owned(), String::new());
     }
@@ -220,10 +226,34 @@ async fn create(server: &DockerServer, call: &mut DockerCall) -> DockerResult<Re
         Ok((volumes.ensure(&name, &options, &labels)?, is_new))
     })
     .await?;
+    let volume = change_options(server, volume, own).await?;
     if is_new {
         record_volume_event(&server.engine, "create", &volume.name);
     }
     respond::json_with(StatusCode::CREATED, &view(&root(server), &volume))
+}
+
+/// Gives a volume Pontoon's options, and removes those with an empty value. Docker has no other way
+/// to change a volume than to create it again.
+async fn change_options(
+    server: &DockerServer,
+    volume: NamedVolume,
+    options: Labels,
+) -> DockerResult<NamedVolume> {
+    let mut labels = volume.labels.clone();
+    labels.retain(|key, _| !options.contains_key(key));
+    labels.extend(options.into_iter().filter(|(_, value)| !value.is_empty()));
+    if labels == volume.labels {
+        return Ok(volume);
+    }
+
+    take_volume_options(DRIVER, &mut volume.options.clone(), &mut labels)
+        .map_err(|why| DockerError::bad_request(format!("create {}: {why}", volume.name)))?;
+    with_volumes(server, move |volumes| {
+        volumes.set_labels(&volume.name, &labels)?;
+        Ok(NamedVolume { labels, ..volume })
+    })
+    .await
 }
 
 /// Checks a request for a volume. The errors have Docker's messages.
@@ -236,7 +266,7 @@ fn check(request: &VolumeRequest, name: &str) -> DockerResult<()> {
     if !["", DRIVER].contains(&request.driver.as_str()) {
         let driver = &request.driver;
         return Err(DockerError::not_found(format!(
-            "create {name}: error looking up volume plugin {driver}: plugin \"{driver}\" not found"
+            "create {name}: error looking up volume plugin {driver}: plugin \"{driver}\" not found; only the volume of a service can have a StorageClass as its driver"
         )));
     }
     check_volume_name(name).map_err(|error| match error.reason {

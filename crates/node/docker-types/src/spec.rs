@@ -27,6 +27,7 @@ mod template;
 #[cfg(test)]
 mod tests;
 mod updates;
+mod volume_options;
 mod workload;
 
 use k8s_openapi::api::core::v1::{Container, Pod, Service};
@@ -67,6 +68,7 @@ pub use service::{
     DockerServiceSpec, DockerTaskSpec, EndpointSpec, LogDriver, PublishedPort, ResourceAmounts,
     TaskResources,
 };
+pub use volume_options::take_volume_options;
 pub use workload::WorkloadKind;
 use workload::WorkloadParts;
 
@@ -139,11 +141,12 @@ impl ServiceTarget {
 /// 501 for what is not served, and 400 for values of the wrong type.
 pub fn parse(mut request: Value) -> DockerResult<DockerServiceSpec> {
     refused::check(&request)?;
-    let spec = go_json::decode(&mut request)
+    let mut spec: DockerServiceSpec = go_json::decode(&mut request)
         .map_err(|error| DockerError::bad_request(format!("invalid specification: {error}")))?;
     if request.pointer("/TaskTemplate/ContainerSpec").is_none_or(Value::is_null) {
         return Err(DockerError::bad_request("mismatched Runtime and *Spec fields"));
     }
+    mounts::take_options(&mut spec.task_template.container_spec.mounts)?;
     own_labels::check_place_of_routes(&spec)?;
     own_labels::check_autoscale(&spec)?;
     Ok(spec)

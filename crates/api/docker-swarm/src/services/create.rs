@@ -16,13 +16,14 @@ use pontoon_docker_types::spec::{
 use pontoon_docker_types::{id, registry_auth, respond};
 use pontoon_http::Body;
 use pontoon_image::ImageReference;
+use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::object::Object;
 use serde_json::{Value, json};
 
 use super::find::workloads;
 use super::port_warnings::port_warnings;
 use super::room::check_room;
-use super::{credentials, endpoint};
+use super::{claims, credentials, endpoint};
 use crate::host::ClusterAccess;
 use crate::server::SwarmServer;
 
@@ -53,6 +54,7 @@ pub(super) async fn create(
         check_room(&objects, &cache)?;
         objects
     };
+    claims::write(&access, NAMESPACE_DEFAULT, &spec, None).await?;
     names::set_labels(&mut objects.workload, &objects.labels);
     let mut warnings = spec::placement_warnings(&spec.task_template);
     let workload = complete(write(access.clone(), objects, spec.name, config)).await?;

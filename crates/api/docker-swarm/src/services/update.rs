@@ -22,7 +22,7 @@ use super::find::{FoundService, find};
 use super::plan::{self, PlannedUpdate, WorkloadChange};
 use super::port_warnings::port_warnings;
 use super::view::index;
-use super::{credentials, previous};
+use super::{claims, credentials, previous};
 use crate::host::ClusterAccess;
 use crate::server::SwarmServer;
 use crate::version;
@@ -61,6 +61,11 @@ pub(super) async fn update(
                 UpdateRequest::Rollback => (plan::rollback(&found, &cache)?, None),
             }
         };
+        if let UpdateRequest::Spec(spec, _) = &request {
+            let before = plan::read_spec(&found, &access.view.read())?;
+            let namespace = found.workload.meta().namespace.as_deref().unwrap_or_default();
+            claims::write(&access, namespace, spec, Some(&before)).await?;
+        }
         warnings.extend(plan.warning.clone());
         let uid = found.workload.meta().uid.clone();
         match complete(write(access.clone(), found, plan, config)).await {

@@ -55,6 +55,7 @@ pub(super) fn mounts(
         }
     }
     for mount in &mut mounts {
+        mount.take_volume_options().map_err(DockerError::bad_request)?;
         if mount.target.starts_with('/') {
             mount.target = absolute_path(&mount.target);
         }

@@ -41,7 +41,7 @@ const OPTIONS: &[RefusedOption] = &[
     refuse(
         &[HOST, "VolumeDriver"],
         Refused::Except(&["local"]),
-        "use the driver local, which can also mount NFS",
+        "use the driver local, which can also mount NFS; only services can name a StorageClass",
     ),
     refuse(
         &[HOST, "LogConfig", "Type"],
@@ -58,7 +58,7 @@ const OPTIONS: &[RefusedOption] = &[
     refuse(
         &[HOST, "Mounts", "*", "VolumeOptions", "DriverConfig", "Name"],
         Refused::Except(&["local"]),
-        "use the driver local, which can also mount NFS",
+        "use the driver local, which can also mount NFS; only services can name a StorageClass",
     ),
     refuse(
         &[HOST, "Mounts", "*", "BindOptions", "NonRecursive"],

@@ -29,7 +29,14 @@ async fn volumes_have_dockers_form() {
     // The first labels stay.
     let other = json!({"Name": "data1", "Labels": {"other": "1"}});
     assert_eq!(node.send(Method::POST, "/volumes/create", &other).await.1, volume);
+    // Pontoon's options change.
+    for (value, expected) in [("false", json!("false")), ("", json!(null))] {
+        let again = json!({"Name": "data1", "DriverOpts": {"pontoon.io/backup": value}});
+        node.send(Method::POST, "/volumes/create", &again).await;
+        assert_eq!(node.get("/volumes/data1").await["Labels"]["pontoon.io/backup"], expected);
+    }
     for (body, status, message) in [
+        (json!({"Name": "xy", "Labels": {"pontoon.io/copies": "1h"}}), 400, "unknown option"),
         (json!({"Name": "bad name"}), 400, "create bad name: \"bad name\" includes invalid"),
         (json!({"Name": "x"}), 400, "create x: volume name is too short"),
         (json!({"Name": "xy", "Driver": "nosuch"}), 404, "plugin \"nosuch\" not found"),

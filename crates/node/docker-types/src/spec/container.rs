@@ -169,7 +169,7 @@ pub struct VolumeMountSettings {
     pub driver_config: VolumeDriver,
 }
 
-/// The driver of a volume, which is always `local`.
+/// The driver of a volume, which is `local`, or for a service a StorageClass.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VolumeDriver {

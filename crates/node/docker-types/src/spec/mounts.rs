@@ -4,21 +4,21 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Volume, VolumeMount};
-use pontoon_model::docker::{FileOwner, VolumeSettings};
+use pontoon_model::docker::{FileOwner, VolumeClass, VolumeSettings};
+use pontoon_model::docker_volumes::is_option;
 use pontoon_model::quantity;
 use serde_json::{Value, json};
 
 use super::container::{BindSettings, TaskMount, TmpfsSettings, VolumeDriver, VolumeMountSettings};
 use super::draft::{Members, TemplateDraft, TemplateSource, put};
 use super::template;
+use super::volume_options::DRIVER;
 use crate::error::{DockerError, DockerResult, invalid};
 
 const PREFIX: &str = "mount-";
 const VOLUME: &str = "volume";
 const BIND: &str = "bind";
 const TMPFS: &str = "tmpfs";
-/// The driver of all volumes.
-const DRIVER: &str = "local";
 const OPTIONS: &[&str] = &["type", "device", "o"];
 /// The option of a tmpfs that allows to execute files in it.
 const EXEC: &str = "exec";
@@ -39,6 +39,19 @@ const PROPAGATIONS: [(&str, &str); 3] =
     [("rprivate", "None"), ("rslave", FROM_HOST), ("rshared", BIDIRECTIONAL)];
 const FROM_HOST: &str = "HostToContainer";
 const BIDIRECTIONAL: &str = "Bidirectional";
+
+/// Checks Pontoon's options in the volumes of a service, and makes them labels.
+pub(super) fn take_options(mounts: &mut [TaskMount]) -> DockerResult<()> {
+    for mount in mounts {
+        mount.take_volume_options().map_err(|why| invalid(format!("Mounts: {why}")))?;
+        let mut labels = mount.volume_options.labels.keys();
+        if let Some(option) = labels.find(|key| is_option(key) && mount.source.is_empty()) {
+            let why = "each task gets a new volume unless that has a name";
+            return Err(invalid(format!("Mounts: {option} needs a named volume: {why}")));
+        }
+    }
+    Ok(())
+}
 
 /// Writes the mounts.
 pub(super) fn write(mounts: &[TaskMount], draft: &mut TemplateDraft) -> DockerResult<()> {
@@ -140,18 +153,26 @@ fn write_volume(mount: &TaskMount) -> DockerResult<VolumeSource> {
         return Err(invalid(format!("Mounts: invalid volume {source:?}: {why}")));
     }
     let driver_options = &options.driver_config.options;
+    let settings = VolumeSettings {
+        name: mount.source.clone(),
+        no_copy: options.no_copy,
+        labels: options.labels.clone(),
+        ..VolumeSettings::default()
+    };
+
+    if let Some(class) = mount.storage_class() {
+        let claim = mount.claim().map_err(|why| invalid(format!("Mounts: {why}")))?;
+        let source = json!({"persistentVolumeClaim": {"claimName": claim["metadata"]["name"]}});
+        let class = Some(VolumeClass { name: class.to_owned(), options: driver_options.clone() });
+        return Ok((members(source), Some(VolumeSettings { class, ..settings })));
+    }
+
     if let Some(name) = driver_options.keys().find(|name| !OPTIONS.contains(&name.as_str())) {
         let why =
             format!("Mounts: the volume option {name} is not supported; use type, device and o");
         return Err(DockerError::unsupported(why));
     }
-    let settings = VolumeSettings {
-        name: mount.source.clone(),
-        no_copy: options.no_copy,
-        options: driver_options.clone(),
-        labels: options.labels.clone(),
-        ..VolumeSettings::default()
-    };
+    let settings = VolumeSettings { options: driver_options.clone(), ..settings };
     Ok((members(json!({"emptyDir": {}})), Some(settings)))
 }
 
@@ -252,8 +273,11 @@ fn read_source(volume: &Volume, settings: Option<&VolumeSettings>) -> Option<Tas
             ..TaskMount::default()
         });
     }
-    let directory = volume.empty_dir.as_ref()?;
     let settings = settings.cloned().unwrap_or_default();
+    if volume.persistent_volume_claim.is_some() && settings.class.is_some() {
+        return Some(read_volume(settings));
+    }
+    let directory = volume.empty_dir.as_ref()?;
     if directory.medium.as_deref() == Some("Memory") {
         let size = directory.size_limit.as_ref().and_then(|size| quantity::bytes(&size.0).ok());
         let mode = settings.mode.unwrap_or(0);
@@ -270,12 +294,17 @@ fn read_source(volume: &Volume, settings: Option<&VolumeSettings>) -> Option<Tas
             ..TaskMount::default()
         });
     }
-    let VolumeSettings { name, no_copy, options, labels, .. } = settings;
-    let driver_config = VolumeDriver {
-        name: if options.is_empty() { String::new() } else { DRIVER.to_owned() },
-        options,
+    Some(read_volume(settings))
+}
+
+fn read_volume(settings: VolumeSettings) -> TaskMount {
+    let VolumeSettings { name, no_copy, options, labels, class, .. } = settings;
+    let driver_config = match class {
+        Some(VolumeClass { name, options }) => VolumeDriver { name, options },
+        None if options.is_empty() => VolumeDriver::default(),
+        None => VolumeDriver { name: DRIVER.to_owned(), options },
     };
-    Some(TaskMount {
+    TaskMount {
         r#type: VOLUME.to_owned(),
         source: name,
         volume_options: VolumeMountSettings {
@@ -285,7 +314,7 @@ fn read_source(volume: &Volume, settings: Option<&VolumeSettings>) -> Option<Tas
             ..VolumeMountSettings::default()
         },
         ..TaskMount::default()
-    })
+    }
 }
 
 fn members(value: Value) -> Members {

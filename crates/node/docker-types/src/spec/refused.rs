@@ -111,11 +111,6 @@ const OPTIONS: &[RefusedOption] = &[
         "use rprivate, rslave or rshared",
     ),
     refuse(
-        &[TASK, CONTAINER, "Mounts", "*", "VolumeOptions", "DriverConfig", "Name"],
-        Refused::Except(&["local"]),
-        "use the driver local, which can also mount NFS",
-    ),
-    refuse(
         &[TASK, CONTAINER, "Configs", "*", "Runtime"],
         Refused::Any,
         "a config is a file; name it in File",

@@ -69,6 +69,8 @@ const OPTIONS: &[(&str, &[&str])] = &[
                  "VolumeOptions": {"NoCopy": true, "Subpath": "x", "Labels": {"a": "b"}}}]"#,
             r#"[{"Type": "volume", "Source": "nfs", "Target": "/a", "VolumeOptions":
                  {"DriverConfig": {"Name": "local", "Options": {"type": "nfs", "device": ":/x"}}}}]"#,
+            r#"[{"Type": "volume", "Source": "shop_db", "Target": "/a", "VolumeOptions":
+                 {"DriverConfig": {"Name": "fast", "Options": {"size": "5Gi"}}}}]"#,
             r#"[{"Type": "bind", "Source": "/srv", "Target": "/srv",
                  "BindOptions": {"Propagation": "rslave", "CreateMountpoint": true}},
                 {"Type": "tmpfs", "Target": "/b", "TmpfsOptions": {"SizeBytes": 5000, "Mode": 448}},
