@@ -180,6 +180,7 @@
 /**
  * A claim.
  * @typedef {object} VolumeFields
+ * @property {boolean} [docker] A named volume of Docker, whose size is that of its files.
  * @property {string} [volume]
  * @property {string} [node]
  * @property {string} [class]

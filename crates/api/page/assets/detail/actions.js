@@ -20,7 +20,7 @@ const NAMES_MAX = 100;
 /** @type {Record<string, string>} */
 const CONSEQUENCES = {
   Pod: 'The containers stop. A pod that belongs to an app is replaced.',
-  PersistentVolumeClaim: 'Its data is deleted, too, unless its class retains it.',
+  PersistentVolumeClaim: 'Its data is deleted, too, unless its class retains it. The data of a named volume of Docker stays.',
   ...Object.fromEntries([...SCALABLE, 'DaemonSet', 'Job', 'CronJob'].map((kind) => [kind, 'All pods stop. Services and volumes stay.'])),
 };
 

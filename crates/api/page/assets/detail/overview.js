@@ -73,8 +73,9 @@ const PARTS = {
       ${section('Copies', copies(volume, object?.metadata.annotations?.['pontoon.io/copies']))}`,
     facts: [
       ['Node', nodeLink(volume.node)],
-      ['Size', volume.size && bytes(volume.size)],
+      [volume.docker ? 'Used' : 'Size', volume.size && bytes(volume.size)],
       ['Class', volume.class],
+      ['Claim', volume.docker ? mono(volume.name) : undefined],
       ['Copying', mono(object?.metadata.annotations?.['pontoon.io/copies'])],
       ['Volume', mono(volume.volume)],
       ['Used by', links(volume.apps)],
@@ -150,7 +151,7 @@ function related(of) {
   const entries = [
     ...rowsOf('itsHosts', 'hosts', query).rows.map((row) => entry(row, 'Host', row.host || '*', row.certificate ? certificate(row) : row.status)),
     ...rowsOf('itsServices', 'services', query).rows.map((row) => entry(row, 'Service', nameOf(row), [...row.addresses, ...row.ports].join(' · '))),
-    ...rowsOf('itsVolumes', 'volumes', query).rows.map((row) => entry(row, 'Volume', row.name,
+    ...rowsOf('itsVolumes', 'volumes', query).rows.map((row) => entry(row, 'Volume', row.title ?? row.name,
       [row.size && bytes(row.size), row.node && `on ${row.node}`, row.copies.length ? `copied to ${row.copies.map((copy) => copy.node).join(', ')}` : 'no copies'].filter(Boolean).join(' · '))),
   ];
   return entries.length ? section('Connected', html`<ul class="related">${entries}</ul>`) : '';

@@ -14,7 +14,7 @@ const LESSONS = {
     'pontoon run web --port 8080 --host web.example.com'],
   services: ['No services yet', 'A service gives the pods of an app one name and address:',
     'kubectl expose deployment hello --port 80 --target-port 8080'],
-  volumes: ['No volumes yet', 'The named volumes of a Swarm service are shown with that app. A PersistentVolumeClaim keeps data on a node. With this annotation, other nodes keep copies of it:',
+  volumes: ['No volumes yet', 'The named volumes of Docker and Compose appear here, and so do PersistentVolumeClaims. With this annotation, other nodes keep copies of one:',
     'kubectl annotate pvc NAME pontoon.io/copies=every=1h,nodes=1,keep=3'],
   networks: ['No networks yet', 'All pods share one network. Swarm services and Compose files can have their own:',
     'docker network create --driver overlay backend'],

@@ -269,6 +269,9 @@ fn without_sight<S: Serializer>(value: &Option<(String, Sight)>, to: S) -> Resul
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(super) struct VolumeFields {
+    /// Whether it is one of Docker's named volumes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub docker: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -424,6 +427,7 @@ impl Fields {
             Self::Volume(volume) => {
                 volume.node.take_if(|_| !sight.has(PERSISTENT_VOLUMES));
                 volume.backup.take_if(|_| !sight.has(PERSISTENT_VOLUMES));
+                volume.size.take_if(|_| volume.docker && !sight.has(PERSISTENT_VOLUMES));
                 volume.apps.retain(|_| sight.has(PODS));
             }
             Self::Host(host) => {

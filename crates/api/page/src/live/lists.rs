@@ -87,6 +87,7 @@ pub(super) fn mark_dependents(
     } else if key.is(PERSISTENT_VOLUMES) {
         let states = change.states().filter_map(|state| state.get::<PersistentVolume>());
         outdated.mark(List::Volumes, states.filter_map(|volume| volumes::claim_of(volume)));
+        outdated.mark(List::Pods, volumes::pods_with_named(cache, change));
     } else if key.is(NODES) {
         let [old, new] = [&change.old, &change.new]
             .map(|node| node.as_ref()?.get::<Node>().map(|node| node.is_recorded_down()));

@@ -9,7 +9,7 @@ use super::workload::NamespaceOptions;
 /// Commands on the data of volumes.
 #[derive(Subcommand)]
 pub(crate) enum VolumeCommand {
-    /// List the claims with their volumes and copies
+    /// List the claims and Docker's named volumes, with their users and copies
     #[command(
         visible_alias = "list",
         after_help = "Examples:\n  pontoon volume ls -A\n  pontoon volume ls --copies       each copy, with its node and age"
@@ -26,7 +26,7 @@ pub(crate) enum VolumeCommand {
         after_help = "Examples:\n  pontoon volume backup db-data --file db.tar\n  pontoon volume backup db-data | zstd | ssh backup 'cat > db.tar.zst'"
     )]
     Backup {
-        /// The PersistentVolumeClaim
+        /// A PersistentVolumeClaim, or a volume of Docker; NAME@NODE if several nodes have one
         claim: String,
         /// Namespace
         #[arg(long, short, default_value = "default")]
@@ -47,7 +47,7 @@ pub(crate) enum VolumeCommand {
         after_help = "Examples:\n  pontoon volume restore db-data                 the newest copy, on the node that has it\n  pontoon volume restore db-data --node-is-off   after the loss of the volume's node\n  pontoon volume restore db-data --copy 20261123T100000Z-3f2a\n  pontoon volume restore db-data db.tar.zst\n  ssh backup cat db.tar | pontoon volume restore db-data -\n\nThe application is stopped for a moment. The former data stays on its node as a copy for 7 days."
     )]
     Restore {
-        /// The PersistentVolumeClaim
+        /// A PersistentVolumeClaim, or a volume of Docker; NAME@NODE if several nodes have one
         claim: String,
         /// A tar archive, which may be compressed; `-` reads standard input [default: the newest
         /// copy]
@@ -75,7 +75,7 @@ pub(crate) enum VolumeCommand {
         after_help = "Examples:\n  pontoon volume move db-data b\n\nThe former data stays on its node as a copy for 7 days."
     )]
     Move {
-        /// The PersistentVolumeClaim
+        /// A PersistentVolumeClaim, or a volume of Docker; NAME@NODE if several nodes have one
         claim: String,
         /// The node that gets the volume
         node: String,

@@ -109,18 +109,45 @@ async fn list(
     output::print(output, &volumes, |volumes| {
         table(volumes["volumes"].as_array().map_or(&[][..], Vec::as_slice), scope.all_namespaces)
     })?;
-    if let Some(note) = note_without_claims(output, &volumes) {
-        output::note(note);
-    }
+    notes(output, &volumes).iter().for_each(|note| output::note(note));
     Ok(())
 }
 
-/// What explains an empty table to those who look for Docker's volumes.
-fn note_without_claims(output: OutputFormat, volumes: &Value) -> Option<&'static str> {
-    let is_table = matches!(output, OutputFormat::Table | OutputFormat::Wide);
-    let is_empty = volumes["volumes"].as_array().is_none_or(Vec::is_empty);
-    (is_table && is_empty)
-        .then_some("no claims found; `docker volume ls` lists Docker's volumes on this node")
+/// What a table has no room for: the problems of volumes, or why it is empty.
+fn notes(output: OutputFormat, volumes: &Value) -> Vec<String> {
+    let volumes = volumes["volumes"].as_array().map_or(&[][..], Vec::as_slice);
+    if !matches!(output, OutputFormat::Table | OutputFormat::Wide) {
+        return Vec::new();
+    }
+    if volumes.is_empty() {
+        return vec!["no volumes found; -A lists those of all namespaces".to_owned()];
+    }
+
+    let problem = |volume: &Value| {
+        Some(format!("{}: {}", name(volume, volumes), text(volume.get("problem")?)))
+    };
+    volumes.iter().filter_map(problem).collect()
+}
+
+/// The name by which the other commands find a volume: Docker's, with its node if others have the
+/// name, too.
+fn name(volume: &Value, all: &[Value]) -> String {
+    let Some(name) = volume.get("name") else { return text(&volume["claim"]) };
+    let is_namesake =
+        |other: &&Value| other["name"] == *name && other["namespace"] == volume["namespace"];
+    match volume["docker"] == true && all.iter().filter(is_namesake).count() > 1 {
+        true => format!("{}@{}", text(name), text(&volume["node"])),
+        false => text(name),
+    }
+}
+
+/// The first services, containers and pods that use a volume.
+fn users(volume: &Value) -> String {
+    match volume["users"].as_array().map_or(&[][..], Vec::as_slice) {
+        [] => "-".to_owned(),
+        [only] => text(only),
+        [first, others @ ..] => format!("{} +{}", text(first), others.len()),
+    }
 }
 
 /// A table with a column for the namespace if there are several.
@@ -132,27 +159,34 @@ fn table_of(headings: &[&'static str], has_namespaces: bool) -> TextTable {
 }
 
 /// The first cells of a row about a claim.
-fn claim_cells(volume: &Value, has_namespaces: bool) -> Vec<String> {
+fn claim_cells(volume: &Value, all: &[Value], has_namespaces: bool) -> Vec<String> {
     let namespace = has_namespaces.then(|| text(&volume["namespace"]));
-    namespace.into_iter().chain([text(&volume["claim"])]).collect()
+    namespace.into_iter().chain([name(volume, all)]).collect()
 }
 
 fn volumes_table(volumes: &[Value], has_namespaces: bool) -> TextTable {
     let now = jiff::Timestamp::now();
-    let headings = ["CLAIM", "NODE", "CAPACITY", "COPIES", "LAST COPY", "SCHEDULE", "VOLUME"];
-    let mut table = table_of(&headings, has_namespaces).with_wide_columns(1);
+    let headings =
+        ["NAME", "NODE", "CAPACITY", "USED", "USED BY", "COPIES", "LAST COPY", "SCHEDULE"];
+    let headings = [&headings[..], &["CLAIM", "VOLUME"]].concat();
+    let mut table = table_of(&headings, has_namespaces).with_wide_columns(2);
     for volume in volumes {
         let copies = volume["copies"].as_array().map_or(&[][..], Vec::as_slice);
         // Their names begin with the time. Former data was replaced on purpose.
         let wanted = copies.iter().filter(|copy| copy["purpose"] != "former");
         let last = wanted.max_by_key(|copy| text(&copy["name"]));
-        let mut row = claim_cells(volume, has_namespaces);
+        let mut row = claim_cells(volume, volumes, has_namespaces);
         row.extend([
             text(&volume["node"]),
             text(&volume["capacity"]),
+            volume["usedBytes"]
+                .as_u64()
+                .map_or_else(|| "-".to_owned(), |it| HumanBytes(it).to_string()),
+            users(volume),
             copies.len().to_string(),
             last.map_or_else(|| "-".to_owned(), |copy| age(&copy["created"], now)),
             schedule(volume),
+            text(&volume["claim"]),
             text(&volume["volume"]),
         ]);
         table.row(row);
@@ -168,11 +202,11 @@ fn schedule(volume: &Value) -> String {
 
 fn copies_table(volumes: &[Value], has_namespaces: bool) -> TextTable {
     let now = jiff::Timestamp::now();
-    let headings = ["CLAIM", "COPY", "NODE", "AGE", "SIZE", "PURPOSE", "CONSISTENT", "EXPIRES"];
+    let headings = ["NAME", "COPY", "NODE", "AGE", "SIZE", "PURPOSE", "CONSISTENT", "EXPIRES"];
     let mut table = table_of(&headings, has_namespaces).with_wide_columns(1);
     for volume in volumes {
         for copy in volume["copies"].as_array().into_iter().flatten() {
-            let mut row = claim_cells(volume, has_namespaces);
+            let mut row = claim_cells(volume, volumes, has_namespaces);
             row.extend([
                 text(&copy["name"]),
                 text(&copy["node"]),
@@ -294,12 +328,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_table_is_explained() {
-        let (none, one) = (json!({ "volumes": [] }), json!({ "volumes": [{ "claim": "data" }] }));
-        let note = note_without_claims(OutputFormat::Table, &none).unwrap();
-        assert!(note.contains("`docker volume ls`"), "{note}");
-        assert_eq!(note_without_claims(OutputFormat::Json, &none), None);
-        assert_eq!(note_without_claims(OutputFormat::Table, &one), None);
+    fn notes_explain_an_empty_table_and_name_volumes_as_users_type_them() {
+        let none = json!({ "volumes": [] });
+        assert!(notes(OutputFormat::Table, &none)[0].contains("no volumes"));
+        assert!(notes(OutputFormat::Json, &none).is_empty());
+
+        let on = |node: &str| json!({ "name": "a_db", "docker": true, "node": node });
+        let mut volumes = json!({ "volumes": [on("a"), on("b"), { "claim": "deleted" }] });
+        assert!(notes(OutputFormat::Table, &volumes).is_empty());
+        volumes["volumes"][1]["problem"] = json!("it is missing");
+        assert_eq!(notes(OutputFormat::Table, &volumes), ["a_db@b: it is missing"]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec};
 use pontoon_cache::{CachedObject, Key};
+use pontoon_controllers::volumes::claims_used_by;
 use pontoon_diagnosis::pod::{PodCase, memory_limit};
 use pontoon_diagnosis::words::{cut, seconds};
 use pontoon_diagnosis::workload;
@@ -45,7 +46,7 @@ pub(super) fn rows(context: &Context, key: &Key, entry: &CachedObject) -> Option
         cpu: None,
         memory: None,
         memory_limit: memory_limit_of(spec),
-        facts: facts(&case, entry, &findings),
+        facts: facts(context, &case, entry, &findings),
     };
     let title = title(&case, entry);
     let changes = changes::of_pod(context, key, entry, &fields, title.as_deref());
@@ -106,12 +107,21 @@ fn status(case: &PodCase, entry: &CachedObject, findings: &[Finding]) -> String 
     word.to_owned()
 }
 
-fn facts(case: &PodCase, entry: &CachedObject, findings: &[Finding]) -> PodFacts {
+fn facts(
+    context: &Context,
+    case: &PodCase,
+    entry: &CachedObject,
+    findings: &[Finding],
+) -> PodFacts {
     let (pod, meta) = (case.pod, entry.meta());
     let (namespace, is_finished) = (meta.namespace.as_deref(), pod.is_finished());
     let worst = findings.iter().min_by_key(|finding| finding.state);
     let requests = Resources::of_pod(case.spec);
     let claim = |name: String| Key::new(PERSISTENT_VOLUME_CLAIMS, namespace, &name);
+    let claims = match pod.node_name() {
+        Some(_) => claims_used_by(context.cache, pod),
+        None => volumes::claim_names(pod).collect(),
+    };
     let attachments = networks::attachments(&meta.annotations).into_iter().filter(|_| !is_finished);
     let replacer = meta.controller().filter(|controller| controller.kind != DAEMON_SETS.kind);
     PodFacts {
@@ -120,7 +130,7 @@ fn facts(case: &PodCase, entry: &CachedObject, findings: &[Finding]) -> PodFacts
         has_succeeded: pod.phase() == PodPhase::Succeeded,
         is_ready: pod.is_ready(),
         requests: (requests.cpu_millis, requests.memory_bytes),
-        claims: volumes::claim_names(pod).map(claim).collect(),
+        claims: claims.into_iter().map(claim).collect(),
         networks: attachments
             .map(|one| Key::new(NETWORKS, Some(&one.namespace), &one.network))
             .collect(),

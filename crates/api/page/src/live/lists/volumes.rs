@@ -3,17 +3,18 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use pontoon_cache::{Cache, CachedObject, Key};
-use pontoon_controllers::volumes::volumes_on;
+use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
+use pontoon_controllers::volumes::{volumes_on, would_mount};
 use pontoon_diagnosis::backup;
 use pontoon_diagnosis::words::cut;
+use pontoon_model::docker_volumes::{self, VolumeUse, is_record};
 use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
 use pontoon_model::volumes;
 
 use super::context::Context;
 use crate::live::backups::BackupFields;
 use crate::live::fields::{Fields, Ref, VolumeFields};
-use crate::live::row::{List, Row};
+use crate::live::row::{List, Row, docker_title};
 use crate::live::words::ITEMS_MAX;
 
 /// The claim that a volume is bound to.
@@ -31,6 +32,18 @@ pub(super) fn claims_on(cache: &Cache, node: &str) -> Vec<Key> {
         .collect()
 }
 
+/// The tasks and containers that gain or lose a claim by a change of a named volume's record.
+pub(super) fn pods_with_named(cache: &Cache, change: &CacheChange) -> Vec<Key> {
+    let records = change.states().filter_map(|state| state.get::<PersistentVolume>());
+    let mut pods = Vec::new();
+    for record in records.filter(|record| is_record(record)) {
+        let on_node = volumes::only_node(record).into_iter().flat_map(|node| cache.pods_on(node));
+        let users = on_node.filter(|pod| would_mount(cache, pod, record));
+        pods.extend(users.map(|pod| Key::of_pod(pod)));
+    }
+    pods
+}
+
 pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<Arc<Row>> {
     let claim = entry.get::<PersistentVolumeClaim>()?;
     let name = volumes::volume_name(claim);
@@ -39,11 +52,16 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
     let sizes = [volumes::claimed_size(claim), volumes::requested_size(claim)];
     let settings = backup::settings(context.cache);
     let backups = volume.map(|it| backup::of_volume(settings.as_ref(), claim, it, &context.clock));
+    // Docker's volumes have no limit, so their size is that of their files.
+    let named = docker_volumes::docker_name(&claim.metadata);
+    let used = || i64::try_from(VolumeUse::of(volume?).bytes?).ok();
+    let class = volumes::class_of_claim(claim).filter(|class| !class.is_empty() && named.is_none());
     let fields = VolumeFields {
+        docker: named.is_some(),
         volume: name.map(cut),
         node: volume.and_then(|volume| volumes::only_node(volume)).map(cut),
-        class: volumes::class_of_claim(claim).filter(|class| !class.is_empty()).map(cut),
-        size: sizes.into_iter().find(|size| *size > 0),
+        class: class.map(cut),
+        size: if named.is_some() { used() } else { sizes.into_iter().find(|size| *size > 0) },
         apps: context.relations.apps_of_claim.get(key).take(ITEMS_MAX).map(Ref::untitled).collect(),
         copies: Arc::new([]),
         backup: backups.as_ref().map(BackupFields::of),
@@ -56,5 +74,6 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
     findings.extend(backups.into_iter().flat_map(|backups| backups.findings));
     let status = if entry.meta().is_terminating() { "Terminating" } else { phase };
     let row = Row::new(List::Volumes, key, status, Fields::Volume(Box::new(fields)));
-    Some(row.created(entry.meta()).finish(findings))
+    let title = named.map(cut).or_else(|| docker_title(entry.meta()));
+    Some(row.titled(title).created(entry.meta()).finish(findings))
 }
