@@ -33,6 +33,7 @@ mod load_balancers;
 mod misuse;
 mod mounts;
 mod moving;
+mod named_volumes;
 mod nemesis;
 mod network_policies;
 mod networks;

@@ -13,7 +13,7 @@ use super::{
     NODE, object, secret_and_consul_key, the_store_is_intact_and_writable, wait_for_running_pods,
 };
 use crate::harness::{require, scenario};
-use crate::world::{World, pod_in_response, wait_until};
+use crate::world::{World, pod_in_response, text, wait_until};
 
 const RELEASE: Release = Release {
     version: "0.3.0",
@@ -41,6 +41,7 @@ scenario!(data_directory: || open_data_directory(&RELEASE) => [
     site,
     files_in_named_volumes,
     the_store_is_intact_and_writable,
+    named_volumes_get_claims_in_place,
 ]);
 
 scenario!(backup: || restore_backup(&RELEASE) => [
@@ -108,4 +109,22 @@ fn files_in_named_volumes(world: &World) {
     });
     let path = format!("{}/table", mount["Target"].as_str().unwrap());
     assert_eq!(file_in_container(world, &task, &path), "rows\n");
+}
+
+/// The protocol version is raised only after an hour, so the node starts a new cluster instead.
+fn named_volumes_get_claims_in_place(world: &World) {
+    let named = || {
+        let listed = world.json_or_null(NODE, &["volume", "ls"]);
+        let volumes = listed["volumes"].as_array().into_iter().flatten();
+        let named = volumes.filter(|volume| volume["docker"] == true && volume["node"] == NODE);
+        named.map(|volume| text(&volume["name"])).collect::<Vec<_>>()
+    };
+    assert!(named().is_empty(), "a manager of 0.3.0 must be able to return");
+
+    world.pontoon(NODE, &["leave", "--force"]).expect_ok();
+    world.pontoon(NODE, &["init"]).expect_ok();
+    wait_until("both volumes are listed", || (named() == ["files", "kept"]).then_some(()));
+    let archive = world.pontoon(NODE, &["volume", "backup", "kept"]).expect_ok().out;
+    assert!(archive.contains("table") && archive.contains("rows\n"));
+    assert_eq!(file_in_container(world, "done", "/f/table"), "rows\n");
 }

@@ -1,0 +1,243 @@
+//! Docker's named volumes as claims: they are listed, backed up, restored and moved, and deleting
+//! their claims deletes no data.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use serde_json::{Value, json};
+
+use super::kubectl::{box_archive, split_words};
+use crate::harness::{require, scenario};
+use crate::world::{CommandOutput, World, machines, text, wait_until};
+
+scenario!(two_nodes: set_up => [
+    a_volume_of_compose_is_saved_and_restored,
+    a_name_on_two_nodes_needs_a_choice,
+    a_service_follows_its_volume,
+    a_class_is_a_driver,
+    a_service_waits_for_lost_data,
+]);
+
+/// The manager a and the worker b.
+fn set_up() -> Option<World> {
+    for program in ["busybox", "docker", "kubectl"] {
+        require(program);
+    }
+    let compose = require("docker-compose");
+    let world = machines(&["a", "b"])?;
+    world.form_cluster(&["a"]);
+    world.join("b", "a", "worker").expect_ok();
+    world.pontoon("a", &["image", "import", &box_archive(&world), "box:1"]).expect_ok();
+    world.wait_for_nodes("a", 2);
+
+    let plugins = world.machine_dir("b").join("docker/cli-plugins");
+    fs::create_dir_all(&plugins).unwrap();
+    symlink(compose, plugins.join("docker-compose")).unwrap();
+    Some(world)
+}
+
+fn docker(world: &World, at: &str, line: &str) -> CommandOutput {
+    world.docker(at, &split_words(line))
+}
+
+fn pontoon(world: &World, line: &str) -> CommandOutput {
+    world.pontoon("a", &split_words(line))
+}
+
+/// Writes a Compose file, and returns its path.
+fn compose_file(world: &World, content: &Value) -> String {
+    let path = world.machine_dir("a").join("compose.yaml");
+    fs::write(&path, content.to_string()).unwrap();
+    path.to_str().unwrap().to_owned()
+}
+
+/// A service that appends a line to a file in its volume at each start.
+fn appender(volume: &str) -> Value {
+    json!({
+        "image": "box:1", "volumes": [format!("{volume}:/data")], "stop_grace_period": "0s",
+        "command": ["sh", "-c", "echo start >> /data/log; sleep 600"],
+    })
+}
+
+/// The entries of `pontoon volume ls` with this name.
+fn listed(world: &World, name: &str) -> Vec<Value> {
+    let all = world.json("a", &["volume", "ls"]);
+    all["volumes"].as_array().unwrap().iter().filter(|it| it["name"] == name).cloned().collect()
+}
+
+/// Waits until a volume's entry has this value.
+fn wait_for_entry(world: &World, name: &str, field: &str, value: &Value) -> Value {
+    wait_until(&format!("{name} has {field} {value}"), || {
+        listed(world, name).into_iter().find(|volume| volume[field] == *value)
+    })
+}
+
+/// Waits until the file of [`appender`] on a node has this content.
+fn wait_for_log(world: &World, node: &str, volume: &str, expected: &str) {
+    let log = world.data_dir(node).join(format!("docker-volumes/{volume}/_data/log"));
+    wait_until(&format!("{volume} on {node} has {expected:?}"), || {
+        fs::read_to_string(&log).ok().filter(|content| content == expected)
+    });
+}
+
+fn archive(world: &World, volume: &str) -> String {
+    let path = world.machine_dir("a").join(format!("{volume}.tar")).display().to_string();
+    pontoon(world, &format!("volume backup {volume} --file {path}")).expect_ok();
+    path
+}
+
+fn a_volume_of_compose_is_saved_and_restored(world: &World) {
+    let volumes = json!({"Db": {"driver_opts": {"pontoon.io/copies": "every=1h"}}});
+    let file =
+        compose_file(world, &json!({"services": {"db": appender("Db")}, "volumes": volumes}));
+    let compose = |line: &str| docker(world, "b", &format!("compose -p chat -f {file} {line}"));
+    compose("up --detach").expect_ok();
+    wait_for_log(world, "b", "chat_Db", "start\n");
+    let volume = wait_for_entry(world, "chat_Db", "users", &json!(["chat-db-1"]));
+    assert_eq!([&volume["node"], &volume["schedule"]], ["b", "every=1h"]);
+    wait_until("it is measured", || {
+        listed(world, "chat_Db")[0]["usedBytes"].as_u64().filter(|it| *it > 1)
+    });
+
+    let saved = archive(world, "chat_Db");
+    compose("exec -T db sh -c 'echo mistake >> /data/log'").expect_ok();
+    pontoon(world, &format!("volume restore chat_Db {saved}")).expect_ok();
+    wait_for_log(world, "b", "chat_Db", "start\nstart\n");
+    let copies = listed(world, "chat_Db")[0]["copies"].take();
+    let former =
+        copies.as_array().unwrap().iter().find(|copy| copy["purpose"] == "former").unwrap();
+    let undo = format!("volume restore chat_Db --node b --copy {}", text(&former["name"]));
+    pontoon(world, &undo).expect_ok();
+    wait_for_log(world, "b", "chat_Db", "start\nmistake\nstart\n");
+
+    let error = pontoon(world, "volume move chat_Db a").expect_error();
+    assert!(error.contains("the container chat-db-1 has it"), "{error}");
+
+    // The claim returns, with its options.
+    let claim = text(&volume["claim"]);
+    world.kubectl("a", &["delete", "pvc", &claim]).expect_ok();
+    wait_for_entry(world, "chat_Db", "schedule", &json!("every=1h"));
+    docker(world, "b", "volume create --label pontoon.io/copies=every=2h chat_Db").expect_ok();
+    wait_for_entry(world, "chat_Db", "schedule", &json!("every=2h"));
+    wait_for_log(world, "b", "chat_Db", "start\nmistake\nstart\n");
+
+    compose("down --volumes").expect_ok();
+    wait_until("the claim and its volume are gone", || {
+        let left = world.kubectl("a", &["get", "pvc,pv", "-o", "name"]).expect_ok().out;
+        (!left.contains(&claim) && !left.contains(&text(&volume["volume"]))).then_some(())
+    });
+}
+
+fn a_name_on_two_nodes_needs_a_choice(world: &World) {
+    let quota = "create quota none --hard persistentvolumeclaims=0,requests.storage=0";
+    world.kubectl("a", &split_words(quota)).expect_ok();
+    for node in ["a", "b"] {
+        let run = format!("run --rm -v twin:/data box:1 sh -c 'echo from-{node} > /data/log'");
+        docker(world, node, &run).expect_ok();
+    }
+    wait_until("both have a claim", || (listed(world, "twin").len() == 2).then_some(()));
+    world.kubectl("a", &["delete", "quota", "none"]).expect_ok();
+
+    let error = pontoon(world, "volume backup twin").expect_error();
+    assert!(error.contains("choose one of twin@a, twin@b"), "{error}");
+    assert!(pontoon(world, "volume ls").expect_ok().out.contains("twin@b"));
+    assert!(pontoon(world, "volume backup twin@b").expect_ok().out.contains("from-b"));
+    let error = pontoon(world, "volume move twin@a b").expect_error();
+    assert!(error.contains("b has a volume of this name"), "{error}");
+}
+
+fn a_service_follows_its_volume(world: &World) {
+    // The volume is there before its service, as after `docker compose up`.
+    docker(world, "b", "run --rm -v shop_db:/data box:1 sh -c 'echo old > /data/log'").expect_ok();
+    wait_until("it is known to have data", || {
+        listed(world, "shop_db").first()?["usedBytes"].as_u64().filter(|bytes| *bytes > 0)
+    });
+    let deploy = |labels: Value| {
+        let volumes = json!({"db": {"labels": labels}});
+        let file = json!({"services": {"db": appender("db")}, "volumes": volumes});
+        pontoon(world, &format!("compose -p shop -f {} up", compose_file(world, &file)))
+    };
+    let error = deploy(json!({"pontoon.io/copies": "every=1"})).expect_error();
+    assert!(error.contains("every=1 is not a duration"), "{error}");
+    deploy(json!({"pontoon.io/copies": "every=9h"})).expect_ok();
+    wait_for_log(world, "b", "shop_db", "old\nstart\n");
+    wait_for_entry(world, "shop_db", "schedule", &json!("every=9h"));
+
+    pontoon(world, "volume move shop_db a").expect_ok();
+    wait_for_log(world, "a", "shop_db", "old\nstart\nstart\n");
+    docker(world, "b", "volume inspect shop_db").expect_error();
+
+    deploy(json!({})).expect_ok();
+    wait_for_entry(world, "shop_db", "schedule", &Value::Null);
+    wait_for_log(world, "a", "shop_db", "old\nstart\nstart\nstart\n");
+    pontoon(world, "compose -p shop down").expect_ok();
+}
+
+fn a_class_is_a_driver(world: &World) {
+    let class = json!({
+        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "fast"},
+        "provisioner": "pontoon.io/local", "allowVolumeExpansion": true,
+        "volumeBindingMode": "WaitForFirstConsumer",
+    });
+    world.kubectl("a", &["apply", "-f", &compose_file(world, &class)]).expect_ok();
+    let deploy = |driver: &str, size: &str| {
+        let volumes = json!({"db": {"driver": driver, "driver_opts": {"size": size}}});
+        let file =
+            json!({"version": "3.8", "services": {"db": appender("db")}, "volumes": volumes});
+        let file = compose_file(world, &file);
+        docker(world, "a", &format!("stack deploy --resolve-image never -c {file} bank"))
+    };
+
+    let error = deploy("slow", "5Mi").expect_error();
+    assert!(
+        error.contains("volume driver \"slow\" not found") && error.contains("fast"),
+        "{error}"
+    );
+    deploy("fast", "5Mi").expect_ok();
+    wait_for_entry(world, "bank_db", "capacity", &json!("5Mi"));
+    wait_until("the task has written to the claim", || {
+        pontoon(world, "volume backup bank_db").out.contains("start\n").then_some(())
+    });
+    deploy("fast", "6Mi").expect_ok();
+    wait_for_entry(world, "bank_db", "capacity", &json!("6Mi"));
+    docker(world, "a", "stack rm bank").expect_ok();
+}
+
+fn a_service_waits_for_lost_data(world: &World) {
+    let wait_for_task = |expected: &str| {
+        let tasks = "service ps --no-trunc --format '{{.Node}} {{.CurrentState}} {{.Error}}' mail";
+        wait_until(&format!("a task shows `{expected}`"), || {
+            docker(world, "a", tasks).expect_ok().out.contains(expected).then_some(())
+        });
+    };
+    world.kubectl("a", &["cordon", "a"]).expect_ok();
+    let options = "--detach --name mail --stop-grace-period 0s --mount src=mail,dst=/data";
+    let script = "sh -c 'echo start >> /data/log; sleep 600'";
+    docker(world, "a", &format!("service create {options} box:1 {script}")).expect_ok();
+    wait_for_log(world, "b", "mail", "start\n");
+    wait_for_task("b Running");
+    world.kubectl("a", &["uncordon", "a"]).expect_ok();
+    let saved = archive(world, "mail");
+
+    // The disk with the volumes is replaced.
+    world.kill("b");
+    fs::remove_dir_all(world.data_dir("b").join("docker-volumes/mail")).unwrap();
+    world.start("b");
+    wait_until("the volume has a problem", || listed(world, "mail")[0].get("problem").cloned());
+    let error = docker(world, "b", "run --rm -v mail:/data box:1 echo").expect_error();
+    assert!(error.contains("pontoon volume restore mail"), "{error}");
+    pontoon(world, &format!("volume restore mail {saved}")).expect_ok();
+    wait_for_log(world, "b", "mail", "start\nstart\n");
+
+    // The whole node is lost.
+    world.kill("b");
+    wait_for_task("waiting for node b, which has the volume mail");
+    pontoon(world, &format!("volume restore mail {saved} --node-is-off")).expect_ok();
+    wait_for_log(world, "a", "mail", "start\nstart\n");
+    world.start("b");
+    wait_until("b has given the volume up", || {
+        let volumes = docker(world, "b", "volume ls --quiet");
+        (volumes.ok && !volumes.out.contains("mail")).then_some(())
+    });
+    assert_eq!(listed(world, "mail").len(), 1);
+}
