@@ -9,7 +9,7 @@ use pontoon_cache::Cache;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_controllers::volumes::{pods_using_claim, record_on, records_named, records_volumes};
 use pontoon_model::docker;
-use pontoon_model::docker_volumes::{self, VolumeUse, is_container, recorded_name};
+use pontoon_model::docker_volumes::{self, VolumeUse, is_container, is_record_name, recorded_name};
 use pontoon_model::names::{LABEL_DOCKER_SERVICE, NAMESPACE_DEFAULT};
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::volumes::{only_node, volume_name};
@@ -42,6 +42,13 @@ impl VolumeCoordinator {
             }
         };
         Ok(ClaimName { namespace: namespace.to_owned(), name })
+    }
+
+    /// The live node that has a named volume among these. A restore leaves it there: the next
+    /// `docker run` would not look for it elsewhere.
+    pub(crate) fn node_of_named(&self, volumes: &[ClaimedVolume]) -> Option<String> {
+        let named = volumes.iter().find(|volume| is_record_name(&volume.data.volume))?;
+        Some(named.node.clone()).filter(|node| self.live_nodes().contains(node))
     }
 
     /// Fails if a named volume cannot go from its node to another.

@@ -130,7 +130,7 @@ impl VolumeCoordinator {
             volumes.iter().try_for_each(|volume| self.check_target(volume, node))?;
             Ok(node.to_owned())
         };
-        let beside = self.node_of_other_claims(volumes);
+        let beside = self.node_of_named(volumes).or_else(|| self.node_of_other_claims(volumes));
         let first_choice = check(asked.or(beside.as_deref()).unwrap_or(source));
         if first_choice.is_ok() || asked.is_some() {
             return first_choice;

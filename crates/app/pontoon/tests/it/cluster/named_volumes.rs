@@ -106,7 +106,7 @@ fn a_volume_of_compose_is_saved_and_restored(world: &World) {
     let copies = listed(world, "chat_Db")[0]["copies"].take();
     let former =
         copies.as_array().unwrap().iter().find(|copy| copy["purpose"] == "former").unwrap();
-    let undo = format!("volume restore chat_Db --node b --copy {}", text(&former["name"]));
+    let undo = format!("volume restore chat_Db --copy {}", text(&former["name"]));
     pontoon(world, &undo).expect_ok();
     wait_for_log(world, "b", "chat_Db", "start\nmistake\nstart\n");
 
