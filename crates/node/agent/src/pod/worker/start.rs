@@ -45,6 +45,8 @@ enum ContainerStartError {
     /// A file of the pod on the node, or a mount, failed.
     #[error("{0}")]
     Files(#[from] io::Error),
+    #[error("failed to prepare subPath for a volumeMount: {0}")]
+    SubPath(io::Error),
     /// The disk of a `hostPath` volume does not respond.
     #[error("{0}")]
     Volume(#[from] VolumeError),
@@ -59,7 +61,7 @@ impl ContainerStartError {
     /// The reason in the container's status.
     fn reason(&self) -> &'static str {
         match self {
-            Self::Config(_) => "CreateContainerConfigError",
+            Self::Config(_) | Self::SubPath(_) => "CreateContainerConfigError",
             Self::Create(_) | Self::Files(_) | Self::Volume(_) | Self::Device(_) => {
                 "CreateContainerError"
             }
@@ -172,7 +174,7 @@ impl PodWorker {
             builder.use_docker_root(name, &mut spec)?;
         }
         spec = with_devices(&self.shared, &self.recorder, &self.pod, name, spec).await?;
-        bind_sub_paths(sandbox.pid(), sub_paths).await?;
+        bind_sub_paths(sandbox.pid(), sub_paths).await.map_err(ContainerStartError::SubPath)?;
         for mount in &spec.mounts {
             if let (Some(propagation), MountKind::Bind { source }) =
                 (spec.propagation.get(&mount.target), &mount.kind)
