@@ -184,7 +184,9 @@ impl Csi {
                 .try_for_each(|record| host_mounts::unmount_below(&record.path(&real)))?;
             if is_in_data_dir {
                 // Whoever deletes the data directory must not get into a driver's own mounts.
-                host_mounts::unmount_below(&real)?;
+                for name in ["pods", "plugins"] {
+                    host_mounts::unmount_below(&real.join(name))?;
+                }
             }
             records.iter().try_for_each(|record| record.remove(root))?;
             sharing::unshare(root)

@@ -88,6 +88,8 @@ fn driver_pod(kubectl: &Kubectl, node: &str) -> Value {
     let container = json!({
         "name": "driver", "image": "box:1", "command": ["/driver", csi_driver::ARGUMENT, node],
         "securityContext": {"privileged": true}, "volumeMounts": mounts,
+        // The usual path would make a file in the host's /dev.
+        "terminationMessagePath": "/tmp/message",
     });
     let spec = json!({"nodeName": node, "containers": [container], "volumes": volumes});
     object("v1", "Pod", &format!("driver-{node}"), json!({"spec": spec}))
