@@ -166,12 +166,17 @@ impl Fence {
         })
     }
 
-    /// Removes an index, and fails if somebody may have read it meanwhile.
+    /// Removes an index, and puts it back if the lock was lost: a backup may have read it.
     pub(crate) fn withdraw(&self, kind: Kind, id: Id) -> Result<()> {
-        let file = locked(&self.file);
+        let (store, file) = (&self.session.store, locked(&self.file));
+        let Some(content) = store.read(kind, id)? else { return self.verify(*file) };
         self.verify(*file)?;
-        self.session.store.remove(kind, id)?;
-        self.verify(*file)
+        store.remove(kind, id)?;
+        self.verify(*file).inspect_err(|error| {
+            if error.reason == Reason::Locked {
+                store.storage.write(&kind.path(id), content).ok();
+            }
+        })
     }
 
     /// Fails unless the lock has been held all the time.
