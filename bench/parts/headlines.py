@@ -27,6 +27,11 @@ HEADLINES = {
     "create a pod; 1 client",
     "create a pod; 16 clients",
     "a change reaches 10,000 watchers",
+    # Backups
+    "4 files of 256 MiB: first backup",
+    "4 files of 256 MiB: first backup, peak RSS",
+    "100,000 small files: first backup",
+    "100,000 small files: incremental backup",
     # etcd's API
     "puts, 3 nodes; 1 client",
     "puts, 3 nodes; 256 clients",

@@ -23,13 +23,14 @@ PEERS = {
     "takeover": ("keepalived",),
     "api": KUBERNETES,
     "operators": KUBERNETES,
+    "backup": ("restic",),
     "etcd": ("etcd",),
     "consul": ("Consul",),
     "parked": ("Consul",),
     "dns": ("Consul",),
 }
 # The peers that do not know `--version`.
-OPTIONS = {"nginx": "-v", "haproxy": "-v"}
+OPTIONS = {"nginx": "-v", "haproxy": "-v", "restic": "version"}
 VERSION = re.compile(r"\d+\.\d+(?:\.\d+)*")
 
 
