@@ -148,7 +148,7 @@ impl Schedules {
             }
             let scheduled = self.scheduled_sets();
             let is_due = self.reviewed_at.is_none_or(|at| at.elapsed() >= REVIEW_INTERVAL);
-            if scheduled.is_empty() && !is_due {
+            if scheduled.is_empty() && self.reported.is_empty() && !is_due {
                 continue;
             }
             let stored = self.coordinator.stored_volumes().await;
