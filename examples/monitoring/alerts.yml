@@ -163,3 +163,41 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'The certificate in {{ $labels.namespace }}/{{ $labels.secret }} has less than a quarter of its time left. See `pontoon ingress ls`.'
+  - name: pontoon-backups
+    rules:
+      - alert: PontoonBackupFails
+        expr: pontoon_backup_problems{job="kube-state-metrics", cause="failed"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} backups keep failing. `pontoon backup status` says why.'
+      - alert: PontoonBackupOverdue
+        expr: pontoon_backup_problems{job="kube-state-metrics", cause="overdue"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} backups are overdue. See `pontoon backup status`.'
+      - alert: PontoonBackupCheckFails
+        expr: pontoon_backup_problems{job="kube-state-metrics", cause="check"} > 0
+        for: 30m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The check of the backups has failed, so a restore may fail, too. See `pontoon backup status`.'
+      - alert: PontoonBackupNeedsCare
+        expr: pontoon_backup_problems{job="kube-state-metrics", cause=~"prune|settings"} > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: 'The backups have a problem with their {{ $labels.cause }}. See `pontoon backup status`.'
+      - alert: PontoonCopiesStopped
+        expr: pontoon_backup_problems{job="kube-state-metrics", cause="copies"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The copies of {{ $value }} volumes have stopped. `pontoon backup status` says why.'
+      - alert: PontoonVolumesUnprotected
+        expr: pontoon_backup_unprotected_volumes{job="kube-state-metrics"} > 0
+        for: 1d
+        labels: {severity: info}
+        annotations:
+          summary: '{{ $value }} volumes have neither copies nor backups. Run `pontoon backup setup`, or opt them out.'
