@@ -22,7 +22,7 @@ pub(crate) fn run(root: &Path, check: bool) -> anyhow::Result<()> {
     let crates = crates::linked(root)?;
     let mut texts = texts::of_libraries(&sources)?;
     for linked in &crates {
-        texts.extend(texts::of_crate(linked, &crates, &root.join("LICENSE"))?);
+        texts.extend(texts::of_crate(linked, &crates, root)?);
     }
     let notices = document::render(&introduction, &crates, &texts);
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail};
 
 use super::crates::LinkedCrate;
 
@@ -14,6 +14,10 @@ const PREFIXES: [&str; 8] =
 const CODE_EXTENSIONS: [&str; 6] = ["c", "h", "py", "rs", "sh", "toml"];
 /// The GPL, an alternative to Zstandard's BSD licence that Pontoon does not choose.
 const UNUSED_ALTERNATIVE: &str = "zstd/COPYING";
+
+/// The standard texts of two licences, relative to the repository's root.
+const APACHE_TEXT: &str = "LICENSE";
+const MIT_TEXT: &str = "packaging/notices/MIT.txt";
 
 /// A licence text or a copyright notice.
 pub(super) struct LicenseText {
@@ -34,12 +38,13 @@ pub(super) fn of_libraries(dir: &Path) -> anyhow::Result<Vec<LicenseText>> {
 }
 
 /// The texts that a crate ships, with those of code that it bundles. If it ships none, those of a
-/// crate in `all` with the same repository and licence stand in. Failing that, if it offers the
-/// Apache License, which needs no copyright line, the file `apache_license` does.
+/// crate in `all` with the same repository and licence stand in. Failing that, a standard text from
+/// below `root` does: the Apache License needs no copyright line, and the MIT License needs the
+/// authors' names.
 pub(super) fn of_crate(
     linked: &LinkedCrate,
     all: &[LinkedCrate],
-    apache_license: &Path,
+    root: &Path,
 ) -> anyhow::Result<Vec<LicenseText>> {
     let LinkedCrate { name, license, repository, .. } = linked;
     let mut texts = shipped(linked, name)?;
@@ -54,11 +59,17 @@ pub(super) fn of_crate(
     }
 
     if texts.is_empty() {
-        ensure!(
-            offers_apache_license(license),
-            "the crate {name} ({license}) ships no licence file, so its copyright notice is \
-             unknown: ask its authors to publish one, or use another crate"
-        );
+        let standard_text = if offers_apache_license(license) {
+            APACHE_TEXT
+        } else if license == "MIT" && !linked.authors.is_empty() {
+            MIT_TEXT
+        } else {
+            bail!(
+                "the crate {name} ({license}) ships no licence file, so its copyright notice is \
+                 unknown: ask its authors to publish one, or use another crate"
+            );
+        };
+
         let authors = match linked.authors.join(", ") {
             authors if authors.is_empty() => "not named".to_owned(),
             authors => authors,
@@ -67,7 +78,7 @@ pub(super) fn of_crate(
             "{name}, which ships no licence file. Its manifest offers this licence, whose \
              standard text follows. Authors: {authors}"
         );
-        texts.push(LicenseText { origin, text: read(apache_license)? });
+        texts.push(LicenseText { origin, text: read(&root.join(standard_text))? });
     }
     Ok(texts)
 }
@@ -93,7 +104,9 @@ fn is_license_file(file: &Path) -> bool {
 
 /// Whether the Apache License alone satisfies an SPDX expression.
 fn offers_apache_license(expression: &str) -> bool {
-    !expression.contains(" AND ") && expression.split(" OR ").any(|choice| choice == "Apache-2.0")
+    // Old manifests separate the choices with a slash.
+    let mut choices = expression.split(" OR ").flat_map(|choice| choice.split('/'));
+    !expression.contains(" AND ") && choices.any(|choice| choice == "Apache-2.0")
 }
 
 /// All files below a directory, sorted.
@@ -154,9 +167,26 @@ mod tests {
     }
 
     #[test]
+    fn the_standard_mit_license_names_the_authors() {
+        let source = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let linked = LinkedCrate {
+            name: "bare".to_owned(),
+            license: "MIT".to_owned(),
+            authors: vec!["The Bare Project".to_owned()],
+            repository: None,
+            dir: source.join("src/lint"),
+        };
+
+        let texts = of_crate(&linked, &[], &source.join("../../..")).unwrap();
+        assert!(texts[0].origin.ends_with("Authors: The Bare Project"));
+        assert!(texts[0].text.starts_with("Permission is hereby granted"));
+    }
+
+    #[test]
     fn the_apache_license_must_suffice() {
         assert!(offers_apache_license("Apache-2.0"));
         assert!(offers_apache_license("MIT OR Apache-2.0"));
+        assert!(offers_apache_license("Apache-2.0/MIT"));
         assert!(!offers_apache_license("MIT"));
         assert!(!offers_apache_license("(MIT OR Apache-2.0 OR ISC) AND Unicode-3.0"));
     }
