@@ -57,7 +57,8 @@ fn pure_crates_use_no_impure_item() {
     for pure_crate in PURE_CRATES {
         let dir = crate_dirs().into_iter().find(|dir| dir.ends_with(pure_crate)).unwrap();
         for file in non_test_sources(&dir.join("src")) {
-            let code = non_test_code(&file);
+            // These are fixed when the crate is compiled.
+            let code = non_test_code(&file).replace("std::env::consts", "");
             for word in IMPURE_WORDS {
                 assert!(!code.contains(word), "{}: a pure crate uses {word}", file.display());
             }
