@@ -12,6 +12,7 @@ mod consul_acl;
 mod consul_files;
 mod consul_worker;
 mod damage;
+mod devices;
 mod disaster;
 mod docker_node;
 mod docker_run;
