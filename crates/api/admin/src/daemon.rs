@@ -2,13 +2,17 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use pontoon_backup::restore_cluster::Download;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{ClusterRanges, DaemonConfig};
 use pontoon_distribution::changes::ImageNode;
+use pontoon_volumes::ReportStep;
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::member::Member;
 
@@ -41,6 +45,13 @@ pub trait Daemon: Send + Sync {
 
     /// Makes this manager the only one, and waits until it is a full member.
     fn force_new_cluster(&self) -> BoxFuture<'_, Result<Membership, RpcError>>;
+
+    /// Makes this node the only manager of a cluster from a backup, and describes it.
+    fn restore(
+        &self,
+        download: Download,
+        report: Arc<ReportStep>,
+    ) -> BoxFuture<'_, Result<Value, RpcError>>;
 
     /// Stops this node's pods because the machine shuts down. Returns how many there were.
     fn stop_pods(&self) -> BoxFuture<'_, Result<usize, RpcError>>;

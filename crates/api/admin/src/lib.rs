@@ -16,6 +16,7 @@ mod lines;
 mod listeners;
 mod member;
 mod nodes;
+mod restore;
 mod routes;
 mod status;
 mod store;

@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use crate::daemon::Daemon;
 use crate::{
-    backups, ca, certificates, cluster, encryption, images, ingress, listeners, nodes, status,
-    store, upgrade, users, volumes,
+    backups, ca, certificates, cluster, encryption, images, ingress, listeners, nodes, restore,
+    status, store, upgrade, users, volumes,
 };
 
 /// The path prefix of Pontoon's own requests.
@@ -171,6 +171,7 @@ async fn route_images(
             listeners::check_port(&daemon.member().await?, node, uid, port).await.map(|v| json(&v))
         }
         (method, ["backups", rest @ ..]) => backups::serve(daemon, method, rest, query, body).await,
+        (&Method::POST, ["restore"]) => restore::serve(daemon, body).await,
         (_, ["volumes", rest @ ..]) => volumes::serve(daemon, parts, rest, query, body).await,
         (method, _) => Err(RpcError::not_found(format!(
             "{method} {}: this daemon ({}) does not know this request; is the command of another version?",

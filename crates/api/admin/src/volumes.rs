@@ -8,7 +8,8 @@ use http::{Method, Response, request};
 use hyper::body::Incoming;
 use pontoon_cluster::rpc::{self, RpcError};
 use pontoon_http::{Body, UrlQuery};
-use pontoon_volumes::{ReportStep, RestoreSource};
+use pontoon_volumes::restore_choice::Moment;
+use pontoon_volumes::{ClaimName, ReportStep, RestoreSource, VolumeCoordinator};
 use pontoon_volumes::{parse_pause, parse_rate};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -49,6 +50,12 @@ pub(crate) async fn serve(
     let claim = volumes.resolve(namespace, name).await?;
     let (node, copy) = (option("node"), option("copy"));
     let is_set = |name: &str| option(name).is_some_and(|value| value == "true");
+    if let Some(moment) = option("backup").filter(|_| request == "restore") {
+        let moment = moment.parse().map_err(RpcError::bad_request)?;
+        let (name, only, is_off) = (option("as"), is_set("only"), is_set("nodeIsOff"));
+        let wanted = BackupRestore { claim, moment, name, node, only, is_off };
+        return Ok(stream_progress(|report| async move { wanted.run(&volumes, &*report).await }));
+    }
     if is_set("nodeIsOff") {
         if request == "restore"
             && copy.is_none()
@@ -89,6 +96,38 @@ pub(crate) async fn serve(
             }))
         }
         _ => Err(RpcError::not_found(format!("{request}: no such request"))),
+    }
+}
+
+/// The restore of one volume from a backup off the cluster.
+struct BackupRestore {
+    claim: ClaimName,
+    moment: Moment,
+    /// The name of a new volume that gets the data.
+    name: Option<String>,
+    node: Option<String>,
+    only: bool,
+    is_off: bool,
+}
+
+impl BackupRestore {
+    async fn run(
+        self,
+        volumes: &VolumeCoordinator,
+        report: &ReportStep,
+    ) -> Result<Value, RpcError> {
+        report("reading the list of backups".to_owned());
+        let backup = volumes.find_backup(&self.claim, &self.moment).await?;
+        let (name, node) = (self.name.as_deref(), self.node.as_deref());
+        if name.is_some() || !volumes.has_volume(&self.claim).await? {
+            return volumes.restore_as_new(&backup, name, node, report).await;
+        }
+
+        if self.is_off {
+            volumes.declare_node_off(&self.claim).await?;
+        }
+        let from = RestoreSource::Backup { backup: Box::new(backup), only: self.only };
+        volumes.restore(&self.claim, from, node, report).await
     }
 }
 

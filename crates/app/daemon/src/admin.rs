@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pontoon_admin::{Daemon, JoinOutcome, JoinParameters, Member, NodeStatus};
+use pontoon_backup::restore_cluster::Download;
 use pontoon_cluster::listen;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::{ClusterRanges, DaemonConfig};
 use pontoon_distribution::changes::ImageNode;
+use pontoon_volumes::ReportStep;
+use serde_json::Value;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 
@@ -88,6 +91,17 @@ impl Daemon for AdminBackend {
             member.wait_until_joined().await?;
             Ok(member.membership())
         })
+    }
+
+    fn restore(
+        &self,
+        download: Download,
+        report: Arc<ReportStep>,
+    ) -> BoxFuture<'_, Result<Value, RpcError>> {
+        let lifecycle = self.0.clone();
+        Box::pin(
+            self.0.run_to_completion(async move { lifecycle.restore(download, &*report).await }),
+        )
     }
 
     fn stop_pods(&self) -> BoxFuture<'_, Result<usize, RpcError>> {

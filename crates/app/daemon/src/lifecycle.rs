@@ -9,6 +9,7 @@ mod forced;
 mod images;
 mod rejoin;
 mod removal;
+mod restored;
 mod shutdown;
 mod standalone;
 

@@ -23,6 +23,7 @@ mod policy;
 mod reference;
 #[cfg(test)]
 mod released;
+mod restore;
 mod secrets_key;
 mod settings;
 mod store;
@@ -59,6 +60,7 @@ pub(crate) use machine::{
 };
 pub(crate) use page::UiOptions;
 pub(crate) use policy::{PolicyCommand, PolicyQuestion};
+pub(crate) use restore::BackupRestore;
 pub(crate) use secrets_key::SecretsKeyCommand;
 pub(crate) use settings::SettingsCommand;
 pub(crate) use store::{SnapshotCommand, StoreCommand};

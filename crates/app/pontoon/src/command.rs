@@ -32,6 +32,7 @@ mod node;
 mod page;
 mod pod_problem;
 mod policy;
+mod restore;
 mod secret;
 mod secrets_key;
 mod settings;

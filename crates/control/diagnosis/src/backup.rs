@@ -74,9 +74,13 @@ pub fn jobs(cache: &Cache) -> BTreeMap<String, JobRecord> {
     config_map(cache, BACKUP_STATUS_NAME).map(JobRecord::all_in).unwrap_or_default()
 }
 
-/// Whether a restore of the whole cluster is unfinished.
+/// The entry that the status of a restore gets when all is back, or waits for a person.
+pub const RESTORE_SETTLED_KEY: &str = "settled";
+
+/// Whether a restore of the whole cluster is under way.
 pub fn is_restoring(cache: &Cache) -> bool {
-    config_map(cache, RESTORE_STATUS_NAME).is_some()
+    let status = config_map(cache, RESTORE_STATUS_NAME).and_then(|status| status.value().ok());
+    status.is_some_and(|status| status["data"].get(RESTORE_SETTLED_KEY).is_none())
 }
 
 impl Survey {

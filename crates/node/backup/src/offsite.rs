@@ -13,7 +13,7 @@ mod requests;
 mod retention;
 mod schedule;
 mod setup;
-mod staging;
+pub(crate) mod staging;
 mod state;
 mod status;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pontoon_backoff::Schedule;
-use pontoon_cluster::records::{decode, encode};
+use pontoon_cluster::records::{decode, encode, new_id};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_image::{Digest, ImageReference};
 use pontoon_store::{
@@ -147,27 +147,32 @@ impl ImageRecords {
         };
         let named = found.kvs.iter().filter_map(|kv| Some((name(&kv.key)?, &kv.value)));
         let images = named.map(|(name, value)| Ok((name, decode(value)?)));
+        let restored = self.0.range(Range::key(RESTORED), Read::Local).await;
+        let restored = restored.map_err(|e| RpcError::internal(&e))?.kvs;
         Ok(SharedImages {
             revision: found.revision,
-            restored: self.restored().await?,
+            restored: restored.first().map_or(0, |kv| kv.mod_revision),
             images: images.collect::<Result<_, RpcError>>()?,
         })
     }
 
-    /// See [`SharedImages::restored`].
+    /// What tells this cluster from others that were restored from the same state, and from their
+    /// original: an ID that each restore chooses. `0` if there was none.
     ///
     /// # Errors
     /// When the store cannot be read.
-    pub async fn restored(&self) -> Result<u64, RpcError> {
+    pub async fn restored(&self) -> Result<String, RpcError> {
         let found = self.0.range(Range::key(RESTORED), Read::Local).await;
         let found = found.map_err(|e| RpcError::internal(&e))?;
-        Ok(found.kvs.first().map_or(0, |kv| kv.mod_revision))
+        // Earlier versions have written no ID.
+        let id = found.kvs.first().map_or(0, |kv| decode(&kv.value).unwrap_or(kv.mod_revision));
+        Ok(format!("{id:x}"))
     }
 }
 
 /// Marks the state as restored from a backup.
 pub fn mark_restored() -> Put {
-    Put::new(RESTORED, encode(&()))
+    Put::new(RESTORED, encode(&new_id()))
 }
 
 /// Replaces the records of loaded images in a state that no store has open.

@@ -55,6 +55,7 @@ impl LocalVolumes {
                 self.block(move |volumes| volumes.issue_ticket(&request)).await.map(|v| json(&v))
             }
             "transfer" => self.serve_transfer(read_json(body).await?),
+            "download" => self.serve_download(read_json(body).await?),
             "unpack" => self.unpack_body(parts.uri.query(), body).await,
             "finish" => {
                 let request: FinishRequest = read_json(body).await?;
@@ -91,7 +92,7 @@ impl LocalVolumes {
     }
 
     /// Runs file operations outside of the runtime's worker threads.
-    async fn block<T: Send + 'static>(
+    pub(crate) async fn block<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> Result<T, RpcError> {
@@ -102,7 +103,7 @@ impl LocalVolumes {
     }
 
     /// Adds this node's name to an error. A full disk has a status of its own.
-    fn explain(&self, error: &io::Error) -> RpcError {
+    pub(crate) fn explain(&self, error: &io::Error) -> RpcError {
         let status = match error.kind() {
             io::ErrorKind::StorageFull => StatusCode::INSUFFICIENT_STORAGE,
             _ => StatusCode::CONFLICT,

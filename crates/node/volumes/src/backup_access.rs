@@ -96,7 +96,9 @@ fn invalid(kind: &str, why: &str) -> RpcError {
     ))
 }
 
-fn to_entries(repository: &Repository) -> BTreeMap<String, ByteString> {
+/// The entries of the Secret.
+#[must_use]
+pub fn to_entries(repository: &Repository) -> BTreeMap<String, ByteString> {
     let credentials = repository.credentials.as_ref();
     let token = credentials.and_then(|credentials| credentials.session_token.as_ref());
     let entries = [
@@ -116,7 +118,11 @@ fn to_entries(repository: &Repository) -> BTreeMap<String, ByteString> {
     entries.into_iter().filter_map(entry).collect()
 }
 
-fn from_entries(entries: &BTreeMap<String, ByteString>) -> Result<Repository, String> {
+/// Reads the entries of the Secret.
+///
+/// # Errors
+/// When one is missing or invalid.
+pub fn from_entries(entries: &BTreeMap<String, ByteString>) -> Result<Repository, String> {
     let text = |name: &str| String::from_utf8(entries.get(name)?.0.clone()).ok();
     let required = |name: &str| text(name).ok_or_else(|| format!("{name} is missing"));
 

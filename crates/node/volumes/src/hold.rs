@@ -3,7 +3,8 @@
 //! held volumes as well, in case the scheduler has not seen the hold yet.
 //!
 //! The manager that holds a volume renews the hold. If that manager fails, the leader ends it, and
-//! the application continues with the data that it had.
+//! the application continues with the data that it had. A volume that awaits its data after the
+//! restore of a cluster has none, so it stays held until it gets some.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +14,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_apiserver::Objects;
 use pontoon_manager::view::View;
-use pontoon_model::names::{ANNOTATION_VOLUME_HOLD as ANNOTATION, LABEL_HOSTNAME};
+use pontoon_model::names::{
+    ANNOTATION_AWAITS_RESTORE, ANNOTATION_VOLUME_HOLD as ANNOTATION, LABEL_HOSTNAME,
+};
 use pontoon_model::resource::PERSISTENT_VOLUMES;
 use pontoon_model::status::Status;
 use pontoon_model::volumes;
@@ -31,6 +34,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const EXPIRES_AFTER: Duration = Duration::from_secs(60);
 /// The pause between two tries to end a hold.
 const RELEASE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The hold of a volume that awaits its data, while no command has taken it over.
+const AWAITING: &str = "awaits-restore";
 
 /// The location of a volume's data.
 #[derive(Clone)]
@@ -112,14 +118,47 @@ fn end_hold(
         return Ok(());
     }
     check_holder(volume, name, holder)?;
-    remove_hold(volume);
     if let Some(VolumeLocation { node, path }) = location {
-        let host = json!({"key": LABEL_HOSTNAME, "operator": "In", "values": [node]});
-        let terms = json!([{ "matchExpressions": [host] }]);
-        volume["spec"]["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": terms}});
+        remove_annotation(volume, ANNOTATION_AWAITS_RESTORE);
+        volume["spec"]["nodeAffinity"] = affinity(node);
         volume["spec"]["local"]["path"] = json!(path);
     }
+    remove_hold(volume);
     Ok(())
+}
+
+/// The node affinity of a volume on this node.
+pub(crate) fn affinity(node: &str) -> Value {
+    let host = json!({"key": LABEL_HOSTNAME, "operator": "In", "values": [node]});
+    json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}})
+}
+
+/// Holds a volume that awaits its data.
+pub(crate) fn hold_for_restore(volume: &mut Value) {
+    if terms(volume).is_none() {
+        volume["spec"]["nodeAffinity"] = no_affinity();
+    }
+    set_hold(volume, AWAITING);
+    volume["metadata"]["annotations"][ANNOTATION] = json!(AWAITING);
+}
+
+/// Ends that hold, and leaves the volume where it is.
+pub(crate) fn end_wait(volume: &mut Value, name: &str) -> Result<(), Status> {
+    if hold_text(volume).is_some_and(|text| text != AWAITING) {
+        return Err(Status::conflict(PERSISTENT_VOLUMES, name, "a command restores its data"));
+    }
+
+    remove_annotation(volume, ANNOTATION_AWAITS_RESTORE);
+    remove_hold(volume);
+    if let Some(spec) = volume["spec"].as_object_mut() {
+        spec.retain(|_, value| *value != no_affinity());
+    }
+    Ok(())
+}
+
+/// What a volume without an affinity gets, so that it can be held.
+fn no_affinity() -> Value {
+    json!({"required": {"nodeSelectorTerms": [{"matchExpressions": []}]}})
 }
 
 /// Renews a hold until it has ended.
@@ -147,7 +186,8 @@ pub(crate) async fn end_expired(objects: &Objects, view: &View) {
     // The value of each hold, and since when it has not changed.
     let mut seen: BTreeMap<String, (String, Instant)> = BTreeMap::new();
     loop {
-        let holds = held_volumes(view);
+        let mut holds = held_volumes(view);
+        holds.retain(|_, text| text != AWAITING);
         seen.retain(|volume, (text, _)| holds.get(volume) == Some(&*text));
         for (volume, text) in holds {
             let (_, since) =
@@ -188,7 +228,7 @@ fn check_free(volume: &Value, holder: &str, expected: &VolumeData) -> Result<(),
     let path = volume["spec"]["local"]["path"].as_str().unwrap_or_default();
     let has_data = path.rsplit('/').next() == Some(expected.directory.as_str());
     // The first try may have succeeded although its response was lost.
-    let is_free = hold_text(volume).is_none_or(|text| text.starts_with(holder));
+    let is_free = hold_text(volume).is_none_or(|text| text == AWAITING || text.starts_with(holder));
     if has_data && is_free {
         return Ok(());
     }
@@ -216,13 +256,21 @@ fn check_holder(volume: &Value, name: &str, holder: &str) -> Result<(), Status> 
 }
 
 fn remove_hold(volume: &mut Value) {
-    if let Some(Value::Object(annotations)) = volume.pointer_mut("/metadata/annotations") {
-        annotations.remove(ANNOTATION);
+    if volume["metadata"]["annotations"].get(ANNOTATION_AWAITS_RESTORE).is_some() {
+        return hold_for_restore(volume);
     }
+
+    remove_annotation(volume, ANNOTATION);
     for expressions in terms(volume).into_iter().flatten().filter_map(expressions) {
         expressions.retain(|expression| {
             expression["key"] != LABEL_HOSTNAME || expression["operator"] != "DoesNotExist"
         });
+    }
+}
+
+fn remove_annotation(volume: &mut Value, name: &str) {
+    if let Some(Value::Object(annotations)) = volume.pointer_mut("/metadata/annotations") {
+        annotations.remove(name);
     }
 }
 
@@ -255,6 +303,34 @@ mod tests {
         // The leader has ended the hold before.
         let late = end_hold(&mut volume, "v", "me", Some(&to("/data/volumes/v/z")));
         assert!(late.unwrap_err().is_conflict());
+    }
+
+    #[test]
+    fn a_volume_that_awaits_its_data_is_held_until_it_has_some() {
+        let spec = json!({"local": {"path": "/data/volumes/v/x"}});
+        let mut volume = json!({"metadata": {"name": "v"}, "spec": spec});
+        crate::restore_awaited::Awaited::Decision.mark(&mut volume);
+        let awaiting = volume.clone();
+        let data = VolumeData { volume: "v".to_owned(), directory: "x".to_owned() };
+
+        // A command fails, and the manager of another one dies.
+        check_free(&volume, "me", &data).unwrap();
+        set_hold(&mut volume, "me");
+        assert!(check_free(&volume, "you", &data).is_err() && end_wait(&mut volume, "v").is_err());
+        end_hold(&mut volume, "v", "me", None).unwrap();
+        set_hold(&mut volume, "you");
+        remove_hold(&mut volume);
+        assert_eq!(volume, awaiting);
+
+        let mut as_it_is = volume.clone();
+        end_wait(&mut as_it_is, "v").unwrap();
+        assert_eq!((&as_it_is["spec"], hold_text(&as_it_is)), (&spec, None));
+
+        set_hold(&mut volume, "me");
+        let new = VolumeLocation { node: "b".to_owned(), path: "/data/volumes/v/y".to_owned() };
+        end_hold(&mut volume, "v", "me", Some(&new)).unwrap();
+        assert_eq!(volume["metadata"]["annotations"], json!({}));
+        assert_eq!(volume["spec"]["nodeAffinity"], affinity("b"));
     }
 
     #[test]

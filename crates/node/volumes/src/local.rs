@@ -53,7 +53,7 @@ pub struct LocalVolumes {
     pub(crate) directories: TreeDirectories,
     pub(crate) agent: Agent,
     peers: Option<Peers>,
-    stop: CancellationToken,
+    pub(crate) stop: CancellationToken,
     /// Wakes the task that deletes copies.
     has_removals: Notify,
     /// The claims for which a tree is incoming.
@@ -251,7 +251,7 @@ impl LocalVolumes {
     }
 
     /// Fails unless the disk has this number of free bytes and the reserve.
-    fn check_space(&self, needed: u64) -> io::Result<()> {
+    pub(crate) fn check_space(&self, needed: u64) -> io::Result<()> {
         let free = self.directories.free_bytes()?;
         if free > needed {
             return Ok(());

@@ -1,5 +1,5 @@
-//! Restores volumes from copies or from an archive. The copies of a set are restored together, on a
-//! node where their pods can run.
+//! Restores volumes from copies, a backup or an archive. The volumes of a set are restored
+//! together, on a node where their pods can run.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +17,7 @@ use crate::coordinator::{
 use crate::copy_rules::{CopyPurpose, VolumeCopy};
 use crate::hold::VolumeLocation;
 use crate::requests::{ClaimName, IncomingTree, StoredTree, StoredVolumes};
+use crate::restore_backup::VolumeBackup;
 use crate::sets;
 
 /// What a volume is restored from.
@@ -24,6 +25,8 @@ use crate::sets;
 pub enum RestoreSource {
     /// The copy of this name, or the newest one. With `only`, the other claims of its set stay.
     Copy { name: Option<String>, only: bool },
+    /// A backup off the cluster. With `only`, the other claims in it stay.
+    Backup { backup: Box<VolumeBackup>, only: bool },
     /// An archive that [`VolumeCoordinator::upload`] has unpacked.
     Archive { node: String, operation: String },
 }
@@ -40,9 +43,19 @@ impl VolumeCoordinator {
     ) -> Result<Value, RpcError> {
         let mut volumes = vec![self.find(claim).await?];
         self.check_application(&volumes[0]).await?;
-        let mut passed_over = None;
+        let (mut passed_over, mut used_backup) = (None, None);
         let (target, operation, copy) = match from {
             RestoreSource::Archive { node, operation } => (node, operation, None),
+            RestoreSource::Backup { backup, only } => {
+                for other in if only { Vec::new() } else { backup.other_claims() } {
+                    volumes.push(self.find(&other).await.map_err(|error| of_set(&error, claim))?);
+                }
+                let home = self.home_of(&volumes[0]).await?;
+                let target = self.choose_target(&volumes, node, &home).await?;
+                let operation = self.fetch_backup(&volumes, &backup, &target, report).await?;
+                used_backup = Some(backup);
+                (target, operation, None)
+            }
             RestoreSource::Copy { name, only } => {
                 let (source, copy) = self.choose_copy(claim, name.as_deref(), only).await?;
                 let former = newest_former(&self.stored_volumes().await, claim).cloned();
@@ -62,13 +75,26 @@ impl VolumeCoordinator {
         let placed = self.replace(&volumes, &target, &operation).await;
         self.end_holds(&holds, placed).await?;
         self.retire_now(&volumes).await;
-        Ok(json!({
+        let mut result = json!({
             "node": target,
             "copy": copy.as_ref().map(|copy| &copy.name),
             "copied": copy.as_ref().map(|copy| copy.created),
             "claims": volumes.iter().map(|volume| &volume.claim.name).collect::<Vec<_>>(),
             "warning": self.warning(&volumes, &target, passed_over),
-        }))
+        });
+        if let Some(backup) = used_backup {
+            backup.describe_in(&mut result);
+        }
+        Ok(result)
+    }
+
+    /// The volume's node if that is alive, and else the best other one.
+    async fn home_of(&self, volume: &ClaimedVolume) -> Result<String, RpcError> {
+        if self.live_nodes().contains(&volume.node) {
+            return Ok(volume.node.clone());
+        }
+        let other = self.node_with_most_space(volume).await;
+        other.ok_or_else(|| RpcError::unavailable("no other node answers; see `pontoon node ls`"))
     }
 
     /// The result for a claim that was restored with its set, after their node was declared off.
@@ -113,7 +139,7 @@ impl VolumeCoordinator {
                 ));
             }
             RpcError::not_found(format!(
-                "copy{which} of {claim} not found on the nodes that answer; see `pontoon volume ls --copies`"
+                "copy{which} of {claim} not found on the nodes that answer; see `pontoon volume ls --copies`, or restore a backup with --backup"
             ))
         })
     }

@@ -3,8 +3,12 @@
 
 use std::sync::Arc;
 
+use http::Response;
+use hyper::body::Incoming;
 use pontoon_backup::offsite::{BackupCoordinator, LocalBackups, run_schedule};
-use pontoon_cluster::rpc::RpcError;
+use pontoon_backup::restore_cluster::{containers, finish_restores};
+use pontoon_cluster::rpc::{RpcError, json, read_json};
+use pontoon_http::Body;
 use pontoon_volumes::{LocalVolumes, VolumeCoordinator};
 
 use super::ClusterMember;
@@ -37,8 +41,22 @@ impl ClusterMember {
             self.inner.stop.clone(),
         );
         if let (Some(manager), Ok(coordinator)) = (&self.inner.manager, self.backups()) {
+            let volumes = coordinator.volumes.clone();
+            self.spawn_until_stop(finish_restores(volumes, manager.store.leadership()));
             self.spawn_until_stop(run_schedule(coordinator, manager.store.leadership()));
         }
         backups
+    }
+
+    /// Brings back the containers of a lost node, as a manager asks.
+    pub(super) async fn restore_containers(
+        &self,
+        body: Incoming,
+    ) -> Result<Response<Body>, RpcError> {
+        let server = self.inner.docker.get();
+        let server =
+            server.ok_or_else(|| RpcError::unavailable("this node is starting; try again"))?;
+        let (engine, images) = (server.engine().clone(), self.images().clone());
+        Ok(json(&containers::serve(engine, images, read_json(body).await?).await?))
     }
 }

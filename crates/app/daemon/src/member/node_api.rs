@@ -10,6 +10,7 @@ use pontoon_admin::upgrade;
 use pontoon_api_docker::forward;
 use pontoon_assignments::reboots;
 use pontoon_backup::offsite::{self, LocalBackups};
+use pontoon_backup::restore_cluster::containers;
 use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::certificate::CertifiedPeer;
 use pontoon_cluster::listen::{self, AnonymousLimits};
@@ -117,6 +118,10 @@ async fn handle(
         return response;
     }
     match path.as_str() {
+        containers::PATH => {
+            let restored = member.restore_containers(request.into_body()).await;
+            restored.unwrap_or_else(RpcError::into_response)
+        }
         readiness::PATH => json(&member.readiness()),
         upgrade::PATH => upgrade::serve(&member.inner.config.data_dir, request).await,
         _ => pontoon_agent::api::handle(&member.inner.agent, request).await,

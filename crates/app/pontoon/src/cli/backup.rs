@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use jiff::civil::Time;
 use pontoon_model::backups::EVERY_SECONDS;
 
+use super::restore::BackupRestore;
 use super::values;
 
 /// Commands on backups off the cluster.
@@ -27,6 +28,11 @@ pub(crate) enum BackupCommand {
         #[arg(long, short, default_value = "default")]
         namespace: String,
     },
+    /// Bring a whole cluster back on this server, with its images, volumes and containers
+    #[command(
+        after_help = "Examples:\n  export RESTIC_PASSWORD=… AWS_ACCESS_KEY_ID=… AWS_SECRET_ACCESS_KEY=…\n  pontoon backup restore s3:https://s3.example.com/backups\n  pontoon backup restore /mnt/backups --wait-for-nodes 3\n  pontoon backup restore /mnt/backups --time 2026-01-31T14:30 --rehearsal\n\nIf the command is interrupted, or exits with 1 because something is not back, run it again. For one volume, see `pontoon volume restore`."
+    )]
+    Restore(Box<BackupRestore>),
     /// List the backups at the target
     #[command(
         visible_alias = "list",

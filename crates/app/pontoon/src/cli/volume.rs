@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use pontoon_volumes::restore_choice::Moment;
 
 use super::workload::NamespaceOptions;
 
@@ -42,9 +43,9 @@ pub(crate) enum VolumeCommand {
         #[arg(long, value_name = "BYTES", value_parser = rate)]
         rate: Option<String>,
     },
-    /// Replace a volume's data by its newest copy, another copy or an archive
+    /// Replace a volume's data by a copy, a backup or an archive
     #[command(
-        after_help = "Examples:\n  pontoon volume restore db-data                 the newest copy, on the node that has it\n  pontoon volume restore db-data --node-is-off   after the loss of the volume's node\n  pontoon volume restore db-data --copy 20261123T100000Z-3f2a\n  pontoon volume restore db-data db.tar.zst\n  ssh backup cat db.tar | pontoon volume restore db-data -\n\nThe application is stopped for a moment. The former data stays on its node as a copy for 7 days."
+        after_help = "Examples:\n  pontoon volume restore db-data                 the newest copy, on the node that has it\n  pontoon volume restore db-data --node-is-off   after the loss of the volume's node\n  pontoon volume restore db-data --copy 20261123T100000Z-3f2a\n  pontoon volume restore db-data --backup        the newest backup, even of a deleted volume\n  pontoon volume restore db-data --backup 2026-01-31 --as db-january\n  pontoon volume restore db-data db.tar.zst\n  ssh backup cat db.tar | pontoon volume restore db-data -\n\nThe application is stopped for a moment. The former data stays on its node as a copy for 7 days."
     )]
     Restore {
         /// A PersistentVolumeClaim, or a volume of Docker; NAME@NODE if several nodes have one
@@ -55,6 +56,13 @@ pub(crate) enum VolumeCommand {
         /// The copy's name, as listed by `pontoon volume ls --copies`
         #[arg(long, value_name = "NAME", conflicts_with = "file")]
         copy: Option<String>,
+        /// Use a backup off the cluster: the newest, the last one until a day or time in UTC, or
+        /// the one with an ID from `pontoon backup ls`
+        #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "latest", conflicts_with_all = ["file", "copy"])]
+        backup: Option<Moment>,
+        /// Make a new volume with this name from the backup, and leave this one as it is
+        #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["file", "copy", "node_is_off"])]
+        new_name: Option<String>,
         /// The node that gets the volume [default: the copy's if the pods can run there; for an
         /// archive, the volume's]
         #[arg(long, value_name = "NODE")]

@@ -38,6 +38,9 @@ pub(super) async fn run(
         BackupCommand::Now { volumes, namespace } => {
             now(client, output, &json!({ "namespace": namespace, "volumes": volumes })).await?;
         }
+        BackupCommand::Restore(options) => {
+            return super::restore::run(global, client, &options).await;
+        }
         BackupCommand::Ls { volume, namespace } => list(client, output, &namespace, volume).await?,
         BackupCommand::Status => return status::print(output, &client.get(PATH).await?),
         BackupCommand::Check { read_data } => {

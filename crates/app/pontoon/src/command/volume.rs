@@ -31,11 +31,28 @@ pub(super) async fn run(
             let claim = VolumeClaim { client, namespace, name: claim };
             backup(output, &claim, file.as_deref(), pause, rate).await
         }
-        VolumeCommand::Restore { claim, file, copy, node, node_is_off, only, namespace } => {
+        VolumeCommand::Restore {
+            claim,
+            file,
+            copy,
+            backup,
+            new_name,
+            node,
+            node_is_off,
+            only,
+            namespace,
+        } => {
             let claim = VolumeClaim { client, namespace, name: claim };
             let is_off = ("nodeIsOff", node_is_off.then(|| "true".to_owned()));
-            let options =
-                [("node", node), is_off, ("copy", copy), ("only", only.then(|| "true".to_owned()))];
+            let backup = backup.or(new_name.as_ref().map(|_| Default::default()));
+            let options = [
+                ("node", node),
+                is_off,
+                ("copy", copy),
+                ("only", only.then(|| "true".to_owned())),
+                ("backup", backup.map(String::from)),
+                ("as", new_name),
+            ];
             restore(output, &claim, file.as_deref(), &options).await
         }
         VolumeCommand::Move { claim, node, namespace, rate } => {
@@ -305,6 +322,10 @@ async fn restore(
     };
     let from = match file {
         Some(file) => file.display().to_string(),
+        None if restored["backup"].is_string() => {
+            let taken = age(&restored["copied"], jiff::Timestamp::now());
+            format!("backup {}, which is {taken} old", text(&restored["backup"]))
+        }
         None => format!("copy {}", text(&restored["copy"])),
     };
     let node = text(&restored["node"]);
@@ -312,6 +333,8 @@ async fn restore(
         restored["claims"].as_array().into_iter().flatten().skip(1).map(text).collect();
     let message = if restored["already"] == true {
         format!("{claim} was restored with another claim of its pod; its data is on node {node}")
+    } else if let Some(created) = restored["created"].as_str() {
+        format!("created the volume {created} from {from}; its data is on node {node}")
     } else if others.is_empty() {
         format!("restored the volume of {claim} from {from}; its data is on node {node}")
     } else {

@@ -9,10 +9,12 @@ use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CachedObject};
 use pontoon_model::docker;
 use pontoon_model::docker_volumes::{VolumeUse, has_run, recorded_name, slot_of};
+use pontoon_model::names::ANNOTATION_AWAITS_RESTORE;
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::task_record::{TaskEnd, TaskRecord};
 use pontoon_model::volumes::{hold, only_node};
 
+use super::annotation;
 use super::named::{names_on, records_volumes};
 use crate::placement::NodeConstraints;
 use crate::task_history::workload_of;
@@ -32,6 +34,8 @@ struct Candidate<'c> {
     name: &'c str,
     node: &'c str,
     is_held: bool,
+    /// Whether its data has yet to come back after the restore of the cluster.
+    is_awaited: bool,
     is_empty: bool,
     /// When the last task of the slot that had this volume was created.
     used_at: Option<i64>,
@@ -43,7 +47,7 @@ pub(super) fn nodes_of_task(cache: &Cache, pod: &Pod) -> TaskNodes {
     };
     let candidates = candidates(cache, pod);
     let held = candidates.iter().filter(|one| one.is_held).map(|one| one.node.to_owned());
-    let mut nodes = TaskNodes { required: Vec::new(), held: held.collect() };
+    let mut nodes = TaskNodes { required: until_restored(&candidates), held: held.collect() };
     let (Some(slot), Some((_, workload))) = (slots::of_pod(pod), workload_of(pod, cache)) else {
         return nodes;
     };
@@ -61,7 +65,7 @@ pub(super) fn nodes_of_task(cache: &Cache, pod: &Pod) -> TaskNodes {
     let is_unrecorded = |node: &&str| cache.node(node).is_some() && !records_volumes(cache, node);
     let own = of_slot(&candidates);
     let on_last: Vec<_> = candidates.iter().filter(|one| Some(one.node) == last).collect();
-    nodes.required = if let Some(node) = last.filter(is_unrecorded) {
+    let required: Vec<_> = if let Some(node) = last.filter(is_unrecorded) {
         stays_on(node).then(|| (first_volume, vec![node.to_owned()])).into_iter().collect()
     } else if !own.is_empty() {
         own.into_iter().filter(binds).map(require).collect()
@@ -72,7 +76,20 @@ pub(super) fn nodes_of_task(cache: &Cache, pod: &Pod) -> TaskNodes {
     } else {
         Vec::new()
     };
+    if !required.is_empty() {
+        nodes.required = required;
+    }
     nodes
+}
+
+/// While a volume awaits its data, a task must make no new one of that name: it would start empty,
+/// and take the place of the data.
+fn until_restored(candidates: &[Candidate<'_>]) -> Vec<(String, Vec<String>)> {
+    let with_nodes = |awaited: &Candidate<'_>| {
+        let namesakes = candidates.iter().filter(|one| one.name == awaited.name);
+        (awaited.name.to_owned(), namesakes.map(|one| one.node.to_owned()).collect())
+    };
+    candidates.iter().filter(|one| one.is_awaited).map(with_nodes).collect()
 }
 
 fn candidates<'c>(cache: &'c Cache, pod: &Pod) -> Vec<Candidate<'c>> {
@@ -91,6 +108,7 @@ fn candidates<'c>(cache: &'c Cache, pod: &Pod) -> Vec<Candidate<'c>> {
             name,
             node,
             is_held: hold(record).is_some(),
+            is_awaited: annotation(&record.metadata, ANNOTATION_AWAITS_RESTORE).is_some(),
             is_empty: used.bytes == Some(0),
             used_at: slot.as_ref().and_then(|slot| used.slots.get(slot).copied()),
         })

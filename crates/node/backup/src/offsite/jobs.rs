@@ -44,10 +44,9 @@ impl BackupCoordinator {
         Ok(records.shared_images(Read::Linearizable).await?)
     }
 
-    /// What tells this cluster from others that have its ID: the revision at which it was restored.
+    /// What tells this cluster from others that have its ID.
     pub(super) async fn writer(&self) -> Result<String, JobError> {
-        let restored = ImageRecords(self.volumes.objects.store().clone()).restored().await?;
-        Ok(restored.to_string())
+        Ok(ImageRecords(self.volumes.objects.store().clone()).restored().await?)
     }
 
     pub(super) async fn snapshot_job(

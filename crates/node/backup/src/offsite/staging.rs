@@ -10,21 +10,21 @@ use pontoon_cluster::records::new_id;
 use pontoon_files::remove_tree;
 
 /// The directory below the data directory for these directories, and for the spool of changed files.
-pub(super) fn scratch_in(data_dir: &Path) -> PathBuf {
+pub(crate) fn scratch_in(data_dir: &Path) -> PathBuf {
     data_dir.join("backup-scratch")
 }
 
 /// A directory that is deleted when this is dropped.
-pub(super) struct Staging(PathBuf);
+pub(crate) struct Staging(PathBuf);
 
 impl Staging {
-    pub(super) fn create(data_dir: &Path) -> io::Result<Self> {
+    pub(crate) fn create(data_dir: &Path) -> io::Result<Self> {
         let path = scratch_in(data_dir).join(new_id().to_string());
         DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
         Ok(Self(path))
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 }
@@ -36,7 +36,7 @@ impl Drop for Staging {
 }
 
 /// Deletes what a crash has left. No job may be running.
-pub(super) fn remove_leftovers(data_dir: &Path) {
+pub(crate) fn remove_leftovers(data_dir: &Path) {
     remove(&scratch_in(data_dir));
 }
 

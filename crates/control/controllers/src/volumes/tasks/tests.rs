@@ -2,9 +2,10 @@
 
 use pontoon_cache::Key;
 use pontoon_model::names::{
-    ANNOTATION_CONTAINER, ANNOTATION_DOCKER_VOLUME, ANNOTATION_DOCKER_VOLUME_USE,
-    ANNOTATION_PROVISIONED_BY, ANNOTATION_RECORDS_VOLUMES, ANNOTATION_UPDATE,
-    ANNOTATION_VOLUME_HOLD, LABEL_DOCKER_SERVICE, LABEL_HOSTNAME, PROVISIONER_DOCKER,
+    ANNOTATION_AWAITS_RESTORE, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_VOLUME,
+    ANNOTATION_DOCKER_VOLUME_USE, ANNOTATION_PROVISIONED_BY, ANNOTATION_RECORDS_VOLUMES,
+    ANNOTATION_UPDATE, ANNOTATION_VOLUME_HOLD, LABEL_DOCKER_SERVICE, LABEL_HOSTNAME,
+    PROVISIONER_DOCKER,
 };
 use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource::{DEPLOYMENTS, NODES, PERSISTENT_VOLUMES};
@@ -101,4 +102,15 @@ fn a_task_waits_for_a_held_volume_and_follows_it() {
     world.patch(&record, json!({"metadata": metadata, "spec": {"nodeAffinity": affinity}}));
     world.settle(30);
     assert_eq!(nodes(&world), "b");
+}
+
+#[test]
+fn no_task_makes_a_new_volume_while_one_of_its_name_awaits_its_data() {
+    let mut world = with_records(0, &[("lost", json!({"bytes": 9}))]);
+    let annotations = json!({ANNOTATION_VOLUME_HOLD: "x", ANNOTATION_AWAITS_RESTORE: "x"});
+    let record = Key::new(PERSISTENT_VOLUMES, None, "on-lost");
+    world.patch(&record, json!({"metadata": {"annotations": annotations}}));
+
+    deploy(&mut world, 2);
+    assert_eq!(nodes(&world), "--");
 }

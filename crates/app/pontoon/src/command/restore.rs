@@ -1,0 +1,231 @@
+//! `pontoon backup restore`: has the daemon make this server a manager, and then follows the work
+//! of the cluster's leader.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use http::Method;
+use pontoon_backup::restore_cluster::{
+    ChosenBackup, NewManager, PROGRESS_KEY, RestorePlan, RestoreProgress, RestoreRequest,
+};
+use pontoon_config::images_in;
+use pontoon_daemon::dialects;
+use pontoon_http::full;
+use pontoon_image::ImageStore;
+use pontoon_join::host;
+use pontoon_model::names::{NAMESPACE_SYSTEM, RESTORE_STATUS_NAME};
+use pontoon_restic::Repository;
+use pontoon_volumes::ReportStep;
+use pontoon_volumes::restore_choice::short_id;
+use serde_json::{Value, json};
+
+use super::backup::access::GivenAccess;
+use super::install::{EnvironmentFile, Layout, systemd};
+use super::store::former_state_note;
+use crate::cli::{BackupRestore, Global};
+use crate::client::{DaemonClient, error_for_status, follow_progress, is_not_found, request};
+use crate::output::{self, note, text};
+
+/// How often the progress is read, and for how long the daemon may be away.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const ABSENCE_MAX: Duration = Duration::from_secs(120);
+
+/// Exits with 1 if something is not back.
+///
+/// # Errors
+/// When the backup cannot be read, or this server may not be changed.
+pub(super) async fn run(
+    global: &Global,
+    client: &DaemonClient,
+    options: &BackupRestore,
+) -> anyhow::Result<ExitCode> {
+    let wanted = request_of(options)?;
+    if !client.is_up().await && !start_service(global)? {
+        return without_daemon(global, options, wanted).await.map(|()| ExitCode::SUCCESS);
+    }
+    ensure!(
+        options.node_name.is_none(),
+        "the daemon runs, and has its name from its own --node-name; omit the option here"
+    );
+
+    let sent = request(Method::POST, "/pontoon/v1/restore", full(json!(wanted).to_string()))?;
+    let response = error_for_status(client.send(sent).await?).await?;
+    let mut result = follow_progress(response).await?["result"].take();
+    ensure!(!result.is_null(), "the daemon stopped before the work was done; run this again");
+
+    let plan: RestorePlan = serde_json::from_value(result["plan"].take())?;
+    let backup = format!("the backup {} of {:.0}", short_id(&plan.snapshot), plan.time);
+    if result["already"] == true {
+        let message = format!("This cluster was restored from {backup}; nothing is left to do.");
+        return output::print_result(global.output, &result, &message).map(|()| ExitCode::SUCCESS);
+    }
+    note(&format!("the cluster has the state of {backup}"));
+    plan.notes.iter().for_each(|line| note(line));
+
+    let progress = follow(client, &plan).await?;
+    let message = summary(&plan, &progress) + &former_state_note(&result);
+    result["backup"] = json!({"id": plan.snapshot, "time": plan.time});
+    result["complete"] = json!(progress.is_complete());
+    result["volumes"] = json!(progress.volumes);
+    result["containers"] = json!(progress.containers.len());
+    result["notes"] = json!([plan.notes, progress.notes.clone()].concat());
+    result["problems"] = json!(progress.problems);
+    result.as_object_mut().and_then(|fields| fields.remove("plan"));
+
+    output::print_result(global.output, &result, &message)?;
+    Ok(if progress.is_complete() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn request_of(options: &BackupRestore) -> anyhow::Result<RestoreRequest> {
+    let GivenAccess { password, credentials, region, ca_certificate } =
+        GivenAccess::read(&options.access)?;
+    let Some(password) = password else {
+        bail!("give the password of the backups with --password-file, or in $RESTIC_PASSWORD");
+    };
+
+    let plain = Repository::new(options.target.parse()?, password);
+    Ok(RestoreRequest {
+        repository: Repository { credentials, region, ca_certificate, ..plain },
+        cluster: options.cluster.clone(),
+        moment: options.time.clone(),
+        advertise_addr: options.advertise_addr,
+        nodes: options.wait_for_nodes.into(),
+        allow_empty: options.allow_empty,
+        all_local: options.all_local,
+        rehearsal: options.rehearsal,
+        replace: options.replace,
+    })
+}
+
+/// Starts the installed service, if that is the daemon which the user means. Returns whether it is.
+fn start_service(global: &Global) -> anyhow::Result<bool> {
+    let installed = Layout::installed(Path::new("/"))?.filter(|_| systemd::is_running());
+    let Some(layout) = installed else { return Ok(false) };
+    let settings = EnvironmentFile::read(&layout)?;
+    if settings.run_dir() != global.run_dir {
+        return Ok(false);
+    }
+
+    note("starting the service");
+    systemd::restart().map(|()| true)
+}
+
+/// Writes the manager's files. Its daemon does the rest when it starts.
+async fn without_daemon(
+    global: &Global,
+    options: &BackupRestore,
+    wanted: RestoreRequest,
+) -> anyhow::Result<()> {
+    let dir = &global.data_dir;
+    let node = options.node_name.clone().map_or_else(super::daemon::host_name, Ok)?;
+    let address = match options.advertise_addr {
+        Some(address) => address,
+        None => default_address().await?,
+    };
+    let _lock = NewManager::lock(dir, options.replace).context(
+        "no daemon runs here; to continue an interrupted restore, start it and run this again",
+    )?;
+    let images = ImageStore::open(images_in(dir))?;
+
+    note(&format!("no daemon runs; restoring to the data directory {}", dir.display()));
+    let spinner = output::spinner("");
+    let report: Arc<ReportStep> = Arc::new(move |step: String| spinner.set_message(step));
+    let download = ChosenBackup::open(wanted, &*report).await?.download(dir, &report).await?;
+    let manager = download.prepare(&node, address, dialects::keys_of_node).await?;
+    let is_pinned = options.advertise_addr.is_some();
+    let (_, result) = manager.install(dir, &images, is_pinned, &*report).await?;
+    drop(report);
+
+    let message = format!(
+        "{dir} has the cluster's state and images. Start the daemon:\n\n    \
+         pontoon daemon --node-name {node} --data-dir {dir}\n\n\
+         It restores the volumes and containers. Run this command again to follow that.{}",
+        former_state_note(&result),
+        dir = dir.display(),
+    );
+    output::print_result(global.output, &result, &message)
+}
+
+async fn default_address() -> anyhow::Result<IpAddr> {
+    let found = host::host_network()?.default_address().await?;
+    let advice =
+        "no address of this machine is reachable from others; set one with --advertise-addr";
+    Ok(IpAddr::V4(found.ok_or_else(|| anyhow!(advice))?.address.addr()))
+}
+
+/// Shows the leader's progress, until it has done all that it can.
+async fn follow(client: &DaemonClient, plan: &RestorePlan) -> anyhow::Result<RestoreProgress> {
+    let path = format!("/api/v1/namespaces/{NAMESPACE_SYSTEM}/configmaps/{RESTORE_STATUS_NAME}");
+    let spinner = output::spinner("waiting for the manager");
+    let (mut answered, mut shown, mut must_invite) = (Instant::now(), 0, plan.nodes > 1);
+    loop {
+        let status = match client.get(&path).await {
+            Ok(status) => status,
+            Err(error) if is_not_found(&error) || answered.elapsed() > ABSENCE_MAX => {
+                return Err(
+                    error.context("follow the restore; see `pontoon status`, and run this again")
+                );
+            }
+            Err(_) => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+        };
+        answered = Instant::now();
+
+        if must_invite && let Ok(invitation) = invitation(client, plan.nodes).await {
+            spinner.note(&invitation);
+            must_invite = false;
+        }
+        let progress = status["data"][PROGRESS_KEY].as_str().unwrap_or("{}");
+        let progress: RestoreProgress = serde_json::from_str(progress)?;
+        progress.notes.iter().skip(shown).for_each(|line| spinner.note(line));
+        shown = shown.max(progress.notes.len());
+
+        if progress.attempt >= plan.attempt && progress.is_settled {
+            return Ok(progress);
+        }
+        spinner.set_message(progress.step);
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Says how further servers join.
+async fn invitation(client: &DaemonClient, nodes: u32) -> anyhow::Result<String> {
+    let worker: Value = client.post("/pontoon/v1/join-token", &json!({"role": "worker"})).await?;
+    let (token, address) = (text(&worker["token"]), text(&worker["address"]));
+    Ok(format!(
+        "\nThe volumes are restored once {nodes} nodes are ready. On each further server, run\n\n    \
+         pontoon install --join {token}@{address}\n\n\
+         or, if its daemon runs already,\n\n    pontoon join --token {token} {address}\n\n\
+         For a manager, use the token that `pontoon join-token manager` prints.\n"
+    ))
+}
+
+fn summary(plan: &RestorePlan, progress: &RestoreProgress) -> String {
+    let count = |number: usize, noun: &str| {
+        format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+    };
+    let volumes = count(progress.volumes as usize, "volume");
+    let containers = count(progress.containers.len(), "container");
+    if !progress.is_complete() {
+        return format!(
+            "The cluster runs with {volumes} and {containers} of Docker, but not everything is back:\n\n  {}\n\n\
+             Run this command again when you have dealt with that.",
+            progress.problems.join("\n  ")
+        );
+    }
+
+    let backups = match plan.rehearsal {
+        true => "This is a rehearsal, so backups are off.",
+        false => "Point your sites' names at the new servers.",
+    };
+    format!(
+        "The cluster is back, with {volumes} and {containers} of Docker. {backups}\n\
+         `pontoon status` shows whether all applications have started."
+    )
+}

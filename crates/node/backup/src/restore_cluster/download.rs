@@ -1,0 +1,282 @@
+//! The first server's part of a restore. Nothing of the server changes before
+//! [`NewManager::install`], so a restore that fails until then leaves it as it was.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use pontoon_apiserver::{Objects, SecretsKey};
+use pontoon_cluster::membership::Membership;
+use pontoon_cluster::records::ClusterRecord;
+use pontoon_cluster::rpc::RpcError;
+use pontoon_config::{membership_in, secrets_keys_in};
+use pontoon_distribution::shared::mark_all_as_own;
+use pontoon_files::LockedFile;
+use pontoon_image::ImageStore;
+use pontoon_manager::secrets_keys;
+use pontoon_restic::{Client, Restore};
+use pontoon_store::{DetachedState, PROTOCOL};
+use pontoon_volumes::ReportStep;
+use pontoon_volumes::backup_access::{read_repository, write_repository};
+use pontoon_volumes::backup_layout::{
+    CLUSTER_PATH, ClusterDescription, DESCRIPTION_FILE, IMAGES_PATH, STORE_FILE, TaggedSnapshot,
+};
+use pontoon_volumes::restore_choice::{Moment, choose_state, companions, short_id};
+use serde_json::{Value, json};
+
+use super::request::RestoreRequest;
+use super::status::{self, RestorePlan};
+use super::{images, state};
+use crate::offsite::staging::{Staging, remove_leftovers};
+use crate::{DialectKeys, SoleManager, former_state, io_error};
+
+/// How long the command waits for a target that does not answer at all.
+const OPENING_PATIENCE: Duration = Duration::from_secs(20);
+
+/// An open repository, and what the user wants from it.
+pub struct ChosenBackup {
+    request: RestoreRequest,
+    snapshots: Vec<TaggedSnapshot>,
+}
+
+impl ChosenBackup {
+    /// Reads the list of backups.
+    ///
+    /// # Errors
+    /// When the repository cannot be opened.
+    pub async fn open(mut request: RestoreRequest, report: &ReportStep) -> Result<Self, RpcError> {
+        report(format!("opening {}", request.repository.target));
+        let client = Client::new(request.repository.clone()).patience(OPENING_PATIENCE);
+        request.repository.id = Some(client.open().await.map_err(target_error)?.id);
+
+        let snapshots = TaggedSnapshot::among(client.snapshots().await.map_err(target_error)?);
+        Ok(Self { request, snapshots })
+    }
+
+    /// Whether a cluster was once restored by this command.
+    ///
+    /// # Errors
+    /// When its store cannot be read.
+    pub async fn was_restored(objects: &Objects) -> Result<bool, RpcError> {
+        Ok(status::read(objects).await?.is_some())
+    }
+
+    /// Continues the restore from which a running cluster has come, if the user means that one.
+    ///
+    /// # Errors
+    /// When the store cannot be read or written.
+    pub async fn resume(&self, objects: &Objects) -> Result<Option<Value>, RpcError> {
+        let Some((mut plan, progress)) = status::read(objects).await? else { return Ok(None) };
+        let request = &self.request;
+        let has_chosen = request.cluster.is_some() || request.moment != Moment::Newest;
+        let is_same = request.repository.id.as_ref() == Some(&plan.repository)
+            && request.rehearsal == plan.rehearsal
+            && (!has_chosen || self.state().is_ok_and(|it| it.snapshot.id == plan.snapshot));
+        if !is_same || (progress.is_complete() && request.replace) {
+            return Ok(None);
+        }
+        if progress.is_complete() {
+            let plan = RestorePlan { attempt: progress.attempt, ..plan };
+            return Ok(Some(json!({"plan": plan, "already": true})));
+        }
+
+        // The keys of the first run may have expired.
+        let known = read_repository(objects).await.ok();
+        let mut repository = request.repository.clone();
+        repository.upload_limit = known.and_then(|known| known.upload_limit);
+        write_repository(objects, &repository).await?;
+
+        plan.attempt += 1;
+        (plan.nodes, plan.allow_empty) = (request.nodes, request.allow_empty);
+        plan.write(objects).await?;
+        Ok(Some(json!({ "plan": plan })))
+    }
+
+    fn state(&self) -> Result<&TaggedSnapshot, RpcError> {
+        let RestoreRequest { cluster, moment, .. } = &self.request;
+        choose_state(&self.snapshots, cluster.as_deref(), moment).map_err(RpcError::conflict)
+    }
+
+    /// Downloads the cluster's state and its images to a temporary directory.
+    ///
+    /// # Errors
+    /// When there is no such backup, or it cannot be read.
+    pub async fn download(
+        self,
+        data_dir: &Path,
+        report: &Arc<ReportStep>,
+    ) -> Result<Download, RpcError> {
+        let state = self.state()?.clone();
+        // A member deletes them when it starts.
+        if !membership_in(data_dir).exists() {
+            remove_leftovers(data_dir);
+        }
+        let files = Staging::create(data_dir).map_err(|it| io_error("write in", data_dir, &it))?;
+
+        let images = state.images(&self.snapshots).map(|it| (it, IMAGES_PATH, "the images"));
+        for (it, path, what) in [(&state, CLUSTER_PATH, "the state")].into_iter().chain(images) {
+            let report = Arc::clone(report);
+            let client = Client::new(self.request.repository.clone()).on_progress(move |step| {
+                report(format!("downloading {what}, {} MiB", step.bytes >> 20));
+            });
+            let (snapshot, destination) = (it.snapshot.id.clone(), below(&files, path));
+            let restore = Restore { snapshot, path: path.to_owned(), destination };
+            client.restore(&restore).await.map_err(target_error)?;
+        }
+        Ok(Download { backup: self, state, files })
+    }
+}
+
+/// The files from which a manager is made.
+pub struct Download {
+    backup: ChosenBackup,
+    state: TaggedSnapshot,
+    files: Staging,
+}
+
+impl Download {
+    #[must_use]
+    pub fn request(&self) -> &RestoreRequest {
+        &self.backup.request
+    }
+
+    /// Rewrites the state for a cluster whose only node is this one.
+    ///
+    /// # Errors
+    /// When the state is damaged, or of a newer version.
+    pub async fn prepare(
+        self,
+        node: &str,
+        address: IpAddr,
+        dialect_keys: DialectKeys,
+    ) -> Result<NewManager, RpcError> {
+        let node = node.to_owned();
+        let prepare = move || self.prepare_blocking(&node, address, dialect_keys);
+        tokio::task::spawn_blocking(prepare).await.map_err(|it| RpcError::internal(&it))?
+    }
+
+    fn prepare_blocking(
+        self,
+        node: &str,
+        address: IpAddr,
+        dialect_keys: DialectKeys,
+    ) -> Result<NewManager, RpcError> {
+        pontoon_join::check_name(node)?;
+        let dir = below(&self.files, CLUSTER_PATH);
+        check_version(&dir)?;
+        let file = dir.join(STORE_FILE);
+        let mut detached = DetachedState::from_snapshot(&file).map_err(|error| {
+            let id = short_id(&self.state.snapshot.id);
+            crate::backup_error(Path::new(&format!("the state in the backup {id}")), &error)
+        })?;
+        let keys = crate::secrets::find_keys(&mut detached, &keys_in(&dir, node))?;
+
+        let ChosenBackup { request, snapshots } = &self.backup;
+        let companions = companions(snapshots, &self.state, &request.moment);
+        let source = state::Source { request, state: &self.state, companions: &companions };
+        let plan = state::rewrite(&mut detached, &source, &keys, dialect_keys)?;
+
+        let manager = crate::keep_only_manager(detached, node, Some(address), dialect_keys)?;
+        let cluster = crate::cluster_of(&manager.state)?;
+        Ok(NewManager { cluster, manager, keys, plan, files: self.files })
+    }
+}
+
+/// The only manager of a restored cluster, before its files are written.
+pub struct NewManager {
+    pub cluster: ClusterRecord,
+    manager: SoleManager,
+    keys: Vec<SecretsKey>,
+    plan: RestorePlan,
+    files: Staging,
+}
+
+impl NewManager {
+    /// Locks the data directory of a daemon that does not run.
+    ///
+    /// # Errors
+    /// When it has other files or, unless `may_replace`, the state of a node.
+    pub fn lock(data_dir: &Path, may_replace: bool) -> Result<LockedFile, RpcError> {
+        crate::make_dir(data_dir)?;
+        crate::lock_for_restore(data_dir, may_replace)
+    }
+
+    /// Sets the state in the data directory aside, if it has one, and puts this manager there. No
+    /// member may run. Durable when this returns; an interrupted call leaves no membership.
+    /// `is_pinned` says that the user has chosen the address.
+    ///
+    /// # Errors
+    /// When the disk cannot be written.
+    pub async fn install(
+        self,
+        data_dir: &Path,
+        images: &ImageStore,
+        is_pinned: bool,
+        report: &ReportStep,
+    ) -> Result<(Membership, Value), RpcError> {
+        let Self { mut manager, keys, plan, files, .. } = self;
+        report("loading the images".to_owned());
+        // The restored list does not know the images of a former cluster, which would be deleted.
+        mark_all_as_own(images).await;
+        let loaded = images::load(images, &below(&files, IMAGES_PATH)).await?;
+
+        report("writing the state".to_owned());
+        manager.membership.pinned = is_pinned;
+        let dir = data_dir.to_owned();
+        let write = move || {
+            drop(files);
+            let former = former_state::set_aside(&dir)?;
+            let key_file = secrets_keys_in(&dir);
+            if !keys.is_empty() {
+                secrets_keys::save(&key_file, &keys)?;
+            } else if former.is_some() && key_file.exists() {
+                std::fs::remove_file(&key_file).map_err(|it| io_error("remove", &key_file, &it))?;
+            }
+            Ok::<_, RpcError>((crate::install(&dir, manager)?, former))
+        };
+        let written = tokio::task::spawn_blocking(write).await;
+        let (membership, former) = written.map_err(|it| RpcError::internal(&it))??;
+
+        let result = json!({
+            "node": membership.node, "cluster": membership.cluster, "address": membership.advertise,
+            "images": loaded, "formerState": former, "plan": plan,
+        });
+        Ok((membership, result))
+    }
+}
+
+/// Where a directory of a snapshot is downloaded to.
+fn below(files: &Staging, path: &str) -> PathBuf {
+    files.path().join(path.trim_start_matches('/'))
+}
+
+fn target_error(error: pontoon_restic::Error) -> RpcError {
+    RpcError::unavailable(error.message)
+}
+
+fn check_version(dir: &Path) -> Result<(), RpcError> {
+    let bytes = std::fs::read(dir.join(DESCRIPTION_FILE)).unwrap_or_default();
+    let ClusterDescription { version, protocol, .. } =
+        serde_json::from_slice(&bytes).unwrap_or_default();
+    if protocol <= PROTOCOL {
+        return Ok(());
+    }
+    Err(RpcError::conflict(format!(
+        "Pontoon {version} has made this backup, and this is {}; install that version or a later one",
+        env!("CARGO_PKG_VERSION")
+    )))
+}
+
+/// The options with which the keys of Secrets are found beside the downloaded state.
+fn keys_in(dir: &Path, node: &str) -> crate::Restore {
+    crate::Restore {
+        file: dir.join(STORE_FILE),
+        data_dir: dir.to_owned(),
+        node: node.to_owned(),
+        address: None,
+        secrets_keys: None,
+        delete_secrets: false,
+        replace: false,
+    }
+}

@@ -1,0 +1,262 @@
+//! Rewrites the state of a backup for a cluster that has lost all of its nodes.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Secret};
+use pontoon_apiserver::{POD_RANGES_PREFIX, SecretsKey, SecretsKeyring, key_id_of};
+use pontoon_cluster::gossip_keys::{GossipKey, GossipKeys};
+use pontoon_cluster::records::{
+    CLUSTER_KEY, NODES_PREFIX, NodeRecord, address_key, decode, encode, node_key, put_tombstone,
+};
+use pontoon_cluster::rpc::RpcError;
+use pontoon_model::backups::{BackupSettings, SETTINGS_KEY};
+use pontoon_model::names::{BACKUP_SETTINGS_NAME, NAMESPACE_SYSTEM, RESTORE_STATUS_NAME};
+use pontoon_model::object::Object;
+use pontoon_model::resource::{
+    CONFIG_MAPS, CSI_NODES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Resource,
+    SECRETS, VOLUME_ATTACHMENTS,
+};
+use pontoon_store::{DeleteRange, DetachedState, KeyValue, Op, Put, Range, Txn};
+use pontoon_volumes::backup_access::{from_entries, to_entries};
+use pontoon_volumes::backup_layout::{BackupKind, TaggedSnapshot};
+use pontoon_volumes::restore_awaited::keep_on_node;
+use serde_json::{Value, json};
+
+use super::pods::{begin_deletion, is_inherited, unbind};
+use super::request::RestoreRequest;
+use super::status::{self, FormerNode, RestorePlan, add_line};
+use super::volumes::{Fate, fate};
+use crate::DialectKeys;
+
+/// The backup from which a state comes.
+pub(super) struct Source<'a> {
+    pub request: &'a RestoreRequest,
+    pub state: &'a TaggedSnapshot,
+    /// The snapshots that can have its volumes and containers, the best first.
+    pub companions: &'a [&'a TaggedSnapshot],
+}
+
+/// Leaves a state without nodes, and with the plan of its restore.
+pub(super) fn rewrite(
+    state: &mut DetachedState,
+    source: &Source<'_>,
+    keys: &[SecretsKey],
+    dialect_keys: DialectKeys,
+) -> Result<RestorePlan, RpcError> {
+    let (mut state, now, request) = (Editor(state), Timestamp::now(), source.request);
+    let plan = RestorePlan {
+        repository: request.repository.id.clone().unwrap_or_default(),
+        snapshot: source.state.snapshot.id.clone(),
+        time: source.state.snapshot.time,
+        rehearsal: request.rehearsal,
+        attempt: 1,
+        nodes: request.nodes,
+        allow_empty: request.allow_empty,
+        former_nodes: state.former_nodes(source)?,
+        notes: state.mark_volumes(source)?,
+    };
+
+    state.remove_nodes(request.rehearsal, dialect_keys, now)?;
+    state.change_all(PODS, |pod| unbind(pod, now))?;
+    // A driver detaches what is being deleted. A rehearsal must not have it do that.
+    for (object, mut value) in state.objects(VOLUME_ATTACHMENTS)? {
+        if request.rehearsal || object.meta.finalizers.is_empty() {
+            state.write(DeleteRange::key(object.key()))?;
+        } else {
+            begin_deletion(&mut value, now);
+            state.put(VOLUME_ATTACHMENTS, value)?;
+        }
+    }
+
+    state.set_target(request, keys)?;
+    state.put(CONFIG_MAPS, plan.config_map())?;
+    Ok(plan)
+}
+
+struct Editor<'a>(&'a mut DetachedState);
+
+impl Editor<'_> {
+    fn former_nodes(&self, source: &Source<'_>) -> Result<BTreeMap<String, FormerNode>, RpcError> {
+        // The backup may be of a cluster whose own restore has left containers behind.
+        let earlier = self.config_map(RESTORE_STATUS_NAME)?;
+        let (plan, progress) =
+            earlier.and_then(|it| status::parse(&it["data"])).unwrap_or_default();
+        let mut nodes = plan.former_nodes;
+        nodes.retain(|name, _| !progress.finished_nodes.contains(name));
+
+        for (object, value) in self.objects(NODES)? {
+            let name = object.meta.name.clone();
+            let mut labels: BTreeMap<String, String> =
+                serde_json::from_value(value["metadata"]["labels"].clone()).unwrap_or_default();
+            labels.retain(|label, _| is_inherited(label));
+
+            let is_of_node =
+                |it: &&&TaggedSnapshot| it.tags.kind == BackupKind::Node && it.tags.node == name;
+            let snapshot =
+                source.companions.iter().find(is_of_node).map(|it| it.snapshot.id.clone());
+            nodes.insert(name, FormerNode { labels, snapshot });
+        }
+        Ok(nodes)
+    }
+
+    /// Returns the notes for the user.
+    fn mark_volumes(&mut self, source: &Source<'_>) -> Result<Vec<String>, RpcError> {
+        let mut claims = BTreeMap::new();
+        for (object, _) in self.objects(PERSISTENT_VOLUME_CLAIMS)? {
+            let claim: PersistentVolumeClaim =
+                object.typed().map_err(|it| RpcError::internal(&it))?;
+            claims.insert(claim.metadata.uid.clone(), claim);
+        }
+
+        let mut notes = Vec::new();
+        for (object, mut value) in self.objects(PERSISTENT_VOLUMES)? {
+            let volume: PersistentVolume = object.typed().map_err(|it| RpcError::internal(&it))?;
+            let owner =
+                volume.spec.as_ref().and_then(|it| it.claim_ref.clone()).unwrap_or_default();
+            let claim = claims.get(&owner.uid);
+            let name = [owner.namespace, owner.name].map(Option::unwrap_or_default).join("/");
+
+            match fate(&volume, claim, source.companions, source.request) {
+                Fate::Unchanged => {}
+                Fate::OnOtherStorage => {
+                    add_line(
+                        &mut notes,
+                        format!("{name} stays on its own storage, with the data there"),
+                    );
+                }
+                Fate::Awaits { awaited, becomes_local } => {
+                    if let Some(node) = becomes_local {
+                        keep_on_node(&mut value, &node);
+                        add_line(
+                            &mut notes,
+                            format!("{name} is kept in a node's data directory from now on"),
+                        );
+                    }
+                    awaited.mark(&mut value);
+                    self.put(PERSISTENT_VOLUMES, value)?;
+                }
+            }
+        }
+        Ok(notes)
+    }
+
+    fn remove_nodes(
+        &mut self,
+        is_rehearsal: bool,
+        dialect_keys: DialectKeys,
+        now: Timestamp,
+    ) -> Result<(), RpcError> {
+        for stored in self.read(&Range::prefix(NODES_PREFIX))? {
+            let node: NodeRecord = decode(&stored.value)?;
+            self.write(DeleteRange::key(node_key(&node.name)))?;
+            self.write(DeleteRange::key(address_key(node.address)))?;
+            dialect_keys(&node.name).into_iter().try_for_each(|range| self.write(range))?;
+            // A node that learns of its removal stops its pods.
+            if !is_rehearsal {
+                self.write(put_tombstone(&node, now.as_second()))?;
+            }
+        }
+        for prefix in [NODES.prefix(None), CSI_NODES.prefix(None), POD_RANGES_PREFIX.to_owned()] {
+            self.write(DeleteRange::prefix(prefix))?;
+        }
+
+        // Former nodes that live on must not gossip with the new ones.
+        let mut cluster = crate::cluster_of(self.0)?;
+        cluster.gossip_keys = GossipKeys::new(GossipKey::random());
+        self.write(Put::new(CLUSTER_KEY, encode(&cluster)))
+    }
+
+    /// Makes the cluster use the target and the keys that the user has given: those in the backup
+    /// may be lost, or lead to another copy of the repository.
+    fn set_target(
+        &mut self,
+        request: &RestoreRequest,
+        keys: &[SecretsKey],
+    ) -> Result<(), RpcError> {
+        if let Some(mut config_map) = self.config_map(BACKUP_SETTINGS_NAME)? {
+            let entry = &mut config_map["data"][SETTINGS_KEY];
+            let text = entry.as_str().unwrap_or_default();
+            if let Ok(mut settings) = serde_json::from_str::<BackupSettings>(text) {
+                settings.target = request.repository.target.to_string();
+                settings.is_off |= request.rehearsal;
+                // That begins a round, so the new cluster soon has backups of its own.
+                settings.since = Timestamp::now();
+                *entry = json!(json!(settings).to_string());
+                self.put(CONFIG_MAPS, config_map)?;
+            }
+        }
+
+        let (key, keyring) =
+            (SECRETS.key(Some(NAMESPACE_SYSTEM), BACKUP_SETTINGS_NAME), SecretsKeyring::default());
+        keyring.set(keys);
+        let stored = self.read(&Range::key(key.clone()))?.pop().ok_or_else(|| {
+            RpcError::conflict(format!(
+                "the backup lacks the Secret {BACKUP_SETTINGS_NAME}; choose another"
+            ))
+        })?;
+        let plain =
+            keyring.decrypt(key.as_bytes(), &stored.value).map_err(|it| RpcError::internal(&it))?;
+        let object = Object::from_stored(SECRETS, plain, stored.mod_revision);
+        let mut secret: Secret =
+            object.and_then(|it| it.typed()).map_err(|it| RpcError::internal(&it))?;
+
+        let mut repository = request.repository.clone();
+        let former = from_entries(&secret.data.unwrap_or_default());
+        repository.upload_limit = former.ok().and_then(|former| former.upload_limit);
+        secret.data = Some(to_entries(&repository));
+
+        let object = Object::from_value(SECRETS, json!(secret), 0);
+        let mut value = object.map_err(|it| RpcError::internal(&it))?.stored();
+        if let Some(id) = key_id_of(&stored.value) {
+            value = keyring
+                .encrypt(id, key.as_bytes(), &value)
+                .map_err(|it| RpcError::internal(&it))?;
+        }
+        self.write(Put::new(key, value))
+    }
+
+    fn change_all(
+        &mut self,
+        resource: &'static Resource,
+        change: impl Fn(&mut Value),
+    ) -> Result<(), RpcError> {
+        for stored in self.read(&Range::prefix(resource.prefix(None)))? {
+            let Some((_, mut value)) = decode_object(resource, &stored) else { continue };
+            change(&mut value);
+            self.put(resource, value)?;
+        }
+        Ok(())
+    }
+
+    fn config_map(&self, name: &str) -> Result<Option<Value>, RpcError> {
+        let stored = self.read(&Range::key(CONFIG_MAPS.key(Some(NAMESPACE_SYSTEM), name)))?;
+        Ok(stored.first().and_then(|it| decode_object(CONFIG_MAPS, it)).map(|(_, value)| value))
+    }
+
+    fn objects(&self, resource: &'static Resource) -> Result<Vec<(Object, Value)>, RpcError> {
+        let stored = self.read(&Range::prefix(resource.prefix(None)))?;
+        Ok(stored.iter().filter_map(|it| decode_object(resource, it)).collect())
+    }
+
+    fn put(&mut self, resource: &'static Resource, value: Value) -> Result<(), RpcError> {
+        let object =
+            Object::from_value(resource, value, 0).map_err(|it| RpcError::internal(&it))?;
+        self.write(Put::new(object.key(), object.stored()))
+    }
+
+    fn read(&self, range: &Range) -> Result<Vec<std::sync::Arc<KeyValue>>, RpcError> {
+        Ok(self.0.range(range).map_err(|it| RpcError::internal(&it))?.kvs)
+    }
+
+    fn write(&mut self, operation: impl Into<Op>) -> Result<(), RpcError> {
+        self.0.txn(Txn::new().then(operation)).map(drop).map_err(|it| RpcError::internal(&it))
+    }
+}
+
+/// `None` for a damaged value, which the cluster ignores, too.
+fn decode_object(resource: &'static Resource, stored: &KeyValue) -> Option<(Object, Value)> {
+    let object = Object::from_stored(resource, stored.value.clone(), stored.mod_revision).ok()?;
+    let value = object.value().ok()?;
+    Some((object, value))
+}

@@ -1,0 +1,135 @@
+//! Decides what each volume of a restored state waits for. Pure.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use pontoon_model::docker_volumes::is_record;
+use pontoon_model::volumes::{VolumeState, is_kept_by_node, is_provisioned_here, only_node};
+use pontoon_volumes::backup_layout::TaggedSnapshot;
+use pontoon_volumes::restore_awaited::Awaited;
+
+use super::request::RestoreRequest;
+
+/// What happens to a volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// It has no data to lose.
+    Unchanged,
+    /// Its storage has outlived the nodes, and has newer data than any backup.
+    OnOtherStorage,
+    /// With `becomes_local`, nodes keep it from now on, as if it had been on that node.
+    Awaits { awaited: Awaited, becomes_local: Option<String> },
+}
+
+/// `claim` is the claim that has the volume, if that exists. `snapshots` has the best one first.
+pub(super) fn fate(
+    volume: &PersistentVolume,
+    claim: Option<&PersistentVolumeClaim>,
+    snapshots: &[&TaggedSnapshot],
+    request: &RestoreRequest,
+) -> Fate {
+    let Some((spec, owner)) =
+        volume.spec.as_ref().and_then(|it| Some((it, it.claim_ref.as_ref()?)))
+    else {
+        return Fate::Unchanged;
+    };
+    let has_volume = |it: &&&TaggedSnapshot| {
+        it.tags.volumes.iter().any(|saved| Some(&saved.uid) == owner.uid.as_ref())
+    };
+    let backup = snapshots.iter().find(has_volume);
+
+    let is_retained = spec.persistent_volume_reclaim_policy.as_deref() != Some("Delete");
+    let is_wanted = claim.is_some() || is_record(volume) || (is_retained && backup.is_some());
+    let was_created = !is_provisioned_here(volume) || VolumeState::of(volume).size.is_some();
+    if !is_wanted || !was_created {
+        return Fate::Unchanged;
+    }
+
+    let was_on_node = spec.local.is_some() || spec.host_path.is_some();
+    if !was_on_node && !request.rehearsal && (!request.all_local || backup.is_none()) {
+        return Fate::OnOtherStorage;
+    }
+
+    let is_scratch = claim.is_some_and(|claim| {
+        let mut owners = claim.metadata.owner_references.iter().flatten();
+        owners.any(|owner| owner.kind == "Pod" && owner.controller == Some(true))
+    });
+    let awaited = match backup {
+        Some(it) => Awaited::Backup { snapshot: it.snapshot.id.clone(), bytes: it.snapshot.bytes },
+        None if is_scratch && is_kept_by_node(volume) => Awaited::Scratch,
+        None if was_on_node => Awaited::Decision,
+        None => Awaited::Never,
+    };
+    let becomes_local = backup.filter(|_| !is_kept_by_node(volume));
+    let becomes_local =
+        becomes_local.map(|it| only_node(volume).unwrap_or(&it.tags.node).to_owned());
+    Fate::Awaits { awaited, becomes_local }
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+    use pontoon_model::names::{ANNOTATION_PROVISIONED_BY, PROVISIONER_LOCAL};
+    use pontoon_restic::{Repository, Snapshot};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn snapshot() -> TaggedSnapshot {
+        let tags = ["pontoon=volumes", "round=2026-01-01T00:00:00Z", "writer=0", "node=a"];
+        let snapshot = Snapshot {
+            id: "s".to_owned(),
+            time: Timestamp::UNIX_EPOCH,
+            host: "c".to_owned(),
+            tags: tags.into_iter().chain(["volume=n/data/saved"]).map(String::from).collect(),
+            paths: Vec::new(),
+            files: 1,
+            bytes: 7,
+            added: 0,
+        };
+        TaggedSnapshot::among(vec![snapshot]).remove(0)
+    }
+
+    /// The fate of a volume with this source, whose claim has this uid.
+    fn fate_of(source: &str, uid: &str, rehearsal: bool) -> Fate {
+        let own =
+            json!({ANNOTATION_PROVISIONED_BY: PROVISIONER_LOCAL, "pontoon.io/volume-size": "1"});
+        let (annotations, mut spec): (Value, Value) = match source {
+            "kept" => (own, json!({"local": {"path": "/v/data"}})),
+            "by hand" => (json!({}), json!({"hostPath": {"path": "/srv"}})),
+            _ => (json!({}), json!({"nfs": {"server": "nas", "path": "/"}})),
+        };
+        spec["claimRef"] = json!({"namespace": "n", "name": "data", "uid": uid});
+        let volume = json!({"metadata": {"annotations": annotations}, "spec": spec});
+
+        let request = RestoreRequest {
+            repository: Repository::new("/backups".parse().unwrap(), ""),
+            cluster: None,
+            moment: Default::default(),
+            advertise_addr: None,
+            nodes: 1,
+            allow_empty: false,
+            all_local: false,
+            rehearsal,
+            replace: false,
+        };
+        let (volume, claim) = (serde_json::from_value(volume).unwrap(), Default::default());
+        fate(&volume, Some(&claim), &[&snapshot()], &request)
+    }
+
+    #[test]
+    fn no_volume_of_a_lost_node_is_left_to_its_pods() {
+        let backup = || Awaited::Backup { snapshot: "s".to_owned(), bytes: 7 };
+        let awaits = |awaited, node: Option<&str>| Fate::Awaits {
+            awaited,
+            becomes_local: node.map(str::to_owned),
+        };
+
+        assert_eq!(fate_of("kept", "saved", false), awaits(backup(), None));
+        // A later claim of the same name is another volume.
+        assert_eq!(fate_of("kept", "later", false), awaits(Awaited::Decision, None));
+        assert_eq!(fate_of("by hand", "saved", false), awaits(backup(), Some("a")));
+        assert_eq!(fate_of("by hand", "later", false), awaits(Awaited::Decision, None));
+        assert_eq!(fate_of("share", "saved", false), Fate::OnOtherStorage);
+        assert_eq!(fate_of("share", "saved", true), awaits(backup(), Some("a")));
+        assert_eq!(fate_of("share", "later", true), awaits(Awaited::Never, None));
+    }
+}

@@ -1,0 +1,189 @@
+//! Restores single volumes from the backups off the cluster, while the cluster runs.
+
+use std::collections::BTreeSet;
+
+use pontoon_cluster::rpc::RpcError;
+use pontoon_distribution::records::ImageRecords;
+use pontoon_restic::{Client, Repository};
+use serde_json::{Value, json};
+
+use crate::backup_access::read_repository;
+use crate::backup_layout::{SavedVolume, TaggedSnapshot, volume_path};
+use crate::coordinator::{ClaimedVolume, ReportStep, VolumeCoordinator, new_operation};
+use crate::requests::ClaimName;
+use crate::restore_choice::{Moment, history, short_id};
+use crate::restore_download::{BackupFiles, DownloadRequest};
+
+/// How long a person waits for a target that does not answer.
+const PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+
+/// A backup of one volume.
+#[derive(Clone, Debug)]
+pub struct VolumeBackup {
+    pub(crate) repository: Repository,
+    pub(crate) snapshot: TaggedSnapshot,
+    pub(crate) volume: SavedVolume,
+    /// The backup of the volume's node from that time, which has Docker's labels.
+    pub(crate) node_snapshot: Option<String>,
+}
+
+impl VolumeBackup {
+    /// The request that brings the files of a claim in this snapshot to a node, for `claim`.
+    pub(crate) fn request(
+        &self,
+        saved: &ClaimName,
+        claim: &ClaimName,
+        operation: &str,
+    ) -> DownloadRequest {
+        let files = BackupFiles::Saved {
+            repository: Box::new(self.repository.clone()),
+            snapshot: self.snapshot.snapshot.id.clone(),
+            path: volume_path(saved),
+        };
+        DownloadRequest { claim: claim.clone(), operation: operation.to_owned(), files }
+    }
+
+    /// The claims that were saved at the same moment.
+    pub(crate) fn other_claims(&self) -> Vec<ClaimName> {
+        let claims = self.snapshot.tags.volumes.iter().map(|saved| saved.claim.clone());
+        claims.filter(|claim| *claim != self.volume.claim).collect()
+    }
+
+    /// Says in the result of a restore where the data has come from.
+    pub(crate) fn describe_in(&self, result: &mut Value) {
+        let snapshot = &self.snapshot.snapshot;
+        result["backup"] = json!(short_id(&snapshot.id));
+        result["copied"] = json!(snapshot.time);
+    }
+}
+
+impl VolumeCoordinator {
+    /// Finds a backup of a claim, which may have been deleted. Such a volume of Docker can have its
+    /// name there. Only an ID leads to the backup of another cluster, and nothing to one of another
+    /// namespace.
+    ///
+    /// # Errors
+    /// When the repository cannot be read, or has no such backup.
+    pub async fn find_backup(
+        &self,
+        claim: &ClaimName,
+        moment: &Moment,
+    ) -> Result<VolumeBackup, RpcError> {
+        let repository = read_repository(&self.objects).await?;
+        let listed = Client::new(repository.clone()).patience(PATIENCE).snapshots().await;
+        let all = TaggedSnapshot::among(listed.map_err(|it| RpcError::unavailable(it.message))?);
+
+        let host = self.records.cluster().await?.id;
+        let writer = ImageRecords(self.objects.store().clone()).restored().await?;
+        let past = history(&all, &host, &writer);
+        let candidates = match moment {
+            Moment::Snapshot(_) => all.iter().collect(),
+            _ => past.clone(),
+        };
+        let (snapshot, volume) = choose(&candidates, claim, moment)?;
+
+        let is_of_node = |it: &&TaggedSnapshot| {
+            it.tags.kind == crate::backup_layout::BackupKind::Node
+                && it.tags.node == snapshot.tags.node
+                && it.tags.round <= snapshot.tags.round
+        };
+        let node_snapshot = past.into_iter().find(is_of_node).map(|it| it.snapshot.id.clone());
+        let (snapshot, volume) = (snapshot.clone(), volume.clone());
+        Ok(VolumeBackup { repository, snapshot, volume, node_snapshot })
+    }
+
+    /// Brings the files of volumes from their backup to `target`. Returns the id of the operation.
+    pub(crate) async fn fetch_backup(
+        &self,
+        volumes: &[ClaimedVolume],
+        backup: &VolumeBackup,
+        target: &str,
+        report: &ReportStep,
+    ) -> Result<String, RpcError> {
+        let operation = new_operation();
+        for (index, ClaimedVolume { claim, .. }) in volumes.iter().enumerate() {
+            let saved = if index == 0 { &backup.volume.claim } else { claim };
+            self.download_for_user(target, &backup.request(saved, claim, &operation), report)
+                .await?;
+        }
+        Ok(operation)
+    }
+}
+
+/// The first of the snapshots that has the volume, and that the user may mean.
+fn choose<'a>(
+    snapshots: &[&'a TaggedSnapshot],
+    claim: &ClaimName,
+    moment: &Moment,
+) -> Result<(&'a TaggedSnapshot, &'a SavedVolume), RpcError> {
+    let (name, node) =
+        claim.name.split_once('@').map_or((&*claim.name, None), |(a, b)| (a, Some(b)));
+    let is_meant = |(snapshot, volume): &(&TaggedSnapshot, &SavedVolume)| {
+        let is_on_node = node.is_none_or(|node| snapshot.tags.node == node);
+        let has_docker_name = is_on_node && volume.docker_name.as_deref() == Some(name);
+        volume.claim.namespace == claim.namespace
+            && (volume.claim.name == claim.name || has_docker_name)
+    };
+    let admitted = snapshots.iter().copied().filter(|it| moment.admits(it));
+    let volumes = admitted.flat_map(|it| it.tags.volumes.iter().map(move |volume| (it, volume)));
+    let found: Vec<_> = volumes.filter(is_meant).collect();
+
+    let claims: BTreeSet<&ClaimName> = found.iter().map(|(_, volume)| &volume.claim).collect();
+    if claims.len() > 1 && node.is_none() {
+        let nodes = found.iter().map(|(it, _)| format!("{name}@{}", it.tags.node));
+        let choices = Vec::from_iter(nodes.collect::<BTreeSet<_>>()).join(", ");
+        return Err(RpcError::conflict(format!(
+            "several volumes with the name {name} have backups; choose one of {choices}"
+        )));
+    }
+    found.first().copied().ok_or_else(|| {
+        let condition = moment.condition();
+        RpcError::not_found(format!("{claim} has no backup{condition}; see `pontoon backup ls`"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+    use pontoon_restic::Snapshot;
+
+    use super::*;
+
+    fn saved(id: &str, node: &str, volume: &str) -> TaggedSnapshot {
+        let tags = ["pontoon=volumes", "round=2026-01-01T00:00:00Z", "writer=0"].map(String::from);
+        let own = [format!("node={node}"), format!("volume={volume}")];
+        let snapshot = Snapshot {
+            id: id.to_owned(),
+            time: Timestamp::UNIX_EPOCH,
+            host: "c".to_owned(),
+            tags: tags.into_iter().chain(own).collect(),
+            paths: Vec::new(),
+            files: 0,
+            bytes: 0,
+            added: 0,
+        };
+        TaggedSnapshot::among(vec![snapshot]).remove(0)
+    }
+
+    #[test]
+    fn a_name_leads_only_to_backups_of_its_namespace() {
+        let all = [
+            saved("11111111", "a", "bank/data/u1"),
+            saved("22222222", "a", "shop/data/u2"),
+            saved("33333333", "a", "default/db-1/u3/db"),
+            saved("44444444", "b", "default/db-2/u4/db"),
+        ];
+        let chosen = |namespace: &str, name: &str, moment: &str| {
+            let claim = ClaimName { namespace: namespace.to_owned(), name: name.to_owned() };
+            let found = choose(&Vec::from_iter(&all), &claim, &moment.parse().unwrap());
+            found.map(|(it, _)| it.snapshot.id.as_str()).map_err(|error| error.status)
+        };
+
+        assert_eq!(chosen("shop", "data", "latest"), Ok("22222222"));
+        assert_eq!(chosen("shop", "data", "11111111"), Err(404));
+        assert_eq!(chosen("shop", "db", "latest"), Err(404));
+        assert_eq!(chosen("default", "db", "latest"), Err(409));
+        assert_eq!(chosen("default", "db@b", "latest"), Ok("44444444"));
+        assert_eq!(chosen("default", "db-1", "latest"), Ok("33333333"));
+    }
+}

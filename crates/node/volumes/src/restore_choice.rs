@@ -1,0 +1,294 @@
+//! Chooses the snapshots from which a cluster or a volume is restored. Pure.
+//!
+//! A repository can have the backups of several clusters. A cluster that was restored keeps its ID
+//! and gets a new *writer*, so each pair of the two is one *series* of backups.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use jiff::Timestamp;
+use jiff::civil::{Date, DateTime};
+use jiff::tz::TimeZone;
+use serde::{Deserialize, Serialize};
+
+use crate::backup_layout::{BackupKind, TaggedSnapshot};
+
+/// How many digits of an ID people see, and have to type.
+const ID_DIGITS: usize = 8;
+
+/// Which backup a user wants.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub enum Moment {
+    #[default]
+    Newest,
+    /// The newest one that is not after this second.
+    Until(Timestamp),
+    /// The snapshot whose ID begins so.
+    Snapshot(String),
+}
+
+impl FromStr for Moment {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let is_id = text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if text == "latest" {
+            return Ok(Self::Newest);
+        } else if is_id && (ID_DIGITS..=64).contains(&text.len()) {
+            return Ok(Self::Snapshot(text.to_ascii_lowercase()));
+        }
+
+        let in_utc = || {
+            let whole_day = || Some(text.parse::<Date>().ok()?.at(23, 59, 59, 0));
+            let time = if text.contains(':') { text.parse::<DateTime>().ok() } else { whole_day() };
+            TimeZone::UTC.to_timestamp(time?).ok()
+        };
+        text.parse().ok().or_else(in_utc).map(Self::Until).ok_or_else(|| {
+            "expected latest, an ID from `pontoon backup ls`, or a day or time in UTC, such as \
+             2026-01-31 or 2026-01-31T14:30"
+                .to_owned()
+        })
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Newest => formatter.write_str("latest"),
+            Self::Until(time) => time.fmt(formatter),
+            Self::Snapshot(id) => formatter.write_str(id),
+        }
+    }
+}
+
+impl TryFrom<String> for Moment {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Moment> for String {
+    fn from(moment: Moment) -> Self {
+        moment.to_string()
+    }
+}
+
+impl Moment {
+    /// Whether the user may mean this snapshot.
+    #[must_use]
+    pub fn admits(&self, it: &TaggedSnapshot) -> bool {
+        match self {
+            Self::Newest => true,
+            Self::Until(time) => it.snapshot.time.as_second() <= time.as_second(),
+            Self::Snapshot(id) => it.snapshot.id.starts_with(id),
+        }
+    }
+
+    /// Completes "there is no backup of …".
+    pub(crate) fn condition(&self) -> String {
+        match self {
+            Self::Newest => String::new(),
+            Self::Until(time) => format!(" from {time:.0} or before"),
+            Self::Snapshot(id) => format!(" with the ID {id}"),
+        }
+    }
+}
+
+/// An ID as people see it.
+#[must_use]
+pub fn short_id(id: &str) -> &str {
+    id.get(..ID_DIGITS).unwrap_or(id)
+}
+
+/// The snapshots that are the past of one series, the newest first: its own, and those that its
+/// cluster had before. What a rehearsal saves beside it, or the original beside a rehearsal, is not.
+#[must_use]
+pub fn history<'a>(all: &'a [TaggedSnapshot], host: &str, writer: &str) -> Vec<&'a TaggedSnapshot> {
+    let mut found: Vec<_> = all.iter().filter(|it| it.snapshot.host == host).collect();
+    let own = found.iter().filter(|it| it.tags.writer == writer);
+    let first = own.map(|it| it.snapshot.time).min().unwrap_or(Timestamp::MAX);
+
+    found.retain(|it| it.tags.writer == writer || it.snapshot.time < first);
+    found.sort_by_key(|it| std::cmp::Reverse(it.snapshot.time));
+    found
+}
+
+/// The snapshots from which the volumes and containers of a cluster's state come, the best first.
+/// A round saves them after the state, so they can be later than the wanted time.
+#[must_use]
+pub fn companions<'a>(
+    all: &'a [TaggedSnapshot],
+    state: &TaggedSnapshot,
+    moment: &Moment,
+) -> Vec<&'a TaggedSnapshot> {
+    let mut found = history(all, &state.snapshot.host, &state.tags.writer);
+    found.retain(|it| it.tags.round <= state.tags.round || moment.admits(it));
+    found
+}
+
+/// The snapshot of a cluster's state. `cluster` is the beginning of a cluster's ID, and may have a
+/// slash and a writer after it.
+///
+/// # Errors
+/// When there is none, or only the user can choose among several series.
+pub fn choose_state<'a>(
+    all: &'a [TaggedSnapshot],
+    cluster: Option<&str>,
+    moment: &Moment,
+) -> Result<&'a TaggedSnapshot, String> {
+    let wanted = cluster.unwrap_or_default();
+    let (host, writer) = wanted.split_once('/').map_or((wanted, None), |(a, b)| (a, Some(b)));
+    let states = all.iter().filter(|it| it.tags.kind == BackupKind::Cluster);
+    let is_wanted = |it: &&TaggedSnapshot| {
+        it.snapshot.host.starts_with(host)
+            && writer.is_none_or(|writer| it.tags.writer == writer)
+            && moment.admits(it)
+    };
+
+    let series = series_of(states.clone().filter(is_wanted));
+    let is_continued = |one: &Series<'_>| {
+        let succeeds = |other: &Series<'_>| {
+            other.last.snapshot.host == one.last.snapshot.host
+                && other.first > one.last.snapshot.time
+        };
+        series.iter().any(succeeds)
+    };
+    let open: Vec<&Series<'a>> = series.iter().filter(|one| !is_continued(one)).collect();
+
+    match open.as_slice() {
+        [only] => Ok(only.last),
+        [] => {
+            let which = cluster.map_or("a cluster".to_owned(), |id| format!("the cluster {id}"));
+            let known = series_of(states);
+            let others = if known.is_empty() { "" } else { "; it has these:" };
+            let (condition, known) = (moment.condition(), describe(known.iter()));
+            Err(format!("the repository has no backup of {which}{condition}{others}{known}"))
+        }
+        _ => Err(format!(
+            "the repository has backups of several clusters; choose one with --cluster:{}",
+            describe(open.into_iter())
+        )),
+    }
+}
+
+/// The states in one series.
+struct Series<'a> {
+    first: Timestamp,
+    last: &'a TaggedSnapshot,
+}
+
+fn series_of<'a>(states: impl Iterator<Item = &'a TaggedSnapshot>) -> Vec<Series<'a>> {
+    let mut all: BTreeMap<(&str, &str), Series<'a>> = BTreeMap::new();
+    for it in states {
+        let (key, time) = ((&*it.snapshot.host, &*it.tags.writer), it.snapshot.time);
+        let series = all.entry(key).or_insert(Series { first: time, last: it });
+        series.first = series.first.min(time);
+        if time > series.last.snapshot.time {
+            series.last = it;
+        }
+    }
+    all.into_values().collect()
+}
+
+/// A line for each series.
+fn describe<'a, 'b: 'a>(series: impl Iterator<Item = &'a Series<'b>>) -> String {
+    let line = |Series { first, last }: &Series<'_>| {
+        let (host, tags, time) = (short_id(&last.snapshot.host), &last.tags, last.snapshot.time);
+        format!("\n  {host}/{}: from {first:.0} to {time:.0}, last by {}", tags.writer, tags.node)
+    };
+    series.map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_restic::Snapshot;
+
+    use super::*;
+    use crate::backup_layout::BackupTags;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    /// A snapshot whose ID is its time. Rounds begin every 100 s.
+    fn saved(kind: BackupKind, series: &str, second: i64) -> TaggedSnapshot {
+        let (host, writer) = series.split_once('/').unwrap();
+        let snapshot = Snapshot {
+            id: format!("{second:08}"),
+            time: at(second),
+            host: host.to_owned(),
+            tags: Vec::new(),
+            paths: Vec::new(),
+            files: 0,
+            bytes: 0,
+            added: 0,
+        };
+        TaggedSnapshot {
+            snapshot,
+            tags: BackupTags::new(kind, at(second / 100 * 100), writer, "a"),
+        }
+    }
+
+    #[test]
+    fn moments_are_ids_days_or_times() {
+        for (text, expected) in [
+            ("latest", "latest"),
+            ("0123ABCD", "0123abcd"),
+            ("2026-01-31", "2026-01-31T23:59:59Z"),
+            ("2026-01-31 14:30", "2026-01-31T14:30:00Z"),
+            ("2026-01-31T14:30:00+01:00", "2026-01-31T13:30:00Z"),
+        ] {
+            assert_eq!(text.parse::<Moment>().unwrap().to_string(), expected);
+            assert_eq!(expected.parse::<Moment>(), text.parse());
+        }
+        for text in ["", "abc", "yesterday", "2026-02-30"] {
+            assert!(text.parse::<Moment>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_restored_cluster_succeeds_the_original_unless_that_lives_on() {
+        let state = |series, second| saved(BackupKind::Cluster, series, second);
+        let mut all = vec![state("c/0", 100), state("c/0", 200), state("c/new", 300)];
+        let chosen = |all: &[TaggedSnapshot], cluster, moment: Moment| {
+            choose_state(all, cluster, &moment).map(|it| it.snapshot.time.as_second())
+        };
+        assert_eq!(chosen(&all, None, Moment::Newest), Ok(300));
+        assert_eq!(chosen(&all, None, Moment::Until(at(199))), Ok(100));
+        assert!(chosen(&all, None, Moment::Until(at(99))).unwrap_err().contains("c/new"));
+
+        all.push(state("c/0", 400));
+        let refusal = chosen(&all, Some("c"), Moment::Newest).unwrap_err();
+        assert!(refusal.contains("c/0") && refusal.contains("c/new"), "{refusal}");
+        assert_eq!(chosen(&all, Some("c/0"), Moment::Newest), Ok(400));
+
+        all.push(state("other/0", 500));
+        assert!(chosen(&all, None, Moment::Newest).is_err());
+        assert_eq!(chosen(&all, Some("ot"), Moment::Newest), Ok(500));
+        assert_eq!(chosen(&all, None, Moment::Snapshot("00000200".to_owned())), Ok(200));
+    }
+
+    #[test]
+    fn volumes_come_from_the_past_of_their_own_series() {
+        let volume = |series, second| saved(BackupKind::Volumes, series, second);
+        let all = [
+            volume("c/0", 110),
+            volume("c/0", 210),
+            volume("c/drill", 310),
+            volume("c/0", 410),
+            volume("other/0", 420),
+        ];
+        let times = |series, second, moment: Moment| -> Vec<i64> {
+            let found = companions(&all, &saved(BackupKind::Cluster, series, second), &moment);
+            found.iter().map(|it| it.snapshot.time.as_second()).collect()
+        };
+
+        assert_eq!(times("c/0", 200, Moment::Newest), [410, 210, 110]);
+        assert_eq!(times("c/0", 200, Moment::Until(at(200))), [210, 110]);
+        assert_eq!(times("c/drill", 300, Moment::Newest), [310, 210, 110]);
+    }
+}
