@@ -3,6 +3,7 @@
 mod acme;
 mod alone;
 mod autoscaling;
+mod backups;
 mod borders;
 mod ca_rotation;
 mod certificates;

@@ -161,6 +161,12 @@ impl World {
         run(self.machine_command(&command_line))
     }
 
+    /// Creates a new machine with the name of one that was removed.
+    pub(crate) fn create_again(&self, name: &str) {
+        let command_line = [&["machine", "create"][..], &NO_REGISTRY, &[name]].concat();
+        run(self.machine_command(&command_line)).expect_ok();
+    }
+
     /// Runs `pontoon` on the host, for commands such as `pontoon machine ls`.
     pub(crate) fn pontoon_on_host(&self, args: &[&str]) -> CommandOutput {
         run(self.pontoon_on_host_command(args))

@@ -1,0 +1,130 @@
+//! A real S3 server, SeaweedFS, and the real restic as the judge of what it holds. Both run on the
+//! host, at its address in the network of one test's machines.
+
+use std::fs::{self, File};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::process::{Child, Command};
+
+use serde_json::{Value, json};
+
+use crate::harness::require;
+use crate::world::{CommandOutput, World, run, wait_until};
+
+pub(super) const BUCKET: &str = "backups";
+pub(super) const ACCESS_KEY_ID: &str = "tester";
+pub(super) const SECRET_ACCESS_KEY: &str = "the-key-of-the-tester";
+pub(super) const PASSWORD: &str = "the password of the backups";
+
+/// The server's parts. Each has a port for HTTP, and one for gRPC.
+const PARTS: [&str; 4] = ["s3", "master", "volume", "filer"];
+
+/// The server with its files. It is killed when this is dropped.
+pub(super) struct S3 {
+    pub address: SocketAddr,
+    /// Two for each of [`PARTS`]. The server names sockets in `/tmp` after them, so servers at
+    /// different addresses cannot have the same ones.
+    ports: Vec<u16>,
+    dir: tempfile::TempDir,
+    process: Option<Child>,
+}
+
+impl S3 {
+    /// Starts a server with an empty bucket.
+    pub(super) fn beside(world: &World, machine: &str) -> Self {
+        let [a, b, c, _] = world.address(machine).octets();
+        let bind = |_| TcpListener::bind("0.0.0.0:0").unwrap();
+        let free: Vec<TcpListener> = (0..2 * PARTS.len()).map(bind).collect();
+        let ports: Vec<u16> = free.into_iter().map(|it| it.local_addr().unwrap().port()).collect();
+
+        let dir = tempfile::tempdir().unwrap();
+        let keys = json!({"accessKey": ACCESS_KEY_ID, "secretKey": SECRET_ACCESS_KEY});
+        let user = json!({"name": "tester", "credentials": [keys], "actions": ["Admin"]});
+        fs::write(dir.path().join("s3.json"), json!({"identities": [user]}).to_string()).unwrap();
+
+        let address = (Ipv4Addr::new(a, b, c, 1), ports[0]).into();
+        let mut server = Self { address, ports, dir, process: None };
+        server.start();
+        wait_until("the bucket is created", || server.request("PUT").then_some(()));
+        server
+    }
+
+    /// Starts the server on the files that it has.
+    pub(super) fn start(&mut self) {
+        let dir = self.dir.path().display();
+        let mut command = Command::new(require("weed"));
+        command.args(["server", "-s3", "-s3.port.iceberg=0", "-master.telemetry=false"]);
+        command.args(["-master.peers=none", "-master.volumeSizeLimitMB=1024", "-volume.max=32"]);
+        command.args(["-volume.minFreeSpace=0", &format!("-ip={}", self.address.ip())]);
+        command.args([format!("-dir={dir}"), format!("-s3.config={dir}/s3.json")]);
+        for (part, ports) in PARTS.iter().zip(self.ports.chunks(2)) {
+            command.arg(format!("-{part}.port={}", ports[0]));
+            command.arg(format!("-{part}.port.grpc={}", ports[1]));
+        }
+
+        let log = File::create(self.dir.path().join("weed.log")).unwrap();
+        self.process = Some(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+    }
+
+    /// Power loss.
+    pub(super) fn kill(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            process.kill().unwrap();
+            process.wait().unwrap();
+        }
+    }
+
+    /// Whether a request for the bucket succeeds.
+    pub(super) fn request(&self, method: &str) -> bool {
+        let mut curl = Command::new(require("curl"));
+        curl.args(["--silent", "--fail", "--max-time", "10", "--noproxy", "*", "-X", method]);
+        curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3"]);
+        curl.args(["--user", &format!("{ACCESS_KEY_ID}:{SECRET_ACCESS_KEY}")]);
+        curl.args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+        curl.arg(format!("http://{}/{BUCKET}", self.address));
+        run(curl).ok
+    }
+
+    /// Runs restic on the repository in the bucket.
+    pub(super) fn restic(&self, args: &[&str]) -> CommandOutput {
+        let mut restic = Command::new(require("restic"));
+        restic.env_clear().envs(variables()).env("AWS_DEFAULT_REGION", "us-east-1");
+        restic.args(["--no-cache", "--repo", &target_at(self.address)]).args(args);
+        run(restic)
+    }
+
+    /// All snapshots, as restic lists them.
+    pub(super) fn snapshots(&self) -> Vec<Value> {
+        let listed = self.restic(&["snapshots", "--json", "--no-lock"]).expect_ok();
+        serde_json::from_str(&listed.out).unwrap()
+    }
+}
+
+impl Drop for S3 {
+    fn drop(&mut self) {
+        self.kill();
+
+        let is_own = |name: &str| {
+            let has_port = |port: &u16| name.ends_with(&format!("-{port}.sock"));
+            name.starts_with("seaweedfs-") && self.ports.iter().any(has_port)
+        };
+        for entry in fs::read_dir("/tmp").unwrap().flatten() {
+            if is_own(&entry.file_name().to_string_lossy()) {
+                fs::remove_file(entry.path()).ok();
+            }
+        }
+    }
+}
+
+/// The target, if the server or its gate is reached at this address.
+pub(super) fn target_at(address: SocketAddr) -> String {
+    format!("s3:http://{address}/{BUCKET}/cluster")
+}
+
+/// The variables that open the repository, for restic and for Pontoon.
+pub(super) fn variables() -> [(&'static str, &'static str); 3] {
+    [
+        ("RESTIC_PASSWORD", PASSWORD),
+        ("AWS_ACCESS_KEY_ID", ACCESS_KEY_ID),
+        ("AWS_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY),
+    ]
+}
