@@ -56,7 +56,8 @@ class Pontoon:
         ours, theirs = socket.socketpair()
         started = time.monotonic()
         with theirs:
-            process = subprocess.Popen(["pontoon-restic"], executable=self.program, stdin=theirs)
+            name, stdin = "pontoon-restic", theirs.fileno()
+            process = subprocess.Popen([name], executable=self.program, stdin=stdin)
 
         with ours, ours.makefile() as events:
             ours.sendall(json.dumps(job).encode() + b"\n")
@@ -173,7 +174,8 @@ def measure(options: Namespace, rows: Any, group: Any) -> None:  # noqa: ANN401
     # Only `bench/run` has a cgroup of its own.
     watch = sys.modules["load"].CpuOfOthers
     has_peer = not options.no_peers and shutil.which("restic") is not None
-    for name, costs in run(options.bin / "pontoon", options.scratch, has_peer, lambda: watch(group)):
+    program = options.bin / "pontoon"
+    for name, costs in run(program, options.scratch, has_peer, lambda: watch(group)):
         times = [(cost.seconds, f"{cost.seconds:.2f} s", others) for cost, others in costs]
         peaks = [(cost.peak_mb, f"{cost.peak_mb:.0f} MB", others) for cost, others in costs]
         rows.add(name, times[0], "restic", times[1] if has_peer else None)

@@ -1,10 +1,14 @@
 //! Cuts content into chunks where restic does, so that an insertion changes only one chunk.
 
 use std::io::{self, ErrorKind, Read};
+use std::sync::OnceLock;
 
 use rustic_cdc::{Rabin64, RollingHash64};
+use rustic_core::Id;
 
-pub(crate) const CHUNK_MIN: usize = 512 << 10;
+use crate::cipher::hash;
+
+const CHUNK_MIN: usize = 512 << 10;
 /// Half of restic's, to bound the memory. One chunk in thirty is cut for its length.
 const CHUNK_MAX: usize = 4 << 20;
 /// A chunk ends where these bits of the rolling hash are zero.
@@ -92,6 +96,13 @@ impl<R: Read> Iterator for Chunks<'_, R> {
     fn next(&mut self) -> Option<Self::Item> {
         self.cut().map(|chunk| (!chunk.is_empty()).then_some(chunk)).transpose()
     }
+}
+
+/// The hash of a chunk. A hole is cut into equal chunks, which are hashed only once.
+pub(crate) fn chunk_id(chunk: &[u8]) -> Id {
+    static HOLE: OnceLock<Id> = OnceLock::new();
+    let is_hole = chunk.len() == CHUNK_MIN && is_zero(chunk);
+    if is_hole { *HOLE.get_or_init(|| hash(chunk)) } else { hash(chunk) }
 }
 
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {

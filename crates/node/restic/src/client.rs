@@ -139,7 +139,10 @@ impl Client {
 
     /// Removes the data that no snapshot needs. Waits for running backups, and makes new ones wait.
     pub async fn prune(&self) -> Result<Pruned, Error> {
-        self.call(Task::Prune, None).await
+        match self.call(Task::Prune, None).await {
+            Err(error) if error.reason == Reason::Full => self.call(Task::PruneInPlace, None).await,
+            pruned => pruned,
+        }
     }
 
     /// Verifies that all that the snapshots refer to is there, and reads the subset `data` of it.

@@ -17,6 +17,9 @@ use crate::session::{Damage, Session};
 use crate::store::Store;
 use crate::{backup, keys, maintenance, restore, snapshots};
 
+/// How much data one prune rewrites at most. Backups wait meanwhile.
+const REPACK_BYTES: u64 = 2 << 30;
+
 pub(crate) fn run(
     repository: &Repository,
     task: &Task,
@@ -49,7 +52,8 @@ pub(crate) fn run(
             value(BASE64_STANDARD.encode(restore::read(&open()?, snapshot, path)?))
         }
         Task::Forget(snapshots) => maintenance::forget(&open()?, snapshots).map(|()| Value::Null),
-        Task::Prune => value(maintenance::prune(&open()?)?),
+        Task::Prune => value(maintenance::prune(&open()?, REPACK_BYTES)?),
+        Task::PruneInPlace => value(maintenance::prune(&open()?, 0)?),
         Task::Check(data) => value(maintenance::check(&open()?, *data)?),
     }
 }

@@ -14,6 +14,7 @@ use crate::repository::Repository;
 use crate::session::Session;
 use crate::storage::Listed;
 use crate::store::{Kind, Store};
+use crate::target::Target;
 
 /// How many keys are tried, as in restic.
 const KEYS_MAX: usize = 20;
@@ -28,7 +29,10 @@ const POLYNOMIAL_DEGREE: u32 = 53;
 pub(crate) fn open(store: &Store, meter: &Arc<Meter>, repository: &Repository) -> Result<Session> {
     let target = &repository.target;
     let Some(sealed) = store.read_config()? else {
-        let advice = "check the address, and that a directory's disk is mounted";
+        let advice = match target {
+            Target::S3(_) => "check the address, the bucket and the prefix",
+            Target::Directory(_) => "check the path, and that its disk is mounted",
+        };
         let message = format!("there is no repository at {target}; {advice}");
         return Err(Error::new(Reason::NoRepository, message));
     };

@@ -14,9 +14,6 @@ use crate::session::{Damage, Session};
 use crate::snapshots;
 use crate::store::Kind;
 
-/// How much data one prune rewrites at most. Backups wait meanwhile.
-const REPACK_MAX: &str = "2GiB";
-
 pub(crate) fn forget(session: &Arc<Session>, snapshots: &[String]) -> Result<()> {
     let parse = |text: &String| {
         let message = format!("{} is not the whole id of a snapshot", shortened(text));
@@ -29,7 +26,8 @@ pub(crate) fn forget(session: &Arc<Session>, snapshots: &[String]) -> Result<()>
     ids.into_iter().try_for_each(|id| session.store.remove(Kind::Snapshot, id))
 }
 
-pub(crate) fn prune(session: &Arc<Session>) -> Result<Pruned> {
+/// Removes unused packs, and rewrites up to `repack_bytes` from those that are partly used.
+pub(crate) fn prune(session: &Arc<Session>, repack_bytes: u64) -> Result<Pruned> {
     let lock = Lock::acquire(session, Access::Exclusive)?;
     session.meter.begin(Phase::Pruning, None);
     let size_before = data_size(session)?;
@@ -41,7 +39,7 @@ pub(crate) fn prune(session: &Arc<Session>) -> Result<Pruned> {
 
     // restic does not know the library's marks on packs that are to be deleted later.
     let mut options = PruneOptions::default().instant_delete(true);
-    options.max_repack = REPACK_MAX.parse().map_err(Error::crashed)?;
+    options.max_repack = repack_bytes.to_string().parse().map_err(Error::crashed)?;
     let repository = library::open(session, Some(&lock.fence))?;
     let plan = repository.prune_plan(&options).map_err(|error| explain(session.halt(), &error))?;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::num::NonZeroU32;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use data_encoding::HEXLOWER;
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 
-use crate::chunker::{CHUNK_MIN, is_zero};
+use crate::chunker::chunk_id;
 use crate::cipher::{compress, hash};
 use crate::entry::Part;
 use crate::error::{Error, Reason, Result};
@@ -68,10 +68,8 @@ impl<'a> Packer<'a> {
 
     /// Saves a chunk of a file.
     pub(crate) fn save_data(&self, chunk: &[u8]) -> Result<Vec<Part>> {
-        static ZEROS: OnceLock<Id> = OnceLock::new();
         let save = |bytes: &[u8]| {
-            let is_hole = bytes.len() == CHUNK_MIN && is_zero(bytes);
-            let id = if is_hole { *ZEROS.get_or_init(|| hash(bytes)) } else { hash(bytes) };
+            let id = chunk_id(bytes);
             self.save(BlobType::Data, id, bytes)?;
             Ok(Part::Blob { id, length: bytes.len() as u32 })
         };

@@ -25,11 +25,19 @@ pub(crate) enum Task {
     Init,
     Open,
     Snapshots,
-    Backup { backup: Backup, pauses: bool },
+    Backup {
+        backup: Backup,
+        pauses: bool,
+    },
     Restore(Restore),
-    Read { snapshot: String, path: String },
+    Read {
+        snapshot: String,
+        path: String,
+    },
     Forget(Vec<String>),
     Prune,
+    /// Removes only the packs that are wholly unused, which takes next to no room.
+    PruneInPlace,
     Check(Option<Subset>),
 }
 

@@ -11,8 +11,7 @@ use rustic_core::Id;
 
 use super::spool::Spool;
 use super::walk::Root;
-use crate::chunker::Chunker;
-use crate::cipher::hash;
+use crate::chunker::{Chunker, chunk_id};
 use crate::entry::{Earlier, Entry, Part};
 use crate::error::Result;
 use crate::packer::Packer;
@@ -91,7 +90,7 @@ impl Passes<'_> {
         })
     }
 
-    /// Lists the sources. Calls `read` for each file that may have changed, with its earlier content.
+    /// Lists the sources. Calls `read` for each file that may have changed, with its old parts.
     fn walk(
         &self,
         earlier: Entries<'_>,
@@ -201,7 +200,7 @@ impl Passes<'_> {
                 Err(cause) if cause.kind() == ErrorKind::UnexpectedEof => spool.spoil(),
                 read => read.map_err(|cause| root.error(&entry.about.path, cause))?,
             }
-            Ok(vec![match id.filter(|id| *id == hash(&piece)) {
+            Ok(vec![match id.filter(|id| *id == chunk_id(&piece)) {
                 Some(id) => Part::Blob { id, length: piece.len() as u32 },
                 None => spool.add(&piece)?,
             }])

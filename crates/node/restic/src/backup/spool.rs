@@ -16,8 +16,10 @@ use crate::entry::{Entry, Part};
 use crate::error::{Error, Result};
 use crate::halt::locked;
 
-/// The spool leaves this much of the disk free, or half of what is free if that is less.
-const RESERVED_BYTES: u64 = 1 << 30;
+/// Like a copy of a volume, the spool leaves this much free, or a fifth of a smaller disk.
+const RESERVED_BYTES: u64 = 4 << 30;
+/// A disk that is nearly full needs its backups too. The spool may take this, or half of the rest.
+const GRANTED_BYTES: u64 = 256 << 20;
 /// Each clone is an open file.
 const CLONES_MAX: usize = 256;
 
@@ -82,7 +84,8 @@ impl<'a> Spool<'a> {
         let file = create(directory)?;
         let disk = fstatvfs(&file).map_err(|cause| failed(directory, cause))?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        let allowed_bytes = free - RESERVED_BYTES.min(free / 2);
+        let reserved = RESERVED_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 5);
+        let allowed_bytes = free.saturating_sub(reserved).max(GRANTED_BYTES.min(free / 2));
         let files = Mutex::new(vec![Arc::new(file)]);
         Ok(Self {
             directory,

@@ -8,7 +8,7 @@ pub(super) enum Failure {
     Connection(String),
     #[error("no data has moved for {0} s")]
     Stalled(u64),
-    #[error("the server answers {status} {code}{}{message}", if message.is_empty() { "" } else { ": " })]
+    #[error("the server answers {status} {code}{}", detail(.message))]
     Refused { status: u16, code: String, message: String, region: Option<String> },
 }
 
@@ -67,6 +67,10 @@ impl Failure {
             _ => (Reason::Invalid, "check that the address is that of an S3 server"),
         }
     }
+}
+
+fn detail(message: &str) -> String {
+    if message.is_empty() { String::new() } else { format!(" ({message})") }
 }
 
 /// Whether the text can be a region, which becomes a part of a host's name.

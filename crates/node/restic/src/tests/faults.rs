@@ -239,3 +239,16 @@ async fn a_hanging_disk_is_reported() {
     let error = client.patience(Duration::from_millis(100)).open().await.unwrap_err();
     assert_eq!(error.reason, Reason::Stalled);
 }
+
+#[test]
+fn a_prune_makes_room_without_writing_a_pack() {
+    let (site, snapshot) = site_with_garbage();
+    let full = |request, path: &str| match request {
+        Request::Write if path.starts_with("data/") => Err(Error::new(Reason::Full, "full")),
+        _ => Ok(()),
+    };
+    assert_eq!(site.run_hooked::<Pruned>(&Task::Prune, full).unwrap_err().reason, Reason::Full);
+    assert!(site.run_hooked::<Pruned>(&Task::PruneInPlace, full).unwrap().freed > 0);
+    assert_eq!(site.restored(&snapshot), site.source());
+    site.assert_sound();
+}
