@@ -31,10 +31,16 @@ pub(crate) fn claim_keys(change: &CacheChange, cache: &Cache) -> Vec<Key> {
 }
 
 /// Removes the finalizer of a claim that no pod uses. A pod without a node does not count: it
-/// cannot start with a terminating claim.
+/// cannot start with a terminating claim. Nor does a pod that owns the claim and that its node has
+/// removed: in a foreground deletion, that pod waits for the claim.
 pub(crate) fn reconcile_claim(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let pods = pods_naming_claim(cache, key.namespace(), &key.name);
-    let is_used = pods.iter().any(|pod| pod.node_name().is_some());
+    let owner = cache.entry(key).and_then(|claim| claim.controller());
+    let is_removed_owner = |pod: &Pod| {
+        pod.metadata.uid.as_deref() == owner
+            && pod.metadata.deletion_grace_period_seconds == Some(0)
+    };
+    let is_used = pods.iter().any(|pod| pod.node_name().is_some() && !is_removed_owner(pod));
     release(key, cache, FINALIZER_CLAIM_PROTECTION, is_used)
 }
 
