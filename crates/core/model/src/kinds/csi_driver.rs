@@ -76,6 +76,7 @@ impl Typed for CSIDriver {
     const RESOURCE: &'static Resource = CSI_DRIVERS;
 
     fn set_defaults(object: &mut Value) {
+        with(Some(&mut *object), |driver| set_default(driver, "spec", json!({})));
         with(object.get_mut("spec"), |spec| {
             set_default(spec, "attachRequired", json!(true));
             set_default(spec, "fsGroupPolicy", json!("ReadWriteOnceWithFSType"));

@@ -5,6 +5,7 @@ use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 use crate::printer::value::text;
 use crate::printer::{AGE, NAME, Printer, age, name, string};
 use crate::resource::{Admission, Resource, Typed, resource, typed};
+use crate::validate::name::qualified_name;
 use crate::validate::{ErrorList, FieldPath};
 
 /// The resource `volumeattributesclasses`.
@@ -34,8 +35,10 @@ impl Typed for VolumeAttributesClass {
     const RESOURCE: &'static Resource = VOLUME_ATTRIBUTES_CLASSES;
 
     fn validate(&self, errors: &mut ErrorList) {
-        if self.driver_name.is_empty() {
-            errors.required(&FieldPath::root("driverName"), "");
+        let at = FieldPath::root("driverName");
+        errors.required_name(&at, &self.driver_name, |name| qualified_name(&name.to_lowercase()));
+        if self.parameters.as_ref().is_some_and(|parameters| parameters.contains_key("")) {
+            errors.invalid(&FieldPath::root("parameters"), "", "field can not be empty.");
         }
         if self.parameters.as_ref().is_none_or(std::collections::BTreeMap::is_empty) {
             errors.required(

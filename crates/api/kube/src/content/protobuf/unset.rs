@@ -15,6 +15,7 @@ const MEANINGFUL_WHEN_FALSE: &[&str] = &[
     "allocateLoadBalancerNodePorts",
     "allowMultipleAllocations",
     "allowPrivilegeEscalation",
+    "allowVolumeExpansion",
     "attachRequired",
     "automountServiceAccountToken",
     "bindsToNode",
