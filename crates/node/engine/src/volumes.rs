@@ -14,7 +14,7 @@ use pontoon_agent::Agent;
 use pontoon_agent_state::{Assignments, same_objects};
 use pontoon_backoff::{Backoff, Schedule};
 use pontoon_docker_types::error::HostFuture;
-use pontoon_model::docker_volumes::VolumeUse;
+use pontoon_model::docker_volumes::{RECORDS_MAX, VolumeUse};
 use pontoon_model::names::ANNOTATION_RECORDS_VOLUMES;
 use pontoon_mounts::NamedVolumes;
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// what an administrator has done to the directories.
 const BUSY_INTERVAL: Duration = Duration::from_millis(500);
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+const FAILURES_TOLERATED: u32 = 5;
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(250), Duration::from_secs(30));
 
 /// What a node says about its named volumes.
@@ -87,6 +88,8 @@ struct Recorder {
     backoff: Backoff,
     /// The records whose removal a manager has confirmed.
     removed: Vec<String>,
+    /// See [`Findings::unrecorded`].
+    unrecorded: usize,
 }
 
 /// Runs until it is dropped.
@@ -108,6 +111,7 @@ pub async fn run(
         next_request: Instant::now(),
         backoff: BACKOFF.start(),
         removed: Vec::new(),
+        unrecorded: 0,
     };
     loop {
         changes.mark_unchanged();
@@ -173,6 +177,13 @@ impl Recorder {
             }
         };
 
+        if std::mem::replace(&mut self.unrecorded, findings.unrecorded) == 0 && self.unrecorded > 0
+        {
+            tracing::warn!(
+                "only {RECORDS_MAX} volumes of a node get a claim, so others are not backed up; \
+                 `docker volume prune --all` removes unused ones"
+            );
+        }
         self.removed = std::mem::take(&mut findings.removed);
         findings.created.iter().for_each(|name| record_volume_event(&self.engine, "create", name));
         let is_waiting = self.waiting.follow(&self.engine, &findings.blocked);
@@ -202,7 +213,7 @@ impl Recorder {
     }
 
     async fn follow_answers(&mut self, answered: Answered) {
-        let mut failure = answered.as_ref().err().cloned();
+        let (mut failure, has_answers) = (answered.as_ref().err().cloned(), answered.is_ok());
         for (report, answer) in answered.unwrap_or_default() {
             match (report, answer) {
                 (_, VolumeAnswer::Failed(why)) => failure = Some(why),
@@ -218,6 +229,10 @@ impl Recorder {
         }
 
         match failure {
+            // The first failures are often a race with a deletion.
+            Some(error) if has_answers && self.backoff.retries() == FAILURES_TOLERATED => {
+                tracing::warn!(error, "the cluster does not show a volume as it is; retrying");
+            }
             // An older cluster refuses all reports, until its protocol version is raised.
             Some(error) => tracing::debug!(error, "the cluster lacks a record of a volume"),
             None => self.backoff.reset(),

@@ -169,6 +169,20 @@ impl NamedVolumes {
         Ok(Some(mark))
     }
 
+    /// Removes the link of a record whose data is [`Standing::Missing`]. It would lead to the next
+    /// volume of that name, whose backups would then take the place of those of the lost data.
+    ///
+    /// # Errors
+    /// If the disk cannot be written.
+    pub fn unlink_missing(&self, record: &PersistentVolume) -> io::Result<()> {
+        if let Some(mark) = VolumeMark::of(record).filter(|it| self.record_path(it).is_symlink()) {
+            fs::remove_file(self.record_path(&mark))?;
+            // Fails if the record has other data here.
+            fs::remove_dir(self.record_dir(&mark.record)).ok();
+        }
+        Ok(())
+    }
+
     /// Separates a volume from its record, which stays.
     ///
     /// # Errors

@@ -42,6 +42,7 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// How long one of Docker's volumes may take to release its former data, and how often that is
 /// checked.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+const RENAME_TIMEOUT: Duration = Duration::from_secs(1);
 const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
 /// The largest archive when decompressed.
 const ARCHIVE_BYTES_MAX: u64 = 1 << 50;
@@ -323,19 +324,28 @@ impl LocalVolumes {
 
     /// Turns former data of a volume into a copy. Blocking.
     pub(crate) fn retire(&self, data: &VolumeData, copy: &VolumeCopy) -> io::Result<()> {
-        // The engine takes the data out of one of Docker's volumes when it sees the new path. The
-        // link is gone a moment before the directory is there.
+        if is_record_name(&data.volume) {
+            self.wait_for_release(data)?;
+        }
+        self.check_unused(data)?;
+        self.directories.retire(data, copy)
+    }
+
+    /// Waits for the engine, which takes former data out of one of Docker's volumes when it sees the
+    /// new path. Blocking.
+    fn wait_for_release(&self, data: &VolumeData) -> io::Result<()> {
         let started = Instant::now();
-        while is_record_name(&data.volume) && started.elapsed() < RELEASE_TIMEOUT {
-            let path = self.directories.path(&StoredTree::Volume(data.clone()))?;
-            if !self.directories.is_named_volume(data) && path.is_dir() {
-                break;
-            }
+        while self.directories.is_named_volume(data) && started.elapsed() < RELEASE_TIMEOUT {
             std::thread::sleep(RELEASE_INTERVAL);
         }
 
-        self.check_unused(data)?;
-        self.directories.retire(data, copy)
+        // The link is gone a moment before the directory is there, unless the data was lost.
+        let (path, unlinked) =
+            (self.directories.path(&StoredTree::Volume(data.clone()))?, Instant::now());
+        while !path.is_dir() && unlinked.elapsed() < RENAME_TIMEOUT {
+            std::thread::sleep(RELEASE_INTERVAL);
+        }
+        Ok(())
     }
 
     /// Fails if a container uses the volume.

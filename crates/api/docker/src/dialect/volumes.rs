@@ -110,6 +110,10 @@ impl Records<'_> {
             return Err(later(&volume.record, "its data is being moved or restored"));
         } else if owner != self.node {
             return self.take_over(volume, owner).await;
+        } else if record.metadata.deletion_timestamp.is_some() {
+            // A user waits for the deletion, which needs that of the claim. Both return afterwards.
+            self.remove(&volume.record).await?;
+            return Err(later(&volume.record, "it is being deleted"));
         }
 
         let known = VolumeUse::of(&record);
@@ -213,7 +217,7 @@ impl Records<'_> {
         for name in claim_of(record).into_iter().chain(claim_names(&volume.name, self.node)) {
             let claim = objects.get_as::<PersistentVolumeClaim>(Some(NAMESPACE_DEFAULT), &name);
             let Some(claim) = or_none(claim.await)? else {
-                return self.create_claim(record, volume, &name).await;
+                return self.create_claim(volume, &name).await;
             };
             if volume_name(&claim) != Some(volume.record.as_str()) {
                 continue;
@@ -229,15 +233,7 @@ impl Records<'_> {
         Err(later(&volume.record, "no name is free for its claim"))
     }
 
-    async fn create_claim(
-        &self,
-        record: &PersistentVolume,
-        volume: &ReportedVolume,
-        name: &str,
-    ) -> Result<(), Status> {
-        if record.metadata.deletion_timestamp.is_some() {
-            return Err(later(&volume.record, "it is being deleted"));
-        }
+    async fn create_claim(&self, volume: &ReportedVolume, name: &str) -> Result<(), Status> {
         // Without a uid, the reference reserves the volume for the next claim of this name.
         let patch =
             json!({"spec": {"claimRef": {"name": name, "uid": null, "resourceVersion": null}}});

@@ -61,6 +61,8 @@ pub(super) struct Findings {
     pub with_files: BTreeMap<PathBuf, PathBuf>,
     /// Those of [`Survey::removed`] that the assignments still have.
     pub removed: Vec<String>,
+    /// How many volumes get no record, because the node has too many.
+    pub unrecorded: usize,
     /// Whether something will change soon without notice.
     pub is_busy: bool,
 }
@@ -172,7 +174,7 @@ impl Survey {
             }
             Standing::Missing(record) => {
                 findings.problem(record, &missing(name, record));
-                return Ok(());
+                return self.named.unlink_missing(record);
             }
             Standing::InPlace(record) => Some(record),
             Standing::Unrecorded => None,
@@ -202,7 +204,10 @@ impl Survey {
             return Ok(());
         }
         if own.is_none() {
-            let Some(left) = room.checked_sub(1) else { return Ok(()) };
+            let Some(left) = room.checked_sub(1) else {
+                findings.unrecorded += 1;
+                return Ok(());
+            };
             *room = left;
         }
         self.report(volume, subject, (own, mark), findings)
@@ -258,7 +263,9 @@ impl Survey {
 
         let is_whole = |record: &PersistentVolume| {
             let phase = record.status.as_ref().and_then(|status| status.phase.as_deref());
-            phase == Some("Bound") && VolumeState::of(record).problem.is_none()
+            phase == Some("Bound")
+                && record.metadata.deletion_timestamp.is_none()
+                && VolumeState::of(record).problem.is_none()
         };
         if !record.is_some_and(is_whole) || known.is_none_or(|known| known.after(&used) != known) {
             let (name, path) = (volume.name, path.to_string_lossy().into_owned());

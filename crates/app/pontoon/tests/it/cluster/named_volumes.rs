@@ -115,8 +115,14 @@ fn a_volume_of_compose_is_saved_and_restored(world: &World) {
 
     // The claim returns, with its options.
     let claim = text(&volume["claim"]);
-    world.kubectl("a", &["delete", "pvc", &claim]).expect_ok();
-    wait_for_entry(world, "chat_Db", "schedule", &json!("every=1h"));
+    for (kind, name) in [("pvc", &claim), ("pv", &text(&volume["volume"]))] {
+        world.kubectl("a", &["delete", kind, name]).expect_ok();
+        wait_until("the claim is bound again", || {
+            let phase = ["get", "pvc", &claim, "-o", "jsonpath={.status.phase}"];
+            (world.kubectl("a", &phase).out == "Bound").then_some(())
+        });
+        assert_eq!(listed(world, "chat_Db")[0]["schedule"], "every=1h");
+    }
     docker(world, "b", "volume create --label pontoon.io/copies=every=2h chat_Db").expect_ok();
     wait_for_entry(world, "chat_Db", "schedule", &json!("every=2h"));
     wait_for_log(world, "b", "chat_Db", "start\nmistake\nstart\n");

@@ -1,6 +1,9 @@
 //! Tests of what a node reports about its named volumes.
 
-use pontoon_model::names::{ANNOTATION_CONTAINER, ANNOTATION_COPIES};
+use pontoon_model::names::{
+    ANNOTATION_BACKUP_STATUS, ANNOTATION_CONTAINER, ANNOTATION_COPIES, ANNOTATION_DOCKER_VOLUME,
+    ANNOTATION_PROVISIONED_BY, LABEL_HOSTNAME, PROVISIONER_DOCKER,
+};
 use serde_json::json;
 
 use super::*;
@@ -78,4 +81,36 @@ fn a_service_changes_only_the_options_that_it_declares() {
     assert_eq!(labels_after(one(ANNOTATION_COPIES, "every=2h"))[ANNOTATION_COPIES], "every=2h");
     assert_eq!(labels_after(VolumeLabels::new()).len(), 2, "an external volume declares nothing");
     assert_eq!(labels_after(one("stack", "s")), by_hand);
+}
+
+#[test]
+fn a_new_volume_is_not_saved_in_the_place_of_lost_data() {
+    let dir = tempfile::tempdir().unwrap();
+    let (named, none) = (NamedVolumes::new(dir.path()), VolumeLabels::new());
+    named.ensure("db", &none, &none).unwrap();
+    reported(&survey(&named, SignedDuration::from_mins(1)));
+    let mark = named.mark("db").unwrap().unwrap();
+    let path = named.record_path(&mark);
+    assert!(path.is_dir());
+
+    std::fs::remove_dir_all(named.data_path("db").parent().unwrap()).unwrap();
+    named.ensure("db", &none, &none).unwrap();
+    let annotations = json!({
+        ANNOTATION_PROVISIONED_BY: PROVISIONER_DOCKER, ANNOTATION_DOCKER_VOLUME: "db",
+        ANNOTATION_BACKUP_STATUS: "{}",
+    });
+    let host = json!({"key": LABEL_HOSTNAME, "operator": "In", "values": ["a"]});
+    let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}});
+    let record = json!({
+        "metadata": {"name": mark.record, "annotations": annotations},
+        "spec": {"local": {"path": path}, "nodeAffinity": affinity},
+    });
+    let mut assignments = Assignments::default();
+    let record = Arc::new(serde_json::from_value(record).unwrap());
+    assignments.volumes.insert((String::new(), mark.record), record);
+
+    let survey = Survey { assignments: Arc::new(assignments), ..survey(&named, ANONYMOUS_DELAY) };
+    let reports = survey.run(&|_| false).unwrap().reports;
+    assert!(matches!(reports[..], [VolumeReport::Problem { .. }]), "{reports:?}");
+    assert!(!path.exists());
 }
