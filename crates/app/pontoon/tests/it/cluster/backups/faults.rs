@@ -232,7 +232,7 @@ fn the_target_loses_power(site: &Site) {
     wait_for_problem(site, &site.gate.address.to_string());
 
     site.s3().start();
-    wait_until("the target is back", || site.s3().request("GET").then_some(()));
+    site.s3().wait_until_writable();
     assert_backups_recover(site, "during-the-cut");
     site.assert_repository_is_sound();
 }

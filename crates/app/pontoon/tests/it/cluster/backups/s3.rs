@@ -44,7 +44,8 @@ impl S3 {
         let address = (Ipv4Addr::new(a, b, c, 1), ports[0]).into();
         let mut server = Self { address, ports, dir, process: None };
         server.start();
-        wait_until("the bucket is created", || server.request("PUT").then_some(()));
+        wait_until("the bucket is created", || server.put("", "").then_some(()));
+        server.wait_until_writable();
         server
     }
 
@@ -73,14 +74,20 @@ impl S3 {
         }
     }
 
-    /// Whether a request for the bucket succeeds.
-    pub(super) fn request(&self, method: &str) -> bool {
+    /// The server answers for a while before it has a place for data.
+    pub(super) fn wait_until_writable(&self) {
+        wait_until("the server stores data", || self.put("/probe", "data").then_some(()));
+    }
+
+    /// Whether writing to a path in the bucket succeeds.
+    fn put(&self, path: &str, content: &str) -> bool {
         let mut curl = Command::new(require("curl"));
-        curl.args(["--silent", "--fail", "--max-time", "10", "--noproxy", "*", "-X", method]);
+        curl.args(["--silent", "--fail", "--max-time", "2", "--noproxy", "*", "-X", "PUT"]);
+        curl.args(["--header", "Content-Type: text/plain", "--data-binary", content]);
         curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3"]);
         curl.args(["--user", &format!("{ACCESS_KEY_ID}:{SECRET_ACCESS_KEY}")]);
         curl.args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
-        curl.arg(format!("http://{}/{BUCKET}", self.address));
+        curl.arg(format!("http://{}/{BUCKET}{path}", self.address));
         run(curl).ok
     }
 
