@@ -7,15 +7,18 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::backup_layout::{BackupKind, TaggedSnapshot};
 
 /// How many digits of an ID people see, and have to type.
 const ID_DIGITS: usize = 8;
+/// For how long a later series must have outlived an earlier one to count as its successor. Until
+/// then, it may be a trial beside an original that was lost before its next backup.
+const SUCCESSION_MIN: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 /// Which backup a user wants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,9 +154,11 @@ pub fn choose_state<'a>(
 
     let series = series_of(states.clone().filter(is_wanted));
     let is_continued = |one: &Series<'_>| {
+        let end = &one.last.snapshot;
         let succeeds = |other: &Series<'_>| {
-            other.last.snapshot.host == one.last.snapshot.host
-                && other.first > one.last.snapshot.time
+            other.last.snapshot.host == end.host
+                && other.first > end.time
+                && other.last.snapshot.time.duration_since(end.time) >= SUCCESSION_MIN
         };
         series.iter().any(succeeds)
     };
@@ -251,13 +256,17 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_cluster_succeeds_the_original_unless_that_lives_on() {
+    fn a_restored_cluster_succeeds_an_original_that_it_has_outlived_by_a_week() {
         let state = |series, second| saved(BackupKind::Cluster, series, second);
         let mut all = vec![state("c/0", 100), state("c/0", 200), state("c/new", 300)];
         let chosen = |all: &[TaggedSnapshot], cluster, moment: Moment| {
             choose_state(all, cluster, &moment).map(|it| it.snapshot.time.as_second())
         };
-        assert_eq!(chosen(&all, None, Moment::Newest), Ok(300));
+        assert!(chosen(&all, None, Moment::Newest).unwrap_err().contains("--cluster"));
+
+        let later = 200 + SUCCESSION_MIN.as_secs();
+        all.push(state("c/new", later));
+        assert_eq!(chosen(&all, None, Moment::Newest), Ok(later));
         assert_eq!(chosen(&all, None, Moment::Until(at(199))), Ok(100));
         assert!(chosen(&all, None, Moment::Until(at(99))).unwrap_err().contains("c/new"));
 

@@ -1,6 +1,6 @@
 //! Rewrites the state of a backup for a cluster that has lost all of its nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Secret};
@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use super::pods::{begin_deletion, is_inherited, unbind};
 use super::request::RestoreRequest;
 use super::status::{self, FormerNode, RestorePlan, add_line};
-use super::volumes::{Fate, fate};
+use super::volumes::{Fate, fate, notes_on_later_volumes};
 use crate::DialectKeys;
 
 /// The backup from which a state comes.
@@ -109,12 +109,14 @@ impl Editor<'_> {
             claims.insert(claim.metadata.uid.clone(), claim);
         }
 
+        let mut known: BTreeSet<String> = claims.keys().flatten().cloned().collect();
         let mut notes = Vec::new();
         for (object, mut value) in self.objects(PERSISTENT_VOLUMES)? {
             let volume: PersistentVolume = object.typed().map_err(|it| RpcError::internal(&it))?;
             let owner =
                 volume.spec.as_ref().and_then(|it| it.claim_ref.clone()).unwrap_or_default();
             let claim = claims.get(&owner.uid);
+            known.extend(owner.uid);
             let name = [owner.namespace, owner.name].map(Option::unwrap_or_default).join("/");
 
             match fate(&volume, claim, source.companions, source.request) {
@@ -137,6 +139,10 @@ impl Editor<'_> {
                     self.put(PERSISTENT_VOLUMES, value)?;
                 }
             }
+        }
+
+        for note in notes_on_later_volumes(source.state, source.companions, &known) {
+            add_line(&mut notes, note);
         }
         Ok(notes)
     }

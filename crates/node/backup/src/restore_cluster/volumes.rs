@@ -1,10 +1,13 @@
 //! Decides what each volume of a restored state waits for. Pure.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use pontoon_model::docker_volumes::is_record;
 use pontoon_model::volumes::{VolumeState, is_kept_by_node, is_provisioned_here, only_node};
-use pontoon_volumes::backup_layout::TaggedSnapshot;
+use pontoon_volumes::backup_layout::{SavedVolume, TaggedSnapshot};
 use pontoon_volumes::restore_awaited::Awaited;
+use pontoon_volumes::restore_choice::short_id;
 
 use super::request::RestoreRequest;
 
@@ -64,6 +67,29 @@ pub(super) fn fate(
     Fate::Awaits { awaited, becomes_local }
 }
 
+/// A note for each volume that has a backup, but was created after `state` was saved. `known` has
+/// the uids of the claims in that state.
+pub(super) fn notes_on_later_volumes(
+    state: &TaggedSnapshot,
+    snapshots: &[&TaggedSnapshot],
+    known: &BTreeSet<String>,
+) -> Vec<String> {
+    let later = snapshots.iter().filter(|it| it.snapshot.time > state.snapshot.time);
+    let saved = later.flat_map(|it| it.tags.volumes.iter().map(move |volume| (it, volume)));
+    let mut seen = known.clone();
+
+    let note = |(it, volume): (&&TaggedSnapshot, &SavedVolume)| {
+        let (claim, id) = (&volume.claim, short_id(&it.snapshot.id));
+        let name = volume.docker_name.as_ref().unwrap_or(&claim.name);
+        format!(
+            "{claim} is newer than the cluster's state, and is not restored; to get it, run \
+             `pontoon volume restore {name} -n {} --backup {id}`",
+            claim.namespace
+        )
+    };
+    saved.filter(|(_, volume)| seen.insert(volume.uid.clone())).map(note).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
@@ -113,6 +139,19 @@ mod tests {
         };
         let (volume, claim) = (serde_json::from_value(volume).unwrap(), Default::default());
         fate(&volume, Some(&claim), &[&snapshot()], &request)
+    }
+
+    #[test]
+    fn a_volume_that_is_newer_than_the_state_is_named_once() {
+        let (state, mut later) = (snapshot(), snapshot());
+        later.snapshot.time = Timestamp::MAX;
+        let (none, saved) = (BTreeSet::new(), BTreeSet::from(["saved".to_owned()]));
+
+        let notes = notes_on_later_volumes(&state, &[&later, &later], &none);
+        assert!(matches!(&notes[..], [only] if only.contains("restore data -n n --backup s`")));
+        assert!(notes_on_later_volumes(&state, &[&later], &saved).is_empty());
+        // This one was deleted before the state was saved.
+        assert!(notes_on_later_volumes(&later, &[&state], &none).is_empty());
     }
 
     #[test]
