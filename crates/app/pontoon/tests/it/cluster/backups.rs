@@ -69,8 +69,10 @@ impl Site {
         self.world.json_or_null(at, &["backup", "status"])
     }
 
-    /// Waits until the schedule has nothing left to do: the check is the last job of a first round.
-    fn wait_for_first_round(&self, at: &str) {
+    /// Returns when the schedule is idle: the check is the last job of a first round.
+    fn set_up_backups(&self, at: &str) {
+        self.s3().wait_until_writable();
+        self.pontoon(at, "backup setup TARGET").expect_ok();
         wait_until("the first round of backups is done", || {
             self.backup_status(at)["jobs"]["check"]["succeeded"].as_str().map(drop)
         });

@@ -29,8 +29,12 @@ scenario!(three_managers: set_up => [
 fn set_up() -> Option<Site> {
     Site::require_programs();
     let world = machines(&["a", "b", "c", "r"])?;
-    world.form_cluster(&["a", "b", "c"]);
+    world.pontoon("a", &["init"]).expect_ok();
     let site = Site::new(world);
+    for manager in ["b", "c"] {
+        site.world.join(manager, "a", "manager").expect_ok();
+    }
+    site.world.wait_for_nodes("a", 3);
 
     for node in ["a", "b"] {
         let size = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Mi"}}});
@@ -46,8 +50,7 @@ fn set_up() -> Option<Site> {
     for node in ["a", "b"] {
         write(&site, node, "first");
     }
-    site.pontoon("a", "backup setup TARGET").expect_ok();
-    site.wait_for_first_round("a");
+    site.set_up_backups("a");
     Some(site)
 }
 

@@ -93,8 +93,7 @@ fn set_up() -> Option<Story> {
     site.docker("a", &format!("compose -f {shop} up --detach")).expect_ok();
 
     story.write_data();
-    site.pontoon("a", "backup setup TARGET").expect_ok();
-    site.wait_for_first_round("a");
+    site.set_up_backups("a");
     // These rows are only in the second backup.
     story.in_both_databases("a", "INSERT INTO boats VALUES ($$punt$$)");
     site.pontoon("a", "backup now").expect_ok();

@@ -45,7 +45,6 @@ impl S3 {
         let mut server = Self { address, ports, dir, process: None };
         server.start();
         wait_until("the bucket is created", || server.put("", "").then_some(()));
-        server.wait_until_writable();
         server
     }
 
