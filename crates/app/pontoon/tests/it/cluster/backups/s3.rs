@@ -73,9 +73,11 @@ impl S3 {
         }
     }
 
-    /// The server answers for a while before it has a place for data.
+    /// For 15 s after its start, the server stores nothing but the first object of its life.
     pub(super) fn wait_until_writable(&self) {
-        wait_until("the server stores data", || self.put("/probe", "data").then_some(()));
+        for path in ["/first", "/second"] {
+            wait_until("the server stores data", || self.put(path, "data").then_some(()));
+        }
     }
 
     /// Whether writing to a path in the bucket succeeds.
