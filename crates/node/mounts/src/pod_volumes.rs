@@ -323,8 +323,8 @@ impl PodVolumes {
         spawn_blocking(move || anonymous::set_aside(&spec, &dirs, run, history)).await?
     }
 
-    /// Has the CSI drivers take their volumes from a pod whose sandbox is gone. Returns whether they
-    /// have done so.
+    /// Has the CSI drivers take their volumes from a pod whose sandbox is gone. Returns whether
+    /// they have done so.
     pub fn release(&self) -> bool {
         let uid = self.dirs.run.file_name().unwrap_or_default();
         self.manager.csi.release_pod(&uid.to_string_lossy())

@@ -20,6 +20,7 @@ struct Outside {
     /// The methods that fail, with their codes. One without a code hangs.
     faults: Mutex<BTreeMap<&'static str, Option<Code>>>,
     in_use: Mutex<BTreeSet<String>>,
+    settings: Mutex<DriverSettings>,
 }
 
 impl Outside {
@@ -62,7 +63,7 @@ impl Outside {
 
 impl CsiCluster for Outside {
     fn settings(&self, _driver: &str) -> Result<DriverSettings, String> {
-        Ok(DriverSettings::default())
+        Ok(self.settings.lock().unwrap().clone())
     }
 
     fn secret(&self, _name: &SecretName) -> Result<Texts, String> {
@@ -240,6 +241,23 @@ async fn the_next_daemon_needs_the_driver_only_to_release_a_volume() {
     assert!(!next.csi.release_pod("running") && !next.csi.release_pod("starting"));
 
     assert_eq!(next.with_driver().await.log_until_empty().await, "Unpublish Unstage free");
+}
+
+#[tokio::test]
+async fn a_running_pod_keeps_a_volume_that_cannot_be_published_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = Daemon::start(dir.path()).await.with_driver().await.publish("1", "v").await.unwrap();
+
+    // A new daemon does not know when the last call was, so it makes the next at once.
+    let next = Daemon::start(dir.path()).await.with_driver().await;
+    next.outside.settings.lock().unwrap().wants_republish = true;
+    next.outside.set_fault("Publish", Some(Code::PermissionDenied));
+    next.ask("1", "v").await.unwrap();
+    until(|| next.outside.log.lock().unwrap().len() > 2).await;
+
+    assert_eq!(next.outside.take_log(), "use Publish");
+    assert_eq!(next.ask("1", "v").await.unwrap(), path);
+    assert_eq!(records::read_all(next.csi.0.dir.root()).unwrap().len(), 2);
 }
 
 #[tokio::test]

@@ -20,7 +20,9 @@ scenario!(driver: set_up => [
     data_stays_while_the_driver_refuses (after two_pods_share_one_staged_volume),
     an_inline_volume_gets_the_pods_identity,
     a_block_volume_is_a_device,
-    a_second_node_waits_until_the_first_is_fenced,
+    a_volume_is_mounted_again_after_a_reboot,
+    a_second_node_waits_until_the_first_is_fenced (after a_volume_is_mounted_again_after_a_reboot),
+    a_node_that_leaves_releases_its_volumes (after a_second_node_waits_until_the_first_is_fenced),
 ]);
 
 fn set_up() -> Option<Kubectl> {
@@ -341,14 +343,24 @@ fn a_block_volume_is_a_device(kubectl: &Kubectl) {
     });
 }
 
-/// Leaves b off, so it comes last.
-fn a_second_node_waits_until_the_first_is_fenced(kubectl: &Kubectl) {
+fn a_volume_is_mounted_again_after_a_reboot(kubectl: &Kubectl) {
     provision(kubectl, "once", "Filesystem");
     apply(kubectl, &[pod("first", "b", "once")]);
     attach(kubectl, "once", "b");
     wait_until_running(kubectl, "first");
     kubectl.run("exec first -- sh -c 'echo moved > /data/file'");
 
+    kubectl.world.kill("b");
+    kubectl.world.start("b");
+    kubectl.wait_for_field("pod first", ".status.containerStatuses[0].restartCount", "1");
+    wait_until("the pod has its file again", || {
+        (kubectl.try_run("exec first -- cat /data/file").out == "moved\n").then_some(())
+    });
+    assert_eq!(call_names(kubectl, "b", "once"), "stage publish stage publish");
+}
+
+/// Leaves b off.
+fn a_second_node_waits_until_the_first_is_fenced(kubectl: &Kubectl) {
     // The pod is gone, but nobody knows whether its node still writes.
     kubectl.world.kill("b");
     kubectl.run_with_warnings("delete pod first --force --grace-period=0");
@@ -364,4 +376,13 @@ fn a_second_node_waits_until_the_first_is_fenced(kubectl: &Kubectl) {
     assert_eq!(attachments(kubectl, "once").len(), 1);
     wait_until_running(kubectl, "second");
     assert_eq!(kubectl.run("exec second -- cat /data/file"), "moved\n");
+}
+
+/// Ends the cluster.
+fn a_node_that_leaves_releases_its_volumes(kubectl: &Kubectl) {
+    kubectl.world.pontoon("a", &["leave", "--force"]).expect_ok();
+
+    assert_eq!(call_names(kubectl, "a", "once"), "stage publish unpublish unstage");
+    assert_eq!(fs::read_to_string(stored(kubectl, "once/file")).unwrap(), "moved\n");
+    assert!(!kubectl.world.data_dir("a").join("kubelet").exists());
 }
