@@ -39,7 +39,7 @@ impl VolumeManager {
         Self {
             local: Arc::new(local),
             nfs: Arc::new(NfsDriver { resolver }),
-            csi: Arc::new(Csi::new(KubeletDir::in_data_dir(data_dir))),
+            csi: Arc::new(Csi::new(KubeletDir::in_data_dir(data_dir), run_dir)),
             named: NamedVolumes::new(data_dir),
         }
     }
@@ -47,7 +47,7 @@ impl VolumeManager {
     /// The same with a kubelet's directory that need not be in the data directory.
     #[must_use]
     pub fn with_kubelet_dir(self, dir: KubeletDir) -> Self {
-        Self { csi: Arc::new(Csi::new(dir)), ..self }
+        Self { csi: Arc::new(self.csi.with_dir(dir)), ..self }
     }
 
     pub fn csi(&self) -> &Csi {

@@ -3,16 +3,19 @@
 mod cluster;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use k8s_openapi::api::core::v1::Pod;
+use pontoon_agent_state::pod_spec::spec;
 use pontoon_agent_state::{Assignments, ProblemKind, same_objects};
 use pontoon_model::pod_state::PodExt;
 use pontoon_mounts::{Csi, CsiCluster};
+use pontoon_plugins::KUBELET_DIR;
 use pontoon_plugins::registry::{self, PluginHandler};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -25,7 +28,9 @@ use cluster::NodeCluster;
 const REGISTRATION_TIME: Duration = Duration::from_secs(2);
 /// The shortest `nodeAllocatableUpdatePeriodSeconds`.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a node that leaves waits for its drivers or its disks, and how often it looks.
+/// How long a shutdown waits for the drivers, beyond the pods' grace period.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the removal of a node waits for them, and how often both look.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
 const LEAVE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -156,18 +161,41 @@ impl Agent {
         }
     }
 
-    /// Writes out what the pods have left in the kernel's cache. As soon as this node has left its
-    /// cluster, its volumes can be attached elsewhere.
-    pub(super) async fn flush_csi_volumes(&self) {
-        let volumes = self.csi().published().into_iter().filter(|(volume, ..)| !volume.is_block);
-        let flush = |(_, path, _)| {
-            spawn_blocking(move || {
-                let directory = std::fs::File::open::<std::path::PathBuf>(path)?;
-                std::io::Result::Ok(rustix::fs::syncfs(directory)?)
-            })
+    /// The uids of the pods that stop last at a shutdown, because volumes of others may need them:
+    /// those that mount the kubelet's directory, and the critical ones.
+    pub(super) fn pods_behind_volumes(&self) -> BTreeSet<String> {
+        if self.csi().is_empty() {
+            return BTreeSet::new();
+        }
+
+        let (users, root) = (self.csi().pods(), self.inner.config.kubelet_dir.root());
+        let is_for_plugins = |path: &Path| path.starts_with(KUBELET_DIR) || path.starts_with(root);
+        let is_needed = |pod: &Pod| {
+            let volumes = spec(pod).volumes.iter().flatten();
+            let mut paths = volumes.filter_map(|volume| volume.host_path.as_ref());
+            paths.any(|source| is_for_plugins(source.path.as_ref()))
+                || spec(pod)
+                    .priority_class_name
+                    .as_ref()
+                    .is_some_and(|it| it.starts_with("system-"))
         };
-        if timeout(LEAVE_TIMEOUT, futures::future::join_all(volumes.map(flush))).await.is_err() {
-            warn!("a CSI volume does not respond, and may lose its newest data");
+        let workers = self.lock();
+        let needed = workers.iter().filter(|(_, worker)| is_needed(&worker.updates.borrow().pod));
+        needed.map(|(uid, _)| uid).filter(|uid| !users.contains(*uid)).cloned().collect()
+    }
+
+    /// Waits a little for the drivers to release the volumes of the pods that have stopped. If they
+    /// do not, the kernel's cache is written out: the volumes may soon be attached elsewhere.
+    pub(super) async fn wait_for_released_volumes(&self) {
+        let released = async {
+            while self.csi().is_releasing() {
+                sleep(LEAVE_INTERVAL).await;
+            }
+        };
+        if timeout(SHUTDOWN_TIMEOUT, released).await.is_err() {
+            warn!("a CSI driver has not released its volumes yet");
+            // Not on a thread of the runtime, whose end would wait for a disk that hangs.
+            drop(std::thread::Builder::new().name("sync".to_owned()).spawn(rustix::fs::sync));
         }
     }
 

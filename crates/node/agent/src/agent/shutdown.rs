@@ -16,6 +16,8 @@ use crate::pod::worker::{PodEvent, PodHandle, ShutdownGuard};
 /// checks that.
 const ADOPTION_TIMEOUT: Duration = Duration::from_secs(5);
 const ADOPTION_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// The least time that CSI drivers have to stop, after the pods whose volumes they serve.
+const DRIVER_GRACE: Duration = Duration::from_secs(1);
 
 impl Agent {
     /// Stops the containers of all pods before the machine shuts down, or those of the cluster
@@ -34,7 +36,6 @@ impl Agent {
     pub async fn prepare_leave(&self, max_grace: Duration) {
         let stop = |deadline, guard| PodEvent::Leaving { deadline, guard };
         self.stop_containers(max_grace, RemovalScope::Cluster, stop).await;
-        self.flush_csi_volumes().await;
     }
 
     /// Reverts one call of [`Self::shut_down`] or [`Self::prepare_leave`], which need not have
@@ -51,8 +52,8 @@ impl Agent {
     }
 
     /// Sends all pod workers an event with a deadline and a guard, and waits until all guards are
-    /// dropped. A worker that has to stop its containers keeps its guard until then. Returns the
-    /// number of pods.
+    /// dropped. A worker that has to stop its containers keeps its guard until then. CSI drivers
+    /// get theirs last. Returns the number of pods.
     async fn stop_containers(
         &self,
         max_grace: Duration,
@@ -68,6 +69,28 @@ impl Agent {
         };
         drop(tokio::time::timeout(ADOPTION_TIMEOUT, adopted).await);
         let deadline = after(Timestamp::now(), max_grace);
+
+        let last = self.pods_behind_volumes();
+        let first = |uid: &str, guard| (!last.contains(uid)).then(|| pod_event(deadline, guard));
+        let pods = self.stop_some(scope, first).await;
+        self.wait_for_released_volumes().await;
+        if !last.is_empty() {
+            let deadline = deadline.max(after(Timestamp::now(), DRIVER_GRACE));
+            self.stop_some(scope, |uid, guard| {
+                last.contains(uid).then(|| pod_event(deadline, guard))
+            })
+            .await;
+        }
+        pods
+    }
+
+    /// Sends the events that `pod_event` has for the pods' uids, and waits for their guards.
+    /// Returns the number of all pods in the scope.
+    async fn stop_some(
+        &self,
+        scope: RemovalScope,
+        pod_event: impl Fn(&str, ShutdownGuard) -> Option<PodEvent>,
+    ) -> usize {
         let (guard, mut all_released) = mpsc::channel(1);
         let pods = {
             let pods = self.lock();
@@ -75,8 +98,10 @@ impl Agent {
                 scope == RemovalScope::Everything || !outlives_cluster(&handle.updates.borrow().pod)
             };
             for handle in pods.values().filter(is_affected) {
-                // The pod's worker may have ended already.
-                drop(handle.pod_events.send(pod_event(deadline, guard.clone())));
+                if let Some(pod_event) = pod_event(&handle.id.uid, guard.clone()) {
+                    // The pod's worker may have ended already.
+                    drop(handle.pod_events.send(pod_event));
+                }
             }
             pods.values().filter(is_affected).count()
         };

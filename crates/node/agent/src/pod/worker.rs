@@ -361,6 +361,7 @@ impl PodWorker {
                 self.save_record();
             }
             if plan.actions.is_empty() {
+                self.release_for_shutdown().await;
                 self.drop_shutdown_guards();
                 let times = [plan.wake_at, admission_at, resize_at, networks_at];
                 return times.into_iter().flatten().min();

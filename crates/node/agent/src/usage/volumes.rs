@@ -71,8 +71,7 @@ impl VolumeSamples {
 
     /// Notes what the CSI drivers have said last.
     pub(crate) fn set_csi(&self, csi: &Csi) {
-        for (volume, _, usage) in csi.published() {
-            let Some(CsiUsage { at, bytes, inodes }) = usage else { continue };
+        for (volume, CsiUsage { at, bytes, inodes }) in csi.usage() {
             let [bytes, inodes] = [bytes, inodes].map(|usage| {
                 let amounts = [usage.used, usage.total, usage.available];
                 let [used, capacity, available] = amounts.map(|it| it.max(0).unsigned_abs());

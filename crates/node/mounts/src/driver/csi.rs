@@ -45,8 +45,13 @@ pub use volume::{
 pub struct Csi(Arc<CsiNode>);
 
 impl Csi {
-    pub(crate) fn new(dir: KubeletDir) -> Self {
-        Self(Arc::new(CsiNode::new(dir)))
+    pub(crate) fn new(dir: KubeletDir, run_dir: &Path) -> Self {
+        Self(Arc::new(CsiNode::new(dir, run_dir.to_owned())))
+    }
+
+    /// The same node's, with another kubelet's directory.
+    pub(crate) fn with_dir(&self, dir: KubeletDir) -> Self {
+        Self::new(dir, &self.0.run_dir)
     }
 
     /// The handler of the plugins that are CSI drivers.
@@ -107,6 +112,11 @@ impl Csi {
         self.0.lock().is_empty()
     }
 
+    /// Whether a volume has yet to be taken from a pod, or from the node.
+    pub fn is_releasing(&self) -> bool {
+        self.0.lock().values().any(|entry| entry.state.is_releasing())
+    }
+
     /// The uids of the pods that have volumes, or ask for some.
     pub fn pods(&self) -> BTreeSet<String> {
         let volumes = self.0.lock();
@@ -134,16 +144,13 @@ impl Csi {
         is_released
     }
 
-    /// Each volume that a pod has, with its path and its newest usage.
-    pub fn published(&self) -> Vec<(Arc<CsiVolume>, PathBuf, Option<CsiUsage>)> {
-        let mut published = Vec::new();
+    /// The newest usage of the pods' volumes.
+    pub fn usage(&self) -> Vec<(Arc<CsiVolume>, CsiUsage)> {
+        let mut all = Vec::new();
         for Entry { state, .. } in self.0.lock().values() {
-            for volume in state.users() {
-                let path = Record::of_pod(volume).path(self.0.dir.root());
-                published.push((volume.clone(), path, state.usage));
-            }
+            all.extend(state.users().filter_map(|volume| Some((volume.clone(), state.usage?))));
         }
-        published
+        all
     }
 
     /// Says which volumes their drivers do not release.
@@ -285,7 +292,7 @@ impl VolumeDriver for Csi {
     /// [`Csi::release_pod`], which also finds it after a reboot.
     fn unpublish<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         let mark = target.to_owned();
-        Box::pin(async move { spawn_blocking(move || fs::remove_file(mark)).await? })
+        Box::pin(async move { spawn_blocking(move || marks::remove(&mark)).await? })
     }
 
     /// The volume's task unstages it.

@@ -7,7 +7,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use crate::dirs::temporary_path;
+use crate::dirs::{PodDirs, temporary_path};
+use crate::links::paths_in;
 
 fn boot_id() -> io::Result<Vec<u8>> {
     fs::read("/proc/sys/kernel/random/boot_id")
@@ -29,7 +30,28 @@ pub(super) fn read(mark: &Path) -> io::Result<Option<PathBuf>> {
         _ => return Ok(None),
     }
 
-    let bytes = fs::read(mark)?;
+    let bytes = match fs::read(mark) {
+        Err(error) if error.kind() == NotFound => return Ok(None),
+        bytes => bytes?,
+    };
     let path = bytes.strip_prefix(boot_id()?.as_slice());
     Ok(path.map(|path| std::ffi::OsStr::from_bytes(path).into()))
+}
+
+/// The pod's worker and the volume's task may both remove a mark.
+pub(super) fn remove(mark: &Path) -> io::Result<()> {
+    match fs::remove_file(mark) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+/// Removes a pod's marks of the volume at this path.
+pub(super) fn remove_all(dirs: &PodDirs, volume: &Path) -> io::Result<()> {
+    for mark in paths_in(&dirs.run.join("volumes"))? {
+        if read(&mark)?.is_some_and(|path| path == volume) {
+            remove(&mark)?;
+        }
+    }
+    Ok(())
 }

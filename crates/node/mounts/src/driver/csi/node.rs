@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pontoon_plugins::KubeletDir;
@@ -30,6 +30,7 @@ impl Entry {
 
 pub(super) struct CsiNode {
     pub dir: KubeletDir,
+    pub run_dir: PathBuf,
     pub drivers: Arc<CsiDrivers>,
     /// Only a volume's own task removes it, or one of its publications.
     volumes: Mutex<BTreeMap<VolumeKey, Entry>>,
@@ -38,8 +39,14 @@ pub(super) struct CsiNode {
 }
 
 impl CsiNode {
-    pub(super) fn new(dir: KubeletDir) -> Self {
-        Self { dir, drivers: Arc::default(), volumes: Mutex::default(), added: Notify::new() }
+    pub(super) fn new(dir: KubeletDir, run_dir: PathBuf) -> Self {
+        Self {
+            dir,
+            run_dir,
+            drivers: Arc::default(),
+            volumes: Mutex::default(),
+            added: Notify::new(),
+        }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<VolumeKey, Entry>> {

@@ -186,6 +186,17 @@ impl VolumeState {
         self.publications.values().all(|one| one.progress == Progress::Absent)
     }
 
+    /// Whether another pod than this one may have the volume.
+    pub(super) fn is_published_besides(&self, uid: &str) -> bool {
+        self.publications.iter().any(|(key, one)| key.0 != uid && one.progress != Progress::Absent)
+    }
+
+    /// Whether the volume has yet to be taken from a pod, or from the node.
+    pub(super) fn is_releasing(&self) -> bool {
+        let is_leaving = |one: &Publication| matches!(one.wish, Wish::Unpublished);
+        self.publications.is_empty() || self.publications.values().any(is_leaving)
+    }
+
     /// The volume in each pod that has it.
     pub(super) fn users(&self) -> impl Iterator<Item = &Arc<CsiVolume>> {
         self.publications.values().filter_map(|one| match (&one.wish, one.progress) {

@@ -11,6 +11,7 @@ use pontoon_plugins::socket::{SERVER, listen};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::*;
+use crate::dirs::PodDirs;
 
 /// The driver and the cluster.
 #[derive(Default)]
@@ -110,7 +111,8 @@ struct Daemon {
 
 impl Daemon {
     async fn start(dir: &Path) -> Self {
-        let (csi, outside) = (Arc::new(Csi::new(KubeletDir::in_data_dir(dir))), Arc::default());
+        let (csi, outside) =
+            (Arc::new(Csi::new(KubeletDir::in_data_dir(dir), dir)), Arc::default());
         csi.0.dir.create().unwrap();
         let cluster: Arc<dyn CsiCluster> = Arc::<Outside>::clone(&outside);
         csi.load(&*cluster).await.unwrap();
@@ -145,10 +147,12 @@ impl Daemon {
             handle: handle.to_owned(),
             name: handle.to_owned(),
             claim: Some("c".to_owned()),
+            access_modes: Vec::from_iter((handle == SOLE).then(|| "ReadWriteOncePod".to_owned())),
             pod: CsiPod { uid: uid.to_owned(), ..CsiPod::default() },
             ..CsiVolume::default()
         };
-        let target = Target { path: self.dir.join("run").join(uid).join(handle), read_only: false };
+        let path = PodDirs::new(&self.dir, &self.dir, uid).run_volume(handle);
+        let target = Target { path, read_only: false };
         Ok(self.csi.publish(&Storage::Csi(Box::new(volume)), &target).await?.path)
     }
 
@@ -174,6 +178,8 @@ impl Daemon {
     }
 }
 
+/// The handle of a volume for one pod.
+const SOLE: &str = "sole";
 const POLL: Duration = Duration::from_millis(5);
 
 async fn until(condition: impl Fn() -> bool) {
@@ -258,6 +264,36 @@ async fn a_running_pod_keeps_a_volume_that_cannot_be_published_again() {
     assert_eq!(next.outside.take_log(), "use Publish");
     assert_eq!(next.ask("1", "v").await.unwrap(), path);
     assert_eq!(records::read_all(next.csi.0.dir.root()).unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn a_volume_that_may_be_unpublished_is_given_to_no_container() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = Daemon::start(dir.path()).await.with_driver().await;
+    first.publish("1", "v").await.unwrap();
+    first.outside.set_fault("Unpublish", None);
+    first.csi.release_pod("1");
+    until(|| first.outside.take_log().ends_with("Unpublish")).await;
+    drop(first);
+
+    let next = Daemon::start(dir.path()).await;
+    assert!(matches!(next.ask("1", "v").await, Err(Cause::Pending)));
+}
+
+#[tokio::test]
+async fn a_volume_for_one_pod_goes_to_the_second_after_the_first() {
+    let dir = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(dir.path()).await.with_driver().await;
+    daemon.publish("1", SOLE).await.unwrap();
+    daemon.ask("2", SOLE).await.unwrap_err();
+    let key = VolumeKey { driver: "d".to_owned(), handle: SOLE.to_owned() };
+    let next = || daemon.csi.0.lock()[&key].state.next(tokio::time::Instant::now());
+    until(|| matches!(next(), state::Next::Wait(_))).await;
+    daemon.ask("2", SOLE).await.unwrap_err();
+
+    daemon.release("1").await;
+    daemon.publish("2", SOLE).await.unwrap();
+    assert_eq!(daemon.outside.take_log(), "use Stage Publish Unpublish Unstage Stage Publish");
 }
 
 #[tokio::test]

@@ -19,6 +19,10 @@ use crate::ownership::set_group;
 /// How often a driver with `requiresRepublish` is called. Kubelet does so about as often.
 const REPUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Kubelet's message.
+const IN_USE: &str =
+    "volume uses the ReadWriteOncePod access mode and is already in use by another pod";
+
 /// What both calls need.
 struct Call<'a> {
     volume: &'a CsiVolume,
@@ -87,6 +91,13 @@ impl VolumeTask {
         let settings = self.cluster.settings(&volume.driver);
         if progress == Progress::Done && !settings.as_ref().is_ok_and(|it| it.wants_republish) {
             return Ok(());
+        }
+        // The scheduler sees to this, but a pod can name its node.
+        if progress == Progress::Absent
+            && volume.access_modes.iter().any(|mode| mode == "ReadWriteOncePod")
+            && self.with(|state| state.is_published_besides(&volume.pod.uid))
+        {
+            return Err(Setback::Waiting(IN_USE.to_owned()));
         }
         let call = self.prepare(volume, settings.map_err(Setback::Waiting)?).await?;
         if progress == Progress::Done {

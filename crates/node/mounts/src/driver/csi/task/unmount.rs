@@ -4,9 +4,11 @@ use pontoon_csi::messages::ReleaseRequest;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
+use super::super::marks;
 use super::super::records::Record;
 use super::super::state::{Attempts, Progress, Publication, PublicationKey, Setback, Wish};
-use super::{VolumeTask, path_for};
+use super::{VolumeTask, failed, path_for};
+use crate::dirs::PodDirs;
 
 impl VolumeTask {
     pub(super) async fn unpublish(&self, key: &PublicationKey) {
@@ -20,7 +22,7 @@ impl VolumeTask {
         let Some(Publication { record, progress, .. }) = found else { return };
         let result = match progress {
             Progress::Absent => Ok(()),
-            _ => self.release(&record).await,
+            _ => self.unmark_and_release(&key.0, &record).await,
         };
 
         let (uid, name) = key;
@@ -46,6 +48,8 @@ impl VolumeTask {
                 _ => drop(state.publications.remove(key)),
             }
             state.was_vacated |= progress != Progress::Absent && state.is_vacant();
+            // Another pod may have waited for this one.
+            state.hurry(false);
         });
         self.cluster.wake_pod(uid);
     }
@@ -73,6 +77,15 @@ impl VolumeTask {
                 }
             }
         }
+    }
+
+    /// The marks go first, so that no daemon gives a container the empty directory.
+    async fn unmark_and_release(&self, uid: &str, record: &Record) -> Result<(), Setback> {
+        let dirs = PodDirs::new(self.node.dir.data_dir(), &self.node.run_dir, uid);
+        let marked = record.clone();
+        let unmarked = self.node.on_disk(move |root| marks::remove_all(&dirs, &marked.path(root)));
+        unmarked.await.map_err(|error| failed("remove the volume's mark", &error))?;
+        self.release(record).await
     }
 
     /// Has the driver undo what a record stands for, and removes the record.
