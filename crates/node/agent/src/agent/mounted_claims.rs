@@ -14,7 +14,7 @@ impl Agent {
     /// not accessed.
     #[must_use]
     pub fn mounts_of_claim(&self, namespace: &str, claim: &str) -> Vec<PathBuf> {
-        let config = self.config();
+        let (config, published) = (self.config(), self.csi().published());
         let mounts = self.pod_snapshots().into_iter().filter_map(|snapshot| {
             let meta = &snapshot.pod.metadata;
             let (name, uid) = (meta.name.as_deref()?, meta.uid.as_deref()?);
@@ -22,18 +22,24 @@ impl Agent {
             let volume = volumes.find(|it| claim_name(name, it).as_deref() == Some(claim));
             let volume = volume.filter(|_| meta.namespace.as_deref() == Some(namespace))?;
 
-            let target =
-                PodDirs::new(&config.data_dir, &config.run_dir, uid).run_volume(&volume.name);
-            mount_in_sandbox(&target, snapshot.sandbox.as_ref()?.pid())
+            let of_driver = published
+                .iter()
+                .find(|(csi, ..)| csi.pod.uid == uid && csi.name_in_pod == volume.name);
+            let path = match of_driver {
+                Some((_, path, _)) => path.clone(),
+                None => {
+                    PodDirs::new(&config.data_dir, &config.run_dir, uid).run_volume(&volume.name)
+                }
+            };
+            mount_in_sandbox(&path, snapshot.sandbox.as_ref()?.pid())
         });
         mounts.collect()
     }
 }
 
-/// The way to what a driver has published at `target`, or behind a link there. `None` unless
-/// something is mounted: an empty mount point must not pass for the volume.
-fn mount_in_sandbox(target: &Path, sandbox: u32) -> Option<PathBuf> {
-    let path = fs::read_link(target).unwrap_or_else(|_| target.to_owned());
+/// The way to a path in a sandbox. `None` unless something is mounted there: an empty mount point
+/// must not pass for the volume.
+fn mount_in_sandbox(path: &Path, sandbox: u32) -> Option<PathBuf> {
     let path = fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?);
     let path = path.to_str()?;
 
@@ -51,10 +57,9 @@ mod tests {
     #[test]
     fn only_a_mount_counts() {
         let (dir, me) = (tempfile::tempdir().unwrap(), std::process::id());
-        let link = dir.path().join("link");
-        std::os::unix::fs::symlink("/proc", &link).unwrap();
+        let proc = mount_in_sandbox(Path::new("/proc"), me);
 
-        assert_eq!(mount_in_sandbox(&link, me), Some(format!("/proc/{me}/root/proc").into()));
+        assert_eq!(proc, Some(format!("/proc/{me}/root/proc").into()));
         assert_eq!(mount_in_sandbox(dir.path(), me), None);
     }
 }
