@@ -1,5 +1,6 @@
 //! Tests of the rows and the stream, on a view without a store.
 
+mod backups;
 mod causes;
 mod changes;
 mod custom;

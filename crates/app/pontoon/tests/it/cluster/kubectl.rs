@@ -2,6 +2,7 @@
 //! `kubectl.run("get pods -l 'app in (web)'")`, and expect that they succeed without warnings.
 
 pub(super) mod accidents;
+mod backup_commands;
 mod changes;
 pub(super) mod clients;
 mod csi;

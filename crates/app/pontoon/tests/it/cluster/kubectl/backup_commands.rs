@@ -1,0 +1,214 @@
+//! `pontoon backup` with a directory as the target: its setup, hooks, retention, and the problems
+//! that it reports. The manager is a, and the worker b has a database with two volumes.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::{Kubectl, assert_contains};
+use crate::harness::{require, scenario};
+use crate::world::{CommandOutput, run, text, wait_until};
+
+const MANIFEST: &str = "
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: CLAIM}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: wal}, spec: CLAIM}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: cache}, spec: CLAIM}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: db}
+spec:
+  nodeSelector: {kubernetes.io/hostname: b}
+  terminationGracePeriodSeconds: 0
+  containers:
+  - name: main
+    image: box:1
+    command: [sh, -c, 'i=0; while :; do i=$((i+1)); echo $i >>/wal/log; echo $i >>/data/rows; sleep 0.01; done']
+    volumeMounts: [{name: data, mountPath: /data}, {name: wal, mountPath: /wal}, {name: cache, mountPath: /cache}]
+  volumes:
+  - {name: data, persistentVolumeClaim: {claimName: data}}
+  - {name: wal, persistentVolumeClaim: {claimName: wal}}
+  - {name: cache, persistentVolumeClaim: {claimName: cache}}
+";
+const CLAIM: &str = "{accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}";
+
+scenario!(directory: set_up => [
+    setup_refuses_what_a_node_lacks_and_then_saves_everything,
+    a_hook_runs_first_and_its_failure_is_a_problem
+        (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
+    a_prune_keeps_the_newest_backups
+        (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
+    a_check_finds_damage (after setup_refuses_what_a_node_lacks_and_then_saves_everything),
+]);
+
+fn set_up() -> Option<Kubectl> {
+    require("restic");
+    let mut kubectl = Kubectl::with_box_image(&["a"])?;
+    kubectl.world.create("b", &[]).expect_ok();
+    kubectl.world.join("b", "a", "worker").expect_ok();
+
+    kubectl.apply(&MANIFEST.replace("CLAIM", CLAIM));
+    kubectl.run("wait --for=condition=Ready pod/db");
+    Some(kubectl)
+}
+
+/// All machines see this directory.
+fn target(kubectl: &Kubectl) -> PathBuf {
+    kubectl.world.machine_dir("a").join("repository")
+}
+
+fn backup(kubectl: &Kubectl, args: &[&str]) -> CommandOutput {
+    kubectl.world.pontoon("a", &[&["backup"], args].concat())
+}
+
+fn status(kubectl: &Kubectl) -> Value {
+    kubectl.world.json("a", &["status"])
+}
+
+fn metrics(kubectl: &Kubectl) -> String {
+    kubectl.run("get --raw /metrics/state")
+}
+
+fn password(kubectl: &Kubectl) -> String {
+    let template = "'go-template={{.data.RESTIC_PASSWORD|base64decode}}'";
+    kubectl.run(&format!("-n kube-system get secret pontoon-backup -o {template}"))
+}
+
+/// The output of real restic.
+fn restic(kubectl: &Kubectl, args: &[&str]) -> String {
+    let mut command = Command::new(require("restic"));
+    command.args(["--no-cache", "--no-lock", "--repo"]).arg(target(kubectl)).args(args);
+    command.env("RESTIC_PASSWORD", password(kubectl));
+    run(command).expect_ok().out
+}
+
+/// Waits until the round that a setup has started is over. The check comes last.
+fn wait_for_round(kubectl: &Kubectl) {
+    wait_until("the round is over", || {
+        let status = kubectl.world.json_or_null("a", &["backup", "status"]);
+        let time = |value: &Value| value.as_str()?.parse::<jiff::Timestamp>().ok();
+        let checked = time(&status["jobs"]["check"]["succeeded"])?;
+        (checked > time(&status["settings"]["since"])?).then_some(())
+    });
+}
+
+/// Saves the volumes, and returns the ID of the snapshot.
+fn save_volumes(kubectl: &Kubectl) -> String {
+    let saved = kubectl.world.json("a", &["backup", "now", "data"]);
+    assert_eq!(saved["backups"][0]["content"], "default/data, default/wal", "{saved}");
+    text(&saved["backups"][0]["snapshot"])
+}
+
+fn setup_refuses_what_a_node_lacks_and_then_saves_everything(kubectl: &Kubectl) {
+    kubectl.run("annotate pvc cache pontoon.io/backup=false");
+    let before = wait_until("two volumes are unprotected", || {
+        Some(status(kubectl)).filter(|status| status["backups"]["unprotected"] == 2)
+    });
+    assert_eq!(before["problem"], Value::Null);
+    assert_contains(&backup(kubectl, &["now"]).expect_error(), "backups are not set up");
+
+    let private = kubectl.world.machine_dir("a").join("private");
+    fs::create_dir(&private).unwrap();
+    let private = private.to_str().unwrap();
+    kubectl.world.run_inside("a", &["mount", "-t", "tmpfs", "none", private]).expect_ok();
+    let refusal = backup(kubectl, &["setup", private]).expect_error();
+    assert_contains(&refusal, "on node b");
+    assert_contains(&refusal, "mount one share");
+
+    let shown = backup(kubectl, &["setup", target(kubectl).to_str().unwrap()]).expect_ok().out;
+    assert_contains(&shown, &password(kubectl));
+    wait_for_round(kubectl);
+
+    let snapshots: Vec<Value> =
+        serde_json::from_str(&restic(kubectl, &["snapshots", "--json"])).unwrap();
+    let mut paths: Vec<String> = snapshots.iter().map(|it| it["paths"].to_string()).collect();
+    paths.sort();
+    let volumes = json!(["/volumes/default/data", "/volumes/default/wal"]);
+    assert_eq!(paths, [json!(["/cluster"]), json!(["/images"]), volumes].map(|it| it.to_string()));
+    assert_eq!(status(kubectl)["backups"]["unprotected"], 0);
+    assert_contains(&metrics(kubectl), "pontoon_backup_enabled 1");
+
+    // The log is written first, and may be one line ahead.
+    let snapshot = save_volumes(kubectl);
+    let [rows, log] = ["data/rows", "wal/log"].map(|file| {
+        restic(kubectl, &["dump", &snapshot, &format!("/volumes/default/{file}")]).lines().count()
+    });
+    assert!(rows > 0 && (rows..=rows + 1).contains(&log), "{rows} rows, and {log} in the log");
+}
+
+fn a_hook_runs_first_and_its_failure_is_a_problem(kubectl: &Kubectl) {
+    // Returns the result of the first backup in which the node knows the hook.
+    let with_hook = |command: &str, expected: &str| {
+        kubectl.run(&format!("annotate --overwrite pod db 'pontoon.io/backup-hook={command}'"));
+        wait_until("the hook is known", || {
+            let result = backup(kubectl, &["now", "data"]);
+            (result.out + &result.err).contains(expected).then_some(())
+        });
+    };
+
+    with_hook("echo no such table >&2; exit 3", "the hook of db exited with code 3: no such table");
+    assert_contains(&text(&status(kubectl)["problem"]), "no such table");
+    assert!(!backup(kubectl, &["status"]).ok);
+    assert_contains(&metrics(kubectl), r#"pontoon_backup_problems{cause="failed"} 2"#);
+    wait_until("the claim has an event", || {
+        kubectl
+            .run("get events --field-selector reason=BackupFailed")
+            .contains("/wal")
+            .then_some(())
+    });
+
+    // Whoever can annotate a claim cannot run commands.
+    kubectl.run("annotate pvc data 'pontoon.io/backup-hook=echo claim >/data/dump'");
+    with_hook("echo pod >/data/dump", " ms");
+    let snapshot = save_volumes(kubectl);
+    assert_eq!(restic(kubectl, &["dump", &snapshot, "/volumes/default/data/dump"]), "pod\n");
+    assert_contains(&text(&status(kubectl)["problem"]), "does not run from a volume");
+
+    kubectl.run("annotate pvc data pontoon.io/backup-hook-");
+    wait_until("no problem is left", || status(kubectl)["problem"].is_null().then_some(()));
+}
+
+fn a_prune_keeps_the_newest_backups(kubectl: &Kubectl) {
+    let rules = ["--keep-last=1", "--keep-hourly=0", "--keep-daily=0", "--keep-weekly=0"];
+    let changed = backup(kubectl, &[&["setup", "--keep-monthly=0"][..], &rules].concat());
+    assert!(!changed.expect_ok().out.contains(&password(kubectl)));
+    wait_for_round(kubectl);
+
+    let newest = save_volumes(kubectl);
+    assert_eq!(kubectl.world.json("a", &["backup", "prune"])["forgotten"], 1);
+
+    let listed = kubectl.world.json("a", &["backup", "ls"]);
+    let listed = listed["snapshots"].as_array().unwrap();
+    let kinds: Vec<String> = listed.iter().map(|it| text(&it["kind"])).collect();
+    assert_eq!(kinds, ["images", "cluster", "volumes"]);
+    assert_eq!(listed[2]["id"], newest);
+    restic(kubectl, &["check", "--read-data"]);
+}
+
+fn a_check_finds_damage(kubectl: &Kubectl) {
+    let (data, away) = (target(kubectl).join("data"), target(kubectl).with_extension("away"));
+    let has_pack = |dir: &PathBuf| fs::read_dir(dir).unwrap().next().is_some();
+    let mut dirs = fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
+    let packs = fs::read_dir(dirs.find(has_pack).unwrap()).unwrap();
+    let pack = packs.map(|entry| entry.unwrap().path()).next().unwrap();
+
+    fs::rename(&pack, &away).unwrap();
+    backup(kubectl, &["check"]).expect_error();
+    assert_contains(&text(&status(kubectl)["problem"]), "the check of the backups has failed");
+    assert_contains(&backup(kubectl, &["prune"]).expect_error(), "has found damage");
+
+    fs::rename(&away, &pack).unwrap();
+    let checked = kubectl.world.json("a", &["backup", "check"]);
+    assert_eq!(checked["read"], checked["size"]);
+    assert_eq!(status(kubectl)["problem"], Value::Null);
+
+    backup(kubectl, &["off"]).expect_ok();
+    wait_until("the volumes are unprotected again", || {
+        (status(kubectl)["backups"]["unprotected"] == 2).then_some(())
+    });
+    backup(kubectl, &["ls"]).expect_ok();
+}
