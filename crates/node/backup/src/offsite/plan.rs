@@ -157,7 +157,8 @@ impl Plan {
         let round = settings.round(now);
         let is_due = |subject: &Subject| {
             let existed = subject.created <= round || subject.created > now + CLOCK_SKEW;
-            existed && is_pending(&subject.record, round, now)
+            // A backup that a user has asked for is retried, too.
+            (existed || subject.record.failure.is_some()) && is_pending(&subject.record, round, now)
         };
         let mut due = self.backups;
         due.retain(|(job, subjects)| {

@@ -49,11 +49,12 @@ fn a_round_saves_what_existed_at_its_start() {
     let nodes = [
         ("done", 0, succeeded(DAY + 1)),
         ("new", DAY + 1, JobRecord::default()),
+        ("new-failed", DAY + 1, failed(DAY + 1, 1, FailureKind::Target)),
         ("old", 0, succeeded(DAY - 1)),
         ("wrong-clock", 0, succeeded(9 * DAY)),
     ];
     let due = due(&nodes, succeeded(1), succeeded(1), DAY + 2);
-    assert_eq!(due, "node.old node.wrong-clock");
+    assert_eq!(due, "node.old node.wrong-clock node.new-failed");
 }
 
 #[test]
