@@ -66,8 +66,15 @@ pub(super) fn expired(all: &[TaggedSnapshot], owner: &Owner, now: Timestamp) -> 
             Subject::Node(name) => owner.nodes.contains(*name),
             Subject::Volume(uid) => owner.claims.contains(*uid),
         };
-        let newest = history[0].snapshot.time;
-        if exists || latest.is_none_or(|latest| latest.duration_since(newest) <= deleted_kept) {
+        // A retry belongs to the scheduled round, and so can be newer than a backup of a later one.
+        let newest = history
+            .iter()
+            .copied()
+            .min_by_key(|it| Reverse(it.snapshot.time))
+            .unwrap_or(history[0]);
+        let age = latest.map(|latest| latest.duration_since(newest.snapshot.time));
+        if exists || age.is_none_or(|age| age <= deleted_kept) {
+            kept.insert(&newest.snapshot.id);
             kept.extend(thin(history, owner.keep));
         }
     }

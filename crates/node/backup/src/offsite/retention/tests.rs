@@ -87,6 +87,14 @@ fn a_deleted_volume_expires_only_while_backups_go_on() {
 }
 
 #[test]
+fn the_newest_backup_stays_though_it_is_of_an_earlier_round() {
+    let mut retry = snapshot(BackupKind::Volumes, 1, &["x"]);
+    retry.snapshot.time = at(3);
+    let all = [snapshot(BackupKind::Volumes, 2, &["x"]), retry];
+    assert_eq!(remaining(&all, ONLY_LAST, 4), all);
+}
+
+#[test]
 fn images_stay_with_the_states_that_need_them() {
     let images = |hour| snapshot(BackupKind::Images, hour, &[]);
     let all = [images(0), state(0), images(1), state(1), state(2), images(3), state(3), images(4)];
