@@ -8,6 +8,7 @@ mod maintenance;
 mod metrics;
 mod node;
 mod plan;
+mod probe;
 mod records;
 mod requests;
 mod retention;

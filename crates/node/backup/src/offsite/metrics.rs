@@ -38,7 +38,11 @@ pub fn write_metrics(view: &View, out: &mut Output<'_>) {
         }
     });
 
-    let jobs = survey.jobs.iter().map(|(job, record)| match job.strip_prefix(JOB_NODE_PREFIX) {
+    let is_idle_node = |job: &str, record: &JobRecord| {
+        job.starts_with(JOB_NODE_PREFIX) && record.snapshot.is_none() && record.failure.is_none()
+    };
+    let jobs = survey.jobs.iter().filter(|(job, record)| !is_idle_node(job, record));
+    let jobs = jobs.map(|(job, record)| match job.strip_prefix(JOB_NODE_PREFIX) {
         Some(node) => (["node", "", node], record),
         None => ([job.as_str(), "", ""], record),
     });

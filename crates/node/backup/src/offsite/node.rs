@@ -85,7 +85,7 @@ impl LocalBackups {
             let last = loop {
                 tokio::select! {
                     result = &mut job => break result.map_or_else(JobReport::Failed, JobReport::Done),
-                    // A manager that does not read must not hold up the job, which may be in a pause.
+                    // A manager that does not read must not hold up the job.
                     _ = interval.tick() => {
                         drop(reports.try_send(JobReport::Progress(step.borrow().clone())));
                     }

@@ -129,7 +129,7 @@ impl From<JobError> for RpcError {
 }
 
 /// For how long a failing target is tried while a person waits.
-const SHORT_PATIENCE: Duration = Duration::from_secs(10);
+const SHORT_PATIENCE: Duration = Duration::from_secs(20);
 
 /// A client that reports its progress.
 pub(super) fn client(

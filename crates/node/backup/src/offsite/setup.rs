@@ -1,21 +1,13 @@
 //! `pontoon backup setup` and `off`. New settings replace the present ones only after the target
 //! has proved to work.
 
-use std::collections::BTreeSet;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
-use futures::StreamExt;
 use jiff::Timestamp;
-use pontoon_cluster::identity::NodeRole;
-use pontoon_cluster::records::new_id;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_model::backups::{BackupSettings, EVERY_SECONDS};
 use pontoon_restic::{Credentials, Reason, Repository, Secret, Target};
-use pontoon_store::Read;
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{
     read_repository, read_settings, write_repository, write_settings,
@@ -26,12 +18,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::coordinator::BackupCoordinator;
-use super::requests::{JobError, NodeRequest, client};
+use super::requests::client;
 
 const DAY_SECONDS: i64 = 86_400;
-/// How many nodes try the target at the same time, and how long each may take.
-const NODES_PROBED: usize = 16;
-const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a target that has answered may take to write. It may have to set a new bucket up.
+const FIRST_WRITE_PATIENCE: Duration = Duration::from_secs(60);
 
 /// What to change. What is `None` stays as it is, or gets its default.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -152,6 +143,7 @@ impl BackupCoordinator {
         }
         report("trying the target from the nodes".to_owned());
         let mut warnings = self.try_from_nodes(&repository, request.force).await?;
+        let client = client.patience(FIRST_WRITE_PATIENCE);
         let opened = client.init().await.map_err(|error| refusal(error, &request, &repository))?;
         repository.id = Some(opened.id);
 
@@ -186,72 +178,6 @@ impl BackupCoordinator {
         write_settings(&self.volumes.objects, &settings).await?;
         Ok(json!({ "settings": settings }))
     }
-
-    /// Lets the managers and the nodes with data try the target. Returns warnings.
-    async fn try_from_nodes(
-        &self,
-        repository: &Repository,
-        force: bool,
-    ) -> Result<Vec<String>, RpcError> {
-        let marker = match repository.target.clone() {
-            Target::Directory(directory) => Some(Marker::create(directory).await?),
-            Target::S3(_) => None,
-        };
-        let name = marker.as_ref().map(|marker| marker.name.clone());
-        let request = NodeRequest::Probe { repository: repository.clone(), marker: name };
-
-        let sets = BackupVolumes::of(&self.volumes.view.read()).sets;
-        let with_volumes: BTreeSet<String> = sets.into_iter().map(|set| set.node).collect();
-        let mut probes = Vec::new();
-        for node in self.volumes.records.nodes(Read::Linearizable).await? {
-            let has_data = node.role == NodeRole::Manager || with_volumes.contains(&node.name);
-            probes.push(self.try_from(node.name, has_data, &request));
-        }
-        let results: Vec<_> = futures::stream::iter(probes).buffered(NODES_PROBED).collect().await;
-
-        let mut warnings = Vec::new();
-        for result in results {
-            match result {
-                Ok(warning) => warnings.extend(warning),
-                Err(error) if force => warnings.push(error.message),
-                Err(error) => {
-                    let message = format!("{}; --force accepts the target anyway", error.message);
-                    return Err(RpcError::conflict(message));
-                }
-            }
-        }
-        Ok(warnings)
-    }
-
-    /// Returns a warning if the node cannot be asked.
-    async fn try_from(
-        &self,
-        node: String,
-        has_data: bool,
-        request: &NodeRequest,
-    ) -> Result<Option<String>, JobError> {
-        if let Err(error) = self.check_node(&node) {
-            return Ok(Some(format!("the target was not tried from all nodes: {}", error.message)));
-        }
-        if !has_data && !self.has_containers(&node).await? {
-            return Ok(None);
-        }
-
-        let probe = self.run_on(&node, request, &drop::<String>);
-        let late = |_| RpcError::conflict(format!("on node {node}, the target does not respond"));
-        tokio::time::timeout(PROBE_TIMEOUT, probe).await.map_err(late)?.map(|_| None)
-    }
-
-    fn same_disk_warning(&self, target: &Target) -> Option<String> {
-        let Target::Directory(directory) = target else { return None };
-        let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
-        (device(directory)? == device(&self.data_dir)?).then(|| {
-            format!(
-                "{} is on the same file system as the cluster's data, and would be lost with it",
-                directory.display()
-            )
-        })
-    }
 }
 
 /// The error for a target that does not work.
@@ -266,37 +192,6 @@ fn refusal(error: pontoon_restic::Error, request: &SetupRequest, tried: &Reposit
         _ => "",
     };
     RpcError::conflict(format!("{}{advice}", error.message))
-}
-
-/// A file by which other nodes recognize a directory as the same one. It is deleted on drop.
-struct Marker {
-    directory: PathBuf,
-    name: String,
-}
-
-impl Marker {
-    /// The directory is created if its parent exists.
-    async fn create(directory: PathBuf) -> Result<Self, RpcError> {
-        let action = format!("write to {}", directory.display());
-        let create = move || -> io::Result<Self> {
-            if !directory.try_exists()? {
-                fs::DirBuilder::new().mode(0o700).create(&directory)?;
-            }
-            let marker = Self { directory, name: format!(".pontoon-{}", new_id()) };
-            fs::write(marker.directory.join(&marker.name), "")?;
-            Ok(marker)
-        };
-
-        let created = tokio::task::spawn_blocking(create).await.map_err(io::Error::other).flatten();
-        created.map_err(|error| RpcError::conflict(format!("{action}: {error}")))
-    }
-}
-
-impl Drop for Marker {
-    fn drop(&mut self) {
-        // If the file stays, the error about a directory that is not empty names it.
-        drop(fs::remove_file(self.directory.join(&self.name)));
-    }
 }
 
 #[cfg(test)]

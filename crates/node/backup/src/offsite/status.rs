@@ -1,5 +1,5 @@
-//! The diagnosis of backups and copies, for `pontoon status` and `pontoon backup status`. It is read
-//! from the view, so it needs neither the target nor a quorum.
+//! The diagnosis of backups and copies, for `pontoon status` and `pontoon backup status`. It is
+//! read from the view, so it needs neither the target nor a quorum.
 
 use jiff::Timestamp;
 use pontoon_cache::Cache;
