@@ -1,5 +1,5 @@
-//! What the page shows of backups. The row of the ConfigMap with their settings has the schedule and
-//! the problems of the cluster's own backups, and the row of each claim has those of its volume.
+//! What the page shows of backups. The row of the ConfigMap with their settings has the schedule
+//! and the problems of the cluster's own backups. The row of each claim has those of its volume.
 
 use jiff::Timestamp;
 use pontoon_cache::{Cache, CacheChange, Key};

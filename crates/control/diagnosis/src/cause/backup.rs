@@ -84,8 +84,8 @@ impl BackupCause {
                 format!("The copies of the volume have stopped: {}", clause(why))
             }
             Self::Unreachable(why) => format!("The volume is not backed up: {why}"),
-            Self::Unprotected(1) => "1 volume has neither copies nor backups".to_owned(),
-            Self::Unprotected(count) => format!("{count} volumes have neither copies nor backups"),
+            Self::Unprotected(1) => "1 volume is neither copied nor backed up".to_owned(),
+            Self::Unprotected(count) => format!("{count} volumes are neither copied nor backed up"),
         }
     }
 }
