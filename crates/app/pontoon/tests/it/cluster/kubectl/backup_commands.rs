@@ -12,6 +12,7 @@ use crate::harness::{require, scenario};
 use crate::world::{CommandOutput, run, text, wait_until};
 
 const MANIFEST: &str = "
+---
 {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: CLAIM}
 ---
 {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: wal}, spec: CLAIM}
@@ -101,6 +102,16 @@ fn save_volumes(kubectl: &Kubectl) -> String {
     let saved = kubectl.world.json("a", &["backup", "now", "data"]);
     assert_eq!(saved["backups"][0]["content"], "default/data, default/wal", "{saved}");
     text(&saved["backups"][0]["snapshot"])
+}
+
+/// Takes one round of backups in another scenario's cluster, and reads a file of a claim from it.
+pub(super) fn save_and_read(kubectl: &Kubectl, claim: &str, file: &str) -> String {
+    backup(kubectl, &["setup", target(kubectl).to_str().unwrap()]).expect_ok();
+    wait_for_round(kubectl);
+    backup(kubectl, &["off"]).expect_ok();
+
+    let path = format!("/volumes/default/{claim}");
+    restic(kubectl, &["dump", "--path", &path, "latest", &format!("{path}/{file}")])
 }
 
 fn setup_refuses_what_a_node_lacks_and_then_saves_everything(kubectl: &Kubectl) {

@@ -15,6 +15,7 @@ use crate::world::wait_until;
 scenario!(driver: set_up => [
     the_driver_registers_with_its_node,
     two_pods_share_one_staged_volume,
+    a_volume_is_backed_up_through_its_pod (after two_pods_share_one_staged_volume),
     a_volume_is_measured_and_expanded (after two_pods_share_one_staged_volume),
     volumes_outlive_the_daemon_and_the_driver (after two_pods_share_one_staged_volume),
     data_stays_while_the_driver_refuses (after two_pods_share_one_staged_volume),
@@ -231,6 +232,11 @@ fn two_pods_share_one_staged_volume(kubectl: &Kubectl) {
         kubectl.field("node b", ".status.volumesInUse[0]"),
         format!("kubernetes.io/csi/{NAME}^shared")
     );
+}
+
+fn a_volume_is_backed_up_through_its_pod(kubectl: &Kubectl) {
+    let saved = super::backup_commands::save_and_read(kubectl, "shared", "part/file");
+    assert_eq!(saved, "kept\n");
 }
 
 fn a_volume_is_measured_and_expanded(kubectl: &Kubectl) {
