@@ -29,7 +29,7 @@ use crate::requests::{ClaimName, StoredVolumes, VolumeData};
 use crate::sets;
 
 /// The annotation of a claim with its [`CopySchedule`].
-pub(crate) const ANNOTATION: &str = "pontoon.io/copies";
+pub(crate) const ANNOTATION: &str = pontoon_model::names::ANNOTATION_COPIES;
 /// How often schedules are checked, and how often the nodes are asked for their copies if no claim
 /// has a schedule.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);

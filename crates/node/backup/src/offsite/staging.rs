@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use pontoon_cluster::records::new_id;
 use pontoon_files::remove_tree;
 
-/// The directory below the data directory for these directories, and for the spool of changed files.
+/// The parent of these directories. It is the spool of changed files, too.
 pub(crate) fn scratch_in(data_dir: &Path) -> PathBuf {
     data_dir.join("backup-scratch")
 }
