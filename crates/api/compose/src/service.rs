@@ -72,7 +72,7 @@ const WITHOUT_EFFECT: FieldsWithoutEffect = &[
     ("pre_stop", "handle the stop signal"),
     ("pull_policy", "nodes pull the images that they lack"),
     ("pull_refresh_after", "nodes pull the images that they lack"),
-    ("runtime", "the cluster has one runtime"),
+    ("runtime", "the cluster has one runtime; ask for a GPU with `gpus`"),
     ("storage_opt", "use a volume"),
     ("userns_mode", OWN_NAMESPACE),
     ("uts", OWN_NAMESPACE),

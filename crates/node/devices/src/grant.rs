@@ -1,9 +1,11 @@
-//! Adds what a plugin has answered to the specification of a container. Pure.
+//! Adds what a plugin has answered to the specification of a container.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use pontoon_container::{ContainerSpec, HostDevice, Mount, MountKind};
+use pontoon_plugins::KubeletDir;
 
 use crate::api::Answer;
 use crate::cdi::{NVIDIA_GPUS, set_variable};
@@ -22,9 +24,26 @@ pub struct Grant {
 }
 
 impl Grant {
+    /// Creates a directory for each mount whose source is missing. containerd does, and plugins
+    /// count on that.
+    ///
+    /// # Errors
+    /// If one cannot be created.
+    pub async fn create_sources(&self, dir: &KubeletDir) -> io::Result<()> {
+        for mount in &self.answer.mounts {
+            let source = dir.on_node(Path::new(&mount.host_path));
+            if source.is_absolute() && !tokio::fs::try_exists(&source).await.unwrap_or(true) {
+                tokio::fs::create_dir_all(&source).await.map_err(|error| {
+                    io::Error::other(format!("cannot create {}: {error}", source.display()))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
     /// Adds the variables, mounts and device nodes. The pod's own mounts stay, and so do the
     /// variables that `is_own` accepts. Those of the image are replaced.
-    pub fn apply(&self, is_own: impl Fn(&str) -> bool, spec: &mut ContainerSpec) {
+    pub fn apply(&self, dir: &KubeletDir, is_own: impl Fn(&str) -> bool, spec: &mut ContainerSpec) {
         for (name, value) in self.answer.env.iter().filter(|(name, _)| !is_own(name)) {
             set_variable(spec, name, value);
         }
@@ -32,7 +51,7 @@ impl Grant {
         for mount in &self.answer.mounts {
             let target = mount.container_path.clone();
             if !spec.mounts.iter().any(|own| Path::new(&own.target) == Path::new(&target)) {
-                let kind = MountKind::Bind { source: mount.host_path.clone().into() };
+                let kind = MountKind::Bind { source: dir.on_node(Path::new(&mount.host_path)) };
                 spec.mounts.push(Mount { target, kind, read_only: mount.read_only });
             }
         }
@@ -85,14 +104,25 @@ mod tests {
         let mounts = vec![Mount { target: "/data/".to_owned(), kind, read_only: false }];
         let mut spec = ContainerSpec { env, mounts, ..ContainerSpec::default() };
 
-        let mount = |path: &str| AnswerMount { container_path: path.into(), ..<_>::default() };
+        let mount = |path: &str| AnswerMount {
+            container_path: path.into(),
+            host_path: "/var/lib/kubelet/device-plugins/lib".into(),
+            read_only: true,
+        };
         let mounts = vec![mount("/data"), mount("/lib")];
         let env = pairs(&[("OF_IMAGE", "new"), ("OF_POD", "new")]);
-        grant(Answer { env, mounts, ..<_>::default() }).apply(|name| name == "OF_POD", &mut spec);
+        let dir = KubeletDir::in_data_dir(Path::new("/node"));
+        grant(Answer { env, mounts, ..<_>::default() }).apply(
+            &dir,
+            |name| name == "OF_POD",
+            &mut spec,
+        );
 
         assert_eq!(BTreeMap::from_iter(spec.env), pairs(&[("OF_IMAGE", "new"), ("OF_POD", "old")]));
         let targets: Vec<&str> = spec.mounts.iter().map(|mount| mount.target.as_str()).collect();
         assert_eq!(targets, ["/data/", "/lib"]);
+        let source = dir.device_plugins().join("lib");
+        assert_eq!(spec.mounts[1].kind, MountKind::Bind { source });
     }
 
     #[test]

@@ -122,7 +122,7 @@ fn news(name: &str, old: Option<&Amount>, new: &Amount) -> Option<(bool, &'stati
     let Amount { capacity, healthy, has_plugin } = *new;
     if !has_plugin {
         let message = format!("The device plugin of {name} has ended; no new pod gets its devices");
-        return old.is_some_and(|old| old.has_plugin).then_some((
+        return old.is_some_and(|old| old.has_plugin && old.capacity > 0).then_some((
             true,
             "DevicePluginLost",
             message,
@@ -132,5 +132,7 @@ fn news(name: &str, old: Option<&Amount>, new: &Amount) -> Option<(bool, &'stati
     let is_worse = healthy < capacity || old.is_some_and(|old| capacity < old.capacity);
     let reason = if is_worse { "DevicesUnavailable" } else { "DevicesAvailable" };
     let message = format!("The node has {capacity} of {name}, and {healthy} are healthy");
-    (old != Some(new)).then_some((is_worse, reason, message))
+    // A plugin may offer kinds of which the node has never had one.
+    let is_news = old.map_or(capacity > 0, |old| old != new && old.capacity.max(capacity) > 0);
+    is_news.then_some((is_worse, reason, message))
 }

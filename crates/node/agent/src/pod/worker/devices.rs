@@ -25,6 +25,8 @@ const NAMED_MAX: usize = 8;
 pub(super) enum MissingDevice {
     #[error(transparent)]
     Plugin(#[from] DeviceError),
+    #[error("a mount of a device plugin: {0}")]
+    Source(#[from] std::io::Error),
     /// `is_final` unless a plugin has named devices, whose specs it may still write.
     #[error("{message}")]
     Cdi { message: String, is_final: bool },
@@ -67,7 +69,8 @@ pub(super) async fn with_devices(
         let grant = Box::pin(shared.devices.grant(holder, resource, count)).await?;
         let Some(grant) = grant else { continue };
         let is_own = |variable: &str| container.env.iter().flatten().any(|it| it.name == variable);
-        grant.apply(is_own, &mut spec);
+        grant.create_sources(&shared.config.kubelet_dir).await?;
+        grant.apply(&shared.config.kubelet_dir, is_own, &mut spec);
         cdi_names.extend(grant.cdi_names());
 
         let ids = grant.ids[..grant.ids.len().min(NAMED_MAX)].join(", ");

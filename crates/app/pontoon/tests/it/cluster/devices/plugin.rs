@@ -113,13 +113,15 @@ fn answer(offer: &Offer, id: &str) -> Answer {
     }
 
     let on_host = |name: &str| offer.hardware.join(name).display().to_string();
+    let mount = |name: &str| AnswerMount {
+        container_path: format!("/{name}"),
+        host_path: on_host(name),
+        read_only: true,
+    };
     Answer {
         env: [("STICK".to_owned(), id.to_owned())].into(),
-        mounts: vec![AnswerMount {
-            container_path: "/manual".to_owned(),
-            host_path: on_host("manual"),
-            read_only: true,
-        }],
+        // The node creates the second one.
+        mounts: vec![mount("manual"), mount("missing")],
         devices: vec![AnswerDevice {
             container_path: "/dev/stick".to_owned(),
             host_path: on_host(id),
