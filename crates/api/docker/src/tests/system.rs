@@ -24,6 +24,8 @@ async fn the_engine_answers_as_dockerd_does() {
     assert_eq!(node.get("/info").await["ServerVersion"], version["Version"]);
     // Newer engines do not have the limit of kernel memory any more.
     let mut exceptions = vec!["KernelMemory", "KernelMemoryTCP"];
+    // The recorded engine is older than CDI.
+    exceptions.extend(["CDISpecDirs", "DiscoveredDevices"]);
     let info = node.get("/v1.41/info").await;
     assert_eq!((&info["Name"], &info["Swarm"]["Nodes"]), (&json!("n1"), &json!(1)));
     exceptions.push("Swarm.Cluster.DefaultAddrPool");
