@@ -153,12 +153,12 @@ impl DeviceManager {
         self.0.changes.subscribe()
     }
 
-    /// Forgets the resources whose grace is over, unless the Node object still has some of one:
-    /// managers would keep that amount, like one that an administrator has added.
-    pub fn forget_abandoned(&self, node_has: impl Fn(&str) -> bool) {
+    /// Forgets the resources whose grace is over, unless one `is_in_use` by the Node object or by a
+    /// pod. That one would pass for a resource of an administrator, which needs no devices.
+    pub fn forget_abandoned(&self, is_in_use: impl Fn(&str) -> bool) {
         let resources = &mut self.lock().resources;
         let before = resources.len();
-        resources.retain(|name, resource| !resource.is_abandoned() || node_has(name));
+        resources.retain(|name, resource| !resource.is_abandoned() || is_in_use(name));
         if resources.len() < before {
             self.0.changes.send_replace(());
         }

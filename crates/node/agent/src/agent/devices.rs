@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Agent;
-use crate::pod::worker::{PodEvent, wants_devices};
+use crate::pod::worker::{PodEvent, wanted_resources};
 
 /// The least time between two attempts of the pods that wait, however often a plugin reports.
 const WAKE_PAUSE: Duration = Duration::from_secs(1);
@@ -56,7 +56,7 @@ impl Agent {
 
     fn wake_waiting_pods(&self) {
         for handle in self.lock().values() {
-            if wants_devices(&handle.updates.borrow().pod) {
+            if !wanted_resources(&handle.updates.borrow().pod).is_empty() {
                 drop(handle.pod_events.send(PodEvent::DevicesChanged));
             }
         }
@@ -70,10 +70,13 @@ impl Agent {
         }
 
         let devices = &self.inner.devices;
+        let unfinished = || assignments.pods.values().filter(|pod| !pod.is_finished());
+        // A process that is stuck in a driver keeps its dead sandbox from being removed.
+        let leftovers = self.inner.runtime.leftovers();
         let may_run = |uid: &String| {
-            let mut unfinished = assignments.pods.values().filter(|pod| !pod.is_finished());
             self.lock().contains_key(uid)
-                || unfinished.any(|pod| pod.metadata.uid.as_ref() == Some(uid))
+                || leftovers.contains_key(uid)
+                || unfinished().any(|pod| pod.metadata.uid.as_ref() == Some(uid))
         };
         // At the shutdown, workers end while their containers run on.
         for uid in devices.holders().iter().filter(|uid| !may_run(uid) && !shutdown.is_cancelled())
@@ -83,7 +86,10 @@ impl Agent {
 
         let status = assignments.node.as_ref().and_then(|node| node.status.as_ref());
         if let Some(capacity) = status.and_then(|status| status.capacity.as_ref()) {
-            devices.forget_abandoned(|name| capacity.get(name).is_some_and(|it| it.0 != "0"));
+            devices.forget_abandoned(|name| {
+                capacity.get(name).is_some_and(|amount| amount.0 != "0")
+                    || unfinished().any(|pod| wanted_resources(pod).contains(&name))
+            });
         }
     }
 

@@ -63,7 +63,7 @@ use crate::shared::WorkerContext;
 use added_ports::Relays;
 use admit::Admission;
 pub(crate) use attach_first::WaitingClients;
-pub(crate) use devices::wants_devices;
+pub(crate) use devices::wanted_resources;
 use event_recorder::{EventRecorder, PodEventType};
 use networks::PodNetworks;
 pub(crate) use pod_events::PodEvent;
@@ -363,6 +363,7 @@ impl PodWorker {
             if plan.actions.is_empty() {
                 self.release_for_shutdown().await;
                 self.drop_shutdown_guards();
+                self.release_devices().await;
                 let times = [plan.wake_at, admission_at, resize_at, networks_at];
                 return times.into_iter().flatten().min();
             }

@@ -218,6 +218,15 @@ fn a_device_has_one_pod_also_after_a_reboot(world: &World) {
     let _plugin = start_plugin(world, STICK);
     assert_eq!(stick("second"), "1 1\n");
 
+    // A pod that has finished frees its device, although its object stays.
+    let mut once = container("main", &[STICK]);
+    once["command"] = json!(["stat", "/dev/stick"]);
+    let spec = json!({"restartPolicy": "Never", "containers": [once]});
+    create_pod(world, "once", &json!({}), spec).expect_ok();
+    wait_until("the pod has finished", || {
+        (world.kubectl_get("a", &["pod", "once"])["status"]["phase"] == "Succeeded").then_some(())
+    });
+
     let create = format!("service create -d --name task --generic-resource {STICK}=1 probe:1");
     docker(world, &format!("{create} sleep 600")).expect_ok();
     let task = wait_until("the service has a task", || {

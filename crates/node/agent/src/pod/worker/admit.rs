@@ -127,19 +127,20 @@ impl Admission {
     }
 
     fn update_ledger(&self, pod: &Pod, state: &PodState, has_sandbox: bool) {
-        let is_present = has_sandbox
-            || state.holds_address
-            || state.containers.values().any(TrackedContainer::is_running);
-        let tenure = match (is_ending(pod, state), is_present) {
-            (false, _) => Tenure::Staying,
-            (true, true) => Tenure::Terminating,
-            (true, false) => Tenure::Out,
-        };
-        if tenure == Tenure::Out {
-            // First, because the ledger lets the next pod in.
-            self.shared.devices.release(pod.metadata.uid.as_deref().unwrap_or_default());
-        }
+        let tenure = tenure(pod, state, has_sandbox);
         self.shared.ledger.send_if_modified(|ledger| ledger.set(pod, tenure));
+    }
+}
+
+/// What an admitted pod has of the node.
+pub(super) fn tenure(pod: &Pod, state: &PodState, has_sandbox: bool) -> Tenure {
+    let is_present = has_sandbox
+        || state.holds_address
+        || state.containers.values().any(TrackedContainer::is_running);
+    match (is_ending(pod, state), is_present) {
+        (false, _) => Tenure::Staying,
+        (true, true) => Tenure::Terminating,
+        (true, false) => Tenure::Out,
     }
 }
 

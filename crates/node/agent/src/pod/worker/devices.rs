@@ -14,7 +14,10 @@ use pontoon_model::node_state::is_extended_resource;
 use pontoon_model::quantity;
 use thiserror::Error;
 
+use super::PodWorker;
+use super::admit::tenure;
 use super::event_recorder::EventRecorder;
+use crate::pod::admission::ledger::Tenure;
 use crate::shared::WorkerContext;
 
 /// How many devices an event names.
@@ -32,9 +35,21 @@ pub(super) enum MissingDevice {
     Cdi { message: String, is_final: bool },
 }
 
-/// Whether a container of the pod asks for a resource that a plugin may have.
-pub(crate) fn wants_devices(pod: &Pod) -> bool {
-    all_containers(pod).any(|container| !extended_resources(container).is_empty())
+impl PodWorker {
+    /// Frees the devices of a pod that has ended, although its object may stay for a long time.
+    pub(super) async fn release_devices(&mut self) {
+        let is_out = tenure(&self.pod, &self.state, self.sandbox.is_some()) == Tenure::Out;
+        if is_out && self.shared.devices.holders().contains(&self.id.uid) {
+            // A process of a dead sandbox may still have one open.
+            self.remove_leftovers().await;
+            self.shared.devices.release(&self.id.uid);
+        }
+    }
+}
+
+/// The resources of the pod's containers that a plugin may have.
+pub(crate) fn wanted_resources(pod: &Pod) -> Vec<&str> {
+    all_containers(pod).flat_map(|container| extended_resources(container).into_keys()).collect()
 }
 
 /// The numbers that the scheduler has counted: the requests, which default to the limits.
