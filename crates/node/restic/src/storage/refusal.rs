@@ -15,12 +15,8 @@ pub(super) enum Failure {
 impl Failure {
     /// Keeps only a part of the body: the rest may repeat the request with its session token.
     pub(super) fn refused(status: u16, region: Option<&str>, body: &str) -> Self {
-        let element = |name: &str| {
-            let (_, rest) = body.split_once(&format!("<{name}>"))?;
-            rest.split('<').next()
-        };
-        let text = |name: &str| shortened(element(name).unwrap_or("").trim_end_matches('.'));
-        let region = region.or(element("Region")).filter(|region| is_region(region));
+        let text = |name: &str| shortened(element(body, name).unwrap_or("").trim_end_matches('.'));
+        let region = region.or(element(body, "Region")).filter(|region| is_region(region));
         let region = region.map(str::to_owned);
         Self::Refused { status, code: text("Code"), message: text("Message"), region }
     }
@@ -67,6 +63,25 @@ impl Failure {
             _ => (Reason::Invalid, "check that the address is that of an S3 server"),
         }
     }
+}
+
+/// Refuses what `object_store` would take for a whole listing, although files may be left out. A
+/// prune would remove the data of the snapshots among them.
+pub(super) fn check_listing(body: &str) -> Result<(), Failure> {
+    let is_truncated = element(body, "IsTruncated").map(|text| text.trim() == "true");
+    let has_next = element(body, "NextContinuationToken").is_some_and(|token| !token.is_empty());
+    let why = match is_truncated {
+        None if !body.contains("<ListBucketResult") => "the answer is no listing of S3",
+        Some(true) if !has_next => "the server cuts a listing short; it must support ListObjectsV2",
+        _ => return Ok(()),
+    };
+    Err(Failure::Connection(why.to_owned()))
+}
+
+/// The text of the first XML element with this name.
+fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = body.split_once(&format!("<{name}>"))?;
+    rest.split('<').next()
 }
 
 fn detail(message: &str) -> String {

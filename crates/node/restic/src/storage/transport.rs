@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 
 use super::READ_BYTES_MAX;
 use super::pace::{PIECE, Pace};
-use super::refusal::Failure;
+use super::refusal::{Failure, check_listing};
 use crate::error::{Error, Reason, Result, shortened};
 use crate::halt::locked;
 
@@ -68,6 +68,7 @@ impl Transport {
     }
 
     async fn exchange(&self, request: HttpRequest) -> std::result::Result<HttpResponse, Failure> {
+        let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
         let mut response = self.send(request).await?;
         let expected = response.content_length().unwrap_or(0).min(READ_BYTES_MAX);
         let mut body = Vec::with_capacity(expected as usize);
@@ -87,6 +88,10 @@ impl Transport {
             let region = region.and_then(|region| region.to_str().ok());
             return Err(Failure::refused(status.as_u16(), region, &String::from_utf8_lossy(&body)));
         }
+        if is_listing {
+            check_listing(&String::from_utf8_lossy(&body))?;
+        }
+
         let mut answer = HttpResponse::new(body.into());
         *answer.status_mut() = status;
         *answer.headers_mut() = std::mem::take(response.headers_mut());

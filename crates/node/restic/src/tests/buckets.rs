@@ -123,3 +123,22 @@ fn a_creation_works_without_conditional_writes() {
     assert!(requests[0].0.contains("if-none-match: *") && !requests[2].0.contains("if-none-match"));
     assert_eq!(requests[2].1, content);
 }
+
+#[test]
+fn a_listing_is_whole_or_an_error() {
+    let page = |name: &str, end: &str| {
+        let about = "<Size>1</Size><LastModified>2024-01-01T00:00:00Z</LastModified>";
+        let file = format!("<Contents><Key>some/prefix/snapshots/{name}</Key>{about}</Contents>");
+        answer(200, &format!("<ListBucketResult>{file}{end}</ListBucketResult>"))
+    };
+    let list = |answers: Vec<String>| {
+        let storage = storage::connect(&serve(answers).0, TIME).unwrap();
+        storage.list("snapshots", usize::MAX).map(|files| files.len()).map_err(|error| error.reason)
+    };
+
+    let cut = "<IsTruncated>true</IsTruncated>";
+    let first = page("a", &format!("{cut}<NextContinuationToken>b</NextContinuationToken>"));
+    assert_eq!(list(vec![first, page("b", "<IsTruncated>false</IsTruncated>")]), Ok(2));
+    assert_eq!(list(vec![page("a", cut)]), Err(Reason::Unreachable));
+    assert_eq!(list(vec![answer(200, "<html><p>Back soon</p></html>")]), Err(Reason::Unreachable));
+}
