@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 
-use crate::cipher::{decompress, hash};
+use crate::cipher::hash;
 use crate::error::{Error, Result};
 use crate::halt::locked;
 use crate::index::{Index, Location};
@@ -80,11 +80,7 @@ impl<'a> Blobs<'a> {
 
     /// The content of a blob, from its bytes in a pack.
     pub(crate) fn decode(&self, at: &Location, sealed: &[u8]) -> Result<Vec<u8>> {
-        let content =
-            self.session.cipher.open(sealed).and_then(|opened| match at.uncompressed_length {
-                Some(length) => decompress(&opened, length.get() as usize),
-                None => Some(opened),
-            });
+        let content = self.session.cipher.open_blob(sealed, at.uncompressed_length);
         let is_right = |content: &Vec<u8>| {
             content.len() == at.plain_length() as usize && hash(content) == at.id
         };

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::io::Read;
+use std::num::NonZeroU32;
 
 use aes256ctr_poly1305aes::aead::{Aead, AeadInPlace};
 use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes, Key, Nonce};
@@ -28,11 +29,11 @@ pub(crate) fn hash(content: &[u8]) -> Id {
     Id::new(Sha256::digest(content).into())
 }
 
-pub(crate) fn compress(content: &[u8]) -> Result<Vec<u8>> {
+fn compress(content: &[u8]) -> Result<Vec<u8>> {
     COMPRESSOR.with_borrow_mut(|zstd| zstd.compress(content)).map_err(Error::crashed)
 }
 
-pub(crate) fn decompress(content: &[u8], length: usize) -> Option<Vec<u8>> {
+fn decompress(content: &[u8], length: usize) -> Option<Vec<u8>> {
     DECOMPRESSOR.with_borrow_mut(|zstd| zstd.decompress(content, length)).ok()
 }
 
@@ -63,6 +64,25 @@ impl Cipher {
         self.0.decrypt(&Nonce::from(*nonce), rest).ok()
     }
 
+    /// Encrypts a blob, compressed if its `length` is given. Also opens it again: a blob that bad
+    /// memory has spoilt would be a part of all later snapshots too.
+    pub(crate) fn seal_blob(&self, content: &[u8], length: Option<NonZeroU32>) -> Result<Vec<u8>> {
+        let sealed =
+            self.seal(if length.is_some() { compress(content)? } else { content.into() })?;
+        if self.open_blob(&sealed, length).as_deref() != Some(content) {
+            return Err(Error::crashed("data changed while it was packed; test the node's memory"));
+        }
+        Ok(sealed)
+    }
+
+    pub(crate) fn open_blob(&self, sealed: &[u8], length: Option<NonZeroU32>) -> Option<Vec<u8>> {
+        let opened = self.open(sealed)?;
+        match length {
+            Some(length) => decompress(&opened, length.get() as usize),
+            None => Some(opened),
+        }
+    }
+
     /// Encrypts the JSON of an index, a snapshot or a lock.
     pub(crate) fn seal_file(&self, json: Vec<u8>, is_compressed: bool) -> Result<Vec<u8>> {
         self.seal(if is_compressed { [vec![COMPRESSED], compress(&json)?].concat() } else { json })
@@ -75,5 +95,25 @@ impl Cipher {
         let mut json = Vec::new();
         zstd::Decoder::new(compressed).ok()?.take(FILE_BYTES_MAX).read_to_end(&mut json).ok()?;
         Some(json)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_blob_has_its_own_nonce_and_is_authenticated_and_read_back() {
+        let cipher = Cipher::new(&[1; 32], &[2; 16], &[3; 16]).unwrap();
+        let (content, length) = (b"content", NonZeroU32::new(7));
+        let [one, other] = [(); 2].map(|()| cipher.seal_blob(content, length).unwrap());
+        assert_ne!(one[..NONCE_BYTES], other[..NONCE_BYTES]);
+
+        for position in 0..one.len() {
+            let mut changed = one.clone();
+            changed[position] ^= 1;
+            assert_eq!(cipher.open(&changed), None);
+        }
+        assert!(cipher.seal_blob(content, NonZeroU32::new(6)).is_err());
     }
 }

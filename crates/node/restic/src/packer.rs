@@ -11,13 +11,14 @@ use rustic_core::Id;
 use rustic_core::repofile::BlobType;
 
 use crate::chunker::chunk_id;
-use crate::cipher::{compress, hash};
+use crate::cipher::hash;
 use crate::entry::Part;
 use crate::error::{Error, Reason, Result};
 use crate::halt::locked;
 use crate::index::{Index, IndexFile, IndexedBlob, IndexedPack};
 use crate::lock::Fence;
 use crate::session::Session;
+use crate::storage::READ_BYTES_MAX;
 use crate::store::Kind;
 
 const UPLOADS_MAX: usize = 3;
@@ -92,12 +93,14 @@ impl<'a> Packer<'a> {
             return Ok(());
         }
         let length = u32::try_from(content.len()).ok().filter(|length| *length < 1 << 31);
-        let too_large = || Error::new(Reason::Local, "the listing of a directory exceeds 2 GiB");
+        let too_large = || Error::new(Reason::Local, "the listing of a directory is too large");
         let length = NonZeroU32::new(length.ok_or_else(too_large)?);
         let uncompressed_length = length.filter(|_| self.session.compresses());
-        let packed =
-            if uncompressed_length.is_some() { compress(content)? } else { content.into() };
-        let sealed = self.session.cipher.seal(packed)?;
+        let sealed = self.session.cipher.seal_blob(content, uncompressed_length)?;
+        // The blob's pack must not be too large to be read.
+        if sealed.len() as u64 > READ_BYTES_MAX / 2 {
+            return Err(too_large());
+        }
 
         let full_size = self.session.store.settings.pack_bytes;
         let queue = &mut *locked(&self.queue);

@@ -20,7 +20,7 @@ use crate::repository::Repository;
 use crate::target::Target;
 
 /// The size of the largest file that is read at once.
-const READ_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const READ_BYTES_MAX: u64 = 1 << 30;
 
 /// A file in a listing.
 #[derive(Debug, Clone)]
