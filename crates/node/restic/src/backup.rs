@@ -113,6 +113,7 @@ pub(crate) fn run(session: &Arc<Session>, backup: &Backup, pauses: bool) -> Resu
     snapshot.parent = parent.as_ref().map(|parent| parent.id);
     snapshot.summary = Some(summary(&tally, started, packer.added_bytes()));
     let (id, content) = session.encode(&snapshot)?;
+    blobs.index.check_current(session)?;
     lock.fence.publish(Kind::Snapshot, id, &content)?;
     snapshot.id = id.into();
 
@@ -209,12 +210,14 @@ fn save_one_moment(
         let mut earlier = saved.entries()?;
 
         meter.begin(Phase::Spooling, None);
+        let began = Instant::now();
         meter.caller.pause()?;
-        let (moment, began, mut total) = (Timestamp::now(), Instant::now(), 0);
+        let (moment, mut total) = (Timestamp::now(), 0);
         let result = passes.capture(&mut earlier, &spool, &mut |entry| {
             total += entry.file_size().unwrap_or(0);
             captured.push(&entry)
         });
+        // A capture goes on when its pause has run out, and so shows how long a pause it needs.
         let has_held = meter.caller.resume();
         longest = longest.max(began.elapsed());
         result?;
@@ -229,9 +232,9 @@ fn save_one_moment(
     }
 
     let message = format!(
-        "none of {PAUSES_MAX} pauses lasted until the changed files were read, which took up to \
-         {:.1} s; allow a longer pause, or back up when less is written",
-        longest.as_secs_f64()
+        "none of {PAUSES_MAX} pauses lasted until the changed files were read, which needs a \
+         pause of {} s; allow that, or back up when less is written",
+        longest.as_secs() + 1
     );
     Err(Error::new(Reason::NotPaused, message))
 }

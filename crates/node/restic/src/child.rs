@@ -148,3 +148,26 @@ impl Caller for Peer {
         has_held
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_threads_of_a_pause_have_the_normal_priority() {
+        if !pontoon_test_support::is_root() {
+            return;
+        }
+        let niceness = || thread::spawn(|| getpriority_process(None).unwrap()).join().unwrap();
+        let ((socket, _client), (sender, answers)) = (UnixStream::pair().unwrap(), mpsc::channel());
+        (0..2).for_each(|_| sender.send(Answer(true)).unwrap());
+        let normal = niceness();
+        let peer = Peer { socket: socket.into(), answers: answers.into(), normal: Some(normal) };
+
+        peer.set_urgent(false);
+        peer.pause().unwrap();
+        assert_eq!(niceness(), normal);
+        peer.resume().unwrap();
+        assert_eq!(niceness(), normal.max(BACKGROUND));
+    }
+}

@@ -89,9 +89,13 @@ impl Entry {
         changed + (margin.as_nanos() as i128) < time.as_nanosecond()
     }
 
-    fn order(&self, other: &Self) -> Ordering {
-        let by_path = || names(&self.about.path).cmp(names(&other.about.path));
-        self.source.cmp(&other.source).then_with(by_path)
+    fn order(&self, source: usize, path: &[u8]) -> Ordering {
+        // Most paths are equal, which is much quicker to find out.
+        let by_path = || match self.about.path == path {
+            true => Ordering::Equal,
+            false => names(&self.about.path).cmp(names(path)),
+        };
+        self.source.cmp(&source).then_with(by_path)
     }
 }
 
@@ -103,11 +107,12 @@ impl<I: Iterator<Item = Result<Entry>>> Earlier<I> {
         Self(entries.peekable())
     }
 
-    /// The entry with the same path. Call this in the order of lists.
-    pub(crate) fn take(&mut self, entry: &Entry) -> Result<Option<Entry>> {
-        let is_due = |next: &Result<Entry>| !next.as_ref().is_ok_and(|it| it.order(entry).is_gt());
+    /// The entry with this path. Call this in the order of lists.
+    pub(crate) fn take(&mut self, source: usize, path: &[u8]) -> Result<Option<Entry>> {
+        let is_due =
+            |next: &Result<Entry>| !next.as_ref().is_ok_and(|it| it.order(source, path).is_gt());
         while let Some(next) = self.0.next_if(is_due).transpose()? {
-            if next.source == entry.source && next.about.path == entry.about.path {
+            if next.source == source && next.about.path == path {
                 return Ok(Some(next));
             }
         }

@@ -7,7 +7,7 @@ use rustic_core::repofile::BlobType;
 use serde::{Deserialize, Serialize};
 
 use crate::cipher::OVERHEAD;
-use crate::error::Result;
+use crate::error::{Error, Reason, Result};
 use crate::session::{Damage, Session};
 use crate::store::Kind;
 
@@ -63,6 +63,8 @@ impl Location {
 /// All blobs of a repository, in 48 bytes each.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
+    /// The index files that were read.
+    files: Vec<Id>,
     packs: Vec<Id>,
     /// Sorted by id.
     data: Vec<Location>,
@@ -77,7 +79,8 @@ impl Index {
         let (packs, sizes): (Vec<Id>, Vec<u64>) = listed.map(|(id, pack)| (id, pack.size)).unzip();
         let mut index = Self { packs, ..Self::default() };
 
-        session.load_all(Kind::Index, damage, |_, file: IndexFile| {
+        session.load_all(Kind::Index, damage, |id, file: IndexFile| {
+            index.files.push(id);
             for pack in file.packs.into_iter().flatten() {
                 let Ok(number) = index.packs.binary_search(&pack.id) else { continue };
                 for IndexedBlob { id, kind, offset, length, uncompressed_length } in pack.blobs {
@@ -92,6 +95,17 @@ impl Index {
         index.data.sort_unstable_by_key(|location| location.id);
         index.trees.sort_unstable_by_key(|location| location.id);
         Ok(index)
+    }
+
+    /// Fails if an index file has gone since it was read. A job that has lost its lock takes its
+    /// last one back, and a prune of rustic heeds no lock.
+    pub(crate) fn check_current(&self, session: &Session) -> Result<()> {
+        let listed = session.store.list(Kind::Index)?;
+        if self.files.iter().all(|file| listed.binary_search_by_key(file, |(id, _)| *id).is_ok()) {
+            return Ok(());
+        }
+        let message = "another program has changed the repository's index meanwhile; try again";
+        Err(Error::new(Reason::Locked, message))
     }
 
     pub(crate) fn find(&self, kind: BlobType, id: Id) -> Option<Location> {

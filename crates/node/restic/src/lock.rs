@@ -98,8 +98,10 @@ pub(crate) struct Lock {
 /// Makes changes only while a lock is held.
 pub(crate) struct Fence {
     session: Arc<Session>,
-    /// The lock's file. The mutex is held during a change, so the lock is not released meanwhile.
+    /// The lock's file.
     file: Mutex<Id>,
+    /// Held during a change, which may be slow. The lock is refreshed meanwhile, but not released.
+    change: Mutex<()>,
 }
 
 impl Lock {
@@ -123,7 +125,8 @@ impl Lock {
             store.halt.sleep(waits.next_delay().min(left))?;
         };
 
-        let fence = Arc::new(Fence { session: Arc::clone(session), file: Mutex::new(file) });
+        let (session, file) = (Arc::clone(session), Mutex::new(file));
+        let fence = Arc::new(Fence { session, file, change: Mutex::default() });
         let kept = Arc::clone(&fence);
         let keeper = thread::Builder::new().spawn(move || kept.keep(access));
         Ok(Self { fence, keeper: Some(keeper.map_err(Error::crashed)?) })
@@ -156,10 +159,10 @@ impl Fence {
     /// Writes an index or a snapshot, and takes it back if the lock was lost: a prune may have
     /// removed what it refers to.
     pub(crate) fn publish(&self, kind: Kind, id: Id, content: &Bytes) -> Result<()> {
-        let file = locked(&self.file);
-        self.verify(*file)?;
+        let _change = locked(&self.change);
+        self.check()?;
         self.session.store.write(kind, id, content)?;
-        self.verify(*file).inspect_err(|error| {
+        self.check().inspect_err(|error| {
             if error.reason == Reason::Locked {
                 self.session.store.discard(kind, id);
             }
@@ -168,11 +171,11 @@ impl Fence {
 
     /// Removes an index, and puts it back if the lock was lost: a backup may have read it.
     pub(crate) fn withdraw(&self, kind: Kind, id: Id) -> Result<()> {
-        let (store, file) = (&self.session.store, locked(&self.file));
-        let Some(content) = store.read(kind, id)? else { return self.verify(*file) };
-        self.verify(*file)?;
+        let (store, _change) = (&self.session.store, locked(&self.change));
+        let Some(content) = store.read(kind, id)? else { return self.check() };
+        self.check()?;
         store.remove(kind, id)?;
-        self.verify(*file).inspect_err(|error| {
+        self.check().inspect_err(|error| {
             if error.reason == Reason::Locked {
                 store.storage.write(&kind.path(id), content).ok();
             }
@@ -200,6 +203,7 @@ impl Fence {
                 store.halt.fail(error);
             }
         }
+        let _change = locked(&self.change);
         store.discard(Kind::Lock, *locked(&self.file));
     }
 

@@ -194,11 +194,15 @@ struct Piece {
     offset: u64,
 }
 
+/// What the names of one file have in common: the inode, the size and the time. Without a pause, a
+/// backup can meet two files that had the same inode, one after the other.
+type Identity = (InodeId, Option<u64>, (i64, u32));
+
 struct Writer<'a> {
     blobs: &'a Blobs<'a>,
     destination: Destination<'a>,
     /// The path of the first entry of each inode that has several.
-    inodes: HashMap<InodeId, Vec<u8>>,
+    inodes: HashMap<Identity, Vec<u8>>,
     /// The directories above the next entry.
     open: Vec<TreeEntry>,
     pieces: Vec<Piece>,
@@ -218,12 +222,14 @@ impl<'a> Writer<'a> {
         session.meter.add(u64::from(!entry.is_directory()), 0);
         self.complete.extend(self.open.drain(names(path).count()..));
 
-        if let Some(first) = entry.about.linked_inode.and_then(|inode| self.inodes.get(&inode)) {
+        let identity =
+            entry.about.linked_inode.map(|it| (it, entry.file_size(), entry.about.mtime));
+        if let Some(first) = identity.and_then(|identity| self.inodes.get(&identity)) {
             session.meter.add(0, entry.file_size().unwrap_or(0));
             let linked = self.destination.link(first, path);
             return linked.map_err(|cause| self.destination.error(path, cause));
         }
-        self.inodes.extend(entry.about.linked_inode.map(|inode| (inode, path.clone())));
+        self.inodes.extend(identity.map(|identity| (identity, path.clone())));
         if !path.is_empty() {
             let created = self.destination.create(&entry.about);
             created.map_err(|cause| self.destination.error(path, cause))?;

@@ -2,6 +2,7 @@
 
 mod buckets;
 mod faults;
+mod forgeries;
 mod locks;
 mod moments;
 mod round_trips;
@@ -21,14 +22,15 @@ use tempfile::TempDir;
 
 use self::samples::{Picture, picture};
 use crate::error::Result;
-use crate::meter::Caller;
+use crate::meter::{Caller, Meter};
 use crate::protocol::Task;
+use crate::session::Session;
 use crate::settings::Settings;
 use crate::storage::{self, Listed, Storage};
 use crate::store::Store;
 use crate::{
     Backup, Checked, Opened, Progress, Repository, Restore, Restored, Saved, Snapshot, Source,
-    Subset, Target, job,
+    Subset, Target, job, keys,
 };
 
 const PASSWORD: &str = "correct horse";
@@ -145,6 +147,13 @@ impl Site {
         let storage = storage::connect(&self.repository, Duration::from_mins(1)).unwrap();
         let files = storage.list(directory, usize::MAX).unwrap().into_iter();
         files.map(|file| self.path("target").join(file.path)).collect()
+    }
+
+    fn session(&self) -> Arc<Session> {
+        let storage = storage::connect(&self.repository, Duration::from_mins(1)).unwrap();
+        let store = Store { storage, halt: Arc::default(), settings: self.settings.clone() };
+        let meter = Arc::new(Meter::new(Arc::new(Idle)));
+        Arc::new(keys::open(&store, &meter, &self.repository).unwrap())
     }
 
     fn run_with<T: DeserializeOwned>(

@@ -1,19 +1,23 @@
 //! The three passes over the entries of a backup: a live one, the one during a pause, and the one
 //! that saves what the pause has spooled.
 
+use std::fs::File;
 use std::io::{ErrorKind, Read};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard};
 
 use rustic_core::Id;
+use rustix::fs::{SeekFrom, seek};
+use rustix::io::Errno;
 
 use super::spool::Spool;
-use super::walk::Root;
+use super::walk::{Pair, Root};
 use crate::chunker::{Chunker, chunk_id};
 use crate::entry::{Earlier, Entry, Part};
 use crate::error::Result;
+use crate::halt::locked;
 use crate::packer::Packer;
 use crate::parallel::map_ordered;
 use crate::session::Session;
@@ -26,8 +30,6 @@ const LARGE_BYTES: u64 = 4 << 20;
 /// How much of a file's new end is spooled at a time.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// An entry, with the entry of the same path in an earlier list.
-type Pair = (Entry, Option<Entry>);
 type Entries<'a> = &'a mut dyn Iterator<Item = Result<Entry>>;
 type Sink<'a> = &'a mut dyn FnMut(Entry) -> Result<()>;
 
@@ -45,7 +47,7 @@ pub(super) struct Passes<'a> {
 impl Passes<'_> {
     /// Lists the sources, and saves each file that may have changed since the `earlier` list.
     pub(super) fn save_live(&self, earlier: Entries<'_>, sink: Sink<'_>) -> Result<()> {
-        self.walk(earlier, sink, &|entry, _| {
+        self.walk(false, earlier, sink, &|entry, _| {
             let Some((entry, file)) =
                 self.roots[entry.source].open_file(entry, self.session.halt())?
             else {
@@ -63,7 +65,7 @@ impl Passes<'_> {
         spool: &Spool<'_>,
         sink: Sink<'_>,
     ) -> Result<()> {
-        self.walk(earlier, sink, &|entry, earlier| self.capture_file(entry, &earlier, spool))
+        self.walk(true, earlier, sink, &|entry, earlier| self.capture_file(entry, &earlier, spool))
     }
 
     /// Saves the parts of a captured list that are in the spool.
@@ -93,19 +95,28 @@ impl Passes<'_> {
     /// Lists the sources. Calls `read` for each file that may have changed, with its old parts.
     fn walk(
         &self,
+        is_paused: bool,
         earlier: Entries<'_>,
         sink: Sink<'_>,
         read: &(dyn Fn(Entry, Vec<Part>) -> Result<Option<Entry>> + Sync),
     ) -> Result<()> {
         let mut earlier = Earlier::new(earlier);
-        let mut pairs = self.roots.iter().flat_map(Root::entries).map(|entry| {
-            let entry = entry?;
-            let before = earlier.take(&entry)?;
-            Ok((entry, before))
+        let mut walks = self.roots.iter().map(|root| root.walk(is_paused)).peekable();
+        let mut pairs = std::iter::from_fn(|| {
+            loop {
+                if let Some(pair) = walks.peek_mut()?.step(&mut earlier).transpose() {
+                    return Some(pair);
+                }
+                walks.next();
+            }
         });
 
         self.in_batches(&mut pairs, sink, &|(entry, before)| match (entry.file_size(), before) {
             (None, _) => Ok(Some(entry)),
+            (Some(size), _) if entry.content.is_some() => {
+                self.session.meter.add(0, size);
+                Ok(Some(entry))
+            }
             (Some(size), Some(before)) if entry.is_unchanged_since(&before) => {
                 self.session.meter.add(0, size);
                 Ok(Some(Entry { content: before.content, ..entry }))
@@ -145,14 +156,13 @@ impl Passes<'_> {
         })
     }
 
-    /// Turns the pieces of a file of this size into parts, on several threads if it is large.
+    /// Turns the pieces of a file into parts, on all threads if it has the `helpers`.
     fn map_pieces<I: Send>(
         &self,
-        size: u64,
+        helpers: Option<MutexGuard<'_, ()>>,
         pieces: impl Iterator<Item = Result<I>>,
         work: impl Fn(I) -> Result<Vec<Part>> + Sync,
     ) -> Result<Vec<Part>> {
-        let helpers = (size >= LARGE_BYTES).then(|| self.helpers.try_lock().ok()).flatten();
         let (threads, mut all) = (if helpers.is_some() { self.threads } else { 1 }, Vec::new());
         map_ordered(self.session.halt(), threads, pieces, work, |parts| {
             self.session.meter.add(0, parts.iter().map(Part::length).sum());
@@ -165,7 +175,8 @@ impl Passes<'_> {
     fn save(&self, entry: &Entry, content: impl Read, length: u64) -> Result<Vec<Part>> {
         let failed = |cause| self.roots[entry.source].error(&entry.about.path, cause);
         let chunks = self.chunker.chunks(content, length).map(|chunk| chunk.map_err(failed));
-        self.map_pieces(length, chunks, |chunk| {
+        let helpers = (length >= LARGE_BYTES).then(|| self.helpers.try_lock().ok()).flatten();
+        self.map_pieces(helpers, chunks, |chunk| {
             self.read_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
             self.packer.save_data(&chunk)
         })
@@ -193,7 +204,14 @@ impl Passes<'_> {
             end = size.min(start + part.map_or(PIECE_BYTES, Part::length));
             (start < size).then(|| Ok((start..end, part.and_then(Part::blob))))
         });
-        let parts = self.map_pieces(size, pieces, |(range, id): (Range<u64>, Option<Id>)| {
+
+        // A large file waits for its turn. Otherwise the largest could be left with one thread.
+        let helpers = (size >= LARGE_BYTES).then(|| locked(&self.helpers));
+        let is_sparse = entry.about.allocated < size;
+        let parts = self.map_pieces(helpers, pieces, |(range, id): (Range<u64>, Option<Id>)| {
+            if is_sparse && is_hole(&file, &range) {
+                return Ok(vec![Part::Zeros { length: range.end - range.start }]);
+            }
             let mut piece = vec![0; (range.end - range.start) as usize];
             match file.read_exact_at(&mut piece, range.start) {
                 // The file has shrunk, so the pause has ended early.
@@ -206,5 +224,14 @@ impl Passes<'_> {
             }])
         })?;
         Ok(Some(entry.with_content(parts)))
+    }
+}
+
+/// Whether the range lies within the file, and the file system has no data there.
+fn is_hole(file: &File, range: &Range<u64>) -> bool {
+    match seek(file, SeekFrom::Data(range.start)) {
+        Ok(data) => data >= range.end,
+        Err(Errno::NXIO) => file.metadata().is_ok_and(|about| about.len() >= range.end),
+        Err(_) => false,
     }
 }

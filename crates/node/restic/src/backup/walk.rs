@@ -14,10 +14,10 @@ use std::vec;
 
 use jiff::Timestamp;
 use pontoon_tree::{Confinement, describe_handle, open_handle, open_in};
-use rustix::fs::{Dir, Mode, OFlags, Stat, fstat};
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, Stat, fstat, statat};
 use rustix::io::Errno;
 
-use crate::entry::{Entry, PATH_BYTES_MAX, join};
+use crate::entry::{Earlier, Entry, PATH_BYTES_MAX, join};
 use crate::error::{Error, Result};
 use crate::halt::Halt;
 use crate::requests::Source;
@@ -29,6 +29,9 @@ const FILE_BYTES_MAX: u64 = 4 << 40;
 /// Opening a file breaks a program's lease on it, by default within 45 seconds.
 const LEASE_PAUSE: Duration = Duration::from_millis(100);
 const LEASE_TRIES: usize = 600;
+
+/// An entry, with the entry of the same path in an earlier list.
+pub(super) type Pair = (Entry, Option<Entry>);
 
 /// An open source.
 pub(super) struct Root {
@@ -60,8 +63,8 @@ impl Root {
         Error::local("read", &self.source.directory.join(OsStr::from_bytes(path)), cause)
     }
 
-    pub(super) fn entries(&self) -> Walk<'_> {
-        Walk { root: self, has_begun: false, open: Vec::new(), innermost: None }
+    pub(super) fn walk(&self, is_paused: bool) -> Walk<'_> {
+        Walk { root: self, is_paused, has_begun: false, open: Vec::new(), innermost: None }
     }
 
     /// Opens the file of an entry, and describes it anew if it has changed since the listing.
@@ -117,6 +120,19 @@ fn changed(stat: &Stat) -> (i64, u32) {
     (stat.st_ctime, stat.st_ctime_nsec as u32)
 }
 
+/// Whether a name still stands for the file that was saved as `before`, with the same attributes.
+fn is_untouched(directory: &OwnedFd, name: &[u8], before: &Entry) -> bool {
+    let is_same = |stat: Stat| {
+        (stat.st_ino, changed(&stat)) == (before.inode, before.changed)
+            && (stat.st_mtime, stat.st_mtime_nsec as u32) == before.about.mtime
+            && Some(stat.st_size as u64) == before.file_size()
+    };
+    let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;
+    before.is_settled
+        && before.content.is_some()
+        && statat(directory, name, flags).is_ok_and(is_same)
+}
+
 /// Opens a path below a directory; `None` if it leads to nothing, or through something else by now.
 fn find(directory: &OwnedFd, path: &[u8], flags: OFlags) -> io::Result<Option<OwnedFd>> {
     let path = if path.is_empty() { &b"."[..] } else { path };
@@ -130,6 +146,8 @@ fn find(directory: &OwnedFd, path: &[u8], flags: OFlags) -> io::Result<Option<Ow
 /// The entries of a source, in the order of lists. One directory is open at a time.
 pub(super) struct Walk<'a> {
     root: &'a Root,
+    /// Whether the earlier list is the live pass's, whose entries can stand for unchanged files.
+    is_paused: bool,
     has_begun: bool,
     /// The directories that are being listed: the path, and the names that are left.
     open: Vec<(Vec<u8>, vec::IntoIter<Vec<u8>>)>,
@@ -138,11 +156,15 @@ pub(super) struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    fn step(&mut self) -> Result<Option<Entry>> {
+    /// The next entry. During a pause, an unchanged file takes one system call, and has content.
+    pub(super) fn step(
+        &mut self,
+        earlier: &mut Earlier<impl Iterator<Item = Result<Entry>>>,
+    ) -> Result<Option<Pair>> {
         let root = self.root;
         if !std::mem::replace(&mut self.has_begun, true) {
             let entry = root.handle.try_clone().and_then(|handle| self.visit(handle, b""));
-            return entry.map_err(|cause| root.error(b"", cause));
+            return Ok(entry.map_err(|cause| root.error(b"", cause))?.map(|entry| (entry, None)));
         }
 
         while let Some((directory, names)) = self.open.last_mut() {
@@ -158,11 +180,16 @@ impl Walk<'_> {
             };
 
             let path = join(directory, &name);
+            let before = earlier.take(root.number, &path)?;
+            if self.is_paused && before.as_ref().is_some_and(|it| is_untouched(parent, &name, it)) {
+                return Ok(before.map(|entry| (entry, None)));
+            }
+
             let failed = |cause: io::Error| root.error(&path, cause);
             if let Some(handle) = find(parent, &name, HANDLE).map_err(failed)?
                 && let Some(entry) = self.visit(handle, &path).map_err(failed)?
             {
-                return Ok(Some(entry));
+                return Ok(Some((entry, before)));
             }
         }
         Ok(None)
@@ -201,12 +228,4 @@ fn sorted_names(directory: &OwnedFd) -> io::Result<Vec<Vec<u8>>> {
     names.sort_unstable();
     names.dedup();
     Ok(names)
-}
-
-impl Iterator for Walk<'_> {
-    type Item = Result<Entry>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.step().inspect_err(|_| self.open.clear()).transpose()
-    }
 }

@@ -11,13 +11,12 @@ use serde_json::Value;
 
 use super::faults::site_with_garbage;
 use super::samples::noise;
-use super::{Idle, Request, Site, text};
+use super::{Request, Site, text};
 use crate::error::Result;
 use crate::lock::{Access, LockFile};
-use crate::meter::Meter;
 use crate::protocol::Task;
-use crate::store::{Kind, Store};
-use crate::{Pruned, Reason, Saved, keys, storage};
+use crate::store::Kind;
+use crate::{Pruned, Reason, Saved};
 
 const DEADLINE: Duration = Duration::from_mins(1);
 const POLL: Duration = Duration::from_millis(10);
@@ -120,16 +119,22 @@ fn a_prune_that_is_taken_for_dead_removes_nothing_of_a_new_backup() {
 }
 
 #[test]
-fn a_lock_is_refreshed() {
+fn a_lock_is_refreshed_during_a_slow_write() {
+    ["data/", "index/", "snapshots/"].into_iter().for_each(wait_for_refreshes_in);
+}
+
+fn wait_for_refreshes_in(directory: &'static str) {
     let mut site = Site::new();
     site.settings.lock_refresh = POLL;
     let (sender, removals) = mpsc::channel();
-    let (removals, packs) = (Mutex::new(removals), AtomicUsize::new(0));
+    let (removals, writes) = (Mutex::new(removals), AtomicUsize::new(0));
     let hook = move |request, path: &str| {
         if request == Request::Remove {
             sender.send(()).unwrap();
-        } else if path.starts_with("data/") && packs.fetch_add(1, Ordering::SeqCst) == 0 {
-            (0..3).for_each(|_| removals.lock().unwrap().recv_timeout(DEADLINE).unwrap());
+        } else if path.starts_with(directory) && writes.fetch_add(1, Ordering::SeqCst) == 0 {
+            let removals = removals.lock().unwrap();
+            while removals.try_recv().is_ok() {}
+            (0..3).for_each(|_| removals.recv_timeout(DEADLINE).unwrap());
         }
         Ok(())
     };
@@ -140,10 +145,8 @@ fn a_lock_is_refreshed() {
 #[test]
 fn only_stale_locks_are_removed() {
     let site = Site::new();
-    let storage = storage::connect(&site.repository, DEADLINE).unwrap();
-    let store = Store { storage, halt: Arc::default(), settings: site.settings.clone() };
-    let session =
-        keys::open(&store, &Arc::new(Meter::new(Arc::new(Idle))), &site.repository).unwrap();
+    let session = site.session();
+    let store = &session.store;
 
     let alive = LockFile::new(Access::Exclusive);
     let ended = LockFile { pid: i32::MAX, ..alive.clone() };
@@ -189,4 +192,33 @@ fn a_backup_of_restic_excludes_a_prune() {
     assert!(restic.wait().unwrap().success());
     site.run::<Pruned>(Task::Prune).unwrap();
     site.assert_sound();
+}
+
+#[test]
+fn a_backup_fails_if_an_index_that_it_has_read_is_taken_back() {
+    let site = Site::new();
+    site.write("file", noise(1, 100_000));
+    site.back_up();
+
+    let index = site.files("index").remove(0);
+    let take_back = move || fs::remove_file(&index).unwrap();
+    let result = interrupted(&site, &site.backup_task(false), 0, take_back).unwrap();
+    assert_eq!((result.unwrap_err().reason, site.snapshots().len()), (Reason::Locked, 1));
+    assert_eq!(site.restored(&site.back_up().snapshot), site.source());
+}
+
+#[test]
+fn restic_gets_past_the_lock_of_a_power_cut_as_the_guide_says() {
+    let site = Site::new();
+    let Some(mut check) = site.restic(&["check"]) else { return };
+    let (session, time) = (site.session(), jiff::Timestamp::UNIX_EPOCH);
+    let lock = LockFile { hostname: "lost".into(), time, ..LockFile::new(Access::Exclusive) };
+    let (id, content) = session.encode(&lock).unwrap();
+    session.store.write(Kind::Lock, id, &content).unwrap();
+
+    let output = text(&check.output().unwrap());
+    assert!(output.contains("already locked"), "{output}");
+    site.run_restic(&["snapshots", "--no-lock"]);
+    site.run_restic(&["unlock"]);
+    site.run_restic(&["check"]);
 }

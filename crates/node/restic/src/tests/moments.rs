@@ -1,7 +1,7 @@
 //! Sources that change during a backup.
 
-use std::fs::{self, File};
-use std::os::unix::fs::{FileExt, symlink};
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{FileExt, PermissionsExt, symlink};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -108,8 +108,35 @@ fn a_snapshot_shows_the_pause_that_held() {
 fn without_a_pause_that_holds_there_is_no_snapshot() {
     let site = busy_site();
     let (saved, moments) = Application::back_up(&site, 3, change_everything);
-    assert_eq!((saved.unwrap_err().reason, moments.len()), (Reason::NotPaused, 3));
+    let error = saved.unwrap_err();
+    assert_eq!((error.reason, moments.len()), (Reason::NotPaused, 3));
+    assert!(error.message.contains("needs a pause of "), "{error}");
     assert_eq!(site.snapshots(), []);
+}
+
+#[test]
+fn a_pause_notices_changes_that_keep_the_size_and_the_time() {
+    let mut site = Site::new();
+    site.settings.settle_time = Duration::ZERO;
+    for name in ["mode", "rewritten", "still"] {
+        site.write(name, "one");
+    }
+    for name in ["disk-1", "disk-2"] {
+        File::create(site.path("source").join(name)).unwrap().set_len(8 << 20).unwrap();
+    }
+
+    let change = |site: &Site, step: usize| {
+        let mode = Permissions::from_mode(0o600 + step as u32);
+        fs::set_permissions(site.path("source/mode"), mode).unwrap();
+        for (name, offset) in [("rewritten", 0), ("disk-1", (1 << 20) - 1), ("disk-2", 5 << 20)] {
+            let file = File::options().write(true).open(site.path("source").join(name)).unwrap();
+            let time = file.metadata().unwrap().modified().unwrap();
+            file.write_all_at(&[step as u8 + 1; 2], offset).unwrap();
+            file.set_modified(time).unwrap();
+        }
+    };
+    let (saved, moments) = Application::back_up(&site, 0, change);
+    assert_eq!(site.restored(&saved.unwrap().snapshot), moments[0]);
 }
 
 #[test]
