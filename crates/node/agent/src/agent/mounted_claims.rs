@@ -14,7 +14,7 @@ impl Agent {
     /// not accessed.
     #[must_use]
     pub fn mounts_of_claim(&self, namespace: &str, claim: &str) -> Vec<PathBuf> {
-        let (config, published) = (self.config(), self.csi().published());
+        let config = self.config();
         let mounts = self.pod_snapshots().into_iter().filter_map(|snapshot| {
             let meta = &snapshot.pod.metadata;
             let (name, uid) = (meta.name.as_deref()?, meta.uid.as_deref()?);
@@ -22,15 +22,9 @@ impl Agent {
             let volume = volumes.find(|it| claim_name(name, it).as_deref() == Some(claim));
             let volume = volume.filter(|_| meta.namespace.as_deref() == Some(namespace))?;
 
-            let of_driver = published
-                .iter()
-                .find(|(csi, ..)| csi.pod.uid == uid && csi.name_in_pod == volume.name);
-            let path = match of_driver {
-                Some((_, path, _)) => path.clone(),
-                None => {
-                    PodDirs::new(&config.data_dir, &config.run_dir, uid).run_volume(&volume.name)
-                }
-            };
+            let path = self.csi().path_of(uid, &volume.name).unwrap_or_else(|| {
+                PodDirs::new(&config.data_dir, &config.run_dir, uid).run_volume(&volume.name)
+            });
             mount_in_sandbox(&path, snapshot.sandbox.as_ref()?.pid())
         });
         mounts.collect()

@@ -144,6 +144,14 @@ impl Csi {
         is_released
     }
 
+    /// Where the volume `name` of the pod `uid` is published, if a driver provides it.
+    pub fn path_of(&self, uid: &str, name: &str) -> Option<PathBuf> {
+        let volumes = self.0.lock();
+        let mut users = volumes.values().flat_map(|entry| entry.state.users());
+        let volume = users.find(|it| it.pod.uid == uid && it.name_in_pod == name)?;
+        Some(Record::of_pod(volume).path(self.0.dir.root()))
+    }
+
     /// The newest usage of the pods' volumes.
     pub fn usage(&self) -> Vec<(Arc<CsiVolume>, CsiUsage)> {
         let mut all = Vec::new();
