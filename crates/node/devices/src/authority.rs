@@ -1,8 +1,8 @@
 //! Replaces the `:authority` in the requests of a client of HTTP/2.
 //!
-//! Most plugins are written in Go, and send the path of the socket there. The crate `h2` resets such
-//! a stream, and has no setting for that. The replacement has the length of the original, so the
-//! client's and the server's tables of headers stay in step.
+//! Most plugins are written in Go, and send the path of the socket there. The crate `h2` resets
+//! such a stream, and has no setting for that. The replacement has the length of the original, so
+//! the client's and the server's tables of headers stay in step.
 
 use std::io;
 
