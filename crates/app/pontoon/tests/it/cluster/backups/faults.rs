@@ -226,16 +226,18 @@ fn the_target_loses_power(site: &Site) {
     site.pontoon("c", "backup now a").expect_ok();
     write(site, "a", "during-the-cut");
 
+    // The server is slow to start, and does so behind the gate.
     let cut = || {
         site.s3().kill();
-        site.gate.open();
+        site.gate.go_down();
+        site.s3().start();
     };
     let failure = interrupt_backup(site, cut).expect_error();
     assert!(failure.contains("1 of 1 backups failed"), "{failure}");
     wait_for_problem(site, &site.gate.address.to_string());
 
-    site.s3().start();
     site.s3().wait_until_writable();
+    site.gate.open();
     assert_backups_recover(site, "during-the-cut");
     site.assert_repository_is_sound();
 }
