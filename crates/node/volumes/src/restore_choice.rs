@@ -108,7 +108,7 @@ pub fn short_id(id: &str) -> &str {
 }
 
 /// The snapshots that are the past of one series, the newest first: its own, and those that its
-/// cluster had before. What a rehearsal saves beside it, or the original beside a rehearsal, is not.
+/// cluster had before. What another series of that cluster saves beside it is not.
 #[must_use]
 pub fn history<'a>(all: &'a [TaggedSnapshot], host: &str, writer: &str) -> Vec<&'a TaggedSnapshot> {
     let mut found: Vec<_> = all.iter().filter(|it| it.snapshot.host == host).collect();

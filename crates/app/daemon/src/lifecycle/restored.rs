@@ -18,7 +18,7 @@ impl Lifecycle {
     /// or the new one.
     ///
     /// # Errors
-    /// When the backup does not suit this server, or the node is in a cluster that it may not leave.
+    /// When the backup does not suit this server, or the node may not leave its cluster.
     pub(crate) async fn restore(
         self: &Arc<Self>,
         download: Download,

@@ -187,7 +187,7 @@ fn a_full_target_and_a_wrong_password_are_problems(site: &Site) {
     assert_backups_recover(site, "too-much");
 }
 
-/// The server r goes back to the first backup while its daemon does not run, and then to the newest.
+/// The server r goes back to the first backup while its daemon is off, and then to the newest.
 fn a_rehearsal_leaves_the_original_alone(site: &Site) {
     let world = &site.world;
     write(site, "a", "newest");
