@@ -80,7 +80,7 @@ pub(crate) fn runs_once(cache: &Cache, pod: &Pod) -> bool {
 }
 
 /// Whether the node stops the pod when its lease ends.
-fn has_lease(cache: &Cache, pod: &Pod) -> bool {
+pub(crate) fn has_lease(cache: &Cache, pod: &Pod) -> bool {
     volumes::has_lease(pod, |claim| find(cache, pod, claim))
 }
 

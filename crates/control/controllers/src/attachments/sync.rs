@@ -24,6 +24,10 @@ use crate::volumes::conditions::{self, Finding};
 use crate::volumes::{claim_key, pods_using_claim};
 use crate::{edit, fencing};
 
+/// On a VolumeAttachment: a pod without a lease has used it. The annotation outlasts the pod's
+/// object, which can be deleted by force while the pod runs.
+const ANNOTATION_NO_LEASE: &str = "pontoon.io/no-lease";
+
 /// A pod that needs the volume, with its claim and the claim's PersistentVolume.
 struct User<'c> {
     pod: Arc<Pod>,
@@ -98,6 +102,15 @@ fn claim_of<'c>(
     csi::are_bound(claim, volume).then_some((claim.as_ref(), volume.metadata.name.as_deref()?))
 }
 
+/// Whether the node has had a lease on each pod that has used the attachment.
+fn is_leased(attachment: &VolumeAttachment) -> bool {
+    attachment
+        .metadata
+        .annotations
+        .as_ref()
+        .is_none_or(|all| !all.contains_key(ANNOTATION_NO_LEASE))
+}
+
 /// Asks the driver to detach a volume, unless the Node has changed: it may be using the volume
 /// again. `None` if the driver was asked already.
 pub(super) fn detach(attachment: &VolumeAttachment, cache: &Cache) -> Option<PlanAction> {
@@ -167,7 +180,7 @@ impl<'c> VolumeSync<'c> {
     /// Takes the volume from a node whose pods do not need it, once the node has unmounted it or is
     /// fenced. The node first loses the permission to mount it.
     fn release(&mut self, place: &Place<'_>) {
-        let is_fenced = match self.has_leases {
+        let is_fenced = match self.has_leases && place.attachment.is_some_and(is_leased) {
             true => fencing::is_fenced(self.cache, &place.name),
             false => fencing::is_out_of_service(self.cache, &place.name),
         };
@@ -211,6 +224,12 @@ impl<'c> VolumeSync<'c> {
             return Ok(());
         };
 
+        if is_leased(attachment) && self.lacks_lease(place) {
+            let (key, meta) = (self.attachment_key(place), &attachment.metadata);
+            let patch = json!({ "metadata": { "annotations": { ANNOTATION_NO_LEASE: "true" } } });
+            self.plan.push(edit::conditional_patch(&key, meta, PatchedPart::Whole, patch));
+            return Ok(());
+        }
         if !csi::is_attached(attachment) {
             let (verb, error) = match attachment.metadata.deletion_timestamp {
                 Some(_) => ("detach the volume from", csi::detach_error(attachment)),
@@ -234,6 +253,11 @@ impl<'c> VolumeSync<'c> {
             self.tell(pod, EventType::Normal, "SuccessfulAttachVolume", message);
         }
         Ok(())
+    }
+
+    /// Whether one of the node's pods keeps running when the node's lease ends.
+    fn lacks_lease(&self, place: &Place<'_>) -> bool {
+        place.users.iter().any(|user| !fencing::has_lease(self.cache, &user.pod))
     }
 
     /// Fails if the volume is for one node, and another node has it or is getting it.

@@ -194,6 +194,44 @@ fn a_silent_node_keeps_its_volume_until_it_is_fenced() {
 }
 
 #[test]
+fn the_end_of_a_lease_takes_no_volume_from_a_pod_without_one() {
+    for seed in 0..SEEDS {
+        let mut mounts = Mounts::new(seed);
+        let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["a"]});
+        let spec = json!({
+            "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "2Gi"},
+            "local": {"path": "/data"}, "claimRef": {"namespace": "default", "name": "local"},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}},
+        });
+        create(&mut mounts.world, PERSISTENT_VOLUMES, "local", json!({"spec": spec}));
+        create_claim(&mut mounts.world, "local", "");
+        mounts.world.settle(1);
+
+        let volumes = [DISK.handle, "local"]
+            .map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
+        let containers = json!([{"name": "c", "image": "i"}]);
+        let spec = json!({"containers": containers, "volumes": volumes, "nodeName": "a"});
+        create(&mut mounts.world, PODS, "old", json!({"spec": spec}));
+        mounts.settle();
+        mounts.off = Some("a");
+        mounts.world.delete(&key(PODS, "old"), Propagation::Background);
+        mounts.world.settle(1);
+        mounts.world.stop_node("a");
+
+        create_pod(&mut mounts.world, "new", DISK.handle, Some("b"));
+        mounts.world.settle(3600);
+        mounts.world.end_lease("a");
+        mounts.settle();
+        assert!(!mounts.world.api.objects.contains_key(&key(PODS, "old")), "seed {seed}");
+        assert_eq!(mounts.mounted, ["a"].into(), "seed {seed}");
+
+        mounts.world.delete(&key(NODES, "a"), Propagation::Background);
+        mounts.settle();
+        assert!(mounts.mounted.contains("b"), "seed {seed}");
+    }
+}
+
+#[test]
 fn pods_go_to_nodes_whose_driver_can_have_another_volume() {
     for seed in 0..SEEDS {
         let mut world = world(seed, &["a", "b"]);
