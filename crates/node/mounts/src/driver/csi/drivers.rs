@@ -5,7 +5,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::future::BoxFuture;
 use pontoon_csi::NodeClient;
+use pontoon_csi::messages::Texts;
 use pontoon_model::csi::{DRIVERS_MAX, NodeDriver};
+use pontoon_model::validate::name::{dns_subdomain, qualified_name};
 use pontoon_plugins::registry::{Plugin, PluginHandler};
 use tokio::sync::watch;
 use tracing::debug;
@@ -13,6 +15,8 @@ use tracing::debug;
 /// The limits of a driver's name and of its ID of the node, from CSI's specification.
 const NAME_MAX: usize = 63;
 const NODE_ID_MAX: usize = 256;
+/// The most topology labels that the managers accept of one driver.
+const SEGMENTS_MAX: usize = 32;
 
 /// A driver that has registered.
 #[derive(Clone, Debug)]
@@ -109,10 +113,10 @@ impl PluginHandler for CsiDrivers {
 }
 
 fn check(Plugin { name, versions, .. }: &Plugin) -> Result<(), String> {
-    if name.len() > NAME_MAX || !pontoon_files::is_safe_file_name(name) {
+    if !is_valid_name(name) {
         return Err(format!(
             "{name:.NAME_MAX$} is not a valid name of a CSI driver: use up to {NAME_MAX} letters, \
-             digits, '-', '_' and '.'"
+             digits, '-' and '.', as in a domain name"
         ));
     }
 
@@ -124,17 +128,58 @@ fn check(Plugin { name, versions, .. }: &Plugin) -> Result<(), String> {
     }
 }
 
+/// Whether both a path and a CSINode can have the name. The API rejects the whole CSINode, with
+/// all other drivers, for one invalid name or topology key.
+fn is_valid_name(name: &str) -> bool {
+    name.len() <= NAME_MAX
+        && pontoon_files::is_safe_file_name(name)
+        && dns_subdomain(&name.to_lowercase()).is_empty()
+}
+
+fn check_topology(topology: &Texts) -> Result<(), String> {
+    if topology.len() > SEGMENTS_MAX {
+        return Err(format!("the topology of NodeGetInfo can have {SEGMENTS_MAX} segments"));
+    }
+    topology.keys().try_for_each(|key| match qualified_name(key).first() {
+        Some(why) => {
+            Err(format!("the topology key \"{key:.320}\" of NodeGetInfo is invalid: {why}"))
+        }
+        None => Ok(()),
+    })
+}
+
 async fn node_info(name: &str, client: &NodeClient) -> Result<NodeDriver, String> {
     let info = client.info().await.map_err(|error| error.to_string())?;
     if !(1..=NODE_ID_MAX).contains(&info.node_id.len()) {
         return Err(format!("the node_id of NodeGetInfo must have 1 to {NODE_ID_MAX} bytes"));
     }
 
+    let topology = info.accessible_topology.unwrap_or_default().segments;
+    check_topology(&topology)?;
+
     let limit = info.max_volumes_per_node;
     Ok(NodeDriver {
         name: name.to_owned(),
         node_id: info.node_id,
-        topology: info.accessible_topology.unwrap_or_default().segments,
+        topology,
         volumes_max: (limit > 0).then(|| i32::try_from(limit).unwrap_or(i32::MAX)),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_driver_that_no_csi_node_can_list_is_refused() {
+        let names = ["Disks.example.com", "my_disks", "disks-", "a..b", ""];
+        assert_eq!(names.map(is_valid_name), [true, false, false, false, false]);
+
+        let topology = |prefix: &str, count: usize| -> Texts {
+            (0..count).map(|i| (format!("{prefix}{i}"), String::new())).collect()
+        };
+        assert_eq!(check_topology(&topology("example.com/zone", SEGMENTS_MAX)), Ok(()));
+        check_topology(&topology("example.com/zone", SEGMENTS_MAX + 1)).unwrap_err();
+        assert!(check_topology(&topology("a/b/c", 1)).unwrap_err().contains("a/b/c0"));
+    }
 }
