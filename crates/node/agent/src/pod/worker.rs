@@ -476,6 +476,7 @@ impl PodWorker {
                 status(now, &self.pod, state, reported_status.as_ref(), host_ip)
             }
         };
+        let status = self.running_while_guard(status);
         let containers = self.state.containers.iter().map(|(name, container_state)| {
             let restarts = container_state.restarts;
             let running_id = container_state.is_running().then(|| container_id(name, restarts));
@@ -541,6 +542,7 @@ impl PodWorker {
         if self.finish_at.is_some() {
             return;
         }
+        self.report_final_phase();
         self.files.keep_last_logs(&self.pod);
         self.volumes.remove_pod(&self.resolve_volumes(&self.pod)).await;
         let PodId { namespace, name, uid } = self.id.clone();

@@ -22,6 +22,7 @@ use std::{fs, io};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use pontoon_model::volumes::Sharing;
 use pontoon_plugins::KubeletDir;
 use tokio::sync::Notify;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -137,11 +138,17 @@ impl Csi {
                 }
                 is_released &= one.progress == Progress::Absent;
             }
+            is_released &= !entry.state.is_guarded_by(uid);
             if is_changed {
                 entry.wake();
             }
         }
         is_released
+    }
+
+    /// Whether only the pod's place on this node keeps other nodes from one of its volumes.
+    pub fn is_guard(&self, uid: &str) -> bool {
+        self.0.lock().values().any(|entry| entry.state.is_guarded_by(uid))
     }
 
     /// Where the volume `name` of the pod `uid` is published, if a driver provides it.
@@ -221,6 +228,7 @@ impl Csi {
         }
 
         let entry = volumes.entry(volume_key).or_default();
+        entry.state.is_shared = Sharing::of(Some(&volume.access_modes)) == Sharing::Cluster;
         let (wish, progress, attempts) = (Wish::Unknown, Progress::Absent, Attempts::default());
         let new = Publication { record, wish, progress, attempts };
         let publication = entry.state.publications.entry(key).or_insert(new);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use pontoon_mounts::{PodVolumeSpec, VolumeError};
 
 use super::PodWorker;
@@ -18,6 +18,10 @@ use crate::volume::{files, sources};
 
 /// How often a deleted pod whose volumes are still published checks whether it is still assigned.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(2);
+
+fn is_final(status: &PodStatus) -> bool {
+    matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"))
+}
 
 impl PodWorker {
     /// The volumes of `pod`, which is the worker's pod with or without its placeholders.
@@ -114,5 +118,23 @@ impl PodWorker {
         let pod = assignments.pods.get(&(self.id.namespace.clone(), self.id.name.clone()));
         let is_assigned = pod.is_some_and(|pod| pod.metadata.uid.as_ref() == Some(&self.id.uid));
         (is_assigned || !assignments.complete).then(|| after(self.shared.now(), RELEASE_INTERVAL))
+    }
+
+    /// Keeps a deleted pod `Running` while nothing else keeps other nodes from one of its volumes:
+    /// the scheduler does not count a finished pod.
+    pub(super) fn running_while_guard(&self, mut status: PodStatus) -> PodStatus {
+        let is_ending = is_final(&status) && !self.reported_status.as_ref().is_some_and(is_final);
+        let is_deleted = self.state.stop.as_ref().is_some_and(|request| request.delete);
+        if is_ending && is_deleted && self.shared.volumes.csi().is_guard(&self.id.uid) {
+            status.phase = Some("Running".to_owned());
+        }
+        status
+    }
+
+    /// Reports the phase that [`Self::running_while_guard`] may have held back.
+    pub(super) fn report_final_phase(&mut self) {
+        if self.reported_status.as_ref().is_some_and(|status| !is_final(status)) {
+            self.report_status();
+        }
     }
 }

@@ -113,6 +113,10 @@ pub(super) struct VolumeState {
     /// Whether the last pod has just left. The volume is then unstaged even if the next one waits,
     /// because it may have been detached from a fenced node and attached anew.
     pub was_vacated: bool,
+    /// The uid of the pod that has left the volume vacant, until the volume is unstaged.
+    pub last_pod: Option<String>,
+    /// Whether several nodes are known to be allowed to mount the volume.
+    pub is_shared: bool,
     pub unstaging: Attempts,
     pub expanding: Attempts,
     /// The size that needs no further expansion.
@@ -195,6 +199,17 @@ impl VolumeState {
     pub(super) fn is_releasing(&self) -> bool {
         let is_leaving = |one: &Publication| matches!(one.wish, Wish::Unpublished);
         self.publications.is_empty() || self.publications.values().any(is_leaving)
+    }
+
+    /// Whether only this pod keeps other nodes from the volume: the volume is staged, is for one
+    /// node, and has no attachment.
+    pub(super) fn is_guarded_by(&self, uid: &str) -> bool {
+        let is_unattached = |stage: &Record| stage.is_staged() && !stage.is_attached();
+        let mut published = self.publications.iter().filter(|it| it.1.progress != Progress::Absent);
+        let is_last = self.last_pod.as_deref() == Some(uid) && self.is_vacant();
+        !self.is_shared
+            && self.stage.as_ref().is_some_and(is_unattached)
+            && (is_last || published.any(|((pod, _), _)| pod == uid))
     }
 
     /// The volume in each pod that has it.

@@ -211,6 +211,27 @@ async fn a_volume_is_staged_once_and_in_use_until_it_is_unstaged() {
 }
 
 #[tokio::test]
+async fn without_an_attachment_the_last_pod_stays_until_the_volume_is_unstaged() {
+    for skips_attachment in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let daemon = Daemon::start(dir.path()).await.with_driver().await;
+        daemon.outside.settings.lock().unwrap().skips_attachment = skips_attachment;
+        daemon.outside.set_fault("Unstage", Some(Code::Internal));
+        daemon.publish("1", "v").await.unwrap();
+        daemon.publish("2", "v").await.unwrap();
+        daemon.release("1").await;
+
+        assert_eq!(["1", "2"].map(|uid| daemon.csi.is_guard(uid)), [false, skips_attachment]);
+        daemon.csi.release_pod("2");
+        until(|| daemon.csi.warning().is_some()).await;
+        assert_eq!(daemon.csi.release_pod("2"), !skips_attachment);
+
+        daemon.outside.faults.lock().unwrap().clear();
+        daemon.release("2").await;
+    }
+}
+
+#[tokio::test]
 async fn only_a_call_that_may_have_succeeded_is_undone() {
     for (method, code, undone) in [
         ("Stage", Code::InvalidArgument, "use Stage free"),

@@ -47,7 +47,9 @@ impl VolumeTask {
                 }
                 _ => drop(state.publications.remove(key)),
             }
-            state.was_vacated |= progress != Progress::Absent && state.is_vacant();
+            if progress != Progress::Absent && state.is_vacant() {
+                (state.was_vacated, state.last_pod) = (true, Some(uid.clone()));
+            }
             // Another pod may have waited for this one.
             state.hurry(false);
         });
@@ -69,6 +71,9 @@ impl VolumeTask {
         match result {
             Ok(()) => {
                 info!(volume = %self.key, "released a volume");
+                if let Some(uid) = self.with(|state| state.last_pod.take()) {
+                    self.cluster.wake_pod(&uid);
+                }
                 self.with(|state| (state.stage, state.unstaging) = (None, Attempts::default()));
             }
             Err(setback) => {
