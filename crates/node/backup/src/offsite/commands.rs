@@ -28,6 +28,16 @@ fn is_meant(volume: &SavedVolume, namespace: &str, name: &str) -> bool {
         && (volume.claim.name == name || volume.docker_name.as_deref() == Some(name))
 }
 
+/// Lets a job save the volumes that a user has named even if their data is gone.
+fn allow_empty(job: &mut Job, namespace: &str, names: &[String]) {
+    let Job::Volumes(set) = job else { return };
+    for (volume, _) in &mut set.volumes {
+        if names.iter().any(|name| is_meant(&volume.saved, namespace, name)) {
+            volume.record.bytes = None;
+        }
+    }
+}
+
 /// What users call a volume.
 fn title(volume: &SavedVolume) -> String {
     volume.docker_name.clone().unwrap_or_else(|| volume.claim.to_string())
@@ -97,6 +107,7 @@ impl BackupCoordinator {
         }
         if !names.is_empty() {
             jobs.retain(|job| names.iter().any(|name| has(job, name)));
+            jobs.iter_mut().for_each(|job| allow_empty(job, namespace, names));
             unreachable.clear();
         }
 

@@ -90,7 +90,8 @@ impl BackupCoordinator {
         let volumes = set.volumes.iter().map(|(it, files)| (it.saved.claim.clone(), files.clone()));
         let pause_seconds = set.pause_seconds.unsigned_abs();
 
-        let request = NodeRequest::Volumes { job, volumes: volumes.collect(), pause_seconds };
+        let (volumes, filled) = (volumes.collect(), set.filled_directories());
+        let request = NodeRequest::Volumes { job, volumes, filled, pause_seconds };
         self.run_on(&set.node, &request, &*occasion.report).await
     }
 }

@@ -109,10 +109,11 @@ impl LocalBackups {
             NodeRequest::Probe { repository, marker } => {
                 self.probe(&repository, marker, &report).await.map(|()| Outcome::default())
             }
-            NodeRequest::Volumes { job, volumes, pause_seconds } => {
+            NodeRequest::Volumes { job, volumes, filled, pause_seconds } => {
                 let claims = volumes.iter().map(|(claim, _)| claim.to_string()).collect();
                 let _slot = self.slots.take(claims, &*report).await;
-                self.save_volumes(job, volumes, Duration::from_secs(pause_seconds), &report).await
+                let pause = Duration::from_secs(pause_seconds);
+                self.save_volumes(job, volumes, filled, pause, &report).await
             }
             NodeRequest::Engine { job } => {
                 let _slot = self.slots.take(vec!["engine".to_owned()], &*report).await;

@@ -22,19 +22,16 @@ pub const PREFIX: &str = "/backups/";
 pub(super) enum NodeRequest {
     /// Finds out whether the node reaches the target. `marker` is the name of a file that a
     /// directory has if it is the one that the manager sees.
-    Probe {
-        repository: Repository,
-        marker: Option<String>,
-    },
+    Probe { repository: Repository, marker: Option<String> },
     Volumes {
         job: SnapshotJob,
         volumes: Vec<(ClaimName, VolumeFiles)>,
+        /// The job fails if one of these volumes is empty.
+        filled: Vec<ClaimName>,
         pause_seconds: u64,
     },
     /// Saves the records of the node's engine.
-    Engine {
-        job: SnapshotJob,
-    },
+    Engine { job: SnapshotJob },
 }
 
 /// A snapshot to make.

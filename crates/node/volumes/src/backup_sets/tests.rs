@@ -106,3 +106,18 @@ fn a_claim_for_another_claims_volume_is_not_saved() {
 
     assert_eq!(cluster.sets(), ["data on a, 10 s"]);
 }
+
+#[test]
+fn only_a_directory_that_had_data_must_not_be_empty() {
+    let mut cluster = Cluster::new();
+    cluster.claim("data", None, local("a"));
+    cluster.claim("share", None, share());
+    cluster.pod("db", "a", &["data", "share"]);
+    let mut set = BackupVolumes::of(&cluster.0).sets.remove(0);
+
+    for (bytes, expected) in [(None, ""), (Some(0), ""), (Some(1), "n/data")] {
+        set.volumes.iter_mut().for_each(|(volume, _)| volume.record.bytes = bytes);
+        let filled: String = set.filled_directories().iter().map(ToString::to_string).collect();
+        assert_eq!(filled, expected);
+    }
+}

@@ -1,9 +1,9 @@
 //! Saves a set of volumes: runs the hooks of their pods, and pauses these for the last changes.
 
-use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use std::{fs, io};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -38,10 +38,12 @@ impl LocalBackups {
         self: &Arc<Self>,
         job: SnapshotJob,
         volumes: Vec<(ClaimName, VolumeFiles)>,
+        filled: Vec<ClaimName>,
         pause: Duration,
         report: &Arc<ReportStep>,
     ) -> Result<Outcome, JobError> {
-        let volumes = self.block("find the volumes", move |this| this.locate(volumes)).await?;
+        let locate = move |this: &Self| this.locate(volumes, &filled);
+        let volumes = self.block("find the volumes", locate).await?;
         let used = used_volumes(&volumes);
         let client = client(&job.repository, job.is_awaited, report);
 
@@ -77,11 +79,18 @@ impl LocalBackups {
     }
 
     /// Blocking.
-    fn locate(&self, volumes: Vec<(ClaimName, VolumeFiles)>) -> io::Result<Vec<Located>> {
+    fn locate(
+        &self,
+        volumes: Vec<(ClaimName, VolumeFiles)>,
+        filled: &[ClaimName],
+    ) -> io::Result<Vec<Located>> {
         let locate = |(claim, files): (ClaimName, VolumeFiles)| -> io::Result<Located> {
             let path = self.volumes.paths_of(&claim, &files)?.into_iter().next();
             let path =
                 path.ok_or_else(|| io::Error::other(format!("no pod has {claim} mounted")))?;
+            if filled.contains(&claim) {
+                check_filled(&claim, &path)?;
+            }
             Ok(Located { claim, files, path })
         };
         volumes.into_iter().map(locate).collect()
@@ -111,6 +120,18 @@ impl LocalBackups {
             }
         }
     }
+}
+
+/// Fails if a directory is empty, as a mount point without its disk is. Its backups would
+/// displace those of the data. The backup itself reports a path that cannot be read.
+fn check_filled(claim: &ClaimName, path: &Path) -> io::Result<()> {
+    if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none()) {
+        return Err(io::Error::other(format!(
+            "{} is empty, but had data at its last backup; mount its disk, or save it empty with `pontoon backup now {claim}`",
+            path.display()
+        )));
+    }
+    Ok(())
 }
 
 fn used_volumes(volumes: &[Located]) -> UsedVolumes {
@@ -175,5 +196,21 @@ impl Paused for LimitedPause {
     fn resume(self: Box<Self>) -> BoxFuture<'static, bool> {
         let has_lasted = take(&self.pods).is_some_and(|pods| pods.is_complete());
         std::future::ready(has_lasted).boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_mount_point_is_not_saved() {
+        let dir = tempfile::tempdir().unwrap();
+        let claim = ClaimName { namespace: "shop".to_owned(), name: "db".to_owned() };
+        let refusal = check_filled(&claim, dir.path()).unwrap_err().to_string();
+        assert!(refusal.contains("`pontoon backup now shop/db`"), "{refusal}");
+
+        fs::write(dir.path().join("rows"), "").unwrap();
+        check_filled(&claim, dir.path()).unwrap();
     }
 }
