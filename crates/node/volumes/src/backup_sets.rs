@@ -12,9 +12,7 @@ use pontoon_cache::Cache;
 use pontoon_controllers::volumes::pods_using_claim;
 use pontoon_model::backups::{ClaimOptions, JobRecord};
 use pontoon_model::docker_volumes::recorded_name;
-use pontoon_model::names::{
-    ANNOTATION_AWAITS_RESTORE, ANNOTATION_BACKUP, ANNOTATION_BACKUP_STATUS,
-};
+use pontoon_model::names::{ANNOTATION_AWAITS_RESTORE, ANNOTATION_BACKUP_STATUS};
 use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_model::volumes::{hold, only_node, volume_name};
 use serde::{Deserialize, Serialize};
@@ -93,8 +91,7 @@ struct Candidate {
     files: VolumeFiles,
     /// The uids of its pods on that node.
     pods: Vec<String>,
-    /// The pause that its claim states, and the one that applies to it alone.
-    stated_pause: Option<i64>,
+    /// The pause that applies to it alone.
     pause: i64,
     is_held: bool,
 }
@@ -163,8 +160,6 @@ fn candidate(
 
     // Pods on other nodes would write during a pause, so none is worth its cost.
     let is_shared = place == Place::Mounted && running_nodes(&pods).len() > 1;
-    let stated = meta.annotations.as_ref().and_then(|all| all.get(ANNOTATION_BACKUP));
-    let is_stated = stated.is_some_and(|text| text.contains("pause="));
     let pause = if is_shared { 0 } else { options.pause_seconds };
     let annotations = persistent.metadata.annotations.as_ref();
     let awaits_restore = annotations.is_some_and(|all| all.contains_key(ANNOTATION_AWAITS_RESTORE));
@@ -175,7 +170,6 @@ fn candidate(
         pods: local_pods.filter_map(|pod| pod.metadata.uid.clone()).collect(),
         node,
         files: VolumeFiles(place),
-        stated_pause: is_stated.then_some(pause),
         pause,
         is_held: awaits_restore || hold(persistent).is_some(),
     }))
@@ -213,15 +207,14 @@ fn running_nodes(pods: &[Arc<Pod>]) -> BTreeSet<&str> {
     running.filter_map(|pod| pod.node_name()).collect()
 }
 
-/// A pause that a claim states applies to its whole set. Of several, the longest does.
+/// The longest pause applies, so that no volume takes the consistency of another away.
 fn into_set(mut members: Vec<Candidate>) -> Option<BackupSet> {
     members.sort_by(|a, b| a.volume.saved.claim.cmp(&b.volume.saved.claim));
     let first = members.first()?;
-    let stated = members.iter().filter_map(|member| member.stated_pause).max();
 
     Some(BackupSet {
         node: first.node.clone(),
-        pause_seconds: stated.unwrap_or(first.pause),
+        pause_seconds: members.iter().map(|member| member.pause).max()?,
         is_held: members.iter().any(|member| member.is_held),
         volumes: members.into_iter().map(|member| (member.volume, member.files)).collect(),
     })

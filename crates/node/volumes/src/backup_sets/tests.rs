@@ -1,6 +1,7 @@
 //! The sets of small clusters.
 
 use pontoon_cache::{CachedObject, ClusterSettings, Key};
+use pontoon_model::names::ANNOTATION_BACKUP;
 use pontoon_model::object::Object;
 use pontoon_model::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Resource};
 use serde_json::{Value, json};
@@ -66,15 +67,15 @@ fn share() -> Value {
 }
 
 #[test]
-fn the_volumes_of_a_pod_are_one_set_with_the_pause_that_one_states() {
+fn the_volumes_of_a_pod_are_one_set_with_the_longest_pause() {
     let mut cluster = Cluster::new();
     cluster.claim("data", None, local("a"));
     cluster.claim("wal", Some("pause=0"), local("a"));
     cluster.claim("cache", Some("false"), local("a"));
-    cluster.claim("idle", None, local("b"));
+    cluster.claim("idle", Some("pause=0"), local("b"));
     cluster.pod("db", "a", &["data", "wal", "cache"]);
 
-    assert_eq!(cluster.sets(), ["data+wal on a, 0 s", "idle on b, 10 s"]);
+    assert_eq!(cluster.sets(), ["data+wal on a, 10 s", "idle on b, 0 s"]);
 }
 
 #[test]
