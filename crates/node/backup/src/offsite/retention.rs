@@ -17,6 +17,11 @@ const HOUR: i64 = 3_600;
 const DAY: i64 = 24 * HOUR;
 /// The least time for which another writer has made no snapshot before it counts as gone.
 const SILENCE_MIN: SignedDuration = SignedDuration::from_hours(7 * 24);
+/// The most deleted subjects whose time counts. The others wait for a place.
+const MISSING_MAX: usize = 5_000;
+
+/// When a prune first found each deleted subject missing.
+pub(super) type MissingSince = BTreeMap<String, Timestamp>;
 
 /// Gives the same number to all times in one period.
 type Period = fn(Timestamp) -> i64;
@@ -32,6 +37,18 @@ pub(super) struct Owner {
     /// The uids of its claims, and the names of its nodes.
     pub claims: BTreeSet<String>,
     pub nodes: BTreeSet<String>,
+    pub missing: MissingSince,
+}
+
+impl Owner {
+    /// The key of a subject in [`MissingSince`]; `None` if the subject exists.
+    fn missing_key(&self, subject: Subject<'_>) -> Option<String> {
+        match subject {
+            Subject::Cluster => None,
+            Subject::Node(name) => (!self.nodes.contains(name)).then(|| format!("node/{name}")),
+            Subject::Volume(uid) => (!self.claims.contains(uid)).then(|| format!("volume/{uid}")),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +57,22 @@ enum Subject<'a> {
     Node(&'a str),
     /// By the uid of its claim.
     Volume(&'a str),
+}
+
+/// The subjects that have snapshots and no longer exist. Their last backup does not tell when they
+/// were deleted: a volume that no pod mounts may have had none for months.
+pub(super) fn missing(all: &[TaggedSnapshot], owner: &Owner, now: Timestamp) -> MissingSince {
+    let saved = own_snapshots(all, owner, now).into_iter().flat_map(subjects);
+    let keys: BTreeSet<String> = saved.filter_map(|it| owner.missing_key(it)).collect();
+
+    let mut missing = owner.missing.clone();
+    missing.retain(|key, _| keys.contains(key));
+    for key in keys {
+        if missing.len() < MISSING_MAX {
+            missing.entry(key).or_insert(now);
+        }
+    }
+    missing
 }
 
 /// The IDs of the snapshots that are no longer needed.
@@ -61,19 +94,16 @@ pub(super) fn expired(all: &[TaggedSnapshot], owner: &Owner, now: Timestamp) -> 
     let deleted_kept = SignedDuration::from_secs(i64::from(owner.keep.deleted_days) * DAY);
     let mut kept: BTreeSet<&str> = BTreeSet::new();
     for (subject, history) in &histories {
-        let exists = match subject {
-            Subject::Cluster => true,
-            Subject::Node(name) => owner.nodes.contains(*name),
-            Subject::Volume(uid) => owner.claims.contains(*uid),
-        };
         // A retry belongs to the scheduled round, and so can be newer than a backup of a later one.
         let newest = history
             .iter()
             .copied()
             .min_by_key(|it| Reverse(it.snapshot.time))
             .unwrap_or(history[0]);
-        let age = latest.map(|latest| latest.duration_since(newest.snapshot.time));
-        if exists || age.is_none_or(|age| age <= deleted_kept) {
+        let deleted = owner.missing_key(*subject).and_then(|key| owner.missing.get(&key));
+        let deleted = deleted.map(|since| newest.snapshot.time.max(*since));
+        let age = latest.zip(deleted).map(|(latest, deleted)| latest.duration_since(deleted));
+        if age.is_none_or(|age| age <= deleted_kept) {
             kept.insert(&newest.snapshot.id);
             kept.extend(thin(history, owner.keep));
         }

@@ -46,7 +46,7 @@ fn by(writer: &str, mut snapshot: TaggedSnapshot) -> TaggedSnapshot {
 const ONLY_LAST: Retention =
     Retention { last: 1, hourly: 0, daily: 0, weekly: 0, monthly: 0, deleted_days: 30 };
 
-/// The claims `x` and `y` exist.
+/// The claims `x` and `y` exist, and `gone` is missing since the hour 0.
 fn owner(keep: Retention) -> Owner {
     Owner {
         host: "c".to_owned(),
@@ -55,6 +55,7 @@ fn owner(keep: Retention) -> Owner {
         every: SignedDuration::from_hours(24),
         claims: ["x", "y"].map(str::to_owned).into(),
         nodes: ["a".to_owned()].into(),
+        missing: [("volume/gone".to_owned(), at(0))].into(),
     }
 }
 
@@ -84,6 +85,18 @@ fn a_deleted_volume_expires_only_while_backups_go_on() {
     assert_eq!(after(30 * 24, 30 * 24), "Volumesgone@0 Cluster@720");
     assert_eq!(after(1, 99_999), "Volumesgone@0 Cluster@1");
     assert_eq!(after(30 * 24 + 1, 99_999), "Cluster@721");
+}
+
+#[test]
+fn the_days_of_a_deleted_volume_count_from_the_prune_that_misses_it() {
+    let mut owner = owner(ONLY_LAST);
+    let mut prune = |day: i64| {
+        let all = [snapshot(BackupKind::Volumes, 0, &["unused"]), state(day * 24)];
+        owner.missing = missing(&all, &owner, at(day * 24));
+        assert_eq!(owner.missing, MissingSince::from([("volume/unused".to_owned(), at(2_400))]));
+        expired(&all, &owner, at(day * 24)).concat()
+    };
+    assert_eq!([prune(100), prune(130), prune(131)], ["", "", "Volumesunused@0"]);
 }
 
 #[test]
