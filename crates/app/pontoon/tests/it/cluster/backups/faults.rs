@@ -233,7 +233,10 @@ fn the_target_loses_power(site: &Site) {
         site.s3().start();
     };
     let failure = interrupt_backup(site, cut).expect_error();
-    assert!(failure.contains("1 of 1 backups failed"), "{failure}");
+    assert!(
+        failure.contains("of 3 backups failed") && failure.contains("default/a: "),
+        "{failure}"
+    );
     wait_for_problem(site, &site.gate.address.to_string());
 
     site.s3().wait_until_writable();

@@ -100,8 +100,9 @@ fn wait_for_round(kubectl: &Kubectl) {
 /// Saves the volumes, and returns the ID of the snapshot.
 fn save_volumes(kubectl: &Kubectl) -> String {
     let saved = kubectl.world.json("a", &["backup", "now", "data"]);
-    assert_eq!(saved["backups"][0]["content"], "default/data, default/wal", "{saved}");
-    text(&saved["backups"][0]["snapshot"])
+    let contents = [0, 1, 2].map(|index| text(&saved["backups"][index]["content"]));
+    assert_eq!(contents, ["cluster", "images", "default/data, default/wal"], "{saved}");
+    text(&saved["backups"][2]["snapshot"])
 }
 
 /// Takes one round of backups in another scenario's cluster, and reads a file of a claim from it.
@@ -190,13 +191,14 @@ fn a_prune_keeps_the_newest_backups(kubectl: &Kubectl) {
     wait_for_round(kubectl);
 
     let newest = save_volumes(kubectl);
-    assert_eq!(kubectl.world.json("a", &["backup", "prune"])["forgotten"], 1);
+    assert_eq!(kubectl.world.json("a", &["backup", "prune"])["forgotten"], 2);
 
     let listed = kubectl.world.json("a", &["backup", "ls"]);
     let listed = listed["snapshots"].as_array().unwrap();
-    let kinds: Vec<String> = listed.iter().map(|it| text(&it["kind"])).collect();
-    assert_eq!(kinds, ["images", "cluster", "volumes"]);
-    assert_eq!(listed[2]["id"], newest);
+    let mut kinds: Vec<String> = listed.iter().map(|it| text(&it["kind"])).collect();
+    kinds.sort();
+    assert_eq!(kinds, ["cluster", "images", "volumes"]);
+    assert!(listed.iter().any(|it| it["id"] == newest), "{listed:?}");
     restic(kubectl, &["check", "--read-data"]);
 }
 
