@@ -19,6 +19,7 @@ use super::coordinator::BackupCoordinator;
 use super::jobs::{Occasion, sized};
 use super::plan::{Job, Plan, is_damaged};
 use super::requests::{JobError, Outcome, client};
+use crate::restore_cluster::is_rehearsal;
 
 /// Whether a user means this volume by a name in a namespace, or by `NAMESPACE/NAME`. The name is
 /// that of its claim, or that in Docker.
@@ -64,7 +65,11 @@ impl BackupCoordinator {
 
     /// Fails unless the repository may be changed.
     async fn begin(&self, report: Arc<ReportStep>) -> Result<Occasion, RpcError> {
-        self.settings().await?;
+        if self.settings().await?.is_off && is_rehearsal(&self.volumes.objects).await? {
+            return Err(RpcError::conflict(
+                "this cluster is a rehearsal, and leaves the original's backups alone; give it a target of its own with `pontoon backup setup TARGET`",
+            ));
+        }
         self.volumes.view.wait_until_synced().await;
         if is_restoring(&self.volumes.view.read()) {
             return Err(RpcError::conflict(

@@ -129,6 +129,11 @@ pub(super) async fn read(
     }
 }
 
+/// Whether the cluster has come from a restore with `--rehearsal`.
+pub(crate) async fn is_rehearsal(objects: &Objects) -> Result<bool, RpcError> {
+    Ok(read(objects).await?.is_some_and(|(plan, _)| plan.rehearsal))
+}
+
 /// Reads the ConfigMap's data.
 pub(super) fn parse(data: &Value) -> Option<(RestorePlan, RestoreProgress)> {
     Some((entry(data, PLAN_KEY)?, entry(data, PROGRESS_KEY).unwrap_or_default()))

@@ -216,6 +216,10 @@ fn a_rehearsal_leaves_the_original_alone(site: &Site) {
     assert_eq!(read(), "newest\n");
 
     assert_eq!(site.backup_status("r")["enabled"], false);
+    for command in ["backup now", "backup prune"] {
+        let refusal = site.pontoon("r", command).expect_error();
+        assert!(refusal.contains("is a rehearsal"), "{refusal}");
+    }
     assert_eq!(site.s3().snapshots(), before);
     assert_eq!(world.json("a", &["node", "ls"])["nodes"].as_array().unwrap().len(), 3);
     world.kill("r");
