@@ -76,6 +76,12 @@ impl SetupRequest {
         Ok((repository, is_random))
     }
 
+    /// Whether the user has yet to see the password. A setup that failed may have stored it.
+    fn shows_password(&self, present: Option<&Repository>, has_settings: bool) -> bool {
+        let was_finished = has_settings && present.is_some_and(|it| it.id.is_some());
+        self.password.is_none() && !was_finished
+    }
+
     fn settings(
         &self,
         present: Option<&BackupSettings>,
@@ -130,10 +136,10 @@ impl BackupCoordinator {
             read => read.ok(),
         };
         let before = read_settings(objects).await.ok().flatten();
+        let shows_password = request.shows_password(present.as_ref(), before.is_some());
         let (mut repository, is_random) = request.repository(present)?;
         request.settings(before.as_ref(), &repository.target, Timestamp::now())?;
 
-        // The repository is created last: after a failure, nobody would know its random password.
         let client = client(&repository, true, &report);
         match client.open().await {
             Err(error) if error.reason != Reason::NoRepository || repository.id.is_some() => {
@@ -143,6 +149,11 @@ impl BackupCoordinator {
         }
         report("trying the target from the nodes".to_owned());
         let mut warnings = self.try_from_nodes(&repository, request.force).await?;
+
+        // Stored first, so that no failure leaves a repository whose password nobody has.
+        if is_random {
+            write_repository(objects, &repository).await?;
+        }
         let client = client.patience(FIRST_WRITE_PATIENCE);
         let opened = client.init().await.map_err(|error| refusal(error, &request, &repository))?;
         repository.id = Some(opened.id);
@@ -163,7 +174,7 @@ impl BackupCoordinator {
         Ok(json!({
             "settings": settings,
             "created": opened.created,
-            "password": is_random.then(|| repository.password.expose()),
+            "password": shows_password.then(|| repository.password.expose()),
             "volumes": volumes.sets.iter().map(|set| set.volumes.len()).sum::<usize>(),
             "warning": (!warnings.is_empty()).then(|| warnings.join("; ")),
         }))
@@ -230,5 +241,18 @@ mod tests {
         for wrong in [json!({"everySeconds": 1}), json!({"keep": {"yearly": 1}})] {
             assert_eq!(change(None, wrong).unwrap_err().status, 400);
         }
+    }
+
+    #[test]
+    fn a_generated_password_is_shown_until_a_setup_has_finished() {
+        let stored = Repository::new("/mnt/backups".parse().unwrap(), "generated");
+        let created = Repository { id: Some("id".to_owned()), ..stored.clone() };
+        let plain = SetupRequest::default();
+
+        assert!(plain.shows_password(None, false));
+        assert!(plain.shows_password(Some(&stored), true));
+        assert!(plain.shows_password(Some(&created), false));
+        assert!(!plain.shows_password(Some(&created), true));
+        assert!(!request(json!({"password": "own"})).shows_password(None, false));
     }
 }
