@@ -49,6 +49,8 @@ pub(crate) trait SandboxHandle: Send + Sync + 'static {
     fn rootfs_path(&self, container: &str) -> PathBuf;
     /// Whether a container's processes are frozen, so that nothing can run in it.
     fn is_frozen(&self, container: &str) -> bool;
+    /// Whether all of its processes are stopped for a copy or a backup.
+    fn is_paused(&self) -> bool;
     /// Whether it can write logs in JSON. A sandbox of an earlier version cannot.
     fn writes_json_logs(&self) -> bool {
         true
@@ -136,6 +138,10 @@ impl SandboxHandle for Sandbox {
 
     fn is_frozen(&self, container: &str) -> bool {
         Self::is_frozen(self, container)
+    }
+
+    fn is_paused(&self) -> bool {
+        Self::is_paused(self)
     }
 
     fn writes_json_logs(&self) -> bool {

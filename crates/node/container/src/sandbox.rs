@@ -85,6 +85,11 @@ impl Sandbox {
         self.inner.runtime.is_frozen(&self.inner.id, container)
     }
 
+    /// Whether all of its processes are stopped for a copy or a backup.
+    pub fn is_paused(&self) -> bool {
+        self.inner.runtime.is_paused(&self.inner.id)
+    }
+
     /// Whether the shim is new enough for [`ContainerSpec::json_log`].
     pub fn writes_json_logs(&self) -> bool {
         self.inner.info.revision >= JSON_LOG_REVISION

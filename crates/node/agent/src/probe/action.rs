@@ -1,6 +1,7 @@
 //! Runs a probe or a lifecycle hook once. Error messages are those of kubelet.
 
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,9 @@ use super::http::{HttpGet, get};
 use super::{dial_error, grpc};
 use crate::runtime::SandboxHandle;
 
+/// How often a running probe looks whether its pod is paused.
+const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The container that a probe or hook is about.
 #[derive(Clone)]
 pub(crate) struct ProbeTarget {
@@ -21,6 +25,27 @@ pub(crate) struct ProbeTarget {
     /// The container's id in the sandbox.
     pub container_id: String,
     pub addresses: ProbeAddresses,
+}
+
+impl ProbeTarget {
+    /// The result of a check; `None` if the pod was paused meanwhile, and so could not answer.
+    pub(crate) async fn unless_paused<F: Future>(
+        &self,
+        mut check: Pin<&mut F>,
+    ) -> Option<F::Output> {
+        if self.sandbox.is_paused() {
+            return None;
+        }
+
+        let mut was_paused = false;
+        loop {
+            let result = timeout(PAUSE_CHECK_INTERVAL, check.as_mut()).await;
+            was_paused |= self.sandbox.is_paused();
+            if let Ok(result) = result {
+                return (!was_paused).then_some(result);
+            }
+        }
+    }
 }
 
 /// The addresses to which a probe or hook may connect.

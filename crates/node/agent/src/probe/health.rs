@@ -1,6 +1,7 @@
 //! Docker's health checks: a command that runs periodically in the container, and the health status
 //! that results from its exit codes.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -165,7 +166,8 @@ impl HealthWatch {
                 continue;
             }
             let start = now();
-            let (exit_code, output) = self.command.run(&target).await;
+            let result = target.unless_paused(pin!(self.command.run(&target))).await;
+            let Some((exit_code, output)) = result else { continue };
             self.add(HealthResult { start, end: now(), exit_code, output });
             report(self.health.clone());
         }

@@ -1,6 +1,7 @@
 //! The task that runs the probes of a container while it is running.
 
 use std::future::Future;
+use std::pin::pin;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Probe};
@@ -59,7 +60,11 @@ async fn repeat<F: Future<Output = ()>>(
     sleep(timing.delay).await;
     loop {
         let began = Instant::now();
-        let outcome = action.run(target, timing.timeout).await;
+        let outcome = target.unless_paused(pin!(action.run(target, timing.timeout))).await;
+        let Some(outcome) = outcome else {
+            sleep(timing.period).await;
+            continue;
+        };
         let is_healthy = outcome.is_ok();
         // As in Kubernetes, a probe that could not be run does not count.
         let is_known = !matches!(outcome, Err(ActionError::NotRun(_)));

@@ -391,6 +391,22 @@ async fn a_container_that_fails_its_liveness_probe_is_restarted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn probes_do_not_count_while_the_pod_is_paused() {
+    let mut fixture = WorkerFixture::new();
+    fixture.runtime.set_exit_code(1);
+    fixture.runtime.set_paused(true);
+    let probe = json!({"exec": {"command": ["check"]}, "failureThreshold": 1});
+    let _handle = fixture.start(&pod(json!({"containers": [
+        {"name": "a", "image": "i", "livenessProbe": probe}]})));
+    fixture.until_started("a.0").await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert!(!fixture.calls().iter().any(|call| call.starts_with("kill")));
+
+    fixture.runtime.set_paused(false);
+    fixture.until_called("kill a.0 15").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_probe_that_cannot_be_run_does_not_kill_the_container() {
     let mut fixture = WorkerFixture::new();
     // The container has no port of this name.

@@ -58,6 +58,7 @@ pub(super) struct FakeRuntime {
     /// Where the running pod worker receives its events.
     pod_events: Mutex<Option<mpsc::UnboundedSender<PodEvent>>>,
     ignores_sigterm: AtomicBool,
+    is_paused: AtomicBool,
     /// The exit code of commands in containers.
     exit_code: AtomicI32,
     /// How many of the next creations of a sandbox fail.
@@ -77,6 +78,7 @@ impl FakeRuntime {
             containers: Mutex::default(),
             pod_events: Mutex::default(),
             ignores_sigterm: AtomicBool::new(false),
+            is_paused: AtomicBool::new(false),
             exit_code: AtomicI32::new(0),
             sandbox_failures: AtomicU32::new(0),
             deletion_panics: AtomicU32::new(0),
@@ -91,6 +93,10 @@ impl FakeRuntime {
 
     pub(super) fn ignore_sigterm(&self) {
         self.ignores_sigterm.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_paused(&self, is_paused: bool) {
+        self.is_paused.store(is_paused, Ordering::Relaxed);
     }
 
     /// Sets the exit code of the following commands in containers.
@@ -186,6 +192,10 @@ impl SandboxHandle for FakeRuntime {
 
     fn rootfs_path(&self, container: &str) -> PathBuf {
         self.spec(container).rootfs.layers.first().cloned().unwrap_or_default()
+    }
+
+    fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Relaxed)
     }
 
     fn is_frozen(&self, _: &str) -> bool {
