@@ -207,6 +207,9 @@ fn may_retry(record: &JobRecord, settings: &BackupSettings, now: Timestamp) -> b
     let longest = RETRY_MAX.min(SignedDuration::from_secs(settings.every_seconds));
     let pause = match failure.kind {
         FailureKind::Damaged => RETRY_DAMAGED,
+        // Each attempt stops the application three times, so there is one in a round.
+        FailureKind::Pause if failure.at < settings.round(now) => SignedDuration::ZERO,
+        FailureKind::Pause => SignedDuration::MAX,
         _ => (RETRY_FIRST * (1 << failure.attempts.saturating_sub(1).min(10))).min(longest),
     };
 

@@ -73,6 +73,13 @@ fn failures_back_off_and_come_last() {
 }
 
 #[test]
+fn a_pause_that_was_too_short_is_tried_again_in_the_next_round() {
+    let record = failed(DAY + 5, 1, FailureKind::Pause);
+    let retries = |minute| may_retry(&record, &settings(), at(minute));
+    assert_eq!([DAY + 6, 2 * DAY - 1, 2 * DAY].map(retries), [false, false, true]);
+}
+
+#[test]
 fn a_prune_and_a_check_follow_the_backups() {
     let done = |now: i64| [("a", 0, succeeded(now))];
     let after = |prune, check, now| due(&done(now), prune, check, now);
