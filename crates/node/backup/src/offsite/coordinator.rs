@@ -47,6 +47,11 @@ impl BackupCoordinator {
         ))
     }
 
+    pub(super) fn live_nodes(&self) -> Vec<String> {
+        let members = self.volumes.gossip_members.borrow();
+        members.iter().filter(|member| is_alive(member)).map(|it| it.name.clone()).collect()
+    }
+
     /// Fails unless a node is alive, and can take backups.
     pub(super) fn check_node(&self, node: &str) -> Result<(), JobError> {
         let members = self.volumes.gossip_members.borrow();

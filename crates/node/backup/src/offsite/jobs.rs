@@ -70,7 +70,9 @@ impl BackupCoordinator {
         occasion: &Occasion,
     ) -> Result<Outcome, JobError> {
         // A dead node that has never had containers has its own problem, and none with backups.
-        if !has_snapshot && (self.check_node(node).is_err() || !self.has_containers(node).await?) {
+        // A node of an older version fails: nothing saves its containers and named volumes.
+        let is_alive = self.live_nodes().iter().any(|name| name == node);
+        if !has_snapshot && (!is_alive || !self.has_containers(node).await?) {
             return Ok(Outcome::default());
         }
 
