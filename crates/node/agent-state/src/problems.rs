@@ -51,6 +51,8 @@ pub enum ProblemKind {
     AppArmor,
     /// The kubelet's directory cannot be made, or somebody else uses it.
     KubeletDir,
+    /// Some of Docker's named volumes have no claim, and so no copies or backups.
+    NamedVolumes,
     /// Memory is low, or was lately.
     MemoryPressure,
     /// The same for disk space or inodes.
@@ -61,7 +63,7 @@ impl ProblemKind {
     /// Whether the node works in spite of it.
     pub fn is_warning(self) -> bool {
         self.is_protection()
-            || self == Self::KubeletDir
+            || matches!(self, Self::KubeletDir | Self::NamedVolumes)
             || matches!(
                 self,
                 Self::Ingress | Self::GatewayPorts | Self::MemoryPressure | Self::DiskPressure

@@ -526,7 +526,8 @@ impl Agent {
         Facts::read(&self.inner.config.data_dir).within(self.inner.runtime.cgroup_parent())
     }
 
-    pub(crate) fn set_problem(&self, kind: ProblemKind, problem: Option<String>) {
+    /// Sets or clears a problem of this node.
+    pub fn set_problem(&self, kind: ProblemKind, problem: Option<String>) {
         self.inner.problems.set(kind, problem);
     }
 

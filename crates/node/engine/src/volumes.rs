@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use pontoon_agent::Agent;
-use pontoon_agent_state::{Assignments, same_objects};
+use pontoon_agent_state::{Assignments, ProblemKind, same_objects};
 use pontoon_backoff::{Backoff, Schedule};
 use pontoon_docker_types::error::HostFuture;
 use pontoon_model::docker_volumes::{RECORDS_MAX, VolumeUse};
@@ -90,6 +90,8 @@ struct Recorder {
     removed: Vec<String>,
     /// See [`Findings::unrecorded`].
     unrecorded: usize,
+    /// Why managers keep refusing a report.
+    refusal: Option<String>,
 }
 
 /// Runs until it is dropped.
@@ -112,6 +114,7 @@ pub async fn run(
         backoff: BACKOFF.start(),
         removed: Vec::new(),
         unrecorded: 0,
+        refusal: None,
     };
     loop {
         changes.mark_unchanged();
@@ -177,13 +180,7 @@ impl Recorder {
             }
         };
 
-        if std::mem::replace(&mut self.unrecorded, findings.unrecorded) == 0 && self.unrecorded > 0
-        {
-            tracing::warn!(
-                "only {RECORDS_MAX} volumes of a node get a claim, so others are not backed up; \
-                 `docker volume prune --all` removes unused ones"
-            );
-        }
+        self.unrecorded = findings.unrecorded;
         self.removed = std::mem::take(&mut findings.removed);
         findings.created.iter().for_each(|name| record_volume_event(&self.engine, "create", name));
         let is_waiting = self.waiting.follow(&self.engine, &findings.blocked);
@@ -195,11 +192,15 @@ impl Recorder {
             .extend((is_announced(assignments) == Some(false)).then_some(VolumeReport::Complete));
         if reports.is_empty() {
             self.backoff.reset();
+            self.refusal = None;
         } else if Instant::now() < self.next_request {
             next = next.min(self.next_request);
         } else if self.request.is_empty() {
             self.send(reports);
         }
+
+        let problem = problem(self.unrecorded, self.refusal.as_deref());
+        self.agent.set_problem(ProblemKind::NamedVolumes, problem);
         next
     }
 
@@ -230,12 +231,15 @@ impl Recorder {
 
         match failure {
             // The first failures are often a race with a deletion.
-            Some(error) if has_answers && self.backoff.retries() == FAILURES_TOLERATED => {
-                tracing::warn!(error, "the cluster does not show a volume as it is; retrying");
+            Some(error) if has_answers && self.backoff.retries() >= FAILURES_TOLERATED => {
+                self.refusal = Some(error);
             }
             // An older cluster refuses all reports, until its protocol version is raised.
             Some(error) => tracing::debug!(error, "the cluster lacks a record of a volume"),
-            None => self.backoff.reset(),
+            None => {
+                self.backoff.reset();
+                self.refusal = None;
+            }
         }
         // The assignments show a write a moment after its response.
         self.next_request = Instant::now() + self.backoff.next_delay();
@@ -270,6 +274,17 @@ impl Recorder {
         };
         spawn_blocking(leave).await.map_err(io::Error::other)?
     }
+}
+
+/// The node's problem if volumes get no claim, for lack of room or because of a refusal.
+fn problem(unrecorded: usize, refusal: Option<&str>) -> Option<String> {
+    if unrecorded > 0 {
+        return Some(format!(
+            "only {RECORDS_MAX} volumes of a node get a claim, so others are not backed up; \
+             `docker volume prune --all` removes unused ones"
+        ));
+    }
+    refusal.map(|why| format!("a named volume may lack its claim, and so its backups: {why}"))
 }
 
 /// Whether a container runs with a volume, or may do so. Blocking.
