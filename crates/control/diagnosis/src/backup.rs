@@ -176,9 +176,11 @@ pub fn of_volume(
         }
 
         let created = [&claim.metadata, &volume.metadata].map(|it| seconds(&it.creation_timestamp));
-        findings.extend(match record.skipped.clone() {
-            Some(why) => Some(finding(State::Fine, BackupCause::Unreachable(why))),
-            None => stopped(settings, Saved::Volume, &record, created[0].max(created[1]), clock),
+        let stopped = stopped(settings, Saved::Volume, &record, created[0].max(created[1]), clock);
+        findings.extend(match (record.skipped.clone().map(BackupCause::Unreachable), stopped) {
+            (Some(cause), Some(it)) => Some(finding(State::Warning, cause).since(it.since)),
+            (Some(cause), None) => Some(finding(State::Fine, cause)),
+            (None, stopped) => stopped,
         });
         let mistake = options.mistake.map(BackupCause::InvalidOption);
         findings.extend(mistake.map(|cause| finding(State::Warning, cause)));
@@ -283,7 +285,15 @@ mod tests {
                 json!({"succeeded": at(90), "failure": failure}),
                 "Backups | ! The backup of the volume has failed: full",
             ),
-            (json!({"skipped": "no pod"}), "Unprotected | The volume is not backed up: no pod"),
+            (json!({"skipped": "no pod"}), "Unprotected | ! The volume is not backed up: no pod"),
+            (
+                json!({"succeeded": at(90), "skipped": "no pod"}),
+                "Backups | The volume is not backed up: no pod",
+            ),
+            (
+                json!({"succeeded": at(90), "skipped": "no pod", "failure": failure}),
+                "Backups | ! The volume is not backed up: no pod",
+            ),
         ] {
             assert_eq!(diagnose(true, json!({}), record, json!({})), expected);
         }

@@ -77,7 +77,7 @@ impl BackupCoordinator {
         }
 
         let skipped = Some(why.to_owned());
-        let record = JobRecord { skipped, failure: None, ..volume.record.clone() };
+        let record = JobRecord { skipped, ..volume.record.clone() };
         self.write_volume(volume, &record).await?;
         let message = format!("The volume is not backed up: {why}");
         self.tell(volume, EventType::Warning, "BackupSkipped", message);
