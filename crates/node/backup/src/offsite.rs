@@ -24,4 +24,5 @@ pub use node::LocalBackups;
 pub use requests::PREFIX;
 pub use schedule::run as run_schedule;
 pub use setup::SetupRequest;
+pub use staging::remove_cache;
 pub use status::{StatusSummary, summarize};

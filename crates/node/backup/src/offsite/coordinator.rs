@@ -70,6 +70,15 @@ impl BackupCoordinator {
         answer.map_err(|_| silent(node))?.map_err(|error| of_node(node, &error))
     }
 
+    /// Asks all nodes to delete their caches. A node that misses this does so at its next start.
+    pub(super) async fn remove_caches(&self) {
+        let (nodes, mut requests) = (self.live_nodes(), Vec::new());
+        for node in &nodes {
+            requests.push(self.send(node, "remove-cache", Vec::new()));
+        }
+        futures::future::join_all(requests).await;
+    }
+
     /// Lets a node run a job, and waits for its end. Dropping the future ends the job.
     pub(super) async fn run_on(
         &self,

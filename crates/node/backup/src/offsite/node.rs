@@ -1,4 +1,4 @@
-//! Runs the jobs that managers give to a node. The node keeps no state about them.
+//! Runs the jobs that managers give to a node. The node keeps nothing of them but a cache.
 
 mod engine;
 mod hook;
@@ -66,6 +66,11 @@ impl LocalBackups {
             "has-containers" => {
                 let found = self.block("look for containers", Self::has_engine_records).await;
                 found.map(|found| json(&found)).map_err(RpcError::from)
+            }
+            "remove-cache" => {
+                let data_dir = self.data_dir.clone();
+                let removed = tokio::task::spawn_blocking(move || staging::remove_cache(&data_dir));
+                Ok(json(&removed.await.is_ok()))
             }
             _ => Err(RpcError::not_found(format!("request {path:?} not found"))),
         };

@@ -1,6 +1,7 @@
 //! The requests of managers to nodes about backups, in JSON, and the results of jobs.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ use pontoon_volumes::backup_layout::BackupTags;
 use pontoon_volumes::backup_sets::VolumeFiles;
 use pontoon_volumes::{ClaimName, ReportStep};
 use serde::{Deserialize, Serialize};
+
+use super::staging::cache_in;
 
 /// The path prefix of these requests in the node API.
 pub const PREFIX: &str = "/backups/";
@@ -45,6 +48,13 @@ pub(super) struct SnapshotJob {
     /// Whether a person waits for it. Otherwise it yields to the applications, and is patient with
     /// the target.
     pub is_awaited: bool,
+}
+
+impl SnapshotJob {
+    /// Only these jobs use the cache. A prune or a check has to see what the target really has.
+    pub(super) fn client(&self, data_dir: &Path, report: &Arc<ReportStep>) -> Client {
+        client(&self.repository, self.is_awaited, report).cache(cache_in(data_dir))
+    }
 }
 
 /// A line of the response to a [`NodeRequest`]. Only the last one is not `Progress`.

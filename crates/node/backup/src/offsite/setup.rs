@@ -187,6 +187,7 @@ impl BackupCoordinator {
     pub async fn turn_off(&self) -> Result<Value, RpcError> {
         let settings = BackupSettings { is_off: true, ..self.settings().await? };
         write_settings(&self.volumes.objects, &settings).await?;
+        self.remove_caches().await;
         Ok(json!({ "settings": settings }))
     }
 }

@@ -14,6 +14,16 @@ pub(crate) fn scratch_in(data_dir: &Path) -> PathBuf {
     data_dir.join("backup-scratch")
 }
 
+/// Encrypted copies of the repository's index and snapshots, so that not every job downloads all.
+pub(super) fn cache_in(data_dir: &Path) -> PathBuf {
+    data_dir.join("backup-cache")
+}
+
+/// Deletes what a node keeps between its backups. Jobs may be running. Blocking.
+pub fn remove_cache(data_dir: &Path) {
+    remove(&cache_in(data_dir));
+}
+
 /// A directory that is deleted when this is dropped.
 pub(crate) struct Staging(PathBuf);
 
@@ -35,8 +45,10 @@ impl Drop for Staging {
     }
 }
 
-/// Deletes what a crash has left. No job may be running.
+/// Deletes what a crash has left, and the cache: backups may have been turned off meanwhile. No job
+/// may be running.
 pub(crate) fn remove_leftovers(data_dir: &Path) {
+    remove_cache(data_dir);
     remove(&scratch_in(data_dir));
 }
 

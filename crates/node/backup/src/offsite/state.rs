@@ -19,7 +19,7 @@ use pontoon_volumes::backup_layout::{
 
 use super::coordinator::BackupCoordinator;
 use super::jobs::Occasion;
-use super::requests::{JobError, Outcome, client};
+use super::requests::{JobError, Outcome};
 use super::staging::Staging;
 
 impl BackupCoordinator {
@@ -37,7 +37,7 @@ impl BackupCoordinator {
 
         let sources = vec![Source::new(staging.path(), CLUSTER_PATH)];
         let backup = Backup { tags: job.tags.to_strings(), ..Backup::new(&job.host, sources) };
-        let client = client(&job.repository, job.is_awaited, &occasion.report);
+        let client = job.client(&self.data_dir, &occasion.report);
         Ok(client.backup(&backup, None).await?.into())
     }
 
@@ -105,7 +105,7 @@ impl BackupCoordinator {
         let list: String = images.iter().map(line).collect();
         job.tags.images = Some(Digest::of(list.as_bytes()).hex());
 
-        let client = client(&job.repository, job.is_awaited, &occasion.report);
+        let client = job.client(&self.data_dir, &occasion.report);
         let mut earlier = TaggedSnapshot::among(client.snapshots().await?);
         earlier.retain(|it| it.snapshot.host == job.host && it.tags.kind == BackupKind::Images);
         if earlier.is_empty() && images.is_empty() {

@@ -15,7 +15,7 @@ use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_layout::{NODE_IMAGES_DIRECTORY, node_path};
 
 use super::LocalBackups;
-use crate::offsite::requests::{JobError, Outcome, SnapshotJob, client};
+use crate::offsite::requests::{JobError, Outcome, SnapshotJob};
 use crate::offsite::staging::Staging;
 
 /// The directories with records, each with how many levels down these are. What lies deeper is a
@@ -67,7 +67,7 @@ impl LocalBackups {
         let sources = records.into_iter().chain([images_source]).collect();
         let backup = Backup { tags: job.tags.to_strings(), ..Backup::new(&job.host, sources) };
 
-        Ok(client(&job.repository, job.is_awaited, report).backup(&backup, None).await?.into())
+        Ok(job.client(&self.data_dir, report).backup(&backup, None).await?.into())
     }
 }
 

@@ -19,7 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::LocalBackups;
 use super::hook::Hook;
-use crate::offsite::requests::{JobError, Outcome, SnapshotJob, client};
+use crate::offsite::requests::{JobError, Outcome, SnapshotJob};
 use crate::offsite::staging::scratch_in;
 
 /// How often it is checked that a volume on other storage is still mounted.
@@ -45,7 +45,7 @@ impl LocalBackups {
         let locate = move |this: &Self| this.locate(volumes, &filled);
         let volumes = self.block("find the volumes", locate).await?;
         let used = used_volumes(&volumes);
-        let client = client(&job.repository, job.is_awaited, report);
+        let client = job.client(&self.data_dir, report);
 
         let wanted = used.clone();
         let pods =

@@ -219,7 +219,10 @@ fn a_check_finds_damage(kubectl: &Kubectl) {
     assert_eq!(checked["read"], checked["size"]);
     assert_eq!(status(kubectl)["problem"], Value::Null);
 
+    let cache = kubectl.world.data_dir("b").join("backup-cache");
+    assert!(cache.exists());
     backup(kubectl, &["off"]).expect_ok();
+    assert!(!cache.exists());
     wait_until("the volumes are unprotected again", || {
         (status(kubectl)["backups"]["unprotected"] == 2).then_some(())
     });
