@@ -233,8 +233,8 @@ pub const ANNOTATION_VOLUME_HOLD: &str = "pontoon.io/volume-hold";
 /// Marks a PersistentVolume whose data has yet to come back from a backup, and says from which. The
 /// volume is held meanwhile, and is not backed up.
 pub const ANNOTATION_AWAITS_RESTORE: &str = "pontoon.io/awaits-restore";
-/// The ConfigMap in `kube-system` that describes an unfinished restore of the whole cluster. While
-/// it exists, nothing is backed up or pruned.
+/// The ConfigMap in `kube-system` that describes the restore of the whole cluster. Until that is
+/// settled, nothing is backed up or pruned.
 pub const RESTORE_STATUS_NAME: &str = "pontoon-restore";
 /// A resource of nodes: the bytes that all their volumes of [`PROVISIONER_LOCAL`] can have.
 pub const RESOURCE_VOLUMES: &str = "pontoon.io/volumes";
