@@ -12,6 +12,7 @@ use pontoon_model::backups::{
     BackupSettings, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_IMAGES, JOB_NODE_PREFIX, JOB_PRUNE,
     JobRecord,
 };
+use pontoon_model::node_state::NodeExt;
 use pontoon_volumes::backup_sets::{BackupSet, BackupVolume, BackupVolumes};
 
 /// The most jobs at the same time, on one node and in the cluster.
@@ -128,8 +129,10 @@ impl Plan {
 
         for node in cache.list::<Node>(None) {
             let name = node.metadata.name.clone().unwrap_or_default();
-            let created =
-                node.metadata.creation_timestamp.as_ref().map_or(Timestamp::MIN, |it| it.0);
+            // A ready node takes part in the current round, however new it is: the nodes of a
+            // restored cluster are all younger than its first round.
+            let created = node.metadata.creation_timestamp.as_ref().filter(|_| !node.is_ready());
+            let created = created.map_or(Timestamp::MIN, |it| it.0);
             let subject = subject(&format!("{JOB_NODE_PREFIX}{name}"), created);
             let has_snapshot = subject.record.snapshot.is_some();
             backups.push((Job::Node { name, has_snapshot }, vec![subject]));

@@ -1,6 +1,10 @@
 //! What is due, in a cluster with daily backups since the hour 0.
 
+use pontoon_cache::{CachedObject, ClusterSettings, Key};
 use pontoon_model::backups::{Failure, Retention};
+use pontoon_model::object::Object;
+use pontoon_model::resource::NODES;
+use serde_json::json;
 
 use super::*;
 
@@ -107,4 +111,22 @@ fn a_prune_runs_alone_and_no_job_runs_twice() {
     assert!(!Job::Prune.fits_beside(running.iter()));
     assert!(!node("b").fits_beside([Job::Prune].iter()));
     assert!(!Job::Check { reads_all: false }.fits_beside([Job::Cluster, Job::Images].iter()));
+}
+
+#[test]
+fn a_new_node_is_saved_as_soon_as_it_is_ready() {
+    let mut cache = Cache::new(ClusterSettings::default());
+    for (name, ready) in [("heir", "True"), ("starting", "False")] {
+        let node = json!({
+            "metadata": {"name": name, "creationTimestamp": at(1)},
+            "status": {"conditions": [{"type": "Ready", "status": ready}]},
+        });
+        let object = Object::from_value(NODES, node, 1).unwrap();
+        let key = Key::of(&object);
+        let entry = CachedObject::read(&key, object).unwrap();
+        cache.insert(key, entry);
+    }
+
+    let due = Plan::of(&cache).due(&settings(), at(2));
+    assert_eq!(Vec::from_iter(due.iter().filter_map(Job::node)), ["heir"]);
 }
