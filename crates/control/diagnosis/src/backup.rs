@@ -1,5 +1,7 @@
 //! Why backups or copies have stopped, and which volumes have neither.
 
+mod pod_options;
+
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
@@ -92,6 +94,7 @@ impl Survey {
             (owner.uid == claim.metadata.uid)
                 .then(|| of_volume(settings.as_ref(), claim, volume, clock))
         });
+        let volumes = volumes.map(|volume| pod_options::with_mistakes(cache, volume));
         let volumes = volumes.collect();
         Self { settings, jobs: jobs(cache), findings: of_cluster(cache, clock), volumes }
     }
