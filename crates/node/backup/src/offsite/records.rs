@@ -9,7 +9,9 @@ use pontoon_controllers::EventType;
 use pontoon_diagnosis::backup::jobs;
 use pontoon_diagnosis::words::cut_at;
 use pontoon_manager::events::EventDetails;
-use pontoon_model::backups::{Failure, FailureKind, JOB_NODE_PREFIX, JobRecord};
+use pontoon_model::backups::{
+    Failure, FailureKind, JOB_CHECK, JOB_CLUSTER, JOB_NODE_PREFIX, JOB_PRUNE, JobRecord,
+};
 use pontoon_model::names::{ANNOTATION_BACKUP_STATUS, BACKUP_STATUS_NAME, NAMESPACE_SYSTEM};
 use pontoon_model::resource::{CONFIG_MAPS, PERSISTENT_VOLUMES, Resource};
 use pontoon_model::status::Status;
@@ -94,6 +96,14 @@ impl BackupCoordinator {
             jobs(&cache).into_keys().filter(is_former).map(|entry| (entry, Value::Null)).collect()
         };
         if former.is_empty() { Ok(()) } else { self.write_status(former.into()).await }
+    }
+
+    /// Removes the records that would describe a new repository with the facts of the former one.
+    pub(super) async fn forget_former_repository(&self) {
+        let entries = json!({ JOB_CLUSTER: null, JOB_PRUNE: null, JOB_CHECK: null });
+        if let Err(status) = self.write_status(entries).await {
+            tracing::warn!(error = status.message, "cannot update the status of the backups");
+        }
     }
 
     /// Another job may have written it since this one was planned.

@@ -135,6 +135,7 @@ impl BackupCoordinator {
             Err(error) if error.status >= 500 => return Err(error),
             read => read.ok(),
         };
+        let former_id = present.as_ref().and_then(|it| it.id.clone());
         let before = read_settings(objects).await.ok().flatten();
         let shows_password = request.shows_password(present.as_ref(), before.is_some());
         let (mut repository, is_random) = request.repository(present)?;
@@ -161,6 +162,9 @@ impl BackupCoordinator {
         let settings = request.settings(before.as_ref(), &repository.target, Timestamp::now())?;
         write_repository(objects, &repository).await?;
         write_settings(objects, &settings).await?;
+        if former_id.is_some() && former_id != repository.id {
+            self.forget_former_repository().await;
+        }
 
         let volumes = BackupVolumes::of(&self.volumes.view.read());
         warnings.extend(self.same_disk_warning(&repository.target));

@@ -3,7 +3,7 @@
 
 use jiff::Timestamp;
 use pontoon_cache::Cache;
-use pontoon_diagnosis::backup::{Survey, VolumeBackups, unprotected};
+use pontoon_diagnosis::backup::{Protection, Survey, VolumeBackups, unprotected};
 use pontoon_diagnosis::cause::{BackupCause, Saved};
 use pontoon_diagnosis::words::clause;
 use pontoon_diagnosis::{Clock, Finding};
@@ -67,11 +67,16 @@ fn overview(survey: &Survey, now: Timestamp) -> Value {
     let active = survey.settings.as_ref().filter(|settings| !settings.is_off);
     let count = survey.unprotected().count();
     let sentence = |finding: Finding| finding.cause.sentence();
+    let is_unsaved = |it: &&VolumeBackups| {
+        it.protection == Protection::Backups
+            && (it.record.succeeded.is_none() || it.record.failure.is_some())
+    };
     json!({
         "enabled": active.is_some(),
         "target": survey.settings.as_ref().map(|settings| &settings.target),
         "last": survey.jobs.get(JOB_CLUSTER).and_then(|record| record.succeeded),
         "next": active.map(|settings| settings.next_round(now)),
+        "unsaved": survey.volumes.iter().filter(is_unsaved).count(),
         "unprotected": count,
         "note": unprotected(count).map(sentence),
     })

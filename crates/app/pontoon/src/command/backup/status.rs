@@ -15,7 +15,18 @@ pub(crate) fn summary(backups: &Value) -> String {
     let target = text(&backups["target"]);
     let (state, advice) = match (backups["enabled"] == true, &backups["last"]) {
         (true, Value::Null) => (format!("none yet in {target}"), ""),
-        (true, last) => (format!("{} old: {target}", age(last, Timestamp::now())), ""),
+        (true, last) => {
+            let age = age(last, Timestamp::now());
+            let incomplete = |volumes: &str| {
+                format!("incomplete in {target}: the state is {age} old, but {volumes} not saved")
+            };
+            let state = match backups["unsaved"].as_u64().unwrap_or(0) {
+                0 => format!("{age} old: {target}"),
+                1 => incomplete("1 volume is"),
+                count => incomplete(&format!("{count} volumes are")),
+            };
+            (state, "")
+        }
         (false, _) if backups["target"].is_null() => {
             ("none".to_owned(), "; `pontoon backup setup TARGET` starts them")
         }
@@ -148,4 +159,21 @@ pub(super) fn retention(keep: &Value) -> String {
 
 pub(super) fn size(bytes: &Value) -> String {
     bytes.as_u64().map_or_else(|| "-".to_owned(), |bytes| HumanBytes(bytes).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_recent_state_does_not_hide_unsaved_volumes() {
+        let line = |unsaved: u32| {
+            let last = Timestamp::now();
+            summary(&json!({"enabled": true, "target": "/b", "last": last, "unsaved": unsaved}))
+        };
+        assert!(line(0).ends_with(" old: /b"));
+        assert!(line(2).starts_with("incomplete") && line(2).ends_with("2 volumes are not saved"));
+    }
 }
