@@ -44,6 +44,13 @@ impl VolumeCoordinator {
         Ok(ClaimName { namespace: namespace.to_owned(), name })
     }
 
+    /// The [`shown_name`] of a claim, or its own name if it is gone.
+    pub(crate) fn shown(&self, claim: &ClaimName) -> String {
+        let cache = self.view.read();
+        let found = cache.get::<PersistentVolumeClaim>(Some(&claim.namespace), &claim.name);
+        found.map_or(claim.name.as_str(), |found| shown_name(found)).to_owned()
+    }
+
     /// The live node that has a named volume among these. A restore leaves it there: the next
     /// `docker run` would not look for it elsewhere.
     pub(crate) fn node_of_named(&self, volumes: &[ClaimedVolume]) -> Option<String> {

@@ -133,7 +133,9 @@ impl VolumeCoordinator {
         };
         let mut described = json!(copy);
         described["node"] = json!(node);
-        let others = sets::other_claims(&self.view.read(), claim).into_iter().collect::<Vec<_>>();
+        let others = sets::other_claims(&self.view.read(), claim);
+        let shown = |name: String| self.shown(&ClaimName { name, ..claim.clone() });
+        let others: Vec<String> = others.into_iter().map(shown).collect();
         if !others.is_empty() {
             described["warning"] = json!(format!(
                 "its pods also use {}: archives of several claims are of different moments, unless the pods are stopped",

@@ -80,6 +80,7 @@ impl VolumeCoordinator {
             "copy": copy.as_ref().map(|copy| &copy.name),
             "copied": copy.as_ref().map(|copy| copy.created),
             "claims": volumes.iter().map(|volume| &volume.claim.name).collect::<Vec<_>>(),
+            "names": volumes.iter().map(|volume| self.shown(&volume.claim)).collect::<Vec<_>>(),
             "warning": self.warning(&volumes, &target, passed_over),
         });
         if let Some(backup) = used_backup {

@@ -80,7 +80,7 @@ impl VolumeCoordinator {
             Moment::Snapshot(_) => all.iter().collect(),
             _ => past.clone(),
         };
-        let (snapshot, volume) = choose(&candidates, claim, moment)?;
+        let (snapshot, volume) = choose(&candidates, claim, &self.shown(claim), moment)?;
 
         let is_of_node = |it: &&TaggedSnapshot| {
             it.tags.kind == crate::backup_layout::BackupKind::Node
@@ -110,10 +110,12 @@ impl VolumeCoordinator {
     }
 }
 
-/// The first of the snapshots that has the volume, and that the user may mean.
+/// The first of the snapshots that has the volume, and that the user may mean. `shown` is the
+/// name by which the user knows the volume.
 fn choose<'a>(
     snapshots: &[&'a TaggedSnapshot],
     claim: &ClaimName,
+    shown: &str,
     moment: &Moment,
 ) -> Result<(&'a TaggedSnapshot, &'a SavedVolume), RpcError> {
     let (name, node) =
@@ -137,8 +139,10 @@ fn choose<'a>(
         )));
     }
     found.first().copied().ok_or_else(|| {
-        let condition = moment.condition();
-        RpcError::not_found(format!("{claim} has no backup{condition}; see `pontoon backup ls`"))
+        let (namespace, condition) = (&claim.namespace, moment.condition());
+        RpcError::not_found(format!(
+            "{namespace}/{shown} has no backup{condition}; see `pontoon backup ls`"
+        ))
     })
 }
 
@@ -175,7 +179,7 @@ mod tests {
         ];
         let chosen = |namespace: &str, name: &str, moment: &str| {
             let claim = ClaimName { namespace: namespace.to_owned(), name: name.to_owned() };
-            let found = choose(&Vec::from_iter(&all), &claim, &moment.parse().unwrap());
+            let found = choose(&Vec::from_iter(&all), &claim, name, &moment.parse().unwrap());
             found.map(|(it, _)| it.snapshot.id.as_str()).map_err(|error| error.status)
         };
 
@@ -185,5 +189,12 @@ mod tests {
         assert_eq!(chosen("default", "db", "latest"), Err(409));
         assert_eq!(chosen("default", "db@b", "latest"), Ok("44444444"));
         assert_eq!(chosen("default", "db-1", "latest"), Ok("33333333"));
+    }
+
+    #[test]
+    fn a_volume_without_a_backup_has_the_name_that_users_know() {
+        let claim = ClaimName { namespace: "default".to_owned(), name: "chat-db-44b5".to_owned() };
+        let refusal = choose(&[], &claim, "chat_db", &Moment::Newest).unwrap_err().message;
+        assert!(refusal.starts_with("default/chat_db has no backup"), "{refusal}");
     }
 }

@@ -329,8 +329,8 @@ async fn restore(
         None => format!("copy {}", text(&restored["copy"])),
     };
     let node = text(&restored["node"]);
-    let others: Vec<String> =
-        restored["claims"].as_array().into_iter().flatten().skip(1).map(text).collect();
+    let names = restored["names"].as_array().or(restored["claims"].as_array());
+    let others: Vec<String> = names.into_iter().flatten().skip(1).map(text).collect();
     let message = if restored["already"] == true {
         format!("{claim} was restored with another claim of its pod; its data is on node {node}")
     } else if let Some(created) = restored["created"].as_str() {
