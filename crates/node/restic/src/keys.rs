@@ -57,7 +57,7 @@ pub(crate) fn open(store: &Store, meter: &Arc<Meter>, repository: &Repository) -
             Reason::WrongPassword,
             format!(
                 "the password does not open the repository at {target}; give the one that it \
-                     was created with, or choose an empty place for a new repository"
+                     was created with"
             ),
         ),
     })

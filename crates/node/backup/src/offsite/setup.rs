@@ -202,6 +202,7 @@ fn refusal(error: pontoon_restic::Error, request: &SetupRequest, tried: &Reposit
         Reason::WrongPassword if request.password.is_none() => {
             "; the target already has a repository, so give its password in RESTIC_PASSWORD or with --password-file"
         }
+        Reason::WrongPassword => ", or choose an empty place for a new repository",
         Reason::Denied if tried.credentials.is_none() => {
             "; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, which `sudo` passes on only with -E"
         }
