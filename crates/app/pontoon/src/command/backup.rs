@@ -22,6 +22,8 @@ use crate::client::{DaemonClient, error_for_status, follow_progress, request};
 use crate::output::{self, TextTable, age, text};
 
 const PATH: &str = "/pontoon/v1/backups";
+/// What to do instead of listing the backups on a server without a cluster.
+const NEW_SERVER_ADVICE: &str = "on a new server, `pontoon backup restore TARGET` brings a cluster back without `pontoon init`, and `restic snapshots` lists the backups at a target";
 
 /// Runs a command on backups off the cluster.
 ///
@@ -178,11 +180,19 @@ async fn list(
     namespace: &str,
     volume: Option<String>,
 ) -> anyhow::Result<()> {
+    ensure!(
+        !volume.as_deref().is_some_and(is_target),
+        "`pontoon backup ls` lists the backups of this node's cluster, and takes no target; {NEW_SERVER_ADVICE}"
+    );
+
     let volume = volume.map(|volume| format!("&volume={}", encode(&volume))).unwrap_or_default();
     let spinner = output::spinner("reading the list of backups");
     let listed =
         client.get(&format!("{PATH}/snapshots?namespace={}{volume}", encode(namespace))).await;
     drop(spinner);
+    if listed.as_ref().is_err_and(|error| error.to_string().contains("is not in a cluster;")) {
+        bail!("this node is not in a cluster; {NEW_SERVER_ADVICE}");
+    }
 
     output::print(output, &listed?, |listed| {
         let now = Timestamp::now();
@@ -206,6 +216,11 @@ async fn list(
     })
 }
 
+/// Whether an argument is a target rather than the name of a volume.
+fn is_target(argument: &str) -> bool {
+    argument.starts_with('/') || argument.contains(':')
+}
+
 /// As restic shows it.
 fn short_id(id: &str) -> String {
     format!("{id:.8}")
@@ -226,5 +241,16 @@ fn content(snapshot: &Value) -> String {
             volumes.map(name).collect::<Vec<_>>().join(", ") + remark
         }
         _ => text(&snapshot["kind"]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_is_not_taken_for_a_volume() {
+        assert!(["s3:https://s3.example/b", "/mnt/backups"].into_iter().all(is_target));
+        assert!(!["chat_db", "shop/data"].into_iter().any(is_target));
     }
 }
