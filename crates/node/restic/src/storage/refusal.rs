@@ -33,6 +33,10 @@ impl Failure {
             Self::Connection(cause) if cause.contains("certificate") => {
                 return (Reason::Unreachable, "check the address, or give the server's CA");
             }
+            // The words of rustls for an answer that is not TLS.
+            Self::Connection(cause) if cause.contains("InvalidContentType") => {
+                return (Reason::Unreachable, "if the server has no TLS, write s3:http://…");
+            }
             Self::Connection(_) => {
                 return (Reason::Unreachable, "check the address, the network and the server");
             }
@@ -92,4 +96,15 @@ fn detail(message: &str) -> String {
 pub(super) fn is_region(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     (1..=64).contains(&text.len()) && text.bytes().all(is_allowed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_without_tls_gets_a_hint_at_http() {
+        let cause = "received corrupt message of type InvalidContentType".to_owned();
+        assert!(Failure::Connection(cause).diagnose().1.contains("s3:http://"));
+    }
 }
