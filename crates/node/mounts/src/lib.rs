@@ -35,8 +35,8 @@ pub use atomic_writer::in_current_version;
 pub use dirs::PodDirs;
 pub use disk_check::DISK_TIMEOUT;
 pub use driver::csi::{
-    ClaimSize, Csi, CsiCluster, CsiDrivers, CsiPod, CsiUsage, CsiVolume, DriverSettings,
-    FsGroupPolicy, SecretName,
+    Attachment, ClaimSize, Csi, CsiCluster, CsiDrivers, CsiPod, CsiUsage, CsiVolume,
+    DriverSettings, FsGroupPolicy, SecretName,
 };
 pub use driver::nfs::HostResolver;
 pub use error::{Cause, VolumeError};

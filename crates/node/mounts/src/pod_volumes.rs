@@ -84,7 +84,18 @@ impl PodVolumes {
         if result.is_err() {
             self.disk_check = Some(check);
         }
-        result
+        result?;
+
+        // No container may get the bare mount point of a CSI volume that has lost its mount.
+        for volume in &spec.volumes {
+            let is_given = sandbox.is_some() && self.prepared.contains_key(&volume.name);
+            if !is_given || !volume.source.is_csi() {
+                continue;
+            }
+            let published = self.set_up_volume(volume, None, &|_| Ok(VolumeFiles::new())).await;
+            published.map_err(|cause| VolumeError { volume: volume.name.clone(), cause })?;
+        }
+        Ok(())
     }
 
     /// The volumes whose disks or servers may not respond, with their paths.
@@ -94,9 +105,10 @@ impl PodVolumes {
             let Some(volume) = self.prepared.get(name) else { continue };
             // A running pod keeps its volume while the claim is unknown, or its data is moved.
             let is_kept = matches!(source, VolumeSource::Persistent { storage: Err(_), .. });
-            let is_csi =
-                matches!(source, VolumeSource::Persistent { storage: Ok(Storage::Csi(_)), .. });
-            if is_kept || (is_csi && sandbox.is_some()) || matches!(volume.medium, Medium::Nfs(_)) {
+            if is_kept
+                || (source.is_csi() && sandbox.is_some())
+                || matches!(volume.medium, Medium::Nfs(_))
+            {
                 paths.extend(volume.path_on_node(sandbox).map(|path| (name.clone(), path)));
             }
         }
@@ -113,30 +125,32 @@ impl PodVolumes {
     /// Sets up the volumes for a new sandbox, or updates those of a running pod.
     ///
     /// # Errors
-    /// For the first volume that fails. A running pod keeps the volumes that it had.
+    /// If a volume fails. A running pod keeps the volumes that it had.
     pub async fn set_up(
         &mut self,
         spec: &PodVolumeSpec,
         render: &RenderFiles<'_>,
     ) -> Result<(), VolumeError> {
         let (mut prepared, mut drivers) = (BTreeMap::new(), BTreeMap::new());
-        let mut pending = None;
+        let mut failure: Option<VolumeError> = None;
         for volume in &spec.volumes {
+            // CSI drivers begin their work in any case: one may make the Secret that is missing.
+            let has_failed = failure.as_ref().is_some_and(|it| !matches!(it.cause, Cause::Pending));
+            if has_failed && !volume.source.is_csi() {
+                continue;
+            }
             let name = &volume.name;
-            let set_up = self.set_up_volume(volume, spec.fs_group, render).await;
-            let (volume, driver) =
-                match set_up.map_err(|cause| VolumeError { volume: name.clone(), cause }) {
-                    // The drivers of the other volumes begin their work meanwhile.
-                    Err(error) if matches!(error.cause, Cause::Pending) => {
-                        pending.get_or_insert(error);
-                        continue;
-                    }
-                    set_up => set_up?,
-                };
-            prepared.insert(name.clone(), volume);
-            drivers.extend(driver.map(|driver| (name.clone(), driver)));
+            match self.set_up_volume(volume, spec.fs_group, render).await {
+                Ok((volume, driver)) => {
+                    prepared.insert(name.clone(), volume);
+                    drivers.extend(driver.map(|driver| (name.clone(), driver)));
+                }
+                Err(Cause::Pending) if failure.is_some() => {}
+                // What a driver has to say may be the cause of the other failure.
+                Err(cause) => failure = Some(VolumeError { volume: name.clone(), cause }),
+            }
         }
-        if let Some(error) = pending {
+        if let Some(error) = failure {
             return Err(error);
         }
 

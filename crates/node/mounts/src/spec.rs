@@ -55,6 +55,13 @@ pub enum VolumeSource {
     Invalid(String),
 }
 
+impl VolumeSource {
+    /// Whether a CSI driver is known to provide it.
+    pub fn is_csi(&self) -> bool {
+        matches!(self, Self::Persistent { storage: Ok(Storage::Csi(_)), .. })
+    }
+}
+
 /// Data that a driver provides.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Storage {

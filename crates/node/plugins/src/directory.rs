@@ -23,6 +23,8 @@ const SUBDIRECTORIES: [&str; 4] = [PLUGINS, REGISTRY, PODS, DEVICE_PLUGINS];
 pub const IN_DATA_DIR: &str = "kubelet";
 /// The file that names the data directory of the node to which the directory belongs.
 const OWNER_FILE: &str = "pontoon-data-dir";
+/// The file in the data directory that says where the directory is, unless it is in there.
+const PLACE_FILE: &str = "kubelet-dir";
 /// Files that a kubelet writes, also the one in k3s, and that no plugin does.
 const KUBELET_FILES: [&str; 4] =
     ["cpu_manager_state", "memory_manager_state", "pki", "config.yaml"];
@@ -49,6 +51,22 @@ impl KubeletDir {
     /// that it has, because volumes may be mounted there. Changes nothing. Blocking.
     #[must_use]
     pub fn choose(data_dir: &Path, wanted: Option<&Path>) -> Self {
+        let chosen = Self::choose_anew(data_dir, wanted);
+        let last = read_path(&data_dir.join(PLACE_FILE));
+        let last = last.unwrap_or_else(|| chosen.data_dir.join(IN_DATA_DIR));
+        if last == chosen.root || !has_volumes(&last) {
+            return chosen;
+        }
+
+        let (old, new) = (last.display(), chosen.root.display());
+        let problem = format!(
+            "CSI volumes are mounted in {old}, so this node does not move to {new}: drain it, and \
+             restart its daemon"
+        );
+        Self { root: last, problem: Some(problem), ..chosen }
+    }
+
+    fn choose_anew(data_dir: &Path, wanted: Option<&Path>) -> Self {
         let own = Self::in_data_dir(data_dir);
         let Some(wanted) = wanted.filter(|wanted| *wanted != own.root) else { return own };
         let (chosen, path) = (Self { root: wanted.to_owned(), ..own.clone() }, wanted.display());
@@ -64,16 +82,11 @@ impl KubeletDir {
         }
 
         let instead = own.root.display();
-        let reason = match other_user(wanted) {
-            Some(user) => format!("{user} uses {path}, so this node leaves it alone"),
-            None if !is_empty(&own.root.join(PLUGINS)) => {
-                format!("plugins have used {instead} before, so this node does not move to {path}")
-            }
-            None => return chosen,
-        };
+        let Some(user) = other_user(wanted) else { return chosen };
         let problem = format!(
-            "{reason}. Its pods get {instead} in that place, which works for all CSI drivers but \
-             those that enter the host's mount namespace; --kubelet-dir {instead} accepts that"
+            "{user} uses {path}, so this node leaves it alone. Its pods get {instead} in that \
+             place, which works for all CSI drivers but those that enter the host's mount \
+             namespace; --kubelet-dir {instead} accepts that"
         );
         Self { problem: Some(problem), ..own }
     }
@@ -130,6 +143,12 @@ impl KubeletDir {
         if !self.is_in_data_dir() && owner(&self.root).as_ref() != Some(&self.data_dir) {
             write_private(&self.root.join(OWNER_FILE), self.data_dir.as_os_str().as_bytes())?;
         }
+        let place = self.data_dir.join(PLACE_FILE);
+        if self.is_in_data_dir() {
+            fs::remove_file(place).ok();
+        } else if read_path(&place).as_ref() != Some(&self.root) {
+            write_private(&place, self.root.as_os_str().as_bytes())?;
+        }
         SUBDIRECTORIES.iter().try_for_each(|name| create(&self.root.join(name)))
     }
 
@@ -147,6 +166,7 @@ impl KubeletDir {
         if SUBDIRECTORIES.iter().all(|name| !self.root.join(name).exists()) {
             fs::remove_file(self.root.join(OWNER_FILE)).ok();
             fs::remove_dir(&self.root).ok();
+            fs::remove_file(self.data_dir.join(PLACE_FILE)).ok();
         }
     }
 
@@ -165,7 +185,16 @@ fn other_user(root: &Path) -> Option<String> {
 }
 
 fn owner(root: &Path) -> Option<PathBuf> {
-    let bytes = fs::read(root.join(OWNER_FILE)).ok()?;
+    read_path(&root.join(OWNER_FILE))
+}
+
+/// Whether a CSI volume may be published or staged in the directory.
+fn has_volumes(root: &Path) -> bool {
+    !is_empty(&root.join(PODS)) || !is_empty(&root.join(PLUGINS).join("kubernetes.io/csi"))
+}
+
+fn read_path(file: &Path) -> Option<PathBuf> {
+    let bytes = fs::read(file).ok()?;
     Some(std::ffi::OsStr::from_bytes(&bytes).into())
 }
 
@@ -225,6 +254,9 @@ mod tests {
         assert_eq!((choose(&first).root(), choose(&first).problem()), (&*wanted, None));
         assert_eq!(choose(&second).root(), second.join("kubelet"));
         assert!(choose(&second).problem().unwrap().starts_with("the node with the data"));
+
+        fs::create_dir(wanted.join("pods/uid")).unwrap();
+        assert_eq!(KubeletDir::choose(&first, None).root(), wanted, "a volume may be mounted");
 
         choose(&first).remove();
         assert!(!wanted.exists());

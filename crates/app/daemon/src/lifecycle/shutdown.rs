@@ -51,7 +51,14 @@ impl Lifecycle {
         grace: Duration,
     ) -> Result<(), RpcError> {
         let stopped = member.agent().prepare_leave(grace);
-        tokio::time::timeout(grace + KILL_TIMEOUT, stopped).await.map_err(|_| still_running())
+        match tokio::time::timeout(grace + KILL_TIMEOUT, stopped).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(RpcError::unavailable(
+                "a CSI volume is still mounted here, and another node could get it: drain this \
+                 node, and check the volume's driver",
+            )),
+            Err(_) => Err(still_running()),
+        }
     }
 }
 

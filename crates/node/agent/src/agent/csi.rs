@@ -86,6 +86,13 @@ impl Agent {
             if !self.csi().is_empty() && !is_same_for_volumes(&known, &newest) {
                 self.csi().retry_waiting();
             }
+            // A cluster without plugins has no use for the directory.
+            if let Some(problem) = self.inner.config.kubelet_dir.problem()
+                && !same_objects(&known.pods, &newest.pods)
+            {
+                let is_used = newest.pods.values().any(|pod| self.mounts_kubelet_dir(pod));
+                self.set_problem(ProblemKind::KubeletDir, is_used.then(|| problem.to_owned()));
+            }
             known = newest;
             if assignments.changed().await.is_err() {
                 return std::future::pending().await;
@@ -161,6 +168,13 @@ impl Agent {
         }
     }
 
+    fn mounts_kubelet_dir(&self, pod: &Pod) -> bool {
+        let root = self.inner.config.kubelet_dir.root();
+        let sources = spec(pod).volumes.iter().flatten().filter_map(|it| it.host_path.as_ref());
+        let mut paths = sources.map(|source| Path::new(&source.path));
+        paths.any(|path| path.starts_with(KUBELET_DIR) || path.starts_with(root))
+    }
+
     /// The uids of the pods that stop last at a shutdown, because volumes of others may need them:
     /// those that mount the kubelet's directory, and the critical ones.
     pub(super) fn pods_behind_volumes(&self) -> BTreeSet<String> {
@@ -168,16 +182,10 @@ impl Agent {
             return BTreeSet::new();
         }
 
-        let (users, root) = (self.csi().pods(), self.inner.config.kubelet_dir.root());
-        let is_for_plugins = |path: &Path| path.starts_with(KUBELET_DIR) || path.starts_with(root);
+        let users = self.csi().pods();
         let is_needed = |pod: &Pod| {
-            let volumes = spec(pod).volumes.iter().flatten();
-            let mut paths = volumes.filter_map(|volume| volume.host_path.as_ref());
-            paths.any(|source| is_for_plugins(source.path.as_ref()))
-                || spec(pod)
-                    .priority_class_name
-                    .as_ref()
-                    .is_some_and(|it| it.starts_with("system-"))
+            let class = spec(pod).priority_class_name.as_deref().unwrap_or_default();
+            self.mounts_kubelet_dir(pod) || class.starts_with("system-")
         };
         let workers = self.lock();
         let needed = workers.iter().filter(|(_, worker)| is_needed(&worker.updates.borrow().pod));

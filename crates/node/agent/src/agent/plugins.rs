@@ -21,7 +21,7 @@ impl Agent {
             let path = dir.root().display();
             format!("no plugin can run: cannot create {path}: {error}; --kubelet-dir names another")
         });
-        self.set_problem(ProblemKind::KubeletDir, failure.or(dir.problem().map(str::to_owned)));
+        self.set_problem(ProblemKind::KubeletDir, failure);
     }
 
     /// Keeps the plugins registered until `shutdown`.

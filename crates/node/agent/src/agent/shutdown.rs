@@ -32,10 +32,11 @@ impl Agent {
 
     /// Prepares this node to leave the cluster. Stops the containers of the pods that must not run
     /// on two nodes at the same time, because other nodes replace all its pods as soon as it has
-    /// left. Starts no new pods.
-    pub async fn prepare_leave(&self, max_grace: Duration) {
+    /// left. Starts no new pods. Returns whether the CSI volumes of those pods are released.
+    pub async fn prepare_leave(&self, max_grace: Duration) -> bool {
         let stop = |deadline, guard| PodEvent::Leaving { deadline, guard };
         self.stop_containers(max_grace, RemovalScope::Cluster, stop).await;
+        !self.csi().is_releasing()
     }
 
     /// Reverts one call of [`Self::shut_down`] or [`Self::prepare_leave`], which need not have

@@ -361,10 +361,10 @@ impl PodWorker {
                 self.save_record();
             }
             if plan.actions.is_empty() {
-                self.release_for_shutdown().await;
+                let release_at = self.release_if_stopped().await;
                 self.drop_shutdown_guards();
                 self.release_devices().await;
-                let times = [plan.wake_at, admission_at, resize_at, networks_at];
+                let times = [plan.wake_at, admission_at, resize_at, networks_at, release_at];
                 return times.into_iter().flatten().min();
             }
             for action in plan.actions {

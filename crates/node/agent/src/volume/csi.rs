@@ -114,8 +114,7 @@ fn uses(pod: &Pod, name: &str) -> (bool, bool) {
 
 /// Whether this is a CSI volume that no container uses. Its driver is not bothered with it.
 pub(super) fn is_unused(pod: &Pod, volume: &VolumeSpec) -> bool {
-    matches!(volume.source, VolumeSource::Persistent { storage: Ok(Storage::Csi(_)), .. })
-        && uses(pod, &volume.name) == (false, false)
+    volume.source.is_csi() && uses(pod, &volume.name) == (false, false)
 }
 
 /// Fails if a container takes a block device for a file system, or the reverse.

@@ -33,13 +33,15 @@ use crate::host_mounts;
 use crate::prepared::PreparedVolume;
 use crate::spec::Storage;
 pub use drivers::CsiDrivers;
+use marks::{Mark, Marked};
 use node::{CsiNode, Entry};
 use records::Record;
 use state::{Attempts, Progress, Publication, Wish};
 use task::VolumeTask;
 use volume::VolumeKey;
 pub use volume::{
-    ClaimSize, CsiCluster, CsiPod, CsiUsage, CsiVolume, DriverSettings, FsGroupPolicy, SecretName,
+    Attachment, ClaimSize, CsiCluster, CsiPod, CsiUsage, CsiVolume, DriverSettings, FsGroupPolicy,
+    SecretName,
 };
 
 /// The CSI volumes of a node. Provides [`Storage::Csi`].
@@ -70,7 +72,7 @@ impl Csi {
         for record in self.0.on_disk(records::read_all).await? {
             let state = &mut volumes.entry(record.key()).or_default().state;
             let Some(pod) = record.pod() else {
-                cluster.set_in_use(record.key().id(), record.is_attached());
+                cluster.set_in_use(record.key().id(), record.attachment().is_some());
                 state.stage = Some(record);
                 continue;
             };
@@ -197,18 +199,19 @@ impl Csi {
     /// # Errors
     /// If a mount stays.
     pub async fn abandon(&self) -> io::Result<()> {
-        let is_in_data_dir = self.0.dir.root().starts_with(self.0.dir.data_dir());
+        let own = KubeletDir::in_data_dir(self.0.dir.data_dir());
         let abandon = move |root: &Path| {
+            // Whoever deletes the data directory must not get into a volume, even of earlier days.
+            if let Ok(own) = fs::canonicalize(own.root()) {
+                for name in ["pods", "plugins"] {
+                    host_mounts::unmount_below(&own.join(name))?;
+                }
+            }
+
             let Ok(real) = fs::canonicalize(root) else { return Ok(()) };
             let records = records::read_all(root)?;
-            records
-                .iter()
-                .try_for_each(|record| host_mounts::unmount_below(&record.path(&real)))?;
-            if is_in_data_dir {
-                // Whoever deletes the data directory must not get into a driver's own mounts.
-                for name in ["pods", "plugins"] {
-                    host_mounts::unmount_below(&real.join(name))?;
-                }
+            for record in &records {
+                host_mounts::unmount_below(&record.path(&real))?;
             }
             records.iter().try_for_each(|record| record.remove(root))?;
             sharing::unshare(root)
@@ -216,9 +219,8 @@ impl Csi {
         self.0.on_disk(abandon).await
     }
 
-    /// Notes that a pod wants a volume, and returns whether it has it. `is_marked` says that an
-    /// earlier daemon has published it since the boot.
-    fn want(&self, volume: &CsiVolume, record: Record, is_marked: bool) -> Result<(), Cause> {
+    /// Notes that a pod wants a volume, and returns whether it has it.
+    fn want(&self, volume: &CsiVolume, record: Record, marked: Marked) -> Result<(), Cause> {
         let (volume_key, key) = (record.key(), (volume.pod.uid.clone(), volume.name.clone()));
         let mut volumes = self.0.lock();
         let has_name = |entry: &Entry| entry.state.publications.contains_key(&key);
@@ -232,9 +234,12 @@ impl Csi {
         let (wish, progress, attempts) = (Wish::Unknown, Progress::Absent, Attempts::default());
         let new = Publication { record, wish, progress, attempts };
         let publication = entry.state.publications.entry(key).or_insert(new);
-        let is_new = !matches!(publication.wish, Wish::Published(_));
+        if marked == Marked::Lost && publication.progress == Progress::Done {
+            (publication.progress, entry.state.is_staged) = (Progress::Uncertain, false);
+        }
+        let is_new = marked == Marked::Lost || !matches!(publication.wish, Wish::Published(_));
         if is_new {
-            let is_recovered = matches!(publication.wish, Wish::Unknown) && is_marked;
+            let is_recovered = matches!(publication.wish, Wish::Unknown) && marked == Marked::Yes;
             if is_recovered && publication.progress == Progress::Uncertain {
                 publication.progress = Progress::Done;
             }
@@ -276,15 +281,18 @@ impl VolumeDriver for Csi {
             }
 
             let path = record.path(self.0.dir.root());
-            let marked = self.recover(&target.path).await;
-            let is_marked =
-                marked.map_err(Cause::file("read", &target.path))?.as_ref() == Some(&path);
-            self.want(volume, record, is_marked)?;
+            let (mark, checked) = (target.path.clone(), record.clone());
+            let marked = self.0.on_disk(move |root| marks::check(&mark, &checked, root)).await;
+            let marked = marked.map_err(Cause::file("read", &target.path))?;
+            self.want(volume, record.clone(), marked)?;
 
-            if !is_marked {
-                let (mark, volume) = (target.path.clone(), path.clone());
-                let written = spawn_blocking(move || marks::write(&mark, &volume)).await?;
-                written.map_err(Cause::file("write", &target.path))?;
+            if marked != Marked::Yes {
+                let mark = target.path.clone();
+                let written = self.0.on_disk(move |root| {
+                    let (path, is_mount) = (record.path(root), record.is_mounted(root)?);
+                    marks::write(&mark, &Mark { path, is_mount })
+                });
+                written.await.map_err(Cause::file("write", &target.path))?;
             }
             Ok(PreparedVolume::directory(path, target.read_only))
         })
@@ -301,7 +309,9 @@ impl VolumeDriver for Csi {
 
     fn recover<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, io::Result<Option<PathBuf>>> {
         let mark = target.to_owned();
-        Box::pin(async move { spawn_blocking(move || marks::read(&mark)).await? })
+        Box::pin(async move {
+            Ok(spawn_blocking(move || marks::read(&mark)).await??.map(|found| found.path))
+        })
     }
 
     /// Removes the mark. The volume lies outside of the pod's directories, and goes by

@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ObjectReference;
 use pontoon_agent_state::{Assignments, NodeEvent, Report};
 use pontoon_model::csi::{Expansion, VolumeId};
-use pontoon_mounts::{ClaimSize, CsiCluster, CsiPod, DriverSettings, SecretName};
+use pontoon_mounts::{Attachment, ClaimSize, CsiCluster, CsiPod, DriverSettings, SecretName};
 use pontoon_tokens::PodTokenRequest;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -90,11 +90,13 @@ impl CsiCluster for NodeCluster {
         if is_in_use { reports.use_volume(volume) } else { reports.release_volume(volume) }
     }
 
-    fn attachment(&self, volume: VolumeId<'_>) -> Result<BTreeMap<String, String>, String> {
+    fn attachment(&self, volume: VolumeId<'_>) -> Result<Attachment, String> {
         let assignments = self.complete()?;
         let attachment = self.agent.inner.report_queue.csi().attachment(&assignments, volume);
-        let status = attachment.map_err(|reason| reason.to_string())?.status.as_ref();
-        Ok(status.and_then(|status| status.attachment_metadata.clone()).unwrap_or_default())
+        let attachment = attachment.map_err(|reason| reason.to_string())?;
+        let context = attachment.status.as_ref().and_then(|it| it.attachment_metadata.clone());
+        let uid = attachment.metadata.uid.clone().unwrap_or_default();
+        Ok(Attachment { uid, publish_context: context.unwrap_or_default() })
     }
 
     fn claim_size(&self, namespace: &str, claim: &str) -> Option<ClaimSize> {

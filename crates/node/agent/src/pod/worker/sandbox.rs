@@ -299,7 +299,7 @@ pub(super) fn runs_once(shared: &WorkerContext, pod: &Pod) -> bool {
 }
 
 /// Whether the pod must stop when the node's lease ends.
-fn has_lease(shared: &WorkerContext, pod: &Pod) -> bool {
+pub(super) fn has_lease(shared: &WorkerContext, pod: &Pod) -> bool {
     let assignments = shared.assignments.borrow();
     volumes::has_lease(pod, |claim| bound_claim(pod, &assignments, claim))
 }

@@ -41,24 +41,6 @@ impl PodWorker {
         Some(Duration::try_from(remaining).unwrap_or_default())
     }
 
-    /// Gives up the CSI volumes of a pod that has stopped for a shutdown, while their drivers still
-    /// run. If the shutdown is cancelled, the pod gets a new sandbox.
-    pub(super) async fn release_for_shutdown(&mut self) {
-        let is_running = self.state.containers.values().any(|container| container.is_running());
-        let has_volumes = || self.shared.volumes.csi().pods().contains(&self.id.uid);
-        if self.state.shutdown.is_none() || is_running || !has_volumes() {
-            return;
-        }
-
-        if self.sandbox.is_some() {
-            self.drop_sandbox().await;
-            self.state.sandbox_lost(self.shared.now());
-        }
-        if self.shared.runtime.remove_leftover(&self.id.uid).await.is_ok() {
-            self.volumes.release();
-        }
-    }
-
     /// Drops the guards if no container is running.
     pub(super) fn drop_shutdown_guards(&mut self) {
         if !self.state.containers.values().any(super::super::state::TrackedContainer::is_running) {

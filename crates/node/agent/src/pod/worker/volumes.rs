@@ -5,22 +5,27 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use pontoon_mounts::{PodVolumeSpec, VolumeError};
+use pontoon_agent_state::lease_file;
+use pontoon_container::lease;
+use pontoon_model::pod_state::PodPhase;
+use pontoon_mounts::{Cause, PodVolumeSpec, VolumeError};
 
 use super::PodWorker;
 use super::hostname::filled_in;
 use super::next_task::present_run;
 use super::pulls::mount_volume_images;
-use super::sandbox::SandboxError;
+use super::sandbox::{SandboxError, has_lease};
 use crate::container::file_templates;
 use crate::pod::state::{SandboxState, after};
 use crate::volume::{files, sources};
 
 /// How often a deleted pod whose volumes are still published checks whether it is still assigned.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a pod with CSI volumes, in which nothing runs, looks at the node's lease.
+const LEASE_INTERVAL: Duration = Duration::from_secs(10);
 
 fn is_final(status: &PodStatus) -> bool {
-    matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"))
+    PodPhase::of(status).is_finished()
 }
 
 impl PodWorker {
@@ -68,6 +73,12 @@ impl PodWorker {
         if self.state.sandbox != SandboxState::Ready {
             super::named_volumes::check(&shared, &spec).await?;
         }
+        if let Some(volume) = spec.volumes.iter().find(|volume| volume.source.is_csi())
+            && self.has_lost_lease()
+        {
+            let cause = Cause::Unavailable("the node's lease on the pod has ended".to_owned());
+            return Err(VolumeError { volume: volume.name.clone(), cause }.into());
+        }
         self.volumes.set_up(&spec, &|name| files::render(&context, &tokens, name)).await?;
         Ok(spec)
     }
@@ -105,6 +116,39 @@ impl PodWorker {
             SandboxState::Failed { retry_at } => *retry_at = Timestamp::MIN,
             _ => self.refresh_volumes().await,
         }
+    }
+
+    /// Whether the managers may soon give the pod's volumes to another node.
+    fn has_lost_lease(&self) -> bool {
+        let end = lease::read_end(&lease_file(&self.shared.config.run_dir));
+        // Without its claims, it is unknown whether the pod may run only once.
+        let is_known = self.shared.assignments.borrow().complete;
+        end.is_some_and(|end| end <= lease::now())
+            && (!is_known || has_lease(&self.shared, &self.pod))
+    }
+
+    /// Gives up the CSI volumes of a pod that has stopped for a shutdown, while their drivers still
+    /// run, or at the end of the lease: an unmount after another node has got a disk would write
+    /// over that node's data. If the pod may run again, it gets a new sandbox. Returns when to plan
+    /// again.
+    pub(super) async fn release_if_stopped(&mut self) -> Option<Timestamp> {
+        let is_running = self.state.containers.values().any(|container| container.is_running());
+        if is_running || !self.shared.volumes.csi().pods().contains(&self.id.uid) {
+            return None;
+        }
+        let later = after(self.shared.now(), LEASE_INTERVAL);
+        if self.state.shutdown.is_none() && !self.has_lost_lease() {
+            return Some(later);
+        }
+
+        if self.sandbox.is_some() {
+            self.drop_sandbox().await;
+            self.state.sandbox_lost(self.shared.now());
+        }
+        if self.shared.runtime.remove_leftover(&self.id.uid).await.is_ok() {
+            self.volumes.release();
+        }
+        Some(later)
     }
 
     /// Releases the CSI volumes of a deleted pod. Returns when to look again if they are still

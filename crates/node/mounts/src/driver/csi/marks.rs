@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use super::records::Record;
 use crate::dirs::{PodDirs, temporary_path};
 use crate::links::paths_in;
 
@@ -14,15 +15,23 @@ fn boot_id() -> io::Result<Vec<u8>> {
     fs::read("/proc/sys/kernel/random/boot_id")
 }
 
-pub(super) fn write(mark: &Path, volume: &Path) -> io::Result<()> {
+/// What a mark says.
+pub(super) struct Mark {
+    pub path: PathBuf,
+    /// Some drivers only write files to the path.
+    pub is_mount: bool,
+}
+
+pub(super) fn write(mark: &Path, Mark { path, is_mount }: &Mark) -> io::Result<()> {
     fs::create_dir_all(mark.parent().ok_or(io::ErrorKind::InvalidInput)?)?;
     let new = temporary_path(mark);
-    fs::write(&new, [boot_id()?.as_slice(), volume.as_os_str().as_bytes()].concat())?;
+    let kind = [u8::from(*is_mount)];
+    fs::write(&new, [boot_id()?.as_slice(), &kind, path.as_os_str().as_bytes()].concat())?;
     fs::rename(new, mark)
 }
 
-/// The path of the volume; `None` if there is no mark, but for example another driver's directory.
-pub(super) fn read(mark: &Path) -> io::Result<Option<PathBuf>> {
+/// `None` if there is no mark, but for example another driver's directory.
+pub(super) fn read(mark: &Path) -> io::Result<Option<Mark>> {
     use io::ErrorKind::{NotADirectory, NotFound};
     match fs::symlink_metadata(mark) {
         Ok(found) if found.is_file() => {}
@@ -34,8 +43,11 @@ pub(super) fn read(mark: &Path) -> io::Result<Option<PathBuf>> {
         Err(error) if error.kind() == NotFound => return Ok(None),
         bytes => bytes?,
     };
-    let path = bytes.strip_prefix(boot_id()?.as_slice());
-    Ok(path.map(|path| std::ffi::OsStr::from_bytes(path).into()))
+    let content = bytes.strip_prefix(boot_id()?.as_slice()).and_then(<[u8]>::split_first);
+    Ok(content.map(|(kind, path)| Mark {
+        path: std::ffi::OsStr::from_bytes(path).into(),
+        is_mount: *kind == 1,
+    }))
 }
 
 /// The pod's worker and the volume's task may both remove a mark.
@@ -49,9 +61,29 @@ pub(super) fn remove(mark: &Path) -> io::Result<()> {
 /// Removes a pod's marks of the volume at this path.
 pub(super) fn remove_all(dirs: &PodDirs, volume: &Path) -> io::Result<()> {
     for mark in paths_in(&dirs.run.join("volumes"))? {
-        if read(&mark)?.is_some_and(|path| path == volume) {
+        if read(&mark)?.is_some_and(|found| found.path == volume) {
             remove(&mark)?;
         }
     }
     Ok(())
+}
+
+/// What a pod's mark says about a volume now.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Marked {
+    No,
+    Yes,
+    /// The volume has been unmounted behind the node's back.
+    Lost,
+}
+
+/// Compares a mark with the kernel's mounts, and removes it if it has become wrong.
+pub(super) fn check(mark: &Path, record: &Record, root: &Path) -> io::Result<Marked> {
+    match read(mark)?.filter(|found| found.path == record.path(root)) {
+        None => Ok(Marked::No),
+        Some(found) if found.is_mount && !record.is_mounted(root)? => {
+            remove(mark).map(|()| Marked::Lost)
+        }
+        Some(_) => Ok(Marked::Yes),
+    }
 }

@@ -61,7 +61,9 @@ enum Mode {
 pub(super) enum Scope {
     /// Every volume of a claim has this record, even if its driver stages nothing.
     Node {
-        attachment: Need,
+        /// The uid of the VolumeAttachment, if the volume needs one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        attachment: Option<String>,
         staging: Need,
     },
     Pod {
@@ -83,9 +85,9 @@ impl Record {
         Self::new(volume, Scope::Pod { pod_namespace: namespace, pod_name: name, pod_uid: uid })
     }
 
-    pub(super) fn of_node(volume: &CsiVolume, is_attached: bool, is_staged: bool) -> Self {
-        let need = |is_needed| if is_needed { Need::Required } else { Need::None };
-        Self::new(volume, Scope::Node { attachment: need(is_attached), staging: need(is_staged) })
+    pub(super) fn of_node(volume: &CsiVolume, attachment: Option<String>, is_staged: bool) -> Self {
+        let staging = if is_staged { Need::Required } else { Need::None };
+        Self::new(volume, Scope::Node { attachment, staging })
     }
 
     fn new(volume: &CsiVolume, scope: Scope) -> Self {
@@ -114,8 +116,10 @@ impl Record {
         Some(CsiPod { namespace: pod_namespace, name: pod_name, uid: pod_uid, ..CsiPod::default() })
     }
 
-    pub(super) fn is_attached(&self) -> bool {
-        matches!(self.scope, Scope::Node { attachment: Need::Required, .. })
+    /// The uid of the attachment with which the volume was staged.
+    pub(super) fn attachment(&self) -> Option<&str> {
+        let Scope::Node { attachment, .. } = &self.scope else { return None };
+        attachment.as_deref()
     }
 
     pub(super) fn is_staged(&self) -> bool {
@@ -182,7 +186,7 @@ impl Record {
     }
 
     /// Whether anything is mounted at the volume's path, or below it.
-    fn is_mounted(&self, root: &Path) -> io::Result<bool> {
+    pub(super) fn is_mounted(&self, root: &Path) -> io::Result<bool> {
         Ok(!host_mounts::below(&self.path(&fs::canonicalize(root)?))?.is_empty())
     }
 

@@ -204,7 +204,7 @@ impl VolumeState {
     /// Whether only this pod keeps other nodes from the volume: the volume is staged, is for one
     /// node, and has no attachment.
     pub(super) fn is_guarded_by(&self, uid: &str) -> bool {
-        let is_unattached = |stage: &Record| stage.is_staged() && !stage.is_attached();
+        let is_unattached = |stage: &Record| stage.is_staged() && stage.attachment().is_none();
         let mut published = self.publications.iter().filter(|it| it.1.progress != Progress::Absent);
         let is_last = self.last_pod.as_deref() == Some(uid) && self.is_vacant();
         !self.is_shared

@@ -21,6 +21,7 @@ struct Outside {
     /// The methods that fail, with their codes. One without a code hangs.
     faults: Mutex<BTreeMap<&'static str, Option<Code>>>,
     in_use: Mutex<BTreeSet<String>>,
+    attachment: Mutex<Attachment>,
     settings: Mutex<DriverSettings>,
 }
 
@@ -86,8 +87,8 @@ impl CsiCluster for Outside {
         }
     }
 
-    fn attachment(&self, _volume: VolumeId<'_>) -> Result<Texts, String> {
-        Ok(Texts::new())
+    fn attachment(&self, _volume: VolumeId<'_>) -> Result<Attachment, String> {
+        Ok(self.attachment.lock().unwrap().clone())
     }
 
     fn claim_size(&self, _namespace: &str, _claim: &str) -> Option<ClaimSize> {
@@ -315,6 +316,47 @@ async fn a_volume_for_one_pod_goes_to_the_second_after_the_first() {
     daemon.release("1").await;
     daemon.publish("2", SOLE).await.unwrap();
     assert_eq!(daemon.outside.take_log(), "use Stage Publish Unpublish Unstage Stage Publish");
+}
+
+#[tokio::test]
+async fn the_mount_of_an_earlier_attachment_goes_to_no_pod() {
+    let dir = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(dir.path()).await.with_driver().await;
+    daemon.publish("1", "v").await.unwrap();
+    daemon.outside.set_fault("Unstage", Some(Code::Internal));
+    daemon.outside.attachment.lock().unwrap().uid = "second".to_owned();
+    daemon.release("1").await;
+    daemon.ask("2", "v").await.unwrap_err();
+    until(|| daemon.outside.log.lock().unwrap().len() > 5).await;
+    assert_eq!(daemon.outside.take_log(), "use Stage Publish Unpublish Unstage");
+
+    daemon.outside.faults.lock().unwrap().clear();
+    until(|| {
+        daemon.csi.retry_waiting();
+        daemon.outside.log.lock().unwrap().iter().any(|call| call == "Publish")
+    })
+    .await;
+    assert!(daemon.outside.take_log().ends_with("Stage Publish"));
+}
+
+#[tokio::test]
+async fn a_volume_that_has_lost_its_mount_is_published_again() {
+    if !pontoon_test_support::is_root() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(dir.path()).await.with_driver().await;
+    // In the place of the driver.
+    let path = dir.path().join("kubelet/pods/1/volumes/kubernetes.io~csi/v/mount");
+    fs::create_dir_all(&path).unwrap();
+    rustix::mount::mount_bind(&path, &path).unwrap();
+    let published = daemon.publish("1", "v").await;
+    host_mounts::unmount_at(&path).unwrap();
+    assert_eq!((published, daemon.outside.take_log()), (Ok(path), "use Stage Publish".to_owned()));
+
+    assert!(matches!(daemon.ask("1", "v").await, Err(Cause::Pending)));
+    daemon.publish("1", "v").await.unwrap();
+    assert_eq!(daemon.outside.take_log(), "Stage Publish");
 }
 
 #[tokio::test]

@@ -71,6 +71,13 @@ pub enum FsGroupPolicy {
     None,
 }
 
+/// A VolumeAttachment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Attachment {
+    pub uid: String,
+    pub publish_context: Texts,
+}
+
 /// The size that a claim's volume should have on the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimSize {
@@ -105,8 +112,8 @@ pub trait CsiCluster: Send + Sync {
     /// Says whether the managers must leave a volume attached.
     fn set_in_use(&self, volume: VolumeId<'_>, is_in_use: bool);
 
-    /// The publish context of a volume in use, once it is attached.
-    fn attachment(&self, volume: VolumeId<'_>) -> Result<Texts, String>;
+    /// The attachment of a volume in use, once the node may mount it.
+    fn attachment(&self, volume: VolumeId<'_>) -> Result<Attachment, String>;
 
     /// `None` if the claim asks nothing of nodes.
     fn claim_size(&self, namespace: &str, claim: &str) -> Option<ClaimSize>;

@@ -12,7 +12,7 @@ use super::super::drivers::Driver;
 use super::super::records::Record;
 use super::super::requests::{TOKENS, capability, check_lifecycle, group_to_set, volume_context};
 use super::super::state::{Attempts, Progress, Publication, PublicationKey, Setback, Wish};
-use super::super::volume::{CsiVolume, DriverSettings};
+use super::super::volume::{Attachment, CsiVolume, DriverSettings};
 use super::{VolumeTask, failed, path_for};
 use crate::ownership::set_group;
 
@@ -29,8 +29,14 @@ struct Call<'a> {
     settings: DriverSettings,
     driver: Driver,
     capabilities: Capabilities,
-    /// The publish context; `None` if the volume needs no attachment.
-    attachment: Option<Texts>,
+    /// `None` if the volume needs none.
+    attachment: Option<Attachment>,
+}
+
+impl Call<'_> {
+    fn publish_context(&self) -> Texts {
+        self.attachment.as_ref().map(|it| it.publish_context.clone()).unwrap_or_default()
+    }
 }
 
 impl VolumeTask {
@@ -104,6 +110,7 @@ impl VolumeTask {
             return Ok(call.driver.client.publish(&self.publish_request(&call).await?).await?);
         }
 
+        self.check_attachment(key, &call, progress).await?;
         if volume.claim.is_some() && !self.with(|state| state.is_staged) {
             self.stage(&call).await?;
         }
@@ -158,6 +165,26 @@ impl VolumeTask {
         Ok(Call { volume, settings, driver, capabilities, attachment })
     }
 
+    /// Fails while the volume is staged from an earlier attachment, and has it released. The node
+    /// was fenced since, so that mount knows nothing of what other nodes have written.
+    async fn check_attachment(
+        &self,
+        key: &PublicationKey,
+        call: &Call<'_>,
+        progress: Progress,
+    ) -> Result<(), Setback> {
+        let staged = self.with(|state| state.stage.as_ref()?.attachment().map(str::to_owned));
+        if staged.zip(call.attachment.as_ref()).is_none_or(|(staged, now)| staged == now.uid) {
+            return Ok(());
+        }
+
+        if progress == Progress::Uncertain {
+            self.unpublish(key).await;
+        }
+        self.with(|state| state.was_vacated = true);
+        Err(Setback::Waiting("the driver has yet to unmount it after an earlier attachment".into()))
+    }
+
     async fn stage(&self, call: &Call<'_>) -> Result<(), Setback> {
         let Call { volume, driver, capabilities, attachment, .. } = call;
         let secrets = self.secret(volume.stage_secret.as_ref().filter(|_| capabilities.stages))?;
@@ -165,7 +192,8 @@ impl VolumeTask {
         // An earlier record is kept: a block volume is staged under the name that it had first.
         let earlier = self.with(|state| state.stage.clone());
         let is_first = earlier.is_none();
-        let new = || Record::of_node(volume, attachment.is_some(), capabilities.stages);
+        let uid = attachment.as_ref().map(|attachment| attachment.uid.clone());
+        let new = || Record::of_node(volume, uid, capabilities.stages);
         let record =
             earlier.filter(|it| it.is_staged() || !capabilities.stages).unwrap_or_else(new);
         self.with(|state| {
@@ -176,7 +204,7 @@ impl VolumeTask {
         if capabilities.stages {
             let request = StageRequest {
                 volume_id: volume.handle.clone(),
-                publish_context: attachment.clone().unwrap_or_default(),
+                publish_context: call.publish_context(),
                 staging_target_path: path_for(driver, &record),
                 volume_capability: Some(capability(volume, *capabilities)),
                 secrets,
@@ -194,10 +222,10 @@ impl VolumeTask {
     }
 
     async fn publish_request(&self, call: &Call<'_>) -> Result<PublishRequest, Setback> {
-        let Call { volume, settings, driver, capabilities, attachment } = call;
+        let Call { volume, settings, driver, capabilities, .. } = call;
         let mut request = PublishRequest {
             volume_id: volume.handle.clone(),
-            publish_context: attachment.clone().unwrap_or_default(),
+            publish_context: call.publish_context(),
             staging_target_path: self.staging_path(driver),
             target_path: path_for(driver, &Record::of_pod(volume)),
             volume_capability: Some(capability(volume, *capabilities)),

@@ -15,6 +15,10 @@ impl VolumeTask {
         let found = self.with(|state| {
             let publication = state.publications.get_mut(key)?;
             if publication.progress == Progress::Done {
+                // The pod may have been given the volume again since this step was chosen.
+                if matches!(publication.wish, Wish::Published(_)) {
+                    return None;
+                }
                 publication.progress = Progress::Uncertain;
             }
             Some(publication.clone())
@@ -71,10 +75,14 @@ impl VolumeTask {
         match result {
             Ok(()) => {
                 info!(volume = %self.key, "released a volume");
-                if let Some(uid) = self.with(|state| state.last_pod.take()) {
+                let last_pod = self.with(|state| {
+                    (state.stage, state.unstaging) = (None, Attempts::default());
+                    state.hurry(false);
+                    state.last_pod.take()
+                });
+                if let Some(uid) = last_pod {
                     self.cluster.wake_pod(&uid);
                 }
-                self.with(|state| (state.stage, state.unstaging) = (None, Attempts::default()));
             }
             Err(setback) => {
                 if let Some(problem) = self.with(|it| it.unstaging.note(setback, Instant::now())) {
