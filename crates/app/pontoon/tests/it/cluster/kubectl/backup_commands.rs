@@ -168,7 +168,7 @@ fn a_hook_runs_first_and_its_failure_is_a_problem(kubectl: &Kubectl) {
     assert_contains(&metrics(kubectl), r#"pontoon_backup_problems{cause="failed"} 2"#);
     wait_until("the claim has an event", || {
         kubectl
-            .run("get events --field-selector reason=BackupFailed")
+            .run_with_warnings("get events --field-selector reason=BackupFailed")
             .contains("/wal")
             .then_some(())
     });

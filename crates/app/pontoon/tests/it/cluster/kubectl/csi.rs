@@ -372,7 +372,8 @@ fn a_second_node_waits_until_the_first_is_fenced(kubectl: &Kubectl) {
     kubectl.run_with_warnings("delete pod first --force --grace-period=0");
     apply(kubectl, &[pod("second", "a", "once")]);
     wait_until("the second pod is told why it waits", || {
-        let events = kubectl.run("get events --field-selector=involvedObject.name=second");
+        let events =
+            kubectl.run_with_warnings("get events --field-selector=involvedObject.name=second");
         events.contains("has not unmounted it yet").then_some(())
     });
     assert!(matches!(attachments(kubectl, "once").as_slice(), [(_, node)] if node == "b"));
