@@ -147,8 +147,9 @@ fn with_advice(mut error: JobError, pause: Duration) -> JobError {
     if error.kind == FailureKind::Pause {
         let seconds = pause.as_secs();
         error.message += &format!(
-            "; the limit is {seconds} s, and `{ANNOTATION_BACKUP}: pause={}s` on the volume raises it. The next attempt is in the next round, or with `pontoon backup now`",
-            (seconds * 3).min(600)
+            "; the limit is {seconds} s, and `{ANNOTATION_BACKUP}: pause=DURATION` on the volume \
+             raises it, up to 10m. The next attempt is in the next round, or with \
+             `pontoon backup now`"
         );
     }
     error
