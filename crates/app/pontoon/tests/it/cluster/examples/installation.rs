@@ -119,7 +119,9 @@ impl<'w> Installation<'w> {
                 let claims = self.world.kubectl_get("a", &["persistentvolumeclaims"]);
                 let annotation = "volume.kubernetes.io/selected-node";
                 let claims = claims["items"].as_array().unwrap().iter();
-                claims.map(|claim| text(&claim["metadata"]["annotations"][annotation])).collect()
+                // The claims of Docker's volumes, which other forms have left, select no node.
+                let nodes = claims.filter_map(|it| it["metadata"]["annotations"].get(annotation));
+                nodes.map(text).collect()
             }
         };
         assert!(!nodes.is_empty());
