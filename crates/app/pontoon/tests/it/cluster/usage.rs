@@ -282,7 +282,8 @@ fn a_history_goes_on_when_its_container_restarts(world: &World) {
     let of_spin = "/usage/history/default/load/spin";
     let before = wait_until("the container has a history", || history("w", of_spin));
     assert!(before["series"]["throttled"].is_array(), "{before}");
-    kubectl(world, "exec load -c spin -- sh -c ': >/stop'");
+    // The container's end may kill the command before it exits.
+    world.kubectl("a", &split_words("exec load -c spin -- sh -c ': >/stop'"));
     wait_until("the next run is sampled", || {
         by_proxy(world, "/metrics/cadvisor").contains("name=\"spin.1\"").then_some(())
     });
