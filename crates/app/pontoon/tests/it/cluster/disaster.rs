@@ -59,7 +59,10 @@ pub(super) fn wait_for_write(world: &World, at: &str, name: &str) {
 #[track_caller]
 fn assert_no_quorum(world: &World) {
     let error = world.create_config_map("a", "without-a-quorum").unwrap_err();
-    assert!(error.contains("no quorum") || error.contains("no leader"), "{error}");
+
+    // The last is the answer of a manager that already knows the others to be dead.
+    let causes = ["no quorum", "no leader", "2 are needed for a quorum"];
+    assert!(causes.iter().any(|cause| error.contains(cause)), "{error}");
 }
 
 /// Deletes a node's identity and store, as if its disk was lost.
