@@ -15,7 +15,7 @@ use crate::daemon::Daemon;
 use crate::member::Member;
 use crate::volumes::stream_progress;
 
-/// The volumes to save; none for everything.
+/// The volumes to back up. An empty list selects everything.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NowRequest {

@@ -117,8 +117,8 @@ impl Survey {
     }
 }
 
-/// One note for all volumes that have neither copies nor backups. It is no problem: every new
-/// cluster would have it.
+/// One note for all volumes that have neither copies nor backups. The note does not count as a
+/// problem, because every new cluster has such volumes.
 pub fn unprotected(count: usize) -> Option<Finding> {
     (count > 0).then(|| finding(State::Fine, BackupCause::Unprotected(count)))
 }

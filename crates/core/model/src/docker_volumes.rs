@@ -99,7 +99,7 @@ pub fn is_record(volume: &PersistentVolume) -> bool {
     provisioner.is_some_and(|name| name == PROVISIONER_DOCKER)
 }
 
-/// Docker's name of the volume that this PersistentVolume records; `None` if it is no record.
+/// The name of the Docker volume that this PersistentVolume records, if any.
 #[must_use]
 pub fn recorded_name(volume: &PersistentVolume) -> Option<&str> {
     docker_name(&volume.metadata).filter(|_| is_record(volume))

@@ -163,7 +163,7 @@ impl BackupCoordinator {
         let report = Arc::clone(&occasion.report);
         let report = Arc::new(move |step: String| report(format!("{prefix}: {step}")));
         let result = self.run(&job, &Occasion { report, ..occasion.clone() }).await;
-        // Waiting for a move is no failure of the backups.
+        // Waiting for a move does not count as a failed backup.
         if !matches!(&job, Job::Volumes(set) if set.is_held) {
             self.record_quietly(&job, &result).await;
         }

@@ -26,7 +26,7 @@ const TIMEOUT_SECONDS_MAX: u64 = 6 * 3_600;
 /// How much of the end of a failed hook's output is reported.
 const OUTPUT_BYTES_MAX: usize = 500;
 /// How long output is awaited after the exit. A program that the hook has left behind may hold the
-/// pipes open for ever.
+/// pipes open forever.
 const OUTPUT_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, PartialEq, Eq)]
