@@ -103,11 +103,13 @@ fn check_exec(at: &FieldPath<'_>, exec: Option<&ExecAction>, errors: &mut ErrorL
     }
 }
 
-/// The host of a probe must be an IP address: nodes do not resolve names for pods.
+/// Nodes resolve no other name for pods. Drivers on the host's network often probe `localhost`.
 fn check_host(at: &FieldPath<'_>, host: Option<&str>, errors: &mut ErrorList) {
-    if let Some(host) = host.filter(|host| !host.is_empty() && host.parse::<IpAddr>().is_err()) {
-        let why =
-            "must be an IP address: this cluster does not resolve host names for probes and hooks";
+    let is_name =
+        |host: &&str| !matches!(*host, "" | "localhost") && host.parse::<IpAddr>().is_err();
+    if let Some(host) = host.filter(is_name) {
+        let why = "must be an IP address or localhost: this cluster does not resolve host names \
+                   for probes and hooks";
         errors.invalid(at, host, why);
     }
 }

@@ -231,8 +231,8 @@ fn http_action(
 }
 
 /// The address of a `tcpSocket` or `httpGet`, or why it is invalid. Without a `host` it is the
-/// pod's. A host must be an IP address, because the node's name servers do not resolve the
-/// cluster's names.
+/// pod's. A host must be an IP address or `localhost`, because the node's name servers do not
+/// resolve the cluster's names.
 fn resolve(
     container: &Container,
     port: &IntOrString,
@@ -241,6 +241,7 @@ fn resolve(
 ) -> Result<SocketAddr, String> {
     let port = port_number(container, port)
         .ok_or_else(|| format!("the container has no port {port:?}"))?;
+    let host = host.map(|host| if host == "localhost" { "127.0.0.1" } else { host });
     match host.filter(|host| !host.is_empty()).map(str::parse::<IpAddr>) {
         None => Ok(SocketAddr::new(addresses.pod, port)),
         Some(Ok(address)) if pontoon_probe::is_refused(address) && !addresses.allow_metadata => {
@@ -298,6 +299,12 @@ mod tests {
         assert_eq!(parsed, ProbeAction::Http(target));
         let with_host_name = parse(json!({"httpGet": {"port": 1, "host": "example.org"}}));
         assert!(matches!(with_host_name, ProbeAction::Invalid(_)));
+    }
+
+    #[test]
+    fn localhost_is_the_node() {
+        let parsed = parse(json!({"tcpSocket": {"port": 29_653, "host": "localhost"}}));
+        assert_eq!(parsed, ProbeAction::Tcp("127.0.0.1:29653".parse().unwrap()));
     }
 
     #[test]
