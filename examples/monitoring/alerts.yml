@@ -195,6 +195,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'The copies of {{ $value }} volumes have stopped. `pontoon backup status` says why.'
+      - alert: PontoonReplicationNeedsCare
+        expr: pontoon_volume_replication_problems{job="kube-state-metrics"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} replicated volumes lack a current copy, or their copies differ. See `pontoon volume ls -A`.'
       - alert: PontoonVolumesUnprotected
         expr: pontoon_backup_unprotected_volumes{job="kube-state-metrics"} > 0
         for: 1d

@@ -71,9 +71,11 @@ pub(crate) async fn serve(
     }
 }
 
-/// Adds the state of the backups to a manager's status, and returns their problem.
+/// Adds the state of the backups to a manager's status, and returns their problem, or that of a
+/// replicated volume.
 pub(crate) fn add_summary(member: &Member, status: &mut Value) -> Option<String> {
-    let StatusSummary { backups, problem } = summarize(&member.manager().ok()?.view.read());
+    let cache = member.manager().ok()?.view.read();
+    let StatusSummary { backups, problem } = summarize(&cache);
     status["backups"] = backups;
-    problem
+    pontoon_diagnosis::claim::replication_problem(&cache).or(problem)
 }

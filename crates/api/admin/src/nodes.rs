@@ -13,6 +13,7 @@ use pontoon_cluster::readiness::{self, NodeReadiness};
 use pontoon_cluster::records::{NodeRecord, no_such_node};
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_cluster::{roles, tags};
+use pontoon_controllers::replication::placement::only_copy_on;
 use pontoon_diagnosis::cause::Ailment;
 use pontoon_manager::node_removal::redundancy_warning_without;
 use pontoon_model::names;
@@ -241,6 +242,15 @@ async fn demote(member: &Member, name: &str) -> Result<Value, RpcError> {
 /// When no such node exists, it is alive, or the managers would lose their quorum.
 pub async fn remove_node(member: &Member, name: &str, force: bool) -> Result<Value, RpcError> {
     let manager = member.manager()?.with_quorum()?;
+    if let Some(claim) = only_copy_on(&manager.view.read(), name).filter(|_| !force) {
+        return Err(RpcError::conflict(format!(
+            "node {name} has the only current copy of the volume {}/{}; wait until `pontoon volume \
+             ls` shows a second one, or add --force",
+            claim.namespace(),
+            claim.name
+        )));
+    }
+
     let (gossip, this_node) = (&member.context.gossip, &member.membership.node);
     let warning = manager.removal.remove_by_name(gossip, this_node, name, force).await?;
     Ok(json!({ "name": name, "removed": true, "warning": warning }))

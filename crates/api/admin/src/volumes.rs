@@ -95,8 +95,33 @@ pub(crate) async fn serve(
                 volumes.move_volume(&claim, &node, rate, &*report).await
             }))
         }
-        _ => Err(RpcError::not_found(format!("{request}: no such request"))),
+        _ => serve_replication(volumes, claim, request, node),
     }
+}
+
+fn serve_replication(
+    volumes: VolumeCoordinator,
+    claim: ClaimName,
+    request: &str,
+    node: Option<String>,
+) -> Result<Response<Body>, RpcError> {
+    Ok(match (request, node) {
+        ("replicate", _) => {
+            stream_progress(|report| async move { volumes.replicate(&claim, &*report).await })
+        }
+        ("unreplicate", _) => {
+            stream_progress(|report| async move { volumes.unreplicate(&claim, &*report).await })
+        }
+        ("verify" | "repair", _) => {
+            let repairs = request == "repair";
+            stream_progress(|report| async move { volumes.verify(&claim, repairs, &*report).await })
+        }
+        ("promote", Some(node)) => {
+            stream_progress(|report| async move { volumes.promote(&claim, &node, &*report).await })
+        }
+        ("promote", None) => return Err(RpcError::bad_request("the parameter node is missing")),
+        _ => return Err(RpcError::not_found(format!("{request}: no such request"))),
+    })
 }
 
 /// The restore of one volume from a backup off the cluster.

@@ -37,6 +37,7 @@ impl Dialect for Prometheus {
             let objects = view.clone();
             let _backups = register(Endpoint::Objects, "backups", move |out| {
                 pontoon_backup::offsite::write_metrics(&objects, out);
+                pontoon_volumes::write_metrics(&objects, out);
             });
             let _objects =
                 register(Endpoint::Objects, "objects", move |out| object_state::write(&view, out));

@@ -153,7 +153,7 @@ fn of_kind(entry: &CachedObject) -> Vec<Relation> {
         Some(claim) => Relation::VolumeOf(text(&claim.namespace), text(&claim.name)),
         None => Relation::Free(volumes::class_of_volume(volume).to_owned()),
     };
-    let node = volumes::only_node(volume).map(|node| Relation::On(node.to_owned()));
+    let node = volumes::nodes_with_data(volume).into_iter().map(Relation::On);
     let name = docker_volumes::recorded_name(volume).map(|name| Relation::RecordOf(name.into()));
     let slots = docker_volumes::VolumeUse::of(volume).slots.into_keys().map(Relation::UsedInSlot);
     [owner].into_iter().chain(node).chain(name).chain(slots).collect()

@@ -39,7 +39,7 @@ fn read_cases(file: &str) -> Vec<Vec<String>> {
     cases
 }
 
-fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     "2026-11-23T10:00:00Z".parse().unwrap()
 }
 
@@ -55,7 +55,7 @@ fn value_of<'a>(line: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Adds an object to the cache.
-fn add_object(cache: &mut Cache, resource: &'static Resource, body: Value) {
+pub(crate) fn add_object(cache: &mut Cache, resource: &'static Resource, body: Value) {
     let namespace = resource.namespaced.then_some("default");
     let name = body["metadata"]["name"].as_str().unwrap().to_owned();
     // Every object is added once, so that its revision does not matter.

@@ -50,6 +50,7 @@ mod pod_garbage;
 mod pod_template;
 pub mod rebalancing;
 mod replica_set;
+pub mod replication;
 mod replication_controller;
 mod resource_quota;
 mod restart_on_change;
@@ -390,6 +391,17 @@ pub const ALL: &[Controller] = &[
         ],
         keys: volumes::keys,
         reconcile: volumes::reconcile,
+    },
+    Controller {
+        name: "volume-replication-controller",
+        watches: &[
+            resource::PERSISTENT_VOLUMES,
+            resource::PERSISTENT_VOLUME_CLAIMS,
+            resource::NODES,
+            resource::PODS,
+        ],
+        keys: replication::keys,
+        reconcile: replication::reconcile,
     },
     Controller {
         name: "attachdetach-controller",

@@ -71,6 +71,9 @@ pub enum PlanAction {
     /// Applies merge patches as [`PlanAction::Patch`] does, all of them or none, in one
     /// transaction. Each object is of another resource.
     PatchTogether(Vec<ObjectPatch>),
+    /// Applies a merge patch as [`PlanAction::Patch`] does, to what clients cannot change in a
+    /// PersistentVolume. No webhook is asked: its own volume may be the one that waits.
+    Relocate { key: Key, patch: Value },
     /// Applies a merge patch as [`PlanAction::Patch`] does, to a Secret that also gets a token of a
     /// service account. Only the runtime can sign the token.
     IssueToken {
@@ -159,6 +162,7 @@ impl PlanAction {
             }
             Self::Update { key, .. }
             | Self::Patch { key, .. }
+            | Self::Relocate { key, .. }
             | Self::IssueToken { key, .. }
             | Self::CountQuota { key } => ("FailedUpdate", format!("updating {}", name(key))),
             Self::PatchTogether(patches) => {

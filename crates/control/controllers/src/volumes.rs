@@ -11,7 +11,7 @@ pub(crate) mod ephemeral;
 mod named;
 mod needs;
 pub(crate) mod protection;
-mod provisioning;
+pub(crate) mod provisioning;
 mod reclaim;
 mod resizing;
 mod tasks;
@@ -88,7 +88,7 @@ pub fn why_pods_avoid(cache: &Cache, node: &str, namespace: &str, claim: &str) -
 #[must_use]
 pub fn is_needed_on(cache: &Cache, node: &str, volume: &str) -> bool {
     let Some(volume) = cache.get::<PersistentVolume>(None, volume) else { return false };
-    if volumes::is_kept_by_node(volume) && volumes::only_node(volume) == Some(node) {
+    if volumes::is_kept_by_node(volume) && volumes::nodes_with_data(volume).contains(node) {
         return true;
     }
     claim_ref(volume).is_some_and(|owner| {
@@ -187,7 +187,7 @@ fn claim_ref(volume: &PersistentVolume) -> Option<&ObjectReference> {
     volume.spec.as_ref()?.claim_ref.as_ref()
 }
 
-fn owner_key(volume: &PersistentVolume) -> Option<Key> {
+pub(crate) fn owner_key(volume: &PersistentVolume) -> Option<Key> {
     let owner = claim_ref(volume)?;
     let name = owner.name.as_deref().unwrap_or_default();
     Some(Key::new(resource::PERSISTENT_VOLUME_CLAIMS, owner.namespace.as_deref(), name))

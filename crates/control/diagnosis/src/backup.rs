@@ -17,6 +17,7 @@ use pontoon_model::names::{
     BACKUP_STATUS_NAME, NAMESPACE_SYSTEM, RESTORE_STATUS_NAME,
 };
 use pontoon_model::object::Object;
+use pontoon_model::replicated::is_replicated;
 use pontoon_model::resource::{CONFIG_MAPS, PERSISTENT_VOLUMES};
 use pontoon_model::volumes::volume_name;
 use serde::Serialize;
@@ -166,7 +167,8 @@ pub fn of_volume(
     let copies = JobRecord::of_volume(volume, ANNOTATION_COPIES_STATUS).failure;
     let copies = copies.filter(|_| has_schedule);
 
-    let mut protection = match (has_schedule && copies.is_none(), options.is_opted_out) {
+    let is_copied = (has_schedule && copies.is_none()) || is_replicated(volume);
+    let mut protection = match (is_copied, options.is_opted_out) {
         (true, _) => Protection::Copies,
         (false, true) => Protection::OptedOut,
         (false, false) => Protection::Unprotected,

@@ -128,8 +128,12 @@ pub enum ClaimCause {
     Lost(String),
     AwaitsConsumer,
     AwaitsVolume(String),
-    NodeLost { node: String },
+    NodeLost {
+        node: String,
+    },
     Unusable(String),
+    /// A replicated volume has one current copy, or none.
+    Unreplicated(String),
 }
 
 impl ClaimCause {
@@ -144,6 +148,9 @@ impl ClaimCause {
                 format!("The data is on node {node}, which does not respond")
             }
             Self::Unusable(why) => format!("The node cannot provide the volume{}", because(why)),
+            Self::Unreplicated(why) => {
+                format!("The volume's copies need attention{}", because(why))
+            }
         }
     }
 }

@@ -1,10 +1,12 @@
 //! Why a PersistentVolumeClaim has no volume, or one that pods cannot use.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::storage::v1::StorageClass;
 use pontoon_cache::Cache;
 use pontoon_model::conditions::{self, ConditionExt};
 use pontoon_model::docker_volumes;
 use pontoon_model::node_state::NodeExt;
+use pontoon_model::replicated::{Phase, Replication, Trouble, is_replicated, is_replicated_class};
 use pontoon_model::resource::{NODES, PERSISTENT_VOLUMES};
 use pontoon_model::volumes::{self, VolumeState};
 
@@ -23,7 +25,8 @@ pub fn findings(
     volume: Option<&PersistentVolume>,
     clock: &Clock,
 ) -> Vec<Finding> {
-    let of_volume = volume.and_then(|volume| of_volume(cache, volume));
+    let of_volume = volume
+        .and_then(|volume| of_copies(cache, claim, volume).or_else(|| of_volume(cache, volume)));
     unbound(claim, clock).into_iter().chain(of_volume).chain(unattached(claim, clock)).collect()
 }
 
@@ -59,6 +62,52 @@ fn unbound(claim: &PersistentVolumeClaim, clock: &Clock) -> Option<Finding> {
         _ => (State::Pending, ClaimCause::AwaitsVolume(why)),
     };
     Some(Finding::new(state, Show::Events, Cause::Claim(cause)).since(since))
+}
+
+/// The first problem of a replicated volume, with the number of the others.
+pub fn replication_problem(cache: &Cache) -> Option<String> {
+    let mut problems = cache.list::<PersistentVolumeClaim>(None).filter_map(|claim| {
+        let volume = cache.get::<PersistentVolume>(None, volumes::volume_name(claim)?)?;
+        let Cause::Claim(ClaimCause::Unreplicated(why)) = of_copies(cache, claim, volume)?.cause
+        else {
+            return None;
+        };
+        let (namespace, name) = (claim.metadata.namespace.as_ref()?, claim.metadata.name.as_ref()?);
+        Some(format!("the volume {namespace}/{name}: {why}"))
+    });
+
+    let first = problems.next()?;
+    Some(match problems.count() {
+        0 => first,
+        others => format!("{first}; `pontoon volume ls -A` has {others} more"),
+    })
+}
+
+fn of_copies(
+    cache: &Cache,
+    claim: &PersistentVolumeClaim,
+    volume: &PersistentVolume,
+) -> Option<Finding> {
+    let name = claim.metadata.name.as_deref().unwrap_or_default();
+    let is_down = |node: &str| cache.node(node).is_none_or(|node| node.is_recorded_lost());
+    let trouble = match Replication::of(volume) {
+        Some(it) if it.record.phase != Phase::Off && !is_replicated(volume) => {
+            Trouble::unconverted(name)
+        }
+        Some(replication) => replication.trouble(name, is_down).or_else(|| {
+            let message = VolumeState::of(volume).problem.filter(|_| is_replicated(volume))?;
+            Some(Trouble { is_unusable: false, message })
+        })?,
+        // It was restored under a new name.
+        None => {
+            let class = cache.get::<StorageClass>(None, volumes::class_of_volume(volume))?;
+            is_replicated_class(class).then(|| Trouble::restored(name))?
+        }
+    };
+
+    let state = if trouble.is_unusable { State::Failing } else { State::Warning };
+    let cause = Cause::Claim(ClaimCause::Unreplicated(trouble.message));
+    Some(Finding::new(state, Show::Events, cause).read_from(PERSISTENT_VOLUMES))
 }
 
 fn of_volume(cache: &Cache, volume: &PersistentVolume) -> Option<Finding> {

@@ -38,12 +38,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use pontoon_apiserver::{Objects, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL, WriteOptions, WrittenPart};
+use pontoon_apiserver::{
+    Objects, STORAGE_PROTOCOL, TRAFFIC_PROTOCOL, VOLUMES_PROTOCOL, WriteOptions, WrittenPart,
+};
 use pontoon_backoff::Schedule;
 use pontoon_model::conditions::ConditionStatus;
 use pontoon_model::names::{
     ANNOTATIONS_DEFAULT_CLASS, INGRESS_CLASS, INGRESS_CONTROLLER, MANAGER_API_SERVER,
-    PROVISIONER_LOCAL, SERVICE_CIDR_NAME, STORAGE_CLASS_LOCAL,
+    PARAMETER_REPLICATED, PROVISIONER_LOCAL, SERVICE_CIDR_NAME, STORAGE_CLASS_LOCAL,
+    STORAGE_CLASS_REPLICATED,
 };
 use pontoon_model::priority::SYSTEM_CLASSES;
 use pontoon_model::resource::{INGRESS_CLASSES, PRIORITY_CLASSES, SERVICE_CIDRS, STORAGE_CLASSES};
@@ -228,6 +231,9 @@ pub async fn create_default_objects(objects: &Objects) -> Result<(), Status> {
     if objects.store().protocol() >= TRAFFIC_PROTOCOL {
         ensure_service_cidr(objects).await?;
     }
+    if objects.store().protocol() >= STORAGE_PROTOCOL {
+        objects.ensure(&[(STORAGE_CLASSES, replicated_class())], |_, _| None).await?;
+    }
     Ok(())
 }
 
@@ -260,6 +266,14 @@ fn default_class() -> Value {
     })
 }
 
+/// The StorageClass whose volumes have copies on two nodes.
+fn replicated_class() -> Value {
+    let mut class = default_class();
+    class["metadata"] = json!({"name": STORAGE_CLASS_REPLICATED});
+    class["parameters"] = json!({PARAMETER_REPLICATED: "true"});
+    class
+}
+
 /// Creates the default objects, and again whenever the protocol version rises, until it has them
 /// all.
 async fn bootstrap(objects: Objects, term_end: CancellationToken) {
@@ -267,7 +281,7 @@ async fn bootstrap(objects: Objects, term_end: CancellationToken) {
         loop {
             let protocol = objects.store().protocol();
             retry_default_objects(&objects).await;
-            if protocol >= TRAFFIC_PROTOCOL {
+            if protocol >= STORAGE_PROTOCOL {
                 return;
             }
             while objects.store().protocol() == protocol {

@@ -23,10 +23,12 @@ use pontoon_controllers::EventType;
 use pontoon_model::conditions;
 use pontoon_model::csi::NodeReport;
 use pontoon_model::names::{
-    ANNOTATION_ANY_PORT, ANNOTATION_SERVES_CSI, ANNOTATION_SERVES_TRAFFIC, MANAGER_NODE,
+    ANNOTATION_ANY_PORT, ANNOTATION_REPLICATION_SUPPORT, ANNOTATION_SERVES_CSI,
+    ANNOTATION_SERVES_TRAFFIC, MANAGER_NODE,
 };
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::object::Object;
+use pontoon_model::replicated::CopyReport;
 use pontoon_model::status::Status;
 use pontoon_model::volumes::VolumeState;
 use pontoon_model::{load_balancer, quantity, resource};
@@ -83,6 +85,12 @@ pub enum WireReport {
         uid: String,
         state: VolumeState,
     },
+    /// The state of the node's copy of a replicated volume; from protocol version 8 on.
+    Replica {
+        name: String,
+        uid: String,
+        report: Box<CopyReport>,
+    },
     Event {
         regarding: Box<ObjectReference>,
         warning: bool,
@@ -109,9 +117,10 @@ pub struct OwnAnnotation {
 }
 
 /// Those that every node may set, whatever its dialects.
-const BUILT_IN: [OwnAnnotation; 3] = [
+const BUILT_IN: [OwnAnnotation; 4] = [
     OwnAnnotation { key: ANNOTATION_SERVES_CSI, accept: |_| Some("true".to_owned()) },
     volumes::DIRECTORY,
+    volumes::REPLICATION_SUPPORT,
     OwnAnnotation { key: ANNOTATION_SERVES_TRAFFIC, accept: |_| Some("true".to_owned()) },
 ];
 
@@ -182,7 +191,10 @@ impl ReportHandler {
             WireReport::Volume { name, .. } => {
                 Some(Key::new(resource::PERSISTENT_VOLUMES, None, name))
             }
-            WireReport::PodGone { .. } | WireReport::Event { .. } => None,
+            // A copy's report counts only in its epoch.
+            WireReport::PodGone { .. } | WireReport::Replica { .. } | WireReport::Event { .. } => {
+                None
+            }
         };
         let cache = self.view.read();
         let has_changed = |key: &Key| {
@@ -255,6 +267,8 @@ impl ReportHandler {
                 let csi = csi.filter(|_| self.objects.store().protocol() >= STORAGE_PROTOCOL);
                 if csi.is_some() {
                     annotations.insert(ANNOTATION_SERVES_CSI.to_owned(), String::new());
+                } else if let Some(support) = annotations.get_mut(ANNOTATION_REPLICATION_SUPPORT) {
+                    "all managers must have run this version for an hour".clone_into(support);
                 }
                 (status.volumes_attached, status.volumes_in_use) = (None, None);
 
@@ -266,6 +280,9 @@ impl ReportHandler {
             }
             WireReport::Volume { name, uid, state } => {
                 self.apply_volume_state(node, &name, &uid, &state).await
+            }
+            WireReport::Replica { name, uid, report } => {
+                self.apply_copy_report(node, &name, &uid, &report).await
             }
             WireReport::Event { regarding, warning, reason, message, at } => {
                 let Some(regarding) = self.permitted_subject(node, *regarding).await? else {

@@ -1,5 +1,7 @@
 //! Which claims the placed pods use, and how much storage the volumes take on each node.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_model::volumes::{self, Sharing};
 
@@ -17,8 +19,8 @@ pub(crate) const NO_STORAGE: &str = "node(s) did not have enough free storage";
 pub(crate) struct VolumeUse {
     /// The numbers of placed pods by namespace and claim.
     pods_by_claim: FnvMap<(String, String), PodCounts>,
-    /// The node and the size of each volume that a node has created.
-    created: FnvMap<String, (String, i64)>,
+    /// The nodes and the size of each volume that nodes have created.
+    created: FnvMap<String, (BTreeSet<String>, i64)>,
     /// The sum of these sizes on each node, and of what the volumes of assumed pods will take.
     bytes: FnvMap<String, i128>,
     pub(crate) drivers: DriverUse,
@@ -28,18 +30,16 @@ impl VolumeUse {
     pub(crate) fn upsert(&mut self, volume: &PersistentVolume) {
         let name = volume.metadata.name.as_deref().unwrap_or_default();
         self.remove(name);
-        if let Some(node) = volumes::only_node(volume)
-            && volumes::is_provisioned_here(volume)
-        {
-            let size = volumes::capacity(volume);
-            self.created.insert(name.to_owned(), (node.to_owned(), size));
-            self.add_bytes(node, i128::from(size));
+        if volumes::is_provisioned_here(volume) {
+            let (nodes, size) = (volumes::nodes_with_data(volume), volumes::capacity(volume));
+            nodes.iter().for_each(|node| self.add_bytes(node, i128::from(size)));
+            self.created.insert(name.to_owned(), (nodes, size));
         }
     }
 
     pub(crate) fn remove(&mut self, volume: &str) {
-        if let Some((node, size)) = self.created.remove(volume) {
-            self.add_bytes(&node, -i128::from(size));
+        if let Some((nodes, size)) = self.created.remove(volume) {
+            nodes.iter().for_each(|node| self.add_bytes(node, -i128::from(size)));
         }
     }
 

@@ -42,6 +42,7 @@ pub mod priority;
 mod problem_kinds;
 pub mod quantity;
 pub mod quota;
+pub mod replicated;
 pub mod resource;
 pub mod runtime_class;
 pub mod selector;

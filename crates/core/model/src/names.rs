@@ -155,6 +155,9 @@ pub const PROVISIONER_LOCAL: &str = "pontoon.io/local";
 pub const PROVISIONER_NONE: &str = "kubernetes.io/no-provisioner";
 /// The StorageClass that every cluster has, with [`PROVISIONER_LOCAL`].
 pub const STORAGE_CLASS_LOCAL: &str = "local";
+/// The StorageClass whose volumes have copies on two nodes, and the parameter that says so.
+pub const STORAGE_CLASS_REPLICATED: &str = "replicated";
+pub const PARAMETER_REPLICATED: &str = "replicated";
 /// Marks the StorageClass of claims that name none, and its former name.
 pub const ANNOTATIONS_DEFAULT_CLASS: [&str; 2] = [
     "storageclass.kubernetes.io/is-default-class",
@@ -230,6 +233,12 @@ pub const ANNOTATION_VOLUMES_DIRECTORY: &str = "pontoon.io/volumes-directory";
 /// Who holds a PersistentVolume whose data is being moved or restored, and when that was renewed.
 /// No pod may use the volume meanwhile.
 pub const ANNOTATION_VOLUME_HOLD: &str = "pontoon.io/volume-hold";
+/// On a PersistentVolume: its [copies](crate::replicated::Replication), and the node that is to
+/// take it over from the writer.
+pub const ANNOTATION_REPLICATION: &str = "pontoon.io/replication";
+pub const ANNOTATION_MOVE_TO: &str = "pontoon.io/move-to";
+/// On a node: `true` if it can keep copies of replicated volumes, and otherwise why not.
+pub const ANNOTATION_REPLICATION_SUPPORT: &str = "pontoon.io/replication-support";
 /// Marks a PersistentVolume whose data has yet to come back from a backup, and says from which. The
 /// volume is held meanwhile, and is not backed up.
 pub const ANNOTATION_AWAITS_RESTORE: &str = "pontoon.io/awaits-restore";

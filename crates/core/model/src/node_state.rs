@@ -1,5 +1,7 @@
 //! The state of a node, as its conditions record it.
 
+use std::net::Ipv4Addr;
+
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 
 use crate::api_enum::api_enum;
@@ -29,6 +31,12 @@ api_enum! {
         PidPressure = "PIDPressure",
         NetworkUnavailable = "NetworkUnavailable",
     }
+}
+
+/// The node's `InternalIP`, at which the kernels of other nodes reach it.
+pub fn internal_address(node: &Node) -> Option<Ipv4Addr> {
+    let addresses = node.status.as_ref()?.addresses.as_deref()?;
+    addresses.iter().find(|a| a.type_ == "InternalIP")?.address.parse().ok()
 }
 
 /// Questions about the state of a node.

@@ -30,6 +30,22 @@ pub const FAILOVER_GRACE_PERIOD: Setting = Setting {
     default: "5m",
     range: (0, 30 * DAY),
 };
+/// How long a replicated volume waits for the node of its stale copy.
+pub const REPLICA_REBUILD_DELAY: Setting = Setting {
+    name: "replica-rebuild-delay",
+    help: "wait before a lost node's copy of a volume is rebuilt",
+    unit: Unit::Seconds,
+    default: "10m",
+    range: (0, 365 * DAY),
+};
+/// The time between two comparisons of a replicated volume's copies; 0 for none.
+pub const REPLICA_VERIFY_INTERVAL: Setting = Setting {
+    name: "replica-verify-interval",
+    help: "time between comparisons of copies; 0 disables them",
+    unit: Unit::Seconds,
+    default: "168h",
+    range: (0, 365 * DAY),
+};
 /// The time between two snapshots of the store on each manager; 0 for none.
 pub const SNAPSHOT_INTERVAL: Setting = Setting {
     name: "snapshot-interval",
@@ -152,7 +168,7 @@ pub const OIDC_SCOPES: Setting =
     text("oidc-scopes", "scopes that the page asks for", Unit::Text, "email,profile");
 
 /// All settings.
-pub const ALL: [Setting; 28] = [
+pub const ALL: [Setting; 30] = [
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
     EXTERNAL_IP_RANGES,
@@ -178,6 +194,8 @@ pub const ALL: [Setting; 28] = [
     OIDC_SCOPES,
     OIDC_USERNAME_CLAIM,
     OIDC_USERNAME_PREFIX,
+    REPLICA_REBUILD_DELAY,
+    REPLICA_VERIFY_INTERVAL,
     SNAPSHOT_INTERVAL,
     SNAPSHOT_RETENTION,
     STORE_QUOTA,
@@ -418,7 +436,7 @@ mod tests {
     #[test]
     fn values_are_parsed_and_checked() {
         let first = [1, 1, 0, 0, 300, 1, 1, 0, 0, 0, 0, 0, 0, 1, 1, 0];
-        let from_oidc_on = [0, 0, 6, 5, 0, 0, 13, 3, 5, 43_200, 5, 2 << 30];
+        let from_oidc_on = [0, 0, 6, 5, 0, 0, 13, 3, 5, 600, 604_800, 43_200, 5, 2 << 30];
         let defaults = [&first[..], &from_oidc_on].concat();
         assert_eq!(ALL.map(|setting| setting.value(None))[..], defaults[..]);
         for (text, seconds) in [("0", 0), ("90s", 90), ("1h30m", 5_400), ("2d", 172_800)] {

@@ -1,7 +1,7 @@
 //! What controllers, scheduler and nodes have to know about PersistentVolumes and their claims, and
 //! what a node reports about the volumes on its disk.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{
     NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim, Pod, Volume,
@@ -17,6 +17,7 @@ use crate::names::{
 };
 use crate::object::{Meta, newest_marked};
 use crate::quantity;
+use crate::replicated::Replication;
 pub use crate::validate::persistent_volume::protect;
 
 /// The resource `storage` in requests and capacities.
@@ -202,6 +203,14 @@ pub fn is_provisioned_here(volume: &PersistentVolume) -> bool {
 #[must_use]
 pub fn is_kept_by_node(volume: &PersistentVolume) -> bool {
     is_provisioned_here(volume) || crate::docker_volumes::is_record(volume)
+}
+
+/// The nodes that keep the volume's data, or a copy of it.
+#[must_use]
+pub fn nodes_with_data(volume: &PersistentVolume) -> BTreeSet<String> {
+    let replication = Replication::of(volume);
+    let copies = replication.iter().flat_map(Replication::nodes);
+    only_node(volume).into_iter().chain(copies).map(str::to_owned).collect()
 }
 
 /// Whether the node has to delete the directory of a volume that [`is_provisioned_here`]: the

@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_agent_state::Assignments;
+pub(crate) use pontoon_model::node_state::internal_address;
 use pontoon_network::{
     Attached, Attachment, Bridge, ForwardGuard, ForwardingSettings, HostForwarding, Network,
     NetworkError, NetworkWatch, OverlayGuard, OverlayPeer, PortGuard, TransportProtocol, Vxlan,
@@ -514,12 +515,6 @@ fn interface_name(uid: &str) -> String {
 /// The pod range of a node, if it has one.
 pub(crate) fn pod_range(node: &Node) -> Option<Ipv4Net> {
     node.spec.as_ref()?.pod_cidr.as_deref()?.parse().ok()
-}
-
-/// The node's `InternalIP`.
-pub(crate) fn internal_address(node: &Node) -> Option<Ipv4Addr> {
-    let addresses = node.status.as_ref()?.addresses.as_deref()?;
-    addresses.iter().find(|a| a.type_ == "InternalIP")?.address.parse().ok()
 }
 
 /// The pod range of this node; `name` is the node's name.

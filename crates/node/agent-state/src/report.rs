@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{NodeStatus, ObjectReference, PodStatus};
 use pontoon_backoff::Schedule;
 use pontoon_model::csi::NodeReport;
 use pontoon_model::pod_state::PodPhase;
+use pontoon_model::replicated::CopyReport;
 use pontoon_model::volumes::VolumeState;
 use thiserror::Error;
 use tokio::sync::{Notify, broadcast};
@@ -52,6 +53,8 @@ pub enum Report {
     NodeStatus { status: Box<NodeStatus>, labels: Texts, annotations: Texts, csi: Box<NodeReport> },
     /// The newest state of a volume on the node's disk.
     Volume { name: String, uid: String, state: VolumeState },
+    /// The newest state of the node's copy of a replicated volume.
+    Replica { name: String, uid: String, report: Box<CopyReport> },
     /// A Kubernetes event.
     Event(Box<NodeEvent>),
 }
@@ -105,6 +108,8 @@ struct PendingReports {
     node: Option<Report>,
     /// The state of each volume, with its uid.
     volumes: BTreeMap<String, (String, VolumeState)>,
+    /// The newest [`Report::Replica`] of each volume.
+    replicas: BTreeMap<String, Report>,
     /// The events, each with the time when it is due.
     events: VecDeque<(Instant, Box<NodeEvent>)>,
 }
@@ -125,6 +130,7 @@ impl PendingReports {
             Report::Volume { name, uid, state } => {
                 self.volumes.insert(name, (uid, state));
             }
+            Report::Replica { ref name, .. } => _ = self.replicas.insert(name.clone(), report),
             Report::Event(event) => {
                 let due = if event.warning { now } else { now + self.starting_delay };
                 self.events.push_back((due, event));
@@ -157,6 +163,9 @@ impl PendingReports {
                 Report::Volume { name, uid, state } => {
                     self.volumes.entry(name).or_insert((uid, state));
                 }
+                Report::Replica { ref name, .. } => {
+                    self.replicas.entry(name.clone()).or_insert(report);
+                }
                 Report::Event(event) => events.push_back((now, event)),
                 removed @ Report::PodRemoved { .. } => self.put(removed, now),
             }
@@ -170,8 +179,10 @@ impl PendingReports {
 
     /// When the next report is due; `None` if the queue is empty.
     fn due(&self, now: Instant) -> Option<Instant> {
-        let has_immediate =
-            self.node.is_some() || !self.removed.is_empty() || !self.volumes.is_empty();
+        let has_immediate = self.node.is_some()
+            || !self.removed.is_empty()
+            || !self.volumes.is_empty()
+            || !self.replicas.is_empty();
         let immediate = has_immediate.then_some(now);
         let statuses = self.statuses.values().map(|(due, _)| *due);
         let events = self.events.iter().map(|(due, _)| *due);
@@ -196,6 +207,7 @@ impl PendingReports {
         });
         let volumes = std::mem::take(&mut self.volumes).into_iter();
         let volumes = volumes.map(|(name, (uid, state))| Report::Volume { name, uid, state });
+        let volumes = volumes.chain(std::mem::take(&mut self.replicas).into_values());
         // Events stay in order: every event before the last due event is sent, too.
         let last_due = self.events.iter().rposition(|(due, _)| *due <= now);
         let due_count = last_due.map_or(0, |last| last + 1);

@@ -31,6 +31,7 @@ use pontoon_agent_state::{
 };
 use pontoon_container::{RuntimeEvent, SandboxRuntime, host};
 use pontoon_devices::DeviceManager;
+use pontoon_drbd::Replicas;
 use pontoon_image::ImageStore;
 use pontoon_model::pod_state::{PodExt, PodPhase};
 use pontoon_mounts::{PodDirs, VolumeManager};
@@ -98,6 +99,7 @@ struct AgentInner {
     images: Arc<NodeImages>,
     networking: Networking,
     volumes: VolumeManager,
+    replicas: Replicas,
     devices: DeviceManager,
     /// The local pods, until they are removed from the node.
     local: watch::Sender<ObjectMap<Pod>>,
@@ -152,6 +154,7 @@ impl Agent {
         let images = Arc::new(NodeImages { store: images, source });
         Ok(Self {
             inner: Arc::new(AgentInner {
+                replicas: Replicas::new(config.replicas(), report_queue.clone()),
                 devices: DeviceManager::open(&config.data_dir),
                 config,
                 runtime,
@@ -317,6 +320,8 @@ impl Agent {
         let volumes = VolumeDirectories { config, assignments: assignments.clone(), report_queue };
         tasks.spawn(volumes.run(shutdown.clone()).boxed());
         if self.inner.config.in_cluster {
+            let replicas = self.inner.replicas.clone();
+            tasks.spawn(replicas.run(assignments.clone(), shutdown.clone()).boxed());
             tasks.spawn(self.clone().register_plugins(shutdown.clone()).boxed());
             tasks.spawn(self.clone().serve_devices(assignments.clone(), shutdown.clone()).boxed());
             tasks.spawn(self.clone().sample(assignments, shutdown.clone()).boxed());

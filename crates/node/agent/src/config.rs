@@ -7,7 +7,8 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_network::NetworkConfig;
 use pontoon_container::json_log::LogAttributes;
-use pontoon_mounts::HostResolver;
+use pontoon_drbd::ReplicaConfig;
+use pontoon_mounts::{HostResolver, volumes_dir};
 use pontoon_plugins::KubeletDir;
 
 use crate::volume::tokens::TokenSource;
@@ -64,6 +65,8 @@ pub struct AgentConfig {
     pub writable_config_volumes: bool,
     /// Whether the host ports of Docker's tasks are also published on IPv6.
     pub ipv6_ports: bool,
+    /// The longest round trip to another node.
+    pub max_round_trip: std::time::Duration,
     /// Whether containers get the AppArmor profile.
     pub apparmor: bool,
     /// For how long the node keeps reporting pressure after a resource was low.
@@ -105,10 +108,23 @@ impl AgentConfig {
             pod_pids_limit: Some(4096),
             writable_config_volumes: false,
             ipv6_ports: false,
+            max_round_trip: std::time::Duration::ZERO,
             apparmor: false,
             pressure_transition_period: std::time::Duration::ZERO,
             evicts_for_memory: true,
             evicts_for_inodes: true,
+        }
+    }
+
+    /// What the copies of replicated volumes need of this.
+    pub(crate) fn replicas(&self) -> ReplicaConfig {
+        ReplicaConfig {
+            node: self.node_name.clone(),
+            address: self.node_address,
+            volumes_dir: volumes_dir(&self.data_dir),
+            run_dir: self.run_dir.clone(),
+            table: format!("{}-replication", self.network.table),
+            max_round_trip: self.max_round_trip,
         }
     }
 

@@ -58,6 +58,7 @@ fn to_wire(report: Report) -> WireReport {
             WireReport::NodeStatus { status, labels, annotations, csi: Some(csi) }
         }
         Report::Volume { name, uid, state } => WireReport::Volume { name, uid, state },
+        Report::Replica { name, uid, report } => WireReport::Replica { name, uid, report },
         Report::Event(event) => WireReport::Event {
             regarding: Box::new(event.regarding),
             warning: event.warning,

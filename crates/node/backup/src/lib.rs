@@ -6,6 +6,7 @@ pub mod former_state;
 mod mounted;
 pub mod offsite;
 mod options;
+mod replicated;
 pub mod restore_cluster;
 pub mod schedule;
 mod secrets;
@@ -461,6 +462,7 @@ fn keep_only_manager(
     cluster.gossip_keys.rotate(GossipKey::random());
     txn = txn.then(Put::new(CLUSTER_KEY, encode(&cluster))).then(mark_restored());
     state.txn(txn).map_err(|e| RpcError::internal(&e))?;
+    replicated::doubt_records(&mut state)?;
     let membership = sole_manager_membership(&cluster, &node)?;
     let address = node.manager_address();
     let member = StoreMember { id: node.raft_id, name: node.name, address };

@@ -37,8 +37,8 @@ pub use netns::Netns;
 pub use network::Network;
 pub use nft::{
     DockerUser, ExternalAccess, ForwardGuard, ForwardingSettings, HostPortForward, Masquerade,
-    OverlayGuard, Partitions, PortGuard, ServicePortKey, ServiceRules, ServiceTable, SyncResult,
-    TransportProtocol, VirtualService,
+    OverlayGuard, Partitions, PortGuard, ReplicationGuard, ServicePortKey, ServiceRules,
+    ServiceTable, SyncResult, TransportProtocol, VirtualService,
 };
 pub use nft::{PolicyDirection, PolicyGuard, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable};
 pub use source_address::bind_source;

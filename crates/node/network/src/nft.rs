@@ -18,6 +18,7 @@ mod pods;
 mod policy;
 mod ports;
 mod program;
+mod replication;
 mod return_marks;
 mod rule;
 mod schema;
@@ -43,6 +44,7 @@ pub use pods::{PodGuard, PodGuardRules};
 pub use policy::{PolicyDirection, PolicyGuard, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable};
 pub(crate) use ports::MemberGuard;
 pub use ports::PortGuard;
+pub use replication::ReplicationGuard;
 pub(crate) use return_marks::{MARK, MARK_MASK, PeerMarks, ReturnMarks};
 pub use sync::ServiceRules;
 pub use table::{

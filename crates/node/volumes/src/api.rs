@@ -113,11 +113,18 @@ impl LocalVolumes {
 
     /// Makes an incoming tree the new data of a volume, and returns the path.
     async fn place(self: &Arc<Self>, request: PlaceRequest) -> Result<String, RpcError> {
-        let busy = self.begin(&request.claim, IncomingTree::Volume)?;
+        let incoming =
+            if request.replicated { IncomingTree::Replicated } else { IncomingTree::Volume };
+        let busy = self.begin(&request.claim, incoming)?;
         let work = move |volumes: &Self| {
             let _busy = busy;
-            let PlaceRequest { claim, operation, volume } = request;
-            let path = volumes.directories.place(&claim, &operation, &volume)?;
+            let PlaceRequest { claim, operation, volume, replicated } = request;
+            let path = match replicated {
+                true => {
+                    volumes.directories.in_replica(&volume)?.place_in_replica(&claim, &operation)?
+                }
+                false => volumes.directories.place(&claim, &operation, &volume)?,
+            };
             path.into_os_string().into_string().map_err(|path| {
                 io::Error::other(format!("the path {} is not valid UTF-8", path.display()))
             })

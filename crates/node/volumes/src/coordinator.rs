@@ -126,6 +126,12 @@ impl TreeTransfer<'_> {
                 claim: self.claim.clone(),
                 incoming: self.incoming,
                 operation: self.operation.to_owned(),
+                volume: match &self.tree {
+                    StoredTree::Volume(data) if self.incoming == IncomingTree::Replicated => {
+                        Some(data.volume.clone())
+                    }
+                    _ => None,
+                },
                 source: self.source.to_owned(),
                 ticket,
                 is_quiesced,
@@ -291,9 +297,10 @@ impl VolumeCoordinator {
         )))
     }
 
-    /// Turns former data of volumes into copies.
+    /// Turns former data of volumes into copies. That of a replicated one stays in its images.
     pub(crate) async fn retire(&self, formers: &[ClaimedVolume]) -> Result<(), RpcError> {
-        for (former, copy) in formers.iter().zip(new_copies(formers, CopyPurpose::Former)) {
+        let formers = Vec::from_iter(formers.iter().filter(|it| !it.data.is_replicated()).cloned());
+        for (former, copy) in formers.iter().zip(new_copies(&formers, CopyPurpose::Former)) {
             let request = RetireRequest { data: former.data.clone(), copy };
             self.call::<_, ()>(&former.node, "retire", &request).await?;
         }

@@ -15,6 +15,7 @@ use pontoon_container::quota;
 use pontoon_files::{remove_tree, write_private};
 use pontoon_model::docker_volumes::is_record_name;
 use pontoon_model::names::DOCKER_VOLUMES_DIRECTORY;
+use pontoon_model::replicated::{DATA_DIRECTORY, MOUNT_POINT, copy_directory, data_path};
 use pontoon_tree::{BasisTree, FileTree};
 use rustix::fs::{statvfs, syncfs};
 use uuid::Uuid;
@@ -36,6 +37,8 @@ const FREE_BYTES_KEPT: u64 = 4 << 30;
 #[derive(Clone, Debug)]
 pub(crate) struct TreeDirectories {
     data_dir: PathBuf,
+    /// The mounted copy of a replicated volume, if incoming trees go there.
+    replica: Option<PathBuf>,
 }
 
 /// The directories of an incomplete tree.
@@ -75,7 +78,18 @@ impl PartialTree {
 impl TreeDirectories {
     pub(crate) fn new(data_dir: &Path) -> Self {
         // PersistentVolumes have the real path.
-        Self { data_dir: fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned()) }
+        let data_dir = fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+        Self { data_dir, replica: None }
+    }
+
+    /// The same directories, but with incoming trees in the copy of this replicated volume.
+    pub(crate) fn in_replica(&self, volume: &str) -> io::Result<Self> {
+        let copy = copy_directory(&self.volumes(), component(volume)?);
+        let mounted = copy.join(MOUNT_POINT);
+        if fs::metadata(&mounted)?.dev() == fs::metadata(copy)?.dev() {
+            return Err(io::Error::other("the copy of the volume is not mounted"));
+        }
+        Ok(Self { replica: Some(mounted), ..self.clone() })
     }
 
     fn volumes(&self) -> PathBuf {
@@ -90,6 +104,9 @@ impl TreeDirectories {
     /// The path in the PersistentVolume. For the present data of one of Docker's volumes, it is a
     /// link to the directory that containers mount.
     fn entry(&self, data: &VolumeData) -> io::Result<PathBuf> {
+        if data.is_replicated() {
+            return Ok(data_path(&self.volumes(), component(&data.volume)?));
+        }
         Ok(self.volumes().join(component(&data.volume)?).join(component(&data.directory)?))
     }
 
@@ -229,10 +246,12 @@ impl TreeDirectories {
     }
 
     fn partial(&self, claim: &ClaimName, incoming: IncomingTree) -> io::Result<PartialTree> {
-        let root = self.claim(claim)?.join(match incoming {
-            IncomingTree::Copy => "copy.partial",
-            IncomingTree::Volume => "volume.partial",
-        });
+        let root = match (incoming, &self.replica) {
+            (IncomingTree::Copy, _) => self.claim(claim)?.join("copy.partial"),
+            (IncomingTree::Volume, _) => self.claim(claim)?.join("volume.partial"),
+            (IncomingTree::Replicated, Some(replica)) => replica.join("volume.partial"),
+            (IncomingTree::Replicated, None) => return Err(io::ErrorKind::InvalidInput.into()),
+        };
         Ok(PartialTree { tree: root.join("data"), scratch: root.join("scratch"), root })
     }
 
@@ -286,6 +305,24 @@ impl TreeDirectories {
         let (volume, directory) = (volume.to_owned(), operation.to_owned());
         let path = self.entry(&VolumeData { volume, directory })?;
         fs::create_dir_all(path.parent().unwrap_or(&self.data_dir))?;
+        fs::rename(&partial.tree, &path)?;
+        remove(&partial.root)?;
+        sync(&path)?;
+        Ok(path)
+    }
+
+    /// Like [`Self::place`], in the copy of a volume that is not replicated yet.
+    pub(crate) fn place_in_replica(
+        &self,
+        claim: &ClaimName,
+        operation: &str,
+    ) -> io::Result<PathBuf> {
+        let partial = self.partial(claim, IncomingTree::Replicated)?;
+        partial.check_complete(operation)?;
+        sync(&partial.tree)?;
+
+        // Fails unless the directory is empty, so it replaces no data.
+        let path = partial.root.with_file_name(DATA_DIRECTORY);
         fs::rename(&partial.tree, &path)?;
         remove(&partial.root)?;
         sync(&path)?;

@@ -17,6 +17,7 @@ use pontoon_manager::view::View;
 use pontoon_model::names::{
     ANNOTATION_AWAITS_RESTORE, ANNOTATION_VOLUME_HOLD as ANNOTATION, LABEL_HOSTNAME,
 };
+use pontoon_model::replicated::{Replication, is_data_path};
 use pontoon_model::resource::PERSISTENT_VOLUMES;
 use pontoon_model::status::Status;
 use pontoon_model::volumes;
@@ -119,11 +120,35 @@ fn end_hold(
     }
     check_holder(volume, name, holder)?;
     if let Some(VolumeLocation { node, path }) = location {
+        follow_with_copies(volume, name, node, path)?;
         remove_annotation(volume, ANNOTATION_AWAITS_RESTORE);
         volume["spec"]["nodeAffinity"] = affinity(node);
         volume["spec"]["local"]["path"] = json!(path);
     }
     remove_hold(volume);
+    Ok(())
+}
+
+/// Data that was written into the copies of a replicated volume counts only if their writer is
+/// still the same. Data in any other place outdates the copies.
+fn follow_with_copies(
+    volume: &mut Value,
+    name: &str,
+    node: &str,
+    path: &str,
+) -> Result<(), Status> {
+    let mut replication = Replication::of_value(volume);
+    if is_data_path(path) {
+        let is_writer =
+            |it: &Replication| it.record.writer == node && it.current_mirror().is_some();
+        let changed = || Status::conflict(PERSISTENT_VOLUMES, name, "a copy has failed meanwhile");
+        return replication.filter(is_writer).map(drop).ok_or_else(changed);
+    }
+
+    if let Some(replication) = &mut replication {
+        replication.turn_off();
+        replication.write_to(volume);
+    }
     Ok(())
 }
 

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -66,9 +66,18 @@ pub struct LocalVolumes {
 
 /// The permission of another node to read a tree.
 struct Ticket {
-    source: LocalSource,
+    tree: TicketTree,
+    user: SourceUser,
     reader: String,
     used: Instant,
+}
+
+#[derive(Clone)]
+enum TicketTree {
+    Open(FileTree),
+    /// A ticket outlasts its copy, and an open directory would keep a replicated volume from being
+    /// unmounted.
+    Replicated(PathBuf),
 }
 
 /// The progress of a copy, which another task reports and may cancel.
@@ -170,13 +179,16 @@ impl LocalVolumes {
         {
             self.check_unused(data)?;
         }
-        let tree = FileTree::open(&self.directories.path(&request.tree)?)?;
-        let source = LocalSource { tree, user: request.user };
+        let path = self.directories.path(&request.tree)?;
+        let tree = match (FileTree::open(&path)?, &request.tree) {
+            (_, StoredTree::Volume(data)) if data.is_replicated() => TicketTree::Replicated(path),
+            (tree, _) => TicketTree::Open(tree),
+        };
         let ticket = Uuid::new_v4().simple().to_string();
         let (reader, used) = (request.reader.clone(), Instant::now());
         let mut tickets = lock(&self.tickets);
         tickets.retain(|_, ticket| ticket.used.elapsed() < TICKET_LIFETIME);
-        tickets.insert(ticket.clone(), Ticket { source, reader, used });
+        tickets.insert(ticket.clone(), Ticket { tree, user: request.user, reader, used });
         Ok(ticket)
     }
 
@@ -185,7 +197,14 @@ impl LocalVolumes {
         let mut tickets = lock(&self.tickets);
         let ticket = tickets.get_mut(ticket).filter(|ticket| ticket.reader == reader)?;
         ticket.used = Instant::now();
-        Some(ticket.source.clone())
+        let (tree, user) = (ticket.tree.clone(), ticket.user);
+        drop(tickets);
+
+        let tree = match tree {
+            TicketTree::Open(tree) => tree,
+            TicketTree::Replicated(path) => FileTree::open(&path).ok()?,
+        };
+        Some(LocalSource { tree, user })
     }
 
     /// Copies a tree from another node or from this one. Blocking.
@@ -195,7 +214,9 @@ impl LocalVolumes {
         progress: &TransferProgress,
         runtime: Handle,
     ) -> io::Result<CopyTotals> {
-        let partial = self.directories.prepare(&request.claim, request.incoming)?;
+        let replica = request.volume.as_deref().map(|volume| self.directories.in_replica(volume));
+        let directories = replica.transpose()?.unwrap_or_else(|| self.directories.clone());
+        let partial = directories.prepare(&request.claim, request.incoming)?;
         partial.mark_incomplete()?;
         let mut basis = self.directories.basis(&request.claim, request.incoming)?;
         let mut source: Box<dyn TreeSource> = if request.source == self.node {
@@ -220,7 +241,8 @@ impl LocalVolumes {
         if !request.is_quiesced {
             let missing = missing_bytes(&mut *source, &job)?;
             progress.missing.store(missing, Ordering::Relaxed);
-            self.check_space(missing)?;
+            // A replicated volume has its space already.
+            self.check_space(if request.volume.is_some() { 0 } else { missing })?;
         }
         let mut limit = Throttle::new(request.rate);
         let mut written = |bytes| self.account(bytes, progress, &mut limit);

@@ -13,6 +13,7 @@ use pontoon_cluster::records::no_such_node;
 use pontoon_cluster::rpc::{RpcError, read_json};
 use pontoon_http::{Body, full, percent};
 use pontoon_model::docker_volumes::{VolumeUse, is_record};
+use pontoon_model::replicated::{Replication, is_replicated};
 use pontoon_model::volumes::{VolumeState, only_node};
 use pontoon_store::Read;
 use pontoon_tree::{CopyTotals, SourceUser};
@@ -227,26 +228,46 @@ impl VolumeCoordinator {
         self.records.node(target, Read::Local).await?.ok_or_else(|| no_such_node(target))?;
         self.check_target(&volume, target)?;
         self.check_application(&volume).await?;
+        if volume.data.is_replicated() {
+            return self.hand_over(&volume, target, report).await;
+        }
+
+        let seconds = self.move_data(&volume, target, IncomingTree::Volume, rate, report).await?;
+        Ok(json!({ "node": target, "from": volume.node, "stoppedSeconds": seconds }))
+    }
+
+    /// Gives a volume a new place with the same data. Returns for how many seconds its application
+    /// was stopped.
+    pub(crate) async fn move_data(
+        &self,
+        volume: &ClaimedVolume,
+        target: &str,
+        incoming: IncomingTree,
+        rate: Option<u64>,
+        report: &ReportStep,
+    ) -> Result<u64, RpcError> {
         let operation = new_operation();
         let transfer = TreeTransfer {
             coordinator: self,
-            claim,
+            claim: &volume.claim,
             tree: StoredTree::Volume(volume.data.clone()),
             source: &volume.node,
             target,
-            incoming: IncomingTree::Volume,
+            incoming,
             operation: &operation,
             rate,
             report,
         };
         transfer.run_live().await?;
+
         let stopped = Instant::now();
-        let holds = self.stop_application(from_ref(&volume), report).await?;
-        let placed = self.move_quiesced(&volume, &transfer).await;
+        let holds = self.stop_application(from_ref(volume), report).await?;
+        let placed = self.move_quiesced(volume, &transfer).await;
         self.end_holds(&holds, placed.map(|location| vec![location])).await?;
         let seconds = stopped.elapsed().as_secs();
-        self.retire_now(from_ref(&volume)).await;
-        Ok(json!({ "node": target, "from": volume.node, "stoppedSeconds": seconds }))
+
+        self.retire_now(from_ref(volume)).await;
+        Ok(seconds)
     }
 
     /// Makes the data that volumes had until now copies. If their node is off, the leader does that
@@ -266,13 +287,22 @@ impl VolumeCoordinator {
         volume: &ClaimedVolume,
         transfer: &TreeTransfer<'_>,
     ) -> Result<VolumeLocation, RpcError> {
+        if self.find(&volume.claim).await? != *volume {
+            return Err(RpcError::conflict("the volume has failed over meanwhile; try again"));
+        }
+
         transfer.run(SourceUser::Stopped).await?;
         // The scheduler may have placed a pod before it knew of the hold. The pod's writes are
         // still missing.
         while self.evict_pods(volume).await? {
             transfer.run(SourceUser::Stopped).await?;
         }
-        self.place(volume, transfer.target, transfer.operation.to_owned()).await
+        let (claim, volume) = (volume.claim.clone(), volume.data.volume.clone());
+        let replicated = transfer.incoming == IncomingTree::Replicated;
+        let request =
+            PlaceRequest { claim, operation: transfer.operation.to_owned(), volume, replicated };
+        let path = self.call(transfer.target, "place", &request).await?;
+        Ok(VolumeLocation { node: transfer.target.to_owned(), path })
     }
 
     /// Moves the incoming tree on a node to its final path. The tree becomes the volume's data when
@@ -284,7 +314,7 @@ impl VolumeCoordinator {
         operation: String,
     ) -> Result<VolumeLocation, RpcError> {
         let (claim, volume) = (volume.claim.clone(), volume.data.volume.clone());
-        let request = PlaceRequest { claim, operation, volume };
+        let request = PlaceRequest { claim, operation, volume, replicated: false };
         let path = self.call(node, "place", &request).await?;
         Ok(VolumeLocation { node: node.to_owned(), path })
     }
@@ -319,6 +349,9 @@ fn describe(
     }
     if let Some(problem) = found.and_then(|volume| VolumeState::of(volume).problem) {
         described["problem"] = json!(problem);
+    }
+    if let Some(replication) = found.filter(|it| is_replicated(it)).and_then(Replication::of) {
+        described["replicas"] = json!(replication.copies());
     }
     // No copies are made by such a schedule.
     if let Some(problem) = schedule.and_then(|text| text.parse::<CopySchedule>().err()) {

@@ -39,6 +39,13 @@ pub(crate) struct VolumeData {
     pub directory: String,
 }
 
+impl VolumeData {
+    /// Whether the data is in the copies of a replicated volume.
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.directory == pontoon_model::replicated::DATA_DIRECTORY
+    }
+}
+
 /// A directory tree on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -55,6 +62,8 @@ pub(crate) enum StoredTree {
 pub(crate) enum IncomingTree {
     Copy,
     Volume,
+    /// The data of a replicated volume, which is written into its mounted copy.
+    Replicated,
 }
 
 /// `POST list`: what a node has.
@@ -86,6 +95,9 @@ pub(crate) struct TransferRequest {
     pub incoming: IncomingTree,
     /// The id of the operation, which may copy several times before it finishes the tree.
     pub operation: String,
+    /// The PersistentVolume, for [`IncomingTree::Replicated`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<String>,
     /// The node that has the tree, and its ticket.
     pub source: String,
     pub ticket: String,
@@ -126,6 +138,9 @@ pub(crate) struct PlaceRequest {
     pub operation: String,
     /// The name of the PersistentVolume.
     pub volume: String,
+    /// Whether the tree is an [`IncomingTree::Replicated`].
+    #[serde(default)]
+    pub replicated: bool,
 }
 
 /// `POST retire`: makes former data of a volume a copy.

@@ -10,6 +10,7 @@ use pontoon_model::docker::annotation;
 use pontoon_model::docker_volumes::{VolumeUse, recorded_name};
 use pontoon_model::names::{ANNOTATION_AWAITS_RESTORE, ANNOTATION_PROVISIONED_BY};
 use pontoon_model::names::{FINALIZER_PROVISIONER, FINALIZER_VOLUME_PROTECTION, PROVISIONER_LOCAL};
+use pontoon_model::replicated::Replication;
 use pontoon_model::volumes::{VolumeState, only_node, volume_name};
 use pontoon_restic::Repository;
 use serde::{Deserialize, Serialize};
@@ -201,6 +202,14 @@ impl VolumeCoordinator {
                 volume.is_some_and(|it| it.former_node == node && it.data.as_ref() == Some(data))
             };
             let survivors = stored.volumes.into_iter().filter(is_awaited).map(|data| data.volume);
+            let writes_here = |name: &&String| {
+                let cache = self.view.read();
+                let replication = cache.get(None, name).and_then(|it| Replication::of(it));
+                replication.is_some_and(|it| {
+                    it.current_report(&node).is_some_and(|it| it.mounted.is_some())
+                })
+            };
+            let survivors = survivors.chain(awaited.keys().filter(writes_here).cloned());
             let disk = NodeDisk { free_bytes: stored.free_bytes, survivors: survivors.collect() };
             (node, disk)
         });

@@ -83,7 +83,12 @@ impl VolumeCoordinator {
         let operation = new_operation();
         let request = backup.request(&backup.volume.claim, &claim, &operation);
         self.download_for_user(&node, &request, report).await?;
-        let request = PlaceRequest { claim: claim.clone(), operation, volume: name.clone() };
+        let request = PlaceRequest {
+            claim: claim.clone(),
+            operation,
+            volume: name.clone(),
+            replicated: false,
+        };
         let path: String = self.call(&node, "place", &request).await?;
 
         report(format!("creating {shown}"));

@@ -353,6 +353,12 @@ impl Schedules {
         stored: &BTreeMap<String, StoredVolumes>,
     ) -> bool {
         let Ok(volume) = self.coordinator.find(claim).await else { return false };
+        if volume.data.is_replicated() {
+            return self
+                .coordinator
+                .replication_of(&volume)
+                .is_none_or(|it| it.current_mirror().is_none());
+        }
         stored.get(&volume.node).is_some_and(|stored| !stored.volumes.contains(&volume.data))
     }
 

@@ -187,6 +187,7 @@
  * @property {number} [size]
  * @property {Ref[]} apps
  * @property {{node: string, at?: number}[]} copies
+ * @property {{node: string, writer: boolean, state: string, progress?: number}[]} [replicas]
  * @property {{protection: 'backups' | 'copies' | 'optedOut' | 'unprotected', at?: number, snapshot?: string}} [backup]
  */
 

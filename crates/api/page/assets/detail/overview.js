@@ -69,7 +69,9 @@ const PARTS = {
       [hostLink(host), mark(host.state, statusOf(host)), mono(host.backends.join('\n')), certificate(host)]))),
   }),
   volumes: (volume, object) => ({
-    first: html`${volume.backup && section('Backups', backupsOfVolume(volume.backup))}
+    first: html`${volume.replicas && section('Replication', table(['Node', 'Role', 'State'], volume.replicas.map(({ node, writer, state, progress }) =>
+        [nodeLink(node), writer ? 'writer' : 'mirror', progress === undefined ? state : `${state}, ${progress}%`])))}
+      ${volume.backup && section('Backups', backupsOfVolume(volume.backup))}
       ${section('Copies', copies(volume, object?.metadata.annotations?.['pontoon.io/copies']))}`,
     facts: [
       ['Node', nodeLink(volume.node)],
@@ -152,7 +154,7 @@ function related(of) {
     ...rowsOf('itsHosts', 'hosts', query).rows.map((row) => entry(row, 'Host', row.host || '*', row.certificate ? certificate(row) : row.status)),
     ...rowsOf('itsServices', 'services', query).rows.map((row) => entry(row, 'Service', nameOf(row), [...row.addresses, ...row.ports].join(' · '))),
     ...rowsOf('itsVolumes', 'volumes', query).rows.map((row) => entry(row, 'Volume', row.title ?? row.name,
-      [row.size && bytes(row.size), row.node && `on ${row.node}`, row.copies.length ? `copied to ${row.copies.map((copy) => copy.node).join(', ')}` : 'no copies'].filter(Boolean).join(' · '))),
+      [row.size && bytes(row.size), row.node && `on ${row.node}`, row.copies.length ? `copied to ${row.copies.map((copy) => copy.node).join(', ')}` : (row.replicas ? 'replicated' : 'no copies')].filter(Boolean).join(' · '))),
   ];
   return entries.length ? section('Connected', html`<ul class="related">${entries}</ul>`) : '';
 }

@@ -99,7 +99,11 @@ export const COLUMNS = {
     { title: 'Node', width: 80, grow: 1, rank: 2, sort: 'node', cell: (row) => row.node ?? none },
     {
       title: 'Copies', width: 160, grow: 2, rank: 2,
-      cell: (row) => several(row.copies.map(({ node, at }) => (at ? `${node} (${age(at)} old)` : node))),
+      cell: (row) => several([
+        ...(row.replicas ?? []).filter(({ writer }) => !writer)
+          .map(({ node, state, progress }) => `${node} (${state}${progress === undefined ? '' : ` ${progress}%`})`),
+        ...row.copies.map(({ node, at }) => (at ? `${node} (${age(at)} old)` : node)),
+      ]),
     },
     { title: 'Backup', width: 100, grow: 1, rank: 3, cell: ({ backup }) => backupOf(backup) },
     { title: 'Used by', width: 120, grow: 2, rank: 5, cell: (row) => several(row.apps.map(nameOf)) },

@@ -282,6 +282,9 @@ pub(super) struct VolumeFields {
     pub size: Option<i64>,
     pub apps: Vec<Ref>,
     pub copies: Arc<[CopyFields]>,
+    /// The copies of a replicated volume.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replicas: Vec<pontoon_model::replicated::CopySummary>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupFields>,
 }

@@ -44,6 +44,7 @@ pub(super) fn create_agent(
     agent.kubelet_dir = KubeletDir::choose(&config.data_dir, config.kubelet_dir.as_deref());
     agent.public_address = config.public_address;
     agent.network.listen_address = config.listen;
+    agent.max_round_trip = std::time::Duration::from_millis(config.max_round_trip_ms.into());
     agent.max_pods = config.max_pods;
     agent.pod_pids_limit = config.pod_pids_limit.map(u64::from);
     agent.network.forward_from = config.forward_from.clone();

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use pontoon_volumes::restore_choice::Moment;
 
 use super::workload::NamespaceOptions;
@@ -45,7 +45,7 @@ pub(crate) enum VolumeCommand {
     },
     /// Replace a volume's data by a copy, a backup or an archive
     #[command(
-        after_help = "Examples:\n  pontoon volume restore db-data                 the newest copy, on the node that has it\n  pontoon volume restore db-data --node-is-off   after the loss of the volume's node\n  pontoon volume restore db-data --copy 20261123T100000Z-3f2a\n  pontoon volume restore db-data --backup        the newest backup, even of a deleted volume\n  pontoon volume restore db-data --backup 2026-01-31 --as db-january\n  pontoon volume restore db-data db.tar.zst\n  ssh backup cat db.tar | pontoon volume restore db-data -\n\nThe application is stopped for a moment. The former data stays on its node as a copy for 7 days."
+        after_help = "Examples:\n  pontoon volume restore db-data                 the newest copy, on the node that has it\n  pontoon volume restore db-data --node-is-off   after the loss of the volume's node\n  pontoon volume restore db-data --copy 20261123T100000Z-3f2a\n  pontoon volume restore db-data --backup        the newest backup, even of a deleted volume\n  pontoon volume restore db-data --backup 2026-01-31 --as db-january\n  pontoon volume restore db-data db.tar.zst\n  ssh backup cat db.tar | pontoon volume restore db-data -\n\nThe application is stopped for a moment. The former data stays on its node for 7 days: as a copy,\nor in the images of a replicated volume."
     )]
     Restore {
         /// A PersistentVolumeClaim, or a volume of Docker; NAME@NODE if several nodes have one
@@ -94,6 +94,50 @@ pub(crate) enum VolumeCommand {
         #[arg(long, value_name = "BYTES", value_parser = rate)]
         rate: Option<String>,
     },
+    /// Keep a volume on two nodes, so that it outlives either (experimental)
+    #[command(
+        after_help = "Examples:\n  pontoon volume replicate db-data\n  pontoon volume replicate db-data --off    back to one node\n\nThe application is stopped only for the last changes. The former data stays for 7 days."
+    )]
+    Replicate {
+        #[command(flatten)]
+        claim: ClaimOptions,
+        /// Turn a replicated volume into a local one
+        #[arg(long)]
+        off: bool,
+    },
+    /// Compare the two copies of a replicated volume, while its application runs
+    #[command(
+        after_help = "Examples:\n  pontoon volume verify db-data\n  pontoon volume verify db-data --repair\n\nThe command fails if the copies differ."
+    )]
+    Verify {
+        #[command(flatten)]
+        claim: ClaimOptions,
+        /// First give the mirror the writer's data where the last comparison has found a difference
+        #[arg(long)]
+        repair: bool,
+    },
+    /// Go on with a copy of a replicated volume that may lack the last writes
+    #[command(
+        after_help = "Examples:\n  pontoon volume promote db-data b --accept-loss\n\nUse this only when the node with the current copy is lost for good, and make sure that it is off.\nIf it returns, its copy is set aside for 7 days."
+    )]
+    Promote {
+        #[command(flatten)]
+        claim: ClaimOptions,
+        /// The node whose copy is to be used
+        node: String,
+        /// Confirm that writes which only the other copy has are lost
+        #[arg(long, required = true)]
+        accept_loss: bool,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct ClaimOptions {
+    /// A PersistentVolumeClaim, or a service's volume with the driver `replicated`
+    pub claim: String,
+    /// Namespace
+    #[arg(long, short, default_value = "default")]
+    pub namespace: String,
 }
 
 fn pause(text: &str) -> Result<String, String> {

@@ -1,5 +1,7 @@
 //! `pontoon volume`.
 
+mod replicated;
+
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
@@ -65,6 +67,18 @@ pub(super) async fn run(
                 text(&moved["stoppedSeconds"])
             );
             output::print_result(output, &moved, &message)
+        }
+        VolumeCommand::Replicate { claim, off } => {
+            let claim = VolumeClaim { client, namespace: claim.namespace, name: claim.claim };
+            replicated::replicate(output, &claim, off).await
+        }
+        VolumeCommand::Verify { claim, repair } => {
+            let claim = VolumeClaim { client, namespace: claim.namespace, name: claim.claim };
+            replicated::verify(output, &claim, repair).await
+        }
+        VolumeCommand::Promote { claim, node, accept_loss: _ } => {
+            let claim = VolumeClaim { client, namespace: claim.namespace, name: claim.claim };
+            replicated::promote(output, &claim, node).await
         }
     }
 }
@@ -200,7 +214,7 @@ fn volumes_table(volumes: &[Value], has_namespaces: bool) -> TextTable {
                 .as_u64()
                 .map_or_else(|| "-".to_owned(), |it| HumanBytes(it).to_string()),
             users(volume),
-            copies.len().to_string(),
+            replicated::copies(volume).unwrap_or_else(|| copies.len().to_string()),
             last.map_or_else(|| "-".to_owned(), |copy| age(&copy["created"], now)),
             schedule(volume),
             text(&volume["claim"]),

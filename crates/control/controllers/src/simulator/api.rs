@@ -58,7 +58,9 @@ impl SimulatedApi {
             PlanAction::Update { key, body } => self.update(key, body),
             PlanAction::Patch { key, sub, patch } => self.patch(key, *sub, patch),
             PlanAction::PatchTogether(patches) => self.patch_together(patches),
-            PlanAction::IssueToken { key, patch, .. } => self.patch(key, PatchedPart::Whole, patch),
+            PlanAction::IssueToken { key, patch, .. } | PlanAction::Relocate { key, patch } => {
+                self.patch(key, PatchedPart::Whole, patch)
+            }
             PlanAction::Delete { key, uid, grace_seconds, propagation, only_if_absent } => {
                 let must_be_kept = only_if_absent.iter().any(|absent| self.exists(absent));
                 let is_same_uid =

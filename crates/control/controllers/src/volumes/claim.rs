@@ -88,7 +88,7 @@ impl<'c> ClaimSync<'c> {
         // A claim that will be refused says so at once.
         let is_refused = |class: &StorageClass| {
             class.provisioner == PROVISIONER_LOCAL
-                && provisioning::local_refusal(self.claim).is_some()
+                && provisioning::refusal(self.cache, self.claim, class).is_some()
         };
         if node.is_none() && class.is_some_and(|class| waits_for_pod(class) && !is_refused(class)) {
             let message = "waiting for first consumer to be created before binding".to_owned();

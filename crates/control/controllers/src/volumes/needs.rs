@@ -12,6 +12,7 @@ use pontoon_model::names::{
     ANNOTATION_BIND_COMPLETED, ANNOTATION_SELECTED_NODE, PROVISIONER_LOCAL, PROVISIONER_NONE,
 };
 use pontoon_model::pod_state::PodExt;
+use pontoon_model::replicated::is_replicated_class;
 use pontoon_model::volumes::{self, Sharing, requested_size};
 use pontoon_scheduler::fnv::FnvMap;
 use pontoon_scheduler::requirement::{Requirement, RequirementOperator};
@@ -22,7 +23,7 @@ use super::claim::{selected_node, waits_for_pod};
 use super::conditions::BOUND;
 use super::{annotation, choice, claim_key, drivers, name_of, provisioning, tasks};
 use crate::plan::{PatchedPart, PlanAction};
-use crate::{edit, failover};
+use crate::{edit, failover, replication};
 
 /// Whether the claims of a pod have their volumes.
 #[derive(Clone, Debug, PartialEq)]
@@ -38,7 +39,8 @@ pub enum ClaimsOfPod {
 pub fn claims_of_pod(cache: &Cache, pod: &Pod, node: &str) -> ClaimsOfPod {
     let unbound: Vec<_> = claims(cache, pod).filter(|claim| !is_bound(claim)).collect();
     if unbound.is_empty() {
-        return ClaimsOfPod::Bound;
+        let moves = replication::request_move(cache, pod, node);
+        return moves.map_or(ClaimsOfPod::Bound, ClaimsOfPod::Waiting);
     }
     let select = |claim: &Arc<PersistentVolumeClaim>| {
         let annotations = json!({ ANNOTATION_SELECTED_NODE: node });
@@ -160,7 +162,7 @@ fn needs_of(cache: &Cache, pod: &Pod) -> Option<VolumeNeeds> {
     // Each gets the smallest volume that fits, so small claims come first.
     claims.sort_by_key(|(size, ..)| *size);
     for (size, name, claim) in claims {
-        if let Err(problem) = add_claim(cache, claim, &name, size, &mut needs) {
+        if let Err(problem) = add_claim(cache, pod, claim, &name, size, &mut needs) {
             needs.problem = Some(problem);
             break;
         }
@@ -240,6 +242,7 @@ fn usable_claim<'c>(
 /// Adds what a claim needs, or returns why no node can run the pod yet.
 fn add_claim(
     cache: &Cache,
+    pod: &Pod,
     claim: &PersistentVolumeClaim,
     name: &str,
     size: i64,
@@ -252,7 +255,8 @@ fn add_claim(
         let Some(volume) = cache.get::<PersistentVolume>(None, volume) else {
             return Err(format!("persistentvolume \"{volume}\" not found"));
         };
-        needs.affinity.extend(choice::affinity(volume));
+        let copies = replication::nodes_for_pod(cache, pod, volume).map(any_of);
+        needs.affinity.extend(copies.or_else(|| choice::affinity(volume)));
         // The pods of such a volume are on one node anyway.
         if sharing == Sharing::Pod || volumes::only_node(volume).is_none() {
             add_exclusive(name, sharing, needs);
@@ -282,10 +286,13 @@ fn add_claim(
             let candidates = choice::candidates(cache, claim);
             needs.choices.push(candidates.into_iter().map(choice).collect());
         }
-        PROVISIONER_LOCAL => match provisioning::local_refusal(claim) {
-            Some(why) => return Err(why),
-            None => needs.bytes = needs.bytes.saturating_add(size),
-        },
+        PROVISIONER_LOCAL => {
+            provisioning::refusal(cache, claim, class).map_or(Ok(()), Err)?;
+            needs.bytes = needs.bytes.saturating_add(size);
+            if is_replicated_class(class) {
+                needs.affinity.push(any_of(replication::placement::capable_nodes(cache, claim)?));
+            }
+        }
         // An existing volume needs no room.
         _ if !choice::candidates(cache, claim).is_empty() => {}
         _ => needs.capacity.extend(drivers::places_with_room(cache, class, size)),
@@ -301,6 +308,11 @@ fn add_exclusive(claim: &str, sharing: Sharing, needs: &mut VolumeNeeds) {
 
 fn only_node(name: &str) -> Vec<NodeTerm> {
     vec![NodeTerm { labels: Vec::new(), fields: vec![Requirement::equals("metadata.name", name)] }]
+}
+
+fn any_of(nodes: Vec<String>) -> Vec<NodeTerm> {
+    let (key, operator) = ("metadata.name".to_owned(), RequirementOperator::In(nodes));
+    vec![NodeTerm { labels: Vec::new(), fields: vec![Requirement { key, operator }] }]
 }
 
 fn node_term(term: &TopologySelectorTerm) -> NodeTerm {

@@ -1,6 +1,7 @@
 //! Provisions volumes. For the provisioner `pontoon.io/local`, this creates a PersistentVolume, and
 //! its node then creates the directory. External provisioners watch the claims themselves.
 
+use std::path::Path;
 use std::time::Duration;
 
 use jiff::SignedDuration;
@@ -15,14 +16,16 @@ use pontoon_model::names::{
     ANNOTATIONS_STORAGE_PROVISIONER, FINALIZER_PROVISIONER, FINALIZER_VOLUME_PROTECTION,
     LABEL_HOSTNAME, PROVISIONER_LOCAL, PROVISIONER_NONE, RESOURCE_VOLUMES,
 };
+use pontoon_model::replicated::{self, Replication, is_replicated_class, why_unsupported};
 use pontoon_model::volumes::{self, Sharing, VolumeState};
 use pontoon_model::{quantity, resource};
 use serde_json::{Value, json};
 
 use super::claim::ClaimSync;
 use super::{annotation, name_of, volume_key};
-use crate::edit;
 use crate::plan::{EventType, PlanAction};
+use crate::replication::placement::{self, Wanted};
+use crate::{edit, replication};
 
 /// How long a node has to create a directory before another node is chosen.
 const CREATION_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
@@ -39,8 +42,19 @@ const ONE_NODE: &str = "volumes of the provisioner pontoon.io/local are on one n
                         only ReadWriteOnce and ReadWriteOncePod; use an NFS volume to share data \
                         between nodes";
 
+/// Why the nodes cannot provide the claim's volume in a class of the provisioner `pontoon.io/local`.
+pub(super) fn refusal(
+    cache: &Cache,
+    claim: &PersistentVolumeClaim,
+    class: &StorageClass,
+) -> Option<String> {
+    let of_copies =
+        || is_replicated_class(class).then(|| placement::capable_nodes(cache, claim))?.err();
+    local_refusal(claim).or_else(of_copies)
+}
+
 /// Why a directory on a node cannot be the claim's volume.
-pub(super) fn local_refusal(claim: &PersistentVolumeClaim) -> Option<String> {
+fn local_refusal(claim: &PersistentVolumeClaim) -> Option<String> {
     let spec = claim.spec.as_ref();
     if Sharing::of(spec.and_then(|spec| spec.access_modes.as_ref())) == Sharing::Cluster {
         return Some(ONE_NODE.to_owned());
@@ -103,7 +117,10 @@ impl<'c> ClaimSync<'c> {
 
     /// Creates the PersistentVolume for which a node makes a directory.
     fn create_on_node(&mut self, class: &StorageClass, selected: Option<&str>) {
-        if let Some(why) = local_refusal(self.claim) {
+        if let Some(why) = refusal(self.cache, self.claim, class) {
+            if is_replicated_class(class) {
+                self.plan.requeue_in(RETRY_AFTER);
+            }
             return self.wait(EventType::Warning, "ProvisioningFailed", why);
         }
         let node = match selected {
@@ -130,9 +147,42 @@ impl<'c> ClaimSync<'c> {
                 }
             };
         };
-        let body = self.new_volume(&self.new_volume_name(), class, node, directory);
+        let mut body = self.new_volume(&self.new_volume_name(), class, node, directory);
+        if is_replicated_class(class)
+            && let Err(why) = self.add_copies(&mut body, class, node, directory)
+        {
+            let name = name_of(&node.metadata).1;
+            let is_closed = replication::is_down(self.cache, &name) || placement::is_cordoned(node);
+            if selected.is_some() && is_closed {
+                return self.release_node("ProvisioningFailed", why);
+            }
+            self.plan.requeue_in(RETRY_AFTER);
+            return self.wait(EventType::Warning, "ProvisioningFailed", why);
+        }
         let (resource, namespace) = (resource::PERSISTENT_VOLUMES, None);
         self.plan.push(PlanAction::Create { resource, namespace, body });
+    }
+
+    /// Makes a new volume a replicated one, or says why it can have no second copy.
+    fn add_copies(
+        &self,
+        volume: &mut Value,
+        class: &StorageClass,
+        node: &Node,
+        directory: &str,
+    ) -> Result<(), String> {
+        let ((namespace, claim), (_, writer)) =
+            (name_of(&self.claim.metadata), name_of(&node.metadata));
+        let (class, bytes) = (Some(class), volumes::requested_size(self.claim));
+        let wanted = Wanted { namespace, claim, class, bytes, writer: &writer, taken: [].into() };
+        if let Some(why) = placement::obstacle(self.cache, node, &wanted) {
+            return Err(format!("node {writer} cannot keep a copy: {why}"));
+        }
+
+        Replication::new(&writer, &placement::choose_mirror(self.cache, &wanted)?).write_to(volume);
+        let name = volume["metadata"]["name"].as_str().unwrap_or_default();
+        volume["spec"]["local"]["path"] = json!(replicated::data_path(Path::new(directory), name));
+        Ok(())
     }
 
     /// A name that no volume has, not even one from an earlier attempt that is being deleted.
@@ -186,6 +236,7 @@ impl<'c> ClaimSync<'c> {
             let topologies = class.allowed_topologies.as_deref().unwrap_or_default();
             self.cache.liveness(name) == Some(Liveness::Alive)
                 && !is_cordoned
+                && (!is_replicated_class(class) || why_unsupported(node).is_none())
                 && annotation(&node.metadata, ANNOTATION_VOLUMES_DIRECTORY).is_some()
                 && (topologies.is_empty() || topologies.iter().any(|term| is_in(node, term)))
         };
@@ -238,7 +289,7 @@ impl<'c> ClaimSync<'c> {
 }
 
 /// Whether a node is in one of the allowed places.
-fn is_in(node: &Node, term: &TopologySelectorTerm) -> bool {
+pub(crate) fn is_in(node: &Node, term: &TopologySelectorTerm) -> bool {
     let labels = node.metadata.labels.as_ref();
     term.match_label_expressions.iter().flatten().all(|expression| {
         let value = labels.and_then(|labels| labels.get(&expression.key));
@@ -269,7 +320,7 @@ fn rounded(bytes: i64) -> String {
 }
 
 /// The bytes that a node has left for new volumes.
-pub(super) fn free_storage(cache: &Cache, node: &Node) -> i64 {
+pub(crate) fn free_storage(cache: &Cache, node: &Node) -> i64 {
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let allocatable = node.status.as_ref().and_then(|status| status.allocatable.as_ref());
     let total = allocatable.and_then(|all| all.get(RESOURCE_VOLUMES));

@@ -9,6 +9,7 @@ use pontoon_model::docker_volumes::is_record;
 use pontoon_model::names::{
     ANNOTATION_BOUND_BY_CONTROLLER, ANNOTATION_PROVISIONED_BY, FINALIZER_PROVISIONER,
 };
+use pontoon_model::replicated::Replication;
 use pontoon_model::volumes::{self, VolumeState};
 use serde_json::json;
 
@@ -91,7 +92,8 @@ pub(super) fn reconcile(now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         }
     } else if volume.metadata.deletion_timestamp.is_some() {
         let is_held = entry.meta().finalizers.iter().any(|f| f == FINALIZER_PROVISIONER);
-        let is_done = !is_deleting || state.removed || !has_node(volume, cache);
+        let has_copies = Replication::of(volume).is_some_and(|it| !it.nodes().is_empty());
+        let is_done = !is_deleting || (!has_copies && (state.removed || !has_node(volume, cache)));
         if is_ours && is_held && is_done && owner != VolumeOwner::Bound {
             plan.push(edit::remove_finalizer(entry, key, FINALIZER_PROVISIONER));
         }

@@ -4,8 +4,10 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaimStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use pontoon_model::replicated::{BYTES_MAX, is_replicated};
 use pontoon_model::volumes::{
-    VolumeState, capacity, claimed_size, is_provisioned_here, only_node, requested_size, storage,
+    VolumeState, capacity, claimed_size, is_provisioned_here, nodes_with_data, only_node,
+    requested_size, storage,
 };
 use serde_json::json;
 
@@ -14,6 +16,7 @@ use super::conditions::{self, Finding};
 use super::{provisioning, volume_key};
 use crate::edit;
 use crate::plan::{EventType, PatchedPart};
+use crate::replication::placement;
 
 impl ClaimSync<'_> {
     /// Updates the status of a claim that is bound to this volume.
@@ -76,13 +79,12 @@ impl ClaimSync<'_> {
         };
         let resize_failed = "VolumeResizeFailed";
         if wanted > size {
-            let free = self.cache.node(node).map(|n| provisioning::free_storage(self.cache, n));
-            if let Some(free) = free.filter(|free| wanted - size > *free) {
-                let message = provisioning::not_enough_storage(node, wanted - size, free);
+            if let Some(message) = self.why_too_large(volume, wanted) {
                 return Some(failure(conditions::RESIZE_ERROR, resize_failed, message));
             }
             self.set_capacity(volume, wanted);
-        } else if wanted < size && state.problem.is_some() {
+        } else if wanted < size && state.problem.is_some() && !is_replicated(volume) {
+            // The copies of a replicated volume may have grown, and never shrink.
             self.set_capacity(volume, wanted);
         }
         let is_resized = state.size.as_ref().is_none_or(|applied| bytes(applied) >= wanted);
@@ -99,6 +101,18 @@ impl ClaimSync<'_> {
             kind: EventType::Normal,
             reason: "Resizing",
             message: format!("waiting for node \"{node}\" to resize the volume"),
+        })
+    }
+
+    fn why_too_large(&self, volume: &PersistentVolume, wanted: i64) -> Option<String> {
+        if is_replicated(volume) && wanted > BYTES_MAX {
+            return Some(placement::too_large());
+        }
+
+        let more = wanted - capacity(volume);
+        nodes_with_data(volume).iter().find_map(|node| {
+            let free = provisioning::free_storage(self.cache, self.cache.node(node)?);
+            (more > free).then(|| provisioning::not_enough_storage(node, more, free))
         })
     }
 

@@ -9,6 +9,7 @@ use pontoon_cache::{Key, TimeZoneRules};
 use pontoon_controllers::{Absent, ObjectPatch, PatchedPart};
 use pontoon_model::resource::NAMESPACES;
 use pontoon_model::status::Status;
+use serde_json::Value;
 
 use super::context::Leader;
 
@@ -138,5 +139,17 @@ pub(super) async fn load_rules(leader: &Leader, zone_name: &str) -> Result<(), S
         cache.time_zones.insert(zone_name.to_owned(), rules);
         None
     });
+    Ok(())
+}
+
+/// Patches a PersistentVolume that still has the patch's resourceVersion, without validation.
+pub(super) async fn relocate(leader: &Leader, key: &Key, patch: &Value) -> Result<(), Status> {
+    let change = |volume: &mut Value| {
+        if volume["metadata"]["resourceVersion"] != patch["metadata"]["resourceVersion"] {
+            return Err(Status::stale(key.resource, &key.name));
+        }
+        pontoon_model::patch::merge(volume, patch).map_err(|it| Status::internal(it.to_string()))
+    };
+    leader.view.apply_written(leader.objects.relocate_volume(&key.name, change).await?);
     Ok(())
 }

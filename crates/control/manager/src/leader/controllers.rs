@@ -278,6 +278,7 @@ async fn execute_action(
         PlanAction::PatchTogether(patches) => {
             actions::patch_together(leader, patches, &options).await?;
         }
+        PlanAction::Relocate { key, patch } => actions::relocate(leader, key, patch).await?,
         PlanAction::CheckAbsent(absent) => actions::check_absent(leader, absent).await?,
         PlanAction::CheckUnchanged { key, resource_version } => {
             actions::check_unchanged(leader, key, *resource_version).await?;

@@ -4,14 +4,14 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use serde_json::{Value, json};
 
 use crate::defaults::{set, set_default, set_default_text, with};
-use crate::names::FINALIZER_VOLUME_PROTECTION;
+use crate::names::{ANNOTATION_REPLICATION, FINALIZER_VOLUME_PROTECTION};
 use crate::patch::{MergeField, MergeType, OBJECT_META};
 use crate::printer::value::{list, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, name, string, wide};
 use crate::resource::{Admission, Resource, Typed, resource, status, typed};
 use crate::unsupported::{UnsupportedField, When, reject};
 use crate::validate::persistent_volume;
-use crate::validate::{ErrorList, SPEC};
+use crate::validate::{ErrorList, FieldPath, SPEC};
 
 /// The resource `persistentvolumes`.
 pub const PERSISTENT_VOLUMES: &Resource = &RESOURCE;
@@ -162,6 +162,15 @@ impl Typed for PersistentVolume {
     fn validate_update(&self, old: &Self, errors: &mut ErrorList) {
         if let (Some(new), Some(old)) = (&self.spec, &old.spec) {
             persistent_volume::check_update(new, old, errors);
+        }
+
+        // An older record could make a stale copy the writer.
+        let record = |volume: &Self| {
+            volume.metadata.annotations.as_ref()?.get(ANNOTATION_REPLICATION).cloned()
+        };
+        if record(self) != record(old) {
+            let why = format!("only the cluster changes {ANNOTATION_REPLICATION}");
+            errors.forbidden(&FieldPath::root("metadata.annotations"), &why);
         }
     }
 }

@@ -5,7 +5,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
 
 use crate::defaults::{set_default, set_default_text};
-use crate::names::{ANNOTATIONS_DEFAULT_CLASS, PROVISIONER_LOCAL};
+use crate::names::{ANNOTATIONS_DEFAULT_CLASS, PARAMETER_REPLICATED, PROVISIONER_LOCAL};
 use crate::printer::value::{flag, text, text_or};
 use crate::printer::{AGE, NAME, Printer, age, string};
 use crate::resource::{Admission, Resource, Typed, resource, typed};
@@ -97,10 +97,16 @@ impl Typed for StorageClass {
     }
 }
 
-/// Directories on nodes have neither parameters nor mount options.
+/// Directories on nodes have one parameter, and no mount options.
 fn check_local(class: &StorageClass, errors: &mut ErrorList) {
-    if class.parameters.as_ref().is_some_and(|parameters| !parameters.is_empty()) {
-        let why = format!("the provisioner {PROVISIONER_LOCAL} has no parameters");
+    let is_valid = |(name, value): (&String, &String)| {
+        name == PARAMETER_REPLICATED && matches!(value.as_str(), "true" | "false")
+    };
+    if !class.parameters.iter().flatten().all(is_valid) {
+        let why = format!(
+            "the provisioner {PROVISIONER_LOCAL} has no parameters but {PARAMETER_REPLICATED}, \
+             which is \"true\" or \"false\""
+        );
         errors.forbidden(&FieldPath::root("parameters"), &why);
     }
     if class.mount_options.as_ref().is_some_and(|options| !options.is_empty()) {

@@ -48,6 +48,8 @@ impl Agent {
             Box::pin(self.release_all_csi_volumes()).await;
             let spared = self.remove_sandboxes(scope, &mut note_failure).await;
             note_failure("CSI volumes", self.csi().abandon().await.err().map(|e| e.to_string()));
+            let released = inner.replicas.release_all().await;
+            note_failure("replicated volumes", released.err().map(|e| e.to_string()));
             inner.networking.remove_services(&mut note_failure).await;
             // After the proxy, which is in a cgroup of the runtime.
             let released = inner.runtime.release().await;

@@ -27,7 +27,10 @@ impl Agent {
     /// no container afterwards; the next one resumes the pods.
     pub async fn shut_down(&self, max_grace: Duration, scope: RemovalScope) -> usize {
         let stop = |deadline, guard| PodEvent::Shutdown { deadline, guard };
-        self.stop_containers(max_grace, scope, stop).await
+        let pods = self.stop_containers(max_grace, scope, stop).await;
+
+        self.inner.replicas.leave().await;
+        pods
     }
 
     /// Prepares this node to leave the cluster. Stops the containers of the pods that must not run
@@ -47,6 +50,7 @@ impl Agent {
         if self.inner.shutdowns.fetch_sub(1, Ordering::AcqRel) > 1 {
             return;
         }
+        self.inner.replicas.stay();
         for handle in pods.values() {
             drop(handle.pod_events.send(PodEvent::Staying));
         }

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use pontoon_agent_state::{Assignments, Report, ReportQueue};
-use pontoon_model::names::ANNOTATION_VOLUMES_DIRECTORY;
+use pontoon_model::names::{ANNOTATION_REPLICATION_SUPPORT, ANNOTATION_VOLUMES_DIRECTORY};
+use pontoon_model::replicated::is_replicated;
 use pontoon_model::volumes::{VolumeState, is_provisioned_here, only_node};
 use pontoon_mounts::{VolumeStore, volumes_dir};
 use tokio::sync::watch;
@@ -18,10 +19,13 @@ use crate::config::AgentConfig;
 /// The pause before the next attempt for a volume that has a problem or is still in use.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The annotation by which a node says that it can have volumes.
+/// The annotations by which a node says which volumes it can have.
 pub(crate) fn annotations(config: &AgentConfig) -> BTreeMap<String, String> {
     let directory = volumes_dir(&config.data_dir).into_os_string().into_string().ok();
-    directory.map(|path| (ANNOTATION_VOLUMES_DIRECTORY.to_owned(), path)).into_iter().collect()
+    let support = pontoon_drbd::check_host().err().unwrap_or_else(|| "true".to_owned());
+
+    let directory = directory.map(|path| (ANNOTATION_VOLUMES_DIRECTORY.to_owned(), path));
+    directory.into_iter().chain([(ANNOTATION_REPLICATION_SUPPORT.to_owned(), support)]).collect()
 }
 
 /// Keeps the node's volumes as the assignments say.
@@ -78,7 +82,10 @@ impl VolumeDirectories {
     ) -> BTreeMap<String, Arc<PersistentVolume>> {
         let node = Some(self.config.node_name.as_str());
         let is_here = |volume: &PersistentVolume| {
-            assignments.complete && is_provisioned_here(volume) && only_node(volume) == node
+            assignments.complete
+                && is_provisioned_here(volume)
+                && only_node(volume) == node
+                && !is_replicated(volume)
         };
         let mine = assignments.volumes.iter().filter(|(_, volume)| is_here(volume));
         mine.map(|((_, name), volume)| (name.clone(), volume.clone())).collect()

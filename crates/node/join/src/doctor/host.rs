@@ -29,6 +29,7 @@ pub(super) async fn examine(options: &DoctorOptions, role: NodeRole) -> Vec<Find
         true => Finding::new("ports", Verdict::Skipped, "this server's daemon has them"),
         false => Finding::of("ports", free_ports(options, role)),
     });
+    findings.push(replication());
     findings.extend(foreign_kubelet().filter(|_| !options.is_member));
     let address = match host_network() {
         Ok(network) => network.default_address().await.map_err(|e| error_chain(&e)),
@@ -75,6 +76,18 @@ fn confinement() -> Finding {
         Some(Err(why)) => (Verdict::Warning, format!("containers would have no profile: {why}")),
     };
     Finding::new("AppArmor", result, detail)
+}
+
+fn replication() -> Finding {
+    let ports = pontoon_drbd::PORTS;
+    let (result, detail) = match pontoon_drbd::check_host() {
+        Ok(()) => {
+            let ports = format!("{}-{}/tcp", ports.start, ports.end - 1);
+            (Verdict::Ok, format!("replicated volumes need {ports} between the nodes"))
+        }
+        Err(why) => (Verdict::Skipped, format!("no replicated volumes here: {why}")),
+    };
+    Finding::new("DRBD", result, detail)
 }
 
 /// A warning if a new node could not have the kubelet's directory. A member reports that itself.

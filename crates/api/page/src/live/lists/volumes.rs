@@ -8,6 +8,7 @@ use pontoon_controllers::volumes::{volumes_on, would_mount};
 use pontoon_diagnosis::backup;
 use pontoon_diagnosis::words::cut;
 use pontoon_model::docker_volumes::{self, VolumeUse, is_record};
+use pontoon_model::replicated::{Replication, is_replicated};
 use pontoon_model::resource::PERSISTENT_VOLUME_CLAIMS;
 use pontoon_model::volumes;
 
@@ -64,6 +65,11 @@ pub(super) fn row(context: &Context, key: &Key, entry: &CachedObject) -> Option<
         size: if named.is_some() { used() } else { sizes.into_iter().find(|size| *size > 0) },
         apps: context.relations.apps_of_claim.get(key).take(ITEMS_MAX).map(Ref::untitled).collect(),
         copies: Arc::new([]),
+        replicas: volume
+            .filter(|it| is_replicated(it))
+            .and_then(|it| Replication::of(it))
+            .map(|it| it.copies())
+            .unwrap_or_default(),
         backup: backups.as_ref().map(BackupFields::of),
     };
     let phase =

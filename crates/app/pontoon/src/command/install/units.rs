@@ -82,8 +82,12 @@ pub(super) fn daemon(binary: &Path) -> String {
          LimitNPROC=infinity\n\
          LimitCORE=infinity\n\
          TasksMax=infinity\n\
-         # The daemon needs no devices. Containers have their own cgroups, with their own device rules.\n\
+         # Containers have their own cgroups, with their own device rules.\n\
          DevicePolicy=closed\n\
+         # For replicated volumes: loop devices and DRBD, by number, as their modules are loaded later.\n\
+         DeviceAllow=/dev/loop-control rw\n\
+         DeviceAllow=block-7 rw\n\
+         DeviceAllow=block-147 rw\n\
          # The daemon's memory holds the cluster's keys and Secrets: keep it out of swap.\n\
          MemorySwapMax=0\n\
          \n\

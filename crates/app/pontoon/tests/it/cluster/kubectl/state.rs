@@ -5,6 +5,7 @@
 mod blog;
 mod by_hand;
 mod queue;
+mod replicated;
 mod sets;
 
 use super::Kubectl;
@@ -20,6 +21,7 @@ scenario!(three_managers: set_up => [
     blog::copies_are_scheduled (after blog::a_volume_is_backed_up_moved_and_restored),
     queue::workers_do_each_task_once,
     by_hand::volumes_are_bound_and_retained,
+    replicated::a_claim_says_what_the_nodes_lack,
     sets::an_ordinal_keeps_its_data,
     blog::a_scheduled_copy_is_made (after blog::copies_are_scheduled),
     a_power_loss_keeps_copied_data (after blog::a_scheduled_copy_is_made),

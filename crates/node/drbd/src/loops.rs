@@ -1,0 +1,63 @@
+//! The two loop devices of an image. They are found by their file, so a crash leaves none behind.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use tracing::debug;
+
+use crate::files::DATA_OFFSET;
+use crate::program::run;
+
+pub(crate) struct Loops {
+    pub metadata: PathBuf,
+    pub data: PathBuf,
+}
+
+/// Sets up those that the image lacks.
+pub(crate) async fn open(image: &Path) -> io::Result<Loops> {
+    let (limit, offset) = (format!("--sizelimit={DATA_OFFSET}"), format!("--offset={DATA_OFFSET}"));
+    Ok(Loops {
+        metadata: one(image, 0, limit).await?,
+        data: one(image, DATA_OFFSET, offset).await?,
+    })
+}
+
+async fn one(image: &Path, offset: u64, option: String) -> io::Result<PathBuf> {
+    if let Some((device, _)) = of_image(image).into_iter().find(|(_, its)| *its == offset) {
+        return Ok(device);
+    }
+
+    let device = run("losetup", &[&"--find", &"--show", &option, &image]).await?;
+    // Where the disk cannot do that, the data is cached twice, and flushed all the same.
+    if let Err(error) = run("losetup", &[&"--direct-io=on", &device]).await {
+        debug!(%error, "a copy of a volume goes through the page cache");
+    }
+    Ok(device.into())
+}
+
+/// Makes the kernel see that the image has grown.
+pub(crate) async fn refresh(image: &Path) -> io::Result<()> {
+    for (device, _) in of_image(image).into_iter().filter(|(_, offset)| *offset == DATA_OFFSET) {
+        run("losetup", &[&"--set-capacity", &device]).await?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn close(image: &Path) -> io::Result<()> {
+    for (device, _) in of_image(image) {
+        run("losetup", &[&"--detach", &device]).await?;
+    }
+    Ok(())
+}
+
+/// The devices, each with its offset. One that was detached while it was open is on its way out.
+fn of_image(image: &Path) -> Vec<(PathBuf, u64)> {
+    let describe = |entry: fs::DirEntry| {
+        let read = |name: &str| fs::read_to_string(entry.path().join("loop").join(name)).ok();
+        let is_ours = Path::new(read("backing_file")?.trim_end_matches('\n')) == image
+            && read("autoclear")?.trim() == "0";
+        let offset = read("offset").filter(|_| is_ours)?.trim().parse().ok()?;
+        Some((Path::new("/dev").join(entry.file_name()), offset))
+    };
+    fs::read_dir("/sys/block").into_iter().flatten().flatten().filter_map(describe).collect()
+}
