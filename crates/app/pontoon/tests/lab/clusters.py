@@ -60,9 +60,11 @@ def certificate_authority(lab: Lab, server: Server) -> Iterator[Path]:
         yield root
 
 
-def join(first: Server, server: Server, role: str, binary: str = "/lab/pontoon") -> None:
+def join(
+    first: Server, server: Server, role: str, binary: str = "/lab/pontoon", options: str = ""
+) -> None:
     token = first.sh(f"pontoon join-token --quiet {role}")
-    server.sh(f"{binary} install --join {token}@{first.address}:2377")
+    server.sh(f"{binary} install --join {token}@{first.address}:2377 {options}")
     say(f"{server.name} has joined as a {role}")
 
 

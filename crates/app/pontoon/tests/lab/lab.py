@@ -15,14 +15,16 @@ import traceback
 from collections.abc import Callable
 from pathlib import Path
 
+import accidents
 import clocks
 import clusters
 import installs
 import neighbours
+import replication
 import resources
 import runtime
 import storage
-from machines import Failure, create_network, has_kvm, run
+from machines import Failure, Kernel, create_network, has_kvm, run
 from servers import SHARE, Lab, Skipped, say
 
 #: In the order in which they run, which lets most of them keep the last one's installation.
@@ -46,6 +48,10 @@ SCENARIOS: dict[str, Callable[[Lab], None]] = {
         installs.own_unit,
         installs.package,
         storage.volumes,
+        replication.replication,
+        accidents.accidents,
+        accidents.no_fencing,
+        accidents.no_flushes,
         clocks.clock,
         clusters.readme,
         clusters.upgrade,
@@ -72,9 +78,12 @@ def parse_arguments() -> argparse.Namespace:
     )
     parser.add_argument("--program", type=Path, help="the binary to try, instead of a new build")
     parser.add_argument("--previous", type=Path, help="the binary of the last release")
-    parser.add_argument(
-        "--namespaces", action="store_true", help="boot on this computer's kernel, which is fast"
-    )
+    for option, kernel, meaning in [
+        ("--namespaces", Kernel.SHARED, "boot on this computer's kernel, which is fast"),
+        ("--uml", Kernel.UML, "boot User-Mode Linux, which is fast and has DRBD"),
+    ]:
+        parser.add_argument(option, dest="kernel", action="store_const", const=kernel, help=meaning)
+    parser.set_defaults(kernel=Kernel.DEBIAN)
     parser.add_argument("--tools", type=Path, required=True, help=argparse.SUPPRESS)
     parser.add_argument("--dir", type=Path, help="for the image and the disks (target/tools/lab)")
     parser.add_argument("words", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
@@ -111,7 +120,7 @@ def prepare(lab: Lab, arguments: argparse.Namespace) -> None:
             lab.share(program, name)
     for server in lab.running():
         server.mount_share()
-    if lab.has_kernel and not lab.running() and not has_kvm(arguments.dir):
+    if lab.kernel == Kernel.DEBIAN and not lab.running() and not has_kvm(arguments.dir):
         say("KVM cannot run the servers here, so they are emulated")
 
 
@@ -166,11 +175,12 @@ def main() -> int:
     if boots and not is_inside:
         image = Path(__file__).with_name("image")
         parts = ["qemu"] if arguments.words == ["runtime"] else ["qemu", "server"]
+        parts += ["uml"] if arguments.kernel == Kernel.UML else []
         subprocess.run(["unshare", "--mount", image, arguments.dir, *parts], check=True)
 
     (arguments.dir / "state").mkdir(parents=True, exist_ok=True)
     os.chdir(arguments.dir / "state")
-    lab = Lab(arguments.dir, arguments.tools, has_kernel=not arguments.namespaces)
+    lab = Lab(arguments.dir, arguments.tools, arguments.kernel)
     if not is_inside:
         enter_network(lab)
     create_network()

@@ -8,7 +8,8 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from enum import Enum, auto
 from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
@@ -30,6 +31,16 @@ KERNEL_OPTIONS = (
     "quiet mitigations=off init_on_alloc=0 cryptomgr.notests lsm=landlock,yama,apparmor "
     "modprobe.blacklist=ata_piix,ata_generic,floppy,i2c_piix4,pcspkr,psmouse,evdev,button"
 )
+
+
+class Kernel(Enum):
+    """What a server boots."""
+
+    DEBIAN = auto()
+    #: User-Mode Linux, which runs programs at the computer's speed, and has no modules.
+    UML = auto()
+    #: This computer's, in namespaces.
+    SHARED = auto()
 
 
 class Failure(Exception):
@@ -115,9 +126,9 @@ class SocketConnection(http.client.HTTPConnection):
 class Server:
     """Server 1, 2 or 3. Its files are in the current directory, which keeps socket paths short."""
 
-    def __init__(self, lab: Path, number: int, has_kernel: bool) -> None:
+    def __init__(self, lab: Path, number: int, kernel: Kernel) -> None:
         self.lab = lab
-        self.has_kernel = has_kernel
+        self.kernel = kernel
         self.number = number
         self.name = f"server{number}"
         self.address = f"192.0.2.{number}"
@@ -141,16 +152,20 @@ class Server:
         if not self.disk.exists():
             self.console.unlink(missing_ok=True)
             run("cp", "--sparse=always", "--reflink=auto", self.lab / "server/disk", self.disk)
-        if self.has_kernel:
-            self.start_qemu(days_ahead)
-        else:
-            self.start_namespaces()
+        match self.kernel:
+            case Kernel.DEBIAN:
+                self.start_qemu(days_ahead)
+            case Kernel.UML:
+                self.start_uml()
+            case Kernel.SHARED:
+                self.start(
+                    Path(__file__).with_name("in-namespaces"), self.disk, self.name, self.mac
+                )
 
-    def start_namespaces(self) -> None:
-        command = [Path(__file__).with_name("in-namespaces"), self.disk]
+    def start(self, *command: str | Path) -> None:
         with self.console.open("a") as log:
             process = subprocess.Popen(
-                [*command, self.name, self.mac],
+                command,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -158,12 +173,40 @@ class Server:
             )
         Path(f"{self.name}.pid").write_text(str(process.pid))
 
-    def start_qemu(self, days_ahead: int) -> None:
+    def start_uml(self) -> None:
+        # The kernel cannot write its console to a file, and a PID namespace ends all its processes.
+        self.start(
+            *("unshare", "--pid", "--fork", "--kill-child", "sh", "-c", '"$@" | cat', "uml"),
+            *(
+                self.lab / "uml/linux",
+                f"mem={MEMORY_MIB}M",
+                f"ubd0={self.disk}",
+                "root=/dev/ubda",
+                "rw",
+            ),
+            *(
+                f"vec0:transport=tap,ifname={self.tap()},mac={self.mac}",
+                f"hostfs={Path.cwd()}/share",
+            ),
+            *(
+                "uml_dir=uml",
+                f"umid={self.name}-{time.time_ns() % 10**9}",
+                "con=null",
+                "ssl=null",
+                "ssl0=null,fd:1",
+            ),
+            *("console=ttyS0", "quiet", f"systemd.hostname={self.name}"),
+        )
+
+    def tap(self) -> str:
         tap = f"tap{self.number}"
         if not any(name == tap for _, name in socket.if_nameindex()):
             run("ip", "tuntap", "add", tap, "mode", "tap")
         run("ip", "link", "set", tap, "master", "lab", "up")
+        return tap
 
+    def start_qemu(self, days_ahead: int) -> None:
+        tap = self.tap()
         clock = time.strftime("%FT%T", time.gmtime(time.time() + days_ahead * DAY))
         run(
             *qemu(self.lab),
@@ -193,9 +236,10 @@ class Server:
         """Mounts /lab. The server caches its files, so mount it again after one has changed."""
         self.sh(
             """
-            systemd-detect-virt --quiet --container && exit
+            test -e /run/hierarchies && exit
             mkdir -p /lab
             ! mountpoint -q /lab || umount --lazy /lab
+            grep -q hostfs /proc/filesystems && exec mount -t hostfs -o ro lab /lab
             mount -t 9p -o ro,trans=virtio,msize=512000,cache=loose lab /lab
             """
         )
@@ -204,11 +248,39 @@ class Server:
         """Cuts its power: what it has not written to its disk is lost."""
         if pid := self.pid():
             # QEMU ends at once, and the guest does not notice.
-            os.kill(pid, signal.SIGTERM)
+            is_uml = Path(f"/proc/{pid}/comm").read_text() == "unshare\n"
+            os.kill(pid, signal.SIGKILL if is_uml else signal.SIGTERM)
             until(f"{self.name} is off", lambda: not self.pid())
         self.hang_up()
 
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Stops the machine, which later goes on as if nothing had happened."""
+        processes = [self.pid() or 0]
+        for pid in processes:
+            processes += map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
+            if Path(f"/proc/{pid}/comm").read_text() == "linux\n":
+                processes = [pid]
+                break
+
+        os.kill(processes[0], signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.kill(processes[0], signal.SIGCONT)
+
+    def power_off(self) -> None:
+        """Shuts it down in order."""
+        self.sh("systemd-run --quiet --on-active=1 --timer-property=AccuracySec=1ms poweroff")
+        until(f"{self.name} is off", lambda: not self.pid())
+        self.hang_up()
+
     def reboot(self) -> None:
+        if self.kernel == Kernel.UML:
+            # It cannot open its network device again.
+            self.power_off()
+            return boot([self])
+
         boot_id = "cat /proc/sys/kernel/random/boot_id"
         before = self.sh(boot_id)
         self.sh("systemd-run --quiet --on-active=1 --timer-property=AccuracySec=1ms reboot")

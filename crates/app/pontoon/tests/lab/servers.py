@@ -3,7 +3,7 @@
 import time
 from pathlib import Path
 
-from machines import Failure, Server, boot, run
+from machines import Failure, Kernel, Server, boot, run
 
 REPOSITORY = Path(__file__).resolve().parents[5]
 #: The directory that the servers see as /lab.
@@ -38,11 +38,11 @@ def has_binary(server: Server, path: str) -> bool:
 class Lab:
     """The servers. Booting takes long, so a scenario gets those that the last one has left."""
 
-    def __init__(self, directory: Path, tools: Path, has_kernel: bool) -> None:
+    def __init__(self, directory: Path, tools: Path, kernel: Kernel) -> None:
         self.directory = directory
         self.tools = tools
-        self.has_kernel = has_kernel
-        self.servers = [Server(directory, number, has_kernel) for number in (1, 2, 3)]
+        self.kernel = kernel
+        self.servers = [Server(directory, number, kernel) for number in (1, 2, 3)]
 
     def running(self) -> list[Server]:
         return [server for server in self.servers if server.pid()]
@@ -58,7 +58,7 @@ class Lab:
         return self.tools / path
 
     def require_kernel(self) -> None:
-        if not self.has_kernel:
+        if self.kernel == Kernel.SHARED:
             raise Skipped("it needs a kernel of its own")
 
     def up(self, count: int) -> list[Server]:

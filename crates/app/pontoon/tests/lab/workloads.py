@@ -183,7 +183,7 @@ def sql(lab: Lab, server: Server, statement: str) -> str:
     return run(*psql, "-XAtq", address, "-c", statement, timeout=REQUEST_TIMEOUT)
 
 
-def run_database(lab: Lab, server: Server) -> None:
+def run_database(lab: Lab, server: Server, storage_class: str = "local") -> None:
     """Runs PostgreSQL on a volume, with the table `numbers`, unless it runs already."""
     if not exists(server, f"{APPS}/statefulsets", "database"):
         run("cp", lab.tool("images/archives/postgres.tar"), SHARE)
@@ -196,8 +196,10 @@ def run_database(lab: Lab, server: Server) -> None:
             "volumeMounts": [{"name": "data", "mountPath": "/var/lib/postgresql/data"}],
             "resources": {"requests": {"memory": "128Mi"}},
         }
-        claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
-        claims = [{"metadata": {"name": "data"}, "spec": claim}]
+        claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "400Mi"}}}
+        claims = [
+            {"metadata": {"name": "data"}, "spec": claim | {"storageClassName": storage_class}}
+        ]
         spec = template("database", {"containers": [container]})
         spec |= {"serviceName": "database", "volumeClaimTemplates": claims}
         create(server, f"{APPS}/statefulsets", "database", spec)
