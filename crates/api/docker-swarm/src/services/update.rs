@@ -27,7 +27,7 @@ use crate::host::ClusterAccess;
 use crate::server::SwarmServer;
 use crate::version;
 
-/// Attempts to write a workload whose status is written at the same time.
+/// Attempts to write a workload that controllers write at the same time.
 const ATTEMPTS: usize = 10;
 
 /// The request of a client.
@@ -47,7 +47,7 @@ pub(super) async fn update(
     let revision = version::parse(call, "service")?;
     let request = read_request(call).await?;
     let access = server.host.cluster().await?.guard(admission);
-    let (mut warnings, mut may_retry) = (Vec::new(), true);
+    let (mut warnings, mut attempts) = (Vec::new(), 1);
     let uid = loop {
         let found = newest(&access, wanted).await?;
         check_version(&access, &found, revision).await?;
@@ -69,14 +69,14 @@ pub(super) async fn update(
         warnings.extend(plan.warning.clone());
         let uid = found.workload.meta().uid.clone();
         match complete(write(access.clone(), found, plan, config)).await {
-            // A controller may have restarted the tasks just now, because the same `stack deploy`
-            // has changed a config. If it was another client, the check of the version fails.
+            // A controller restarts the tasks for each config that the same `stack deploy` has
+            // changed. If it was another client, the check of the version fails.
             Err(error)
                 if error == version::out_of_sequence()
-                    && may_retry
+                    && attempts < ATTEMPTS
                     && matches!(request, UpdateRequest::Spec(..)) =>
             {
-                may_retry = false;
+                attempts += 1;
             }
             result => break result.map(|()| uid)?,
         }

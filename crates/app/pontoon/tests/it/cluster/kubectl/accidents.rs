@@ -256,17 +256,21 @@ fn call_docker(kubectl: &Kubectl, method: &str, path: &str, body: &Value) -> Val
 /// As in `docker stack deploy`. The new content restarts the tasks while the service is updated.
 fn a_changed_config_does_not_outdate_its_service(kubectl: &Kubectl) {
     let call = |method: &str, path: &str, body: Value| call_docker(kubectl, method, path, &body);
-    call("POST", "/configs/create", json!({"Name": "page", "Data": "AAAA"}));
-    docker(kubectl, "service create --detach --name site --replicas 0 --config page box:1");
+    let version = |object: &Value| format!("update?version={}", object["Version"]["Index"]);
+    let configs = ["page", "style", "script"];
+    for name in configs {
+        call("POST", "/configs/create", json!({"Name": name, "Data": "AAAA"}));
+    }
+    let options = configs.map(|name| format!("--config {name}")).join(" ");
+    docker(kubectl, &format!("service create --detach --name site --replicas 0 {options} box:1"));
+
     for number in 1000..1040 {
-        let [mut service, config] =
-            ["/services/site", "/configs/page"].map(|path| call("GET", path, Value::Null));
-        let version = |object: &Value| format!("update?version={}", object["Version"]["Index"]);
-        call(
-            "POST",
-            &format!("/configs/page/{}", version(&config)),
-            json!({"Name": "page", "Data": number.to_string()}),
-        );
+        let mut service = call("GET", "/services/site", Value::Null);
+        for name in configs {
+            let config = call("GET", &format!("/configs/{name}"), Value::Null);
+            let changed = json!({"Name": name, "Data": number.to_string()});
+            call("POST", &format!("/configs/{name}/{}", version(&config)), changed);
+        }
         service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] = json!([format!("N={number}")]);
         call("POST", &format!("/services/site/{}", version(&service)), service["Spec"].clone());
     }
