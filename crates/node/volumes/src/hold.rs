@@ -38,6 +38,8 @@ const RELEASE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The hold of a volume that awaits its data, while no command has taken it over.
 const AWAITING: &str = "awaits-restore";
+/// The start of a hold with which the leader gives such a volume its data.
+const LEADER: &str = "leader-";
 
 /// The location of a volume's data.
 #[derive(Clone)]
@@ -61,7 +63,15 @@ impl VolumeHold {
     /// # Errors
     /// When it is held already, or has other data by now.
     pub(crate) async fn take(objects: &Objects, data: &VolumeData) -> Result<Self, Status> {
-        let id = Uuid::new_v4().simple().to_string();
+        Self::take_as(objects, data, Uuid::new_v4().simple().to_string()).await
+    }
+
+    /// Like [`Self::take`], but ends the hold of an earlier leader, which then cannot finish.
+    pub(crate) async fn take_over(objects: &Objects, data: &VolumeData) -> Result<Self, Status> {
+        Self::take_as(objects, data, format!("{LEADER}{}", Uuid::new_v4().simple())).await
+    }
+
+    async fn take_as(objects: &Objects, data: &VolumeData, id: String) -> Result<Self, Status> {
         let (holder, expected) = (id.clone(), data.clone());
         let hold = move |volume: &mut Value| {
             check_free(volume, &holder, &expected)?;
@@ -253,7 +263,8 @@ fn check_free(volume: &Value, holder: &str, expected: &VolumeData) -> Result<(),
     let path = volume["spec"]["local"]["path"].as_str().unwrap_or_default();
     let has_data = path.rsplit('/').next() == Some(expected.directory.as_str());
     // The first try may have succeeded although its response was lost.
-    let is_free = hold_text(volume).is_none_or(|text| text == AWAITING || text.starts_with(holder));
+    let own = if holder.starts_with(LEADER) { LEADER } else { holder };
+    let is_free = hold_text(volume).is_none_or(|text| text == AWAITING || text.starts_with(own));
     if has_data && is_free {
         return Ok(());
     }
@@ -356,6 +367,23 @@ mod tests {
         end_hold(&mut volume, "v", "me", Some(&new)).unwrap();
         assert_eq!(volume["metadata"]["annotations"], json!({}));
         assert_eq!(volume["spec"]["nodeAffinity"], affinity("b"));
+    }
+
+    #[test]
+    fn a_leader_takes_over_only_from_a_leader() {
+        let spec = json!({"local": {"path": "/data/volumes/v/x"}});
+        let mut volume = json!({"metadata": {"name": "v"}, "spec": spec});
+        let data = VolumeData { volume: "v".to_owned(), directory: "x".to_owned() };
+
+        set_hold(&mut volume, "command");
+        assert!(check_free(&volume, "leader-new", &data).is_err());
+
+        set_hold(&mut volume, "leader-old");
+        assert!(check_free(&volume, "command", &data).is_err());
+        check_free(&volume, "leader-new", &data).unwrap();
+
+        set_hold(&mut volume, "leader-new");
+        assert!(end_hold(&mut volume, "v", "leader-old", None).unwrap_err().is_conflict());
     }
 
     #[test]

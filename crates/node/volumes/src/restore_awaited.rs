@@ -242,7 +242,7 @@ impl VolumeCoordinator {
         let place = async {
             // This fails if a user has given the volume other data meanwhile.
             for volume in &volumes {
-                holds.push(VolumeHold::take(&self.objects, &volume.data).await?);
+                holds.push(VolumeHold::take_over(&self.objects, &volume.data).await?);
             }
 
             let mut locations = Vec::new();
