@@ -116,7 +116,12 @@ fn a_volume_of_compose_is_saved_and_restored(world: &World) {
     // The claim returns, with its options.
     let claim = text(&volume["claim"]);
     for (kind, name) in [("pvc", &claim), ("pv", &text(&volume["volume"]))] {
-        world.kubectl("a", &["delete", kind, name]).expect_ok();
+        // kubectl's own wait can take the successor for the object that it has deleted.
+        let get = ["get", kind, name, "--ignore-not-found", "-o", "jsonpath={.metadata.uid}"];
+        let uid = || world.kubectl("a", &get).expect_ok().out;
+        let deleted = uid();
+        world.kubectl("a", &["delete", kind, name, "--wait=false"]).expect_ok();
+        wait_until("the object is gone", || (uid() != deleted).then_some(()));
         wait_until("the claim is bound again", || {
             let phase = ["get", "pvc", &claim, "-o", "jsonpath={.status.phase}"];
             (world.kubectl("a", &phase).out == "Bound").then_some(())
