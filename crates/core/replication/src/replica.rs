@@ -86,7 +86,7 @@ pub enum Step<N> {
     Retire,
 }
 
-/// What the file system is to be while no step is due. Mounts can block, so they are no steps.
+/// The desired state of the file system. Mounts can block, so they run apart from the steps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mount {
     #[default]

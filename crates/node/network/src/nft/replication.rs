@@ -31,8 +31,8 @@ impl ReplicationGuard {
         Ok(Self(Arc::new(Mutex::new(table))))
     }
 
-    /// Guards exactly these links, each given by this node's end and the peer's. Without any, there
-    /// is no table.
+    /// Replaces the guarded links, which map this node's end to the peer's. An empty map deletes
+    /// the table.
     pub async fn set(&self, links: BTreeMap<SocketAddrV4, SocketAddrV4>) -> Result<()> {
         let key = |address: &SocketAddrV4, port: &SocketAddrV4| {
             destination(*address.ip(), Tcp, port.port())
