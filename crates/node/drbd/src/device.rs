@@ -83,7 +83,8 @@ impl Drbd {
         Ok(sectors.trim().parse::<u64>().map_err(io::Error::other)? * 512)
     }
 
-    /// Discards would punch holes into the image, which a full disk could not fill again.
+    /// Discards would punch holes into the image, which a full disk could not fill again. The
+    /// kernel forgets this limit with each new link and size.
     pub(crate) fn refuse_discards(&self) {
         drop(fs::write(format!("/sys/block/drbd{}/queue/discard_max_bytes", self.port), "0"));
     }
@@ -135,8 +136,9 @@ impl Drbd {
         let [data, metadata] = [&loops.data, &loops.metadata].map(|path| path.to_string_lossy());
         let rates =
             ["--c-fill-target=1M", "--c-min-rate=10M", "--c-max-rate=1G", "--resync-rate=100M"];
-        let disks = [&data, &metadata, "flexible", "--on-io-error=detach"];
-        self.set_up("attach", &[disks, rates].concat()).await
+        // Writes to the image are durable without a flush.
+        let disks = [&data, &metadata, "flexible", "--on-io-error=detach", "--disk-flushes=no"];
+        self.set_up("attach", &[&disks[..], &rates].concat()).await
     }
 
     /// The record has made sure that the peer is stale, so the kernel need not ask.

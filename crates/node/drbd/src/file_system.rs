@@ -48,10 +48,10 @@ pub(crate) fn is_mounted(drbd: &Drbd, mount_point: &Path) -> bool {
 }
 
 pub(crate) async fn mount(drbd: Drbd, mount_point: PathBuf) -> io::Result<()> {
-    drbd.refuse_discards();
     fs::create_dir_all(&mount_point)?;
 
-    let options = "-oerrors=remount-ro,noinit_itable";
+    // No barriers: see `files::make_synchronous`.
+    let options = "-oerrors=remount-ro,noinit_itable,nobarrier";
     let mounted = run_unhurried("mount", &[&"-text4", &options, &drbd.path(), &mount_point]).await;
     mounted.map(drop).map_err(|error| {
         io::Error::other(format!("{error}; `e2fsck {}` may repair it", drbd.path().display()))

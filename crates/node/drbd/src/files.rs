@@ -1,8 +1,8 @@
 //! The files of a copy. All functions block.
 //!
-//! The file `image` begins with DRBD's metadata, and has the file system at [`DATA_OFFSET`]. In one
-//! file, a flush of the metadata also flushes the data that it speaks of. The file `note` has two
-//! slots, which are overwritten in turn: that needs no free space, and survives a torn write.
+//! The file `image` begins with DRBD's metadata, and has the file system at [`DATA_OFFSET`]. Its
+//! writes are [synchronous](make_synchronous). The file `note` has two slots, which are overwritten
+//! in turn: that needs no free space, and survives a torn write.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use pontoon_files::{remove_tree, sync_dir};
 use pontoon_model::replicated::{MOUNT_POINT, Note};
-use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_setflags, statvfs};
+use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags, statvfs};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
@@ -102,7 +102,9 @@ impl CopyFiles {
             options.write(true).create(true).truncate(true).mode(0o600).open(self.new_image())?;
         // Btrfs would otherwise need new space for every write. Other file systems refuse the flag.
         ioctl_setflags(&image, IFlags::NOCOW).ok();
-        allocate(&image, &self.directory, bytes).inspect_err(|_| drop(self.delete()))
+        make_synchronous(&self.new_image())
+            .and_then(|()| allocate(&image, &self.directory, bytes))
+            .inspect_err(|_| drop(self.delete()))
     }
 
     /// Makes the new image the copy.
@@ -166,6 +168,26 @@ impl CopyFiles {
         fs::remove_dir(self.mount_point()).ok();
         fs::remove_dir(&self.directory)
     }
+}
+
+/// Makes each write to the image durable when it returns, as `chattr +S` does. The file system on
+/// the image relies on that and sends no flushes, because DRBD never completes a flush that is in
+/// flight when it freezes.
+pub(crate) fn make_synchronous(image: &Path) -> io::Result<()> {
+    let file = File::open(image)?;
+    let flags = ioctl_getflags(&file)
+        .and_then(|flags| ioctl_setflags(&file, flags | IFlags::SYNC))
+        .and_then(|()| ioctl_getflags(&file));
+
+    let cause = match flags {
+        Ok(flags) if flags.contains(IFlags::SYNC) => return file.sync_all(),
+        Ok(_) => "the flag is ignored".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(io::Error::other(format!(
+        "cannot make writes to {} synchronous: {cause}; copies need ext4, XFS or Btrfs",
+        image.display()
+    )))
 }
 
 /// Reserves the space first, so that the file never has a size that the disk cannot back.
@@ -277,6 +299,16 @@ mod tests {
         assert!(expire(directory.path(), in_days(6)));
         assert!(!expire(directory.path(), in_days(8)));
         assert_eq!(files.allocated().unwrap(), 1 << 20);
+    }
+
+    #[test]
+    fn an_image_is_synchronous() {
+        let directory = tempfile::tempdir().unwrap();
+        let image = File::open(created(directory.path()).image()).unwrap();
+        assert!(ioctl_getflags(&image).unwrap().contains(IFlags::SYNC));
+
+        let refusal = make_synchronous(Path::new("/proc/self/stat")).unwrap_err();
+        assert!(refusal.to_string().ends_with("copies need ext4, XFS or Btrfs"), "{refusal}");
     }
 
     #[test]

@@ -9,6 +9,9 @@ use crate::{program, status};
 /// The kernel asks `drbdadm` before each resync, and that refuses devices which it does not know.
 const INCLUDE: &str = "/etc/drbd.d/pontoon.res";
 
+/// Before this version, a loop device with direct I/O ignores that its file is synchronous.
+const OLDEST_KERNEL: u32 = 6;
+
 /// The programs, each with the package that has it in Debian and Ubuntu.
 const PROGRAMS: [(&str, &str); 9] = [
     ("drbdsetup", "drbd-utils"),
@@ -27,9 +30,12 @@ const PROGRAMS: [(&str, &str); 9] = [
 /// # Errors
 /// What the server lacks.
 pub fn check_host() -> Result<(), String> {
+    let release = rustix::system::uname().release().to_string_lossy().into_owned();
+    check_kernel(&release)?;
+
     match fs::read_to_string(status::PATH) {
         Ok(text) => check_version(&text)?,
-        Err(_) if has_module() => {}
+        Err(_) if has_module(&release) => {}
         Err(_) => return Err("the kernel has no module drbd".to_owned()),
     }
 
@@ -39,8 +45,14 @@ pub fn check_host() -> Result<(), String> {
     }
 }
 
-fn has_module() -> bool {
-    let release = rustix::system::uname().release().to_string_lossy().into_owned();
+fn check_kernel(release: &str) -> Result<(), String> {
+    match release.split('.').next().and_then(|major| major.parse::<u32>().ok()) {
+        Some(major) if major >= OLDEST_KERNEL => Ok(()),
+        _ => Err(format!("Linux {release} is too old: boot {OLDEST_KERNEL}.0 or newer")),
+    }
+}
+
+fn has_module(release: &str) -> bool {
     Path::new("/lib/modules").join(release).join("kernel/drivers/block/drbd").exists()
 }
 
@@ -80,6 +92,13 @@ pub(crate) fn forget(config: &ReplicaConfig) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_kernel_that_would_lose_writes_is_refused() {
+        assert_eq!(check_kernel("6.1.0-40-amd64"), Ok(()));
+        assert_eq!(check_kernel("10.0.1"), Ok(()));
+        assert!(check_kernel("5.15.0-160-generic").unwrap_err().contains("5.15.0"));
+    }
 
     #[test]
     fn only_the_kernels_own_version_is_used() {

@@ -5,7 +5,8 @@ use std::{fs, io};
 
 use tracing::debug;
 
-use crate::files::DATA_OFFSET;
+use crate::blocking;
+use crate::files::{DATA_OFFSET, make_synchronous};
 use crate::program::run;
 
 pub(crate) struct Loops {
@@ -15,6 +16,10 @@ pub(crate) struct Loops {
 
 /// Sets up those that the image lacks.
 pub(crate) async fn open(image: &Path) -> io::Result<Loops> {
+    // An image that was copied to another disk has lost the flag.
+    let path = image.to_owned();
+    blocking(move || make_synchronous(&path)).await?;
+
     let (limit, offset) = (format!("--sizelimit={DATA_OFFSET}"), format!("--offset={DATA_OFFSET}"));
     Ok(Loops {
         metadata: one(image, 0, limit).await?,
@@ -28,7 +33,7 @@ async fn one(image: &Path, offset: u64, option: String) -> io::Result<PathBuf> {
     }
 
     let device = run("losetup", &[&"--find", &"--show", &option, &image]).await?;
-    // Where the disk cannot do that, the data is cached twice, and flushed all the same.
+    // Where the disk cannot do that, the data is cached twice, and is as durable.
     if let Err(error) = run("losetup", &[&"--direct-io=on", &device]).await {
         debug!(%error, "a copy of a volume goes through the page cache");
     }

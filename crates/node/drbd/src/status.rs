@@ -51,8 +51,6 @@ fn parse(text: &str, minor: u16) -> Option<DeviceStatus> {
     };
     let device = Device {
         disk: match disk {
-            // After a failed flush, DRBD keeps the disk, and stops flushing it.
-            _ if field("wo:").is_some_and(|ordering| ordering != "f") => Disk::Failed,
             "UpToDate" | "Consistent" => Disk::Whole,
             "Diskless" | "Failed" => Disk::Failed,
             _ => Disk::Partial,
@@ -83,23 +81,23 @@ mod tests {
 version: 8.4.11 (api:1/proto:86-101)
 
  0: cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C r-----
-    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:0
+    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:d oos:0
 
 17800: cs:Connected ro:Secondary/Primary ds:UpToDate/UpToDate C r-----
-    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:0
+    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:d oos:0
 17801: cs:SyncSource ro:Primary/Secondary ds:UpToDate/Inconsistent C r----s
-    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:98304
+    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:d oos:98304
 \t[====>...............] sync'ed: 25.0% (98304/131072)K
 \tfinish: 0:00:07 speed: 13,824 (13,824) K/sec
 17802: cs:StandAlone ro:Primary/Unknown ds:Diskless/DUnknown   s-----
-    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:1 ep:1 wo:f oos:0
+    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:1 ep:1 wo:d oos:0
 17803: cs:Unconfigured
 17804: cs:Connected ro:Primary/Secondary ds:UpToDate/Diskless C r-----
-    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:0
-17805: cs:Connected ro:Secondary/Primary ds:UpToDate/UpToDate C r-----
+    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:d oos:0
+17805: cs:Connected ro:Secondary/Primary ds:Failed/UpToDate C r-----
     ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:d oos:0
 17806: cs:NetworkFailure ro:Secondary/Unknown ds:Outdated/DUnknown C r-----
-    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:0
+    ns:0 nr:0 dw:0 dr:0 al:8 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:d oos:0
 ";
 
     #[test]
@@ -110,7 +108,7 @@ version: 8.4.11 (api:1/proto:86-101)
             (17_802, Disk::Failed, Link::None, true, true),
             (17_803, Disk::Absent, Link::None, false, false),
             (17_804, Disk::Whole, Link::Degraded, true, false),
-            (17_805, Disk::Failed, Link::Synced, false, false),
+            (17_805, Disk::Failed, Link::Degraded, false, false),
             (17_806, Disk::Partial, Link::Waiting, false, false),
         ] {
             let expected = Device { disk, link, is_primary, is_frozen, is_mounted: false };

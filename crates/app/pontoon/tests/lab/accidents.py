@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 
 from machines import Failure, Kernel, Server, until
-from replicas import COPIES, Client, Cluster, deaf
+from replicas import Client, Cluster, deaf
 from servers import Lab, check, check_equal, say
 
 Accident = Callable[[Cluster, Client, random.Random], None]
@@ -209,11 +209,10 @@ def no_fencing(lab: Lab) -> None:
 
 
 def no_flushes(lab: Lab) -> None:
-    """On disks that ignore flushes, a power cut of all servers loses rows."""
+    """If writes to the copies are not flushed, a power cut of all servers loses rows."""
     with database_under_load(lab) as (cluster, client):
         for worker in cluster.workers:
-            disk = worker.sh(f"basename $(findmnt -no SOURCE {COPIES})")
-            worker.sh(f"echo 'write through' > /sys/block/{disk}/queue/write_cache")
+            worker.sh(f"chattr -S {cluster.image()}")
         client.wait_for_rows()
         all_lose_power(cluster, client, random.Random(0))
         expect_loss(cluster, client)

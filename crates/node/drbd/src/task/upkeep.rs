@@ -99,6 +99,10 @@ impl CopyTask {
         mount: Mount,
     ) -> Option<String> {
         let drbd = self.drbd()?;
+        if status.device.is_primary {
+            drbd.refuse_discards();
+        }
+
         let tended = match order {
             Some(order) => self.tend(&drbd, order, record, status).await,
             None => Ok(()),
