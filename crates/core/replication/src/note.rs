@@ -19,7 +19,7 @@ pub struct Note<N> {
     pub is_pristine: bool,
     pub is_formatted: bool,
     /// The copy was attached after its last link began. A power cut may have taken writes that a
-    /// mirror had confirmed: the engine flushes a mirror's disk only afterwards.
+    /// mirror had confirmed: the protocol does not count on the mirror's disk to have them.
     pub is_restarted: bool,
     /// The mirror was flushed after its link had ended.
     pub is_sealed: bool,
@@ -48,8 +48,31 @@ impl<N: Clone + PartialEq> Note<N> {
         Self { record: record.clone(), is_failed: self.is_failed && !is_chosen, ..self.clone() }
     }
 
+    /// Whether the copy is worth keeping when it is given up. The record alone does not tell: it
+    /// may be that of a volume which has started over since.
+    pub fn may_have_data(&self) -> bool {
+        self.linked != 0 || self.record.was_mirrored() || self.record.forced != 0
+    }
+
     /// Whether nothing says that the copy has lost what the record credits it with.
     pub(crate) fn is_intact(&self) -> bool {
         !self.is_failed && self.synced >= self.record.confirmed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::authority::{start_over, turn_off};
+
+    #[test]
+    fn a_copy_has_data_after_its_volume_has_started_over() {
+        let new = Note::new(&Record::new("a", "b"), true);
+        assert!(!new.may_have_data());
+
+        let mirrored = Record { first_link: 2, confirmed: 2, ..new.record.clone() };
+        let again = turn_off(&start_over(&turn_off(&mirrored), "b", "c").unwrap());
+        assert!(!again.was_mirrored());
+        assert!(Note { linked: 2, ..new }.with_record(&again, &"a").may_have_data());
     }
 }

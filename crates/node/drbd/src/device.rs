@@ -47,6 +47,10 @@ impl Drbd {
         format!("/dev/drbd{}", self.port).into()
     }
 
+    pub(crate) fn sysfs(&self) -> PathBuf {
+        format!("/sys/block/drbd{}", self.port).into()
+    }
+
     pub(crate) fn number(&self) -> (u32, u32) {
         (147, self.port.into())
     }
@@ -79,14 +83,8 @@ impl Drbd {
     }
 
     pub(crate) fn bytes(&self) -> io::Result<u64> {
-        let sectors = fs::read_to_string(format!("/sys/block/drbd{}/size", self.port))?;
+        let sectors = fs::read_to_string(self.sysfs().join("size"))?;
         Ok(sectors.trim().parse::<u64>().map_err(io::Error::other)? * 512)
-    }
-
-    /// Discards would punch holes into the image, which a full disk could not fill again. The
-    /// kernel forgets this limit with each new link and size.
-    pub(crate) fn refuse_discards(&self) {
-        drop(fs::write(format!("/sys/block/drbd{}/queue/discard_max_bytes", self.port), "0"));
     }
 
     /// Runs a command of `drbdsetup` on the device.

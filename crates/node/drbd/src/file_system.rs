@@ -12,6 +12,7 @@ use tracing::warn;
 
 use crate::blocking;
 use crate::device::Drbd;
+use crate::files::{CopyFiles, make_synchronous};
 use crate::program::{self, run_unhurried};
 
 /// The image is empty, so nothing has to be zeroed or discarded. The other server's kernel may be
@@ -47,10 +48,12 @@ pub(crate) fn is_mounted(drbd: &Drbd, mount_point: &Path) -> bool {
     fs::metadata(mount_point).is_ok_and(|found| found.dev() == rustix::fs::makedev(major, minor))
 }
 
-pub(crate) async fn mount(drbd: Drbd, mount_point: PathBuf) -> io::Result<()> {
+pub(crate) async fn mount(drbd: Drbd, files: CopyFiles) -> io::Result<()> {
+    let mount_point = files.mount_point();
     fs::create_dir_all(&mount_point)?;
 
-    // No barriers: see `files::make_synchronous`.
+    // Only this makes it safe to go without barriers.
+    blocking(move || make_synchronous(&files.image())).await?;
     let options = "-oerrors=remount-ro,noinit_itable,nobarrier";
     let mounted = run_unhurried("mount", &[&"-text4", &options, &drbd.path(), &mount_point]).await;
     mounted.map(drop).map_err(|error| {
@@ -72,9 +75,12 @@ pub(crate) async fn unmount(drbd: Drbd, mount_point: PathBuf, is_lazy: bool) -> 
     }
 }
 
-/// Lets the mounted file system span the device.
+/// Lets the mounted file system span the device. `resize2fs` flushes the device, which a freeze
+/// could catch, so the kernel is first told to drop flushes. Even that waits for a frozen device.
 pub(crate) async fn grow(drbd: Drbd) -> io::Result<()> {
-    run_unhurried("resize2fs", &[&drbd.path()]).await.map(drop)
+    let script = r#"echo 'write through' > "$0" && exec "$1" "$2""#;
+    let (cache, resize2fs) = (drbd.sysfs().join("queue/write_cache"), program::path("resize2fs")?);
+    run_unhurried("sh", &[&"-c", &script, &cache, &resize2fs, &drbd.path()]).await.map(drop)
 }
 
 /// Runs a command of `drbdsetup` that waits for all requests in flight. If one of those froze, the

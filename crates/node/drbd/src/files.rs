@@ -116,6 +116,13 @@ impl CopyFiles {
         self.directory.ancestors().take(3).try_for_each(sync_dir)
     }
 
+    /// The directory goes, too, unless it has other files.
+    pub(crate) fn discard_new_image(&self) -> io::Result<()> {
+        fs::remove_file(self.new_image())?;
+        fs::remove_dir(&self.directory).ok();
+        Ok(())
+    }
+
     /// The bytes that the file system can have.
     pub(crate) fn allocated(&self) -> io::Result<u64> {
         Ok(fs::metadata(self.image())?.len().saturating_sub(DATA_OFFSET))
@@ -264,6 +271,11 @@ mod tests {
         Saved { sequence, note: serde_json::from_value(note).unwrap(), port: 17_800, ends: None }
     }
 
+    /// `/tmp` may be a tmpfs, which has no synchronous files.
+    fn on_disk() -> tempfile::TempDir {
+        tempfile::tempdir_in("/var/tmp").unwrap()
+    }
+
     fn created(directory: &Path) -> CopyFiles {
         let files = CopyFiles::new(directory, "v");
         files.begin(1 << 20).unwrap();
@@ -274,7 +286,7 @@ mod tests {
 
     #[test]
     fn a_torn_note_leaves_the_one_before() {
-        let directory = tempfile::tempdir().unwrap();
+        let directory = on_disk();
         let files = created(directory.path());
         (1..=2).for_each(|sequence| files.save(&saved(sequence)).unwrap());
         assert_eq!(files.load().unwrap(), Some(saved(2)));
@@ -289,7 +301,7 @@ mod tests {
 
     #[test]
     fn an_image_without_a_note_is_kept_for_a_week() {
-        let directory = tempfile::tempdir().unwrap();
+        let directory = on_disk();
         let files = created(directory.path());
         fs::remove_file(files.note()).unwrap();
         created(directory.path());
@@ -303,7 +315,7 @@ mod tests {
 
     #[test]
     fn an_image_is_synchronous() {
-        let directory = tempfile::tempdir().unwrap();
+        let directory = on_disk();
         let image = File::open(created(directory.path()).image()).unwrap();
         assert!(ioctl_getflags(&image).unwrap().contains(IFlags::SYNC));
 
@@ -313,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_full_disk_leaves_the_copy_as_it_was() {
-        let directory = tempfile::tempdir().unwrap();
+        let directory = on_disk();
         let files = created(directory.path());
         assert_eq!(files.grow(1 << 60).unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert_eq!(files.allocated().unwrap(), 1 << 20);

@@ -9,8 +9,8 @@ use crate::{program, status};
 /// The kernel asks `drbdadm` before each resync, and that refuses devices which it does not know.
 const INCLUDE: &str = "/etc/drbd.d/pontoon.res";
 
-/// Before this version, a loop device with direct I/O ignores that its file is synchronous.
-const OLDEST_KERNEL: u32 = 6;
+/// Before this version, a loop device with direct I/O can ignore that its file is synchronous.
+const OLDEST_KERNEL: [u32; 2] = [6, 1];
 
 /// The programs, each with the package that has it in Debian and Ubuntu.
 const PROGRAMS: [(&str, &str); 9] = [
@@ -46,9 +46,11 @@ pub fn check_host() -> Result<(), String> {
 }
 
 fn check_kernel(release: &str) -> Result<(), String> {
-    match release.split('.').next().and_then(|major| major.parse::<u32>().ok()) {
-        Some(major) if major >= OLDEST_KERNEL => Ok(()),
-        _ => Err(format!("Linux {release} is too old: boot {OLDEST_KERNEL}.0 or newer")),
+    let numbers = release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
+    let [major, minor] = OLDEST_KERNEL;
+    match numbers.ge(OLDEST_KERNEL) {
+        true => Ok(()),
+        false => Err(format!("Linux {release} is too old: boot {major}.{minor} or newer")),
     }
 }
 
@@ -97,6 +99,7 @@ mod tests {
     fn a_kernel_that_would_lose_writes_is_refused() {
         assert_eq!(check_kernel("6.1.0-40-amd64"), Ok(()));
         assert_eq!(check_kernel("10.0.1"), Ok(()));
+        assert!(check_kernel("6.0.19").is_err());
         assert!(check_kernel("5.15.0-160-generic").unwrap_err().contains("5.15.0"));
     }
 

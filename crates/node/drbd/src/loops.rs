@@ -21,10 +21,9 @@ pub(crate) async fn open(image: &Path) -> io::Result<Loops> {
     blocking(move || make_synchronous(&path)).await?;
 
     let (limit, offset) = (format!("--sizelimit={DATA_OFFSET}"), format!("--offset={DATA_OFFSET}"));
-    Ok(Loops {
-        metadata: one(image, 0, limit).await?,
-        data: one(image, DATA_OFFSET, offset).await?,
-    })
+    let (metadata, data) = (one(image, 0, limit).await?, one(image, DATA_OFFSET, offset).await?);
+    allow_discards(&data, false).await?;
+    Ok(Loops { metadata, data })
 }
 
 async fn one(image: &Path, offset: u64, option: String) -> io::Result<PathBuf> {
@@ -40,6 +39,32 @@ async fn one(image: &Path, offset: u64, option: String) -> io::Result<PathBuf> {
     Ok(device.into())
 }
 
+/// Discards, and requests for zeroes, would punch holes into the image, which a full disk could
+/// not fill again. Newer kernels keep this limit for the device's next user.
+async fn allow_discards(device: &Path, is_allowed: bool) -> io::Result<()> {
+    let queue = sysfs(device).join("queue");
+    blocking(move || {
+        let read = |name: &str| {
+            fs::read_to_string(queue.join(name))?.trim().parse::<u64>().map_err(io::Error::other)
+        };
+        let most = if is_allowed { read("discard_max_hw_bytes")? } else { 0 };
+        let most = most - most % read("discard_granularity")?.max(1);
+
+        match read("discard_max_bytes")? == most {
+            true => Ok(()),
+            false => fs::write(queue.join("discard_max_bytes"), most.to_string()),
+        }
+    })
+    .await
+}
+
+/// The minor number of the DRBD device that has the image.
+pub(crate) fn holder(image: &Path) -> Option<u16> {
+    let (device, _) = of_image(image).into_iter().find(|(_, offset)| *offset == DATA_OFFSET)?;
+    let holder = fs::read_dir(sysfs(&device).join("holders")).ok()?.next()?.ok()?;
+    holder.file_name().to_str()?.strip_prefix("drbd")?.parse().ok()
+}
+
 /// Makes the kernel see that the image has grown.
 pub(crate) async fn refresh(image: &Path) -> io::Result<()> {
     for (device, _) in of_image(image).into_iter().filter(|(_, offset)| *offset == DATA_OFFSET) {
@@ -50,9 +75,16 @@ pub(crate) async fn refresh(image: &Path) -> io::Result<()> {
 
 pub(crate) async fn close(image: &Path) -> io::Result<()> {
     for (device, _) in of_image(image) {
+        if let Err(error) = allow_discards(&device, true).await {
+            debug!(%error, "cannot give a loop device its discards back");
+        }
         run("losetup", &[&"--detach", &device]).await?;
     }
     Ok(())
+}
+
+fn sysfs(device: &Path) -> PathBuf {
+    Path::new("/sys/block").join(device.file_name().unwrap_or_default())
 }
 
 /// The devices, each with its offset. One that was detached while it was open is on its way out.

@@ -1,5 +1,6 @@
 //! The task of one copy: it observes, asks the protocol for the next step, takes it, and reports.
 
+mod disk_failures;
 mod order;
 mod steps;
 mod upkeep;
@@ -23,6 +24,7 @@ use crate::files::{CopyFiles, Saved};
 use crate::link_key::LinkKey;
 use crate::node::Node;
 use crate::status::DeviceStatus;
+use disk_failures::DiskFailures;
 pub(crate) use order::{Order, Orders};
 use upkeep::FileSystemWork;
 
@@ -33,6 +35,7 @@ const ERRORS_TOLERATED: u32 = 4;
 const LINK_BACKOFF: Schedule = Schedule::new(Duration::from_millis(100), Duration::from_secs(60));
 /// After this many failures of DRBD's metadata, the mirror starts over.
 const FAILURES_MAX: u32 = 4;
+const FAILING_DISK: &str = "its disk keeps failing; see the kernel's log";
 /// How long a copy waits for the managers when the machine shuts down.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a copy looks for the pods to be gone, reports progress, and checks itself at rest.
@@ -56,6 +59,7 @@ pub(crate) struct CopyTask {
     links: Backoff,
     /// The attempts to attach that have failed, and the links that have not led to a resync.
     failures: u32,
+    disk_failures: DiskFailures,
     /// When the last link began, and when the next may be offered.
     linked_at: Instant,
     offer_from: Instant,
@@ -89,6 +93,7 @@ impl CopyTask {
             key: None,
             links: LINK_BACKOFF.start(),
             failures: 0,
+            disk_failures: DiskFailures::default(),
             linked_at: Instant::now(),
             offer_from: Instant::now(),
             leaving_since: None,
@@ -112,7 +117,12 @@ impl CopyTask {
             events.mark_unchanged();
 
             let wait = match self.pass(&given, &assignments, is_leaving).await {
-                Ok(Outcome::Done) => return,
+                Ok(Outcome::Done) => {
+                    if let Err(error) = self.discard_unfinished().await {
+                        warn!(volume = self.volume, %error, "cannot delete an unfinished copy");
+                    }
+                    return;
+                }
                 Ok(Outcome::Again) => continue,
                 Ok(Outcome::Wait(wait)) => wait,
                 Err(error) => {
@@ -154,11 +164,8 @@ impl CopyTask {
         let is_idle = status.device.disk == Disk::Absent && order.is_none();
         let Some(received) = received.filter(|_| !is_idle) else {
             self.report(order, 0, Status::Working, &status, None);
-            return Ok(if matches!(orders, Orders::None) {
-                Outcome::Done
-            } else {
-                Outcome::Wait(REST_INTERVAL)
-            });
+            let is_done = matches!(orders, Orders::None);
+            return Ok(if is_done { Outcome::Done } else { Outcome::Wait(REST_INTERVAL) });
         };
         let record = replica::newest(received, note.as_ref());
 
@@ -184,6 +191,10 @@ impl CopyTask {
 
         self.note_progress(record, &status, order);
         let (said, offers, mount) = match replica::next(&situation) {
+            Next::Rest { offers: true, .. } if self.has_failing_disk(record) => {
+                self.report(order, record.epoch, Status::Unfit, &status, Some(FAILING_DISK.into()));
+                return Ok(Outcome::Wait(REST_INTERVAL));
+            }
             Next::Rest { status, offers, mount } => (status, offers, mount),
             Next::Step(step) => {
                 let address = |name: &str| internal_address(assignments.nodes.get(name)?);
@@ -211,6 +222,10 @@ impl CopyTask {
             _ if is_asked || is_leaving => Outcome::Wait(USERS_INTERVAL),
             _ => Outcome::Wait(self.interval(&status, offers && !has_offered, has_problem)),
         })
+    }
+
+    fn has_failing_disk(&self, record: &Record) -> bool {
+        record.writer != self.node.config.node && self.disk_failures.is_paused(Instant::now())
     }
 
     /// A key serves one attempt to connect.

@@ -75,7 +75,12 @@ impl CopyTask {
             Step::Wipe(note) => self.wipe(drbd()?, note).await,
             Step::Seal(note) => self.seal(note).await,
             Step::Demote => drbd()?.set_up("secondary", &[]).await,
-            Step::Evict => self.evict().await,
+            Step::Evict => {
+                if drbd()?.status()?.device.disk == Disk::Failed {
+                    self.disk_failures.add(Instant::now());
+                }
+                self.evict().await
+            }
             Step::Retire => self.retire().await,
         }
     }
@@ -92,10 +97,9 @@ impl CopyTask {
 
     async fn create(&mut self, note: Note, bytes: u64) -> io::Result<()> {
         host::prepare(&self.node.config).await?;
+        self.discard_unfinished().await?;
         let port = self.node.choose_port(&self.volume)?;
         let (drbd, image) = (Drbd::new(&self.node.config, port), self.files.new_image());
-        drbd.down().await?;
-        loops::close(&image).await?;
 
         let files = self.files.clone();
         blocking(move || files.begin(bytes)).await?;
@@ -111,6 +115,23 @@ impl CopyTask {
         self.saved = Some(blocking(move || files.finish(&saved).map(|()| saved)).await?);
         info!(volume = self.volume, bytes, "created a copy of a replicated volume");
         Ok(())
+    }
+
+    /// Deletes what a failed or interrupted [`Self::create`] has left.
+    pub(super) async fn discard_unfinished(&self) -> io::Result<()> {
+        let image = self.files.new_image();
+        if !image.try_exists()? {
+            return Ok(());
+        }
+
+        if let Some(port) = loops::holder(&image) {
+            Drbd::new(&self.node.config, port).down().await?;
+        }
+        loops::close(&image).await?;
+
+        self.node.set_port(&self.volume, None);
+        let files = self.files.clone();
+        blocking(move || files.discard_new_image()).await
     }
 
     async fn connect(
@@ -203,9 +224,9 @@ impl CopyTask {
 
     async fn retire(&mut self) -> io::Result<()> {
         loops::close(&self.files.image()).await?;
-        let record = self.saved.as_ref().map(|saved| &saved.note.record);
-        let epoch = record.map_or(0, |record| record.epoch);
-        let has_data = record.is_some_and(|record| record.was_mirrored() || record.forced != 0);
+        let note = self.saved.as_ref().map(|saved| &saved.note);
+        let epoch = note.map_or(0, |note| note.record.epoch);
+        let has_data = note.is_some_and(Note::may_have_data);
         let files = self.files.clone();
         blocking(move || if has_data { files.retire() } else { files.delete() }).await?;
 
@@ -219,7 +240,7 @@ impl CopyTask {
     /// Takes the copy from the kernel without the managers, after its pods are gone.
     pub(crate) async fn release(mut self) -> io::Result<()> {
         self.load().await?;
-        let Some(drbd) = self.drbd() else { return Ok(()) };
+        let Some(drbd) = self.drbd() else { return self.discard_unfinished().await };
         if drbd.status()?.device.disk == Disk::Absent {
             return loops::close(&self.files.image()).await;
         }

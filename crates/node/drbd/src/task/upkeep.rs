@@ -71,6 +71,10 @@ impl CopyTask {
         if matches!(link, Link::Syncing | Link::Synced) {
             (self.failures, self.linked_at) = (0, Instant::now());
         }
+        // A peer that cannot be reached says nothing about the metadata.
+        if self.is_unreached(status) {
+            self.failures = 0;
+        }
         if record.phase == Phase::Mirrored {
             self.links.reset();
         }
@@ -99,10 +103,6 @@ impl CopyTask {
         mount: Mount,
     ) -> Option<String> {
         let drbd = self.drbd()?;
-        if status.device.is_primary {
-            drbd.refuse_discards();
-        }
-
         let tended = match order {
             Some(order) => self.tend(&drbd, order, record, status).await,
             None => Ok(()),
@@ -111,8 +111,7 @@ impl CopyTask {
             self.work_on_file_system(drbd, order, status, mount);
         }
 
-        let is_stuck =
-            status.device.link == Link::Waiting && self.linked_at.elapsed() >= CONNECT_TIMEOUT;
+        let is_stuck = self.is_unreached(status);
         let ends = self.saved.as_ref().and_then(|saved| saved.ends).filter(|_| is_stuck);
         let unreached = ends.map(|[_, peer]| {
             format!(
@@ -121,6 +120,10 @@ impl CopyTask {
         });
         let failure = self.file_system.failure.as_ref().map(|(_, message)| message.clone());
         failure.or(tended.err().map(|error| error.to_string())).or(unreached)
+    }
+
+    fn is_unreached(&self, status: &DeviceStatus) -> bool {
+        status.device.link == Link::Waiting && self.linked_at.elapsed() >= CONNECT_TIMEOUT
     }
 
     /// Grows the image, and as the writer of a mirrored volume the device. Begins a comparison.
@@ -176,16 +179,13 @@ impl CopyTask {
         mount: Mount,
     ) {
         let (place, work) = (self.files.mount_point(), &mut self.file_system);
-        let (known, bytes) = (order.map_or(0, Order::confirmed_bytes), drbd.bytes().unwrap_or(0));
+        let (known, bytes) = (order.map(Order::confirmed_bytes), drbd.bytes().unwrap_or(0));
         match (mount, status.device.is_mounted) {
             (Mount::Mounted, false) => {
-                work.start(
-                    file_system::mount(drbd, place)
-                        .map(move |done| done.map(|()| Some(known)))
-                        .boxed(),
-                );
+                let mounted = file_system::mount(drbd, self.files.clone());
+                work.start(mounted.map(move |done| done.map(|()| known)).boxed());
             }
-            (Mount::Mounted, true) if work.spanned.is_none() => work.spanned = Some(known),
+            (Mount::Mounted, true) if work.spanned.is_none() => work.spanned = known,
             (Mount::Mounted, true) if work.spanned < Some(bytes) => {
                 work.start(
                     file_system::grow(drbd).map(move |done| done.map(|()| Some(bytes))).boxed(),
