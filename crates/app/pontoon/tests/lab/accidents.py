@@ -129,6 +129,15 @@ def daemons_crash_in_a_failover(cluster: Cluster, client: Client, chance: random
         wait_for_writer(cluster, client, mirror)
 
 
+def disk_fails(cluster: Cluster, client: Client, chance: random.Random) -> None:
+    """An immutable image refuses writes. The restart makes the daemon trust the disk again."""
+    image, (failing, other) = cluster.image(), chance.sample(cluster.roles(), 2)
+    failing.sh(f"chattr +i {image}")
+    wait_for_lone_writer(cluster, client)
+    wait_for_writer(cluster, client, other)
+    failing.sh(f"chattr -i {image}; systemctl restart pontoon")
+
+
 ACCIDENTS: list[Accident] = [
     writer_loses_power,
     mirror_loses_power,
@@ -142,13 +151,13 @@ ACCIDENTS: list[Accident] = [
     resync_is_interrupted,
     stale_copy_returns_first,
     daemons_crash_in_a_failover,
+    disk_fails,
 ]
 
 
 @contextlib.contextmanager
-def database_under_load(lab: Lab) -> Iterator[tuple[Cluster, Client]]:
+def database_under_load(cluster: Cluster) -> Iterator[tuple[Cluster, Client]]:
     """The manager keeps no copy, so it can have this computer's kernel, and its speed."""
-    cluster = Cluster(lab)
     cluster.manager.kernel = Kernel.SHARED
     try:
         cluster.set_up()
@@ -156,7 +165,7 @@ def database_under_load(lab: Lab) -> Iterator[tuple[Cluster, Client]]:
             client.wait_for_rows()
             yield cluster, client
     finally:
-        cluster.manager.kernel = lab.kernel
+        cluster.manager.kernel = cluster.lab.kernel
 
 
 def accidents(lab: Lab) -> None:
@@ -166,7 +175,7 @@ def accidents(lab: Lab) -> None:
     rounds = (chance.sample(ACCIDENTS, len(ACCIDENTS)) for _ in range(count))
     happened: Counter[str] = Counter()
 
-    with database_under_load(lab) as (cluster, client):
+    with database_under_load(Cluster(lab)) as (cluster, client):
         for number, accident in zip(
             range(count), (it for all_kinds in rounds for it in all_kinds), strict=False
         ):
@@ -185,11 +194,14 @@ def accidents(lab: Lab) -> None:
 
 
 def expect_loss(cluster: Cluster, client: Client) -> None:
+    def outcome() -> str:
+        with contextlib.suppress(Failure):
+            return cluster.sql("SELECT 'it runs'")
+        return cluster.manager.sh("pontoon logs database-0 | grep -m1 PANIC")
+
     cluster.lab.up(3)
-    try:
-        until("the database writes", lambda: cluster.sql("SELECT 1"), patience=120)
-    except Failure:
-        say("the database does not start any more")
+    if (found := until("the database runs, or finds its files corrupt", outcome)) != "it runs":
+        say(found)
     else:
         lost = client.lost_rows()
         check(lost, "no row is lost, so the accidents would not notice")
@@ -199,7 +211,7 @@ def expect_loss(cluster: Cluster, client: Client) -> None:
 
 def no_fencing(lab: Lab) -> None:
     """Without the freeze, a writer that is cut off acknowledges rows that are lost."""
-    with database_under_load(lab) as (cluster, client):
+    with database_under_load(Cluster(lab)) as (cluster, client):
         writer, mirror = cluster.roles()
         writer.sh("drbdsetup disk-options 17800 --fencing=dont-care")
         with deaf(writer, mirror, cluster.manager):
@@ -210,7 +222,7 @@ def no_fencing(lab: Lab) -> None:
 
 def no_flushes(lab: Lab) -> None:
     """If writes to the copies are not flushed, a power cut of all servers loses rows."""
-    with database_under_load(lab) as (cluster, client):
+    with database_under_load(Cluster(lab)) as (cluster, client):
         for worker in cluster.workers:
             worker.sh(f"chattr -S {cluster.image()}")
         client.wait_for_rows()

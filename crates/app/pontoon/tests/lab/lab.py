@@ -23,6 +23,7 @@ import neighbours
 import replication
 import resources
 import runtime
+import speed
 import storage
 from machines import Failure, Kernel, create_network, has_kvm, run
 from servers import SHARE, Lab, Skipped, say
@@ -52,6 +53,7 @@ SCENARIOS: dict[str, Callable[[Lab], None]] = {
         accidents.accidents,
         accidents.no_fencing,
         accidents.no_flushes,
+        speed.speed,
         clocks.clock,
         clusters.readme,
         clusters.upgrade,

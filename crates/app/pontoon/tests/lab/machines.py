@@ -134,6 +134,8 @@ class Server:
         self.address = f"192.0.2.{number}"
         self.mac = f"52:54:00:00:00:0{number}"
         self.disk = Path(f"{self.name}.disk").absolute()
+        #: The server has this disk if the file exists when it boots.
+        self.second_disk = Path(f"{self.name}.second-disk").absolute()
         self.console = Path(f"{self.name}.console").absolute()
 
     def pid(self) -> int | None:
@@ -162,6 +164,9 @@ class Server:
                     Path(__file__).with_name("in-namespaces"), self.disk, self.name, self.mac
                 )
 
+    def disks(self) -> list[Path]:
+        return [disk for disk in (self.disk, self.second_disk) if disk.exists()]
+
     def start(self, *command: str | Path) -> None:
         with self.console.open("a") as log:
             process = subprocess.Popen(
@@ -180,7 +185,7 @@ class Server:
             *(
                 self.lab / "uml/linux",
                 f"mem={MEMORY_MIB}M",
-                f"ubd0={self.disk}",
+                *(f"ubd{number}={disk}" for number, disk in enumerate(self.disks())),
                 "root=/dev/ubda",
                 "rw",
             ),
@@ -208,6 +213,8 @@ class Server:
     def start_qemu(self, days_ahead: int) -> None:
         tap = self.tap()
         clock = time.strftime("%FT%T", time.gmtime(time.time() + days_ahead * DAY))
+        # A power cut still loses the guest's own cache, as long as this computer stays up.
+        drives = [("-drive", f"file={it},format=raw,if=virtio,cache=unsafe") for it in self.disks()]
         run(
             *qemu(self.lab),
             *accelerator(self.lab),
@@ -217,8 +224,7 @@ class Server:
             *("-serial", "chardev:console", "-device", "virtio-rng-pci"),
             *("-kernel", self.lab / "server/vmlinuz", "-initrd", self.lab / "server/initrd"),
             *("-append", f"{KERNEL_OPTIONS} systemd.hostname={self.name}"),
-            # A power cut still loses the guest's own cache, as long as this computer stays up.
-            *("-drive", f"file={self.disk},format=raw,if=virtio,cache=unsafe"),
+            *(word for drive in drives for word in drive),
             *("-virtfs", "local,path=share,mount_tag=lab,security_model=none,readonly=on"),
             *("-netdev", f"tap,id=lab,ifname={tap},script=no,downscript=no"),
             *("-device", f"virtio-net-pci,netdev=lab,mac={self.mac},romfile="),

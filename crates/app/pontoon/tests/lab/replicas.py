@@ -38,6 +38,9 @@ class Cluster:
     """Servers 1 and 2 are workers, and begin with the copies. Server 3 is the manager."""
 
     lab: Lab
+    #: The script that prepares a worker's disk, and the options of all daemons.
+    disk: str = FORGETFUL_DISK
+    options: str = OPTIONS
 
     @property
     def manager(self) -> Server:
@@ -54,10 +57,10 @@ class Cluster:
             if len(self.lab.running()) < 3:
                 self.lab.down()
             self.lab.up(3)
-            self.manager.sh(f"/lab/pontoon install {OPTIONS}")
+            self.manager.sh(f"/lab/pontoon install {self.options}")
             for worker in self.workers:
-                worker.sh(FORGETFUL_DISK)
-                join(self.manager, worker, "worker", options=OPTIONS)
+                worker.sh(self.disk)
+                join(self.manager, worker, "worker", options=self.options)
             wait_for_nodes(self.manager)
             self.manager.sh("pontoon node drain server3")
 

@@ -100,6 +100,11 @@ def the_volume_grows_unless_a_disk_is_full(cluster: Cluster, client: Client) -> 
     )
     check(size() > before + 100, "the file system has not grown")
 
+    writer.refusal(f"fstrim {cluster.image().replace('/image', '/mount')}")
+    for server in cluster.roles():
+        allocated = int(server.sh(f"du -m {cluster.image()} | cut -f1"))
+        check(allocated > wanted, f"{server.name}'s image has holes: {allocated} MiB")
+
 
 def a_difference_is_found_and_repaired(cluster: Cluster, _: Client) -> None:
     place = f"of={cluster.image()} bs=1M seek={DATA_OFFSET + 300} count=1"
@@ -262,6 +267,8 @@ def replication(lab: Lab) -> None:
         server.sh("pontoon uninstall --force")
         left = (
             "grep -s cs: /proc/drbd; losetup | grep image;"
+            "for it in $(ls -d /sys/block/loop*/queue); do"
+            " grep -qx 0 $it/discard_max_hw_bytes || grep -lx 0 $it/discard_max_bytes; done;"
             "ls /etc/drbd.d | grep pontoon; nft list tables | grep pontoon"
         )
         check_equal(f"what is left on {server.name}", server.sh(f"set +e; {left}; true"), "")

@@ -71,7 +71,8 @@ class Lab:
         """Cuts the power of all servers, and removes their disks."""
         for server in self.servers:
             server.cut()
-            server.disk.unlink(missing_ok=True)
+            for disk in server.disks():
+                disk.unlink()
 
     def bare(self, count: int) -> list[Server]:
         """Servers without Pontoon."""

@@ -176,11 +176,21 @@ def run_site(lab: Lab, server: Server, replicas: int = 1) -> None:
     say("the site answers")
 
 
-def sql(lab: Lab, server: Server, statement: str) -> str:
+def sql(lab: Lab, server: Server, statement: str, port: int = DATABASE_PORT) -> str:
     """Runs a statement with psql, from outside the server."""
     psql = foreign_program(lab.tool("images/debian13/root"), "usr/lib/postgresql/17/bin/psql")
-    address = f"postgresql://postgres:secret@{server.address}:{DATABASE_PORT}?sslmode=disable"
+    address = f"postgresql://postgres:secret@{server.address}:{port}?sslmode=disable"
     return run(*psql, "-XAtq", address, "-c", statement, timeout=REQUEST_TIMEOUT)
+
+
+def database_container() -> Object:
+    return {
+        "name": "main",
+        "image": "postgres:17",
+        "env": [{"name": "POSTGRES_PASSWORD", "value": "secret"}],
+        "volumeMounts": [{"name": "data", "mountPath": "/var/lib/postgresql/data"}],
+        "resources": {"requests": {"memory": "128Mi"}},
+    }
 
 
 def run_database(lab: Lab, server: Server, storage_class: str = "local") -> None:
@@ -189,18 +199,11 @@ def run_database(lab: Lab, server: Server, storage_class: str = "local") -> None
         run("cp", lab.tool("images/archives/postgres.tar"), SHARE)
         server.sh("pontoon image load /lab/postgres.tar")
 
-        container = {
-            "name": "main",
-            "image": "postgres:17",
-            "env": [{"name": "POSTGRES_PASSWORD", "value": "secret"}],
-            "volumeMounts": [{"name": "data", "mountPath": "/var/lib/postgresql/data"}],
-            "resources": {"requests": {"memory": "128Mi"}},
-        }
         claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "400Mi"}}}
         claims = [
             {"metadata": {"name": "data"}, "spec": claim | {"storageClassName": storage_class}}
         ]
-        spec = template("database", {"containers": [container]})
+        spec = template("database", {"containers": [database_container()]})
         spec |= {"serviceName": "database", "volumeClaimTemplates": claims}
         create(server, f"{APPS}/statefulsets", "database", spec)
         expose(server, "database", 5432, DATABASE_PORT)
