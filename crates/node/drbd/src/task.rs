@@ -60,8 +60,9 @@ pub(crate) struct CopyTask {
     /// The attempts to attach that have failed, and the links that have not led to a resync.
     failures: u32,
     disk_failures: DiskFailures,
-    /// When the last link began, and when the next may be offered.
-    linked_at: Instant,
+    /// When the last link began, until it has connected.
+    connecting_since: Option<Instant>,
+    /// When the next link may be offered.
     offer_from: Instant,
     leaving_since: Option<Instant>,
     file_system: FileSystemWork,
@@ -94,7 +95,7 @@ impl CopyTask {
             links: LINK_BACKOFF.start(),
             failures: 0,
             disk_failures: DiskFailures::default(),
-            linked_at: Instant::now(),
+            connecting_since: None,
             offer_from: Instant::now(),
             leaving_since: None,
             file_system: FileSystemWork::default(),

@@ -152,8 +152,8 @@ impl CopyTask {
             is_writer: note.record.writer == node.config.node,
             max_round_trip: node.config.max_round_trip,
         };
-        (self.linked_at, self.offer_from) =
-            (Instant::now(), Instant::now() + self.links.next_delay());
+        self.connecting_since = Some(Instant::now());
+        self.offer_from = Instant::now() + self.links.next_delay();
         self.failures += u32::from(!link.is_writer);
 
         host::prepare(&node.config).await?;

@@ -69,7 +69,7 @@ impl CopyTask {
     ) {
         let link = status.device.link;
         if matches!(link, Link::Syncing | Link::Synced) {
-            (self.failures, self.linked_at) = (0, Instant::now());
+            (self.failures, self.connecting_since) = (0, None);
         }
         // A peer that cannot be reached says nothing about the metadata.
         if self.is_unreached(status) {
@@ -123,7 +123,8 @@ impl CopyTask {
     }
 
     fn is_unreached(&self, status: &DeviceStatus) -> bool {
-        status.device.link == Link::Waiting && self.linked_at.elapsed() >= CONNECT_TIMEOUT
+        let is_late = |since: Instant| since.elapsed() >= CONNECT_TIMEOUT;
+        status.device.link == Link::Waiting && self.connecting_since.is_some_and(is_late)
     }
 
     /// Grows the image, and as the writer of a mirrored volume the device. Begins a comparison.
