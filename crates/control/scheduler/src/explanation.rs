@@ -25,9 +25,14 @@ pub enum Explanation {
 }
 
 impl Explanation {
-    /// Whether a node was rejected because it has no room for the pod's new volumes.
+    /// Whether a node was rejected because it has no room for the pod's new volumes. Swarm does not
+    /// tell that from other faults of volumes.
     pub fn lacks_storage(&self) -> bool {
-        matches!(self, Self::NoFit { reasons, .. } if reasons.contains_key(NO_STORAGE))
+        match self {
+            Self::NoFit { reasons, .. } => reasons.contains_key(NO_STORAGE),
+            Self::NoSuitableNode { refusals, .. } => refusals.contains_key(&TaskRefusal::Volumes),
+            Self::NoNodes | Self::Gated | Self::Volumes { .. } => false,
+        }
     }
 
     /// The resources for whose lack a node was rejected. Swarm does not tell them apart.

@@ -13,6 +13,8 @@ const PREFERENCE_POINT: i64 = WORKLOAD_POD / 50;
 /// Cost of a node on which tasks of the pod's Docker service have failed too often: more than that
 /// of all pods that a node can have.
 const FAILING_NODE: i64 = 1_000_000 * WORKLOAD_POD;
+/// Cost of a node to which a volume would have to move: more than that of any preference.
+const VOLUME_MOVE: i64 = FAILING_NODE / 10;
 /// Cost of a fully allocated node; always less than one pod of the workload.
 const FULL_NODE: i64 = WORKLOAD_POD / 10;
 
@@ -25,7 +27,10 @@ pub(crate) fn cost(pod: &PodInfo, node: &NodeInfo, workload_pods: u32, is_failin
         i64::try_from(node.untolerated_soft_taints(&pod.tolerances))
             .unwrap_or(i64::MAX / SOFT_TAINT)
     };
+    let home = pod.volumes.as_ref().and_then(|needs| needs.home.as_ref());
+
     i64::from(is_failing) * FAILING_NODE
+        + i64::from(home.is_some_and(|home| *home != node.name)) * VOLUME_MOVE
         + i64::from(workload_pods) * WORKLOAD_POD
         + soft_taints * SOFT_TAINT
         - preference(pod, node) * PREFERENCE_POINT

@@ -15,6 +15,8 @@ pub struct VolumeNeeds {
     pub problem: Option<String>,
     /// The node affinity of each volume: one of the terms of each must match.
     pub affinity: Vec<Vec<NodeTerm>>,
+    /// The node that has a volume which could follow the pod. The pod goes there if it can.
+    pub home: Option<String>,
     /// For each claim that needs an existing volume, those that it could get, by preference.
     pub choices: Vec<Vec<VolumeChoice>>,
     /// The bytes of the volumes that the node has to create.
@@ -125,6 +127,16 @@ mod tests {
         let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [host]});
         let term = serde_json::from_value(json!({ "matchExpressions": [host] })).unwrap();
         vec![NodeTerm::of(&term)]
+    }
+
+    #[test]
+    fn a_volume_follows_its_pod_only_if_it_must() {
+        let mut snapshot = nodes(&[("a", 0), ("b", 0)]);
+        let mut needs = VolumeNeeds { home: Some("b".to_owned()), ..VolumeNeeds::default() };
+        assert_eq!(place(&mut snapshot, 3, &needs), ["b", "b", "b"]);
+
+        needs.affinity = vec![on_host("a")];
+        assert_eq!(place(&mut snapshot, 1, &needs), ["a"]);
     }
 
     #[test]

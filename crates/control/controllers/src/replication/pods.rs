@@ -39,9 +39,9 @@ pub(super) fn wanted_move(
     (is_closed(&record.writer) && !is_closed(mirror)).then(|| mirror.to_owned())
 }
 
-/// The nodes on which a pod can have the volume; `None` if that is only its present one. A move
-/// leaves one current copy for a moment, so the mirror is only offered to a pod that has found no
-/// place.
+/// The nodes on which a pod can have the volume, the best first; `None` if that is only its present
+/// one. A move leaves one current copy for a moment, so the mirror is only offered to a pod that has
+/// found no place.
 pub(crate) fn nodes_for_pod(
     cache: &Cache,
     pod: &Pod,

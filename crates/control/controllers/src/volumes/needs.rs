@@ -255,8 +255,9 @@ fn add_claim(
         let Some(volume) = cache.get::<PersistentVolume>(None, volume) else {
             return Err(format!("persistentvolume \"{volume}\" not found"));
         };
-        let copies = replication::nodes_for_pod(cache, pod, volume).map(any_of);
-        needs.affinity.extend(copies.or_else(|| choice::affinity(volume)));
+        let copies = replication::nodes_for_pod(cache, pod, volume);
+        needs.home = needs.home.take().or_else(|| copies.as_ref()?.first().cloned());
+        needs.affinity.extend(copies.map(any_of).or_else(|| choice::affinity(volume)));
         // The pods of such a volume are on one node anyway.
         if sharing == Sharing::Pod || volumes::only_node(volume).is_none() {
             add_exclusive(name, sharing, needs);
