@@ -298,13 +298,17 @@ impl VolumeCoordinator {
     }
 
     /// Turns former data of volumes into copies. That of a replicated one stays in its images.
-    pub(crate) async fn retire(&self, formers: &[ClaimedVolume]) -> Result<(), RpcError> {
+    pub(crate) async fn retire(
+        &self,
+        formers: &[ClaimedVolume],
+    ) -> Result<Vec<VolumeCopy>, RpcError> {
         let formers = Vec::from_iter(formers.iter().filter(|it| !it.data.is_replicated()).cloned());
-        for (former, copy) in formers.iter().zip(new_copies(&formers, CopyPurpose::Former)) {
-            let request = RetireRequest { data: former.data.clone(), copy };
+        let copies = new_copies(&formers, CopyPurpose::Former);
+        for (former, copy) in formers.iter().zip(&copies) {
+            let request = RetireRequest { data: former.data.clone(), copy: copy.clone() };
             self.call::<_, ()>(&former.node, "retire", &request).await?;
         }
-        Ok(())
+        Ok(copies)
     }
 }
 

@@ -27,6 +27,7 @@ mod restore_backup;
 pub mod restore_choice;
 mod restore_claim;
 mod restore_download;
+mod restore_replicated;
 mod schedules;
 mod sets;
 mod stopping;

@@ -233,6 +233,7 @@ impl VolumeCoordinator {
         }
 
         let seconds = self.move_data(&volume, target, IncomingTree::Volume, rate, report).await?;
+        self.retire_now(from_ref(&volume)).await;
         Ok(json!({ "node": target, "from": volume.node, "stoppedSeconds": seconds }))
     }
 
@@ -264,20 +265,19 @@ impl VolumeCoordinator {
         let holds = self.stop_application(from_ref(volume), report).await?;
         let placed = self.move_quiesced(volume, &transfer).await;
         self.end_holds(&holds, placed.map(|location| vec![location])).await?;
-        let seconds = stopped.elapsed().as_secs();
-
-        self.retire_now(from_ref(volume)).await;
-        Ok(seconds)
+        Ok(stopped.elapsed().as_secs())
     }
 
-    /// Makes the data that volumes had until now copies. If their node is off, the leader does that
-    /// later.
-    pub(crate) async fn retire_now(&self, formers: &[ClaimedVolume]) {
-        if formers.iter().all(|former| self.live_nodes().contains(&former.node))
-            && let Err(error) = self.retire(formers).await
-        {
-            tracing::info!(error = error.message, "the former data of a volume is not a copy yet");
+    /// Makes the data that volumes had until now copies, and returns those. If their node is off,
+    /// the leader does that later.
+    pub(crate) async fn retire_now(&self, formers: &[ClaimedVolume]) -> Vec<VolumeCopy> {
+        if !formers.iter().all(|former| self.live_nodes().contains(&former.node)) {
+            return Vec::new();
         }
+        self.retire(formers).await.unwrap_or_else(|error| {
+            tracing::info!(error = error.message, "the former data of a volume is not a copy yet");
+            Vec::new()
+        })
     }
 
     /// Copies the last changes of a volume whose application is stopped, and makes the copied tree

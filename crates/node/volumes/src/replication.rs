@@ -26,6 +26,13 @@ use crate::requests::{ClaimName, IncomingTree};
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
+/// What becomes of the local volume's directory after a conversion.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FormerData {
+    Kept,
+    Deleted,
+}
+
 impl VolumeCoordinator {
     /// Turns a local volume into a replicated one. Its data is copied on its own node.
     pub async fn replicate(
@@ -35,7 +42,7 @@ impl VolumeCoordinator {
     ) -> Result<Value, RpcError> {
         let was_wanted =
             self.replication_of(&self.find(claim).await?).is_some_and(|it| !it.is_unwanted);
-        self.convert(claim, was_wanted, report).await
+        self.convert(claim, was_wanted, FormerData::Kept, report).await
     }
 
     /// `is_wanted` says whether the volume has a problem if that fails.
@@ -43,6 +50,7 @@ impl VolumeCoordinator {
         &self,
         claim: &ClaimName,
         is_wanted: bool,
+        former: FormerData,
         report: &ReportStep,
     ) -> Result<Value, RpcError> {
         let volume = self.find(claim).await?;
@@ -59,15 +67,21 @@ impl VolumeCoordinator {
             self.move_data(&volume, &volume.node, IncomingTree::Replicated, None, report).await
         };
 
-        match moved.await {
-            Ok(seconds) => {
-                Ok(json!({ "node": volume.node, "mirror": mirror, "stoppedSeconds": seconds }))
-            }
+        let seconds = match moved.await {
+            Ok(seconds) => seconds,
             Err(error) => {
                 self.give_up_copies(&volume, is_wanted).await?;
-                Err(error)
+                return Err(error);
             }
+        };
+
+        let copy = self.retire_now(from_ref(&volume)).await.pop();
+        if let Some(copy) = copy.filter(|_| former == FormerData::Deleted)
+            && let Err(error) = self.remove_copy(claim, &volume.node, &copy.name).await
+        {
+            tracing::warn!(error = error.message, "cannot delete the former data of a volume");
         }
+        Ok(json!({ "node": volume.node, "mirror": mirror, "stoppedSeconds": seconds }))
     }
 
     /// Orders two empty copies, unless an interrupted command has. Returns the mirror's node.
@@ -344,7 +358,7 @@ impl VolumeCoordinator {
     }
 
     /// Whether no current copy responds. Only the leader's view knows which nodes are lost.
-    fn is_unusable(&self, volume: &ClaimedVolume, with_recovery: bool) -> bool {
+    pub(crate) fn is_unusable(&self, volume: &ClaimedVolume, with_recovery: bool) -> bool {
         let Some(mut replication) = self.replication_of(volume) else { return false };
         replication.recovery = replication.recovery.take().filter(|_| with_recovery);
 
@@ -407,5 +421,6 @@ impl VolumeCoordinator {
 }
 
 fn conflict(volume: &ClaimedVolume, why: &str) -> Status {
-    Status::conflict(PERSISTENT_VOLUMES, &volume.data.volume, why)
+    let status = Status::conflict(PERSISTENT_VOLUMES, &volume.data.volume, why);
+    Status { message: format!("{}: {why}", volume.claim), ..status }
 }

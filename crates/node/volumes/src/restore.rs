@@ -71,41 +71,25 @@ impl VolumeCoordinator {
             }
         };
         let holds = self.stop_application(&volumes, report).await?;
+        let uncopied = self.copy_replicated(&volumes, report).await;
         report(format!("replacing the data on node {target}"));
         let placed = self.replace(&volumes, &target, &operation).await;
         self.end_holds(&holds, placed).await?;
         self.retire_now(&volumes).await;
         let unreplicated = self.replicate_again(&volumes, report).await;
+        let warnings = [unreplicated, uncopied, self.warning(&volumes, &target, passed_over)];
         let mut result = json!({
             "node": target,
             "copy": copy.as_ref().map(|copy| &copy.name),
             "copied": copy.as_ref().map(|copy| copy.created),
             "claims": volumes.iter().map(|volume| &volume.claim.name).collect::<Vec<_>>(),
             "names": volumes.iter().map(|volume| self.shown(&volume.claim)).collect::<Vec<_>>(),
-            "warning": unreplicated.or_else(|| self.warning(&volumes, &target, passed_over)),
+            "warning": joined(warnings),
         });
         if let Some(backup) = used_backup {
             backup.describe_in(&mut result);
         }
         Ok(result)
-    }
-
-    /// Restored data is in a local volume at first. Returns why a volume that was replicated stays so.
-    async fn replicate_again(
-        &self,
-        formers: &[ClaimedVolume],
-        report: &ReportStep,
-    ) -> Option<String> {
-        let mut warning = None;
-        for ClaimedVolume { claim, .. } in formers.iter().filter(|it| it.data.is_replicated()) {
-            if let Err(error) = self.convert(claim, true, report).await {
-                let (name, why) = (&claim.name, error.message);
-                warning = Some(format!(
-                    "{name} has one copy until `pontoon volume replicate {name}` succeeds: {why}"
-                ));
-            }
-        }
-        warning
     }
 
     /// The volume's node if that is alive, and else the best other one.
@@ -270,8 +254,12 @@ impl VolumeCoordinator {
                 )
             }),
         ];
-        warnings.into_iter().flatten().reduce(|all, warning| format!("{all}; {warning}"))
+        joined(warnings)
     }
+}
+
+fn joined(warnings: impl IntoIterator<Item = Option<String>>) -> Option<String> {
+    warnings.into_iter().flatten().reduce(|all, warning| format!("{all}; {warning}"))
 }
 
 fn of_set(error: &RpcError, claim: &ClaimName) -> RpcError {

@@ -399,7 +399,7 @@ impl Schedules {
             name: owner.name.clone().unwrap_or_default(),
         };
         let former = ClaimedVolume { claim, data: data.clone(), node: node.to_owned() };
-        self.coordinator.retire(&[former]).await
+        self.coordinator.retire(&[former]).await.map(drop)
     }
 }
 

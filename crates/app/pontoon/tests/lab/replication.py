@@ -153,13 +153,22 @@ def conversions_and_a_restore_keep_the_data(cluster: Cluster, client: Client) ->
         lambda: not any(it.succeeds("grep cs: /proc/drbd") for it in cluster.workers),
     )
     client.wait_for_rows()
+    node = node_of_database(cluster)
     manager.sh(f"pontoon volume replicate {CLAIM}")
     cluster.heal()
+    check_equal("the database's node", node_of_database(cluster), node)
     check_equal("lost rows", client.lost_rows(), set())
 
     cluster.scale(0)
     manager.sh(f"rm -f db.tar; pontoon volume backup {CLAIM} --file db.tar")
+    cluster.scale(1)
+    client.wait_for_rows()
+
+    # The restore drops the rows since the archive, and its former data has them.
+    cluster.scale(0)
     manager.sh(f"pontoon volume restore {CLAIM} db.tar")
+    former = manager.sh("pontoon volume ls --copies | awk '/former/ {print $2}' | sort | tail -1")
+    manager.sh(f"pontoon volume restore {CLAIM} --copy {former}")
     cluster.scale(1)
 
 

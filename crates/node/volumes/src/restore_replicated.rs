@@ -1,0 +1,61 @@
+//! What the restore of a replicated volume adds: its data cannot be renamed, neither into its copies
+//! nor out of them.
+
+use std::slice::from_ref;
+use std::time::Duration;
+
+use crate::coordinator::{ClaimedVolume, CopyOptions, ReportStep, VolumeCoordinator};
+use crate::copy_rules::CopyPurpose;
+use crate::replication::FormerData;
+
+/// The pods are stopped, so the pause only notices one that starts nevertheless.
+const PAUSE: Duration = Duration::from_secs(20);
+
+impl VolumeCoordinator {
+    /// Copies the data that a restore is about to replace, so that the restore can be undone.
+    /// Returns why that has failed, which does not stop a restore: the images are kept, too.
+    pub(crate) async fn copy_replicated(
+        &self,
+        volumes: &[ClaimedVolume],
+        report: &ReportStep,
+    ) -> Option<String> {
+        let options = CopyOptions { purpose: CopyPurpose::Former, pause: PAUSE, rate: None };
+        let mut warning = None;
+        for volume in volumes.iter().filter(|it| it.data.is_replicated()) {
+            let why = match self.is_unusable(volume, true) {
+                true => Some("no current copy is available".to_owned()),
+                false => {
+                    let copied = self.copy(from_ref(volume), &volume.node, options, report).await;
+                    copied.err().map(|error| error.message)
+                }
+            };
+
+            let name = self.shown(&volume.claim);
+            let describe = |why| {
+                format!("the former data of {name} is only in its images in `.retired`: {why}")
+            };
+            warning = why.map(describe).or(warning);
+        }
+        warning
+    }
+
+    /// Restored data is in a local volume at first. Returns why a volume that was replicated stays
+    /// so.
+    pub(crate) async fn replicate_again(
+        &self,
+        formers: &[ClaimedVolume],
+        report: &ReportStep,
+    ) -> Option<String> {
+        let mut warning = None;
+        for ClaimedVolume { claim, .. } in formers.iter().filter(|it| it.data.is_replicated()) {
+            // The local volume's data would pass for the data that was replaced.
+            if let Err(error) = self.convert(claim, true, FormerData::Deleted, report).await {
+                let (name, why) = (self.shown(claim), error.message);
+                warning = Some(format!(
+                    "{name} has one copy until `pontoon volume replicate {name}` succeeds: {why}"
+                ));
+            }
+        }
+        warning
+    }
+}
