@@ -13,8 +13,8 @@ use pontoon_model::backups::{
 };
 use pontoon_model::docker_volumes::recorded_name;
 use pontoon_model::names::{
-    ANNOTATION_BACKUP_STATUS, ANNOTATION_COPIES, ANNOTATION_COPIES_STATUS, BACKUP_SETTINGS_NAME,
-    BACKUP_STATUS_NAME, NAMESPACE_SYSTEM, RESTORE_STATUS_NAME,
+    ANNOTATION_BACKUP_STATUS, ANNOTATION_COPIES, ANNOTATION_COPIES_STATUS, ANNOTATION_DOCKER_NAME,
+    BACKUP_SETTINGS_NAME, BACKUP_STATUS_NAME, NAMESPACE_SYSTEM, RESTORE_STATUS_NAME,
 };
 use pontoon_model::object::Object;
 use pontoon_model::replicated::is_replicated;
@@ -197,10 +197,12 @@ pub fn of_volume(
         let finding = Finding { state: finding.state.max(State::Warning), ..finding };
         finding.read_from(PERSISTENT_VOLUMES)
     };
+    let name_in_class =
+        || Some(&**claim.metadata.annotations.as_ref()?.get(ANNOTATION_DOCKER_NAME)?);
     VolumeBackups {
         namespace: claim.metadata.namespace.clone().unwrap_or_default(),
         claim: claim.metadata.name.clone().unwrap_or_default(),
-        docker_name: recorded_name(volume).map(str::to_owned),
+        docker_name: recorded_name(volume).or_else(name_in_class).map(str::to_owned),
         protection,
         record,
         findings: findings.into_iter().map(as_warning).collect(),

@@ -9,6 +9,7 @@ use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_diagnosis::backup::{is_restoring, jobs};
+use pontoon_docker_types::names::object_name;
 use pontoon_model::backups::{BackupSettings, JOB_CHECK};
 use pontoon_volumes::ReportStep;
 use pontoon_volumes::backup_access::{read_repository, read_settings};
@@ -25,8 +26,9 @@ use crate::restore_cluster::is_rehearsal;
 /// that of its claim, or that in Docker.
 fn is_meant(volume: &SavedVolume, namespace: &str, name: &str) -> bool {
     let (namespace, name) = name.split_once('/').unwrap_or((namespace, name));
-    volume.claim.namespace == namespace
-        && (volume.claim.name == name || volume.docker_name.as_deref() == Some(name))
+    // The claim of a volume whose driver is a StorageClass has a name that follows from Docker's.
+    let has_name = volume.claim.name == name || volume.claim.name == object_name(name);
+    volume.claim.namespace == namespace && (has_name || volume.docker_name.as_deref() == Some(name))
 }
 
 /// Lets a job save the volumes that a user has named even if their data is gone.
