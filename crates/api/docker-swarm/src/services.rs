@@ -1,6 +1,7 @@
 //! `/services`: Docker's services. Each is a workload, such as a Deployment, and a Service of
 //! Kubernetes. Workloads that were created with `kubectl` are listed as services, too.
 
+mod claim_warnings;
 mod claims;
 mod create;
 mod credentials;

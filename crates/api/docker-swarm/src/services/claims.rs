@@ -61,7 +61,7 @@ pub(super) async fn write(
     Ok(())
 }
 
-fn mounts(spec: &DockerServiceSpec) -> impl Iterator<Item = &TaskMount> {
+pub(super) fn mounts(spec: &DockerServiceSpec) -> impl Iterator<Item = &TaskMount> {
     let all = spec.task_template.container_spec.mounts.iter();
     all.filter(|mount| mount.storage_class().is_some())
 }

@@ -20,6 +20,7 @@ use pontoon_model::names::NAMESPACE_DEFAULT;
 use pontoon_model::object::Object;
 use serde_json::{Value, json};
 
+use super::claim_warnings::claim_warnings;
 use super::find::workloads;
 use super::port_warnings::port_warnings;
 use super::room::check_room;
@@ -57,6 +58,7 @@ pub(super) async fn create(
     claims::write(&access, NAMESPACE_DEFAULT, &spec, None).await?;
     names::set_labels(&mut objects.workload, &objects.labels);
     let mut warnings = spec::placement_warnings(&spec.task_template);
+    warnings.extend(claim_warnings(&access.view.read(), NAMESPACE_DEFAULT, &spec));
     let workload = complete(write(access.clone(), objects, spec.name, config)).await?;
     let mut answer = json!({"ID": id::from_uid(&workload.meta.uid).unwrap_or_default()});
     warnings.extend(admission.notes().warnings);

@@ -17,6 +17,7 @@ use pontoon_image::ImageReference;
 use pontoon_model::object::Meta;
 use serde_json::{Value, json};
 
+use super::claim_warnings::claim_warnings;
 use super::endpoint::EndpointChange;
 use super::find::{FoundService, find};
 use super::plan::{self, PlannedUpdate, WorkloadChange};
@@ -65,6 +66,7 @@ pub(super) async fn update(
             let before = plan::read_spec(&found, &access.view.read())?;
             let namespace = found.workload.meta().namespace.as_deref().unwrap_or_default();
             claims::write(&access, namespace, spec, Some(&before)).await?;
+            warnings.extend(claim_warnings(&access.view.read(), namespace, spec));
         }
         warnings.extend(plan.warning.clone());
         let uid = found.workload.meta().uid.clone();

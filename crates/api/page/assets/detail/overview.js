@@ -72,7 +72,7 @@ const PARTS = {
     first: html`${volume.replicas && section('Replication', table(['Node', 'Role', 'State'], volume.replicas.map(({ node, writer, state, progress }) =>
         [nodeLink(node), writer ? 'writer' : 'mirror', progress === undefined ? state : `${state}, ${progress}%`])))}
       ${volume.backup && section('Backups', backupsOfVolume(volume.backup))}
-      ${section('Copies', copies(volume, object?.metadata.annotations?.['pontoon.io/copies']))}`,
+      ${section(volume.replicas ? 'Scheduled copies' : 'Copies', copies(volume, object?.metadata.annotations?.['pontoon.io/copies']))}`,
     facts: [
       ['Node', nodeLink(volume.node)],
       [volume.docker ? 'Used' : 'Size', volume.size && bytes(volume.size)],

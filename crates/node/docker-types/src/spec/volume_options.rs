@@ -19,6 +19,8 @@ const SIZE: (&str, &str) = ("size", "1Gi");
 const ACCESS_MODE: (&str, &str) = ("access-mode", ACCESS_MODES[0]);
 const ACCESS_MODES: [&str; 4] =
     ["ReadWriteOnce", "ReadWriteOncePod", "ReadWriteMany", "ReadOnlyMany"];
+/// A smaller size is a mistake, such as `200m`, which is a fifth of a byte.
+const SIZE_BYTES_MIN: i64 = 1 << 20;
 /// The longest value of an option.
 const VALUE_BYTES_MAX: usize = 256;
 
@@ -112,7 +114,7 @@ impl TaskMount {
 
         let [size, mode] = [SIZE, ACCESS_MODE]
             .map(|(key, default)| given.get(key).map_or(default, String::as_str));
-        if !quantity::bytes(size).is_ok_and(|bytes| bytes > 0) {
+        if !quantity::bytes(size).is_ok_and(|bytes| bytes >= SIZE_BYTES_MIN) {
             return wrong(&format!("size={size} is not a size such as 500Mi or 10Gi"));
         }
         if !ACCESS_MODES.contains(&mode) {
@@ -176,6 +178,7 @@ mod tests {
             ("", json!({}), "needs a name"),
             ("db-{{.Task.Slot}}", json!({}), "without placeholders"),
             ("db", json!({"size": "0"}), "not a size"),
+            ("db", json!({"size": "200m"}), "not a size"),
             ("db", json!({"iops": "9"}), "unknown option \"iops\""),
             ("db", json!({"access-mode": "rw"}), "ReadWriteMany"),
         ] {

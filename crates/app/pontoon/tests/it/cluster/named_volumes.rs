@@ -211,6 +211,11 @@ fn a_class_is_a_driver(world: &World) {
     });
     deploy("fast", "6Mi").expect_ok();
     wait_for_entry(world, "bank_db", "capacity", &json!("6Mi"));
+
+    let warns = |printed: String, warning: &str| assert!(printed.contains(warning), "{printed}");
+    warns(deploy("fast", "5Mi").expect_ok().err, "keeps the size 6Mi");
+    let scaled = docker(world, "a", "service scale --detach bank_db=2").expect_ok();
+    warns(scaled.err, "all replicas write to the same files");
     docker(world, "a", "stack rm bank").expect_ok();
 }
 
