@@ -148,16 +148,18 @@ class Cluster:
         say("pg_amcheck and e2fsck find nothing, and the copies are equal")
 
 
-def address(server: Server) -> str:
-    """A session outlasts a pause of its server, and not a reboot."""
-    patience = "connect_timeout=3&keepalives_idle=2&keepalives_interval=1&keepalives_count=40"
+def address(server: Server, seconds: int = 40) -> str:
+    """A session ends when its server has been silent for that long."""
+    patience = "connect_timeout=2&keepalives_idle=1&keepalives_interval=1"
+    patience += f"&tcp_user_timeout={seconds * 1000}"
     place = f"postgres:secret@{server.address}:{DATABASE_PORT}/postgres"
     return f"postgresql://{place}?sslmode=disable&{patience}"
 
 
 @dataclass
 class Client:
-    """Inserts rows through each server, so also into a database that is cut off."""
+    """Inserts rows through each server. The sessions through the workers are patient, so they
+    outlast a pause, and write to a database that is cut off. The third finds its successor."""
 
     cluster: Cluster
     #: The rows that the database has acknowledged, each with the time.
@@ -168,7 +170,8 @@ class Client:
 
     @contextlib.contextmanager
     def running(self) -> Iterator["Client"]:
-        threads = [threading.Thread(target=self.write, args=[it]) for it in self.cluster.workers]
+        servers = self.cluster.lab.servers
+        threads = [threading.Thread(target=self.write, args=[it]) for it in servers]
         for thread in threads:
             thread.start()
         try:
@@ -184,7 +187,8 @@ class Client:
     def write(self, server: Server) -> None:
         root = self.cluster.lab.tool("images/debian13/root")
         psql = foreign_program(root, "usr/lib/postgresql/17/bin/psql")
-        command = [*psql, "-XAtq", "--set=ON_ERROR_STOP=1", address(server)]
+        place = address(server, 2) if server == self.cluster.manager else address(server)
+        command = [*psql, "-XAtq", "--set=ON_ERROR_STOP=1", place]
         pipe, quiet = subprocess.PIPE, subprocess.DEVNULL
         while not self.stop.wait(0.2):
             session = subprocess.Popen(
@@ -196,7 +200,7 @@ class Client:
 
     def insert_rows(self, session: subprocess.Popen[str]) -> None:
         assert session.stdin and session.stdout
-        while not self.stop.wait(0.05):
+        while not self.stop.wait(0.1):
             row = next(self.numbers)
             session.stdin.write(
                 f"INSERT INTO rows VALUES ({row}, repeat('x', 500)) RETURNING id;\n"
