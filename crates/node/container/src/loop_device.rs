@@ -27,6 +27,7 @@ struct LoopConfig {
     reserved: [u64; 8],
 }
 
+const LOOP_CTL_REMOVE: u32 = 0x4c81;
 const LOOP_CTL_GET_FREE: u32 = 0x4c82;
 const LOOP_CONFIGURE: u32 = 0x4c0a;
 /// The kernel detaches the device when nothing uses it any more.
@@ -69,6 +70,17 @@ impl LoopDevice {
     pub fn path(&self) -> &Path {
         &self.path
     }
+}
+
+/// Removes a loop device with its settings. The kernel makes a new one when none is free.
+///
+/// # Errors
+/// `ResourceBusy` if the device has a file, or is open.
+pub fn remove(number: u32) -> io::Result<()> {
+    let control = File::options().read(true).write(true).open("/dev/loop-control")?;
+    let number = libc::c_ulong::from(number);
+    // SAFETY: the ioctl takes a plain number.
+    check(unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_REMOVE as _, number) }).map(drop)
 }
 
 fn configure(device: &File, file: &File) -> io::Result<()> {

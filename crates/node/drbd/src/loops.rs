@@ -1,13 +1,18 @@
 //! The two loop devices of an image. They are found by their file, so a crash leaves none behind.
 
 use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::time::Duration;
+use std::{fs, io, thread};
 
+use pontoon_container::loop_device;
 use tracing::debug;
 
 use crate::blocking;
 use crate::files::{DATA_OFFSET, make_synchronous};
 use crate::program::run;
+
+const REMOVE_ATTEMPTS: u32 = 20;
+const REMOVE_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct Loops {
     pub metadata: PathBuf,
@@ -22,7 +27,7 @@ pub(crate) async fn open(image: &Path) -> io::Result<Loops> {
 
     let (limit, offset) = (format!("--sizelimit={DATA_OFFSET}"), format!("--offset={DATA_OFFSET}"));
     let (metadata, data) = (one(image, 0, limit).await?, one(image, DATA_OFFSET, offset).await?);
-    allow_discards(&data, false).await?;
+    refuse_discards(&data).await?;
     Ok(Loops { metadata, data })
 }
 
@@ -40,20 +45,12 @@ async fn one(image: &Path, offset: u64, option: String) -> io::Result<PathBuf> {
 }
 
 /// Discards, and requests for zeroes, would punch holes into the image, which a full disk could
-/// not fill again. Newer kernels keep this limit for the device's next user.
-async fn allow_discards(device: &Path, is_allowed: bool) -> io::Result<()> {
-    let queue = sysfs(device).join("queue");
-    blocking(move || {
-        let read = |name: &str| {
-            fs::read_to_string(queue.join(name))?.trim().parse::<u64>().map_err(io::Error::other)
-        };
-        let most = if is_allowed { read("discard_max_hw_bytes")? } else { 0 };
-        let most = most - most % read("discard_granularity")?.max(1);
-
-        match read("discard_max_bytes")? == most {
-            true => Ok(()),
-            false => fs::write(queue.join("discard_max_bytes"), most.to_string()),
-        }
+/// not fill again.
+async fn refuse_discards(device: &Path) -> io::Result<()> {
+    let limit = sysfs(device).join("queue/discard_max_bytes");
+    blocking(move || match fs::read_to_string(&limit)?.trim() {
+        "0" => Ok(()),
+        _ => fs::write(&limit, "0"),
     })
     .await
 }
@@ -74,13 +71,32 @@ pub(crate) async fn refresh(image: &Path) -> io::Result<()> {
 }
 
 pub(crate) async fn close(image: &Path) -> io::Result<()> {
-    for (device, _) in of_image(image) {
-        if let Err(error) = allow_discards(&device, true).await {
-            debug!(%error, "cannot give a loop device its discards back");
-        }
+    for (device, offset) in of_image(image) {
         run("losetup", &[&"--detach", &device]).await?;
+        if offset == DATA_OFFSET
+            && let Err(error) = blocking(move || remove(&device)).await
+        {
+            debug!(%error, "cannot remove a loop device that refuses discards");
+        }
     }
     Ok(())
+}
+
+/// Newer kernels would refuse the discards of the device's next user, too, and cannot be told
+/// otherwise. udev may have the device open for a moment. Blocking.
+fn remove(device: &Path) -> io::Result<()> {
+    let number = device.to_str().and_then(|path| path.strip_prefix("/dev/loop")?.parse().ok());
+    let number = number.ok_or(io::ErrorKind::InvalidInput)?;
+
+    for _ in 1..REMOVE_ATTEMPTS {
+        match loop_device::remove(number) {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                thread::sleep(REMOVE_PAUSE)
+            }
+            result => return result,
+        }
+    }
+    loop_device::remove(number)
 }
 
 fn sysfs(device: &Path) -> PathBuf {
