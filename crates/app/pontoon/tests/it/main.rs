@@ -10,6 +10,7 @@ mod csi_driver;
 mod harness;
 mod machines;
 mod packages;
+mod releases;
 mod ssh_machines;
 mod terminal;
 mod world;
