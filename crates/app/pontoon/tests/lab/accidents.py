@@ -12,6 +12,8 @@ from replicas import Client, Cluster, deaf
 from servers import Lab, check, check_equal, say
 
 Accident = Callable[[Cluster, Client, random.Random], None]
+#: The copies are checked after this many accidents, so that a broken run still has results.
+CHECK_EVERY = 50
 
 
 def wait_for_writer(cluster: Cluster, client: Client, server: Server) -> None:
@@ -130,7 +132,7 @@ def daemons_crash_in_a_failover(cluster: Cluster, client: Client, chance: random
 
 
 def disk_fails(cluster: Cluster, client: Client, chance: random.Random) -> None:
-    """An immutable image refuses writes. The restart makes the daemon trust the disk again."""
+    """On ext4, an immutable image refuses writes. After a restart the daemon trusts it again."""
     image, (failing, other) = cluster.image(), chance.sample(cluster.roles(), 2)
     failing.sh(f"chattr +i {image}")
     wait_for_lone_writer(cluster, client)
@@ -188,6 +190,8 @@ def accidents(lab: Lab) -> None:
             happened[accident.__name__] += 1
             gap = client.longest_gap(began)
             say(f"{number + 1}. {accident.__name__}: {len(client.rows)} rows, paused {gap:.1f} s")
+            if (number + 1) % CHECK_EVERY == 0 and number + 1 < count:
+                cluster.check_copies()
 
     cluster.check_copies()
     say(", ".join(f"{times} x {name}" for name, times in happened.items()))

@@ -1,6 +1,7 @@
 """The lab's machines: boots them, runs commands on them, and cuts their power."""
 
 import contextlib
+import fcntl
 import http.client
 import json
 import os
@@ -179,6 +180,11 @@ class Server:
         Path(f"{self.name}.pid").write_text(str(process.pid))
 
     def start_uml(self) -> None:
+        # The processes of a kernel that was cut can outlast the one that has started them.
+        for disk in self.disks():
+            with disk.open("r+b") as file:
+                fcntl.lockf(file, fcntl.LOCK_EX)
+
         # The kernel cannot write its console to a file, and a PID namespace ends all its processes.
         self.start(
             *("unshare", "--pid", "--fork", "--kill-child", "sh", "-c", '"$@" | cat', "uml"),

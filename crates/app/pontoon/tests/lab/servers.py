@@ -71,8 +71,7 @@ class Lab:
         """Cuts the power of all servers, and removes their disks."""
         for server in self.servers:
             server.cut()
-            for disk in server.disks():
-                disk.unlink()
+            server.disk.unlink(missing_ok=True)
 
     def bare(self, count: int) -> list[Server]:
         """Servers without Pontoon."""

@@ -36,7 +36,7 @@ def set_up_by_hand(cluster: Cluster) -> None:
     """Runs a second database on the writer's node, with DRBD's defaults."""
     writer = cluster.roles()[0]
     for server in cluster.workers:
-        resource = BY_HAND_RESOURCE.format(disk=server.sh("ls /dev/?*db"))
+        resource = BY_HAND_RESOURCE.format(disk=server.sh("lsblk -dnpo NAME | grep db$"))
         server.sh("cat > /etc/drbd.d/by-hand.res", stdin=resource)
         server.sh("drbdadm --force create-md by-hand; drbdadm up by-hand")
     writer.sh(
@@ -131,10 +131,10 @@ def measure_rest(cluster: Cluster) -> None:
         say(f"a daemon with {count} copies at rest: {memory:.1f} MB, {share:.2f} % of a core")
 
 
-def measure_failover(lab: Lab) -> None:
+def measure_failover(cluster: Cluster) -> None:
     seconds = []
-    with database_under_load(Cluster(lab, disk="", options="")) as (cluster, client):
-        for _ in range(POWER_CUTS):
+    with database_under_load(cluster) as (_, client):
+        for _cut in range(POWER_CUTS):
             began = time.monotonic()
             writer_loses_power(cluster, client, random.Random(0))
             seconds.append(client.longest_gap(began))
@@ -147,12 +147,15 @@ def measure_failover(lab: Lab) -> None:
 def speed(lab: Lab) -> None:
     """Measures a replicated volume's failover, its speed beside plain DRBD, and its cost."""
     lab.down()
-    for server in lab.servers[:2]:
-        run("fallocate", "--length=1G", server.second_disk)
-    measure_failover(lab)
-
-    cluster = Cluster(lab)
-    set_up_by_hand(cluster)
-    measure_throughput(cluster)
-    measure_rest(cluster)
+    cluster = Cluster(lab, disk="", options="")
+    try:
+        for server in cluster.workers:
+            run("fallocate", "--length=1G", server.second_disk)
+        measure_failover(cluster)
+        set_up_by_hand(cluster)
+        measure_throughput(cluster)
+        measure_rest(cluster)
+    finally:
+        for server in cluster.workers:
+            server.second_disk.unlink(missing_ok=True)
     lab.down()
