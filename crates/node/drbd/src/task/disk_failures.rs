@@ -1,4 +1,4 @@
-//! Keeps a mirror whose disk fails again and again from being resynced for ever.
+//! Backs off resyncs to a mirror whose disk fails repeatedly.
 
 use std::time::Duration;
 
