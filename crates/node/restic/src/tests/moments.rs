@@ -245,9 +245,14 @@ impl Pause for Endless {
 async fn a_dropped_call_ends_its_job() {
     let (site, pause) = (Site::new(), Endless(Notify::new()));
     let (client, request) = (Client::new(site.repository.clone()).in_process(), site.request());
+    // `select!` drops the backup before it runs a branch, so the locks are counted in the future.
+    let locks = async {
+        pause.0.notified().await;
+        site.files("locks").len()
+    };
     tokio::select! {
         saved = client.backup(&request, Some(&pause)) => panic!("{saved:?}"),
-        () = pause.0.notified() => assert_eq!(site.files("locks").len(), 1),
+        locks = locks => assert_eq!(locks, 1),
     }
 
     // This waits for the backup's lock to go.
