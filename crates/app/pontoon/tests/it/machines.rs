@@ -26,8 +26,9 @@ scenario!(limits: small_machine => [
     variables_lead_to_the_kubernetes_api,
     scp_copies_from_the_disk,
     memory_is_limited,
-    the_disk_is_limited,
+    // Before the disk is full: pressure that begins then has no room for its event.
     disk_pressure_is_reported,
+    the_disk_is_limited,
     the_disk_survives_power_loss,
 ]);
 
