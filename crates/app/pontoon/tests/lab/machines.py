@@ -115,6 +115,17 @@ def accelerator(lab: Path) -> list[str]:
     return ["-accel", "tcg", "-cpu", "Westmere"]
 
 
+def command_line(pid: int) -> bytes:
+    """A process has none for a moment while it executes a program, and none after its end."""
+    process = Path(f"/proc/{pid}")
+    for _ in range(500):
+        has_ended = (process / "stat").read_text().rpartition(") ")[2][0] in "ZX"
+        if (words := (process / "cmdline").read_bytes()) or has_ended:
+            break
+        time.sleep(0.01)
+    return words
+
+
 class SocketConnection(http.client.HTTPConnection):
     """HTTP over the Unix socket at the path `host`."""
 
@@ -144,7 +155,7 @@ class Server:
         with contextlib.suppress(OSError, ValueError):
             pid = int(Path(f"{self.name}.pid").read_text())
             # The id may be that of another process by now.
-            if bytes(self.disk) in Path(f"/proc/{pid}/cmdline").read_bytes():
+            if bytes(self.disk) in command_line(pid):
                 return pid
         return None
 
