@@ -21,6 +21,7 @@ use pontoon_manager::node_removal::NodeRemoval;
 use pontoon_manager::secrets_encryption::Encryption;
 use pontoon_manager::secrets_keys::SecretsKeys;
 use pontoon_manager::view::View;
+use pontoon_model::tunnel::TunnelStatus;
 use pontoon_store::Store;
 use pontoon_volumes::VolumeCoordinator;
 use serde_json::Value;
@@ -40,6 +41,9 @@ pub struct Member {
 /// member, or make it wait until the node has left.
 pub trait RunningMember: Send + Sync {
     fn readiness(&self) -> NodeReadiness;
+
+    /// The node's view of the tunnel, if it uses that.
+    fn tunnel(&self) -> Option<TunnelStatus>;
 
     /// On a manager, rewrites the administrator's kubeconfig if it no longer works. Returns the
     /// newest membership, since the node may have learned of a new CA meanwhile.

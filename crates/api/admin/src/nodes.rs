@@ -41,9 +41,12 @@ pub(crate) async fn list(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     let objects = objects.map_err(|status| RpcError::unavailable(status.message))?;
     let objects: BTreeMap<&str, &Node> =
         objects.iter().filter_map(|node| Some((node.metadata.name.as_deref()?, node))).collect();
+    let links = member.running.tunnel().map(|tunnel| tunnel.links).unwrap_or_default();
     let nodes = records.iter().map(|record| {
         let object = objects.get(record.name.as_str()).copied();
-        describe(member, record, object)
+        let mut node = describe(member, record, object);
+        node["tunnel"] = json!(links.get(&record.name));
+        node
     });
     let warning = match quorum_problem {
         Some(problem) => Some(format!("this list may be outdated: {problem}")),
@@ -76,8 +79,10 @@ fn describe(member: &Member, record: &NodeRecord, object: Option<&Node>) -> Valu
         // The version of Kubernetes, and that of Pontoon.
         "version": node_info.map(|info| info.kubelet_version.clone()),
         "program": pontoon_version,
+        "architecture": node_info.map(|info| info.architecture.clone()),
         "protocol": protocol_version,
         "address": record.address,
+        "behindNat": record.is_behind_nat(),
         "podCidr": spec.and_then(|spec| spec.pod_cidr.clone()),
         "pods": pods,
     })

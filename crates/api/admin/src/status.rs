@@ -55,6 +55,7 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     let readiness = member.running.readiness();
     status["ready"] = json!(readiness.ready);
     status["waitsFor"] = json!(readiness.waits_for);
+    status["tunnel"] = json!(member.running.tunnel());
     if let Ok(manager) = member.manager() {
         let store = manager.store.status();
         let leader = store.leadership.leader.and_then(|id| {

@@ -27,6 +27,7 @@ pub(crate) mod run_agent;
 mod scrapers;
 mod store_threads;
 mod trust;
+mod tunnel;
 mod usage;
 mod volumes;
 
@@ -254,6 +255,8 @@ impl ClusterMember {
         inner.tasks.spawn(advertise::join_gossip(self.clone()).boxed());
         self.spawn_until_stop(self.follow_shared_images());
         self.spawn_until_stop(usage::report(self.clone()));
+        self.spawn_until_stop(tunnel::send_offers(self.clone()));
+        self.spawn_until_stop(tunnel::note_sightings(self.clone()));
         if let Some(manager) = &inner.manager {
             inner.tasks.spawn(manager.clone().become_raft_member(self.clone()).boxed());
             let leader_contact = manager.assignment_source.leader_contact.clone();

@@ -27,6 +27,7 @@ pub fn main() -> ExitCode {
     pontoon_container::shim::run_if_shim();
     pontoon_api_consul::probe::run_if_check();
     pontoon_proxy::run_if_proxy();
+    pontoon_tunnel::run_if_tunnel();
     pontoon_restic::run_if_restic();
     pontoon_machine::run_if_machine(hide_tokens);
     let cli = cli::Cli::read();

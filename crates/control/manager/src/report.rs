@@ -24,7 +24,7 @@ use pontoon_model::conditions;
 use pontoon_model::csi::NodeReport;
 use pontoon_model::names::{
     ANNOTATION_ANY_PORT, ANNOTATION_REPLICATION_SUPPORT, ANNOTATION_SERVES_CSI,
-    ANNOTATION_SERVES_TRAFFIC, MANAGER_NODE,
+    ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
 };
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::object::Object;
@@ -117,11 +117,12 @@ pub struct OwnAnnotation {
 }
 
 /// Those that every node may set, whatever its dialects.
-const BUILT_IN: [OwnAnnotation; 4] = [
+const BUILT_IN: [OwnAnnotation; 5] = [
     OwnAnnotation { key: ANNOTATION_SERVES_CSI, accept: |_| Some("true".to_owned()) },
     volumes::DIRECTORY,
     volumes::REPLICATION_SUPPORT,
     OwnAnnotation { key: ANNOTATION_SERVES_TRAFFIC, accept: |_| Some("true".to_owned()) },
+    OwnAnnotation { key: ANNOTATION_SERVES_TUNNEL, accept: |_| Some("true".to_owned()) },
 ];
 
 /// Applies reports to the API objects.

@@ -58,6 +58,7 @@ pub mod task_runs;
 pub mod task_templates;
 pub mod text;
 pub mod times;
+pub mod tunnel;
 pub mod unsupported;
 pub mod validate;
 pub mod version;

@@ -199,6 +199,8 @@ pub const ANNOTATION_CERTIFICATE_PROBLEM_KIND: &str = "pontoon.io/certificate-pr
 pub const ANNOTATION_ACME_THUMBPRINT: &str = "pontoon.io/acme-thumbprint";
 /// `true` on a node whose version serves Ingresses, load balancers and NetworkPolicies.
 pub const ANNOTATION_SERVES_TRAFFIC: &str = "pontoon.io/serves-traffic";
+/// `true` on a node whose version can encrypt its traffic.
+pub const ANNOTATION_SERVES_TUNNEL: &str = "pontoon.io/serves-tunnel";
 
 /// The former place of the StorageClass of a claim or a PersistentVolume, which is still read.
 pub const ANNOTATION_STORAGE_CLASS: &str = "volume.beta.kubernetes.io/storage-class";

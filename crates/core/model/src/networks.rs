@@ -119,6 +119,9 @@ pub struct NetworkAttachment {
     /// Whether pods that have only such networks cannot reach the outside.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub internal: bool,
+    /// Whether its packets go through the tunnel, whatever the cluster's setting.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
     /// The MTU that the `Network` asks for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,

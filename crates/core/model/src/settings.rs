@@ -81,6 +81,19 @@ pub const STORE_QUOTA: Setting = Setting {
     range: (1 << 20, 1 << 40),
 };
 
+/// Whether the traffic of pods and replicated volumes goes through the [tunnel](crate::tunnel).
+pub const ENCRYPTION: Setting =
+    flag("encryption", "encrypt traffic between nodes with WireGuard", "false");
+
+/// The age at which a node replaces its key for the tunnel.
+pub const ENCRYPTION_KEY_LIFETIME: Setting = Setting {
+    name: "encryption-key-lifetime",
+    help: "age at which a node replaces its WireGuard key",
+    unit: Unit::Seconds,
+    default: "720h",
+    range: (10, 3_650 * DAY),
+};
+
 /// Whether the cluster keeps a Service `kube-dns`.
 pub const KUBE_DNS: Setting =
     flag("kube-dns", "keep a Service kube-dns for the built-in DNS", "true");
@@ -168,9 +181,11 @@ pub const OIDC_SCOPES: Setting =
     text("oidc-scopes", "scopes that the page asks for", Unit::Text, "email,profile");
 
 /// All settings.
-pub const ALL: [Setting; 30] = [
+pub const ALL: [Setting; 32] = [
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
+    ENCRYPTION,
+    ENCRYPTION_KEY_LIFETIME,
     EXTERNAL_IP_RANGES,
     FAILOVER_DELAY,
     FAILOVER_GRACE_PERIOD,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
+use pontoon_agent_state::Assignments;
 use pontoon_discovery::dns::OtherDomain;
 
 /// The settings of the node's networking that do not come from the cluster's objects.
@@ -36,6 +37,9 @@ pub struct NetworkConfig {
     pub vxlan_id: u32,
     /// VXLAN UDP port.
     pub vxlan_port: u16,
+    /// The tunnel's interface name, 1 to 15 bytes, and its UDP port.
+    pub tunnel: String,
+    pub tunnel_port: u16,
     /// The name of the main nftables table, and the prefix of the other tables' names.
     pub table: String,
     /// The node's resolver configuration, for names outside of the cluster.
@@ -78,6 +82,8 @@ impl NetworkConfig {
             vxlan: "pontoon-vx".to_owned(),
             vxlan_id: 1,
             vxlan_port: 4789,
+            tunnel: "pontoon-wg".to_owned(),
+            tunnel_port: pontoon_model::tunnel::DEFAULT_PORT,
             table: "pontoon".to_owned(),
             resolv_conf: PathBuf::from("/etc/resolv.conf"),
             upstream_resolv_conf: PathBuf::from("/run/systemd/resolve/resolv.conf"),
@@ -85,6 +91,19 @@ impl NetworkConfig {
             forward_from: Vec::new(),
             allow_metadata: false,
             allow_spoofing: false,
+        }
+    }
+
+    /// This node's end of an overlay inside the tunnel or outside. It has none inside until the
+    /// managers have its key.
+    pub(crate) fn underlay(
+        &self,
+        assignments: &Assignments,
+        is_encrypted: bool,
+    ) -> Option<Ipv4Addr> {
+        match is_encrypted {
+            true => assignments.underlay(&self.node_name, is_encrypted),
+            false => Some(self.node_address),
         }
     }
 

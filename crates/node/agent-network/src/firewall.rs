@@ -126,7 +126,7 @@ pub(crate) struct HostFirewall {
 impl HostFirewall {
     /// The firewalls of the calling thread's network namespace.
     pub(crate) fn new(config: NetworkConfig) -> Result<Self, NetworkError> {
-        let devices = vec![config.bridge.clone(), config.vxlan.clone()];
+        let devices = vec![config.bridge.clone(), config.vxlan.clone(), config.tunnel.clone()];
         let docker = DockerUser::new(&config.table, devices)?;
         let watch = FirewallWatch::new(&config.table)?;
         Ok(Self { firewall: Firewall::new(&config.table)?, watch, docker, config })
@@ -141,11 +141,11 @@ impl HostFirewall {
     }
 
     /// Adds rules for pods where possible; returns the chains that still drop pods' packets. `peer`
-    /// is another node, if any.
+    /// is another node, if any, and `local` this node's end of the overlay.
     pub(crate) async fn open(
         &self,
         network: &Network,
-        gateway: Ipv4Addr,
+        (local, gateway): (Ipv4Addr, Ipv4Addr),
         peer: Option<OverlayPeer>,
     ) -> Result<Vec<BlockedTraffic>, NetworkError> {
         if self.docker.ensure().await? {
@@ -153,14 +153,13 @@ impl HostFirewall {
         }
         let config = &self.config;
         let addresses = network.addresses().await?;
-        let node_address =
-            addresses.into_iter().find(|one| one.address.addr() == config.node_address);
+        let node_address = addresses.into_iter().find(|one| one.address.addr() == local);
         let required = RequiredTraffic {
             bridge: config.bridge.clone(),
             gateway,
             overlay: config.vxlan.clone(),
             overlay_port: config.vxlan_port,
-            node: config.node_address,
+            node: local,
             underlay: node_address.map(|address| address.link),
             uplink: uplink(network).await?.filter(|link| *link != config.bridge),
             peer: peer.map(|peer| (peer.underlay, first_pod_address(&peer))),

@@ -27,6 +27,7 @@ mod published_ports;
 pub mod resolv_conf;
 mod service_ports;
 mod services;
+mod tunnel;
 
 pub use config::NetworkConfig;
 pub use host_ports::{PodPort, PodPorts, all_host_ports, host_ports};
@@ -37,3 +38,4 @@ pub use membership::{
 };
 pub use networking::{NetworkRun, Networking, NetworkingError};
 pub use pod_network::{PodMembership, PodNetwork, PodNetworkError, PortConflict};
+pub use pontoon_tunnel::TunnelState;

@@ -13,9 +13,11 @@ use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Node;
 use pontoon_agent_state::Assignments;
 pub(crate) use pontoon_model::node_state::internal_address;
+use pontoon_model::tunnel;
 use pontoon_network::{
     Attached, Attachment, Bridge, ForwardGuard, ForwardingSettings, HostForwarding, Network,
-    NetworkError, NetworkWatch, OverlayGuard, OverlayPeer, PortGuard, TransportProtocol, Vxlan,
+    NetworkError, NetworkWatch, OverlayGuard, OverlayPeer, PodNamespaces, PortGuard,
+    TransportProtocol, Vxlan, wireguard,
 };
 use tokio::sync::{Notify, watch};
 use tracing::{debug, info, warn};
@@ -66,12 +68,30 @@ struct PortFilter {
     written: Option<BridgePorts>,
 }
 
+/// What carries the overlay's packets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Underlay {
+    /// See [`NetworkConfig::underlay`].
+    address: Option<Ipv4Addr>,
+    is_encrypted: bool,
+    /// The MTU of an overlay outside of the tunnel.
+    plain_mtu: u32,
+}
+
+impl Underlay {
+    fn pod_mtu(self) -> u32 {
+        if self.is_encrypted { wireguard::overlay_mtu(self.plain_mtu) } else { self.plain_mtu }
+    }
+}
+
 /// The addresses of the node's pods.
 #[derive(Default)]
 struct PodAddresses {
     /// Set once the bridge exists.
     ipam: Option<Ipam>,
-    mtu: u32,
+    underlay: Underlay,
+    /// Those of the connected pods, for a change of the MTU.
+    namespaces: PodNamespaces,
     /// Addresses of recovered pods by uid, while the pod range is unknown.
     recovered: BTreeMap<String, Ipv4Addr>,
     /// Likewise the addresses that pods had before this daemon started.
@@ -86,6 +106,8 @@ impl NodeNetwork {
     pub(crate) fn new(network: Network, config: NetworkConfig) -> Result<Self, NetworkError> {
         let table = |name: &str| format!("{}-{name}", config.table);
         let devices = vec![config.bridge.clone(), config.vxlan.clone()];
+        let open_at =
+            config.listen_address.map_or_else(Vec::new, |one| vec![one.into(), tunnel::RANGE]);
         Ok(Self {
             network,
             overlay_guard: OverlayGuard::new(
@@ -93,7 +115,7 @@ impl NodeNetwork {
                 config.vxlan_port,
                 config.vxlan_id,
             )?
-            .only_at(config.listen_address),
+            .only_at(open_at),
             forward_guard: ForwardGuard::new(&table("forward"), forwarding(&config))?,
             port_filter: tokio::sync::Mutex::new(Some(PortFilter {
                 guard: PortGuard::new(&table("ports"))?,
@@ -157,33 +179,48 @@ impl NodeNetwork {
     }
 
     /// Creates the bridge and the overlay for the node's pod range. If they exist already, `resync`
-    /// restores what another program has removed from them.
-    pub(crate) async fn ensure(&self, range: Ipv4Net, resync: bool) -> Result<(), PodNetworkError> {
-        let existing_mtu = {
+    /// restores what another program has removed from them. Returns whether the overlay has moved
+    /// into the tunnel or out of it, which loses its peers.
+    pub(crate) async fn ensure(
+        &self,
+        range: Ipv4Net,
+        assignments: &Assignments,
+        resync: bool,
+    ) -> Result<bool, PodNetworkError> {
+        let is_encrypted = assignments.is_encrypted();
+        let address = self.config.underlay(assignments, is_encrypted);
+        let existing = {
             let state = self.lock();
             let is_same = |ipam: &Ipam| ipam.range() == range.trunc();
-            state.ipam.as_ref().is_some_and(is_same).then_some(state.mtu)
+            state.ipam.as_ref().is_some_and(is_same).then_some(state.underlay)
         };
-        if let Some(mtu) = existing_mtu {
-            if resync {
-                let mtu = self.pod_mtu().await.unwrap_or(mtu);
-                self.ensure_devices(range, mtu).await?;
-                self.lock().mtu = mtu;
-                self.sync_port_filter().await?;
-            }
-            return Ok(());
+        let has_moved =
+            existing.is_some_and(|old| (old.address, old.is_encrypted) != (address, is_encrypted));
+        if existing.is_some() && !resync && !has_moved {
+            return Ok(false);
         }
-        let ipam = Ipam::new(range)?;
-        let mtu = self.pod_mtu().await.unwrap_or(DEFAULT_MTU);
-        self.ensure_devices(range, mtu).await?;
-        self.set_ipam(ipam, mtu);
-        info!(%range, mtu, "the node's network is up");
-        self.up.send_replace(true);
-        self.sync_port_filter().await
+
+        let last_mtu = existing.map_or(DEFAULT_MTU, |old| old.plain_mtu);
+        let plain_mtu = self.plain_mtu().await.unwrap_or(last_mtu);
+        let underlay = Underlay { address, is_encrypted, plain_mtu };
+        self.ensure_devices(range, underlay).await?;
+
+        let pods = {
+            let mut state = self.lock();
+            state.underlay = underlay;
+            state.namespaces.clone()
+        };
+        if existing.is_none() {
+            self.set_ipam(Ipam::new(range)?);
+            info!(%range, mtu = underlay.pod_mtu(), "the node's network is up");
+            self.up.send_replace(true);
+        }
+        self.network.set_pods_mtu(pods, underlay.pod_mtu()).await?;
+        self.sync_port_filter().await.map(|()| has_moved)
     }
 
     /// Enables address allocation, after reserving the addresses of the recovered pods.
-    fn set_ipam(&self, mut ipam: Ipam, mtu: u32) {
+    fn set_ipam(&self, mut ipam: Ipam) {
         let mut state = self.lock();
         for (uid, address) in std::mem::take(&mut state.recovered) {
             if !ipam.adopt(&uid, address) {
@@ -194,7 +231,7 @@ impl NodeNetwork {
         for (uid, address) in std::mem::take(&mut state.former) {
             ipam.remember(&uid, address);
         }
-        (state.mtu, state.ipam) = (mtu, Some(ipam));
+        state.ipam = Some(ipam);
     }
 
     /// Updates the anti-spoofing filter from the links in the kernel: each bridge port accepts only
@@ -286,8 +323,12 @@ impl NodeNetwork {
     }
 
     /// Creates the bridge, the overlay and the routes, or corrects them if they exist.
-    async fn ensure_devices(&self, range: Ipv4Net, mtu: u32) -> Result<(), PodNetworkError> {
-        let (bridge, config) = (self.config.bridge.clone(), &self.config);
+    async fn ensure_devices(
+        &self,
+        range: Ipv4Net,
+        underlay: Underlay,
+    ) -> Result<(), PodNetworkError> {
+        let (bridge, config, mtu) = (self.config.bridge.clone(), &self.config, underlay.pod_mtu());
         let gateway = Ipam::new(range)?.gateway();
         let address = Ipv4Net::new(gateway, range.prefix_len()).unwrap_or(range);
         self.ensure_forwarding().await?;
@@ -295,7 +336,8 @@ impl NodeNetwork {
         let vxlan = Vxlan {
             name: config.vxlan.clone(),
             vni: config.vxlan_id,
-            local: config.node_address,
+            // Without an address, the overlay has no peers.
+            local: underlay.address.unwrap_or(config.node_address),
             port: config.vxlan_port,
             subnet: range.trunc(),
             mtu,
@@ -351,7 +393,8 @@ impl NodeNetwork {
         peer: Option<OverlayPeer>,
     ) -> Result<Vec<String>, PodNetworkError> {
         let Some(gateway) = self.gateway() else { return Ok(Vec::new()) };
-        let blocked = self.firewall.open(&self.network, gateway, peer).await?;
+        let local = self.lock().underlay.address.unwrap_or(self.config.node_address);
+        let blocked = self.firewall.open(&self.network, (local, gateway), peer).await?;
         Ok(blocked.iter().map(ToString::to_string).collect())
     }
 
@@ -362,7 +405,11 @@ impl NodeNetwork {
 
     /// The largest MTU for pods that the link with the node's address allows. It can change, for
     /// example with a new DHCP lease. `None` if no link has the address.
-    async fn pod_mtu(&self) -> Option<u32> {
+    async fn plain_mtu(&self) -> Option<u32> {
+        if tunnel::is_tunnel_address(self.config.node_address.into()) {
+            return Some(self.host_mtu().await?.saturating_sub(Vxlan::OVERHEAD));
+        }
+
         let addresses = self.network.addresses().await.ok()?;
         let mut underlay = addresses.iter();
         let underlay = underlay.find(|one| one.address.addr() == self.config.node_address)?;
@@ -421,7 +468,7 @@ impl PodNetwork for NodeNetwork {
 
     fn mtu(&self) -> Option<u32> {
         let state = self.lock();
-        state.ipam.as_ref().map(|_| state.mtu)
+        state.ipam.as_ref().map(|_| state.underlay.plain_mtu)
     }
 
     fn allocate(&self, uid: &str) -> Result<Ipv4Addr, PodNetworkError> {
@@ -451,8 +498,10 @@ impl PodNetwork for NodeNetwork {
         Box::pin(async move {
             let (gateway, mtu) = {
                 let state = self.lock();
-                (state.ipam.as_ref().map(Ipam::gateway).ok_or(PodNetworkError::NoRange)?, state.mtu)
+                let gateway = state.ipam.as_ref().map(Ipam::gateway);
+                (gateway.ok_or(PodNetworkError::NoRange)?, state.underlay.pod_mtu())
             };
+            self.recover(netns.clone(), uid, ip);
             let attachment = Attachment {
                 netns,
                 host_ifname: interface_name(uid),
@@ -469,6 +518,10 @@ impl PodNetwork for NodeNetwork {
         })
     }
 
+    fn recover(&self, netns: PathBuf, uid: &str, ip: Ipv4Addr) {
+        self.lock().namespaces.insert(uid.to_owned(), (netns, ip));
+    }
+
     fn detach<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             // The kernel has usually removed the veth pair with the pod's namespace.
@@ -478,6 +531,7 @@ impl PodNetwork for NodeNetwork {
             {
                 let mut state = self.lock();
                 state.recovered.remove(uid);
+                state.namespaces.remove(uid);
                 if let Some(ipam) = &mut state.ipam {
                     let address = ipam.address(uid);
                     ipam.release(uid);
@@ -496,7 +550,8 @@ fn forwarding(config: &NetworkConfig) -> ForwardingSettings {
     ForwardingSettings {
         cluster_cidr: config.cluster_cidr,
         service_cidr: config.service_cidr,
-        devices: vec![config.bridge.clone(), config.vxlan.clone()],
+        // A relay forwards from the tunnel into the tunnel.
+        devices: vec![config.bridge.clone(), config.vxlan.clone(), config.tunnel.clone()],
         overlay: (config.vxlan_port, config.vxlan_id),
         from: config.forward_from.clone(),
         metadata: config.allow_metadata,
@@ -526,10 +581,24 @@ pub(crate) fn own_range(assignments: &Assignments, name: &str) -> Option<Ipv4Net
 /// The overlay's peers: all nodes with a pod range and an address, except this node; `name` is its
 /// name.
 pub(crate) fn peers(assignments: &Assignments, name: &str) -> Vec<OverlayPeer> {
+    peers_at(assignments, name, assignments.is_encrypted())
+}
+
+/// The same nodes at their addresses inside the tunnel, or outside.
+pub(crate) fn peers_at(
+    assignments: &Assignments,
+    name: &str,
+    is_encrypted: bool,
+) -> Vec<OverlayPeer> {
+    if is_encrypted && !assignments.tunnel.contains_key(name) {
+        return Vec::new();
+    }
+
     let others = assignments.nodes.iter().filter(|(other, _)| other.as_str() != name);
     others
-        .filter_map(|(_, node)| {
-            Some(OverlayPeer { underlay: internal_address(node)?, subnet: pod_range(node)? })
+        .filter_map(|(other, node)| {
+            let underlay = assignments.underlay(other, is_encrypted)?;
+            Some(OverlayPeer { underlay, subnet: pod_range(node)? })
         })
         .collect()
 }

@@ -10,6 +10,7 @@ use pontoon_agent_state::{Assignments, Problems, ReportQueue};
 use pontoon_metrics::hosts::HostSteps;
 use pontoon_network::{Network, NetworkError, PolicyGuard, ServiceRules};
 use pontoon_proxy::ProxyPaths;
+use pontoon_tunnel::{Tunnel, TunnelState};
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -27,6 +28,7 @@ use crate::networks::{KernelSegments, NetworkKeeper, NodeNetworks};
 use crate::pod_network::{PodMembership, PodNetwork, PodNetworkError};
 use crate::policies::{PolicyEnforcer, stored};
 use crate::services::{ServiceUpdater, empty_zone};
+use crate::tunnel::{self, TunnelKeeper};
 
 /// Why the node's networking cannot be created.
 #[derive(Debug, Error)]
@@ -47,6 +49,7 @@ pub struct Networking {
     bridges: Arc<NodeBridges>,
     service_rules: ServiceRules,
     policy_guard: PolicyGuard,
+    tunnel: Arc<Tunnel>,
     traffic: IngressTraffic,
     problems: Arc<Problems>,
     report_queue: Arc<ReportQueue>,
@@ -64,6 +67,7 @@ impl Networking {
 
         let service_rules = ServiceRules::new(&config.table).map_err(Tables)?;
         let policy_guard = PolicyGuard::new(&format!("{}-policy", config.table)).map_err(Tables)?;
+        let tunnel = Tunnel::new(tunnel::config(&config), network.clone()).map_err(Tables)?;
         let network = Arc::new(NodeNetwork::new(network, config).map_err(Tables)?);
         let segments = KernelSegments::new(network.config()).map_err(Networks)?;
         let bridges = NodeBridges::new(network.clone()).map_err(Networks)?;
@@ -74,6 +78,7 @@ impl Networking {
             bridges: Arc::new(bridges),
             service_rules,
             policy_guard,
+            tunnel: Arc::new(tunnel),
             traffic: IngressTraffic::default(),
             problems,
             report_queue,
@@ -113,7 +118,13 @@ impl Networking {
             report_queue: self.report_queue.clone(),
         };
         let (membership, traffic) = (Arc::new(membership), self.traffic.clone());
-        NetworkRun { services, policies, membership, bridges, traffic, pod_ports }
+        let tunnel = self.tunnel.clone();
+        NetworkRun { services, policies, membership, bridges, tunnel, traffic, pod_ports }
+    }
+
+    /// The state of the tunnel. Notifies of changes.
+    pub fn tunnel(&self) -> watch::Receiver<TunnelState> {
+        self.tunnel.state()
     }
 
     /// Whether pods can be connected. Notifies of changes.
@@ -150,8 +161,8 @@ impl Networking {
         self.traffic.of_host(host)
     }
 
-    /// Removes the service table and the proxy. `note_failure` gets each step, with its error if it
-    /// failed. A failed step does not prevent the others.
+    /// Removes the service table, the proxy and the tunnel. `note_failure` gets each step, with its
+    /// error if it failed. A failed step does not prevent the others.
     pub async fn remove_services(
         &self,
         note_failure: &mut (impl FnMut(&str, Option<String>) + Send),
@@ -162,6 +173,8 @@ impl Networking {
         let config = self.network.config();
         let removed = ProxyPaths::new(&config.data_dir, &config.run_dir).remove().await;
         note_failure("the proxy", removed.err().map(|e| e.to_string()));
+
+        note_failure("the tunnel", self.tunnel.remove().await.err().map(|e| e.to_string()));
     }
 
     /// Likewise removes the policies, the networks of pods and the node's devices, and with
@@ -195,6 +208,7 @@ pub struct NetworkRun {
     policies: Arc<PolicyEnforcer>,
     membership: Arc<DockerNetworks>,
     bridges: Arc<NodeBridges>,
+    tunnel: Arc<Tunnel>,
     traffic: IngressTraffic,
     pod_ports: watch::Sender<PodPorts>,
 }
@@ -218,7 +232,7 @@ impl NetworkRun {
     /// Starts the tasks, which run until `shutdown`. When this returns, the node's problems say
     /// whether it can connect pods.
     pub fn spawn(self, tasks: &mut JoinSet<()>, shutdown: &CancellationToken) {
-        let Self { services, policies, bridges, traffic, .. } = self;
+        let Self { services, policies, bridges, tunnel, traffic, .. } = self;
         let ServiceUpdater { network, assignments, problems, .. } = &services;
         tasks.spawn(bridges.run(problems.clone(), shutdown.clone()).boxed());
 
@@ -246,6 +260,15 @@ impl NetworkRun {
                 traffic,
             };
             tasks.spawn(proxy.run(shutdown.clone()).boxed());
+
+            let tunnel = TunnelKeeper {
+                config: services.config.clone(),
+                tunnel,
+                networks: services.networks.clone(),
+                assignments: assignments.clone(),
+                problems: problems.clone(),
+            };
+            tasks.spawn(tunnel.run(shutdown.clone()).boxed());
         }
 
         let enforcing = policies.run(problems.clone(), shutdown.clone());

@@ -34,7 +34,7 @@ use crate::network::guarded_addresses;
 const READY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The announced pods by their uids.
-type NetworkPods = BTreeMap<String, Arc<NetworkPod>>;
+pub(crate) type NetworkPods = BTreeMap<String, Arc<NetworkPod>>;
 /// Whether pods can be attached to the segment of a network, or why not, by the network's uid.
 /// Missing segments are being set up.
 type SegmentStates = BTreeMap<String, Result<(), String>>;
@@ -107,6 +107,11 @@ impl NodeNetworks {
     /// The names in the networks, and which pod sees which of them.
     pub(crate) fn zones(&self) -> watch::Receiver<NetworkZones> {
         self.zones.subscribe()
+    }
+
+    /// The pods that have announced networks. Notifies of changes.
+    pub(crate) fn pods(&self) -> watch::Receiver<NetworkPods> {
+        self.pods.subscribe()
     }
 
     /// Changes the names of other networks than these.
@@ -197,6 +202,17 @@ impl NodeNetworks {
             match self.driver.attach(network, port(&uid, &netns, attachment)).await {
                 Ok(()) => warn!(pod = uid, network, "restored the lost interface of a pod"),
                 Err(error) => debug!(pod = uid, network, %error, "cannot attach a pod again"),
+            }
+        }
+    }
+
+    /// Gives the pods of a network the MTU of its segment.
+    async fn refresh_ports(&self, network: &str) {
+        for (uid, netns) in self.attached_pods(network) {
+            let attachment = find_attachment(&self.pods.borrow(), &uid, network).cloned();
+            let Some(attachment) = attachment else { continue };
+            if let Err(error) = self.driver.attach(network, port(&uid, &netns, &attachment)).await {
+                debug!(pod = uid, network, %error, "cannot change the MTU of a pod");
             }
         }
     }

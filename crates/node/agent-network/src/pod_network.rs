@@ -67,7 +67,7 @@ pub trait PodNetwork: Send + Sync + 'static {
     /// The bridge's address, on which the node's DNS server listens; `None` until the node has a
     /// pod range.
     fn gateway(&self) -> Option<Ipv4Addr>;
-    /// The MTU of pods' interfaces; `None` until the node has a pod range.
+    /// The MTU of an overlay outside of the tunnel; `None` until the node has a pod range.
     fn mtu(&self) -> Option<u32>;
     /// Allocates the pod's address, or returns the one it has.
     fn allocate(&self, uid: &str) -> Result<Ipv4Addr, PodNetworkError>;
@@ -83,6 +83,8 @@ pub trait PodNetwork: Send + Sync + 'static {
         uid: &'a str,
         ip: Ipv4Addr,
     ) -> BoxFuture<'a, Result<(), PodNetworkError>>;
+    /// Takes over a pod that an earlier daemon has connected.
+    fn recover(&self, _netns: PathBuf, _uid: &str, _ip: Ipv4Addr) {}
     /// Disconnects the pod and releases its address.
     fn detach<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, ()>;
 }

@@ -269,6 +269,10 @@ impl PodNetwork for PolicyEnforcer {
         })
     }
 
+    fn recover(&self, netns: PathBuf, uid: &str, ip: Ipv4Addr) {
+        self.network.recover(netns, uid, ip);
+    }
+
     fn detach<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             self.network.detach(uid).await;

@@ -31,7 +31,9 @@ use tracing::{debug, warn};
 use crate::config::NetworkConfig;
 use crate::external_access::AccessScope;
 use crate::host_ports::{PodPort, PodPorts};
-use crate::network::{NodeNetwork, ProxyPortSet, internal_address, own_range, peers, pod_range};
+use crate::network::{
+    NodeNetwork, ProxyPortSet, internal_address, own_range, peers, peers_at, pod_range,
+};
 use crate::networks::NodeNetworks;
 use crate::pod_network::{PodNetwork, PodNetworkError};
 use crate::pool_holder::{self, HeldAddresses};
@@ -236,13 +238,15 @@ impl ServiceUpdater {
         let keeps_table =
             !assignments.complete && applied.table.is_none() && self.service_rules.exists().await?;
         let peers = peers(assignments, &self.config.node_name);
-        let must_set_peers = !keeps_table && (resync || applied.peers.as_ref() != Some(&peers));
+        let mut must_set_peers = !keeps_table && (resync || applied.peers.as_ref() != Some(&peers));
         if must_set_peers {
             // Before the overlay is created or gets new peers.
             self.network.admit(&peers).await?;
         }
         if let Some(range) = own_range(assignments, &self.config.node_name) {
-            self.network.ensure(range, resync).await?;
+            if self.network.ensure(range, assignments, resync).await? {
+                (must_set_peers, applied.return_paths) = (true, None);
+            }
             let problem = self.network.source_filter_problem().await;
             self.problems.set(ProblemKind::SourceFilter, problem);
         }
@@ -252,7 +256,7 @@ impl ServiceUpdater {
             self.network.set_peers(peers.clone()).await?;
             applied.peers = Some(peers);
         }
-        self.set_return_paths(applied, resync).await;
+        self.set_return_paths(assignments, applied, resync).await;
         if !keeps_table {
             let table = self.service_table(pod_ports, applied, resync).await?;
             self.sync_table(Arc::new(table), applied, resync).await?;
@@ -279,10 +283,19 @@ impl ServiceUpdater {
 
     /// Lets pods respond through the node to which an external client has connected, if any Service
     /// keeps the addresses of such clients. All other Services work without return paths.
-    async fn set_return_paths(&self, applied: &mut AppliedState, resync: bool) {
+    async fn set_return_paths(
+        &self,
+        assignments: &Assignments,
+        applied: &mut AppliedState,
+        resync: bool,
+    ) {
         let Some(peers) = &applied.peers else { return };
         let is_needed = applied.service_ports.keeps_client_addresses();
-        let peers = if is_needed { peers.clone() } else { Vec::new() };
+        let mut peers = if is_needed { peers.clone() } else { Vec::new() };
+        if !peers.is_empty() && assignments.is_encrypted() {
+            // Nodes also connect from their addresses outside of the tunnel.
+            peers.extend(peers_at(assignments, &self.config.node_name, false));
+        }
         if applied.return_paths.as_ref() == Some(&peers) && !(resync && is_needed) {
             return;
         }
@@ -483,10 +496,13 @@ pub(crate) fn empty_zone(config: &NetworkConfig) -> watch::Sender<Arc<ClusterZon
     watch::Sender::new(Arc::new(ClusterZone::new(&config.cluster_domain, &[config.service_cidr])))
 }
 
-/// Whether both have the same Nodes, compared by pointer.
+/// Whether both have the same Nodes, compared by pointer, and reach them in the same way.
 pub(crate) fn same_nodes(a: &Assignments, b: &Assignments) -> bool {
     let same = |(a, b): (&Arc<Node>, &Arc<Node>)| Arc::ptr_eq(a, b);
-    a.nodes.len() == b.nodes.len() && a.nodes.values().zip(b.nodes.values()).all(same)
+    a.nodes.len() == b.nodes.len()
+        && a.nodes.values().zip(b.nodes.values()).all(same)
+        && a.tunnel == b.tunnel
+        && a.is_encrypted() == b.is_encrypted()
 }
 
 /// Whether pods and nodes have the same addresses in both, so that DNS has the same names for them.

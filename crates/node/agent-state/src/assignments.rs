@@ -1,6 +1,7 @@
 //! The desired state of one node, which the managers send. The agent reconciles the node with it.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
@@ -13,6 +14,9 @@ use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use pontoon_discovery::policy::Policies;
 pub use pontoon_discovery::services::{ObjectKey, ObjectMap, is_ready, old_and_new};
 use pontoon_model::load_balancer::Grant;
+use pontoon_model::node_state::internal_address;
+use pontoon_model::settings::ENCRYPTION;
+use pontoon_model::tunnel::TunnelPeers;
 use pontoon_network::TransportProtocol;
 use pontoon_routes::gateway::Served;
 
@@ -51,6 +55,8 @@ pub struct Assignments {
     pub policies: Policies,
     /// All Nodes by name, for the overlay's peers.
     pub nodes: BTreeMap<String, Arc<Node>>,
+    /// The nodes that have a key for the tunnel.
+    pub tunnel: Arc<TunnelPeers>,
     /// The namespace `kube-system`, for the cluster's settings. Older managers do not send it.
     pub system: Option<Arc<Namespace>>,
     /// The Ingresses that nodes serve.
@@ -76,6 +82,19 @@ impl Assignments {
     /// The annotations that have the cluster's settings.
     pub fn settings(&self) -> Option<&BTreeMap<String, String>> {
         self.system.as_ref()?.metadata.annotations.as_ref()
+    }
+
+    /// Whether all traffic of pods and replicated volumes goes through the tunnel.
+    pub fn is_encrypted(&self) -> bool {
+        ENCRYPTION.is_on(self.settings()) || self.tunnel.values().any(|peer| peer.is_behind_nat)
+    }
+
+    /// The address to which such traffic for a node goes, inside the tunnel or outside.
+    pub fn underlay(&self, node: &str, is_encrypted: bool) -> Option<Ipv4Addr> {
+        match is_encrypted {
+            true => self.tunnel.get(node).map(|peer| peer.address),
+            false => internal_address(self.nodes.get(node)?),
+        }
     }
 
     /// The Service that has this port on all nodes, if any.

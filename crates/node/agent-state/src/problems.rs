@@ -19,6 +19,8 @@ pub enum ProblemKind {
     Cgroups,
     /// Pods cannot be connected to the pod network.
     Network,
+    /// The node has no tunnel to the others, though it needs one.
+    Tunnel,
     /// Pods cannot be connected to additional overlay networks.
     Networks,
     /// Bridge networks of containers do not work.

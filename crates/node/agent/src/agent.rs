@@ -544,6 +544,12 @@ impl Agent {
         self.inner.problems.all()
     }
 
+    /// The state of the tunnel to the other nodes. Notifies of changes.
+    #[must_use]
+    pub fn tunnel(&self) -> watch::Receiver<pontoon_agent_network::TunnelState> {
+        self.inner.networking.tunnel()
+    }
+
     /// The last hour of the requests that this node has served for a host of its route table.
     pub(crate) fn host_steps(&self, host: &str) -> pontoon_metrics::hosts::HostSteps {
         self.inner.networking.host_steps(host)

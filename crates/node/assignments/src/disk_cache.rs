@@ -21,6 +21,7 @@ use pontoon_model::names::{
     ANNOTATION_ALIASES, ANNOTATION_ATTACHMENTS, ANNOTATION_CLIENT_ADDRESS, ANNOTATION_DOCKER_NAME,
     ANNOTATION_NETWORKS,
 };
+use pontoon_model::tunnel::TunnelPeers;
 use pontoon_routes::gateway::Served;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -58,6 +59,8 @@ struct CachedAssignments {
     slices: Vec<Arc<EndpointSlice>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     system: Option<Arc<Namespace>>,
+    #[serde(default, skip_serializing_if = "TunnelPeers::is_empty")]
+    tunnel: Arc<TunnelPeers>,
     /// `None` on a node that serves no Ingress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ingress: Option<CachedIngresses>,
@@ -75,7 +78,7 @@ struct CachedIngresses {
 }
 
 /// The fields of [`CachedAssignments`].
-const ASSIGNMENT_FIELDS: [&str; 5] = ["nodes", "services", "slices", "system", "ingress"];
+const ASSIGNMENT_FIELDS: [&str; 6] = ["nodes", "services", "slices", "system", "tunnel", "ingress"];
 
 /// The content of the file. The DNS records are a further field beside the assignments:
 /// `{"nodes": […], "services": […], "slices": […], "consul": …}`.
@@ -114,6 +117,7 @@ impl CachedAssignments {
             services: all.services.values().map(|one| Arc::new(service(one))).collect(),
             slices: all.slices.values().map(|one| Arc::new(slice(one))).collect(),
             system: all.system.clone(),
+            tunnel: all.tunnel.clone(),
             ingress: all.has_routes().then(|| CachedIngresses {
                 ingresses: all.ingresses.values().cloned().collect(),
                 gateways: all.gateways.values().cloned().collect(),
@@ -142,6 +146,7 @@ impl CachedAssignments {
             ingress_secrets: secrets.into_iter().map(|one| (key(&one.metadata), one)).collect(),
             remembered: true,
             system: self.system,
+            tunnel: self.tunnel,
             node: nodes.get(this_node).cloned(),
             nodes,
             services: self.services.into_iter().map(|one| (key(&one.metadata), one)).collect(),

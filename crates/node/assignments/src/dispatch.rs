@@ -12,7 +12,7 @@ use pontoon_cache::relations::Relation;
 use pontoon_cache::{CacheChange, CachedObject, Key};
 use pontoon_cluster::gossip_keys::GossipKeys;
 use pontoon_cluster::known_nodes::KnownNode;
-use pontoon_cluster::records::{CaBundle, NodeRecord, manager_addresses};
+use pontoon_cluster::records::{CaBundle, NodeRecord, manager_addresses, tunnel_peers};
 use pontoon_controllers::volumes::{is_claim_used_on, is_needed_on, volumes_on};
 use pontoon_discovery::dns::LatestDnsRecords;
 use pontoon_manager::view::{Lagged, NodeChanges, View};
@@ -470,8 +470,8 @@ impl NodeWatch {
         self.send(AssignmentEvent::Managers { managers: manager_addresses(&records), ca_bundle })
             .await?;
         let known_node = |r: &NodeRecord| KnownNode { name: r.name.clone(), node_id: r.node_id };
-        self.send(AssignmentEvent::Nodes { nodes: records.iter().map(known_node).collect() })
-            .await?;
+        let nodes = records.iter().map(known_node).collect();
+        self.send(AssignmentEvent::Nodes { nodes, tunnel: tunnel_peers(&records) }).await?;
         // Without a role, this function is called again when the node records change.
         let Some(role) = role else { return Ok(()) };
         self.send(AssignmentEvent::Role { role }).await?;

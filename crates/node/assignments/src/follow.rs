@@ -12,6 +12,7 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::known_nodes::{KnownNode, ManagerAddress};
 use pontoon_cluster::records::CaBundle;
 use pontoon_model::codec::Codec;
+use pontoon_model::tunnel::TunnelPeers;
 use pontoon_routes::gateway::Served;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
@@ -60,7 +61,10 @@ impl AssignmentReceiver {
     /// Applies one event. Returns what is not for the agent.
     pub fn apply(&mut self, event: AssignmentEvent) -> Option<NodeUpdate> {
         match event {
-            AssignmentEvent::Begin => self.incoming = Some(Assignments::default()),
+            AssignmentEvent::Begin => {
+                let tunnel = Arc::clone(&self.assignments.borrow().tunnel);
+                self.incoming = Some(Assignments { tunnel, ..Assignments::default() });
+            }
             AssignmentEvent::Complete => {
                 if let Some(mut complete) = self.incoming.take() {
                     complete.complete = true;
@@ -87,7 +91,13 @@ impl AssignmentReceiver {
             AssignmentEvent::Managers { managers, ca_bundle } => {
                 return Some(NodeUpdate::Managers(managers, ca_bundle));
             }
-            AssignmentEvent::Nodes { nodes } => return Some(NodeUpdate::Nodes(nodes)),
+            AssignmentEvent::Nodes { nodes, tunnel } => {
+                // A manager that has just started may not have read the nodes' records yet.
+                if !nodes.is_empty() {
+                    self.set_tunnel(tunnel);
+                }
+                return Some(NodeUpdate::Nodes(nodes));
+            }
             AssignmentEvent::Role { role } => return Some(NodeUpdate::Role(role)),
             AssignmentEvent::Gossip { keys } => return Some(NodeUpdate::Gossip(keys)),
             AssignmentEvent::DnsChange(change) => return Some(NodeUpdate::DnsChange(change)),
@@ -96,6 +106,12 @@ impl AssignmentReceiver {
             AssignmentEvent::Ping | AssignmentEvent::Compressed(_) => {}
         }
         None
+    }
+
+    fn set_tunnel(&mut self, peers: TunnelPeers) {
+        if self.incoming.is_some() || *self.assignments.borrow().tunnel != peers {
+            self.change(|all, _| all.tunnel = Arc::new(peers));
+        }
     }
 
     /// Changes the incomplete list if there is one, otherwise the published assignments. `change`

@@ -31,6 +31,7 @@ use pontoon_cluster::records::CaBundle;
 use pontoon_discovery::policy::PolicyChange;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::resource::{self, Resource};
+use pontoon_model::tunnel::TunnelPeers;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -60,8 +61,12 @@ pub enum AssignmentEvent {
         #[serde(rename = "authorities")]
         ca_bundle: Option<CaBundle>,
     },
-    /// All nodes of the cluster.
-    Nodes { nodes: Vec<KnownNode> },
+    /// All nodes of the cluster, and those of them that are in the tunnel.
+    Nodes {
+        nodes: Vec<KnownNode>,
+        #[serde(default, skip_serializing_if = "TunnelPeers::is_empty")]
+        tunnel: TunnelPeers,
+    },
     /// The role that the node must take.
     Role { role: NodeRole },
     /// Whether the node serves Ingresses. A full list says so only if it does.

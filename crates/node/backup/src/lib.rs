@@ -505,6 +505,7 @@ fn sole_manager_record(
         address,
         ports: existing.map(|record| record.ports).unwrap_or_default(),
         request_digest: existing.map(|record| record.request_digest.clone()).unwrap_or_default(),
+        tunnel: existing.filter(|record| !record.is_behind_nat()).and_then(|it| it.tunnel.clone()),
     })
 }
 

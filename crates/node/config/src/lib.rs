@@ -104,6 +104,8 @@ pub struct DaemonConfig {
     pub labels: Vec<(String, String)>,
     /// The address by which clients outside of the cluster reach this node, if it has another.
     pub public_address: Option<Ipv4Addr>,
+    /// The UDP port of WireGuard.
+    pub tunnel_port: u16,
     /// Maximum number of pods on this node.
     pub max_pods: u32,
     /// Maximum number of processes and threads per pod; `None` disables the limit.
@@ -390,6 +392,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         registry_ca: Vec::new(),
         labels: Vec::new(),
         public_address: None,
+        tunnel_port: 51_877,
         max_pods: DEFAULT_MAX_PODS,
         pod_pids_limit: Some(DEFAULT_POD_PIDS_LIMIT),
         forward_from: Vec::new(),

@@ -18,13 +18,13 @@ use crate::names::{Labels, check_name, new_metadata, object_name, set_annotation
 
 /// Docker's name for the VXLAN network identifier.
 pub(crate) const OPTION_VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";
+const OPTION_ENCRYPTED: &str = "encrypted";
 pub const OPTION_MTU: &str = "com.docker.network.driver.mtu";
 /// Options that can only have this value, which is the default.
-const FIXED_OPTIONS: [(&str, &str); 4] = [
+const FIXED_OPTIONS: [(&str, &str); 3] = [
     ("com.docker.network.bridge.enable_icc", "true"),
     ("com.docker.network.bridge.enable_ip_masquerade", "true"),
     ("com.docker.network.bridge.host_binding_ipv4", "0.0.0.0"),
-    ("encrypted", "false"),
 ];
 
 /// The request. Clients send `null` for what they do not set.
@@ -188,10 +188,8 @@ pub fn object(body: &NewNetworkBody, node: Option<&str>) -> DockerResult<Value> 
             OPTION_MTU => spec["mtu"] = json!(number()?),
             OPTION_VNI => spec["vni"] = json!(number()?),
             _ if FIXED_OPTIONS.contains(&(option.as_str(), value.as_str())) => {}
-            "encrypted" => {
-                let advice = "packets between nodes are not encrypted; use TLS, or a trusted network between the nodes";
-                return Err(unsupported(option, advice));
-            }
+            OPTION_ENCRYPTED if value == "false" => {}
+            OPTION_ENCRYPTED => spec["encrypted"] = json!(true),
             _ => return Err(unsupported(option, "leave it out")),
         }
     }
@@ -235,5 +233,7 @@ pub fn options_view(spec: &OverlayNetworkSpec) -> Labels {
     let vni = spec.vni.filter(|_| spec.node_name.is_none());
     let options = [(OPTION_VNI, vni), (OPTION_MTU, spec.mtu)];
     let is_set = options.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    is_set.map(|(name, value)| (name, value.to_string())).collect()
+    let encrypted =
+        (spec.encrypted == Some(true)).then(|| (OPTION_ENCRYPTED.to_owned(), String::new()));
+    is_set.map(|(name, value)| (name, value.to_string())).chain(encrypted).collect()
 }

@@ -6,13 +6,14 @@ mod steps;
 mod upkeep;
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use pontoon_agent_state::{Assignments, Report};
 use pontoon_backoff::{Backoff, Schedule};
-use pontoon_model::node_state::internal_address;
 use pontoon_model::replicated::{CopyReport, Phase, Recalled, Record, Status, Verification};
+use pontoon_model::tunnel::is_tunnel_address;
 use pontoon_replication::replica::{self, Device, Disk, Link, Next, Situation};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -107,14 +108,15 @@ impl CopyTask {
     pub(crate) async fn run(
         mut self,
         mut orders: watch::Receiver<Orders>,
-        assignments: watch::Receiver<Arc<Assignments>>,
+        mut newest: watch::Receiver<Arc<Assignments>>,
     ) {
         let (mut events, mut leaving) =
             (self.node.events.subscribe(), self.node.is_leaving.subscribe());
         loop {
             let (given, is_leaving) =
                 (orders.borrow_and_update().clone(), *leaving.borrow_and_update());
-            let assignments = assignments.borrow().clone();
+            let assignments = newest.borrow().clone();
+            let was_encrypted = assignments.is_encrypted();
             events.mark_unchanged();
 
             let wait = match self.pass(&given, &assignments, is_leaving).await {
@@ -139,6 +141,7 @@ impl CopyTask {
                 changed = orders.changed() => if changed.is_err() { return },
                 _ = events.changed() => {}
                 _ = leaving.changed() => {}
+                true = async { newest.wait_for(|all| all.is_encrypted() != was_encrypted).await.is_ok() } => {}
                 () = self.file_system.finished() => {}
                 () = tokio::time::sleep(wait) => {}
             }
@@ -151,10 +154,7 @@ impl CopyTask {
         assignments: &Assignments,
         is_leaving: bool,
     ) -> io::Result<Outcome> {
-        self.load().await?;
-        if self.drbd().is_some_and(|drbd| drbd.is_evicting()) {
-            self.evict().await?;
-        }
+        self.prepare(assignments).await?;
         let status = self.observe(orders.given())?;
         let (order, note) = (orders.given(), self.saved.as_ref().map(|saved| saved.note.clone()));
 
@@ -198,8 +198,8 @@ impl CopyTask {
             }
             Next::Rest { status, offers, mount } => (status, offers, mount),
             Next::Step(step) => {
-                let address = |name: &str| internal_address(assignments.nodes.get(name)?);
-                let peer = peer_offer.and_then(|(name, offer)| Some((address(name)?, offer)));
+                let peer =
+                    peer_offer.and_then(|(name, it)| Some((self.ends(assignments, name)?, it)));
                 self.take(step, order, peer).await?;
                 return Ok(Outcome::Again);
             }
@@ -223,6 +223,36 @@ impl CopyTask {
             _ if is_asked || is_leaving => Outcome::Wait(USERS_INTERVAL),
             _ => Outcome::Wait(self.interval(&status, offers && !has_offered, has_problem)),
         })
+    }
+
+    /// This node's address for a link, and the peer's.
+    fn ends(&self, assignments: &Assignments, peer: &str) -> Option<[Ipv4Addr; 2]> {
+        let (config, is_encrypted) = (&self.node.config, assignments.is_encrypted());
+        let own = match is_encrypted {
+            true => assignments.underlay(&config.node, is_encrypted)?,
+            false => config.address,
+        };
+        Some([own, assignments.underlay(peer, is_encrypted)?])
+    }
+
+    /// Reads the note, completes an eviction, and ends a link on the wrong side of the tunnel.
+    async fn prepare(&mut self, assignments: &Assignments) -> io::Result<()> {
+        self.load().await?;
+        let Some(drbd) = self.drbd() else { return Ok(()) };
+        if drbd.is_evicting() {
+            return self.evict().await;
+        }
+
+        let ends = self.saved.as_ref().and_then(|saved| saved.ends);
+        let is_tunneled = ends.map(|[_, peer]| is_tunnel_address((*peer.ip()).into()));
+        if is_tunneled == Some(!assignments.is_encrypted()) {
+            // The mirror ends a link that works. For the writer, that is like any other lost link.
+            let Device { link, is_primary, .. } = drbd.status()?.device;
+            if link == Link::Waiting || (link != Link::None && !is_primary) {
+                self.disconnect(&drbd).await?;
+            }
+        }
+        Ok(())
     }
 
     fn has_failing_disk(&self, record: &Record) -> bool {

@@ -7,6 +7,7 @@ pub mod probe;
 
 use pontoon_cluster::identity::NodeRole;
 use pontoon_config::{ClusterPorts, Ports};
+use pontoon_model::tunnel::TunnelStatus;
 use serde::Serialize;
 
 /// What to check.
@@ -20,6 +21,8 @@ pub struct DoctorOptions {
     pub is_member: bool,
     /// What this server's daemon finds wrong with the clock.
     pub clock_fault: Option<String>,
+    /// The daemon's view of the tunnel, if the node uses it.
+    pub tunnel: Option<TunnelStatus>,
     /// The cluster to check the connections with.
     pub join: Option<JoinTarget>,
 }
@@ -68,6 +71,22 @@ impl Finding {
     }
 }
 
+/// A finding for the tunnel, and one for the path to each node.
+fn links(tunnel: &TunnelStatus) -> impl Iterator<Item = Finding> {
+    let place = if tunnel.is_in_kernel { "the kernel" } else { "user space" };
+    let detail = format!("WireGuard in {place}, at {} and {}/udp", tunnel.address, tunnel.port);
+
+    let paths = tunnel.links.iter().map(|(node, link)| {
+        let outcome = match (link.round_trip_ms, link.endpoint) {
+            (Some(_), _) => Ok(link.to_string()),
+            (None, None) => Err("no answer: the node is behind NAT, and has not called".to_owned()),
+            (None, Some(at)) => Err(format!("no answer: the node is down, or {at}/udp is blocked")),
+        };
+        Finding::of(format!("tunnel to {node}"), outcome)
+    });
+    std::iter::once(Finding::new("tunnel", Verdict::Ok, detail)).chain(paths)
+}
+
 /// Runs all checks.
 pub async fn examine(mut options: DoctorOptions) -> Vec<Finding> {
     let contact = match &options.join {
@@ -91,6 +110,7 @@ pub async fn examine(mut options: DoctorOptions) -> Vec<Finding> {
         }
         None => {}
     }
+    findings.extend(options.tunnel.iter().flat_map(links));
     match contact {
         Ok(contact) => findings.extend(cluster::examine(&options, contact).await),
         Err(finding) => findings.push(finding),

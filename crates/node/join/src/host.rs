@@ -16,8 +16,8 @@ pub async fn check_local(address: IpAddr) -> Result<String, RpcError> {
     }
     let addresses: Vec<String> = local.iter().map(|a| a.address.addr().to_string()).collect();
     Err(RpcError::bad_request(format!(
-        "{address} is not an address of this machine; it has {}. Nodes must reach each other without NAT: \
-         use a private network or a VPN",
+        "{address} is not an address of this machine; it has {}. Managers must be reachable without NAT: \
+         use a private network or a VPN. A worker behind NAT joins without --advertise-addr",
         addresses.join(", ")
     )))
 }

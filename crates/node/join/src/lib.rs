@@ -3,7 +3,8 @@
 //! 1. The node fetches the manager's CA certificate, without trusting the manager yet. The token
 //!    has a digest of that certificate, by which the node verifies it.
 //! 2. Over a connection that it verifies with this CA, the node sends the token and its certificate
-//!    request. The manager checks that the node answers at its address, and writes its record.
+//!    request. The manager checks that the node answers at its address, or else gives it one in the
+//!    tunnel, and writes its record.
 //! 3. The response has the node's certificate, the gossip key and the addresses of all managers.
 //!
 //! Before a join, `doctor` checks whether a server can be a node.
@@ -37,6 +38,7 @@ use pontoon_cluster::records::{
 use pontoon_cluster::rpc::{RpcError, RpcReason, client};
 use pontoon_cluster::signing::sign;
 use pontoon_config::{ClusterPorts, ClusterRanges, DaemonConfig, Ports, check_node_name};
+use pontoon_model::tunnel::TUNNEL_PROTOCOL;
 use pontoon_store::FIRST_PROTOCOL;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -55,6 +57,9 @@ pub struct JoinRequest {
     pub protocol: u32,
     /// The certificate request.
     pub request_pem: String,
+    /// Whether the node takes an address in the tunnel if the managers cannot reach its own.
+    #[serde(default)]
+    pub may_be_behind_nat: bool,
 }
 
 fn first_protocol() -> u32 {
@@ -82,6 +87,17 @@ pub struct JoinResponse {
     /// The protocol version that the managers have agreed on.
     #[serde(default = "first_protocol")]
     pub protocol: u32,
+    /// The address that a node behind NAT advertises instead of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel_address: Option<IpAddr>,
+}
+
+/// What goes through the tunnel in a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encryption {
+    Off,
+    SomeNetworks,
+    On,
 }
 
 /// The client side of a join.
@@ -118,6 +134,7 @@ impl Joiner<'_> {
             ports: self.config.ports,
             protocol: self.config.protocol,
             request_pem: request.request_pem.clone(),
+            may_be_behind_nat: self.address.is_none(),
         };
         // If the request arrives from another address (NAT), the manager connects to the advertised
         // one, and compares what it receives with the digest of the certificate request.
@@ -133,11 +150,11 @@ impl Joiner<'_> {
             role: response.role,
             node_id: response.node_id,
             raft_id: response.raft_id,
-            advertise: address,
+            advertise: response.tunnel_address.unwrap_or(address),
             ports: self.config.ports,
             manager_port: None,
             cluster_ports: response.ports,
-            pinned: self.address.is_some(),
+            pinned: self.address.or(response.tunnel_address).is_some(),
             device: None,
             credentials: NodeCredentials {
                 certificate_pem: response.certificate_pem,
@@ -283,6 +300,7 @@ pub async fn admit(
     records: &ClusterRecords,
     request: JoinRequest,
     from: Option<IpAddr>,
+    encryption: Encryption,
 ) -> Result<JoinResponse, RpcError> {
     check_name(&request.name)?;
     let cluster = records.cluster().await?;
@@ -296,13 +314,14 @@ pub async fn admit(
     // During a CA rotation, all nodes must support two CAs.
     let is_rotation = cluster.former_ca.is_some();
     let worker = if is_rotation { ROTATION_PROTOCOL } else { FIRST_PROTOCOL };
+    let worker = if encryption == Encryption::Off { worker } else { TUNNEL_PROTOCOL };
     // The managers may agree on a newer version meanwhile, so `add_node` checks again.
     let check_protocol = |manager| {
         check_version(request.protocol, role, RequiredProtocols { manager, worker }, cluster.ports)
     };
     check_protocol(records.protocol())?;
     address::check_node_ports(request.ports, records.protocol())?;
-    let node = NodeRecord {
+    let mut node = NodeRecord {
         name: request.name,
         node_id: new_id(),
         raft_id: new_id(),
@@ -311,12 +330,17 @@ pub async fn admit(
         address: request.address,
         ports: request.ports,
         request_digest: digest(&request.request_pem),
+        tunnel: None,
     };
     address::check(node.address, &cluster)?;
     let node_api = SocketAddr::new(node.address, node.ports.node_api);
     // A connection from the address is proof enough.
     if from != Some(node.address) && !address::verify_proof(node_api, &node.request_digest).await {
-        return Err(address::unreachable_error(node_api));
+        if !request.may_be_behind_nat {
+            return Err(address::unreachable_error(node_api));
+        }
+        check_behind_nat(role, encryption == Encryption::On, node_api)?;
+        node.address = records.free_tunnel_address().await?.into();
     }
     let known = records.node(&node.name, pontoon_store::Read::Linearizable).await?;
     let already_admitted = known.filter(|known| is_repeated_join(known, &node));
@@ -340,7 +364,25 @@ pub async fn admit(
         service_cidr: cluster.service_cidr,
         ports: cluster.ports,
         protocol: records.protocol(),
+        tunnel_address: node.is_behind_nat().then_some(node.address),
     })
+}
+
+/// Fails unless a node that the managers cannot reach may join through the tunnel.
+fn check_behind_nat(
+    role: NodeRole,
+    is_encrypted: bool,
+    node_api: SocketAddr,
+) -> Result<(), RpcError> {
+    let advice = match role {
+        NodeRole::Worker if is_encrypted => return Ok(()),
+        NodeRole::Worker => {
+            "run `pontoon settings set encryption=true` on a manager, and join again"
+        }
+        NodeRole::Manager => "it can join only as a worker",
+    };
+    let unreachable = address::unreachable_error(node_api).message;
+    Err(RpcError::conflict(format!("{unreachable}; if it is behind NAT, {advice}")))
 }
 
 /// A digest that identifies a certificate request.
@@ -350,9 +392,11 @@ fn digest(request_pem: &str) -> String {
 
 /// Whether the joining node was admitted before, but did not receive the response.
 fn is_repeated_join(existing: &NodeRecord, joining: &NodeRecord) -> bool {
-    let NodeRecord { name, role, address, request_digest, .. } = existing;
-    (name, role, address, request_digest)
-        == (&joining.name, &joining.role, &joining.address, &joining.request_digest)
+    // Each attempt from behind NAT is offered another address.
+    let address = |node: &NodeRecord| Some(node.address).filter(|_| !node.is_behind_nat());
+    let NodeRecord { name, role, request_digest, .. } = existing;
+    (name, role, address(existing), request_digest)
+        == (&joining.name, &joining.role, address(joining), &joining.request_digest)
 }
 
 /// Creates a cluster with this node as its first manager: the cluster's record, and the node's
@@ -397,6 +441,7 @@ pub fn bootstrap_cluster(
         address,
         ports: config.ports,
         request_digest: String::new(),
+        tunnel: None,
     };
     let membership = sole_manager_membership(&cluster, &node)?;
     Ok((cluster, membership))
@@ -447,6 +492,7 @@ mod tests {
             ports: config.ports,
             protocol: config.protocol,
             request_pem: request_pem.clone(),
+            may_be_behind_nat: false,
         };
         // The request comes from another address, such as that of a NAT.
         let from = Some(IpAddr::from([192, 0, 2, 3]));
@@ -454,14 +500,17 @@ mod tests {
         let other_server = address::serve_proof_during(
             node_api,
             "the proof of another server",
-            admit(&records, request(), from),
+            admit(&records, request(), from, Encryption::On),
         );
         let error = other_server.await.err().unwrap().message;
         assert!(error.contains("cannot reach this node at 192.0.2.1"), "{error}");
         assert!(records.nodes(Read::Local).await.unwrap().is_empty(), "it has no record");
         let secret = digest(&request_pem);
-        let joined =
-            address::serve_proof_during(node_api, &secret, admit(&records, request(), from));
+        let joined = address::serve_proof_during(
+            node_api,
+            &secret,
+            admit(&records, request(), from, Encryption::On),
+        );
         assert_eq!(joined.await.unwrap().role, NodeRole::Worker);
     }
 

@@ -55,3 +55,6 @@ pub struct MachineLink {
     /// The bridge of which the host's end is a port.
     pub bridge: String,
 }
+
+/// The path of each pod's network namespace and the pod's address, by the tag of its attachment.
+pub type PodNamespaces = std::collections::BTreeMap<String, (PathBuf, Ipv4Addr)>;

@@ -25,8 +25,9 @@ mod source_address;
 mod sysctl;
 mod types;
 mod watch;
+pub mod wireguard;
 
-pub use attachment::{Attached, Attachment, MachineLink};
+pub use attachment::{Attached, Attachment, MachineLink, PodNamespaces};
 pub use error::NetworkError;
 pub use firewall::{BlockedTraffic, Firewall, RequiredTraffic};
 pub use links::is_link_down;
@@ -38,7 +39,7 @@ pub use network::Network;
 pub use nft::{
     DockerUser, ExternalAccess, ForwardGuard, ForwardingSettings, HostPortForward, Masquerade,
     OverlayGuard, Partitions, PortGuard, ReplicationGuard, ServicePortKey, ServiceRules,
-    ServiceTable, SyncResult, TransportProtocol, VirtualService,
+    ServiceTable, SyncResult, TransportProtocol, TunnelGuard, TunnelRules, VirtualService,
 };
 pub use nft::{PolicyDirection, PolicyGuard, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable};
 pub use source_address::bind_source;

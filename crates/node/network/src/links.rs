@@ -9,10 +9,12 @@ mod overlay;
 mod pool;
 mod return_paths;
 mod segment;
+mod tunnel;
 
 use crate::netlink::{NetlinkFamily, NetlinkSocket};
 use crate::nft::ReturnMarks;
 use crate::rtnl::link;
+use crate::wireguard::KernelWireGuard;
 use crate::{Netns, NetworkError, Result};
 use ipnet::Ipv4Net;
 use std::collections::BTreeMap;
@@ -39,8 +41,9 @@ pub(crate) struct Links {
     /// The links from which the host itself forwards, with their last index. They may be deleted,
     /// and created again.
     host_forwards_from: Mutex<BTreeMap<String, u32>>,
-    /// Opened when it is needed.
+    /// These are opened when they are needed.
     return_marks: Mutex<Option<ReturnMarks>>,
+    wireguard: Mutex<Option<KernelWireGuard>>,
 }
 
 impl Links {
@@ -55,6 +58,7 @@ impl Links {
             socket: Mutex::new(NetlinkSocket::open(NetlinkFamily::Route)?),
             host_forwards_from: Mutex::default(),
             return_marks: Mutex::default(),
+            wireguard: Mutex::default(),
         })
     }
 
@@ -100,6 +104,10 @@ impl Links {
             Err(error) if error.is_missing() => Ok(false),
             Err(error) => Err(error),
         }
+    }
+
+    pub(crate) fn has_link(&self, name: &str) -> Result<bool> {
+        Ok(link::find(&mut self.socket(), name)?.is_some())
     }
 
     pub(crate) fn set_up(&self, name: &str, up: bool) -> Result<()> {

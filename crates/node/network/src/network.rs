@@ -3,7 +3,8 @@
 use crate::links::Links;
 use crate::{
     Attached, Attachment, Bridge, HostAddress, HostForwarding, Link, Listener, MachineLink,
-    NetworkError, OverlayPeer, PeerChange, Result, Route, TransportProtocol, Vxlan, listeners,
+    NetworkError, OverlayPeer, PeerChange, PodNamespaces, Result, Route, TransportProtocol, Vxlan,
+    listeners, wireguard,
 };
 use ipnet::Ipv4Net;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,10 +74,58 @@ impl Network {
     /// cluster that such a peer forwards to a pod here, without masquerading it, is answered
     /// through that peer (see [`crate::VirtualService::keep_client_address`]). This node needs a
     /// route to the client, such as a default route. Call it after [`Network::set_peers`], and
-    /// again once the VXLAN device has been replaced.
+    /// again once the VXLAN device has been replaced. A peer may appear once for each address.
     pub async fn set_return_paths(&self, vxlan: &str, peers: &[OverlayPeer]) -> Result<()> {
         let (vxlan, peers) = (vxlan.to_owned(), peers.to_vec());
         self.run("set the return paths", move |links| links.set_return_paths(&vxlan, &peers)).await
+    }
+
+    /// Creates a WireGuard device, unless there is a link of that name. Returns whether the link is
+    /// the kernel's WireGuard: false if the kernel has none.
+    pub async fn ensure_wireguard(&self, name: &str) -> Result<bool> {
+        let name = name.to_owned();
+        self.run("create a WireGuard device", move |links| links.ensure_wireguard(&name)).await
+    }
+
+    /// The key, the port and the peers of such a device.
+    pub async fn read_wireguard(&self, name: &str) -> Result<wireguard::DeviceState> {
+        let name = name.to_owned();
+        let read = move |links: &Links| links.with_wireguard(|kernel| kernel.read(&name));
+        self.run("read a WireGuard device", read).await
+    }
+
+    /// Changes them.
+    pub async fn update_wireguard(&self, name: &str, update: wireguard::Update) -> Result<()> {
+        let name = name.to_owned();
+        let write =
+            move |links: &Links| links.with_wireguard(|kernel| kernel.update(&name, &update));
+        self.run("change a WireGuard device", write).await
+    }
+
+    /// Marks the tunnel's link as ours, and sets it up with exactly these addresses.
+    pub async fn set_up_tunnel(&self, name: &str, addresses: Vec<Ipv4Net>, mtu: u32) -> Result<()> {
+        let name = name.to_owned();
+        self.run("set up the tunnel", move |links| links.set_up_tunnel(&name, &addresses, mtu))
+            .await
+    }
+
+    /// The link below the tunnel: the one with the node's address or, if only the tunnel has that,
+    /// the one of [`Network::default_address`].
+    pub async fn uplink(&self, address: Ipv4Addr, tunnel: &str) -> Result<Option<HostAddress>> {
+        let tunnel = tunnel.to_owned();
+        self.run("find the link below the tunnel", move |links| links.uplink(address, &tunnel))
+            .await
+    }
+
+    /// Whether there is a link of that name.
+    pub async fn has_link(&self, name: &str) -> Result<bool> {
+        let name = name.to_owned();
+        self.run("look for a link", move |links| links.has_link(&name)).await
+    }
+
+    /// Gives running pods another MTU, at both ends of their veth pairs.
+    pub async fn set_pods_mtu(&self, pods: PodNamespaces, mtu: u32) -> Result<()> {
+        self.run("change the MTU of pods", move |links| links.set_pods_mtu(&pods, mtu)).await
     }
 
     /// Where something other than a node has enabled IPv4 forwarding.

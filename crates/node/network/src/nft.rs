@@ -24,6 +24,7 @@ mod rule;
 mod schema;
 mod sync;
 mod table;
+mod tunnel;
 mod update;
 
 /// Whether this chain always has rules in a table of ours. If it has none, another program has
@@ -51,3 +52,4 @@ pub use table::{
     ExternalAccess, HostPortForward, ServicePortKey, ServiceTable, SyncResult, TransportProtocol,
     VirtualService,
 };
+pub use tunnel::{TunnelGuard, TunnelRules};

@@ -59,7 +59,13 @@ pub async fn set_endpoint(
     endpoint: NodeEndpoint,
     claim: AddressClaim,
 ) -> Result<(), RpcError> {
-    check(endpoint.address, &records.cluster().await?)?;
+    if !node.is_behind_nat() {
+        check(endpoint.address, &records.cluster().await?)?;
+    } else if endpoint.address != node.address {
+        return Err(RpcError::conflict(
+            "this node has joined from behind NAT; for another address, leave and join again",
+        ));
+    }
     check_node_ports(endpoint.ports, store.protocol())?;
     update_store_member(store, &records.update_endpoint(node, endpoint, claim).await?).await
 }
@@ -136,7 +142,11 @@ pub fn check(address: IpAddr, cluster: &ClusterRecord) -> Result<(), RpcError> {
             "other nodes cannot reach this one at {address}; choose another with --advertise-addr"
         )));
     }
-    let ranges = [("pods", cluster.cluster_cidr), ("services", cluster.service_cidr)];
+    let ranges = [
+        ("pods", cluster.cluster_cidr),
+        ("services", cluster.service_cidr),
+        ("tunnel", pontoon_model::tunnel::RANGE),
+    ];
     match ranges.iter().find(|(_, range)| ipnet::IpNet::V4(*range).contains(&address)) {
         None => Ok(()),
         Some((owner, range)) => Err(RpcError::bad_request(format!(

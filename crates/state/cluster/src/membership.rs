@@ -110,6 +110,7 @@ impl Membership {
             address: self.advertise,
             ports: self.ports,
             request_digest: String::new(),
+            tunnel: None,
         }
     }
 

@@ -1,8 +1,8 @@
 //! The three addresses of a node.
 //!
-//! A node advertises one address, and its record stores only that, so all three are the same. Code
-//! that uses an address still says which one it means: behind NAT, or with an encrypted network
-//! between the nodes, they differ.
+//! A node advertises one address, and its record stores only that, so all three are the same. A node
+//! behind NAT advertises its address in the tunnel. Code that uses an address still says which one
+//! it means.
 
 use std::net::IpAddr;
 

@@ -12,6 +12,7 @@ mod token_keys;
 mod token_times;
 mod tokens;
 mod tombstone;
+mod tunnel;
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,6 +29,7 @@ pub use proxy_cas::{PROXY_CLIENT, ProxyCas};
 pub use token_times::TokenTimes;
 pub use tokens::TokenRequest;
 pub use tombstone::{put_tombstone, tombstone_key};
+pub use tunnel::{TunnelRecord, tunnel_peers};
 
 use crate::gossip_keys::{GossipKey, GossipKeys};
 use crate::identity::NodeRole;
@@ -112,6 +114,9 @@ pub struct NodeRecord {
     /// manager, which has not joined.
     #[serde(rename = "request", default)]
     pub request_digest: String,
+    /// `None` until the node has needed the tunnel.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel: Option<TunnelRecord>,
 }
 
 impl NodeRecord {
@@ -245,6 +250,11 @@ impl ClusterRecords {
             check_version(required)?;
             let found = self.get::<NodeRecord>(node_key(name), Read::Linearizable).await?;
             let (mut node, revision) = found.ok_or_else(|| no_such_node(name))?;
+            if node.is_behind_nat() {
+                return Err(RpcError::conflict(format!(
+                    "{name} is behind NAT, and all nodes must reach a manager without the tunnel"
+                )));
+            }
             if node.role != NodeRole::Manager {
                 node.raft_id = new_id();
             }

@@ -52,6 +52,7 @@ pub fn node_record(name: &str, role: NodeRole) -> NodeRecord {
         address: [192, 0, 2, 1].into(),
         ports: Ports::default(),
         request_digest: String::new(),
+        tunnel: None,
     }
 }
 

@@ -21,7 +21,10 @@ pub(crate) fn run(root: &Path, check: bool) -> anyhow::Result<()> {
     let introduction = texts::read(&sources.join("introduction.txt"))?;
     let crates = crates::linked(root)?;
     let mut texts = texts::of_libraries(&sources)?;
-    for linked in &crates {
+    // A crate whose notices are only in its source has a directory, like a library.
+    let is_covered =
+        |name: &str| name.split(' ').next().is_some_and(|it| sources.join(it).is_dir());
+    for linked in crates.iter().filter(|linked| !is_covered(&linked.name)) {
         texts.extend(texts::of_crate(linked, &crates, root)?);
     }
     let notices = document::render(&introduction, &crates, &texts);

@@ -88,7 +88,7 @@ async fn a_dry_run_creates_nothing() {
 async fn what_cannot_be_taken_is_named() {
     let directory = tempfile::tempdir().unwrap();
     let mut recorded = json_file("recorded/swarm.json");
-    recorded["/networks"][1]["Options"]["encrypted"] = json!("");
+    recorded["/networks"][1]["Options"]["parent"] = json!("eth0");
     let (source, target) = (MockEngine::new(&recorded), cluster());
     let swarm = source.start(directory.path(), "swarm.sock").await;
     let engine = target.start(directory.path(), "docker.sock").await;
@@ -98,7 +98,7 @@ async fn what_cannot_be_taken_is_named() {
         let prefix = format!("left out {name}:");
         events.iter().any(|event| event.starts_with(&prefix) && event.contains(why))
     };
-    assert!(left("network shop_back", "encrypted"), "{events:?}");
+    assert!(left("network shop_back", "parent"), "{events:?}");
     assert!(left("service shop_web", "the network shop_back"), "{events:?}");
     let (result, _) = run(&swarm, &engine, &options(&[("shop_pasword", "x")])).await;
     assert!(result.unwrap_err().to_string().contains("--secret shop_pasword"));

@@ -133,7 +133,7 @@ async fn wrong_networks_are_refused_by_name() {
         (range(json!({"AuxiliaryAddresses": {"a": "10.0.0.1"}})), 400, "auxiliary address"),
         (json!({"Name": "x", "EnableIPv6": true}), 501, "EnableIPv6"),
         (json!({"Name": "x", "ConfigOnly": true}), 501, "ConfigOnly"),
-        (json!({"Name": "x", "Driver": "overlay", "Options": {"encrypted": ""}}), 501, "encrypted"),
+        (json!({"Name": "x", "Driver": "overlay", "Options": {"parent": "eth0"}}), 501, "parent"),
         (option("com.docker.network.bridge.inhibit_ipv4"), 501, "bridge.inhibit_ipv4"),
         (option("com.docker.network.driver.mtu"), 400, "mtu"),
     ] {

@@ -93,7 +93,8 @@ impl Lifecycle {
     /// but a node with the same identity responds there.
     async fn check_not_cloned(&self, membership: &Membership) -> Result<(), RpcError> {
         let (node, saved_address) = (&membership.node, membership.advertise);
-        if host::check_local(saved_address).await.is_ok() {
+        // An address of the tunnel exists only once the member runs.
+        if membership.record().is_behind_nat() || host::check_local(saved_address).await.is_ok() {
             return Ok(());
         }
         let tls = Tls::new(membership.credentials.clone()).map_err(|e| RpcError::internal(&e))?;

@@ -4,6 +4,7 @@ use futures::future::BoxFuture;
 use pontoon_admin::{ClockFault, Manager, Member, RunningMember};
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::readiness::NodeReadiness;
+use pontoon_model::tunnel::TunnelStatus;
 use pontoon_rbac::{Identity, MASTERS};
 
 use super::ClusterMember;
@@ -40,6 +41,10 @@ impl ClusterMember {
 impl RunningMember for ClusterMember {
     fn readiness(&self) -> NodeReadiness {
         ClusterMember::readiness(self)
+    }
+
+    fn tunnel(&self) -> Option<TunnelStatus> {
+        self.agent().tunnel().borrow().status.clone()
     }
 
     fn refresh_kubeconfig(&self) -> BoxFuture<'_, Membership> {

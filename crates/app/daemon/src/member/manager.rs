@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use k8s_openapi::api::core::v1::Namespace;
 use pontoon_api_kube::{KubeApi, NodeApiProxy};
 use pontoon_apiserver::Objects;
 use pontoon_assignments::dispatch::AssignmentSource;
@@ -31,6 +32,10 @@ use pontoon_manager::report::{ReportHandler, ReportLimiter};
 use pontoon_manager::secrets_keys::{self, SecretsKeys};
 use pontoon_manager::usage::ClusterUsage;
 use pontoon_manager::view::View;
+use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::settings::ENCRYPTION;
+use pontoon_model::status::Status;
+use pontoon_model::tunnel::{TUNNEL_PROTOCOL, is_public};
 use pontoon_store::{Store, StoreConfig, StoreMember, StoreTuning};
 use pontoon_tokens::TokenKeys;
 use tokio::net::TcpListener;
@@ -378,5 +383,17 @@ async fn bootstrap_store(
     records.add_node(&membership.record(), check_version).await?;
     // The leader does this too, but later; users expect the default objects at once.
     let created = leader::create_default_objects(objects).await;
-    created.map_err(|status| RpcError::unavailable(status.message))
+    created.map_err(|status| RpcError::unavailable(status.message))?;
+    if is_public(membership.addresses().public) && store.protocol() >= TUNNEL_PROTOCOL {
+        encrypt(objects).await.map_err(|status| RpcError::unavailable(status.message))?;
+    }
+    Ok(())
+}
+
+async fn encrypt(objects: &Objects) -> Result<(), Status> {
+    let objects = objects.without_plugins();
+    let mut system: Namespace = objects.get_as(None, NAMESPACE_SYSTEM).await?;
+    let settings = system.metadata.annotations.get_or_insert_default();
+    settings.insert(ENCRYPTION.annotation(), true.to_string());
+    objects.update_as(&system).await.map(drop)
 }

@@ -28,11 +28,14 @@ use pontoon_distribution::records::ImageRecords;
 use pontoon_distribution::shared;
 use pontoon_http::{Body, in_own_task};
 use pontoon_join::doctor::probe;
-use pontoon_join::{JoinRequest, admit};
+use pontoon_join::{Encryption, JoinRequest, admit};
 use pontoon_manager::node_removal::NodeRemoval;
 use pontoon_manager::report::{self, ReportLimiter, Reporter, WireReport};
 use pontoon_manager::secrets_keys::{self, SecretsKeys};
 use pontoon_manager::usage::{self, ClusterUsage};
+use pontoon_model::names::NAMESPACE_SYSTEM;
+use pontoon_model::resource::{NAMESPACES, NETWORKS};
+use pontoon_model::settings::ENCRYPTION;
 use pontoon_store::{FIRST_PROTOCOL, Read, Store};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -49,6 +52,8 @@ pub(crate) const JOINS_MAX: usize = 16;
 
 /// The path at which nodes get the tokens of their pods.
 pub(super) const POD_TOKEN_PATH: &str = "/v1/pod-token";
+/// The path at which they offer their keys for the tunnel.
+pub(super) const TUNNEL_PATH: &str = "/v1/tunnel";
 
 /// Size limit and read timeout of a join request.
 const JOIN_BYTES_MAX: usize = 64 << 10;
@@ -206,7 +211,9 @@ impl ManagerService {
             (&Method::POST, "/v1/join") => return self.join(body, client_address).await,
             (&Method::POST, probe::PATH) => {
                 let (_permit, request) = self.read_unauthenticated(body).await?;
-                return Ok(json(&probe::handle(&self.records, request, client_address).await?));
+                let is_encrypted = self.encryption().await? == Encryption::On;
+                let answer = probe::handle(&self.records, request, client_address, is_encrypted);
+                return Ok(json(&answer.await?));
             }
             (&Method::POST, "/v1/revive") => return self.renew_expired(body).await,
             _ => {}
@@ -250,6 +257,9 @@ impl ManagerService {
             }
             // Since protocol version 2, a node reports its ports, too.
             (&Method::PUT, "/v1/place") => self.claim_endpoint(&node, read_json(body).await?).await,
+            (&Method::PUT, TUNNEL_PATH) => {
+                Ok(json(&self.records.accept_offer(&node, read_json(body).await?).await?))
+            }
             (&Method::POST, "/v1/member") => self.add_member(&node).await,
             (&Method::DELETE, "/v1/member") => self.remove_member(&node).await,
             (&Method::DELETE, "/v1/node") => self.leave(&node).await,
@@ -320,6 +330,21 @@ impl ManagerService {
         self.records.authorize_node(peer).await
     }
 
+    /// As of now: a user may have changed the setting for the node that joins next.
+    async fn encryption(&self) -> Result<Encryption, RpcError> {
+        let system = self.reports.objects.get(NAMESPACES, None, NAMESPACE_SYSTEM).await;
+        let system = system.map_err(|status| RpcError::unavailable(status.message))?;
+        if ENCRYPTION.is_on(Some(&system.meta.annotations)) {
+            return Ok(Encryption::On);
+        }
+
+        let view = self.reports.view.read();
+        let mut networks =
+            view.entries(NETWORKS, None).filter_map(|(_, entry)| entry.object.value().ok());
+        let has_some = networks.any(|network| network["spec"]["encrypted"] == true);
+        Ok(if has_some { Encryption::SomeNetworks } else { Encryption::Off })
+    }
+
     /// Admits a joining node.
     async fn join(
         &self,
@@ -328,7 +353,8 @@ impl ManagerService {
     ) -> Result<Response<Body>, RpcError> {
         let (_permit, request) = self.read_unauthenticated::<JoinRequest>(body).await?;
         let name = request.name.clone();
-        let response = admit(&self.records, request, client_address).await?;
+        let response =
+            admit(&self.records, request, client_address, self.encryption().await?).await?;
         tracing::info!(node = name, role = %response.role, "a node has joined");
         Ok(json(&response))
     }

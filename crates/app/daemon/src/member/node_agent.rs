@@ -43,6 +43,7 @@ pub(super) fn create_agent(
     let mut agent = cluster_settings(config, membership)?;
     agent.kubelet_dir = KubeletDir::choose(&config.data_dir, config.kubelet_dir.as_deref());
     agent.public_address = config.public_address;
+    agent.network.tunnel_port = config.tunnel_port;
     agent.network.listen_address = config.listen;
     agent.max_round_trip = std::time::Duration::from_millis(config.max_round_trip_ms.into());
     agent.max_pods = config.max_pods;

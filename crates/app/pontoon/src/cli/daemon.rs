@@ -40,6 +40,9 @@ pub(crate) struct DaemonOptions {
     pub public_addr: Option<Ipv4Addr>,
     #[command(flatten)]
     pub ports: PortOptions,
+    /// UDP port of WireGuard, while traffic between nodes is encrypted
+    #[arg(long, env = "PONTOON_TUNNEL_PORT", hide_env_values = true, default_value_t = pontoon_model::tunnel::DEFAULT_PORT, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..))]
+    pub tunnel_port: u16,
     /// Newest protocol version to use with other managers; an older one keeps a downgrade possible
     #[arg(long, env = "PONTOON_PROTOCOL", hide_env_values = true, default_value_t = PROTOCOL, value_name = "VERSION", value_parser = clap::value_parser!(u32).range(1..=i64::from(PROTOCOL)))]
     pub protocol: u32,

@@ -91,6 +91,7 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
         registry_ca: options.registries.registry_ca,
         labels: options.label,
         public_address: options.public_addr,
+        tunnel_port: options.tunnel_port,
         max_pods: options.max_pods,
         // -1 means that there is no limit.
         pod_pids_limit: u32::try_from(options.pod_pids_limit).ok(),

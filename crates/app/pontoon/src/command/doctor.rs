@@ -48,6 +48,7 @@ pub(super) async fn run(
         },
         is_member: status["cluster"].is_string(),
         clock_fault: status["clock"].as_str().map(str::to_owned),
+        tunnel: serde_json::from_value(status["tunnel"].clone()).ok(),
         join,
     };
     let spinner = output::spinner("checking");

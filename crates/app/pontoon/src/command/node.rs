@@ -2,6 +2,7 @@
 
 use http::Method;
 use pontoon_http::percent::encode;
+use pontoon_model::tunnel::TunnelLink;
 use serde_json::{Value, json};
 
 use super::kube;
@@ -70,8 +71,9 @@ async fn list(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()>
             "POD-CIDR",
             "PROGRAM",
             "PROTOCOL",
+            "TUNNEL",
         ];
-        let mut table = TextTable::new(&headings).with_wide_columns(5);
+        let mut table = TextTable::new(&headings).with_wide_columns(6);
         for node in nodes["nodes"].as_array().into_iter().flatten() {
             let cells = [
                 "name",
@@ -92,7 +94,10 @@ async fn list(client: &DaemonClient, output: OutputFormat) -> anyhow::Result<()>
                 let words = std::iter::once(&node[name]).chain(pressure.into_iter().flatten());
                 words.map(text).collect::<Vec<_>>().join(",")
             };
-            table.row(cells.into_iter().map(cell).collect());
+            let link = serde_json::from_value::<TunnelLink>(node["tunnel"].clone())
+                .ok()
+                .map(|link| link.to_string());
+            table.row(cells.into_iter().map(cell).chain([text(&json!(link))]).collect());
         }
         table
     })

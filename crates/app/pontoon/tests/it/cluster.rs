@@ -58,6 +58,7 @@ mod slow_link;
 mod small_disk;
 mod swarm;
 mod traffic;
+mod tunnel;
 mod tutorial;
 mod up;
 mod usage;

@@ -25,6 +25,7 @@ import resources
 import runtime
 import speed
 import storage
+import tunnel
 from machines import Failure, Kernel, create_network, has_kvm, run
 from servers import SHARE, Lab, Skipped, say
 
@@ -54,6 +55,7 @@ SCENARIOS: dict[str, Callable[[Lab], None]] = {
         accidents.no_fencing,
         accidents.no_flushes,
         speed.speed,
+        tunnel.tunnel,
         clocks.clock,
         clusters.readme,
         clusters.upgrade,

@@ -34,6 +34,7 @@ fn create_member(world: &mut SimulatedWorld, name: &str, number: u8, image: &str
         interface: String::new(),
         aliases: vec!["db".to_owned()],
         internal: false,
+        encrypted: false,
         mtu: None,
     };
     let attachments = json!([attachment]).to_string();

@@ -20,8 +20,18 @@ const PREFIXES: std::ops::RangeInclusive<u8> = 8..=30;
 /// The MTUs that a network can ask for.
 const MTUS: std::ops::RangeInclusive<u32> = 576..=65_535;
 /// All fields of the specification. None can change: the network's pods rely on them.
-const FIELDS: [&str; 9] =
-    ["driver", "subnet", "gateway", "ipRange", "internal", "attachable", "mtu", "vni", "nodeName"];
+const FIELDS: [&str; 10] = [
+    "driver",
+    "subnet",
+    "gateway",
+    "ipRange",
+    "internal",
+    "attachable",
+    "encrypted",
+    "mtu",
+    "vni",
+    "nodeName",
+];
 
 /// The resource `networks`.
 pub const NETWORKS: &Resource = &RESOURCE;
@@ -95,6 +105,10 @@ impl Typed for OverlayNetwork {
             errors.required(&at, "a network with the driver `bridge` is on one node");
         } else if driver == DRIVER_OVERLAY && has_node {
             errors.forbidden(&at, "a network with the driver `overlay` is on all nodes");
+        }
+        if driver == DRIVER_BRIDGE && spec.encrypted == Some(true) {
+            let why = "a network with the driver `bridge` sends nothing to other nodes";
+            errors.forbidden(&SPEC.child("encrypted"), why);
         }
         check_addresses(spec, errors);
         if let Some(mtu) = spec.mtu.filter(|mtu| !MTUS.contains(mtu)) {

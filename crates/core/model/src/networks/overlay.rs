@@ -33,6 +33,9 @@ pub struct OverlayNetworkSpec {
     /// Whether pods without a controller can join.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attachable: Option<bool>,
+    /// Whether its packets go through the tunnel, whatever the cluster's setting.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<bool>,
     /// The MTU of the pods' interfaces, if it is to be smaller than the nodes allow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,

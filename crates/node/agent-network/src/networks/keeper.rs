@@ -2,7 +2,6 @@
 //! with the assignments, and removes it when its last pod has left.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::segment::{NetworkSegment, SegmentSettings};
 use super::{NetworkPods, NodeNetworks, SegmentStates};
-use crate::network::internal_address;
 use crate::pod_network::PodNetwork;
 use crate::services::same_nodes;
 
@@ -45,10 +43,8 @@ type UsedNetworks<'a> = BTreeMap<&'a str, &'a NetworkAttachment>;
 struct KeeperState {
     /// `None` until a pod is in a network, and again once no segment is left.
     index: Option<NetworkIndex>,
-    /// The assignments from which `nodes` was computed.
+    /// Those of the last update.
     assignments: Arc<Assignments>,
-    /// The addresses of the other nodes by name.
-    nodes: BTreeMap<String, Ipv4Addr>,
     /// By the uids of the networks.
     segments: BTreeMap<String, NetworkSegment>,
 }
@@ -62,7 +58,6 @@ impl NetworkKeeper {
         let mut state = KeeperState {
             index: None,
             assignments: Arc::default(),
-            nodes: BTreeMap::new(),
             segments: self.existing_segments().await,
         };
         // This cannot fail: the agent owns the sender.
@@ -127,9 +122,6 @@ impl NetworkKeeper {
     ) -> Option<String> {
         let mut problems = Vec::new();
         let nodes_changed = !same_nodes(&state.assignments, assignments);
-        if nodes_changed {
-            state.nodes = other_nodes(assignments, &self.networks.config.node_name);
-        }
         state.assignments = assignments.clone();
         if (checks || nodes_changed)
             && let Err(error) = self.networks.write_guard(checks).await
@@ -195,7 +187,7 @@ impl NetworkKeeper {
         changed: &BTreeSet<ObjectKey>,
         checks: bool,
     ) -> Vec<String> {
-        let KeeperState { index, assignments, nodes, segments } = state;
+        let KeeperState { index, assignments, segments } = state;
         let (Some(index), Some(mtu)) = (&*index, self.pod_network.mtu()) else {
             return Vec::new();
         };
@@ -204,7 +196,8 @@ impl NetworkKeeper {
                 segments.insert((*id).to_owned(), NetworkSegment::default());
             }
         }
-        let (driver, config, nodes) = (&*self.networks.driver, &self.networks.config, &*nodes);
+        let (driver, config) = (&*self.networks.driver, &self.networks.config);
+        let nodes = (&**assignments, config.node_name.as_str());
         let mut tasks = Vec::new();
         for (id, segment) in segments {
             let Some(attachment) = used.get(id.as_str()) else { continue };
@@ -212,7 +205,7 @@ impl NetworkKeeper {
             if !checks && !changed.contains(&key) && segment.is_written() {
                 continue;
             }
-            let settings = SegmentSettings::of(attachment, mtu);
+            let settings = SegmentSettings::of(attachment, config, assignments, mtu);
             // Assignments from disk may be older than what an earlier daemon has written.
             let content = index.get(&key).filter(|_| assignments.complete);
             tasks.push(async move {
@@ -221,6 +214,9 @@ impl NetworkKeeper {
                     (Ok(()), Some(content)) => segment.write(driver, id, content, nodes).await,
                     (ensured, _) => ensured,
                 };
+                if segment.has_new_mtu() {
+                    self.networks.refresh_ports(id).await;
+                }
                 // Publish the result now: the pods of this network need not wait for other
                 // networks.
                 self.publish(attachment, result)
@@ -294,10 +290,4 @@ async fn removal_time(unused_since: Option<Instant>) {
 /// Namespace and name of the network to which an attachment belongs.
 fn key_of(attachment: &NetworkAttachment) -> ObjectKey {
     (attachment.namespace.clone(), attachment.network.clone())
-}
-
-/// The addresses of all nodes except this one. `name` is its name.
-fn other_nodes(assignments: &Assignments, name: &str) -> BTreeMap<String, Ipv4Addr> {
-    let others = assignments.nodes.iter().filter(|(other, _)| other.as_str() != name);
-    others.filter_map(|(other, node)| Some((other.clone(), internal_address(node)?))).collect()
 }

@@ -6,33 +6,46 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
+use pontoon_agent_state::Assignments;
 use pontoon_discovery::networks::JoinedNetwork;
 use pontoon_model::networks::NetworkAttachment;
-use pontoon_network::{NetworkError, ServiceTable};
+use pontoon_network::{NetworkError, ServiceTable, wireguard};
 use tokio::time::Instant;
 
 use super::driver::{SegmentDriver, SegmentSpec};
 use super::segment_services::SegmentServices;
 use crate::config::NetworkConfig;
 
-/// The settings of a segment, which do not change while a network exists.
+/// The settings of a segment.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct SegmentSettings {
     vni: u32,
     subnet: Ipv4Net,
     gateway: Ipv4Addr,
     mtu: u32,
+    is_encrypted: bool,
+    /// See [`NetworkConfig::underlay`].
+    local: Option<Ipv4Addr>,
 }
 
 impl SegmentSettings {
-    /// The settings of the network to which this attachment belongs. `node_mtu` is the largest MTU
-    /// that the node's underlay allows.
-    pub(super) fn of(attachment: &NetworkAttachment, node_mtu: u32) -> Self {
+    /// The settings of the network to which this attachment belongs. `plain_mtu` is the largest MTU
+    /// outside of the tunnel.
+    pub(super) fn of(
+        attachment: &NetworkAttachment,
+        config: &NetworkConfig,
+        assignments: &Assignments,
+        plain_mtu: u32,
+    ) -> Self {
+        let is_encrypted = attachment.encrypted || assignments.is_encrypted();
+        let node_mtu = if is_encrypted { wireguard::overlay_mtu(plain_mtu) } else { plain_mtu };
         Self {
             vni: attachment.vni,
             subnet: attachment.subnet,
             gateway: attachment.gateway,
             mtu: attachment.mtu.map_or(node_mtu, |mtu| mtu.min(node_mtu)),
+            is_encrypted,
+            local: config.underlay(assignments, is_encrypted),
         }
     }
 }
@@ -48,6 +61,8 @@ pub(super) struct NetworkSegment {
     members: Option<RemoteMembers>,
     services: SegmentServices,
     table: Option<Arc<ServiceTable>>,
+    /// The MTU that the pods were last given.
+    pods_mtu: Option<u32>,
     /// When the last pod left the network.
     pub(super) unused_since: Option<Instant>,
 }
@@ -56,6 +71,11 @@ impl NetworkSegment {
     /// Whether the kernel has everything, as far as this daemon knows.
     pub(super) fn is_written(&self) -> bool {
         self.settings.is_some() && self.members.is_some() && self.table.is_some()
+    }
+
+    /// Whether the MTU has changed since the last call.
+    pub(super) fn has_new_mtu(&mut self) -> bool {
+        self.settings.is_some_and(|new| self.pods_mtu.replace(new.mtu) != Some(new.mtu))
     }
 
     /// Creates or repairs the segment if the settings have changed, or if `must_check` is set
@@ -78,7 +98,7 @@ impl NetworkSegment {
             subnet: settings.subnet,
             gateway: settings.gateway,
             mtu: settings.mtu,
-            local: config.node_address,
+            local: settings.local.unwrap_or(config.node_address),
             port: config.vxlan_port,
         };
         driver.ensure(id, spec).await?;
@@ -92,10 +112,14 @@ impl NetworkSegment {
         driver: &dyn SegmentDriver,
         id: &str,
         network: &JoinedNetwork,
-        nodes: &BTreeMap<String, Ipv4Addr>,
+        (assignments, this_node): (&Assignments, &str),
     ) -> Result<(), NetworkError> {
         let Some(settings) = self.settings else { return Ok(()) };
-        let remote = |(address, node): (Ipv4Addr, &str)| Some((address, *nodes.get(node)?));
+        let remote = |(address, node): (Ipv4Addr, &str)| {
+            let is_reachable = settings.local.is_some() && node != this_node;
+            let underlay = assignments.underlay(node, settings.is_encrypted);
+            Some((address, underlay.filter(|_| is_reachable)?))
+        };
         let members: RemoteMembers = network.members().filter_map(remote).collect();
         if self.members.as_ref() != Some(&members) {
             self.members = None;

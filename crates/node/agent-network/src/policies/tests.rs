@@ -43,7 +43,11 @@ fn a_new_pod_gets_no_address_of_a_record_or_a_status() {
         let dir = tempfile::tempdir().unwrap();
         let (enforcer, _sender) = start(dir.path(), assignments());
         enforcer.network.remember("recorded", Ipv4Addr::new(10, 244, 1, 3));
-        enforcer.network.ensure("10.244.1.0/24".parse().unwrap(), false).await.unwrap();
+        enforcer
+            .network
+            .ensure("10.244.1.0/24".parse().unwrap(), &Assignments::default(), false)
+            .await
+            .unwrap();
         assert_eq!(enforcer.allocate("new").unwrap(), Ipv4Addr::new(10, 244, 1, 4));
         assert_eq!(enforcer.allocate("u").unwrap(), ADDRESS);
     });

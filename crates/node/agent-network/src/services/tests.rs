@@ -284,7 +284,10 @@ fn the_anti_spoofing_filter_has_a_pods_port_until_it_is_detached() {
         let restarted = NodeNetwork::new(host.network.clone(), host.node.config().clone()).unwrap();
         restarted.adopt(uid, address);
         let resync = false;
-        restarted.ensure("10.244.1.0/24".parse().unwrap(), resync).await.unwrap();
+        restarted
+            .ensure("10.244.1.0/24".parse().unwrap(), &Assignments::default(), resync)
+            .await
+            .unwrap();
         assert!(is_filtered(), "the first call of `ensure` writes the filter");
         host.node.detach(uid).await;
         assert!(!is_filtered());
@@ -293,7 +296,10 @@ fn the_anti_spoofing_filter_has_a_pods_port_until_it_is_detached() {
             let mut config = host.node.config().clone();
             (config.table, config.allow_spoofing) = ("other".to_owned(), allow_spoofing);
             let restarted = NodeNetwork::new(host.network.clone(), config).unwrap();
-            restarted.ensure("10.244.1.0/24".parse().unwrap(), resync).await.unwrap();
+            restarted
+                .ensure("10.244.1.0/24".parse().unwrap(), &Assignments::default(), resync)
+                .await
+                .unwrap();
             let has_filter = run("nft list tables").contains("table bridge other-ports");
             assert_eq!(has_filter, !allow_spoofing);
         }

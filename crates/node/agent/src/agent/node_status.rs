@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeStatus;
 use pontoon_agent_state::{Assignments, ProblemKind, Report};
 use pontoon_container::apparmor;
-use pontoon_model::names::ANNOTATION_SERVES_TRAFFIC;
+use pontoon_model::names::{ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -59,7 +59,9 @@ impl Agent {
                     self.inner.report_queue.put(Report::Event(Box::new(event)));
                 }
                 let mut annotations = directories::annotations(config);
-                annotations.insert(ANNOTATION_SERVES_TRAFFIC.to_owned(), "true".to_owned());
+                for feature in [ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL] {
+                    annotations.insert(feature.to_owned(), "true".to_owned());
+                }
                 let report = Report::NodeStatus {
                     status: Box::new(status.clone()),
                     labels: labels(config),

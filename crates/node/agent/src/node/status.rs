@@ -65,6 +65,7 @@ impl ReportedProblems {
             (ProblemKind::Kernel, "KernelTooOld"),
             (ProblemKind::Cgroups, "CgroupsNotReady"),
             (ProblemKind::Network, "NetworkNotReady"),
+            (ProblemKind::Tunnel, "TunnelNotReady"),
             (ProblemKind::Firewall, FIREWALL_BLOCKS_PODS),
         ];
         let not_ready =

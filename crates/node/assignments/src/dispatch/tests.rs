@@ -115,7 +115,7 @@ impl SourceFixture {
 /// The names in the next list of all nodes; `None` if the stream ends.
 async fn next_nodes(events: &mut mpsc::Receiver<AssignmentEvent>) -> Option<Vec<String>> {
     loop {
-        if let AssignmentEvent::Nodes { nodes } = events.recv().await? {
+        if let AssignmentEvent::Nodes { nodes, .. } = events.recv().await? {
             return Some(nodes.into_iter().map(|node| node.name).collect());
         }
     }

@@ -13,7 +13,8 @@ use super::group::{Cgroup, read, write};
 /// Their cgroup, a sibling of the sandboxes.
 const SHIMS: &str = "shims";
 /// The shims that the spawner forks later begin in its new cgroup.
-const NAMES: [&str; 4] = ["pontoon-shims", "pontoon-spare", "pontoon-shim", "pontoon-proxy"];
+const NAMES: [&str; 5] =
+    ["pontoon-shims", "pontoon-spare", "pontoon-shim", "pontoon-proxy", "pontoon-tunnel"];
 
 /// Whether systemd has started this process, so that its cgroup has no shims of another daemon.
 fn is_service() -> bool {

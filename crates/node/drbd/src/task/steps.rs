@@ -36,12 +36,12 @@ impl CopyTask {
         Ok(())
     }
 
-    /// `peer` has the other node's address and offer.
+    /// `peer` has this node's address and the other one's, and the other one's offer.
     pub(super) async fn take(
         &mut self,
         step: Step<String>,
         order: Option<&Order>,
-        peer: Option<(Ipv4Addr, &Offer)>,
+        peer: Option<([Ipv4Addr; 2], &Offer)>,
     ) -> io::Result<()> {
         debug!(volume = self.volume, ?step, "a step of a replicated volume");
         let (image, drbd) = (self.files.image(), self.drbd());
@@ -138,16 +138,13 @@ impl CopyTask {
         &mut self,
         drbd: &Drbd,
         note: Note,
-        peer: Option<(Ipv4Addr, &Offer)>,
+        peer: Option<([Ipv4Addr; 2], &Offer)>,
     ) -> io::Result<()> {
         let (node, port) = (self.node.clone(), self.port()?);
         let unknown = || io::Error::other("the other node has no address");
-        let ((address, offer), key) = peer.zip(self.key.as_mut()).ok_or_else(unknown)?;
+        let (([own, other], offer), key) = peer.zip(self.key.as_mut()).ok_or_else(unknown)?;
         let link = LinkSettings {
-            ends: [
-                SocketAddrV4::new(node.config.address, port),
-                SocketAddrV4::new(address, offer.port),
-            ],
+            ends: [SocketAddrV4::new(own, port), SocketAddrV4::new(other, offer.port)],
             secret: key.secret(offer)?,
             is_writer: note.record.writer == node.config.node,
             max_round_trip: node.config.max_round_trip,
@@ -162,7 +159,7 @@ impl CopyTask {
         drbd.connect(&self.files.image(), &link).await
     }
 
-    async fn disconnect(&mut self, drbd: &Drbd) -> io::Result<()> {
+    pub(super) async fn disconnect(&mut self, drbd: &Drbd) -> io::Result<()> {
         drbd.disconnect(self.saved.as_ref().and_then(|saved| saved.ends)).await?;
         self.verifying = None;
         self.node.set_link(self.port()?, None).await

@@ -8,6 +8,7 @@ use futures::StreamExt as _;
 use http::{Method, StatusCode};
 use jiff::{SignedDuration, Timestamp};
 use pontoon_cluster::clock;
+use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::identity::token::JoinToken;
 use pontoon_cluster::rpc::{RpcError, client};
 use pontoon_config::{DEFAULT_ROUND_TRIP_MS, Ports};
@@ -77,19 +78,22 @@ async fn examine_ways(options: &DoctorOptions, contact: Contact) -> Result<Vec<F
     match own.into_iter().find(|own| own.address.addr() == answer.seen_as) {
         _ if options.is_member => {}
         Some(own) => findings.extend(inbound(&manager, options.ports, &answer, &own).await?),
-        None => findings.push(Finding::new(
-            "inbound",
-            Verdict::Failed,
-            format!(
-                "the manager sees this server as {}, which is none of its addresses; nodes must reach \
-                 each other without NAT: use a private network or a VPN",
-                answer.seen_as
-            ),
-        )),
+        None => findings.push(behind_nat(&answer)),
     }
     let nodes = futures::stream::iter(&answer.nodes).map(outbound).buffered(NODES_AT_ONCE);
     findings.extend(nodes.collect::<Vec<_>>().await);
     Ok(findings)
+}
+
+fn behind_nat(answer: &ProbeResponse) -> Finding {
+    let (result, advice) = match answer.role {
+        NodeRole::Worker if answer.is_encrypted => (Verdict::Ok, "it joins through the tunnel"),
+        NodeRole::Worker => (Verdict::Failed, "run `pontoon settings set encryption=true` there"),
+        NodeRole::Manager => (Verdict::Failed, "it can join only as a worker"),
+    };
+    let detail =
+        format!("the manager sees this server behind NAT, as {}: {advice}", answer.seen_as);
+    Finding::new("inbound", result, detail)
 }
 
 struct Manager {

@@ -50,6 +50,9 @@ pub struct ProbeResponse {
     /// The TCP ports of the server that the manager could not reach.
     pub closed: Vec<u16>,
     pub nodes: Vec<ProbedNode>,
+    /// Whether a worker can join from behind NAT.
+    #[serde(default)]
+    pub is_encrypted: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -68,6 +71,7 @@ pub async fn handle(
     records: &ClusterRecords,
     request: ProbeRequest,
     from: Option<IpAddr>,
+    is_encrypted: bool,
 ) -> Result<ProbeResponse, RpcError> {
     let cluster = records.cluster().await?;
     let role = cluster.role_of(&request.token, Timestamp::now().as_second());
@@ -88,10 +92,13 @@ pub async fn handle(
         closed
             .extend(tried.into_iter().filter(|(_, result)| result.is_err()).map(|(port, _)| port));
     }
-    let nodes = records.nodes(Read::Local).await?.into_iter().map(|node| {
-        let ports = tcp_ports(node.role, node.ports, cluster.ports);
-        ProbedNode { address: node.addresses().public, name: node.name, ports }
-    });
+    let nodes =
+        records.nodes(Read::Local).await?.into_iter().filter(|node| !node.is_behind_nat()).map(
+            |node| {
+                let ports = tcp_ports(node.role, node.ports, cluster.ports);
+                ProbedNode { address: node.addresses().public, name: node.name, ports }
+            },
+        );
     let time_ms = Timestamp::now().as_millisecond();
     Ok(ProbeResponse {
         seen_as,
@@ -100,6 +107,7 @@ pub async fn handle(
         cluster_ports: cluster.ports,
         closed,
         nodes: nodes.collect(),
+        is_encrypted,
     })
 }
 

@@ -6,8 +6,11 @@ use crate::netlink::{NetlinkFamily, NetlinkSocket};
 use crate::rtnl::link::{self, Veth, VethEnd};
 use crate::rtnl::{address, route};
 use crate::sysctl::Setting;
-use crate::{Attachment, LinkKind, MachineLink, Netns, NetworkError, Result, mac};
+use crate::{
+    Attachment, Link, LinkKind, MachineLink, Netns, NetworkError, PodNamespaces, Result, mac,
+};
 use ipnet::Ipv4Net;
+use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 
 /// The veth pair to create for a pod or a machine.
@@ -44,6 +47,39 @@ impl Links {
             route::add(socket, Ipv4Net::from(attachment.gateway), index, None)?;
             route::add(socket, Ipv4Net::default(), index, Some(attachment.gateway))
         })
+    }
+
+    pub(crate) fn set_pods_mtu(&self, pods: &PodNamespaces, mtu: u32) -> Result<()> {
+        check_mtu(mtu)?;
+        for port in self.links()?.iter().filter(|port| port.mtu != mtu) {
+            let tag = port.alias.as_deref().and_then(|alias| self.tag(alias));
+            let Some((path, address)) = tag.and_then(|tag| pods.get(tag)) else { continue };
+            let changed = Netns::open(path).and_then(|pod| self.set_mtu(port, &pod, *address, mtu));
+            if let Err(error) = changed {
+                // The pod has probably ended.
+                tracing::debug!(%error, link = port.name, "cannot change the MTU of a pod");
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes the MTU of a veth pair. The pod's end is found by its MAC, so a path that leads to
+    /// another namespace by now does no harm. The host's end is last, and shows that all is done.
+    pub(super) fn set_mtu(
+        &self,
+        port: &Link,
+        pod: &Netns,
+        address: Ipv4Addr,
+        mtu: u32,
+    ) -> Result<()> {
+        pod.run(|| {
+            let mut socket = NetlinkSocket::open(NetlinkFamily::Route)?;
+            let mut links = link::list(&mut socket)?.into_iter().map(|details| details.link);
+            let end =
+                links.find(|end| end.kind == LinkKind::Veth && end.mac == Some(mac::of(address)));
+            end.map_or(Ok(()), |end| link::correct_mtu(&mut socket, &end, mtu))
+        })??;
+        link::correct_mtu(&mut self.socket(), port, mtu)
     }
 
     pub(crate) fn attach_machine(&self, machine: &MachineLink) -> Result<()> {

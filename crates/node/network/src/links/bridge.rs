@@ -35,7 +35,7 @@ impl Links {
         if learns_link_local {
             link::disable_link_local_learning(&mut socket, index)?;
         }
-        address::set(&mut socket, index, bridge.address)?;
+        address::set(&mut socket, index, &[bridge.address])?;
         drop(socket);
         self.set_sysctls(&bridge.name, STRICT_REVERSE_PATH)
     }

@@ -5,6 +5,7 @@ use crate::rtnl::address::{self, LinkAddress};
 use crate::rtnl::{link, route};
 use crate::{Attached, HostAddress, Link, LinkKind, Result, Route};
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 
 impl Links {
     pub(crate) fn links(&self) -> Result<Vec<Link>> {
@@ -58,6 +59,14 @@ impl Links {
             })
         };
         Ok(by_route.or_else(by_device).and_then(|address| host_address(&links, address)))
+    }
+
+    pub(crate) fn uplink(&self, address: Ipv4Addr, tunnel: &str) -> Result<Option<HostAddress>> {
+        let own = self.addresses()?.into_iter().find(|one| one.address.addr() == address);
+        match own.filter(|own| own.link != tunnel) {
+            Some(own) => Ok(Some(own)),
+            None => self.default_address(),
+        }
     }
 
     /// Deletes this owner's links, and veths on its bridges that have no alias yet.

@@ -39,7 +39,7 @@ impl Links {
             }
         }
         let index = self.claim(&mut socket, &vxlan.name)?;
-        address::set(&mut socket, index, Ipv4Net::from(vxlan.subnet.network()))?;
+        address::set(&mut socket, index, &[Ipv4Net::from(vxlan.subnet.network())])?;
         drop(socket);
         self.set_sysctls(&vxlan.name, LOOSE_REVERSE_PATH)
     }

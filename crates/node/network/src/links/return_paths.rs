@@ -29,6 +29,7 @@ impl Links {
         if peers.is_empty() {
             return self.remove_return_paths(vxlan);
         }
+        let nodes = peers.iter().map(|peer| peer.underlay).collect();
         let peers: BTreeMap<u32, &OverlayPeer> =
             peers.iter().map(|peer| (number(peer.subnet), peer)).collect();
         let mut socket = self.socket();
@@ -37,11 +38,7 @@ impl Links {
             let mac = mac::of(peer.subnet.network());
             (mac, number << 16 | MARK)
         });
-        let marks = PeerMarks {
-            vxlan: index,
-            marks: marks.collect(),
-            nodes: peers.values().map(|peer| peer.underlay).collect(),
-        };
+        let marks = PeerMarks { vxlan: index, marks: marks.collect(), nodes };
         // This table is created before the rules and removed after them: by it,
         // `clean_up_return_paths` knows whether there are rules.
         self.with_return_marks(|table| table.set(marks))?;

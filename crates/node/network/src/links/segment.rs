@@ -145,7 +145,7 @@ impl Links {
         Ok(ports.collect())
     }
 
-    /// Connects a pod. If it is connected already, its address and routes are restored.
+    /// Connects a pod. If it is connected already, its address, routes and MTU are restored.
     pub(crate) fn attach_member(&self, port: &SegmentPort) -> Result<()> {
         check_name(&port.interface)?;
         let addresses = self.addresses()?;
@@ -165,7 +165,11 @@ impl Links {
             if existing.address == port.address
                 && port.netns.run(|| restore_interface(&port.interface, address, gateway))??
             {
-                return Ok(());
+                let host_end = link::find(&mut self.socket(), &existing.name)?;
+                return match host_end.filter(|end| end.link.mtu != bridge.mtu) {
+                    Some(end) => self.set_mtu(&end.link, &port.netns, port.address, bridge.mtu),
+                    None => Ok(()),
+                };
             }
             self.detach(&existing.name)?;
         }

@@ -35,6 +35,8 @@ pub(crate) enum NetlinkFamily {
     Netfilter,
     /// Sockets of processes.
     SockDiag,
+    /// Families that modules register, such as WireGuard's.
+    Generic,
 }
 
 /// A received message with data.
@@ -59,6 +61,7 @@ impl NetlinkSocket {
             NetlinkFamily::Route => None,
             NetlinkFamily::Netfilter => Some(netlink::NETFILTER),
             NetlinkFamily::SockDiag => Some(netlink::SOCK_DIAG),
+            NetlinkFamily::Generic => Some(netlink::GENERIC),
         };
         let open = || -> io::Result<OwnedFd> {
             let fd = rustix::net::socket_with(

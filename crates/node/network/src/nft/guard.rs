@@ -8,6 +8,7 @@ use super::kernel::with_lock;
 use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef};
 use crate::Result;
 use crate::bridges::GROUP;
+use ipnet::Ipv4Net;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
@@ -31,8 +32,8 @@ const SENDERS: &str = "senders";
 pub struct OverlayGuard {
     port: u16,
     vni: u32,
-    /// The only local address at which the port is open.
-    address: Option<Ipv4Addr>,
+    /// The only local addresses at which the port is open; empty for all.
+    open_at: Vec<Ipv4Net>,
     table: Arc<Mutex<FilterTable>>,
 }
 
@@ -41,23 +42,23 @@ impl OverlayGuard {
     /// `-`, `_`).
     pub fn new(table: &str, port: u16, vni: u32) -> Result<Self> {
         let table = FilterTable::new(TableFamily::Ipv4, table, HOOK.chain)?;
-        Ok(Self { port, vni, address: None, table: Arc::new(Mutex::new(table)) })
+        Ok(Self { port, vni, open_at: Vec::new(), table: Arc::new(Mutex::new(table)) })
     }
 
-    /// Also drops all packets to the port at other local addresses than this one. The kernel's
-    /// VXLAN socket cannot be bound to an address.
+    /// Also drops all packets to the port at other local addresses than these, if there are any.
+    /// The kernel's VXLAN socket cannot be bound to an address.
     #[must_use]
-    pub fn only_at(self, address: Option<Ipv4Addr>) -> Self {
-        Self { address, ..self }
+    pub fn only_at(self, open_at: Vec<Ipv4Net>) -> Self {
+        Self { open_at, ..self }
     }
 
     /// Accepts packets from exactly these addresses, atomically. A correct table is not touched.
     pub async fn admit(&self, nodes: BTreeSet<Ipv4Addr>) -> Result<()> {
-        let (port, vni, address) = (self.port, self.vni, self.address);
+        let (port, vni, open_at) = (self.port, self.vni, self.open_at.clone());
         let nodes = nodes.iter().map(|node| node.octets().to_vec()).collect();
         with_lock(&self.table, "guard the overlay", move |table| {
             table.sync(SetMembers::from([(NODES, nodes)]), |batch| {
-                add_rules(batch, port, vni, address)
+                add_rules(batch, port, vni, &open_at)
             })
         })
         .await
@@ -69,15 +70,17 @@ impl OverlayGuard {
     }
 }
 
-fn add_rules(batch: &mut NftBatch, port: u16, vni: u32, address: Option<Ipv4Addr>) {
+fn add_rules(batch: &mut NftBatch, port: u16, vni: u32, open_at: &[Ipv4Net]) {
     let key = &[ElementField::Address];
     batch.add_set(SetSpec { name: NODES, key, values: MapValues::None, timeout: None });
     batch.add_hook(HOOK);
-    if let Some(address) = address {
+    if !open_at.is_empty() {
         batch.add_rule(HOOK.chain, |rule| {
-            rule.if_udp_to(port)
-                .if_not_in(PacketEnd::Destination, address.into())
-                .verdict(RuleVerdict::Drop);
+            rule.if_udp_to(port);
+            for range in open_at {
+                rule.if_not_in(PacketEnd::Destination, *range);
+            }
+            rule.verdict(RuleVerdict::Drop);
         });
     }
     // Members of bridge networks can send from any address.

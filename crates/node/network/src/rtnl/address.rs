@@ -89,18 +89,17 @@ pub(crate) fn delete(socket: &mut NetlinkSocket, link: u32, address: Ipv4Net) ->
     socket.request(message(RTM_DELADDR, 0, link, address, what))
 }
 
-/// Makes `address` the only address of a link.
-pub(crate) fn set(socket: &mut NetlinkSocket, link: u32, address: Ipv4Net) -> Result<()> {
-    let mut exists = false;
-    for existing in list(socket)?.iter().filter(|existing| existing.link == link) {
-        if existing.address == address {
-            exists = true;
-        } else {
-            delete(socket, link, existing.address)?;
-        }
+/// Makes these the only addresses of a link.
+pub(crate) fn set(socket: &mut NetlinkSocket, link: u32, addresses: &[Ipv4Net]) -> Result<()> {
+    let existing = list(socket)?.into_iter().filter(|existing| existing.link == link);
+    let existing: Vec<Ipv4Net> = existing.map(|existing| existing.address).collect();
+    for address in existing.iter().filter(|address| !addresses.contains(address)) {
+        delete(socket, link, *address)?;
     }
-    // Adding it again would send a notification.
-    if exists { Ok(()) } else { add(socket, link, address) }
+
+    // Adding one again would send a notification.
+    let mut missing = addresses.iter().filter(|address| !existing.contains(address));
+    missing.try_for_each(|address| add(socket, link, *address))
 }
 
 fn message(kind: u16, flags: u16, link: u32, address: Ipv4Net, what: String) -> NetlinkMessage {

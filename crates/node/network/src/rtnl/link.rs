@@ -14,6 +14,8 @@ use libc::{
 use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
+/// The kernel's name for that kind of link.
+pub(crate) const WIREGUARD: &str = "wireguard";
 const VETH_INFO_PEER: u16 = 1;
 const IFLA_VXLAN_ID: u16 = 1;
 const IFLA_VXLAN_LOCAL: u16 = 4;
@@ -120,6 +122,14 @@ pub(crate) fn add_bridge(
     message.put(IFLA_ADDRESS, &mac).put_u32(IFLA_MTU, mtu);
     message.nest(IFLA_LINKINFO, |info| {
         info.put_text(IFLA_INFO_KIND, "bridge");
+    });
+    socket.request(message)
+}
+
+pub(crate) fn add_wireguard(socket: &mut NetlinkSocket, name: &str) -> Result<()> {
+    let mut message = add(name, format!("add the WireGuard device {name}"));
+    message.nest(IFLA_LINKINFO, |info| {
+        info.put_text(IFLA_INFO_KIND, WIREGUARD);
     });
     socket.request(message)
 }
@@ -254,14 +264,22 @@ pub(crate) fn correct(
     mac: [u8; 6],
     mtu: u32,
 ) -> Result<()> {
-    let has_mac = link.mac == Some(mac);
-    if has_mac && link.mtu == mtu {
+    change(socket, link, Some(mac).filter(|mac| link.mac != Some(*mac)), mtu)
+}
+
+/// Corrects the MTU of a link, if it differs.
+pub(crate) fn correct_mtu(socket: &mut NetlinkSocket, link: &Link, mtu: u32) -> Result<()> {
+    change(socket, link, None, mtu)
+}
+
+fn change(socket: &mut NetlinkSocket, link: &Link, mac: Option<[u8; 6]>, mtu: u32) -> Result<()> {
+    if mac.is_none() && link.mtu == mtu {
         return Ok(());
     }
     let what = format!("set the MTU of the network interface {} to {mtu}", link.name);
     let mut message = NetlinkMessage::new(RTM_SETLINK, 0, &header(link.index), what);
     message.put_u32(IFLA_MTU, mtu);
-    if !has_mac {
+    if let Some(mac) = mac {
         message.put(IFLA_ADDRESS, &mac);
     }
     socket.request(message)

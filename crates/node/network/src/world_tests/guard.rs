@@ -134,7 +134,7 @@ async fn the_port_is_open_only_at_the_listen_address() {
     let world = NetworkWorld::new(1).await;
     let (node, port) = (&world.nodes[0], 4790);
     let create = || OverlayGuard::new(&format!("{TABLE}-overlay"), port, VNI).unwrap();
-    let guard = node.netns.run(create).unwrap().only_at(Some(node.underlay));
+    let guard = node.netns.run(create).unwrap().only_at(vec![node.underlay.into()]);
     let socket =
         node.netns.run(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap()).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::admission::caller::Caller;
 use crate::admission::classes::TRAFFIC_PROTOCOL;
 use crate::admission::pod_security::PodSecurity;
-use crate::admission::{account, classes, sign_in_settings, time_zone, volumes};
+use crate::admission::{account, classes, encryption, sign_in_settings, time_zone, volumes};
 use crate::allocation::networks;
 use crate::clock;
 use crate::error::reject_invalid;
@@ -124,6 +124,12 @@ const CHECKS: &[Step<Check>] = &[
         applies: |write| sign_in_settings::applies_to(write.resource, write.name),
         run: |write, new| {
             Box::pin(sign_in_settings::check(write.storage, write.caller.user(), new, write.old))
+        },
+    },
+    Step {
+        applies: |write| encryption::applies_to(write.resource, write.name),
+        run: |write, new| {
+            Box::pin(encryption::check(write.storage, (write.resource, write.name), new, write.old))
         },
     },
     Step {

@@ -161,7 +161,7 @@ impl ClusterRecords {
     }
 
     /// The name of the node that has this address.
-    async fn address_owner(&self, address: IpAddr) -> Result<Option<String>, RpcError> {
+    pub(super) async fn address_owner(&self, address: IpAddr) -> Result<Option<String>, RpcError> {
         let key = Range::key(address_key(address));
         let found = self.store.range(key, Read::Linearizable).await;
         let found = found.map_err(|e| RpcError::internal(&e))?.kvs;

@@ -9,7 +9,7 @@ use super::{link, wrap};
 use crate::command::{self, CommandExt, quote};
 use crate::workspace::Workspace;
 
-const DEBIAN12_PACKAGES: [&str; 24] = [
+const DEBIAN12_PACKAGES: [&str; 26] = [
     "busybox-static",
     "docker-registry",
     "etcd-client",
@@ -39,9 +39,12 @@ const DEBIAN12_PACKAGES: [&str; 24] = [
     "liburcu8",
     "libxdp1",
     "libzscanner4",
+    // Foreign peers of the tunnel.
+    "wireguard-go",
+    "wireguard-tools",
 ];
 /// The programs that need no library but glibc.
-const PLAIN_PROGRAMS: [&str; 7] = [
+const PLAIN_PROGRAMS: [&str; 9] = [
     "bin/busybox",
     "usr/bin/docker-registry",
     "usr/bin/etcd",
@@ -49,6 +52,8 @@ const PLAIN_PROGRAMS: [&str; 7] = [
     "usr/bin/pebble",
     "usr/bin/pebble-challtestsrv",
     "usr/bin/promtool",
+    "usr/bin/wg",
+    "usr/bin/wireguard-go",
 ];
 const PROGRAMS_WITH_LIBRARIES: [&str; 4] =
     ["usr/bin/protoc", "usr/sbin/knotd", "usr/sbin/nginx", "usr/sbin/sshd"];

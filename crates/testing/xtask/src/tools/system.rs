@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use crate::command::{self, CommandExt};
 
 /// Debian's packages, each with a program or file that shows that it is installed.
-const PACKAGES: [(&str, &str); 13] = [
+const PACKAGES: [(&str, &str); 15] = [
     ("bind9-dnsutils", "dig"),
     ("chromium", "chromium"),
     ("curl", "curl"),
@@ -18,7 +18,9 @@ const PACKAGES: [(&str, &str); 13] = [
     ("openssh-client", "ssh"),
     ("openssl", "openssl"),
     ("procps", "pgrep"),
+    ("rpm", "rpmbuild"),
     ("systemd", "systemd-analyze"),
+    ("tcpdump", "tcpdump"),
     ("tzdata", "/usr/share/zoneinfo/Europe/Berlin"),
     ("xz-utils", "xz"),
 ];

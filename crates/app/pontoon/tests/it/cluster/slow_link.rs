@@ -54,9 +54,13 @@ pub(super) struct SlowLinks {
 
 impl SlowLinks {
     pub(super) fn between(world: &World, machines: &[&str]) -> Self {
+        Self::with_round_trip(world, machines, ROUND_TRIP_MS)
+    }
+
+    pub(super) fn with_round_trip(world: &World, machines: &[&str], ms: u32) -> Self {
         let mut relay = Command::new(require("python3"));
         relay.args(["-c", include_str!("slow_link.py")]);
-        relay.args([ROUND_TRIP_MS / 2, LOSS_PERCENT].map(|number| number.to_string()));
+        relay.args([ms / 2, LOSS_PERCENT].map(|number| number.to_string()));
         for name in machines {
             let link = world.run_inside(name, &["ip", "-json", "link", "show", "eth0"]).expect_ok();
             let link: serde_json::Value = serde_json::from_str(&link.out).unwrap();

@@ -32,6 +32,9 @@ impl PodWorker {
             return self.mark_sandbox_lost();
         }
         self.state.sandbox = SandboxState::Ready;
+        if let Some(ip) = self.state.ip {
+            self.shared.pod_network.recover(sandbox.netns(), &self.id.uid, ip);
+        }
         self.networks.adopt(&self.pod, &mut self.state);
         match filled_in(&self.shared, &self.pod, &self.state, 0) {
             Ok(_) if self.knows_used_objects() => self.refresh_volumes().await,

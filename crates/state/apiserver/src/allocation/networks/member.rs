@@ -376,6 +376,7 @@ impl TargetNetwork {
             interface: request.interface.clone().unwrap_or_default(),
             aliases: request.aliases.clone(),
             internal: spec.internal == Some(true),
+            encrypted: spec.encrypted == Some(true),
             mtu: spec.mtu,
         }
     }

@@ -1,0 +1,32 @@
+//! WireGuard between the nodes. The [`Tunnel`] keeps this node's key and device, and chooses the
+//! path to each other node. It knows nodes, but neither pods nor Services.
+
+mod control;
+mod device;
+mod echo;
+mod keeper;
+mod keys;
+mod mesh;
+mod process;
+mod tun;
+
+use std::io;
+
+pub use keeper::{Tunnel, TunnelConfig, TunnelState, Wanted};
+use pontoon_network::NetworkError;
+pub use process::run_if_tunnel;
+
+/// Why the tunnel cannot be set up or removed.
+#[derive(Debug, thiserror::Error)]
+pub enum TunnelError {
+    #[error(transparent)]
+    Network(#[from] NetworkError),
+    #[error("cannot save the key: {0}")]
+    Key(#[source] io::Error),
+    #[error("the kernel has no WireGuard, and the process in its place fails: {0}")]
+    Process(#[source] io::Error),
+    #[error("the managers have not recorded this node's key; the daemon's log says why")]
+    NotRecorded,
+    #[error("cannot open a socket for ICMP: {0}")]
+    Echo(#[source] io::Error),
+}

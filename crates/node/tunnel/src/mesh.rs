@@ -1,0 +1,246 @@
+//! Chooses the path to each node, and says what the device must change for that. Pure.
+//!
+//! WireGuard accepts an address only from the peer to which it would send it, so both ends of a
+//! pair must choose the same path. They don't negotiate. Each probes the paths, and both draw the
+//! same conclusions, because an answer needs both directions.
+
+mod path;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pontoon_model::tunnel::{TunnelLink, TunnelPeer, TunnelPeers, probe_address};
+use pontoon_network::wireguard::{Peer, Update};
+
+use path::Path;
+
+/// The interval of the probes that choose a path. They also keep a NAT's mapping, and announce a
+/// new one.
+const FAST_PROBES: Duration = Duration::from_millis(500);
+/// The interval of those that only measure.
+pub(crate) const SLOW_PROBES: Duration = Duration::from_secs(5);
+/// How many relays a pair can choose from.
+const RELAYS_MAX: usize = 3;
+
+/// What to do now.
+pub(crate) struct Plan {
+    pub(crate) update: Update,
+    pub(crate) probes: Vec<Ipv4Addr>,
+    /// When to plan again.
+    pub(crate) next: Instant,
+}
+
+pub(crate) struct Mesh {
+    name: String,
+    peers: Arc<TunnelPeers>,
+    /// By the nodes' addresses, which they keep while they are members.
+    paths: BTreeMap<Ipv4Addr, Path>,
+    /// When the last plan wanted the next one.
+    expected: Option<Instant>,
+}
+
+/// The peers of the device, by each of their addresses.
+type Routes<'a> = BTreeMap<Ipv4Addr, &'a Peer>;
+
+impl Mesh {
+    /// `name` is this node's.
+    pub(crate) fn new(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            peers: Arc::default(),
+            paths: BTreeMap::new(),
+            expected: None,
+        }
+    }
+
+    /// Takes note of the answer to a probe.
+    pub(crate) fn answered(&mut self, now: Instant, from: Ipv4Addr, round_trip: Duration) {
+        let address = from & !probe_address(Ipv4Addr::UNSPECIFIED);
+        if let Some(path) = self.paths.get_mut(&from) {
+            path.relayed_answer(now, round_trip);
+        } else if let Some(path) = self.paths.get_mut(&address) {
+            path.direct_answer(now, round_trip);
+        }
+    }
+
+    /// `device` has the present peers. With `has_new_key`, their sessions are of no use any more.
+    pub(crate) fn plan(
+        &mut self,
+        now: Instant,
+        peers: &Arc<TunnelPeers>,
+        device: &[Peer],
+        has_new_key: bool,
+    ) -> Plan {
+        self.peers = Arc::clone(peers);
+        let mut plan =
+            Plan { update: Update::default(), probes: Vec::new(), next: now + SLOW_PROBES };
+        let Some(own) = peers.get(&self.name) else { return plan };
+        let others: Vec<&TunnelPeer> = peers.values().filter(|peer| *peer != own).collect();
+        let routes = routes(device);
+
+        // Probes that this process was too slow to send are not lost.
+        if let Some(expected) = self.expected {
+            let delay = now.saturating_duration_since(expected);
+            self.paths.values_mut().for_each(|path| path.excuse(expected, delay));
+        }
+        self.follow_members(now, own, &others, &routes);
+        self.choose_relays(now, own, &others);
+
+        let keys: BTreeSet<_> = others.iter().map(|peer| peer.offer.public_key.0).collect();
+        let present = device.iter().map(|peer| peer.public_key);
+        plan.update.removed = present.filter(|key| !keys.contains(key)).collect();
+
+        let mut addresses = self.addresses();
+        for peer in others {
+            let Some(path) = self.paths.get_mut(&peer.address) else { continue };
+            let present = routes.get(&probe_address(peer.address)).copied();
+            let wanted = Peer {
+                public_key: peer.offer.public_key.0,
+                endpoint: path.new_endpoint(now, peer, candidate(own, peer), present),
+                addresses: addresses.remove(&peer.address).unwrap_or_default(),
+                handshake_age: None,
+            };
+
+            let kept = present.filter(|present| present.public_key == wanted.public_key);
+            if kept.is_none() || has_new_key {
+                path.begin_handshake(now);
+            }
+            let restarts = kept.is_some_and(|kept| {
+                has_new_key || path.restarts_handshake(now, kept, initiates(own, peer))
+            });
+            plan.update.removed.extend(restarts.then_some(wanted.public_key));
+
+            match kept.filter(|_| !restarts) {
+                Some(kept) if kept.addresses == wanted.addresses && wanted.endpoint.is_none() => {}
+                Some(_) => plan.update.peers.push(wanted),
+                None => {
+                    let endpoint = wanted.endpoint.or(present.and_then(|old| old.endpoint));
+                    plan.update.peers.push(Peer { endpoint, ..wanted });
+                }
+            }
+
+            if path.is_probe_due(now) {
+                plan.probes.push(probe_address(peer.address));
+                plan.probes.extend(path.relay().map(|_| peer.address));
+            }
+            plan.next = plan.next.min(path.next_probe());
+        }
+        self.expected = Some(plan.next);
+        plan
+    }
+
+    /// Adds and removes paths, and sets how often each is probed.
+    fn follow_members(
+        &mut self,
+        now: Instant,
+        own: &TunnelPeer,
+        others: &[&TunnelPeer],
+        routes: &Routes<'_>,
+    ) {
+        let members: BTreeMap<_, _> =
+            others.iter().map(|peer| (peer.offer.public_key.0, peer.address)).collect();
+        let addresses: BTreeSet<Ipv4Addr> = members.values().copied().collect();
+        self.paths.retain(|address, _| addresses.contains(address));
+
+        let has_nat = self.peers.values().any(|peer| peer.is_behind_nat);
+        let relays = relays(own, others);
+        for peer in others {
+            let decides = own.is_behind_nat
+                || peer.is_behind_nat
+                || (has_nat && relays.contains(&peer.address));
+            let interval = if decides { FAST_PROBES } else { SLOW_PROBES };
+
+            let path = self.paths.entry(peer.address).or_insert_with(|| {
+                // The other end still uses the path that an earlier daemon has chosen.
+                let next_hop =
+                    routes.get(&peer.address).and_then(|hop| members.get(&hop.public_key));
+                let relay = next_hop.copied().filter(|hop| *hop != peer.address);
+                let is_direct = match next_hop {
+                    Some(_) => relay.is_none(),
+                    None => !(own.is_behind_nat && peer.is_behind_nat),
+                };
+                Path::new(now, interval, is_direct, relay)
+            });
+            path.set_interval(now, interval);
+        }
+    }
+
+    fn choose_relays(&mut self, now: Instant, own: &TunnelPeer, others: &[&TunnelPeer]) {
+        let is_up = |relay: &Ipv4Addr| self.paths.get(relay).is_some_and(|path| path.is_up(now));
+        let usable: Vec<Ipv4Addr> = relays(own, others).into_iter().filter(is_up).collect();
+
+        for peer in others {
+            let Some(path) = self.paths.get_mut(&peer.address) else { continue };
+            if path.is_up(now) || !(own.is_behind_nat || peer.is_behind_nat) {
+                path.go_direct();
+            } else {
+                path.choose_relay(now, &usable, own.address < peer.address);
+            }
+        }
+    }
+
+    /// The addresses to send to each peer, by the peer's own.
+    fn addresses(&self) -> BTreeMap<Ipv4Addr, BTreeSet<Ipv4Addr>> {
+        let mut all: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (address, path) in &self.paths {
+            let relay = path.relay().filter(|relay| self.paths.contains_key(relay));
+            all.entry(relay.unwrap_or(*address)).or_default().insert(*address);
+            all.entry(*address).or_default().insert(probe_address(*address));
+        }
+        all
+    }
+
+    /// The paths of the last plan, by the nodes' names.
+    pub(crate) fn links(&self, now: Instant, device: &[Peer]) -> BTreeMap<String, TunnelLink> {
+        let routes = routes(device);
+        let name = |address: Ipv4Addr| {
+            let relay = self.peers.iter().find(|(_, peer)| peer.address == address);
+            relay.map(|(name, _)| name.clone())
+        };
+
+        let link = |(node, peer): (&String, &TunnelPeer)| {
+            let path = self.paths.get(&peer.address)?;
+            let handshake = routes.get(&peer.address).and_then(|hop| hop.handshake_age);
+            let link = TunnelLink {
+                relay: path.relay().and_then(name),
+                round_trip_ms: path.round_trip(now).map(|time| time.as_micros() as f64 / 1e3),
+                last_handshake_seconds: handshake.map(|age| age.as_secs()),
+                endpoint: routes.get(&probe_address(peer.address)).and_then(|own| own.endpoint),
+            };
+            Some((node.clone(), link))
+        };
+        self.peers.iter().filter_map(link).collect()
+    }
+}
+
+fn routes(device: &[Peer]) -> Routes<'_> {
+    let all = device.iter().flat_map(|peer| peer.addresses.iter().map(move |one| (*one, peer)));
+    all.collect()
+}
+
+/// The nodes that may relay for this one, in an order that all nodes agree on. Managers come first,
+/// because every node reaches them.
+fn relays(own: &TunnelPeer, others: &[&TunnelPeer]) -> Vec<Ipv4Addr> {
+    let all = others.iter().copied().chain([own]).filter(|peer| !peer.is_behind_nat);
+    let ranked: BTreeSet<_> = all.map(|peer| (!peer.is_manager, peer.address)).collect();
+    let addresses = ranked.into_iter().map(|(_, address)| address);
+    addresses.filter(|address| *address != own.address).take(RELAYS_MAX).collect()
+}
+
+/// Where to try the direct path. Few routers send a packet to their own public address back in.
+fn candidate(own: &TunnelPeer, peer: &TunnelPeer) -> Option<SocketAddr> {
+    let public = |node: &TunnelPeer| node.endpoint.map(|endpoint| endpoint.ip());
+    let is_neighbour = own.is_behind_nat && public(own).is_some() && public(own) == public(peer);
+    let local = peer.offer.local_address.filter(|_| is_neighbour);
+    local.map(|address| SocketAddr::new(address, peer.offer.port)).or(peer.endpoint)
+}
+
+/// Which end of a pair is quick to restart handshakes. Two that cross each other both fail.
+fn initiates(own: &TunnelPeer, peer: &TunnelPeer) -> bool {
+    (!own.is_behind_nat, own.address) < (!peer.is_behind_nat, peer.address)
+}
+
+#[cfg(test)]
+mod tests;

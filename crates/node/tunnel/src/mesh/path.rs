@@ -1,0 +1,197 @@
+//! What a node knows about its path to one other node.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use pontoon_model::tunnel::TunnelPeer;
+use pontoon_network::wireguard::Peer;
+
+use super::{FAST_PROBES, RELAYS_MAX};
+
+/// A path is down after this many probes without an answer.
+const LOST_PROBES_MAX: u32 = 6;
+/// How long one end tries a relay that leads to no answer. The other end waits until that one has
+/// tried all, so they meet.
+const RELAY_PATIENCE: Duration = Duration::from_secs(3);
+/// How long an endpoint that the device has learned may stay silent before the recorded one is back.
+const ENDPOINT_PATIENCE: Duration = Duration::from_secs(15);
+/// WireGuard repeats a handshake only after 5 s, and notices a lost session after 15 s. A peer that
+/// is added again begins one at once.
+const HANDSHAKE_PATIENCE: Duration = Duration::from_millis(1_500);
+const QUICK_RESTARTS: u32 = 4;
+/// After those, both ends still do so. A peer refuses handshakes with an earlier time than the last
+/// one until it is added again, and a server may boot with its clock behind.
+const RESTART_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) struct Path {
+    interval: Duration,
+    next_probe: Instant,
+    /// Until when the direct path counts as up. A new path that should work begins so.
+    up_until: Instant,
+    /// The time and the round trip of the last answer on the direct path, and through a relay.
+    direct: Option<(Instant, Duration)>,
+    relayed: Option<(Instant, Duration)>,
+    /// The relay's address, and since when it is used.
+    relay: Option<(Ipv4Addr, Instant)>,
+    /// The endpoint that was tried last, and when.
+    tried: Option<(SocketAddr, Instant)>,
+    handshake_began: Instant,
+    restarts: u32,
+}
+
+impl Path {
+    pub(super) fn new(
+        now: Instant,
+        interval: Duration,
+        is_direct: bool,
+        relay: Option<Ipv4Addr>,
+    ) -> Self {
+        Self {
+            interval,
+            next_probe: now,
+            up_until: if is_direct { now + interval * LOST_PROBES_MAX } else { now },
+            direct: None,
+            relayed: None,
+            relay: relay.map(|relay| (relay, now)),
+            tried: None,
+            handshake_began: now,
+            restarts: 0,
+        }
+    }
+
+    pub(super) fn set_interval(&mut self, now: Instant, interval: Duration) {
+        self.interval = interval;
+        self.next_probe = self.next_probe.min(now + interval);
+    }
+
+    /// Whether to send a probe now. Until its first answer, every path is probed often for a while.
+    pub(super) fn is_probe_due(&mut self, now: Instant) -> bool {
+        // Probes that are almost due go along, so that one pass serves all paths.
+        if now + FAST_PROBES / 2 < self.next_probe {
+            return false;
+        }
+
+        let is_answered = self.direct.is_some_and(|(at, _)| at >= self.handshake_began);
+        let is_new = now < self.handshake_began + HANDSHAKE_PATIENCE * 2;
+        self.next_probe = now + if is_new && !is_answered { FAST_PROBES } else { self.interval };
+        true
+    }
+
+    pub(super) fn next_probe(&self) -> Instant {
+        self.next_probe
+    }
+
+    pub(super) fn direct_answer(&mut self, now: Instant, round_trip: Duration) {
+        self.up_until = now + self.interval * LOST_PROBES_MAX;
+        (self.direct, self.restarts) = (Some((now, round_trip)), 0);
+    }
+
+    pub(super) fn relayed_answer(&mut self, now: Instant, round_trip: Duration) {
+        self.relayed = Some((now, round_trip));
+    }
+
+    /// Does not count this time without probes against the path.
+    pub(super) fn excuse(&mut self, since: Instant, delay: Duration) {
+        if self.is_up(since) {
+            self.up_until += delay;
+        }
+        self.relayed = self.relayed.map(|(at, round_trip)| (at + delay, round_trip));
+    }
+
+    /// Whether the direct path works.
+    pub(super) fn is_up(&self, now: Instant) -> bool {
+        now < self.up_until
+    }
+
+    /// The round trip of the chosen path, if it answers.
+    pub(super) fn round_trip(&self, now: Instant) -> Option<Duration> {
+        let (at, round_trip) = match self.relay {
+            Some((_, since)) => self.relayed.filter(|(at, _)| *at >= since)?,
+            None => self.direct?,
+        };
+        (now < at + self.interval * LOST_PROBES_MAX).then_some(round_trip)
+    }
+
+    pub(super) fn relay(&self) -> Option<Ipv4Addr> {
+        self.relay.map(|(relay, _)| relay)
+    }
+
+    pub(super) fn go_direct(&mut self) {
+        self.relay = None;
+    }
+
+    /// Keeps a relay that works, and otherwise tries those that this node reaches, in their order.
+    pub(super) fn choose_relay(&mut self, now: Instant, usable: &[Ipv4Addr], is_quick_end: bool) {
+        let turns = if is_quick_end { 1 } else { RELAYS_MAX as u32 + 1 };
+        let position = usable.iter().position(|relay| Some(*relay) == self.relay());
+        let chosen = match self.relay.zip(position) {
+            None => usable.first(),
+            Some(((_, since), position)) => {
+                // One more interval, so that a dead relay is known as such before its turn ends.
+                let heard = self.relayed.map_or(since, |(at, _)| at.max(since)) + FAST_PROBES * 2;
+                let is_over = now >= heard + RELAY_PATIENCE * turns + FAST_PROBES * 2 * (turns - 1);
+                usable.get((position + usize::from(is_over)) % usable.len())
+            }
+        };
+
+        // Without any relay, the fault is probably on this side, and the other end stays, too.
+        if let Some(chosen) = chosen.filter(|chosen| Some(**chosen) != self.relay()) {
+            self.relay = Some((*chosen, now));
+        }
+    }
+
+    /// The endpoint to set, if any. One that the device has learned stays while it works.
+    pub(super) fn new_endpoint(
+        &mut self,
+        now: Instant,
+        peer: &TunnelPeer,
+        candidate: Option<SocketAddr>,
+        present: Option<&Peer>,
+    ) -> Option<SocketAddr> {
+        let (candidate, present) = (candidate?, present.and_then(|peer| peer.endpoint));
+        let tried = self.tried.filter(|(tried, _)| *tried == candidate).map(|(_, at)| at);
+        let is_due = match tried {
+            _ if present.is_none_or(|present| present == candidate) => true,
+            None => !peer.is_behind_nat || !self.is_up(now),
+            Some(at) => !self.is_up(now) && now >= at + ENDPOINT_PATIENCE,
+        };
+        if !is_due {
+            return None;
+        }
+
+        if tried.is_none() {
+            self.restarts = 0;
+        }
+        self.tried = Some((candidate, now));
+        (present != Some(candidate)).then_some(candidate)
+    }
+
+    pub(super) fn begin_handshake(&mut self, now: Instant) {
+        (self.handshake_began, self.next_probe, self.restarts) = (now, now, 0);
+    }
+
+    /// Whether to add the peer again now.
+    pub(super) fn restarts_handshake(
+        &mut self,
+        now: Instant,
+        present: &Peer,
+        is_quick: bool,
+    ) -> bool {
+        let patience = match is_quick {
+            true if self.restarts < QUICK_RESTARTS => HANDSHAKE_PATIENCE,
+            true => RESTART_INTERVAL,
+            false => RESTART_INTERVAL + HANDSHAKE_PATIENCE * 2,
+        };
+        // The slow end counts from the last answer, so that it does not cross the quick one.
+        let heard = self.direct.map(|(at, _)| at).filter(|_| !is_quick);
+        let is_due =
+            now >= heard.unwrap_or(self.handshake_began).max(self.handshake_began) + patience;
+
+        let is_stuck = present.handshake_age.is_none() || !self.is_up(now);
+        let restarts = is_stuck && is_due && present.endpoint.is_some();
+        if restarts {
+            (self.handshake_began, self.restarts) = (now, self.restarts.saturating_add(1));
+        }
+        restarts
+    }
+}
