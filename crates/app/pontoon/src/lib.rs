@@ -2,6 +2,7 @@
 //! executable.
 
 mod arguments;
+mod binaries;
 mod cli;
 mod client;
 mod command;

@@ -44,11 +44,11 @@ pub(crate) struct Uninstall {
 /// Options of `upgrade`.
 #[derive(Args, Clone)]
 pub(crate) struct Upgrade {
-    /// The new executable
-    #[arg(required_unless_present = "rollback")]
-    pub file: Option<PathBuf>,
+    /// The new executable; with --all, one for each architecture in the cluster
+    #[arg(required_unless_present = "rollback", value_name = "FILE")]
+    pub files: Vec<PathBuf>,
     /// Roll back to the version before the last `upgrade` or `install`
-    #[arg(long, conflicts_with = "file")]
+    #[arg(long, conflicts_with = "files")]
     pub rollback: bool,
     /// Rolling upgrade of all nodes, managers first (on a manager)
     #[arg(long)]

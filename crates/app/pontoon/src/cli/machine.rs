@@ -49,6 +49,9 @@ pub(crate) struct SshOptions {
     /// Port of its ssh server [default: ssh's]
     #[arg(long, alias = "generic-ssh-port", value_name = "PORT", requires = "ssh_host", value_parser = number::<u16>)]
     pub ssh_port: Option<u16>,
+    /// Pontoon for the server's architecture; repeat it to offer several [default: this binary]
+    #[arg(long, value_name = "FILE", requires = "ssh_host")]
+    pub binary: Vec<PathBuf>,
     /// File with the private key [default: ssh's]
     #[arg(long, alias = "generic-ssh-key", value_name = "FILE", requires = "ssh_host")]
     pub ssh_key: Option<PathBuf>,

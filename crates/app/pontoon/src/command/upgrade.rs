@@ -4,6 +4,8 @@
 mod compatible;
 mod rolling;
 
+use std::collections::BTreeMap;
+use std::env::consts::ARCH;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,6 +15,7 @@ use anyhow::{Context, bail};
 use serde_json::{Value, json};
 
 use super::install::{EnvironmentFile, Layout, copy_binary, require_root, systemd};
+use crate::binaries::Binaries;
 use crate::cli::{self, Global};
 use crate::client::DaemonClient;
 use crate::output::{self, note, text};
@@ -38,14 +41,17 @@ pub(super) async fn run(global: &Global, options: &cli::Upgrade) -> anyhow::Resu
     if layout.is_packaged() {
         bail!(
             "Pontoon was installed from a package: install the other version's package, as in `apt install \
-             ./pontoon_VERSION_ARCH.deb`, for a rollback with --allow-downgrades"
+             ./pontoon_VERSION_ARCH.deb`, for a rollback with --allow-downgrades; or with dnf"
         );
     }
     let _install_lock = layout.lock()?;
     // An earlier upgrade may have been interrupted.
     layout.finish_upgrade(&layout.current_binary()?)?;
     let next = StagedBinary(layout.versions_dir().join("next"));
-    copy_binary(&binary_to_install(&layout, options)?, &next.0)?;
+    let binaries = Binaries::read(&binaries_to_install(&layout, options)?)?;
+    let own =
+        binaries.find(ARCH).with_context(|| format!("this server needs a binary for {ARCH}"))?;
+    copy_binary(own, &next.0)?;
     let version = version_of(&next.0).context("run the new binary on this server")?;
     let settings = EnvironmentFile::read(&layout)?;
     let client = DaemonClient::new(&settings.run_dir());
@@ -59,12 +65,17 @@ pub(super) async fn run(global: &Global, options: &cli::Upgrade) -> anyhow::Resu
     };
     compatible::check(&next.0, &version, &settings, &status)?;
     let this_node = status["node"].as_str().unwrap_or("this node").to_owned();
-    let nodes = if options.all { rolling::order(&client).await? } else { vec![this_node.clone()] };
+    let (nodes, foreign) = match options.all {
+        true => rolling::plan(&client, &binaries).await?,
+        false => (vec![this_node.clone()], BTreeMap::new()),
+    };
     for (upgraded_count, node) in nodes.iter().enumerate() {
         let spinner = output::spinner(format!("upgrading {node} to {version} …"));
         let upgraded = match *node == this_node {
             true => upgrade_this_node(&next.0, &layout, &client, &version).await,
-            false => rolling::upgrade_node(&client, node, &next.0).await,
+            false => {
+                rolling::upgrade_node(&client, node, foreign.get(node).unwrap_or(&next.0)).await
+            }
         };
         drop(spinner);
         upgraded.with_context(|| match options.all {
@@ -73,7 +84,8 @@ pub(super) async fn run(global: &Global, options: &cli::Upgrade) -> anyhow::Resu
             }
             false => format!("{node} is not upgraded"),
         })?;
-        note(&format!("{node} runs {version}"));
+        let runs = foreign.get(node).map_or(version.clone(), |file| file.display().to_string());
+        note(&format!("{node} runs {runs}"));
     }
     let advice = rollback_advice(&next.0, &version, &layout.rollback_binary());
     output::print_result(global.output, &json!({ "nodes": nodes, "to": version }), &advice)
@@ -90,10 +102,10 @@ fn rollback_advice(binary: &Path, version: &str, previous: &Path) -> String {
     }
 }
 
-/// The executable to install: the given file or, with `--rollback`, the one that was kept.
-fn binary_to_install(layout: &Layout, options: &cli::Upgrade) -> anyhow::Result<PathBuf> {
-    if let Some(file) = &options.file {
-        return Ok(file.clone());
+/// The executables to install: the given files or, with `--rollback`, the one that was kept.
+fn binaries_to_install(layout: &Layout, options: &cli::Upgrade) -> anyhow::Result<Vec<PathBuf>> {
+    if !options.rollback {
+        return Ok(options.files.clone());
     }
     let previous = layout.rollback_binary();
     if !previous.exists() {
@@ -102,7 +114,7 @@ fn binary_to_install(layout: &Layout, options: &cli::Upgrade) -> anyhow::Result<
             previous.display()
         );
     }
-    Ok(previous)
+    Ok(vec![previous])
 }
 
 /// A temporary copy of the new binary, removed when dropped.

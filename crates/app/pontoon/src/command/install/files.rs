@@ -63,7 +63,7 @@ impl Layout {
         Ok(Some(Self::new(root, prefix.unwrap_or(Path::new(DEFAULT_PREFIX)))))
     }
 
-    /// Whether the files belong to a Debian package.
+    /// Whether the files belong to a package.
     pub(crate) fn is_packaged(&self) -> bool {
         self.prefix == Path::new("/usr")
     }

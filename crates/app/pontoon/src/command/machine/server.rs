@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::environment::{explain_worker, socket_url};
 use super::list::is_active;
+use crate::binaries::{Binaries, is_own};
 use crate::cli::{MachineRemoval, NewMachine, OutputFormat, RUN_DIR, Registries};
 use crate::output::{self, note};
 
@@ -54,6 +55,7 @@ pub(super) fn create(
     };
     let install_options = install_options(name, &options.registries)?;
     let ssh = options.ssh;
+    let binaries = Binaries::read(&ssh.binary)?;
     let key = ssh.ssh_key.map(|key| {
         std::fs::canonicalize(&key).with_context(|| format!("--ssh-key {}", key.display()))
     });
@@ -64,7 +66,7 @@ pub(super) fn create(
         key: key.transpose()?,
     };
     let mut machine = SshMachine::new(machines, name, destination)?;
-    let is_new = match set_up(&mut machine, &install_options) {
+    let is_new = match set_up(&mut machine, &install_options, &binaries) {
         Ok(is_new) => is_new,
         Err(error) => {
             // The first error is the one to report.
@@ -106,7 +108,11 @@ fn install_options(name: &str, registries: &Registries) -> anyhow::Result<String
 
 /// Installs Pontoon on the server, unless it runs there, and saves the machine. Returns whether it
 /// was installed.
-fn set_up(machine: &mut SshMachine, install_options: &str) -> anyhow::Result<bool> {
+fn set_up(
+    machine: &mut SshMachine,
+    install_options: &str,
+    binaries: &Binaries,
+) -> anyhow::Result<bool> {
     let host = machine.destination.host.clone();
     note(&format!("connecting to {host} …"));
     let socket = pontoon_config::socket_in(Path::new(RUN_DIR));
@@ -126,23 +132,24 @@ fn set_up(machine: &mut SshMachine, install_options: &str) -> anyhow::Result<boo
                  pontoon` there starts it, and `pontoon install` repairs it"
             );
         }
-        if server.architecture != std::env::consts::ARCH {
+        let own = is_own(&server.architecture).then(|| Path::new("/proc/self/exe"));
+        let Some(binary) = binaries.find(&server.architecture).or(own) else {
             bail!(
-                "{host} has the architecture {}, and this binary needs {}: install Pontoon there by hand first",
+                "{host} has the architecture {}, and this binary needs {}: give one for the server with --binary",
                 server.architecture,
                 std::env::consts::ARCH
             );
-        }
-        install(machine, install_options).context("install Pontoon")?;
+        };
+        install(machine, binary, install_options).context("install Pontoon")?;
     }
     machine.save()?;
     Ok(!server.is_running)
 }
 
-/// Copies this binary to the server, which installs itself.
-fn install(machine: &SshMachine, options: &str) -> anyhow::Result<()> {
-    let binary = File::open("/proc/self/exe").context("open this binary")?;
-    let size = binary.metadata().context("open this binary")?.len();
+/// Copies a binary to the server, where it installs itself.
+fn install(machine: &SshMachine, binary: &Path, options: &str) -> anyhow::Result<()> {
+    let binary = File::open(binary).context("open the binary")?;
+    let size = binary.metadata().context("open the binary")?.len();
     let host = &machine.destination.host;
     let _spinner = output::spinner(format!("copying {} MB to {host} and installing …", size >> 20));
     let variables = format!("SIZE={size}; OPTIONS={}", shell_quoted(options));

@@ -1,8 +1,9 @@
 //! `pontoon upgrade --all`: a rolling upgrade, which continues only when the last node is healthy
 //! again.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -17,6 +18,7 @@ use serde_json::Value;
 use tokio_util::io::ReaderStream;
 
 use super::get_with_timeout;
+use crate::binaries::{Binaries, is_own};
 use crate::client::{DaemonClient, error_for_status, is_not_found, request};
 use crate::output::text;
 
@@ -25,12 +27,39 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of checks before a node's upgrade times out. This includes its rollback.
 const CHECKS_MAX: u32 = 900;
 
-/// Lists the nodes in upgrade order.
+/// Lists the nodes in upgrade order, and the binaries of those with another architecture.
 ///
 /// # Errors
-/// When one of them cannot run pods, or this node is not a manager.
-pub(super) async fn order(client: &DaemonClient) -> anyhow::Result<Vec<String>> {
-    upgrade_order(&client.get("/pontoon/v1/nodes").await?)
+/// When one of them cannot run pods or has no binary, or this node is not a manager.
+pub(super) async fn plan(
+    client: &DaemonClient,
+    binaries: &Binaries,
+) -> anyhow::Result<(Vec<String>, BTreeMap<String, PathBuf>)> {
+    let nodes = client.get("/pontoon/v1/nodes").await?;
+    Ok((upgrade_order(&nodes)?, foreign_binaries(&nodes, binaries)?))
+}
+
+fn foreign_binaries(
+    nodes: &Value,
+    binaries: &Binaries,
+) -> anyhow::Result<BTreeMap<String, PathBuf>> {
+    let mut foreign = BTreeMap::new();
+    for node in nodes["nodes"].as_array().into_iter().flatten() {
+        // Earlier versions do not list it.
+        let Some(architecture) = node["architecture"].as_str().filter(|it| !is_own(it)) else {
+            continue;
+        };
+
+        let name = text(&node["name"]);
+        let Some(file) = binaries.find(architecture) else {
+            bail!(
+                "{name} needs a binary for {architecture}, so no node was upgraded: give a file for \
+                 each architecture, or run `pontoon upgrade` on each node"
+            );
+        };
+        foreign.insert(name, file.to_owned());
+    }
+    Ok(foreign)
 }
 
 /// Managers first, because new workers may need new managers. The leader is the last manager.
@@ -139,6 +168,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_node_without_a_binary_stops_the_upgrade_before_it_begins() {
+        let binaries = Binaries::read(&["/proc/self/exe".into()]).unwrap();
+        let with = |architecture: Value| {
+            let nodes = json!({"nodes": [{"name": "pi", "architecture": architecture}]});
+            foreign_binaries(&nodes, &binaries).map_err(|error| error.to_string())
+        };
+        assert_eq!(with(json!(std::env::consts::ARCH)), Ok(BTreeMap::new()));
+        assert_eq!(with(Value::Null), Ok(BTreeMap::new()));
+        assert!(with(json!("riscv64")).unwrap_err().starts_with("pi needs a binary for riscv64"));
+    }
 
     #[test]
     fn the_reason_does_not_repeat_the_callers_prefix() {
