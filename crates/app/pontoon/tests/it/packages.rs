@@ -11,7 +11,7 @@ tests![
     install_and_uninstall_support_a_root_directory,
     a_local_machine_refuses_an_upgrade,
     licenses_prints_the_notices,
-    deb_and_tar_packages_are_built,
+    packages_are_built,
 ];
 
 /// The third-party notices in the source tree.
@@ -86,8 +86,8 @@ fn licenses_prints_the_notices() {
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
 }
 
-fn deb_and_tar_packages_are_built() {
-    for program in ["bash", "dpkg", "dpkg-deb", "gzip", "systemd-analyze"] {
+fn packages_are_built() {
+    for program in ["bash", "dpkg", "dpkg-deb", "gzip", "rpmbuild", "systemd-analyze"] {
         require(program);
     }
     let temp = tempfile::tempdir().unwrap();
@@ -103,10 +103,10 @@ fn deb_and_tar_packages_are_built() {
         .env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     // It prints the path of each package.
     let packages = run(&mut command);
-    let [tarball, symbols, deb] = packages.lines().collect::<Vec<_>>()[..] else {
+    let [tarball, symbols, deb, rpm] = packages.lines().collect::<Vec<_>>()[..] else {
         panic!("{packages}")
     };
-    assert_checksums(temp.path(), [tarball, symbols, deb]);
+    assert_checksums(temp.path(), [tarball, symbols, deb, rpm]);
 
     let unpacked = temp.path().join("unpacked");
     fs::create_dir(&unpacked).unwrap();
@@ -127,10 +127,34 @@ fn deb_and_tar_packages_are_built() {
     assert_notices(&root.join("usr/share/doc/pontoon"));
     assert!(!root.join("etc").exists(), "the file with the options does not belong to the package");
     assert_dpkg_cycle(deb, &temp.path().join("system"));
+    assert_rpm_cycle(rpm, &temp.path().join("other-system"));
+}
+
+/// Installs and removes the package with rpm, whose scripts run in a chroot at `root`.
+fn assert_rpm_cycle(package: &str, root: &Path) {
+    if !pontoon_test_support::is_root() {
+        return;
+    }
+    let data = root.join("var/lib/pontoon");
+    for dir in [&root.join("bin"), &data] {
+        fs::create_dir_all(dir).unwrap();
+    }
+    fs::copy(require("busybox"), root.join("bin/sh")).unwrap();
+    let rpm = |action: &str, package: &str| {
+        run(Command::new("rpm").arg("--root").arg(root).args(["--nodeps", action, package]))
+    };
+
+    let output = rpm("--install", package);
+    assert!(output.contains("pontoon install --join"), "{output}");
+    verify_units(root);
+    assert_notices(&root.join("usr/share/doc/pontoon"));
+
+    rpm("--erase", "pontoon");
+    assert!(!root.join("usr/bin/pontoon").exists() && data.exists());
 }
 
 /// Checks that `SHA256SUMS` in `dir` has the right checksums of exactly these packages.
-fn assert_checksums(dir: &Path, packages: [&str; 3]) {
+fn assert_checksums(dir: &Path, packages: [&str; 4]) {
     let mut command = Command::new("sha256sum");
     command.args(["--check", "--strict", "SHA256SUMS"]).current_dir(dir).env("LC_ALL", "C");
     let verdict = |package: &str| format!("{}: OK\n", package.rsplit('/').next().unwrap());
