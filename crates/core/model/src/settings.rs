@@ -450,7 +450,7 @@ mod tests {
 
     #[test]
     fn values_are_parsed_and_checked() {
-        let first = [1, 1, 0, 0, 300, 1, 1, 0, 0, 0, 0, 0, 0, 1, 1, 0];
+        let first = [1, 1, 0, 2_592_000, 0, 0, 300, 1, 1, 0, 0, 0, 0, 0, 0, 1, 1, 0];
         let from_oidc_on = [0, 0, 6, 5, 0, 0, 13, 3, 5, 600, 604_800, 43_200, 5, 2 << 30];
         let defaults = [&first[..], &from_oidc_on].concat();
         assert_eq!(ALL.map(|setting| setting.value(None))[..], defaults[..]);
