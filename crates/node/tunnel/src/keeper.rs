@@ -288,7 +288,7 @@ impl Tunnel {
     }
 }
 
-/// Passes the answers to probes to the mesh until this time; for ever with `None`.
+/// Records probe replies in the mesh until the deadline. Never returns without a deadline.
 async fn listen(running: Option<&mut Running>, until: Option<Instant>) {
     let Some(until) = until else { return std::future::pending().await };
     let answers = async {

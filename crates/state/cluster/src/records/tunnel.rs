@@ -69,7 +69,7 @@ impl ClusterRecords {
     /// Records a node's offer, and gives the node an address if it has none.
     ///
     /// # Errors
-    /// When there is no such node, another one has the key, or the store fails.
+    /// Fails if the node does not exist, another node has the key, or the store fails.
     pub async fn accept_offer(
         &self,
         node: &NodeRecord,
@@ -106,7 +106,7 @@ impl ClusterRecords {
     /// Records where the packets of a node behind NAT come from.
     ///
     /// # Errors
-    /// When there is no such node, or the store fails.
+    /// Fails if the node does not exist or the store fails.
     pub async fn note_seen_at(&self, node: &NodeRecord, at: SocketAddr) -> Result<(), RpcError> {
         let seen = |tunnel| TunnelRecord { seen_at: Some(at), ..tunnel };
         self.change_tunnel(node, |record| async move { Ok(record.tunnel.map(seen)) }).await
