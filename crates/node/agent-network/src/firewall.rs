@@ -20,8 +20,9 @@ use tracing::{debug, info, warn};
 
 use crate::config::NetworkConfig;
 use crate::firewalld;
-use crate::network::{NodeNetwork, peers};
+use crate::network::NodeNetwork;
 use crate::pod_network::PodNetworkError;
+use crate::topology::peers;
 
 /// The nftables table of firewalld, by which it is recognized.
 const FIREWALLD: &str = "inet firewalld";

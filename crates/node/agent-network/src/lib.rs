@@ -27,6 +27,7 @@ mod published_ports;
 pub mod resolv_conf;
 mod service_ports;
 mod services;
+mod topology;
 mod tunnel;
 
 pub use config::NetworkConfig;

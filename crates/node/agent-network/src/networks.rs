@@ -28,7 +28,7 @@ pub(crate) use driver::{KernelSegments, SegmentDriver};
 use driver::{PodGuardRules, SegmentPort};
 pub(crate) use keeper::NetworkKeeper;
 
-use crate::network::guarded_addresses;
+use crate::topology::guarded_addresses;
 
 /// How long a pod waits for its networks. Usually they are set up within milliseconds.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -23,8 +23,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::host_ports::PodPort;
-use crate::network::{NodeNetwork, own_range};
+use crate::network::NodeNetwork;
 use crate::pod_network::{PodNetwork, PodNetworkError};
+use crate::topology::own_range;
 use table::TableCompiler;
 
 /// Changes within this interval are applied together.

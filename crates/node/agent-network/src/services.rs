@@ -20,6 +20,7 @@ use pontoon_discovery::dns::ClusterZone;
 use pontoon_discovery::services::ServiceIndex;
 use pontoon_model::conditions::ConditionExt;
 use pontoon_model::node_state::NodeExt;
+use pontoon_model::node_state::internal_address;
 use pontoon_network::{
     HostPortForward, OverlayPeer, ServiceRules, ServiceTable, TransportProtocol,
 };
@@ -31,14 +32,13 @@ use tracing::{debug, warn};
 use crate::config::NetworkConfig;
 use crate::external_access::AccessScope;
 use crate::host_ports::{PodPort, PodPorts};
-use crate::network::{
-    NodeNetwork, ProxyPortSet, internal_address, own_range, peers, peers_at, pod_range,
-};
+use crate::network::{NodeNetwork, ProxyPortSet};
 use crate::networks::NodeNetworks;
 use crate::pod_network::{PodNetwork, PodNetworkError};
 use crate::pool_holder::{self, HeldAddresses};
 use crate::published_ports::{PortOwners, PublishedPorts, port_holders};
 use crate::service_ports::ServicePorts;
+use crate::topology::{own_range, peers, peers_at, pod_range};
 use dns::{DNS_PORT, dns_redirects, serve_kube_dns};
 
 /// Changes within this interval are applied together.

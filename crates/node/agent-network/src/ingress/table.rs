@@ -15,8 +15,8 @@ use pontoon_routes::table::{Backend, Borders, Protocol, ProxySettings, RouteTabl
 
 use super::borders;
 use crate::config::NetworkConfig;
-use crate::network::own_range;
 use crate::services::{lost_ranges, same_nodes};
+use crate::topology::own_range;
 
 /// The table, and what it was made of.
 #[derive(Default)]

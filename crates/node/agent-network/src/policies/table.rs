@@ -13,9 +13,9 @@ use pontoon_discovery::policy::{
 use pontoon_discovery::services::PortProtocol;
 use pontoon_network::{PolicyDirection, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable};
 
-use crate::network::pod_range;
 use crate::services::dns::{DNS_PORT, SPARE_DNS_PORT};
 use crate::services::same_nodes;
+use crate::topology::pod_range;
 
 /// Keeps the rules of each pod, so that only those are compiled whose inputs have changed.
 #[derive(Default)]

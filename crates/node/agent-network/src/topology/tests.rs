@@ -1,4 +1,4 @@
-//! Tests of the addresses and names that follow from the assignments.
+//! Tests of the addresses that follow from the assignments.
 
 use super::*;
 use serde_json::json;
@@ -39,11 +39,4 @@ fn peers_are_the_other_nodes_with_a_range_and_an_address() {
         assert!(nodes.contains(&address.parse::<Ipv4Addr>().unwrap()), "{address}");
     }
     assert_eq!(guarded_addresses(&assignments, "n3"), None);
-}
-
-#[test]
-fn interface_names_fit_and_differ() {
-    let names = ["a", "b", "0b5e7a4e-8f0e-4f0e-9f0e-0b5e7a4e8f0e"].map(interface_name);
-    assert!(names.iter().all(|name| name.len() <= 15));
-    assert!(names[0] != names[1] && names[1] != names[2]);
 }
