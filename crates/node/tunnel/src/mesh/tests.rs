@@ -158,6 +158,16 @@ fn a_lost_relay_is_replaced_and_the_direct_path_is_preferred() {
 }
 
 #[test]
+fn a_relay_that_reaches_one_home_uses_a_relay_itself() {
+    let mut model = Model::new(&[(HOME, OTHER_HOME), (2, HOME), (3, HOME), (1, OTHER_HOME)]);
+    model.run(60);
+
+    assert!(model.answers(HOME, address(OTHER_HOME)));
+    assert_eq!(model.link(HOME, OTHER_HOME).relay.as_deref(), Some("1"));
+    assert_eq!(model.link(OTHER_HOME, HOME).relay.as_deref(), Some("2"));
+}
+
+#[test]
 fn a_restarted_daemon_keeps_its_paths() {
     let mut model = Model::new(&[(HOME, OTHER_HOME), (1, HOME), (1, OTHER_HOME)]);
     model.run(10);
@@ -212,9 +222,9 @@ fn neighbours_behind_one_nat_use_their_local_addresses() {
 proptest! {
     #![proptest_config(proptest::test_runner::Config::with_cases(32))]
 
-    /// Whatever links were cut before, and are now.
+    /// Whatever links were cut before, and are now. The two ends may name different relays.
     #[test]
-    fn homes_find_a_relay_that_both_reach(
+    fn homes_reach_each_other_if_both_reach_a_relay(
         before in btree_set((1..=3_u8, HOME..=OTHER_HOME), 0..6),
         after in btree_set((1..=3_u8, HOME..=OTHER_HOME), 0..6),
         relay in 1..=3_u8,
@@ -226,6 +236,6 @@ proptest! {
             model.cuts.insert((HOME, OTHER_HOME));
             model.run(seconds);
         }
-        assert!(model.between_homes().starts_with("relayed"));
+        assert!(model.answers(HOME, address(OTHER_HOME)));
     }
 }
