@@ -12,7 +12,6 @@ const FULL: &str = "user,pid,ppid,c,stime,tty,time,cmd";
 const AUX: &str = "user,pid,%cpu,%mem,vsz,rss,tty,stat,start,time,command";
 /// The kernel's unit of CPU time, per second.
 const TICKS: u64 = 100;
-const PAGE_KIB: u64 = 4;
 const DAY: i64 = 24 * 3600;
 
 /// A column: the names by which `-o` knows it, and its title.
@@ -134,7 +133,7 @@ struct ProcessInfo {
     used: u64,
     started: u64,
     memory_bytes: u64,
-    resident_pages: u64,
+    resident_kib: u64,
 }
 
 impl ProcessInfo {
@@ -149,6 +148,9 @@ impl ProcessInfo {
         let number = |index: usize| fields.get(index).and_then(|field| field.parse::<u64>().ok());
         let status = text(read("status").ok()?);
         let uid = status.lines().find_map(|line| line.strip_prefix("Uid:"));
+        // `stat` counts pages, whose size depends on the kernel. A zombie has no such line.
+        let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let resident = resident.and_then(|size| size.split_whitespace().next()?.parse().ok());
         let mut command = read("cmdline").unwrap_or_default();
         command.iter_mut().filter(|byte| **byte == 0).for_each(|byte| *byte = b' ');
         let name = head.split_once(" (").map(|(_, name)| name.to_owned())?;
@@ -165,7 +167,7 @@ impl ProcessInfo {
             used: number(11)? + number(12)?,
             started: number(19)?,
             memory_bytes: number(20)?,
-            resident_pages: number(21)?,
+            resident_kib: resident.unwrap_or(0),
         })
     }
 
@@ -174,7 +176,7 @@ impl ProcessInfo {
         let age = u64::try_from(machine.now - started).unwrap_or(0);
         // In tenths of a percent.
         let cpu = self.used * 1000 / TICKS / age.max(1);
-        let resident = self.resident_pages * PAGE_KIB;
+        let resident = self.resident_kib;
         let tenths = |value: u64| format!("{}.{}", value / 10, value % 10);
         match find(column).map(|(names, _)| names[0]) {
             Some("user") => machine.users.get(&self.uid).unwrap_or(&self.uid).clone(),
