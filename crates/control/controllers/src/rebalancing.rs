@@ -12,8 +12,7 @@ use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use pontoon_scheduler::{Move, is_movable};
 
-use crate::outages;
-use crate::revisions;
+use crate::{outages, pod_template, revisions, task_history};
 
 /// The pods that may move; `None` if rebalancing is off or a node has changed lately. Leaving out
 /// only the moves to that node would not help: the scheduler would send the replacements there.
@@ -48,6 +47,14 @@ pub fn will_be_replaced(cache: &Cache, moved: &Move) -> bool {
     let pods = cache.controlled::<Pod>(&controller.meta().uid);
     let existing = pods.filter(|pod| !pod.is_terminating()).count();
     wanted.is_ok_and(|wanted| existing >= wanted) && !is_being_updated(cache, controller)
+}
+
+/// Whether the pod would have a replacement for which the scheduler chooses a node.
+pub fn would_be_scheduled_again(cache: &Cache, pod: &Pod) -> bool {
+    task_history::workload_of(pod, cache).is_some_and(|(_, workload)| {
+        let spec = &pod_template::of_workload(workload)["spec"];
+        spec.is_object() && spec["nodeName"].as_str().is_none_or(str::is_empty)
+    })
 }
 
 /// Whether the workload of a pod's controller is being updated, or its update has stopped half-way.

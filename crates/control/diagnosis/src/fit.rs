@@ -39,7 +39,9 @@ pub fn findings(pod: &PodInfo, node: &NodeInfo, verdict: Verdict) -> Vec<Finding
         Verdict::Rejected(Rejection::OlderVersion) => Misfit::OlderVersion,
         Verdict::Rejected(Rejection::Volumes(words)) => Misfit::Volume(words),
         Verdict::Rejected(Rejection::Topology(violation)) => Misfit::OtherPods(violation),
-        Verdict::Refused(TaskRefusal::Platform) => Misfit::Platform,
+        Verdict::Rejected(Rejection::Platform) | Verdict::Refused(TaskRefusal::Platform) => {
+            Misfit::Platform
+        }
         Verdict::Refused(TaskRefusal::TaskLimit) => Misfit::TaskLimit,
         // The filters for all pods have found Swarm's other reasons before.
         Verdict::Refused(_) => Misfit::Constraints,

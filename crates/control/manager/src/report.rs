@@ -23,8 +23,8 @@ use pontoon_controllers::EventType;
 use pontoon_model::conditions;
 use pontoon_model::csi::NodeReport;
 use pontoon_model::names::{
-    ANNOTATION_ANY_PORT, ANNOTATION_REPLICATION_SUPPORT, ANNOTATION_SERVES_CSI,
-    ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
+    ANNOTATION_ANY_PORT, ANNOTATION_FOREIGN_IMAGES, ANNOTATION_REPLICATION_SUPPORT,
+    ANNOTATION_SERVES_CSI, ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL, MANAGER_NODE,
 };
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::object::Object;
@@ -48,6 +48,8 @@ const OWN_LABELS: &str = "pontoon.io/own-labels";
 /// The longest reason and field path of an event. The recorder truncates the message.
 const REASON_BYTES_MAX: usize = 128;
 const FIELD_PATH_BYTES_MAX: usize = 512;
+/// The longest list of images that a node cannot run.
+const FOREIGN_IMAGES_BYTES_MAX: usize = 32 << 10;
 /// Most reports accepted in one request.
 const REPORTS_MAX: usize = 10_000;
 
@@ -117,7 +119,11 @@ pub struct OwnAnnotation {
 }
 
 /// Those that every node may set, whatever its dialects.
-const BUILT_IN: [OwnAnnotation; 5] = [
+const BUILT_IN: [OwnAnnotation; 6] = [
+    OwnAnnotation {
+        key: ANNOTATION_FOREIGN_IMAGES,
+        accept: |names| (names.len() <= FOREIGN_IMAGES_BYTES_MAX).then(|| names.to_owned()),
+    },
     OwnAnnotation { key: ANNOTATION_SERVES_CSI, accept: |_| Some("true".to_owned()) },
     volumes::DIRECTORY,
     volumes::REPLICATION_SUPPORT,

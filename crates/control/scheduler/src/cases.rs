@@ -20,11 +20,13 @@
 //!   `preempts POD nothing` that it gets none
 //! - `gone POD` removes a pod, and `retry POD` makes one pending again
 //! - `failing SERVICE NODE …` says where the tasks of a Docker service have failed too often
+//! - `leaves POD` and `stays POD` check whether a placed pod goes because of its image's platform
 //!
 //! The other words describe the node or pod: `name=amount` is a resource (but `owner=` the uid
 //! of the controller, and `port=` a host port), `key:value` a label, `!key=value:effect` a
 //! taint, and a `{…}` at the end has fields that replace those of the pod's spec. A node can be
 //! `cordoned` or `unready`, a pod `terminating` or `finished`.
+//! A pod can also be `running`, and have an `image=`. A node lists images in `foreign=A,B`.
 //!
 //! For Docker, `task=SERVICE` makes a pod a task, whose placement is in the field `placement`, and
 //! the settings of its container in `settings`. A node can have `ip=`, `arch=`, and labels that
@@ -36,8 +38,8 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use pontoon_model::names::{
-    ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS, ANNOTATION_PLACEMENT,
-    ANNOTATION_VOLUMES_DIRECTORY, LABEL_DOCKER_SERVICE,
+    ANNOTATION_CONTAINER, ANNOTATION_DOCKER_LABELS, ANNOTATION_FOREIGN_IMAGES,
+    ANNOTATION_PLACEMENT, ANNOTATION_VOLUMES_DIRECTORY, LABEL_DOCKER_SERVICE,
 };
 use serde_json::{Value, json};
 
@@ -86,6 +88,11 @@ fn tasks() {
     run_cases("tasks");
 }
 
+#[test]
+fn platforms() {
+    run_cases("platforms");
+}
+
 /// A case while it runs.
 #[derive(Default)]
 struct SchedulingCase<'a> {
@@ -93,7 +100,7 @@ struct SchedulingCase<'a> {
     seed: u64,
     snapshot: ClusterSnapshot,
     pending: Vec<Arc<Pod>>,
-    /// The pods that were pending, by name.
+    /// The pods that were pending or placed, by name.
     pods: BTreeMap<String, Arc<Pod>>,
     budgets: Vec<Arc<PodDisruptionBudget>>,
     /// The results for the pods that were scheduled, by name.
@@ -118,6 +125,11 @@ impl<'a> SchedulingCase<'a> {
                 let mut pod = pod(name, description);
                 pod.spec.get_or_insert_default().node_name = Some(node.to_owned());
                 self.snapshot.upsert_pod(&pod);
+                self.pods.insert(name.to_owned(), Arc::new(pod));
+            }
+            "leaves" | "stays" => {
+                let leaves = self.snapshot.is_on_foreign_node(&self.pods[arguments]);
+                assert_eq!(leaves, verb == "leaves", "{arguments} in:\n{}", self.text);
             }
             "pod" => {
                 let (name, description) = arguments.split_once(' ').unwrap_or((arguments, ""));
@@ -245,6 +257,9 @@ fn node(description: &str) -> Node {
             node["status"]["addresses"] = json!([{"type": "InternalIP", "address": address}]);
         } else if let Some(architecture) = word.strip_prefix("arch=") {
             node["status"]["nodeInfo"]["architecture"] = json!(architecture);
+        } else if let Some(images) = word.strip_prefix("foreign=") {
+            node["metadata"]["annotations"][ANNOTATION_FOREIGN_IMAGES] =
+                json!(images.replace(',', " "));
         } else if let Some(taint) = word.strip_prefix('!') {
             let (key, value_and_effect) = taint.split_once('=').unwrap();
             let (value, effect) = value_and_effect.split_once(':').unwrap();
@@ -287,6 +302,10 @@ fn pod(name: &str, description: &str) -> Pod {
             pod["metadata"]["ownerReferences"] = json!([owner]);
         } else if let Some(service) = word.strip_prefix("task=") {
             pod["metadata"]["labels"][LABEL_DOCKER_SERVICE] = json!(service);
+        } else if let Some(image) = word.strip_prefix("image=") {
+            pod["spec"]["containers"][0]["image"] = json!(image);
+        } else if word == "running" {
+            pod["status"]["phase"] = json!("Running");
         } else if let Some(port) = word.strip_prefix("port=") {
             let port: i32 = port.parse().unwrap();
             let port = json!({"containerPort": port, "hostPort": port});

@@ -6,6 +6,7 @@ use crate::topology::{Topology, Violation};
 use crate::volume_use::NO_STORAGE;
 
 const OLDER_VERSION: &str = "node(s) ran an older version, which does not support the pod";
+const FOREIGN: &str = "node(s) had an architecture for which the pod's image has no version";
 
 /// The filter that rejects a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +17,8 @@ pub enum Rejection {
     Taint(Taint),
     /// The pod's node selector or node affinity.
     Selector,
+    /// One of the pod's images has no version for the node.
+    Platform,
     Ports,
     /// [`crate::Resources::lacking`] says which.
     Resources,
@@ -30,6 +33,7 @@ pub enum Rejection {
 pub(crate) fn passes_static_filters(pod: &PodInfo, node: &NodeInfo) -> bool {
     tolerates_node(pod, node)
         && pod.matches_node(&node.name, &node.labels)
+        && !pod.foreign_nodes.contains(&node.name)
         && pod.is_known_to(node)
         && pod.task_rules.as_ref().is_none_or(|rules| rules.accept(node))
         && volume_mismatch(pod, node).is_none()
@@ -78,6 +82,8 @@ pub(crate) fn rejection(
         Some(Rejection::Taint(taint.clone()))
     } else if !pod.matches_node(&node.name, &node.labels) {
         Some(Rejection::Selector)
+    } else if pod.foreign_nodes.contains(&node.name) {
+        Some(Rejection::Platform)
     } else if !node.has_free_ports(&pod.host_ports) {
         Some(Rejection::Ports)
     } else if !node.allocatable.has_room(&node.requested, &pod.requests) {
@@ -102,6 +108,7 @@ pub(crate) fn reasons(pod: &PodInfo, node: &NodeInfo, rejection: Rejection) -> V
         Rejection::Cordoned => "node(s) were unschedulable",
         Rejection::OtherNode => "node(s) didn't match the requested node name",
         Rejection::Selector => "node(s) didn't match Pod's node affinity/selector",
+        Rejection::Platform => FOREIGN,
         Rejection::Ports => "node(s) didn't have free ports for the requested pod ports",
         Rejection::OlderVersion => OLDER_VERSION,
         Rejection::Volumes(reason) => reason,

@@ -1,5 +1,7 @@
 //! The scheduler's view of a node: taints, labels, and allocatable and requested resources.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::{ContainerPort, Node, Pod};
 use pontoon_model::names::{
     ANNOTATION_VOLUMES_DIRECTORY, RESOURCE_VOLUMES, TAINT_NOT_READY, TAINT_UNREACHABLE,
@@ -12,6 +14,7 @@ use crate::fnv::FnvMap;
 use crate::pod_info::Tolerance;
 use crate::requirement::Labels;
 use crate::resources::Resources;
+use crate::snapshot::platforms::foreign_images;
 use crate::task_rules::DockerNodeInfo;
 
 /// A taint.
@@ -100,6 +103,8 @@ pub struct NodeInfo {
     pub has_csi: bool,
     /// What Docker's services can ask about the node.
     pub docker: DockerNodeInfo,
+    /// The images that have no version for the node's platform, as far as it has tried them.
+    pub(crate) foreign_images: BTreeSet<String>,
     pub allocatable: Resources,
     /// The sum of the requests of the node's pods.
     pub requested: Resources,
@@ -125,6 +130,7 @@ impl NodeInfo {
             annotations.is_some_and(|a| a.contains_key(ANNOTATION_VOLUMES_DIRECTORY));
         self.has_csi = pontoon_model::csi::is_served_on(node);
         self.docker = DockerNodeInfo::of(node);
+        self.foreign_images = foreign_images(node);
         self.allocatable = Resources::of_node(node);
         let taints = spec.into_iter().flat_map(|s| s.taints.iter().flatten());
         self.taints = taints

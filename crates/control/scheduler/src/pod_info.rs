@@ -1,6 +1,6 @@
 //! The scheduling requirements of a pod, parsed once and compared with many nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{
     NodeSelectorTerm, Pod, PodSpec, Toleration, TopologySpreadConstraint,
@@ -145,6 +145,8 @@ pub struct PodInfo {
     pub claims: Vec<String>,
     /// What its volumes need; `None` if that is nothing, or once the pod is bound.
     pub volumes: Option<Box<VolumeNeeds>>,
+    /// The nodes that it avoids because they cannot run its images; none once the pod is bound.
+    pub(crate) foreign_nodes: BTreeSet<String>,
     /// The rules of the Docker service that the pod belongs to.
     pub(crate) task_rules: Option<Box<TaskRules>>,
     /// The pod has settings of Docker or is in a `Network`, which nodes of the first release
@@ -187,6 +189,7 @@ impl PodInfo {
             gated: spec.scheduling_gates.as_ref().is_some_and(|g| !g.is_empty()),
             claims: claim_names(pod).collect(),
             volumes: None,
+            foreign_nodes: BTreeSet::new(),
             task_rules: TaskRules::of(pod).map(Box::new),
             needs_newer_node: [ANNOTATION_CONTAINER, ANNOTATION_NETWORKS]
                 .iter()

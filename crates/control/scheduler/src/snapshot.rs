@@ -1,10 +1,11 @@
 //! The scheduler's view of the cluster: nodes and the resources that their pods request.
 
 mod nominations;
+pub(crate) mod platforms;
 mod preemption;
 mod rebalancing;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
@@ -77,6 +78,8 @@ pub struct ClusterSnapshot {
     pod_counts: Vec<usize>,
     /// The indexes of the nodes that exist, ascending.
     pub(crate) present_nodes: Vec<usize>,
+    /// The indexes of those that list images which they cannot run.
+    with_foreign_images: BTreeSet<usize>,
     /// The placed pods by namespace and name.
     pods: FnvMap<(String, String), PlacedPod>,
     /// The workloads by namespace and [`PodInfo::workload`].
@@ -129,6 +132,10 @@ impl ClusterSnapshot {
         let Some(name) = node.metadata.name.as_deref() else { return };
         let index = self.index_of(name);
         self.nodes[index].refresh(node);
+        match self.nodes[index].foreign_images.is_empty() {
+            true => self.with_foreign_images.remove(&index),
+            false => self.with_foreign_images.insert(index),
+        };
         if let Err(position) = self.present_nodes.binary_search(&index) {
             self.present_nodes.insert(position, index);
         }
@@ -149,6 +156,7 @@ impl ClusterSnapshot {
     pub fn remove_node(&mut self, name: &str) {
         let Some(index) = self.indexes.get(name).copied() else { return };
         self.nodes[index].present = false;
+        self.with_foreign_images.remove(&index);
         if let Ok(position) = self.present_nodes.binary_search(&index) {
             self.present_nodes.remove(position);
         }
@@ -213,7 +221,8 @@ impl ClusterSnapshot {
     /// The requirements of a pending pod.
     pub(crate) fn requirements(&self, pod: &Pod) -> PodInfo {
         let needs = pod.metadata.uid.as_ref().and_then(|uid| self.volume_needs.get(uid));
-        PodInfo { volumes: needs.cloned().map(Box::new), ..PodInfo::of(pod) }
+        let info = PodInfo { volumes: needs.cloned().map(Box::new), ..PodInfo::of(pod) };
+        PodInfo { foreign_nodes: self.foreign_nodes(pod, &info), ..info }
     }
 
     /// Why a node cannot provide the pod's volumes now.

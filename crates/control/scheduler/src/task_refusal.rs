@@ -80,7 +80,9 @@ pub(crate) fn refusal(
         Some(TaskRefusal::Resources)
     } else if !meets_constraints() {
         Some(TaskRefusal::Constraints)
-    } else if rules.is_some_and(|rules| !rules.has_platform(node)) {
+    } else if rules.is_some_and(|rules| !rules.has_platform(node))
+        || pod.foreign_nodes.contains(&node.name)
+    {
         Some(TaskRefusal::Platform)
     } else if !node.has_free_ports(&pod.host_ports) {
         Some(TaskRefusal::HostPort)

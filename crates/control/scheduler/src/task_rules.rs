@@ -43,6 +43,11 @@ impl DockerNodeInfo {
             labels: docker::annotation(annotations, ANNOTATION_DOCKER_LABELS).unwrap_or_default(),
         }
     }
+
+    /// The node's architecture, in the words of images.
+    pub(crate) fn architecture(&self) -> &str {
+        architecture(&self.architecture)
+    }
 }
 
 /// What a constraint is about.
@@ -103,8 +108,7 @@ impl TaskConstraint {
             }
             NodeSubject::Os => is_value(&node.docker.os),
             NodeSubject::Architecture => {
-                architecture(&self.value.to_ascii_lowercase())
-                    == architecture(&node.docker.architecture)
+                architecture(&self.value.to_ascii_lowercase()) == node.docker.architecture()
             }
             NodeSubject::Label(name) => is_value(label(node, name)),
             NodeSubject::Address(None) | NodeSubject::Unknown => return false,
@@ -187,7 +191,7 @@ impl TaskRules {
 
     /// Whether the image has a version for the node.
     pub(crate) fn has_platform(&self, node: &NodeInfo) -> bool {
-        let own = (node.docker.os.as_str(), architecture(&node.docker.architecture));
+        let own = (node.docker.os.as_str(), node.docker.architecture());
         let is_own = |(os, architecture): &(String, String)| {
             (os.is_empty() || os == own.0) && (architecture.is_empty() || architecture == own.1)
         };

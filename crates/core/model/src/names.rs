@@ -201,6 +201,8 @@ pub const ANNOTATION_ACME_THUMBPRINT: &str = "pontoon.io/acme-thumbprint";
 pub const ANNOTATION_SERVES_TRAFFIC: &str = "pontoon.io/serves-traffic";
 /// `true` on a node whose version can encrypt its traffic.
 pub const ANNOTATION_SERVES_TUNNEL: &str = "pontoon.io/serves-tunnel";
+/// On a node: the images that it has found to be only for other platforms, separated by spaces.
+pub const ANNOTATION_FOREIGN_IMAGES: &str = "pontoon.io/foreign-images";
 
 /// The former place of the StorageClass of a claim or a PersistentVolume, which is still read.
 pub const ANNOTATION_STORAGE_CLASS: &str = "volume.beta.kubernetes.io/storage-class";

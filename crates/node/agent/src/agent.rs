@@ -151,7 +151,7 @@ impl Agent {
         let volumes =
             VolumeManager::new(&config.data_dir, &config.run_dir, config.resolver.clone())
                 .with_kubelet_dir(config.kubelet_dir.clone());
-        let images = Arc::new(NodeImages { store: images, source });
+        let images = Arc::new(NodeImages::new(images, source));
         Ok(Self {
             inner: Arc::new(AgentInner {
                 replicas: Replicas::new(config.replicas(), report_queue.clone()),

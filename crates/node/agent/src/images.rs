@@ -1,6 +1,8 @@
 //! The image manager: finds a container's image on the node or pulls it, according to the pull
 //! policy.
 
+mod foreign;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -14,6 +16,7 @@ use pontoon_model::docker::Healthcheck;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use self::foreign::ForeignImages;
 use crate::container::program::ImageDefaults;
 
 // The store must accept no image that the runtime cannot run.
@@ -106,9 +109,25 @@ pub(crate) trait ImageManager: Send + Sync + 'static {
 pub(crate) struct NodeImages {
     pub store: ImageStore,
     pub source: Arc<dyn ImageSource>,
+    foreign: ForeignImages,
 }
 
 impl NodeImages {
+    pub(crate) fn new(store: ImageStore, source: Arc<dyn ImageSource>) -> Self {
+        Self { store, source, foreign: ForeignImages::default() }
+    }
+
+    /// The images that pods have asked for, and that have no version for this node. One no longer
+    /// counts when the node has got it after all, or another was loaded under its name.
+    pub(crate) fn foreign(&self) -> Vec<String> {
+        self.foreign.retain(|name, loaded| {
+            name.parse().is_ok_and(|reference| {
+                self.source.loaded_digest(&reference) == loaded
+                    && self.find_local(&reference).is_none()
+            })
+        })
+    }
+
     /// Whether the image is one of Pontoon's own, which are in no registry.
     fn is_built_in(reference: &ImageReference) -> bool {
         reference.registry() == Some(builtin::REGISTRY)
@@ -164,8 +183,8 @@ impl ImageManager for NodeImages {
             let fresh = self.must_be_fresh(&reference, policy, local.as_deref());
             // Built-in and loaded images are fetched even with the policy `Never`: they come from
             // this binary or from other nodes, not from a registry.
-            let needs_no_registry =
-                Self::is_built_in(&reference) || self.source.loaded_digest(&reference).is_some();
+            let loaded = self.source.loaded_digest(&reference);
+            let needs_no_registry = Self::is_built_in(&reference) || loaded.is_some();
             match (local, policy) {
                 (Some(image), _) if !fresh => {
                     Ok(EnsuredImage { image: local_image(&image), fetched: false, stale: None })
@@ -195,6 +214,9 @@ impl ImageManager for NodeImages {
                         })
                     }
                     (Err(error), _) => {
+                        if matches!(error, ImageError::NoPlatform { .. }) {
+                            self.foreign.add(name, loaded);
+                        }
                         Err(ImageUnavailable { reason: "ErrImagePull", message: error.to_string() })
                     }
                 },

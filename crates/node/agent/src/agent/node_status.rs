@@ -1,5 +1,6 @@
 //! Checks the host, and reports the node's status.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -7,12 +8,15 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeStatus;
 use pontoon_agent_state::{Assignments, ProblemKind, Report};
 use pontoon_container::apparmor;
-use pontoon_model::names::{ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL};
+use pontoon_model::names::{
+    ANNOTATION_FOREIGN_IMAGES, ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::devices::Amounts;
 use super::{Agent, CHECK_INTERVAL};
+use crate::config::AgentConfig;
 use crate::node::status::{
     ReportedProblems, condition_events, equals_without_heartbeat, labels, node_status,
 };
@@ -34,6 +38,7 @@ impl Agent {
         let mut reported: Option<(NodeStatus, Timestamp)> = None;
         let mut cgroups_checked_at: Option<Instant> = None;
         let mut devices = Amounts::new();
+        let mut foreign_images = Vec::new();
         loop {
             let now = Timestamp::now();
             let facts = self.facts();
@@ -53,19 +58,16 @@ impl Agent {
                 let age = Duration::try_from(now.duration_since(*at)).unwrap_or(HEARTBEAT);
                 age >= HEARTBEAT || !equals_without_heartbeat(old, &status)
             });
-            if is_due || csi.has_changed().unwrap_or(false) {
+            let before = std::mem::replace(&mut foreign_images, self.inner.images.foreign());
+            if is_due || foreign_images != before || csi.has_changed().unwrap_or(false) {
                 self.inner.report_queue.csi().forget_written(&assignments.borrow());
                 for event in condition_events(config, last_status, &status, now) {
                     self.inner.report_queue.put(Report::Event(Box::new(event)));
                 }
-                let mut annotations = directories::annotations(config);
-                for feature in [ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL] {
-                    annotations.insert(feature.to_owned(), "true".to_owned());
-                }
                 let report = Report::NodeStatus {
                     status: Box::new(status.clone()),
                     labels: labels(config),
-                    annotations,
+                    annotations: annotations(config, &foreign_images),
                     csi: Box::new(csi.borrow_and_update().report()),
                 };
                 self.inner.report_queue.put(report);
@@ -89,6 +91,18 @@ impl Agent {
             Err(error) => Some(error.to_string()),
         }
     }
+}
+
+/// The annotations that a node sets on itself.
+fn annotations(config: &AgentConfig, foreign_images: &[String]) -> BTreeMap<String, String> {
+    let mut annotations = directories::annotations(config);
+    for feature in [ANNOTATION_SERVES_TRAFFIC, ANNOTATION_SERVES_TUNNEL] {
+        annotations.insert(feature.to_owned(), "true".to_owned());
+    }
+    if !foreign_images.is_empty() {
+        annotations.insert(ANNOTATION_FOREIGN_IMAGES.to_owned(), foreign_images.join(" "));
+    }
+    annotations
 }
 
 /// Loads the AppArmor profile of containers, or returns why that failed.

@@ -68,7 +68,7 @@ async fn node(error: fn(ImageReference) -> ImageError) -> Option<(NodeImages, te
     let tar = std::io::Cursor::new(vec![0; 1024]);
     let changes = ImportChanges::default();
     store.import(tar, &NAME.parse().unwrap(), changes, Progress::none()).await.unwrap();
-    let images = NodeImages { store, source: Arc::new(FailingImageSource::new(error)) };
+    let images = NodeImages::new(store, Arc::new(FailingImageSource::new(error)));
     images.store.set_origin(&NAME.parse().unwrap(), Origin::Pulled).await.unwrap();
     Some((images, dir))
 }
@@ -147,6 +147,29 @@ async fn an_image_that_was_loaded_for_the_cluster_replaces_another_local_one() {
         let error = images.ensure(NAME, policy, &no_credentials).await.unwrap_err();
         assert_eq!(error.reason, "ErrImagePull", "{policy:?}: the cluster's image is fetched");
     }
+}
+
+#[tokio::test]
+async fn an_image_for_other_platforms_is_listed_until_its_name_means_another() {
+    let foreign = |reference| ImageError::NoPlatform { reference, available: "linux/s390x".into() };
+    let Some((mut images, _dir)) = node(denied).await else { return };
+    let keychain = Keychain::default();
+    images.ensure("a", PullPolicy::Always, &keychain).await.unwrap_err();
+    assert_eq!(images.foreign(), [""; 0], "other errors do not count");
+
+    images.source = Arc::new(FailingImageSource::new(foreign));
+    for name in ["b", "a", "b"] {
+        let error = images.ensure(name, PullPolicy::Always, &keychain).await.unwrap_err();
+        assert_eq!(error.reason, "ErrImagePull");
+    }
+    assert_eq!(images.foreign(), ["a", "b"]);
+
+    images.store.tag(&NAME.parse().unwrap(), &"a".parse().unwrap()).await.unwrap();
+    assert_eq!(images.foreign(), ["b"]);
+
+    let loaded = Some(Digest::of(b"another image"));
+    images.source = Arc::new(FailingImageSource { loaded, ..FailingImageSource::new(foreign) });
+    assert_eq!(images.foreign(), [""; 0]);
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
 //! Evictions by the scheduler: preemption by pods of a higher priority, and rebalancing, which
-//! moves pods to better nodes.
+//! moves pods to better nodes. It begins with those whose node cannot run their image.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use pontoon_apiserver::{DeleteOptions, EvictOptions, Patch, WrittenPart};
 use pontoon_backoff::Schedule;
 use pontoon_cache::Key;
 use pontoon_controllers::EventType;
-use pontoon_controllers::rebalancing::{movable_pods, will_be_replaced};
+use pontoon_controllers::rebalancing::{movable_pods, will_be_replaced, would_be_scheduled_again};
+use pontoon_model::pod_state::PodExt;
 use pontoon_model::resource;
 use pontoon_scheduler::{Move, Preemption, Victim, preempt, rebalance};
 use serde_json::json;
@@ -27,6 +28,8 @@ pub(super) const REBALANCE_INTERVAL: Duration = Duration::from_secs(10);
 /// The pauses while that moves none.
 pub(super) const REBALANCE_BACKOFF: Schedule =
     Schedule::new(REBALANCE_INTERVAL.saturating_mul(2), Duration::from_secs(300));
+/// The pause after a change of a node, if pods may be waiting on nodes that cannot run them.
+const FOREIGN_PAUSE: Duration = Duration::from_secs(1);
 
 impl Scheduling {
     /// Preemption: evicts pods of lower priority, so that these unschedulable pods can run.
@@ -143,12 +146,17 @@ impl Scheduling {
     /// A node has changed, so rebalance the pods soon.
     pub(super) fn rebalance_soon(&mut self) {
         self.rebalance_pause.reset();
-        self.rebalance_at = self.rebalance_at.min(Instant::now() + REBALANCE_INTERVAL);
+        let may_wait = self.snapshot.nodes_with_foreign_images().is_empty();
+        let pause = if may_wait { REBALANCE_INTERVAL } else { FOREIGN_PAUSE };
+        self.rebalance_at = self.rebalance_at.min(Instant::now() + pause);
     }
 
     /// Moves a few pods to better nodes.
     pub(super) async fn rebalance(&mut self) {
         self.rebalance_at = Instant::now() + REBALANCE_INTERVAL;
+        if self.evict_from_foreign_nodes().await {
+            return;
+        }
         let movable = movable_pods(Timestamp::now(), &self.leader.view.read());
         let Some(pods) = movable else { return };
         let has_moved = self.move_pods(&pods).await;
@@ -159,6 +167,40 @@ impl Scheduling {
             self.rebalance_pause.next_exact_delay()
         };
         self.rebalance_at = Instant::now() + pause;
+    }
+
+    /// Evicts the pods that wait on a node for whose architecture their image has no version, if
+    /// their replacements will get another. Returns whether there were any.
+    async fn evict_from_foreign_nodes(&self) -> bool {
+        let pods: Vec<Arc<Pod>> = {
+            let cache = self.leader.view.read();
+            let nodes = self.snapshot.nodes_with_foreign_images();
+            let pods = nodes.into_iter().flat_map(|node| cache.pods_on(node));
+            pods.filter(|pod| self.snapshot.is_on_foreign_node(pod))
+                .filter(|pod| would_be_scheduled_again(&cache, pod))
+                .cloned()
+                .collect()
+        };
+
+        let evictions = pods.into_iter().map(|pod| async move {
+            let node = pod.node_name().unwrap_or_default();
+            let message = format!(
+                "Evicted from node {node}, because its image has no version for that architecture"
+            );
+            let victim = Victim {
+                namespace: pod.metadata.namespace.clone().unwrap_or_default(),
+                name: pod.metadata.name.clone().unwrap_or_default(),
+                uid: pod.metadata.uid.clone().unwrap_or_default(),
+            };
+            let options = EvictOptions {
+                delete: DeleteOptions { uid: Some(victim.uid.clone()), ..DeleteOptions::default() },
+                reason: "UnsupportedPlatform",
+                message: message.clone(),
+                overrides_budget: false,
+            };
+            self.evict(&victim, options, "UnsupportedPlatform", message).await
+        });
+        join_all(evictions).await.contains(&true)
     }
 
     /// Evicts those pods whose replacements will run on better nodes, if their disruption budgets

@@ -248,3 +248,50 @@ async fn rounds_are_halved_after_a_panic_until_all_their_pods_were_tried() {
     }
     assert_eq!(fixture.scheduling.bisection, None);
 }
+
+#[tokio::test]
+async fn a_pod_leaves_a_node_that_cannot_run_its_image_if_it_gets_a_replacement_elsewhere() {
+    let mut fixture = SchedulingFixture::new().await;
+    let leader = Arc::clone(&fixture.scheduling.leader);
+    let create = async |resource, object| {
+        let options = WriteOptions::default();
+        let created = leader.objects.create(resource, Some("default"), object, &options).await;
+        let created = created.unwrap();
+        let uid = created.meta.uid.clone();
+        leader.view.apply_written(created);
+        uid
+    };
+
+    for (name, architecture, foreign) in [("a", "amd64", ""), ("b", "arm64", "old")] {
+        let annotations = json!({pontoon_model::names::ANNOTATION_FOREIGN_IMAGES: foreign});
+        let node = json!({
+            "metadata": {"name": name, "uid": name, "annotations": annotations},
+            "status": {
+                "conditions": [{"type": "Ready", "status": "True"}],
+                "nodeInfo": {"architecture": architecture},
+            },
+        });
+        leader.view.apply_written(Object::from_value(resource::NODES, node, 1).unwrap());
+    }
+
+    let spec = |node| json!({"containers": [{"name": "c", "image": "old"}], "nodeName": node});
+    create(resource::PODS, json!({"metadata": {"name": "bare"}, "spec": spec(Some("b"))})).await;
+    for (name, node) in [("free", None), ("pinned", Some("b"))] {
+        let labels = json!({"app": name});
+        let template = json!({"metadata": {"labels": labels}, "spec": spec(node)});
+        let set = json!({"selector": {"matchLabels": labels}, "template": template});
+        let uid =
+            create(resource::REPLICA_SETS, json!({"metadata": {"name": name}, "spec": set})).await;
+        let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": name,
+                           "uid": uid, "controller": true});
+        let meta = json!({"name": name, "ownerReferences": [owner]});
+        create(resource::PODS, json!({"metadata": meta, "spec": spec(Some("b"))})).await;
+    }
+
+    fixture.scheduling.rebuild();
+    fixture.scheduling.rebalance().await;
+    let pods: Vec<Pod> = leader.objects.list_as(None, &Default::default()).await.unwrap();
+    let kept = pods.iter().filter(|pod| !pod.is_terminating());
+    let kept: Vec<&str> = kept.filter_map(|pod| pod.metadata.name.as_deref()).collect();
+    assert_eq!(kept, ["bare", "pinned"]);
+}
