@@ -56,7 +56,7 @@ impl PageDialect {
         membership: &Membership,
         catalog: Arc<dyn CatalogApi>,
     ) -> Arc<Self> {
-        let listen = |port| SocketAddr::new(config.listen_ip(), port);
+        let listen = |port| SocketAddr::new(membership.listen_ip(config.listen_ip()), port);
         Arc::new(Self {
             listener: RetryingListener::new("The page", ADVICE, config.page.port.map(listen)),
             certificate: config.page.certificate.clone(),

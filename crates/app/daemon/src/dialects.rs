@@ -41,7 +41,7 @@ pub(crate) async fn open(
     all.push(Arc::new(Prometheus));
     all.push(EtcdDialect::open(config.etcd, membership).await?);
     if membership.role == NodeRole::Manager {
-        all.push(KubeDialect::open(config.listen_ip(), membership).await?);
+        all.push(KubeDialect::open(membership.listen_ip(config.listen_ip()), membership).await?);
         all.push(Arc::<DockerDialect>::default());
         all.push(PageDialect::new(config, membership, consul));
     }

@@ -203,7 +203,7 @@ impl Lifecycle {
             let address =
                 self.config.address_to_advertise(advertise).map_err(RpcError::bad_request)?;
             if let Some(address) = address {
-                host::check_local(address).await?;
+                host::check_own(&self.config, address).await?;
             }
             let manager = pontoon_join::resolve::manager(manager).await?;
             let config = self.config.with_manager_port(manager_port);
@@ -363,9 +363,7 @@ impl Lifecycle {
 
     /// The address to advertise if the user has not chosen one.
     async fn default_address(&self) -> Result<IpAddr, RpcError> {
-        let found = host::host_network()?.default_address().await;
-        let found = found.map_err(|e| RpcError::internal(&e))?;
-        found.map(|found| IpAddr::V4(found.address.addr())).ok_or_else(|| {
+        host::default_address().await?.map(|(address, _)| address).ok_or_else(|| {
             RpcError::bad_request("no address of this machine is reachable from others; set one with --advertise-addr")
         })
     }
@@ -555,7 +553,7 @@ mod tests {
         };
         let config = pontoon_config::testing(dir.path());
         let (_, manager) =
-            bootstrap_cluster(&config, "192.0.2.1".parse().unwrap(), ranges).unwrap();
+            bootstrap_cluster(&config, "192.0.2.1".parse().unwrap(), ranges, false).unwrap();
         let store = StoreConfig::new(config.store_dir(), manager.raft_id);
         testing::store(store).await.shutdown().await;
         let is_former = |membership: &Membership| has_store_of_former_role(&config, membership);

@@ -159,7 +159,7 @@ impl ClusterMember {
         stop: &CancellationToken,
     ) -> Result<Self, RpcError> {
         // Bound first: if another program has the port, nothing has been started yet.
-        let address = (config.listen_ip(), membership.ports.node_api).into();
+        let address = (membership.listen_ip(config.listen_ip()), membership.ports.node_api).into();
         let node_api = pontoon_cluster::listen::bind(address);
         let node_api = node_api.await.map_err(|e| RpcError::conflict(e.to_string()))?;
         let tls = Tls::new(membership.credentials.clone()).map_err(|e| RpcError::internal(&e))?;

@@ -73,9 +73,11 @@ where
     // Install the handlers first: the kernel drops signals to PID 1 that it does not handle.
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let listener = TcpListener::bind(SocketAddr::from(([0, 0, 0, 0], port)))
-        .await
-        .with_context(|| format!("listen on port {port}"))?;
+    // The first serves both families, unless the kernel has no IPv6.
+    let any =
+        [IpAddr::from([0_u16; 8]), IpAddr::from([0_u8; 4])].map(|ip| SocketAddr::new(ip, port));
+    let listener =
+        TcpListener::bind(&any[..]).await.with_context(|| format!("listen on port {port}"))?;
     println_now(&format!("listening on port {port}"))?;
     let mut connections = JoinSet::new();
     let stopping = CancellationToken::new();
@@ -93,6 +95,7 @@ where
             _ = interrupt.recv() => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
         };
+        let client = SocketAddr::new(client.ip().to_canonical(), client.port());
         let respond = respond.clone();
         let respond = move |request| respond(request, client);
         connections.spawn(serve_connection(stream, respond, stopping.clone()).boxed());

@@ -7,8 +7,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{EndpointPort, EndpointSlice};
 use pontoon_cache::{Cache, CacheChange, Key};
+use pontoon_ip_family::IpFamily;
 use pontoon_model::names::{LABEL_HEADLESS, LABEL_SERVICE_NAME};
-use pontoon_model::resource;
+use pontoon_model::{ip_families, resource};
 
 use crate::plan::{Plan, PlanAction};
 use crate::service_backends::{self, BackendPort};
@@ -43,32 +44,39 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
     let service = cache.get::<Service>(namespace, &key.name);
     let service = service.filter(|s| s.metadata.deletion_timestamp.is_none());
     if let Some(service) = service.filter(|s| service_backends::selector(s).is_some()) {
-        let mut backends_by_ports = service_backends::backends_by_ports(service, cache);
-        if backends_by_ports.is_empty() {
-            // An empty slice tells clients that the Service has no endpoints.
-            let (no_ports, no_backends) = (Vec::new(), Vec::new());
-            backends_by_ports.insert(no_ports, no_backends);
-        }
         let mut writer = SliceWriter {
             owner: key,
             uid: service.metadata.uid.as_deref().unwrap_or_default(),
             labels: labels(key, service),
+            family: IpFamily::V4,
             annotate: None,
             keeps_empty: true,
             cache,
             plan: &mut plan,
             created: 0,
         };
-        for (ports, backends) in backends_by_ports {
-            let ports: Vec<EndpointPort> = ports.iter().map(to_endpoint_port).collect();
-            let is_matching =
-                |s: &Arc<EndpointSlice>| is_owned_by(s, service) && has_ports(s, &ports);
-            let (matching, remaining) = existing.into_iter().partition(is_matching);
-            existing = remaining;
-            writer.write(&ports, matching, backends);
+        for family in ip_families::of_service(service) {
+            let mut backends_by_ports = service_backends::backends_by_ports(service, family, cache);
+            if backends_by_ports.is_empty() {
+                // An empty slice tells clients that the Service has no endpoints.
+                let (no_ports, no_backends) = (Vec::new(), Vec::new());
+                backends_by_ports.insert(no_ports, no_backends);
+            }
+            writer.family = family;
+            for (ports, backends) in backends_by_ports {
+                let ports: Vec<EndpointPort> = ports.iter().map(to_endpoint_port).collect();
+                let is_matching = |s: &Arc<EndpointSlice>| {
+                    is_owned_by(s, service)
+                        && s.address_type == family.name()
+                        && has_ports(s, &ports)
+                };
+                let (matching, remaining) = existing.into_iter().partition(is_matching);
+                existing = remaining;
+                writer.write(&ports, matching, backends);
+            }
         }
     }
-    // Slices with other ports than the backends, and those of a deleted Service.
+    // Slices with other ports or families than the backends, and those of a deleted Service.
     plan.actions.extend(existing.iter().map(|slice| delete(slice)));
     plan
 }

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
     EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Service,
 };
 use pontoon_cache::{Cache, CacheChange, Key};
-use pontoon_model::resource;
+use pontoon_model::{ip_families, resource};
 
 use crate::edit;
 use crate::plan::{Plan, PlanAction};
@@ -94,7 +94,8 @@ fn desired_endpoints(service: &Service, cache: &Cache) -> Endpoints {
     let mut remaining_capacity = MAX_ADDRESSES;
     let mut is_truncated = false;
     let mut subsets = Vec::new();
-    for (ports, backends) in service_backends::backends_by_ports(service, cache) {
+    let primary = ip_families::of_service(service)[0];
+    for (ports, backends) in service_backends::backends_by_ports(service, primary, cache) {
         // A terminating pod that is not ready has no further use.
         let is_listed = |b: &&ServiceBackend| b.ready || !b.terminating;
         let listed: Vec<&ServiceBackend> = backends.iter().filter(is_listed).collect();

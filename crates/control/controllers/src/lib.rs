@@ -353,7 +353,7 @@ pub const ALL: &[Controller] = &[
     },
     Controller {
         name: "node-ipam-controller",
-        watches: &[resource::NODES],
+        watches: &[resource::NODES, resource::NAMESPACES],
         keys: node_ipam::keys,
         reconcile: node_ipam::reconcile,
     },

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use pontoon_cache::relations::Relation;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Key};
+use pontoon_ip_family::IpFamily;
 use pontoon_model::docker::{self, ContainerSettings};
 use pontoon_model::names::{
     ANNOTATION_ALIASES, ANNOTATION_CONTAINER, ANNOTATION_DOCKER_NAME, LABEL_DOCKER_SERVICE,
@@ -93,6 +94,7 @@ pub(crate) fn reconcile(_now: Timestamp, key: &Key, cache: &Cache) -> Plan {
         uid,
         labels: labels.into(),
         annotate: Some(&annotate),
+        family: IpFamily::V4,
         keeps_empty: false,
         cache,
         plan: &mut plan,

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod, Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use pontoon_cache::{Cache, CacheChange, Key};
+use pontoon_ip_family::IpFamily;
+use pontoon_model::ip_families::pod_address;
 use pontoon_model::names::LABEL_ZONE;
 use pontoon_model::pod_resources::lasting_containers;
 use pontoon_model::pod_state::{PodConditionType, PodExt};
@@ -136,13 +138,17 @@ pub fn has_target_port(port: &ServicePort, pod: &Pod) -> bool {
     backend_port(port, pod).is_some()
 }
 
-/// The backends of a Service, sorted by the names of the pods.
-pub(crate) fn backends_by_ports(service: &Service, cache: &Cache) -> BackendsByPorts {
+/// The backends of a Service in one family, sorted by the names of the pods.
+pub(crate) fn backends_by_ports(
+    service: &Service,
+    family: IpFamily,
+    cache: &Cache,
+) -> BackendsByPorts {
     let mut backends = BackendsByPorts::new();
     let (Some(spec), Some(selector)) = (&service.spec, selector(service)) else { return backends };
     let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
     for pod in cache.pods_labelled(namespace, selector) {
-        let Some(backend) = backend(service, pod, cache) else { continue };
+        let Some(backend) = backend(service, pod, family, cache) else { continue };
         let service_ports = spec.ports.as_deref().unwrap_or_default();
         let mut ports: Vec<BackendPort> =
             service_ports.iter().filter_map(|port| backend_port(port, pod)).collect();
@@ -171,11 +177,16 @@ fn is_only_suspected(pod: &Pod, cache: &Cache) -> bool {
 }
 
 /// The backend for a pod that matches the selector; `None` if it is finished or has no address yet.
-fn backend(service: &Service, pod: &Arc<Pod>, cache: &Cache) -> Option<ServiceBackend> {
+fn backend(
+    service: &Service,
+    pod: &Arc<Pod>,
+    family: IpFamily,
+    cache: &Cache,
+) -> Option<ServiceBackend> {
     if pod.is_finished() {
         return None;
     }
-    let address = pod.address()?.to_owned();
+    let address = pod_address(pod, family)?.to_owned();
     let spec = pod.spec.as_ref()?;
     let publishes_not_ready =
         service.spec.as_ref().and_then(|s| s.publish_not_ready_addresses) == Some(true);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pontoon_cache::{Cache, Key};
+use pontoon_ip_family::IpFamily;
 use pontoon_model::resource;
 
 use crate::edit;
@@ -27,6 +28,8 @@ pub(crate) struct SliceWriter<'a> {
     pub(crate) owner: &'a Key,
     pub(crate) uid: &'a str,
     pub(crate) labels: BTreeMap<String, String>,
+    /// That of new slices.
+    pub(crate) family: IpFamily,
     /// Without this, the annotations stay as they are.
     pub(crate) annotate: Option<Annotate<'a>>,
     /// Whether to keep an empty slice when no endpoints exist.
@@ -111,7 +114,7 @@ impl SliceWriter<'_> {
         let Some(name) = names.filter(is_free).nth(self.created) else { return };
         self.created += 1;
         let slice = EndpointSlice {
-            address_type: "IPv4".to_owned(),
+            address_type: self.family.name().to_owned(),
             endpoints: Some(endpoints.to_vec()),
             ports: Some(ports.to_vec()),
             metadata: ObjectMeta {

@@ -14,7 +14,7 @@ mod pods;
 mod proxy;
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
@@ -56,7 +56,7 @@ pub enum Peers {
     Any,
     Set(SetName),
     /// The first and the last address.
-    Range(Ipv4Addr, Ipv4Addr),
+    Range(IpAddr, IpAddr),
 }
 
 /// Ports of a connection's server.
@@ -71,6 +71,13 @@ pub enum Ports {
 }
 
 impl Policies {
+    /// Whether a policy may refuse connections to pods of this namespace.
+    pub fn guards(&self, namespace: &str) -> bool {
+        let from_first = self.all.range((namespace.to_owned(), String::new())..);
+        let mut own = from_first.take_while(|((own, _), _)| own == namespace);
+        own.any(|(_, policy)| policy.ingress.is_some())
+    }
+
     /// Whether the set of policies is empty.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()

@@ -1,7 +1,7 @@
 //! Services with their EndpointSlices. [`ServiceIndex::update`] returns which of them have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use imbl::ordmap::DiffItem;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pontoon_ip_family::IpFamily;
 use pontoon_model::names::{LABEL_HEADLESS, LABEL_SERVICE_NAME, LABEL_SERVICE_PROXY_NAME};
 
 /// The default timeout of session affinity, in seconds.
@@ -117,12 +118,12 @@ pub fn old_and_new<'a, K, V>(
     }
 }
 
-/// The key of an EndpointSlice's Service; `None` if the slice has no Service, or not IPv4
+/// The key of an EndpointSlice's Service; `None` if the slice has no Service, or no IP
 /// addresses.
 fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
     let namespace = slice.metadata.namespace.clone()?;
     let service = slice.metadata.labels.as_ref()?.get(LABEL_SERVICE_NAME)?.clone();
-    (slice.address_type == "IPv4").then_some((namespace, service))
+    IpFamily::named(&slice.address_type).map(|_| (namespace, service))
 }
 
 /// A Service with its EndpointSlices.
@@ -133,13 +134,17 @@ pub struct ServiceEndpoints<'a> {
 }
 
 impl ServiceEndpoints<'_> {
-    /// The Service's cluster IP, or `None` if it is headless, external or has none yet.
-    pub fn cluster_ip(&self) -> Option<Ipv4Addr> {
-        let spec = self.service.spec.as_ref()?;
-        if spec.type_.as_deref() == Some("ExternalName") {
-            return None;
-        }
-        spec.cluster_ip.as_deref()?.parse().ok()
+    /// The Service's cluster IPs; none if it is headless, external or has none yet.
+    pub fn cluster_ips(&self) -> impl Iterator<Item = IpAddr> {
+        let specs = self.service.spec.iter();
+        let specs = specs.filter(|spec| spec.type_.as_deref() != Some("ExternalName"));
+        let all = specs
+            .flat_map(|it| it.cluster_ip.iter().chain(it.cluster_ips.iter().flatten().skip(1)));
+        all.filter_map(|address| address.parse().ok())
+    }
+
+    pub fn cluster_ip(&self, family: IpFamily) -> Option<IpAddr> {
+        self.cluster_ips().find(|address| IpFamily::of(*address) == family)
     }
 
     /// Whether connections to the Service go only to backends on the client's node:
@@ -167,24 +172,26 @@ impl ServiceEndpoints<'_> {
         is_proxied(&self.service.metadata)
     }
 
-    /// Where new connections to the port with that name and protocol go, among the endpoints on
-    /// `node` or else among all: to the ready ones, or without any to those that terminate but
-    /// still serve. Sorted, and without duplicates.
+    /// Where new connections to the port with that name and protocol go, among this family's
+    /// endpoints on `node` or else among all: to the ready ones, or without any to those that
+    /// terminate but still serve. Sorted, and without duplicates.
     pub fn backends(
         &self,
+        family: IpFamily,
         port: Option<&str>,
         protocol: PortProtocol,
         node: Option<&str>,
-    ) -> Vec<SocketAddrV4> {
+    ) -> Vec<SocketAddr> {
         // A headless Service has no service rules, but may be the backend of an Ingress.
-        let is_headless = self.cluster_ip().is_none();
+        let is_headless = self.cluster_ips().next().is_none();
+        let slices = || self.slices.iter().filter(|slice| slice.address_type == family.name());
         let targets = |is_included: fn(&Endpoint) -> bool| {
             let mut targets = BTreeSet::new();
-            for slice in self.slices.iter().filter(|s| is_headless || is_proxied(&s.metadata)) {
+            for slice in slices().filter(|s| is_headless || is_proxied(&s.metadata)) {
                 let Some(number) = slice_port(slice, port, protocol) else { continue };
                 let all = slice.endpoints.iter().flatten().filter(|e| is_included(e));
                 let near = all.filter(|e| node.is_none() || e.node_name.as_deref() == node);
-                targets.extend(near.flat_map(addresses).map(|ip| SocketAddrV4::new(ip, number)));
+                targets.extend(near.flat_map(addresses).map(|ip| SocketAddr::new(ip, number)));
             }
             targets
         };
@@ -216,8 +223,8 @@ fn is_last_resort(endpoint: &Endpoint) -> bool {
     is_terminating(endpoint) && serving.unwrap_or(true)
 }
 
-/// The endpoint's IPv4 addresses; others are ignored.
-pub(crate) fn addresses(endpoint: &Endpoint) -> impl Iterator<Item = Ipv4Addr> + '_ {
+/// The endpoint's valid addresses.
+pub(crate) fn addresses(endpoint: &Endpoint) -> impl Iterator<Item = IpAddr> + '_ {
     endpoint.addresses.iter().filter_map(|address| address.parse().ok())
 }
 

@@ -22,6 +22,7 @@ mod ephemeral;
 pub mod flow_control;
 pub mod ingress_label;
 pub mod ingress_problem;
+pub mod ip_families;
 mod kinds;
 pub mod limit_range;
 pub mod load_balancer;

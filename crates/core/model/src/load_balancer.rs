@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use ipnet::{IpNet, Ipv4Net};
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use pontoon_ip_family::IpFamily;
 
 use crate::conditions;
 use crate::names::NAMESPACE_SYSTEM;
@@ -182,15 +183,14 @@ pub fn written_source_ranges(service: &Service) -> Vec<&str> {
     text.into_iter().flat_map(|text| text.split(',')).map(str::trim).collect()
 }
 
-/// The clients that the load balancer admits; `None`: all. A range that is invalid, or of IPv6,
-/// admits nobody.
+/// The clients that the load balancer admits; `None`: all. A range that is invalid, or of another
+/// family, admits nobody.
 #[must_use]
-pub fn source_ranges(service: &Service) -> Option<Vec<Ipv4Net>> {
+pub fn source_ranges(service: &Service, family: IpFamily) -> Option<Vec<IpNet>> {
     let written = written_source_ranges(service);
-    let ranges = written.iter().take(SOURCE_RANGES_MAX).filter_map(|range| match range.parse() {
-        Ok(IpNet::V4(range)) => Some(range.trunc()),
-        _ => None,
-    });
+    let ranges =
+        written.iter().take(SOURCE_RANGES_MAX).filter_map(|range| range.parse::<IpNet>().ok());
+    let ranges = ranges.map(|range| range.trunc()).filter(|it| IpFamily::of(it.addr()) == family);
     (!written.is_empty()).then(|| ranges.collect())
 }
 
@@ -299,7 +299,7 @@ mod tests {
         let ranges = |field: Value, annotation: &str| {
             let service = json!({"metadata": {"annotations": {ANNOTATION_SOURCE_RANGES: annotation}},
                 "spec": {"loadBalancerSourceRanges": field}});
-            let ranges = source_ranges(&serde_json::from_value(service).unwrap())?;
+            let ranges = source_ranges(&serde_json::from_value(service).unwrap(), IpFamily::V4)?;
             Some(ranges.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
         };
         assert_eq!(ranges(json!([]), " "), None);

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 use jiff::{SignedDuration, Span, SpanRelativeTo};
+use pontoon_ip_family::Ipv6Prefix;
 
 /// The prefix of the annotations.
 pub const ANNOTATION_PREFIX: &str = "settings.pontoon.io/";
@@ -129,6 +130,14 @@ pub const INGRESS_TRAEFIK_LABELS: Setting =
 pub const INGRESS_TRUSTED_PROXIES: Setting =
     addresses("ingress-trusted-proxies", "proxies in front of the nodes", Unit::Ranges);
 
+/// Turns dual stack on. The IPv6 addresses of pods and Services begin with it.
+pub const IPV6_PREFIX: Setting =
+    addresses("ipv6-prefix", "IPv6 range of pods and Services; empty: none", Unit::Ipv6Prefix);
+
+/// Whether nodes relay IPv6 clients to the published ports of Services that have only IPv4.
+pub const IPV6_RELAY: Setting =
+    flag("ipv6-relay", "open the ports of IPv4 Services on IPv6, too", "false");
+
 /// Whether Services of the type LoadBalancer get addresses.
 pub const LOAD_BALANCER: Setting =
     flag("load-balancer", "give LoadBalancer Services addresses", "true");
@@ -181,7 +190,7 @@ pub const OIDC_SCOPES: Setting =
     text("oidc-scopes", "scopes that the page asks for", Unit::Text, "email,profile");
 
 /// All settings.
-pub const ALL: [Setting; 32] = [
+pub const ALL: [Setting; 34] = [
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
     ENCRYPTION,
@@ -197,6 +206,8 @@ pub const ALL: [Setting; 32] = [
     INGRESS_PROXY_PROTOCOL,
     INGRESS_TRAEFIK_LABELS,
     INGRESS_TRUSTED_PROXIES,
+    IPV6_PREFIX,
+    IPV6_RELAY,
     KUBE_DNS,
     LOAD_BALANCER,
     LOAD_BALANCER_POOL,
@@ -271,6 +282,8 @@ enum Unit {
     /// See [`address_ranges`].
     Ranges,
     Ipv4Ranges,
+    /// An [`Ipv6Prefix`], or nothing.
+    Ipv6Prefix,
     /// One line.
     Text,
     /// One line that is not empty.
@@ -355,6 +368,8 @@ impl Setting {
             Unit::Flag => text.parse::<bool>().ok().map(i64::from),
             Unit::Address if text.is_empty() => Some(0),
             Unit::Address => text.parse::<Ipv4Addr>().ok().map(|_| 1),
+            Unit::Ipv6Prefix if text.is_empty() => Some(0),
+            Unit::Ipv6Prefix => text.parse::<Ipv6Prefix>().ok().map(|_| 1),
             Unit::Ranges => address_ranges(text).and_then(|all| all.len().try_into().ok()),
             Unit::Ipv4Ranges => address_ranges(text)
                 .filter(|all| all.iter().all(|range| range.start().is_ipv4()))
@@ -379,6 +394,7 @@ impl Setting {
             }
             Unit::Flag => "must be true or false".to_owned(),
             Unit::Address => "must be an IPv4 address".to_owned(),
+            Unit::Ipv6Prefix => Ipv6Prefix::EXPECTED.to_owned(),
             Unit::Ranges | Unit::Ipv4Ranges => format!(
                 "must be up to {most} {}addresses or ranges with commas between them, such as \
                  192.0.2.0/28,192.0.2.40-192.0.2.49",
@@ -391,6 +407,12 @@ impl Setting {
             Unit::Pairs => format!("must be up to {most} bytes such as team=web,tier=1"),
         })
     }
+}
+
+/// The value of [`IPV6_PREFIX`] in these annotations of `kube-system`.
+#[must_use]
+pub fn ipv6_prefix(annotations: Option<&BTreeMap<String, String>>) -> Option<Ipv6Prefix> {
+    annotations?.get(&IPV6_PREFIX.annotation())?.parse().ok()
 }
 
 /// Parses a list such as `192.0.2.1, 192.0.2.16/28, 192.0.2.40-192.0.2.49`, which may be empty.
@@ -450,7 +472,7 @@ mod tests {
 
     #[test]
     fn values_are_parsed_and_checked() {
-        let first = [1, 1, 0, 2_592_000, 0, 0, 300, 1, 1, 0, 0, 0, 0, 0, 0, 1, 1, 0];
+        let first = [1, 1, 0, 2_592_000, 0, 0, 300, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 0];
         let from_oidc_on = [0, 0, 6, 5, 0, 0, 13, 3, 5, 600, 604_800, 43_200, 5, 2 << 30];
         let defaults = [&first[..], &from_oidc_on].concat();
         assert_eq!(ALL.map(|setting| setting.value(None))[..], defaults[..]);

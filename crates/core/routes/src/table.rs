@@ -16,6 +16,7 @@ use std::time::Duration;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use ipnet::IpNet;
+use pontoon_ip_family::Ipv6Prefix;
 use serde::{Deserialize, Serialize};
 
 pub use borders::{Borders, Tenant};
@@ -87,6 +88,9 @@ pub struct ProxySettings {
     pub pod_range: Option<IpNet>,
     /// That of the Services, which lead to pods.
     pub service_range: Option<IpNet>,
+    /// With dual stack, both ranges also have their addresses behind this prefix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6_prefix: Option<Ipv6Prefix>,
     /// The addresses of lost nodes and of their pods, which cannot close their connections.
     pub unreachable: Vec<IpNet>,
     pub borders: Borders,

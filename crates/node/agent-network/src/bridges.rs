@@ -205,7 +205,7 @@ impl NodeBridges {
         let published: BTreeSet<_> =
             host_ports.iter().map(|one| (one.protocol, one.port)).collect();
         let table = ServiceTable {
-            cluster_cidr: self.network.config().cluster_cidr,
+            cluster_cidr: self.network.config().cluster_cidr.into(),
             service_cidr: None,
             services: imbl::OrdMap::new(),
             host_ports: host_ports.clone(),

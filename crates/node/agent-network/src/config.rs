@@ -1,6 +1,6 @@
 //! The settings of the node's networking.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -15,6 +15,8 @@ pub struct NetworkConfig {
     pub node_name: String,
     /// The address by which other nodes reach this one.
     pub node_address: Ipv4Addr,
+    /// The address that the node advertises, if that is of IPv6. The former is then in the tunnel.
+    pub advertised_ipv6: Option<Ipv6Addr>,
     /// Persistent data, such as the proxy's.
     pub data_dir: PathBuf,
     /// Runtime data, preferably on a tmpfs.
@@ -71,6 +73,7 @@ impl NetworkConfig {
         Self {
             node_name: node_name.into(),
             node_address,
+            advertised_ipv6: None,
             data_dir: data_dir.into(),
             run_dir: run_dir.into(),
             in_cluster: true,

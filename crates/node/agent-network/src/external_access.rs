@@ -2,10 +2,11 @@
 //! the Service says, these are only the node's own and those that the settings name. Pure.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use pontoon_agent_state::Assignments;
+use pontoon_ip_family::IpFamily;
 use pontoon_model::load_balancer::{
     self, AllowedAddresses, Grant, LABEL_EXCLUDED, Placement, is_of_ingress, status_addresses,
 };
@@ -60,9 +61,18 @@ impl AccessScope {
     pub(crate) fn access(
         &self,
         service: &Service,
+        family: IpFamily,
         grant: Option<&Grant>,
         port: &ServicePort,
     ) -> ExternalAccess {
+        let on_node = !self.is_excluded && grant.is_some_and(|grant| grant.opens(port));
+        let source_ranges = load_balancer::source_ranges(service, family);
+        if family == IpFamily::V6 {
+            // The settings name only IPv4 addresses.
+            let source_ranges = source_ranges.filter(|_| on_node);
+            return ExternalAccess { on_node, source_ranges, ..ExternalAccess::default() };
+        }
+
         let pool_address = grant.and_then(|grant| self.pool_address(service, grant));
         let written = service.spec.iter().flat_map(|spec| spec.external_ips.iter().flatten());
         let addresses = written.filter_map(|text| text.parse().ok());
@@ -74,13 +84,16 @@ impl AccessScope {
         let foreign_addresses = Vec::from_iter(foreign.filter(|ip| self.allowed.is_external(*ip)));
         let is_balanced = grant.is_some() || !foreign_addresses.is_empty();
         ExternalAccess {
-            on_node: !self.is_excluded && grant.is_some_and(|grant| grant.opens(port)),
-            pool_address,
-            foreign_addresses,
-            source_ranges: load_balancer::source_ranges(service).filter(|_| is_balanced),
+            on_node,
+            pool_address: pool_address.map(IpAddr::V4),
+            foreign_addresses: foreign_addresses.into_iter().map(IpAddr::V4).collect(),
+            source_ranges: source_ranges.filter(|_| is_balanced),
             to_host: (is_of_proxy && is_of_ingress(service) && matches!(port.port, 80 | 443))
                 || (pool_address.is_some() && is_of_listener),
-            addresses: addresses.filter(|address| self.allowed.is_external(*address)).collect(),
+            addresses: addresses
+                .filter(|address| self.allowed.is_external(*address))
+                .map(IpAddr::V4)
+                .collect(),
         }
     }
 }
@@ -150,7 +163,7 @@ mod tests {
         }))
         .unwrap();
         let port = ServicePort { port, ..ServicePort::default() };
-        scope().access(&service, Grant::of(&service).as_ref(), &port)
+        scope().access(&service, IpFamily::V4, Grant::of(&service).as_ref(), &port)
     }
 
     #[test]
@@ -179,7 +192,7 @@ mod tests {
         });
         let service = serde_json::from_value(service).unwrap();
 
-        let access = scope().access(&service, None, &ServicePort::default());
+        let access = scope().access(&service, IpFamily::V4, None, &ServicePort::default());
         assert_eq!(access.foreign_addresses, [Ipv4Addr::new(192, 0, 2, 200)]);
         assert_eq!(access.source_ranges, Some(vec!["198.51.100.0/24".parse().unwrap()]));
         assert_eq!((access.pool_address, access.on_node), (None, false));

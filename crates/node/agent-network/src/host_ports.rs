@@ -19,6 +19,8 @@ pub struct PodPort {
     pub protocol: TransportProtocol,
     pub pod_ip: Ipv4Addr,
     pub pod_port: u16,
+    /// Whether the kernel also leads the port on IPv6 to the pod.
+    pub is_dual_stack: bool,
 }
 
 /// The host ports that the pod's spec requests, which lead to this address.
@@ -51,6 +53,7 @@ fn host_port(port: &ContainerPort, pod_ip: Ipv4Addr) -> Option<PodPort> {
         host_port: number(port.host_port?)?,
         protocol,
         pod_ip,
+        is_dual_stack: false,
         pod_port: number(port.container_port)?,
     })
 }

@@ -14,6 +14,7 @@ mod firewalld;
 mod host_ports;
 mod ingress;
 mod ipam;
+mod ipv6;
 mod local_networking;
 mod membership;
 mod network;
@@ -24,6 +25,7 @@ mod policies;
 mod pool_holder;
 mod ports;
 mod published_ports;
+pub mod relay;
 pub mod resolv_conf;
 mod service_ports;
 mod services;
@@ -33,6 +35,7 @@ mod tunnel;
 pub use config::NetworkConfig;
 pub use host_ports::{PodPort, PodPorts, all_host_ports, host_ports};
 pub use ipam::IpamError;
+pub use ipv6::NodeIpv6;
 pub use local_networking::{Bridge, BridgeEndpoint, LocalNetworking, gateway_endpoint};
 pub use membership::{
     DockerNetworking, InterfaceNames, NetworkPod, has_embedded_name_server, name_servers,

@@ -24,6 +24,7 @@ use crate::config::NetworkConfig;
 use crate::firewall::HostFirewall;
 use crate::host_ports::PodPort;
 use crate::ipam::Ipam;
+use crate::ipv6::{Ipv6Network, NodeIpv6};
 use crate::pod_network::{PodNetwork, PodNetworkError};
 use crate::ports;
 
@@ -36,6 +37,7 @@ const NO_SOURCE_FILTER: &str = "pods can use each other's addresses, because the
 /// The node's pod network.
 pub(crate) struct NodeNetwork {
     network: Network,
+    pub(crate) ipv6: Ipv6Network,
     overlay_guard: OverlayGuard,
     forward_guard: ForwardGuard,
     /// `None` if the kernel has no bridge filter, or pods may send from any address.
@@ -107,6 +109,7 @@ impl NodeNetwork {
         let open_at =
             config.listen_address.map_or_else(Vec::new, |one| vec![one.into(), tunnel::RANGE]);
         Ok(Self {
+            ipv6: Ipv6Network::new(network.clone(), config.clone()),
             network,
             overlay_guard: OverlayGuard::new(
                 &table("overlay"),
@@ -177,8 +180,8 @@ impl NodeNetwork {
     }
 
     /// Creates the bridge and the overlay for the node's pod range. If they exist already, `resync`
-    /// restores what another program has removed from them. Returns whether the overlay has moved
-    /// into the tunnel or out of it, which loses its peers.
+    /// restores what another program has removed from them. Returns whether the overlay needs its
+    /// peers again: it has moved into the tunnel or out of it, or has got IPv6.
     pub(crate) async fn ensure(
         &self,
         range: Ipv4Net,
@@ -194,7 +197,9 @@ impl NodeNetwork {
         };
         let has_moved =
             existing.is_some_and(|old| (old.address, old.is_encrypted) != (address, is_encrypted));
-        if existing.is_some() && !resync && !has_moved {
+        let prefix = assignments.ipv6_prefix();
+        let is_changed = has_moved || prefix != self.ipv6.wanted();
+        if existing.is_some() && !resync && !is_changed {
             return Ok(false);
         }
 
@@ -202,6 +207,7 @@ impl NodeNetwork {
         let plain_mtu = self.plain_mtu().await.unwrap_or(last_mtu);
         let underlay = Underlay { address, is_encrypted, plain_mtu };
         self.ensure_devices(range, underlay).await?;
+        self.ipv6.ensure(prefix, Ipam::new(range)?.gateway(), &self.forward_guard).await;
 
         let pods = {
             let mut state = self.lock();
@@ -214,7 +220,7 @@ impl NodeNetwork {
             self.up.send_replace(true);
         }
         self.network.set_pods_mtu(pods, underlay.pod_mtu()).await?;
-        self.sync_port_filter().await.map(|()| has_moved)
+        self.sync_port_filter().await.map(|()| is_changed)
     }
 
     /// Enables address allocation, after reserving the addresses of the recovered pods.
@@ -253,11 +259,15 @@ impl NodeNetwork {
         self.write_port_filter().await
     }
 
-    /// Writes the filter if the ports changed. Changes that arrive meanwhile are written together.
+    /// Writes the filter if the ports changed, and the pods' IPv6 neighbours. Changes that arrive
+    /// meanwhile are written together.
     async fn write_port_filter(&self) -> Result<(), PodNetworkError> {
         // The lock is held until the end, so that an older list of ports does not replace a newer
         // one.
         let mut slot = self.port_filter.lock().await;
+        let bridge_ports = self.lock().bridge_ports.clone();
+        self.ipv6.note(self.ipv6.set_pods(bridge_ports.values()).await);
+
         let Some(port_filter) = slot.as_mut() else { return Ok(()) };
         if self.config.allow_spoofing {
             // An earlier daemon may have written the filter.
@@ -265,11 +275,10 @@ impl NodeNetwork {
             *slot = None;
             return Ok(());
         }
-        let bridge_ports = self.lock().bridge_ports.clone();
         if port_filter.written.as_ref() == Some(&bridge_ports) {
             return Ok(());
         }
-        match port_filter.guard.set(bridge_ports.clone()).await {
+        match port_filter.guard.set(bridge_ports.clone(), self.ipv6.wanted()).await {
             Err(error) if error.is_unsupported() => {
                 debug!(%error, "no anti-spoofing filter");
                 *slot = None;
@@ -428,7 +437,8 @@ impl NodeNetwork {
 
     /// Configures the overlay's peers.
     pub(crate) async fn set_peers(&self, peers: Vec<OverlayPeer>) -> Result<(), PodNetworkError> {
-        let change = self.network.set_peers(&self.config.vxlan, peers).await?;
+        let change = self.network.set_peers(&self.config.vxlan, peers.clone()).await?;
+        self.ipv6.set_peers(&peers).await;
         if change != pontoon_network::PeerChange::default() {
             info!(added = change.added, removed = change.removed, "the overlay's peers changed");
         }
@@ -462,6 +472,10 @@ impl NodeNetwork {
 impl PodNetwork for NodeNetwork {
     fn gateway(&self) -> Option<Ipv4Addr> {
         self.lock().ipam.as_ref().map(Ipam::gateway)
+    }
+
+    fn ipv6(&self) -> Option<NodeIpv6> {
+        self.ipv6.ready()
     }
 
     fn mtu(&self) -> Option<u32> {
@@ -505,6 +519,7 @@ impl PodNetwork for NodeNetwork {
                 host_ifname: interface_name(uid),
                 ifname: "eth0".to_owned(),
                 address: Ipv4Net::from(ip),
+                ipv6: self.ipv6.ready().map(|node| node.prefix.address(ip)),
                 gateway,
                 mtu,
                 bridge: self.config.bridge.clone(),

@@ -1,12 +1,13 @@
 //! What the agent sees of the node's networking, and the wiring of its tasks.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use futures::FutureExt;
 use ipnet::Ipv4Net;
 use pontoon_agent_state::{Assignments, Problems, ReportQueue};
+use pontoon_ip_family::IpFamily;
 use pontoon_metrics::hosts::HostSteps;
 use pontoon_network::{Network, NetworkError, PolicyGuard, ServiceRules};
 use pontoon_proxy::ProxyPaths;
@@ -48,6 +49,7 @@ pub struct Networking {
     segments: Arc<KernelSegments>,
     bridges: Arc<NodeBridges>,
     service_rules: ServiceRules,
+    ipv6_rules: ServiceRules,
     policy_guard: PolicyGuard,
     tunnel: Arc<Tunnel>,
     traffic: IngressTraffic,
@@ -66,6 +68,7 @@ impl Networking {
         use NetworkingError::{Networks, Tables};
 
         let service_rules = ServiceRules::new(&config.table).map_err(Tables)?;
+        let ipv6_rules = ServiceRules::in_family(&config.table, IpFamily::V6).map_err(Tables)?;
         let policy_guard = PolicyGuard::new(&format!("{}-policy", config.table)).map_err(Tables)?;
         let tunnel = Tunnel::new(tunnel::config(&config), network.clone()).map_err(Tables)?;
         let network = Arc::new(NodeNetwork::new(network, config).map_err(Tables)?);
@@ -77,6 +80,7 @@ impl Networking {
             segments: Arc::new(segments),
             bridges: Arc::new(bridges),
             service_rules,
+            ipv6_rules,
             policy_guard,
             tunnel: Arc::new(tunnel),
             traffic: IngressTraffic::default(),
@@ -110,6 +114,7 @@ impl Networking {
             network: self.network.clone(),
             networks: overlays,
             service_rules: self.service_rules.clone(),
+            ipv6_rules: self.ipv6_rules.clone(),
             assignments,
             pod_ports: pod_ports.subscribe(),
             zone,
@@ -125,6 +130,11 @@ impl Networking {
     /// The state of the tunnel. Notifies of changes.
     pub fn tunnel(&self) -> watch::Receiver<TunnelState> {
         self.tunnel.state()
+    }
+
+    /// With dual stack, the node's own IPv6 address.
+    pub fn ipv6_address(&self) -> Option<Ipv6Addr> {
+        self.network.ipv6.ready()?.host
     }
 
     /// Whether pods can be connected. Notifies of changes.
@@ -167,7 +177,7 @@ impl Networking {
         &self,
         note_failure: &mut (impl FnMut(&str, Option<String>) + Send),
     ) {
-        let removed = self.service_rules.remove().await;
+        let removed = self.service_rules.remove().await.and(self.ipv6_rules.remove().await);
         note_failure("the nftables table", removed.err().map(|e| e.to_string()));
 
         let config = self.network.config();

@@ -16,6 +16,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use pontoon_agent_state::Assignments;
 use pontoon_discovery::dns::NetworkZones;
+use pontoon_ip_family::Ipv6Prefix;
 use pontoon_model::networks::NetworkAttachment;
 use pontoon_network::{Netns, NetworkError};
 use tokio::sync::{Notify, watch};
@@ -82,6 +83,7 @@ struct PodRestrictions {
     nodes: BTreeSet<Ipv4Addr>,
     /// The address of the node's DNS server.
     dns: Option<Ipv4Addr>,
+    ipv6: Option<Ipv6Prefix>,
 }
 
 impl NodeNetworks {
@@ -248,6 +250,7 @@ impl NodeNetworks {
             cluster: self.config.cluster_cidr,
             services: self.config.service_cidr,
             dns,
+            ipv6: restrictions.ipv6,
         });
         self.driver.set_guard(rules).await?;
         *written = Some(restrictions);
@@ -267,7 +270,8 @@ impl NodeNetworks {
             return Some(PodRestrictions::default());
         }
         let (nodes, dns) = guarded_addresses(&self.assignments.borrow(), &self.config.node_name)?;
-        Some(PodRestrictions { isolated, internal, nodes, dns: Some(dns) })
+        let ipv6 = self.assignments.borrow().ipv6_prefix();
+        Some(PodRestrictions { isolated, internal, nodes, dns: Some(dns), ipv6 })
     }
 }
 

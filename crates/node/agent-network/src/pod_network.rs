@@ -13,6 +13,7 @@ use thiserror::Error;
 
 use crate::host_ports::PodPort;
 use crate::ipam::IpamError;
+use crate::ipv6::NodeIpv6;
 use crate::membership::NetworkPod;
 
 /// A host port that is taken: `80/tcp is in use at 192.0.2.1 by nginx (process 7)`.
@@ -67,6 +68,10 @@ pub trait PodNetwork: Send + Sync + 'static {
     /// The bridge's address, on which the node's DNS server listens; `None` until the node has a
     /// pod range.
     fn gateway(&self) -> Option<Ipv4Addr>;
+    /// With dual stack, once the node gives new pods an IPv6 address.
+    fn ipv6(&self) -> Option<NodeIpv6> {
+        None
+    }
     /// The MTU of an overlay outside of the tunnel; `None` until the node has a pod range.
     fn mtu(&self) -> Option<u32>;
     /// Allocates the pod's address, or returns the one it has.

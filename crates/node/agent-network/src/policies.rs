@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::host_ports::PodPort;
+use crate::ipv6::NodeIpv6;
 use crate::network::NodeNetwork;
 use crate::pod_network::{PodNetwork, PodNetworkError};
 use crate::topology::own_range;
@@ -232,6 +233,10 @@ fn pod_with<'a>(assignments: &'a Assignments, uid: &str) -> Option<&'a Pod> {
 impl PodNetwork for PolicyEnforcer {
     fn gateway(&self) -> Option<Ipv4Addr> {
         self.network.gateway()
+    }
+
+    fn ipv6(&self) -> Option<NodeIpv6> {
+        self.network.ipv6()
     }
 
     fn mtu(&self) -> Option<u32> {

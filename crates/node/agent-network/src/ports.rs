@@ -133,6 +133,7 @@ mod tests {
     fn a_port_conflicts_with_programs_that_would_lose_connections() {
         let pod_range = "10.244.0.0/16".parse().unwrap();
         let port = |host_ip: Option<&str>| PodPort {
+            is_dual_stack: false,
             host_ip: host_ip.map(|ip| ip.parse().unwrap()),
             host_port: 53,
             protocol: TransportProtocol::Udp,
@@ -179,6 +180,7 @@ mod tests {
             let tcp = std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80)).unwrap();
             let udp = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 53)).unwrap();
             let port = |host_port, protocol| PodPort {
+                is_dual_stack: false,
                 host_ip: None,
                 host_port,
                 protocol,

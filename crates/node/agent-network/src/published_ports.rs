@@ -264,7 +264,14 @@ async fn program_at(
 ) -> Option<String> {
     // The target does not matter for this check.
     let target = Ipv4Addr::UNSPECIFIED;
-    let port = PodPort { host_ip: None, host_port: port, protocol, pod_ip: target, pod_port: port };
+    let port = PodPort {
+        host_ip: None,
+        host_port: port,
+        protocol,
+        pod_ip: target,
+        pod_port: port,
+        is_dual_stack: false,
+    };
     match network.check_ports(&[port]).await {
         Err(PodNetworkError::PortInUse(conflict)) => Some(conflict.to_string()),
         _ => None,
@@ -297,7 +304,7 @@ mod tests {
         let services: ObjectMap<_> = [(key, service)].into_iter().collect();
         let mut index = ServiceIndex::default();
         let changed = index.update(&services, &ObjectMap::new());
-        let mut ports = ServicePorts::new("n1");
+        let mut ports = ServicePorts::new("n1", pontoon_ip_family::IpFamily::V4);
         ports.update(&index, &changed);
         ports.by_key
     }
@@ -412,6 +419,7 @@ mod tests {
         let assignments =
             Assignments { pods: pods.into_iter().collect(), ..Assignments::default() };
         let port = |host_ip: Option<Ipv4Addr>, host_port| PodPort {
+            is_dual_stack: false,
             host_ip,
             host_port,
             protocol: TransportProtocol::Tcp,

@@ -7,17 +7,19 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use pontoon_discovery::services::{self, ObjectKey, ServiceEndpoints, ServiceIndex};
+use pontoon_ip_family::{IpFamily, last_bits};
 use pontoon_model::load_balancer::Grant;
 use pontoon_network::{ServicePortKey, TransportProtocol, VirtualService};
 use tracing::warn;
 
 use crate::external_access::{AccessScope, keeps_client_address};
 
-/// The ports of all Services but headless and external ones, with their backends.
+/// The ports in one family of all Services but headless and external ones, with their backends.
 #[derive(Debug)]
 pub(crate) struct ServicePorts {
     /// This node, on which the local backends are.
     node_name: String,
+    family: IpFamily,
     pub(crate) by_key: OrdMap<ServicePortKey, Arc<VirtualService>>,
     /// The ports on this node, with the number of Service ports that use each.
     node_ports: BTreeMap<(TransportProtocol, u16), usize>,
@@ -29,10 +31,11 @@ pub(crate) struct ServicePorts {
 }
 
 impl ServicePorts {
-    pub(crate) fn new(node_name: &str) -> Self {
+    pub(crate) fn new(node_name: &str, family: IpFamily) -> Self {
         let node_name = node_name.to_owned();
         Self {
             node_name,
+            family,
             by_key: OrdMap::new(),
             node_ports: BTreeMap::new(),
             with_client_address: BTreeSet::new(),
@@ -64,7 +67,7 @@ impl ServicePorts {
             let new: BTreeMap<_, _> = ports.into_iter().flatten().collect();
             let is_holder = grant.is_some_and(|one| one.holders().first() == Some(&self.node_name));
             match new.values().find_map(|port| port.external.pool_address).filter(|_| is_holder) {
-                Some(address) => self.held.insert(service.clone(), address),
+                Some(address) => self.held.insert(service.clone(), last_bits(address)),
                 None => self.held.remove(service),
             };
             if new.values().any(|port| port.keep_client_address) {
@@ -141,7 +144,7 @@ impl ServicePorts {
         endpoints: &ServiceEndpoints<'_>,
         grant: Option<&Grant>,
     ) -> Vec<(ServicePortKey, Arc<VirtualService>)> {
-        let Some(ip) = endpoints.cluster_ip().filter(|_| endpoints.is_proxied()) else {
+        let Some(ip) = endpoints.cluster_ip(self.family).filter(|_| endpoints.is_proxied()) else {
             return Vec::new();
         };
         let mut result = Vec::new();
@@ -158,7 +161,8 @@ impl ServicePorts {
                     continue;
                 }
             };
-            let backends = |node| endpoints.backends(port.name.as_deref(), api_protocol, node);
+            let backends =
+                |node| endpoints.backends(self.family, port.name.as_deref(), api_protocol, node);
             let service = VirtualService {
                 ip,
                 protocol,
@@ -169,8 +173,10 @@ impl ServicePorts {
                 external_local: is_external_local(endpoints.service),
                 internal_local: endpoints.is_internal_local(),
                 affinity: endpoints.affinity(),
-                keep_client_address: keeps_client_address(endpoints.service, grant, port),
-                external: self.scope.access(endpoints.service, grant, port),
+                // Only IPv4 has return paths.
+                keep_client_address: ip.is_ipv4()
+                    && keeps_client_address(endpoints.service, grant, port),
+                external: self.scope.access(endpoints.service, self.family, grant, port),
             };
             let port_name = port.name.clone().filter(|name| !name.is_empty());
             let key = ServicePortKey {

@@ -3,13 +3,14 @@
 //! arrive during an update are applied together.
 
 pub(crate) mod dns;
+mod ipv6;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddrV4;
+use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
 use pontoon_agent_state::{
@@ -18,6 +19,7 @@ use pontoon_agent_state::{
 use pontoon_backoff::Schedule;
 use pontoon_discovery::dns::ClusterZone;
 use pontoon_discovery::services::ServiceIndex;
+use pontoon_ip_family::IpFamily;
 use pontoon_model::conditions::ConditionExt;
 use pontoon_model::node_state::NodeExt;
 use pontoon_model::node_state::internal_address;
@@ -40,6 +42,7 @@ use crate::published_ports::{PortOwners, PublishedPorts, port_holders};
 use crate::service_ports::ServicePorts;
 use crate::topology::{own_range, peers, peers_at, pod_range};
 use dns::{DNS_PORT, dns_redirects, serve_kube_dns};
+use ipv6::AppliedIpv6;
 
 /// Changes within this interval are applied together.
 const BATCH_DELAY: Duration = Duration::from_millis(3);
@@ -59,8 +62,9 @@ pub(crate) struct ServiceUpdater {
     pub network: Arc<NodeNetwork>,
     /// Has the names that only some pods see.
     pub networks: Arc<NodeNetworks>,
-    /// Writes the service table.
+    /// Write the service table, and that of IPv6.
     pub service_rules: ServiceRules,
+    pub ipv6_rules: ServiceRules,
     pub assignments: watch::Receiver<Arc<Assignments>>,
     pub pod_ports: watch::Receiver<PodPorts>,
     /// Gets the cluster's names.
@@ -79,6 +83,7 @@ struct AppliedState {
     proxy_ports: ProxyPortSet,
     services: ServiceIndex,
     service_ports: ServicePorts,
+    ipv6: AppliedIpv6,
     /// The assignments and host ports that were applied completely; `None` after an error.
     applied_from: Option<(Arc<Assignments>, PodPorts)>,
     /// The service table in the kernel; `None` if this daemon has not written it yet.
@@ -261,7 +266,9 @@ impl ServiceUpdater {
             let table = self.service_table(pod_ports, applied, resync).await?;
             self.sync_table(Arc::new(table), applied, resync).await?;
             self.reset_connections(assignments, applied).await?;
+            self.sync_ipv6(assignments, pod_ports, applied, resync).await;
         }
+        self.problems.set(ProblemKind::Ipv6, self.network.ipv6.problem());
         Ok(())
     }
 
@@ -274,7 +281,8 @@ impl ServiceUpdater {
     ) -> Result<(), PodNetworkError> {
         let unreachable = lost_ranges(assignments, &self.config.node_name);
         if applied.unreachable != unreachable {
-            let reset = self.service_rules.set_unreachable(unreachable.clone()).await?;
+            let ranges = unreachable.iter().copied().map(IpNet::V4).collect();
+            let reset = self.service_rules.set_unreachable(ranges).await?;
             debug!(?unreachable, reset, "the lost nodes have changed");
             applied.unreachable = unreachable;
         }
@@ -375,8 +383,8 @@ impl ServiceUpdater {
             }
         }
         Ok(ServiceTable {
-            cluster_cidr: self.config.cluster_cidr,
-            service_cidr: Some(self.config.service_cidr),
+            cluster_cidr: self.config.cluster_cidr.into(),
+            service_cidr: Some(self.config.service_cidr.into()),
             services,
             host_ports: applied.host_ports.clone(),
             kept_ports,
@@ -385,7 +393,10 @@ impl ServiceUpdater {
 
     /// Finds the node ports that programs of the host or pods have, and reports them.
     async fn update_published_ports(&self, pod_ports: &PodPorts, applied: &mut AppliedState) {
-        let (network, services): (&NodeNetwork, _) = (&self.network, &applied.service_ports.by_key);
+        // A port belongs to one Service in both families.
+        let services =
+            &applied.service_ports.by_key.clone().union(applied.ipv6.ports.by_key.clone());
+        let network: &NodeNetwork = &self.network;
         let assignments = applied.computed_from.as_deref();
         let pods = assignments.map(|all| port_holders(pod_ports, all)).unwrap_or_default();
         let new = applied.published_ports.update(network, services, &pods).await;
@@ -414,7 +425,8 @@ impl AppliedState {
             computed_from: None,
             proxy_ports: None,
             services: ServiceIndex::default(),
-            service_ports: ServicePorts::new(node_name),
+            service_ports: ServicePorts::new(node_name, IpFamily::V4),
+            ipv6: AppliedIpv6::new(node_name),
             applied_from: None,
             table: None,
             applied_ports: PodPorts::new(),
@@ -471,9 +483,12 @@ impl AppliedState {
         });
         let scope = || AccessScope::of(config, assignments, self.proxy_ports.as_deref());
         if !has_same_scope && self.service_ports.set_scope(scope()) {
+            self.ipv6.ports.set_scope(scope());
             changed.extend(assignments.services.keys().cloned());
         }
-        if self.service_ports.update(&self.services, &changed) {
+        if self.service_ports.update(&self.services, &changed)
+            | self.ipv6.ports.update(&self.services, &changed)
+        {
             self.kept_ports = None;
         }
         let same_pods =
@@ -543,10 +558,10 @@ fn is_lost(node: &Node) -> bool {
 /// A pod's host port as the service table has it.
 pub(crate) fn host_port(port: &PodPort) -> HostPortForward {
     HostPortForward {
-        host_ip: port.host_ip,
+        host_ip: port.host_ip.map(IpAddr::V4),
         protocol: port.protocol,
         port: port.host_port,
-        target: SocketAddrV4::new(port.pod_ip, port.pod_port),
+        target: SocketAddr::from((port.pod_ip, port.pod_port)),
     }
 }
 

@@ -13,9 +13,10 @@ use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use pontoon_discovery::policy::Policies;
 pub use pontoon_discovery::services::{ObjectKey, ObjectMap, is_ready, old_and_new};
+use pontoon_ip_family::Ipv6Prefix;
 use pontoon_model::load_balancer::Grant;
 use pontoon_model::node_state::internal_address;
-use pontoon_model::settings::ENCRYPTION;
+use pontoon_model::settings::{ENCRYPTION, ipv6_prefix};
 use pontoon_model::tunnel::TunnelPeers;
 use pontoon_network::TransportProtocol;
 use pontoon_routes::gateway::Served;
@@ -82,6 +83,11 @@ impl Assignments {
     /// The annotations that have the cluster's settings.
     pub fn settings(&self) -> Option<&BTreeMap<String, String>> {
         self.system.as_ref()?.metadata.annotations.as_ref()
+    }
+
+    /// With dual stack, the prefix of the addresses of pods and Services.
+    pub fn ipv6_prefix(&self) -> Option<Ipv6Prefix> {
+        ipv6_prefix(self.settings())
     }
 
     /// Whether all traffic of pods and replicated volumes goes through the tunnel.

@@ -21,6 +21,8 @@ pub enum ProblemKind {
     Network,
     /// The node has no tunnel to the others, though it needs one.
     Tunnel,
+    /// The cluster has dual stack, but this node gives its pods no IPv6.
+    Ipv6,
     /// Pods cannot be connected to additional overlay networks.
     Networks,
     /// Bridge networks of containers do not work.

@@ -21,12 +21,15 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::Assignments;
 use thiserror::Error;
 
+use crate::pod::state::PodIpv6;
+
 /// What a pod's environment variables, volumes and downward API can refer to.
 #[derive(Clone, Copy)]
 pub(crate) struct PodContext<'a> {
     pub pod: &'a Pod,
     /// `None` with `hostNetwork`.
     pub pod_ip: Option<Ipv4Addr>,
+    pub ipv6: PodIpv6,
     pub node_name: &'a str,
     /// The node's address.
     pub host_ip: &'a str,

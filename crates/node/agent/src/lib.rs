@@ -41,7 +41,7 @@ pub use images::ImageSource;
 pub use kept::ContainerDirectory;
 pub use local::follow_mirror;
 pub use node::facts::{Facts, boot_id};
-pub use pod::relay::has_ipv6;
+pub use pontoon_agent_network::relay::has_ipv6;
 pub use probe::health::{ContainerHealth, HealthResult, HealthStatus};
 pub use usage::network::{Interface, Traffic, interfaces};
 pub use volume::tokens::TokenSource;

@@ -8,7 +8,6 @@ pub(crate) mod plan;
 pub(crate) mod pull_secrets;
 pub(crate) mod qos;
 pub(crate) mod record;
-pub(crate) mod relay;
 pub(crate) mod restart;
 pub(crate) mod state;
 pub(crate) mod status;

@@ -1,7 +1,6 @@
 //! The dependencies that all pod workers share: container runtime, images, pod network, report
 //! queue and clock.
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -17,6 +16,7 @@ use crate::config::AgentConfig;
 use crate::container::PodContext;
 use crate::images::ImageManager;
 use crate::pod::admission::ledger::Ledger;
+use crate::pod::state::PodState;
 use crate::pod::worker::WaitingClients;
 use crate::probe::counts::ProbeCounts;
 use crate::runtime::{ContainerRuntime, SandboxHandle};
@@ -84,12 +84,13 @@ impl WorkerContext {
     pub(crate) fn context<'a>(
         &'a self,
         pod: &'a Pod,
-        pod_ip: Option<Ipv4Addr>,
+        state: &PodState,
         assignments: &'a Assignments,
     ) -> PodContext<'a> {
         PodContext {
             pod,
-            pod_ip,
+            pod_ip: state.ip,
+            ipv6: state.ipv6,
             node_name: &self.config.node_name,
             host_ip: &self.host_ip,
             node_cpu_millis: self.node_cpu_millis,

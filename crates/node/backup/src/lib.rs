@@ -14,7 +14,7 @@ mod secrets;
 use std::ffi::OsString;
 use std::fs::{self, TryLockError};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -442,6 +442,9 @@ fn keep_only_manager(
     // A transaction may write a key only once, so do not also delete an address that changes its
     // owner.
     txn = txn.then(Put::new(address_key(node.address), node.name.clone()));
+    if let Some(internal) = node.internal {
+        txn = txn.then(Put::new(address_key(internal.into()), node.name.clone()));
+    }
     let moved_from = records.iter().find(|r| r.name == name && r.address != node.address);
     if let Some(old_record) = moved_from {
         txn = txn.then(DeleteRange::key(address_key(old_record.address)));
@@ -485,8 +488,9 @@ fn sole_manager_record(
             names.join(", ")
         ))
     })?;
-    if address.is_ipv6() {
-        return Err(address::not_ipv4_error(address));
+    let internal = internal_address(records, existing);
+    if let Some(member) = records.first().filter(|_| internal.is_none()) {
+        address::check_family(address, member.address)?;
     }
     let is_worker_at_address =
         |r: &&NodeRecord| r.name != name && r.role == NodeRole::Worker && r.address == address;
@@ -503,10 +507,20 @@ fn sole_manager_record(
         role: NodeRole::Manager,
         learner: false,
         address,
+        internal,
         ports: existing.map(|record| record.ports).unwrap_or_default(),
         request_digest: existing.map(|record| record.request_digest.clone()).unwrap_or_default(),
         tunnel: existing.filter(|record| !record.is_behind_nat()).and_then(|it| it.tunnel.clone()),
     })
+}
+
+/// The remaining manager's address in the tunnel, if the former managers have needed one. It works
+/// with any advertised address, because such a cluster has encryption on.
+fn internal_address(records: &[NodeRecord], existing: Option<&NodeRecord>) -> Option<Ipv4Addr> {
+    let mut managers = records.iter().filter(|record| record.role == NodeRole::Manager);
+    let former = managers.find_map(|record| record.internal);
+    let own = existing.and_then(NodeRecord::second_address);
+    existing.and_then(|record| record.internal).or(former.map(|former| own.unwrap_or(former)))
 }
 
 /// Verifies the WAL and the snapshots in a data directory offline.

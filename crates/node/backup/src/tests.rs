@@ -48,7 +48,8 @@ async fn create_manager(config: &DaemonConfig) -> (Membership, PathBuf) {
         pods: "10.244.0.0/16".parse().unwrap(),
         services: "10.96.0.0/16".parse().unwrap(),
     };
-    let (cluster, membership) = bootstrap_cluster(config, [10, 0, 0, 1].into(), ranges).unwrap();
+    let (cluster, membership) =
+        bootstrap_cluster(config, [10, 0, 0, 1].into(), ranges, false).unwrap();
     make_dir(&config.data_dir).unwrap();
     membership.save(&config.membership_file()).unwrap();
     let store_config = StoreConfig::new(config.store_dir(), membership.raft_id);

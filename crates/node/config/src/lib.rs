@@ -509,6 +509,8 @@ pub fn parse_range(text: &str, prefix_max: u8) -> Result<Ipv4Net, String> {
         || first.is_multicast()
         || first.is_link_local()
         || first.octets()[0] == 0
+        || parsed.contains(&pontoon_model::tunnel::RANGE)
+        || pontoon_model::tunnel::RANGE.contains(&parsed)
     {
         return Err(format!(
             "{parsed} is a reserved range; choose a private one, such as 10.244.0.0/16"

@@ -13,7 +13,7 @@ pub mod doctor;
 pub mod host;
 pub mod resolve;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use data_encoding::HEXLOWER;
 use http::Method;
@@ -38,11 +38,14 @@ use pontoon_cluster::records::{
 use pontoon_cluster::rpc::{RpcError, RpcReason, client};
 use pontoon_cluster::signing::sign;
 use pontoon_config::{ClusterPorts, ClusterRanges, DaemonConfig, Ports, check_node_name};
-use pontoon_model::tunnel::TUNNEL_PROTOCOL;
+use pontoon_model::tunnel::{ADDRESSES, TUNNEL_PROTOCOL, is_tunnel_address};
 use pontoon_store::FIRST_PROTOCOL;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+
+const ENCRYPT_FIRST: &str =
+    "run `pontoon settings set encryption=true` on a manager, and join again";
 
 /// The request to join, sent once the node has authenticated the manager.
 #[derive(Serialize, Deserialize)]
@@ -60,6 +63,9 @@ pub struct JoinRequest {
     /// Whether the node takes an address in the tunnel if the managers cannot reach its own.
     #[serde(default)]
     pub may_be_behind_nat: bool,
+    /// Whether the node needs an address in the tunnel beside its own.
+    #[serde(default)]
+    pub needs_internal: bool,
 }
 
 fn first_protocol() -> u32 {
@@ -90,6 +96,9 @@ pub struct JoinResponse {
     /// The address that a node behind NAT advertises instead of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tunnel_address: Option<IpAddr>,
+    /// See [`NodeRecord::internal`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub internal: Option<Ipv4Addr>,
 }
 
 /// What goes through the tunnel in a cluster.
@@ -124,7 +133,13 @@ impl Joiner<'_> {
         let ca_pem = fetch_ca(self.manager, &token).await?;
         let address = match self.address {
             Some(address) => address,
-            None => local_address_towards(self.manager)?,
+            None => stable(local_address_towards(self.manager)?).await?,
+        };
+        let needs_internal = match self.address {
+            Some(address) => {
+                host::check_own(self.config, address).await?.is_none() || address.is_ipv6()
+            }
+            None => address.is_ipv6(),
         };
         let request = self.request()?;
         let body = JoinRequest {
@@ -135,10 +150,12 @@ impl Joiner<'_> {
             protocol: self.config.protocol,
             request_pem: request.request_pem.clone(),
             may_be_behind_nat: self.address.is_none(),
+            needs_internal,
         };
         // If the request arrives from another address (NAT), the manager connects to the advertised
         // one, and compares what it receives with the digest of the certificate request.
-        let node_api = SocketAddr::new(address, self.config.ports.node_api);
+        let local = if needs_internal { address::unspecified(address) } else { address };
+        let node_api = SocketAddr::new(local, self.config.ports.node_api);
         let secret = digest(&request.request_pem);
         let call = call(self.manager, Some(&ca_pem), Method::POST, "/v1/join", &body);
         let response: JoinResponse = address::serve_proof_during(node_api, &secret, call).await?;
@@ -151,6 +168,7 @@ impl Joiner<'_> {
             node_id: response.node_id,
             raft_id: response.raft_id,
             advertise: response.tunnel_address.unwrap_or(address),
+            internal: response.internal,
             ports: self.config.ports,
             manager_port: None,
             cluster_ports: response.ports,
@@ -168,7 +186,9 @@ impl Joiner<'_> {
             leaving: false,
             ca_bundle_revision: 0,
         };
-        if let Err(error) = self.check_ports(&membership, protocol) {
+        if let Err(error) =
+            self.check_ports(&membership, protocol).and(check_internal(&membership, needs_internal))
+        {
             // The manager has already written this node's record.
             membership.deregister_node().await?;
             return Err(error);
@@ -200,6 +220,24 @@ impl Joiner<'_> {
         })?;
         Ok(request)
     }
+}
+
+/// Fails if the manager is too old to know that the node needs an address in the tunnel.
+fn check_internal(membership: &Membership, is_needed: bool) -> Result<(), RpcError> {
+    if !is_needed || is_tunnel_address(membership.addresses().underlay) {
+        return Ok(());
+    }
+    Err(RpcError::conflict("join: the managers do not support translated addresses; upgrade them"))
+}
+
+/// The kernel prefers a temporary IPv6 address as the source, which would soon be gone.
+async fn stable(source: IpAddr) -> Result<IpAddr, RpcError> {
+    let IpAddr::V6(temporary) = source else { return Ok(source) };
+    let lasting =
+        host::host_network()?.ipv6_addresses().await.map_err(|e| RpcError::internal(&e))?;
+    let alike = lasting.iter().filter(|one| one.address.contains(&temporary));
+    let best = alike.map(|one| one.address.addr()).min_by_key(|address| *address != temporary);
+    Ok(best.map_or(source, IpAddr::V6))
 }
 
 /// The certificate of the CA that the token belongs to, verified before any secret is sent. During
@@ -328,20 +366,24 @@ pub async fn admit(
         role,
         learner: false,
         address: request.address,
+        internal: None,
         ports: request.ports,
         request_digest: digest(&request.request_pem),
         tunnel: None,
     };
     address::check(node.address, &cluster)?;
-    let node_api = SocketAddr::new(node.address, node.ports.node_api);
-    // A connection from the address is proof enough.
-    if from != Some(node.address) && !address::verify_proof(node_api, &node.request_digest).await {
-        if !request.may_be_behind_nat {
-            return Err(address::unreachable_error(node_api));
-        }
-        check_behind_nat(role, encryption == Encryption::On, node_api)?;
-        node.address = records.free_tunnel_address().await?.into();
+    if let Some(manager) =
+        manager_addresses(&records.nodes(pontoon_store::Read::Local).await?).first()
+    {
+        address::check_family(node.address, manager.address.ip())?;
     }
+    let path = JoinPath {
+        from,
+        may_be_behind_nat: request.may_be_behind_nat,
+        needs_internal: request.needs_internal || node.address.is_ipv6(),
+        is_encrypted: encryption == Encryption::On,
+    };
+    path.place(records, &mut node).await?;
     let known = records.node(&node.name, pontoon_store::Read::Linearizable).await?;
     let already_admitted = known.filter(|known| is_repeated_join(known, &node));
     let is_new = already_admitted.is_none();
@@ -365,7 +407,41 @@ pub async fn admit(
         ports: cluster.ports,
         protocol: records.protocol(),
         tunnel_address: node.is_behind_nat().then_some(node.address),
+        internal: node.internal,
     })
+}
+
+/// How a joining node has reached the cluster.
+struct JoinPath {
+    from: Option<IpAddr>,
+    may_be_behind_nat: bool,
+    needs_internal: bool,
+    is_encrypted: bool,
+}
+
+impl JoinPath {
+    /// Verifies the node's address, and gives it one in the tunnel if it needs that.
+    async fn place(&self, records: &ClusterRecords, node: &mut NodeRecord) -> Result<(), RpcError> {
+        let node_api = SocketAddr::new(node.address, node.ports.node_api);
+        // A connection from the address is proof enough, unless a router or a cloud lets none in.
+        let is_proven = self.from == Some(node.address) && !self.needs_internal;
+        if !is_proven && !address::verify_proof(node_api, &node.request_digest).await {
+            if !self.may_be_behind_nat {
+                return Err(address::unreachable_error(node_api));
+            }
+            check_behind_nat(node.role, self.is_encrypted, node_api)?;
+            node.address = records.free_tunnel_address().await?.into();
+        } else if self.needs_internal {
+            if !self.is_encrypted {
+                return Err(RpcError::conflict(format!(
+                    "a node at {} needs the tunnel; {ENCRYPT_FIRST}",
+                    node.address
+                )));
+            }
+            node.internal = Some(records.free_tunnel_address().await?);
+        }
+        Ok(())
+    }
 }
 
 /// Fails unless a node that the managers cannot reach may join through the tunnel.
@@ -376,9 +452,7 @@ fn check_behind_nat(
 ) -> Result<(), RpcError> {
     let advice = match role {
         NodeRole::Worker if is_encrypted => return Ok(()),
-        NodeRole::Worker => {
-            "run `pontoon settings set encryption=true` on a manager, and join again"
-        }
+        NodeRole::Worker => ENCRYPT_FIRST,
         NodeRole::Manager => "it can join only as a worker",
     };
     let unreachable = address::unreachable_error(node_api).message;
@@ -400,7 +474,7 @@ fn is_repeated_join(existing: &NodeRecord, joining: &NodeRecord) -> bool {
 }
 
 /// Creates a cluster with this node as its first manager: the cluster's record, and the node's
-/// membership.
+/// membership. No device has the address if it `is_translated`.
 ///
 /// # Errors
 /// When keys or certificates cannot be created.
@@ -408,12 +482,10 @@ pub fn bootstrap_cluster(
     config: &DaemonConfig,
     address: IpAddr,
     ranges: ClusterRanges,
+    is_translated: bool,
 ) -> Result<(ClusterRecord, Membership), RpcError> {
     let name = &config.node_name;
     check_name(name)?;
-    if address.is_ipv6() {
-        return Err(address::not_ipv4_error(address));
-    }
     let mut rng = rand::rng();
     let id = format!("{:032x}", rng.random::<u128>());
     let ca = CertificateAuthority::create(&id).map_err(|e| RpcError::internal(&e))?;
@@ -439,6 +511,7 @@ pub fn bootstrap_cluster(
         role: NodeRole::Manager,
         learner: false,
         address,
+        internal: ADDRESSES.hosts().next().filter(|_| address.is_ipv6() || is_translated),
         ports: config.ports,
         request_digest: String::new(),
         tunnel: None,
@@ -480,7 +553,8 @@ mod tests {
         let [pods, services] =
             ["10.244.0.0/16", "10.96.0.0/16"].map(|range| range.parse().unwrap());
         let ranges = ClusterRanges { pods, services };
-        let (cluster, _) = bootstrap_cluster(&config, [192, 0, 2, 2].into(), ranges).unwrap();
+        let (cluster, _) =
+            bootstrap_cluster(&config, [192, 0, 2, 2].into(), ranges, false).unwrap();
         let store = StoreConfig::new(dir.path().join("store"), 1);
         let records = ClusterRecords::new(pontoon_cluster::testing::store(store).await);
         records.create_cluster(&cluster).await.unwrap();
@@ -493,6 +567,7 @@ mod tests {
             protocol: config.protocol,
             request_pem: request_pem.clone(),
             may_be_behind_nat: false,
+            needs_internal: false,
         };
         // The request comes from another address, such as that of a NAT.
         let from = Some(IpAddr::from([192, 0, 2, 3]));

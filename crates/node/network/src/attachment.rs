@@ -1,7 +1,7 @@
 //! The attachment of a network namespace (a pod's or a local machine's) to a bridge by a veth pair.
 
 use ipnet::Ipv4Net;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 /// A pod's attachment to a bridge, as it should be created.
@@ -16,6 +16,9 @@ pub struct Attachment {
     /// The pod's address. It is configured as a /32 whatever the prefix: all traffic, even to a pod
     /// on the same bridge, goes through the gateway, so that NAT on the node sees both directions.
     pub address: Ipv4Net,
+    /// With dual stack, the address that is derived from it. It works after
+    /// [`crate::Network::set_ipv6_pods`].
+    pub ipv6: Option<Ipv6Addr>,
     /// The bridge's address.
     pub gateway: Ipv4Addr,
     /// The MTU.

@@ -4,19 +4,21 @@
 
 use crate::Result;
 use crate::netlink::{
-    Attribute, NetlinkMessage, NetlinkResponse, NetlinkSocket, attributes, be_u16, ipv4,
+    Attribute, NetlinkMessage, NetlinkResponse, NetlinkSocket, attributes, be_u16, ip,
 };
 use crate::nft::TransportProtocol;
-use ipnet::Ipv4Net;
+use crate::rtnl::family_number;
+use ipnet::IpNet;
+use pontoon_ip_family::IpFamily;
 use std::collections::{HashMap, HashSet};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 
 /// The messages `IPCTNL_MSG_CT_…` and attributes `CTA_…` of the kernel's `nfnetlink_conntrack.h`.
 const SUBSYSTEM: u16 = libc::NFNL_SUBSYS_CTNETLINK as u16;
 const GET: u16 = 1;
 const DELETE: u16 = 2;
-/// `nfgenmsg` for IPv4.
-const HEADER: [u8; 4] = [libc::AF_INET as u8, 0, 0, 0];
+/// Bytes of `nfgenmsg`.
+const HEADER: usize = 4;
 
 const TUPLE_ORIGINAL: u16 = 1;
 const TUPLE_REPLY: u16 = 2;
@@ -25,8 +27,9 @@ const PROTOCOL_STATE: u16 = 4;
 const ID: u16 = 12;
 const TUPLE_IP: u16 = 1;
 const TUPLE_PROTOCOL: u16 = 2;
-const IP_SOURCE: u16 = 1;
-const IP_DESTINATION: u16 = 2;
+/// Those of IPv4 and IPv6.
+const IP_SOURCE: [u16; 2] = [1, 3];
+const IP_DESTINATION: [u16; 2] = [2, 4];
 const PROTOCOL_NUMBER: u16 = 1;
 const SOURCE_PORT: u16 = 2;
 const DESTINATION_PORT: u16 = 3;
@@ -43,14 +46,14 @@ const NOT_ESTABLISHED: [u8; 5] = [0, 1, 7, 8, 9];
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Frontend {
     /// `None`: all addresses of this node.
-    pub(crate) address: Option<Ipv4Addr>,
+    pub(crate) address: Option<IpAddr>,
     pub(crate) protocol: TransportProtocol,
     /// 0 matches every port without a frontend of its own. The backends then have port 0, too.
     pub(crate) port: u16,
 }
 
 /// Frontends with their backends.
-pub(crate) type Frontends = HashMap<Frontend, HashSet<SocketAddrV4>>;
+pub(crate) type Frontends = HashMap<Frontend, HashSet<SocketAddr>>;
 
 /// The conntrack entries that a change of services makes stale.
 #[derive(Debug, Default)]
@@ -66,12 +69,12 @@ pub(crate) struct StaleEntries {
     with_address: HashSet<Frontend>,
     /// The range of pods, if their connections to other networks may not be masqueraded, because
     /// they began without the table.
-    unmasqueraded: Option<Ipv4Net>,
+    unmasqueraded: Option<IpNet>,
 }
 
 impl StaleEntries {
     /// All that may be stale when the table is written again. `cluster` is the range of pods.
-    pub(crate) fn after_rebuild(frontends: &Frontends, cluster: Ipv4Net) -> Self {
+    pub(crate) fn after_rebuild(frontends: &Frontends, cluster: IpNet) -> Self {
         Self { unmasqueraded: Some(cluster), ..Self::between(None, frontends) }
     }
 
@@ -114,7 +117,7 @@ impl StaleEntries {
         entry: &ConntrackEntry,
         is_frontend: impl Fn(&Frontend) -> bool,
     ) -> Frontend {
-        let (address, port) = (Some(*entry.destination.ip()), entry.destination.port());
+        let (address, port) = (Some(entry.destination.ip()), entry.destination.port());
         let exact = Frontend { address, protocol: entry.protocol, port };
         let for_all_ports = Frontend { port: 0, ..exact };
         let exists = |one: &Frontend| self.with_address.contains(one) || is_frontend(one);
@@ -131,8 +134,8 @@ impl StaleEntries {
             return false; // connections to a terminating backend continue
         }
         if !entry.has_dnat {
-            let leaves = |cluster: Ipv4Net| {
-                cluster.contains(&entry.source) && !cluster.contains(entry.destination.ip())
+            let leaves = |cluster: IpNet| {
+                cluster.contains(&entry.source) && !cluster.contains(&entry.destination.ip())
             };
             let is_unmasqueraded = !entry.has_snat && self.unmasqueraded.is_some_and(leaves);
             return is_unmasqueraded || self.new_frontends.contains(&frontend);
@@ -151,11 +154,11 @@ impl StaleEntries {
 struct ConntrackEntry {
     protocol: TransportProtocol,
     /// The client's address.
-    source: Ipv4Addr,
+    source: IpAddr,
     /// The original destination.
-    destination: SocketAddrV4,
+    destination: SocketAddr,
     /// The source of the replies.
-    backend: SocketAddrV4,
+    backend: SocketAddr,
     has_snat: bool,
     has_dnat: bool,
     tcp_state: u8,
@@ -169,30 +172,33 @@ struct ConntrackEntry {
 /// whether the backend with this address is lost.
 pub(crate) fn delete_stale(
     socket: &mut NetlinkSocket,
+    family: IpFamily,
     stale: &StaleEntries,
     is_frontend: impl Fn(&Frontend) -> bool,
-    is_lost: impl Fn(Ipv4Addr) -> bool,
+    is_lost: impl Fn(IpAddr) -> bool,
 ) -> Result<usize> {
-    delete_matching(socket, |entry| {
-        stale.contains(entry, &is_frontend) || (entry.has_dnat && is_lost(*entry.backend.ip()))
+    delete_matching(socket, family, |entry| {
+        stale.contains(entry, &is_frontend) || (entry.has_dnat && is_lost(entry.backend.ip()))
     })
 }
 
 fn delete_matching(
     socket: &mut NetlinkSocket,
+    family: IpFamily,
     is_match: impl Fn(&ConntrackEntry) -> bool,
 ) -> Result<usize> {
+    let header: [u8; HEADER] = [family_number(family), 0, 0, 0];
     let list = NetlinkMessage::new(
         SUBSYSTEM << 8 | GET,
         libc::NLM_F_DUMP as u16,
-        &HEADER,
+        &header,
         "list the tracked connections",
     );
     let entries = socket.dump(list, |response| parse(&response).filter(&is_match))?;
     let mut deleted = 0;
     for entry in entries {
         let what = format!("delete the conntrack entry of a connection to {}", entry.destination);
-        let mut message = NetlinkMessage::new(SUBSYSTEM << 8 | DELETE, 0, &HEADER, what);
+        let mut message = NetlinkMessage::new(SUBSYSTEM << 8 | DELETE, 0, &header, what);
         message.nest(TUPLE_ORIGINAL, |m| {
             m.put_raw(&entry.tuple);
         });
@@ -211,7 +217,7 @@ fn find(bytes: &[u8], kind: u16) -> Option<&[u8]> {
 }
 
 fn parse(response: &NetlinkResponse<'_>) -> Option<ConntrackEntry> {
-    let rest = response.payload.get(HEADER.len()..)?;
+    let rest = response.payload.get(HEADER..)?;
     let tuple = find(rest, TUPLE_ORIGINAL)?;
     let reply = find(rest, TUPLE_REPLY)?;
     let protocol = match find(find(tuple, TUPLE_PROTOCOL)?, PROTOCOL_NUMBER)?.first()? {
@@ -226,7 +232,7 @@ fn parse(response: &NetlinkResponse<'_>) -> Option<ConntrackEntry> {
         .and_then(|state| state.first().copied());
     Some(ConntrackEntry {
         protocol,
-        source: *tuple_end(tuple, IP_SOURCE, SOURCE_PORT)?.ip(),
+        source: tuple_end(tuple, IP_SOURCE, SOURCE_PORT)?.ip(),
         destination: tuple_end(tuple, IP_DESTINATION, DESTINATION_PORT)?,
         backend: tuple_end(reply, IP_SOURCE, SOURCE_PORT)?,
         has_snat: status & SRC_NAT != 0,
@@ -238,10 +244,11 @@ fn parse(response: &NetlinkResponse<'_>) -> Option<ConntrackEntry> {
 }
 
 /// One end of a conntrack tuple: source or destination, as the two attributes say.
-fn tuple_end(tuple: &[u8], address_kind: u16, port_kind: u16) -> Option<SocketAddrV4> {
-    let address = ipv4(find(find(tuple, TUPLE_IP)?, address_kind)?)?;
+fn tuple_end(tuple: &[u8], address_kinds: [u16; 2], port_kind: u16) -> Option<SocketAddr> {
+    let addresses = find(tuple, TUPLE_IP)?;
+    let address = ip(address_kinds.into_iter().find_map(|kind| find(addresses, kind))?)?;
     let port = be_u16(find(find(tuple, TUPLE_PROTOCOL)?, port_kind)?);
-    Some(SocketAddrV4::new(address, port))
+    Some(SocketAddr::new(address, port))
 }
 
 #[cfg(test)]

@@ -44,7 +44,8 @@ pub use nft::{
 pub use nft::{PolicyDirection, PolicyGuard, PolicyPeers, PolicyPorts, PolicyRule, PolicyTable};
 pub use source_address::bind_source;
 pub use types::{
-    Bridge, HostAddress, HostForwarding, Link, LinkKind, OverlayPeer, PeerChange, Route, Vxlan,
+    Bridge, HostAddress, HostForwarding, Ipv6Links, Link, LinkKind, OverlayPeer, PeerChange, Route,
+    Vxlan,
 };
 pub use watch::{FirewallWatch, NetworkWatch};
 

@@ -5,6 +5,7 @@ mod bridge;
 mod forwarding;
 mod host_bridge;
 mod inventory;
+mod ipv6;
 mod overlay;
 mod pool;
 mod return_paths;

@@ -2,13 +2,14 @@
 
 use crate::links::Links;
 use crate::{
-    Attached, Attachment, Bridge, HostAddress, HostForwarding, Link, Listener, MachineLink,
-    NetworkError, OverlayPeer, PeerChange, PodNamespaces, Result, Route, TransportProtocol, Vxlan,
-    listeners, wireguard,
+    Attached, Attachment, Bridge, HostAddress, HostForwarding, Ipv6Links, Link, Listener,
+    MachineLink, NetworkError, OverlayPeer, PeerChange, PodNamespaces, Result, Route,
+    TransportProtocol, Vxlan, listeners, wireguard,
 };
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
+use pontoon_ip_family::{Ipv6Prefix, Stack};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,7 +68,44 @@ impl Network {
     /// Sets the overlay's peers, which are all other nodes. Correct entries are not touched.
     pub async fn set_peers(&self, vxlan: &str, peers: Vec<OverlayPeer>) -> Result<PeerChange> {
         let vxlan = vxlan.to_owned();
-        self.run("set the overlay's peers", move |links| links.set_peers(&vxlan, &peers)).await
+        self.run("set the overlay's peers", move |links| {
+            links.set_peers(&vxlan, Stack::Ipv4, &peers)
+        })
+        .await
+    }
+
+    /// Enables IPv6 on the bridge and the VXLAN device, and its forwarding on the host.
+    /// [`crate::ForwardGuard::ensure_ipv6`] restricts what is forwarded.
+    pub async fn ensure_ipv6(&self, devices: Ipv6Links) -> Result<()> {
+        self.run("enable IPv6 for pods", move |links| links.ensure_ipv6(&devices)).await
+    }
+
+    /// Routes the IPv6 addresses of the peers' pods, after [`Network::ensure_ipv6`].
+    pub async fn set_ipv6_peers(
+        &self,
+        vxlan: &str,
+        prefix: Ipv6Prefix,
+        peers: Vec<OverlayPeer>,
+    ) -> Result<()> {
+        let vxlan = vxlan.to_owned();
+        let set = move |links: &Links| links.set_peers(&vxlan, Stack::Ipv6(prefix), &peers);
+        self.run("set the overlay's peers for IPv6", set).await.map(drop)
+    }
+
+    /// Sets the pods on the bridge that the host reaches by IPv6.
+    pub async fn set_ipv6_pods(&self, bridge: &str, pods: BTreeSet<Ipv6Addr>) -> Result<()> {
+        let bridge = bridge.to_owned();
+        self.run("set the pods' neighbours", move |links| links.set_ipv6_pods(&bridge, pods)).await
+    }
+
+    /// Whether something other than a node has enabled IPv6 forwarding.
+    pub async fn host_ipv6_forwarding(&self) -> Result<HostForwarding> {
+        self.run("check what the host forwards", Links::host_ipv6_forwarding).await
+    }
+
+    /// The host's stable IPv6 addresses of global scope.
+    pub async fn ipv6_addresses(&self) -> Result<Vec<HostAddress<Ipv6Net>>> {
+        self.run("list IPv6 addresses", Links::ipv6_addresses).await
     }
 
     /// Sets the peers that have a return path; none removes all. A connection from outside the
@@ -144,9 +182,12 @@ impl Network {
         self.run("enable forwarding", Links::ensure_forwarding).await
     }
 
-    /// Undoes [`Network::ensure_forwarding`], unless something else has made the host a router.
+    /// Disables the forwarding that a node has enabled, unless the host has become a router.
     pub async fn stop_forwarding(&self) -> Result<()> {
-        self.run("disable forwarding", Links::stop_forwarding).await
+        self.run("disable forwarding", |links| {
+            links.stop_forwarding().and(links.stop_ipv6_forwarding())
+        })
+        .await
     }
 
     /// Adds a route through a link, without a gateway. The service range needs one through the

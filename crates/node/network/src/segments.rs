@@ -114,7 +114,10 @@ impl Segments {
         let what = "set the members of a segment";
         let left = self.run(what, id, move |table, id| table.set_members(id, remote)).await?;
         if !left.is_empty() {
-            self.services(id).await?.set_unreachable(left).await?;
+            self.services(id)
+                .await?
+                .set_unreachable(left.into_iter().map(Into::into).collect())
+                .await?;
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! The links, addresses and routes of a node, desired and actual.
 
 use ipnet::Ipv4Net;
+use pontoon_ip_family::Ipv6Prefix;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
@@ -36,6 +37,16 @@ pub struct Vxlan {
 impl Vxlan {
     /// Bytes that VXLAN over IPv4 adds to a packet.
     pub const OVERHEAD: u32 = 50;
+}
+
+/// The devices that carry IPv6 with dual stack.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ipv6Links {
+    pub prefix: Ipv6Prefix,
+    pub bridge: String,
+    /// The bridge's IPv4 address.
+    pub gateway: Ipv4Addr,
+    pub vxlan: String,
 }
 
 /// Another node of the cluster, as a peer of the overlay.
@@ -99,14 +110,14 @@ pub struct Route {
 
 /// An address of this host, with its interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HostAddress {
-    pub address: Ipv4Net,
+pub struct HostAddress<N = Ipv4Net> {
+    pub address: N,
     pub link: String,
     /// The interface's MTU.
     pub mtu: u32,
 }
 
-/// Where something other than a node has enabled IPv4 forwarding.
+/// Where something other than a node has enabled forwarding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HostForwarding {
     /// On the whole host (`net.ipv4.ip_forward`): it is a router.

@@ -185,7 +185,7 @@ fn put_addresses(peer: &mut NetlinkMessage, addresses: &[Ipv4Addr]) {
         for address in addresses {
             list.nest(0, |one| {
                 one.put(ADDRESS_FAMILY, &(libc::AF_INET as u16).to_ne_bytes());
-                one.put_ipv4(ADDRESS, *address).put_u8(ADDRESS_PREFIX, 32);
+                one.put_ip(ADDRESS, *address).put_u8(ADDRESS_PREFIX, 32);
             });
         }
     });

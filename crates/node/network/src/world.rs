@@ -10,12 +10,13 @@ use crate::{
     VirtualService, Vxlan,
 };
 use ipnet::Ipv4Net;
+use pontoon_ip_family::Ipv6Prefix;
 use pontoon_test_support::{find_program, is_root};
 use rustix::net::RecvFlags;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -56,6 +57,8 @@ pub(crate) struct WorldNode {
     pub(crate) port_guard: PortGuard,
     pub(crate) underlay: Ipv4Addr,
     pub(crate) subnet: Ipv4Net,
+    /// With dual stack.
+    pub(crate) ipv6: Option<Ipv6Prefix>,
 }
 
 /// The address of [`NetworkWorld::outside`].
@@ -136,7 +139,7 @@ impl WorldNode {
         };
         network.ensure_vxlan(vxlan).await.unwrap();
         network.ensure_route(service_cidr(), "br0").await.unwrap();
-        let node = Self { netns, network, service_rules, port_guard, underlay, subnet };
+        let node = Self { netns, network, service_rules, port_guard, underlay, subnet, ipv6: None };
         node.restrict_forwarding(default_forwarding()).await;
         node
     }
@@ -157,7 +160,12 @@ impl WorldNode {
             let number = port.tag.rsplit('-').next()?.parse().ok()?;
             Some((port.index, self.address(number)))
         };
-        self.port_guard.set(attached.iter().filter_map(address).collect()).await.unwrap();
+        let ports: BTreeMap<_, _> = attached.iter().filter_map(address).collect();
+        if let Some(prefix) = self.ipv6 {
+            let pods = ports.values().map(|pod| prefix.address(*pod)).collect();
+            self.network.set_ipv6_pods("br0", pods).await.unwrap();
+        }
+        self.port_guard.set(ports, self.ipv6).await.unwrap();
     }
 
     /// The address of the pod with this number; 1 is the node's own on the pod bridge.
@@ -181,6 +189,7 @@ impl WorldNode {
         let netns = Netns::create().unwrap();
         let (node, address) = (self.subnet.network().octets()[2], self.address(number));
         let attachment = Attachment {
+            ipv6: self.ipv6.map(|prefix| prefix.address(address)),
             netns: netns.path(),
             host_ifname: format!("pod{node}-{number}"),
             ifname: "eth0".to_owned(),
@@ -235,7 +244,7 @@ pub(crate) struct EchoServer {
 
 impl EchoServer {
     pub(crate) fn start(netns: &Netns, name: &str) -> Self {
-        let any = (Ipv4Addr::UNSPECIFIED, PORT);
+        let any = (Ipv6Addr::UNSPECIFIED, PORT);
         let bind = || (TcpListener::bind(any).unwrap(), UdpSocket::bind(any).unwrap());
         let (tcp, udp) = netns.run(bind).unwrap();
         let (listener, name_tcp) = (tcp.try_clone().unwrap(), name.to_owned());
@@ -251,7 +260,8 @@ impl EchoServer {
                     thread::spawn(move || {
                         let mut byte = [0];
                         while stream.read_exact(&mut byte).is_ok() && byte[0] != b'\n' {}
-                        stream.write_all(format!("{name} {}", client.ip()).as_bytes())
+                        stream
+                            .write_all(format!("{name} {}", client.ip().to_canonical()).as_bytes())
                     });
                 }
             }),
@@ -263,7 +273,7 @@ impl EchoServer {
                 {
                     let Ok(client) = SocketAddr::try_from(client) else { return };
                     let text = String::from_utf8_lossy(&bytes[..length]).into_owned();
-                    let response = format!("{name_udp} {} {text}", client.ip());
+                    let response = format!("{name_udp} {} {text}", client.ip().to_canonical());
                     if socket.send_to(response.as_bytes(), client).is_err() {
                         return;
                     }
@@ -311,7 +321,7 @@ pub(crate) fn shell_with_input(netns: &Netns, line: &str, input: &str) -> String
 }
 
 /// Sends a request by TCP; the response is "server-name client-address".
-pub(crate) fn request(from: &Netns, to: SocketAddrV4) -> io::Result<String> {
+pub(crate) fn request(from: &Netns, to: impl Into<SocketAddr> + Send) -> io::Result<String> {
     from.run(|| {
         let mut stream = connect(to)?;
         request_on(&mut stream)
@@ -324,7 +334,7 @@ pub(crate) fn open_connection(from: &Netns, to: SocketAddrV4) -> io::Result<TcpS
     from.run(|| connect(to)).unwrap()
 }
 
-fn connect(to: SocketAddrV4) -> io::Result<TcpStream> {
+fn connect(to: impl Into<SocketAddr>) -> io::Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&to.into(), TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     Ok(stream)
@@ -376,7 +386,7 @@ pub(crate) fn service(ip: [u8; 4], backends: &[&WorldPod]) -> VirtualService {
         protocol: TransportProtocol::Tcp,
         port: 80,
         node_port: None,
-        backends: backends.iter().map(|pod| pod.target()).collect(),
+        backends: backends.iter().map(|pod| pod.target().into()).collect(),
         local_backends: Vec::new(),
         external_local: false,
         internal_local: false,
@@ -391,8 +401,8 @@ pub(crate) fn table<const N: usize>(services: [(&str, VirtualService); N]) -> Se
     let services_by_key =
         services.into_iter().map(|(name, service)| (key(name), Arc::new(service))).collect();
     ServiceTable {
-        cluster_cidr: cluster_cidr(),
-        service_cidr: Some(service_cidr()),
+        cluster_cidr: cluster_cidr().into(),
+        service_cidr: Some(service_cidr().into()),
         services: services_by_key,
         host_ports: BTreeSet::new(),
         kept_ports: BTreeSet::new(),

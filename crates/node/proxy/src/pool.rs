@@ -222,7 +222,7 @@ impl Pool {
 }
 
 fn is_pod(settings: &ProxySettings, address: IpAddr) -> bool {
-    settings.pod_range.is_some_and(|range| range.contains(&address))
+    settings.pod_range.is_some_and(|range| range.contains(&settings.canonical(address)))
 }
 
 /// Whether this node has an address: only then can it be the source of a route to itself. No packet

@@ -4,17 +4,19 @@
 
 pub(crate) mod allocator;
 pub(crate) mod external_ips;
+pub(crate) mod families;
 pub(crate) mod networks;
 pub(crate) mod ranges;
 pub(crate) mod service;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ipnet::Ipv4Net;
 use pontoon_model::names;
+use pontoon_model::resource::NAMESPACES;
 use pontoon_model::status::Status;
 use pontoon_store::{Compare, DeleteRange, KeyValue, Op, OpResponse, Put, Range, Read};
 use serde_json::Value;
@@ -145,6 +147,14 @@ impl AllocationChanges {
             move |allocation: &Allocation| Op::Put(Put::new(allocation.key(), holder.to_owned()));
         let delete = |allocation: &Allocation| Op::from(DeleteRange::key(allocation.key()));
         self.added.iter().map(put).chain(self.released.iter().map(delete))
+    }
+}
+
+/// The annotations that have the cluster's settings.
+pub(crate) async fn settings(storage: &Storage) -> Result<BTreeMap<String, String>, Status> {
+    match storage.load(NAMESPACES, None, names::NAMESPACE_SYSTEM, Read::Linearizable).await {
+        Err(status) if status.is_not_found() => Ok(BTreeMap::new()),
+        system => Ok(system?.meta.annotations.clone()),
     }
 }
 

@@ -8,6 +8,7 @@ mod custom_writes;
 mod defaults;
 mod defining;
 mod deleting;
+mod dual_stack;
 mod events;
 mod full_store;
 mod hook;

@@ -60,6 +60,7 @@ pub async fn set_endpoint(
     claim: AddressClaim,
 ) -> Result<(), RpcError> {
     if !node.is_behind_nat() {
+        check_family(endpoint.address, node.address)?;
         check(endpoint.address, &records.cluster().await?)?;
     } else if endpoint.address != node.address {
         return Err(RpcError::conflict(
@@ -134,10 +135,9 @@ pub fn raft_member(node: &NodeRecord) -> StoreMember {
 /// # Errors
 /// With what is wrong with it.
 pub fn check(address: IpAddr, cluster: &ClusterRecord) -> Result<(), RpcError> {
-    if address.is_ipv6() {
-        return Err(not_ipv4_error(address));
-    }
-    if address.is_loopback() || address.is_unspecified() || address.is_multicast() {
+    let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
+    if address.is_loopback() || address.is_unspecified() || address.is_multicast() || is_link_local
+    {
         return Err(RpcError::bad_request(format!(
             "other nodes cannot reach this one at {address}; choose another with --advertise-addr"
         )));
@@ -155,12 +155,19 @@ pub fn check(address: IpAddr, cluster: &ClusterRecord) -> Result<(), RpcError> {
     }
 }
 
-/// The error for an IPv6 address: the pod network needs IPv4.
-#[must_use]
-pub fn not_ipv4_error(address: IpAddr) -> RpcError {
-    RpcError::bad_request(format!(
-        "{address} is not an IPv4 address; nodes support only IPv4 so far: set one with --advertise-addr"
-    ))
+/// Fails for an address of another family than that of a member. Nodes reach each other by one.
+///
+/// # Errors
+/// With what to do.
+pub fn check_family(address: IpAddr, member: IpAddr) -> Result<(), RpcError> {
+    if address.is_ipv4() == member.is_ipv4() {
+        return Ok(());
+    }
+    let family = if member.is_ipv4() { "IPv4" } else { "IPv6" };
+    Err(RpcError::bad_request(format!(
+        "{address} is not an {family} address, which the nodes of this cluster use; give the \
+         manager's and this node's {family} addresses"
+    )))
 }
 
 /// Fails for non-default ports while there may be managers that do not support them. `protocol` is

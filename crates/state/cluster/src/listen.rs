@@ -99,6 +99,9 @@ pub async fn bind(address: SocketAddr) -> Result<TcpListener, ListenError> {
     };
     let open = |socket: tokio::net::TcpSocket| {
         socket.set_reuseaddr(true)?;
+        if address.is_ipv6() {
+            rustix::net::sockopt::set_ipv6_v6only(&socket, false)?;
+        }
         socket.bind(address)?;
         socket.listen(BACKLOG)
     };

@@ -48,6 +48,9 @@ pub struct Membership {
     pub raft_id: u64,
     /// The advertised address, as in the node's record. See [`Self::addresses`].
     pub advertise: std::net::IpAddr,
+    /// See [`NodeRecord::internal`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub internal: Option<std::net::Ipv4Addr>,
     /// This node's ports. They come from the daemon's flags, not from the file.
     #[serde(skip)]
     pub ports: Ports,
@@ -95,7 +98,16 @@ impl Membership {
     /// This node's public, tunnel and underlay addresses.
     #[must_use]
     pub fn addresses(&self) -> NodeAddresses {
-        NodeAddresses::advertised(self.advertise)
+        NodeAddresses::new(self.advertise, self.internal)
+    }
+
+    /// Where the cluster's ports are bound, given the address of `--listen-addr` or 0.0.0.0. In a
+    /// cluster on IPv6 they serve both families, because the tunnel carries IPv4.
+    #[must_use]
+    pub fn listen_ip(&self, configured: std::net::IpAddr) -> std::net::IpAddr {
+        let is_on_ipv6 =
+            self.advertise.is_ipv6() || self.managers.iter().any(|one| one.address.is_ipv6());
+        if is_on_ipv6 { std::net::Ipv6Addr::UNSPECIFIED.into() } else { configured }
     }
 
     /// The node's record, according to this membership.
@@ -108,6 +120,7 @@ impl Membership {
             role: self.role,
             learner: false,
             address: self.advertise,
+            internal: self.internal,
             ports: self.ports,
             request_digest: String::new(),
             tunnel: None,
@@ -183,6 +196,7 @@ pub fn sole_manager_membership(
         node_id: node.node_id,
         raft_id: node.raft_id,
         advertise: node.address,
+        internal: node.internal,
         ports: node.ports,
         manager_port: None,
         cluster_ports: cluster.ports,

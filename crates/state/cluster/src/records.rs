@@ -14,7 +14,7 @@ mod tokens;
 mod tombstone;
 mod tunnel;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -106,6 +106,9 @@ pub struct NodeRecord {
     /// The advertised address, which is unique in the cluster. To reach the node or to tell others
     /// where it is, choose one of [`Self::addresses`].
     pub address: IpAddr,
+    /// If no device of the node has that as an IPv4 address, the node's address in the tunnel.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub internal: Option<Ipv4Addr>,
     /// Managers that speak protocol version 1 drop them when they write the record.
     #[serde(default, skip_serializing_if = "Ports::are_default")]
     pub ports: Ports,

@@ -51,7 +51,7 @@ pub fn manager_address(member: &GossipMember) -> SocketAddr {
 /// The address of a node's own API.
 pub(crate) fn node_api_address(member: &GossipMember) -> SocketAddr {
     let port = number(member, NODE_API_PORT).unwrap_or(Ports::default().node_api);
-    SocketAddr::new(NodeAddresses::advertised(member.address.ip()).tunnel, port)
+    SocketAddr::new(NodeAddresses::new(member.address.ip(), None).tunnel, port)
 }
 
 fn number<T: std::str::FromStr>(member: &GossipMember, tag: &str) -> Option<T> {

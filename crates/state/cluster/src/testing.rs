@@ -51,6 +51,7 @@ pub fn node_record(name: &str, role: NodeRole) -> NodeRecord {
         learner: false,
         address: [192, 0, 2, 1].into(),
         ports: Ports::default(),
+        internal: None,
         request_digest: String::new(),
         tunnel: None,
     }

@@ -45,6 +45,7 @@ pub(super) struct SliceEndpoints {
     /// The names and numbers of the ports on which the endpoints listen.
     ports: Vec<(String, u16)>,
     endpoints: Vec<Endpoint>,
+    is_ipv6: bool,
     /// The revisions at which the slice was created and last changed.
     created: u64,
     changed: u64,
@@ -81,6 +82,7 @@ impl SliceEndpoints {
             service: Bytes::from(SERVICES.key(slice.metadata.namespace.as_deref(), &name)),
             ports: ports.collect(),
             endpoints: endpoints.collect(),
+            is_ipv6: slice.address_type == "IPv6",
             created: kv.create_revision,
             changed: kv.mod_revision,
         })
@@ -185,7 +187,11 @@ impl Instances {
         let mut instances = Vec::new();
         let service_slices = self.slices.range((key.clone(), Bytes::new())..);
         let service_slices = service_slices.take_while(|(service, _)| service == key);
-        for slice in service_slices.filter_map(|(_, slice)| slices.get(slice)) {
+        let mut service_slices =
+            Vec::from_iter(service_slices.filter_map(|(_, it)| slices.get(it)));
+        // An instance has one address. With dual stack, that is the pod's IPv4 one.
+        service_slices.sort_by_key(|slice| slice.is_ipv6);
+        for slice in service_slices {
             for endpoint in &slice.endpoints {
                 let (instance, check) = instance(service, slice, endpoint);
                 let (services, checks) = self.by_node.entry(endpoint.node.clone()).or_default();

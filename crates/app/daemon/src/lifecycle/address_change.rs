@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 
-use pontoon_cluster::address::is_node_at;
+use pontoon_cluster::address::{check_family, is_node_at};
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_cluster::tls::Tls;
@@ -79,7 +79,14 @@ impl Lifecycle {
         membership: Membership,
         address: IpAddr,
     ) -> Result<Membership, RpcError> {
-        host::check_local(address).await?;
+        if !membership.record().is_behind_nat() {
+            check_family(address, membership.advertise)?;
+        }
+        if membership.internal.is_none() {
+            host::check_local(address).await?;
+        }
+        host::check_own(&self.config, address).await?;
+
         tracing::info!(from = %membership.advertise, to = %address, "this node's address has changed");
         // The kubeconfig contains the old address. The manager writes a new one.
         remove_if_exists(&self.config.kubeconfig(), |path| fs::remove_file(path))?;

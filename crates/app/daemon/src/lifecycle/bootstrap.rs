@@ -44,10 +44,14 @@ impl Lifecycle {
             Some(address) => address,
             None => self.default_address().await?,
         };
-        host::check_local(address).await?;
+        let is_translated = host::check_own(&self.config, address).await?.is_none();
         self.check_ranges(ranges).await?;
-        let (cluster, membership) =
-            bootstrap_cluster(&self.config.with_manager_port(manager_port), address, ranges)?;
+        let (cluster, membership) = bootstrap_cluster(
+            &self.config.with_manager_port(manager_port),
+            address,
+            ranges,
+            is_translated,
+        )?;
         let pinned = chosen.is_some();
         let membership = Membership { manager_port, pinned, ..membership };
         record_attempt(&self.config, membership.raft_id)?;
@@ -216,7 +220,8 @@ mod tests {
             pods: "10.244.0.0/16".parse().unwrap(),
             services: "10.96.0.0/16".parse().unwrap(),
         };
-        let (_, membership) = bootstrap_cluster(&config, [192, 0, 2, 1].into(), ranges).unwrap();
+        let (_, membership) =
+            bootstrap_cluster(&config, [192, 0, 2, 1].into(), ranges, false).unwrap();
         assert!(!has_membership(&config, membership.raft_id));
         membership.save(&config.membership_file()).unwrap();
         assert!(has_membership(&config, membership.raft_id));

@@ -29,7 +29,7 @@ impl Lifecycle {
         let config = &self.config;
         let address = config.address_to_advertise(advertise).map_err(RpcError::bad_request)?;
         if let Some(address) = address {
-            host::check_local(address).await?;
+            host::check_own(config, address).await?;
         }
         let manager = pontoon_join::resolve::manager(manager).await?;
         let former = self.membership_of(slot.as_ref());

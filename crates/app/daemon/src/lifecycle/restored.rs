@@ -32,10 +32,13 @@ impl Lifecycle {
             Some(address) => address,
             None => self.default_address().await?,
         };
-        host::check_local(address).await?;
+        host::check_own(config, address).await?;
 
         report("preparing the state".to_owned());
         let manager = download.prepare(&config.node_name, address, dialects::keys_of_node).await?;
+        if !manager.has_internal_address() {
+            host::check_local(address).await?;
+        }
         let cluster = &manager.cluster;
         config.check_cluster_ports(cluster.ports).map_err(RpcError::conflict)?;
         let ranges = ClusterRanges { pods: cluster.cluster_cidr, services: cluster.service_cidr };

@@ -51,14 +51,14 @@ pub(super) async fn run(member: ClusterMember) {
     let (mut announced_at, mut failed_checks, mut backoff) = (None, 0, Some(BACKOFF.start()));
     loop {
         let check = async {
-            match host::check_local(advertised).await {
+            match host::check_own(&member.inner.config, advertised).await {
                 Ok(device) => {
                     let was_lost = failed_checks >= FAILED_CHECKS_MAX;
                     if was_lost {
                         member.set_problem(None);
                     }
                     failed_checks = 0;
-                    member.set_device(device);
+                    device.into_iter().for_each(|device| member.set_device(device));
                     let is_recent = |at: Instant| at.elapsed() < ANNOUNCE_INTERVAL;
                     if !announced_at.is_some_and(is_recent) {
                         announced_at = announce(&member, advertised).await.then(Instant::now);
@@ -149,7 +149,7 @@ async fn handle_lost_address(
     let is_chosen_by_user = member.inner.config.advertise.is_some() || membership.pinned;
     let new_address = match membership.device {
         Some(device) if failed_checks >= FAILED_CHECKS_MAX && !is_chosen_by_user => {
-            address_of(&device).await
+            address_of(&device, lost).await
         }
         _ => None,
     };
@@ -169,11 +169,10 @@ async fn handle_lost_address(
     }
 }
 
-/// The first address of a network device.
-async fn address_of(device: &str) -> Option<IpAddr> {
-    let all = host::local_addresses().await.ok()?;
-    let found = all.into_iter().find(|found| found.link == device)?;
-    Some(IpAddr::V4(found.address.addr()))
+/// The first address of a network device, in the family of a lost one.
+async fn address_of(device: &str, lost: IpAddr) -> Option<IpAddr> {
+    let all = host::addresses_like(lost).await.ok()?;
+    all.into_iter().find(|(_, link)| link == device).map(|(address, _)| address)
 }
 
 /// Moves a manager to the address in its record, if that was changed by another manager.

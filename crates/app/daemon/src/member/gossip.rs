@@ -35,7 +35,7 @@ pub(super) async fn start(
     let config = GossipConfig {
         name: membership.node.clone(),
         advertise: SocketAddr::new(membership.addresses().public, membership.ports.gossip),
-        bind: SocketAddr::new(config.listen_ip(), membership.ports.gossip),
+        bind: SocketAddr::new(membership.listen_ip(config.listen_ip()), membership.ports.gossip),
         key,
         meta,
         slowdown: config.slowdown(),

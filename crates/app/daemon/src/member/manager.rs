@@ -1,7 +1,7 @@
 //! What a manager runs beyond a worker: the raft store, the watch cache, the API for other nodes,
 //! and the controllers while it is the leader.
 
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use pontoon_cluster::tls::{ALPN_H2, ALPN_STORE, Tls};
 use pontoon_cluster::transport::RaftTransport;
 use pontoon_config::DaemonConfig;
 use pontoon_dialect::{DialectContext, Dialects, ManagerContext};
+use pontoon_ip_family::Ipv6Prefix;
 use pontoon_manager::events::Recorder;
 use pontoon_manager::leader::{self, Leader};
 use pontoon_manager::node_removal::NodeRemoval;
@@ -33,7 +34,7 @@ use pontoon_manager::secrets_keys::{self, SecretsKeys};
 use pontoon_manager::usage::ClusterUsage;
 use pontoon_manager::view::View;
 use pontoon_model::names::NAMESPACE_SYSTEM;
-use pontoon_model::settings::ENCRYPTION;
+use pontoon_model::settings::{ENCRYPTION, IPV6_PREFIX, IPV6_RELAY, Setting};
 use pontoon_model::status::Status;
 use pontoon_model::tunnel::{TUNNEL_PROTOCOL, is_public};
 use pontoon_store::{Store, StoreConfig, StoreMember, StoreTuning};
@@ -95,7 +96,8 @@ impl Manager {
         bootstrap: Option<Bootstrap>,
     ) -> Result<Self, RpcError> {
         let DialectContext { membership, tls, gossip, stop, tasks, .. } = context;
-        let address = SocketAddr::new(config.listen_ip(), membership.ports.manager);
+        let address =
+            SocketAddr::new(membership.listen_ip(config.listen_ip()), membership.ports.manager);
         let socket = listen::bind(address).await.map_err(|e| RpcError::conflict(e.to_string()))?;
         let encryption_keys = secrets_keys::load(&config.secrets_keys_file())?;
         let threads = Arc::new(StoreThreads::start()?);
@@ -384,16 +386,33 @@ async fn bootstrap_store(
     // The leader does this too, but later; users expect the default objects at once.
     let created = leader::create_default_objects(objects).await;
     created.map_err(|status| RpcError::unavailable(status.message))?;
-    if is_public(membership.addresses().public) && store.protocol() >= TUNNEL_PROTOCOL {
-        encrypt(objects).await.map_err(|status| RpcError::unavailable(status.message))?;
+
+    let settings = first_settings(membership);
+    if !settings.is_empty() && store.protocol() >= TUNNEL_PROTOCOL {
+        set_all(objects, settings).await.map_err(|status| RpcError::unavailable(status.message))?;
     }
     Ok(())
 }
 
-async fn encrypt(objects: &Objects) -> Result<(), Status> {
+/// The settings that the address of a cluster's first manager calls for.
+fn first_settings(membership: &Membership) -> Vec<(Setting, String)> {
+    let mut settings = Vec::new();
+    if is_public(membership.advertise) || membership.internal.is_some() {
+        settings.push((ENCRYPTION, true.to_string()));
+    }
+    if membership.advertise.is_ipv6() {
+        // Pods may reach the internet by no other family. RFC 4193 asks for 40 random bits.
+        let random = u128::from(membership.node_id) & ((1 << 40) - 1);
+        let prefix = Ipv6Prefix::from(Ipv6Addr::from_bits(0xfd << 120 | random << 80));
+        settings.extend([(IPV6_PREFIX, prefix.all().to_string()), (IPV6_RELAY, true.to_string())]);
+    }
+    settings
+}
+
+async fn set_all(objects: &Objects, values: Vec<(Setting, String)>) -> Result<(), Status> {
     let objects = objects.without_plugins();
     let mut system: Namespace = objects.get_as(None, NAMESPACE_SYSTEM).await?;
     let settings = system.metadata.annotations.get_or_insert_default();
-    settings.insert(ENCRYPTION.annotation(), true.to_string());
+    settings.extend(values.into_iter().map(|(setting, value)| (setting.annotation(), value)));
     objects.update_as(&system).await.map(drop)
 }

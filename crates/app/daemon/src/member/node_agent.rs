@@ -7,7 +7,6 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pontoon_agent::{Agent, AgentConfig, RemovalScope, TokenSource};
 use pontoon_agent_state::{Report, ReportError, Reports};
-use pontoon_cluster::address;
 use pontoon_cluster::membership::Membership;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_config::DaemonConfig;
@@ -76,9 +75,12 @@ fn cluster_settings(
         return Ok(agent.without_cluster());
     };
     let IpAddr::V4(address) = membership.addresses().underlay else {
-        return Err(address::not_ipv4_error(membership.addresses().underlay));
+        return Err(RpcError::conflict("this node has no IPv4 address in the tunnel; join again"));
     };
     let mut agent = AgentConfig::new(&membership.node, address, data_dir, run_dir);
+    if let IpAddr::V6(advertised) = membership.advertise {
+        agent.network.advertised_ipv6 = Some(advertised);
+    }
     agent.network.cluster_cidr = membership.cluster_cidr;
     agent.network.service_cidr = membership.service_cidr;
     agent.api_port = membership.ports.node_api;

@@ -3,7 +3,6 @@
 //! valid yet. On a manager, also renews what API clients need: the certificate in the
 //! administrator's kubeconfig, and during a CA rotation the manager's second server certificate.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use http::Method;
@@ -142,13 +141,9 @@ async fn renew_if_due(member: &ClusterMember) -> bool {
 async fn lacks_address(member: &ClusterMember, credentials: &NodeCredentials) -> bool {
     let Some(manager) = &member.inner.manager else { return false };
     let Ok(cluster) = manager.records.local_cluster().await else { return false };
-    let is_valid_for_node = match member.membership().advertise {
-        IpAddr::V4(address) => credentials.is_valid_for(address),
-        // Nodes support only IPv4.
-        IpAddr::V6(_) => true,
-    };
+    let is_valid_for_node = credentials.is_valid_for(member.membership().advertise);
     let service = names::api_address(cluster.service_cidr.network());
-    !is_valid_for_node || !credentials.is_valid_for(service)
+    !is_valid_for_node || !credentials.is_valid_for(service.into())
 }
 
 /// Uses the certificate in a `renewed` membership.

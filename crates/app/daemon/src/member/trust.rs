@@ -83,7 +83,7 @@ mod tests {
             services: "10.96.0.0/16".parse().unwrap(),
         };
         let address = "192.0.2.1".parse().unwrap();
-        bootstrap_cluster(&testing(dir.path()), address, ranges).unwrap().1
+        bootstrap_cluster(&testing(dir.path()), address, ranges, false).unwrap().1
     }
 
     fn ca_bundle(revision: u64, certificates: &str) -> CaBundle {

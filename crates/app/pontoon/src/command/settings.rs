@@ -37,7 +37,7 @@ pub(super) async fn run(
         let value = namespace["metadata"]["annotations"][setting.annotation()].as_str();
         json!({"name": name, "value": value.unwrap_or(default), "default": default, "description": help})
     };
-    output::print(output, &json!({"settings": ALL.map(describe)}), |list| {
+    output::print(output, &json!({"settings": ALL.map(describe)[..]}), |list| {
         let mut table = TextTable::new(&["NAME", "VALUE", "DEFAULT", "DESCRIPTION"]);
         for setting in list["settings"].as_array().into_iter().flatten() {
             let cell = |field: &str| summarize(text(&setting[field]));

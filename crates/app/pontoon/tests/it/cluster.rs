@@ -18,6 +18,7 @@ mod disaster;
 mod docker_node;
 mod docker_run;
 mod doctor;
+mod dual_stack;
 mod durability;
 mod encryption;
 mod etcd;

@@ -9,7 +9,9 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use pontoon_cache::time;
 use pontoon_cache::{Cache, CacheChange, CachedObject, Liveness};
+use pontoon_ip_family::IpFamily;
 use pontoon_model::conditions::ConditionExt;
+use pontoon_model::ip_families;
 use pontoon_model::load_balancer::{Grant, LABEL_EXCLUDED, is_of_ingress};
 use pontoon_model::names::{ANNOTATION_SERVES_TRAFFIC, LABEL_SERVICE_NAME};
 use pontoon_model::node_state::NodeExt;
@@ -29,6 +31,7 @@ const HOLDERS_MAX: usize = 3;
 #[derive(Debug, PartialEq)]
 struct Facts<'c> {
     address: Option<&'c str>,
+    ipv6: Option<&'c str>,
     serves_traffic: bool,
     is_excluded: bool,
     is_cordoned: bool,
@@ -47,6 +50,7 @@ impl<'c> Facts<'c> {
         let unready_since = (!node.is_ready()).then(|| since.unwrap_or(Timestamp::UNIX_EPOCH));
         Self {
             address: node_address(node),
+            ipv6: ip_families::node_ipv6(node),
             serves_traffic: annotations.is_some_and(|a| a.contains_key(ANNOTATION_SERVES_TRAFFIC)),
             is_excluded: label(LABEL_EXCLUDED).is_some(),
             is_cordoned: node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true),
@@ -129,7 +133,16 @@ impl<'c> Candidates<'c> {
         let with_pod = self.nodes_with_pod(service);
         let has_pod = |name: &str| with_pod.as_ref().is_none_or(|all| all.contains(name));
         let nodes = self.nodes.iter().filter(|(name, _)| has_pod(name));
-        nodes.filter_map(|(_, node)| node.address).take(ADDRESSES_MAX).map(str::to_owned).collect()
+        let families = ip_families::of_service(service);
+        let of_node = |node: &Facts<'c>| {
+            // A node on IPv6 relays its clients to a Service that has only IPv4.
+            let ipv4 = node.address.filter(|_| families.contains(&IpFamily::V4));
+            let ipv6 = node.ipv6.filter(|_| families.contains(&IpFamily::V6));
+            // Its own router decides whether a node behind NAT is reached.
+            [ipv4, ipv6.filter(|_| node.address.is_some() && ipv6 != ipv4)]
+        };
+        let addresses = nodes.flat_map(|(_, node)| of_node(node)).flatten();
+        addresses.take(ADDRESSES_MAX).map(str::to_owned).collect()
     }
 
     /// The holder of the Service's address, and its standbys. Those that it has keep their order,

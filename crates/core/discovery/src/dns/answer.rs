@@ -2,11 +2,11 @@
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hickory_proto::op::{Message, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, CNAME, PTR, SOA, SRV};
+use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SOA, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use rand::Rng;
 use rand::seq::SliceRandom;
@@ -34,18 +34,17 @@ pub enum DnsOutcome {
     Ignore,
 }
 
-/// Round-robin counters for the order of addresses. Names with the same hash share one. Only
-/// queries for A records count, so that a client's paired query for AAAA does not skip every second
-/// address.
+/// Round-robin counters for the order of addresses. Names with the same hash share one. Queries for
+/// AAAA have their own, so that a client's pair of queries does not skip every second address.
 pub struct Rotation {
-    counters: [AtomicUsize; 256],
+    counters: [AtomicUsize; 512],
     hasher: BuildHasherDefault<DefaultHasher>,
 }
 
 impl Default for Rotation {
     fn default() -> Self {
         Self {
-            counters: [const { AtomicUsize::new(0) }; 256],
+            counters: [const { AtomicUsize::new(0) }; 512],
             hasher: BuildHasherDefault::default(),
         }
     }
@@ -53,9 +52,10 @@ impl Default for Rotation {
 
 impl Rotation {
     /// The next value of the counter for this name.
-    fn next(&self, entry: &NameRecords) -> usize {
-        let slot = self.hasher.hash_one(&entry.addresses) % self.counters.len() as u64;
-        let slot = usize::try_from(slot).unwrap_or_default();
+    fn next(&self, entry: &NameRecords, query: &Query) -> usize {
+        let slot = self.hasher.hash_one(&entry.addresses) % (self.counters.len() / 2) as u64;
+        let is_ipv6 = query.query_type() == RecordType::AAAA;
+        let slot = usize::try_from(slot).unwrap_or_default() * 2 + usize::from(is_ipv6);
         self.counters[slot].fetch_add(1, Ordering::Relaxed)
     }
 }
@@ -104,6 +104,7 @@ pub(super) fn answer_in_networks<R: Rng + ?Sized>(
         NetworkLookup::Addresses(mut addresses) => {
             addresses.shuffle(random);
             let no_rotation = 0;
+            let addresses = Vec::from_iter(addresses.into_iter().map(IpAddr::V4));
             add_addresses(&mut reply, query, &addresses, no_rotation);
         }
         NetworkLookup::Name(name) => {
@@ -198,8 +199,8 @@ fn answer_from_entry(
         add_answer(&mut reply, query.name(), RData::CNAME(CNAME(target.clone())));
         return follow_alias(zone, reply, query, target, rotation);
     }
-    if asks_for(query, RecordType::A) {
-        add_addresses(&mut reply, query, &entry.addresses, rotation.next(entry));
+    if asks_for(query, RecordType::A) || asks_for(query, RecordType::AAAA) {
+        add_addresses(&mut reply, query, &entry.addresses, rotation.next(entry, query));
     }
     if asks_for(query, RecordType::SRV) {
         add_ports(&mut reply, query, &entry.ports);
@@ -223,9 +224,9 @@ fn follow_alias(
             reply.metadata.authoritative = true;
             DnsOutcome::FollowCname { reply: Box::new(reply), target: target.clone() }
         }
-        ZoneLookup::Name(entry) if query.query_type() == RecordType::A => {
-            let turn = rotation.next(entry);
-            let query = Query::query(target.clone(), RecordType::A);
+        ZoneLookup::Name(entry) => {
+            let turn = rotation.next(entry, query);
+            let query = Query::query(target.clone(), query.query_type());
             add_addresses(&mut reply, &query, &entry.addresses, turn);
             finish(zone, reply)
         }
@@ -242,32 +243,40 @@ fn add_answer(reply: &mut Message, name: &Name, data: RData) {
     reply.add_answer(Record::from_rdata(name.clone(), TTL_SECONDS, data));
 }
 
-/// Adds the addresses as A records, rotated by `turn`.
-fn add_addresses(reply: &mut Message, query: &Query, addresses: &[Ipv4Addr], turn: usize) {
-    if !asks_for(query, RecordType::A) || addresses.is_empty() {
-        return;
-    }
-    let (end, start) = addresses.split_at(turn % addresses.len());
-    for address in start.iter().chain(end) {
-        add_answer(reply, query.name(), RData::A(A(*address)));
+/// Adds the addresses that the query asks for, rotated by `turn`.
+fn add_addresses(reply: &mut Message, query: &Query, addresses: &[IpAddr], turn: usize) {
+    let records = addresses.iter().copied().map(address_record);
+    let mut records: Vec<_> = records.filter(|data| asks_for(query, data.record_type())).collect();
+    let first = turn.checked_rem(records.len()).unwrap_or_default();
+    records.rotate_left(first);
+    records.into_iter().for_each(|data| add_answer(reply, query.name(), data));
+}
+
+fn address_record(address: IpAddr) -> RData {
+    match address {
+        IpAddr::V4(address) => RData::A(A(address)),
+        IpAddr::V6(address) => RData::AAAA(AAAA(address)),
     }
 }
 
 /// Adds the SRV records, and the addresses of their targets as additional records.
 fn add_ports(reply: &mut Message, query: &Query, ports: &[SrvRecord]) {
+    // With dual stack, a target has two addresses.
+    let mut seen = HashSet::new();
+    let distinct = Vec::from_iter(ports.iter().filter(|it| seen.insert((&it.target, it.number))));
+
     // All ports have the same weight, together about 100.
-    let weight = 100_usize.checked_div(ports.len()).and_then(|w| u16::try_from(w.max(1)).ok());
-    for port in ports {
+    let weight = 100_usize.checked_div(distinct.len()).and_then(|w| u16::try_from(w.max(1)).ok());
+    for port in distinct {
         let (priority, weight) = (0, weight.unwrap_or(1));
         let data = SRV::new(priority, weight, port.number, port.target.clone());
         add_answer(reply, query.name(), RData::SRV(data));
     }
+
     let mut added = HashSet::new();
-    for port in ports {
-        if added.insert(&port.target) {
-            let data = RData::A(A(port.address));
-            reply.add_additional(Record::from_rdata(port.target.clone(), TTL_SECONDS, data));
-        }
+    for port in ports.iter().filter(|port| added.insert((&port.target, port.address.is_ipv4()))) {
+        let data = address_record(port.address);
+        reply.add_additional(Record::from_rdata(port.target.clone(), TTL_SECONDS, data));
     }
 }
 

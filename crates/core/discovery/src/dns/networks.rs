@@ -203,7 +203,7 @@ impl NetworkZones {
         let text = lower_case(name)?;
         let mut networks = client.networks.iter().filter_map(|key| self.networks.get(key));
         let name = match classify(&text, domain) {
-            Question::Reverse(address) => {
+            Question::Reverse(IpAddr::V4(address)) => {
                 return networks.find_map(|network| network.reverse(address));
             }
             // Resolvers append the first search domain, which is that of the pod's namespace.

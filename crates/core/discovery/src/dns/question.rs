@@ -1,6 +1,6 @@
 //! Classifies the name of a query: in the cluster, reverse, or for the upstream servers.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hickory_proto::rr::Name;
 
@@ -14,13 +14,13 @@ pub(super) enum Question<'a> {
     /// key, and forwarded otherwise.
     MaybeInCluster(&'a str),
     /// `a-b-c-d.namespace.pod.<domain>`.
-    Pod { address: Ipv4Addr, namespace: &'a str },
+    Pod { address: IpAddr, namespace: &'a str },
     /// The domain itself, or a name that has only subdomains, such as `svc.<domain>`.
     Apex,
     /// An invalid name in the cluster's domain, which does not exist.
     NonExistent,
-    /// `d.c.b.a.in-addr.arpa`.
-    Reverse(Ipv4Addr),
+    /// `d.c.b.a.in-addr.arpa`, or a name in `ip6.arpa`.
+    Reverse(IpAddr),
     /// A name for the upstream servers.
     External,
 }
@@ -48,6 +48,9 @@ pub(super) fn lower_case(name: &Name) -> Option<String> {
 pub(super) fn classify<'a>(name: &'a str, domain: &str) -> Question<'a> {
     if let Some(address) = name.strip_suffix(".in-addr.arpa") {
         return reverse(address);
+    }
+    if let Some(digits) = name.strip_suffix(".ip6.arpa") {
+        return reverse_ipv6(digits).map_or(Question::External, |it| Question::Reverse(it.into()));
     }
     match name.strip_suffix(domain) {
         Some("") => Question::Apex,
@@ -82,7 +85,8 @@ fn without_domain(name: &str) -> Question<'_> {
 }
 
 fn pod<'a>(address: &str, namespace: &'a str) -> Question<'a> {
-    match address.replace('-', ".").parse::<Ipv4Addr>() {
+    let with = |separator| address.replace('-', separator).parse::<IpAddr>();
+    match with(".").or_else(|_| with(":")) {
         Ok(address) if !namespace.contains('.') => Question::Pod { address, namespace },
         _ => Question::NonExistent,
     }
@@ -92,10 +96,17 @@ fn reverse(labels: &str) -> Question<'_> {
     match labels.parse::<Ipv4Addr>() {
         Ok(reversed) => {
             let [d, c, b, a] = reversed.octets();
-            Question::Reverse(Ipv4Addr::new(a, b, c, d))
+            Question::Reverse([a, b, c, d].into())
         }
         Err(_) => Question::External,
     }
+}
+
+/// The address whose 32 hexadecimal digits are these labels, the last one first.
+fn reverse_ipv6(labels: &str) -> Option<Ipv6Addr> {
+    let digits: String = labels.rsplit('.').collect();
+    let is_whole = digits.len() == 32 && labels.split('.').all(|label| label.len() == 1);
+    u128::from_str_radix(&digits, 16).ok().filter(|_| is_whole).map(Ipv6Addr::from_bits)
 }
 
 #[cfg(test)]
@@ -151,11 +162,18 @@ mod tests {
 
     #[test]
     fn pods_and_addresses() {
-        let address = Ipv4Addr::new(10, 244, 1, 5);
+        let address = IpAddr::from([10, 244, 1, 5]);
         let pod = Question::Pod { address, namespace: "default" };
         assert_eq!(classify_name!("10-244-1-5.default.pod.cluster.local."), pod);
         assert_eq!(classify_name!("10-244-1.default.pod.cluster.local."), Question::NonExistent);
         assert_eq!(classify_name!("5.1.244.10.in-addr.arpa."), Question::Reverse(address));
+
+        let address: IpAddr = "fd00::af4:105".parse().unwrap();
+        let pod = Question::Pod { address, namespace: "default" };
+        assert_eq!(classify_name!("fd00--af4-105.default.pod.cluster.local."), pod);
+        let reverse = lower(&Name::from(address).to_ascii());
+        assert_eq!(classify(&reverse, "cluster.local"), Question::Reverse(address));
+        assert_eq!(classify(&reverse[2..], "cluster.local"), Question::External);
         assert_eq!(classify_name!("244.10.in-addr.arpa."), Question::External);
     }
 }

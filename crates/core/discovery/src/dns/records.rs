@@ -1,7 +1,7 @@
 //! Builds the DNS records of one Service and its endpoints.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use hickory_proto::rr::Name;
 use k8s_openapi::api::discovery::v1::Endpoint;
@@ -11,8 +11,8 @@ use crate::services::{PortProtocol, ServiceEndpoints, addresses, is_ready, slice
 /// The records of a name.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(super) struct NameRecords {
-    /// A records.
-    pub addresses: Vec<Ipv4Addr>,
+    /// A and AAAA records.
+    pub addresses: Vec<IpAddr>,
     /// SRV records.
     pub ports: Vec<SrvRecord>,
     /// The target of a CNAME record.
@@ -25,7 +25,7 @@ pub(super) struct SrvRecord {
     /// The port number.
     pub number: u16,
     pub target: Name,
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
 }
 
 /// The names of a Service and its endpoints.
@@ -34,7 +34,7 @@ pub(super) struct ServiceRecords {
     /// The records by the labels before the Service's name; "" is the name itself.
     pub by_labels: HashMap<Box<str>, NameRecords>,
     /// The names of each address, for PTR records.
-    pub by_address: BTreeMap<Ipv4Addr, Vec<Name>>,
+    pub by_address: BTreeMap<IpAddr, Vec<Name>>,
 }
 
 impl ServiceRecords {
@@ -50,12 +50,11 @@ impl ServiceRecords {
         }
         let endpoints = Endpoints::collect(service_endpoints);
         records.add_tasks(&endpoints);
-        match service_endpoints.cluster_ip() {
-            Some(address) => records.add_cluster_ip(full_name, address, service_endpoints),
-            None if spec.and_then(|spec| spec.cluster_ip.as_deref()) == Some("None") => {
-                records.add_headless(full_name, &endpoints);
-            }
-            None => {}
+        for address in service_endpoints.cluster_ips() {
+            records.add_cluster_ip(full_name, address, service_endpoints);
+        }
+        if spec.and_then(|spec| spec.cluster_ip.as_deref()) == Some("None") {
+            records.add_headless(full_name, &endpoints);
         }
         records
     }
@@ -67,10 +66,10 @@ impl ServiceRecords {
     fn add_cluster_ip(
         &mut self,
         full_name: &str,
-        address: Ipv4Addr,
+        address: IpAddr,
         service_endpoints: &ServiceEndpoints<'_>,
     ) {
-        self.entry("").addresses = vec![address];
+        self.entry("").addresses.push(address);
         let Some(target) = absolute_name(full_name) else { return };
         self.by_address.entry(address).or_default().push(target.clone());
         for port in
@@ -147,7 +146,7 @@ struct Endpoints<'a> {
 
 /// One address of such an endpoint.
 struct PublishedEndpoint<'a> {
-    address: Ipv4Addr,
+    address: IpAddr,
     hostname: Option<&'a str>,
     /// Name, protocol and number of each port.
     ports: Vec<(Option<String>, PortProtocol, u16)>,
@@ -158,7 +157,7 @@ impl PublishedEndpoint<'_> {
     fn host(&self) -> String {
         match self.hostname {
             Some(hostname) => hostname.to_ascii_lowercase(),
-            None => self.address.to_string().replace('.', "-"),
+            None => self.address.to_string().replace(['.', ':'], "-"),
         }
     }
 }
@@ -193,7 +192,7 @@ impl<'a> Endpoints<'a> {
         Self { published }
     }
 
-    fn distinct_addresses(&self) -> Vec<Ipv4Addr> {
+    fn distinct_addresses(&self) -> Vec<IpAddr> {
         let mut addresses: Vec<_> =
             self.published.iter().map(|endpoint| endpoint.address).collect();
         addresses.sort_unstable();

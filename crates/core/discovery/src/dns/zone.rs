@@ -2,12 +2,12 @@
 //! Services are cheap.
 
 use std::collections::{BTreeSet, HashSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use hickory_proto::rr::Name;
 use imbl::{OrdMap, OrdSet};
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::question::{Question, classify, lower_case};
@@ -27,13 +27,13 @@ pub struct ClusterZone {
     domain: String,
     apex: Name,
     /// The cluster's address ranges other than the nodes' pod ranges: the service range.
-    ranges: Vec<Ipv4Net>,
+    ranges: Vec<IpNet>,
     services: OrdMap<ServiceName, Arc<ServiceRecords>>,
     /// Addresses with the Services that have names for them.
-    by_address: OrdSet<(Ipv4Addr, ServiceName)>,
+    by_address: OrdSet<(IpAddr, ServiceName)>,
     /// Address and namespace of the known pods.
-    pods: Arc<HashSet<(Ipv4Addr, Box<str>)>>,
-    pod_ranges: Arc<[Ipv4Net]>,
+    pods: Arc<HashSet<(IpAddr, Box<str>)>>,
+    pod_ranges: Arc<[IpNet]>,
 }
 
 /// The result of a lookup.
@@ -42,7 +42,7 @@ pub(super) enum ZoneLookup<'a> {
     /// The name exists, with these records (perhaps none).
     Name(&'a NameRecords),
     /// A pod's address.
-    Pod(Ipv4Addr),
+    Pod(IpAddr),
     /// The names of an address of the cluster.
     Address(Vec<&'a Name>),
     /// The name exists without records (an empty non-terminal).
@@ -62,7 +62,7 @@ impl ClusterZone {
         Self {
             apex: absolute_name(&domain).unwrap_or_else(Name::root),
             domain,
-            ranges: ranges.to_vec(),
+            ranges: ranges.iter().copied().map(IpNet::V4).collect(),
             services: OrdMap::new(),
             by_address: OrdSet::new(),
             pods: Arc::default(),
@@ -157,7 +157,7 @@ impl ClusterZone {
     }
 
     /// The names of an address, in the order of their Services.
-    fn names(&self, address: Ipv4Addr) -> Vec<&Name> {
+    fn names(&self, address: IpAddr) -> Vec<&Name> {
         let services = self.by_address.range((address, ServiceName::default())..);
         let services = services.take_while(|(key, _)| *key == address);
         let records = services.filter_map(|(_, service)| self.services.get(service));
@@ -166,16 +166,16 @@ impl ClusterZone {
 
     /// An unknown pod is accepted if its address is in a pod range, as CoreDNS does with `pods
     /// insecure`.
-    fn has_pod(&self, address: Ipv4Addr, namespace: &str) -> bool {
+    fn has_pod(&self, address: IpAddr, namespace: &str) -> bool {
         self.pods.contains(&(address, namespace.into())) || self.is_in_range(address)
     }
 
-    fn is_in_range(&self, address: Ipv4Addr) -> bool {
+    fn is_in_range(&self, address: IpAddr) -> bool {
         self.ranges.iter().chain(&*self.pod_ranges).any(|range| range.contains(&address))
     }
 }
 
-fn pod_addresses(pod: &Pod) -> Vec<(Ipv4Addr, Box<str>)> {
+fn pod_addresses(pod: &Pod) -> Vec<(IpAddr, Box<str>)> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let Some(status) = &pod.status else { return Vec::new() };
     status
@@ -188,10 +188,10 @@ fn pod_addresses(pod: &Pod) -> Vec<(Ipv4Addr, Box<str>)> {
         .collect()
 }
 
-fn pod_ranges(node: &Node) -> Vec<Ipv4Net> {
+fn pod_ranges(node: &Node) -> Vec<IpNet> {
     let Some(spec) = &node.spec else { return Vec::new() };
     let all = spec.pod_cidrs.iter().flatten().map(String::as_str).chain(spec.pod_cidr.as_deref());
-    let mut ranges: Vec<Ipv4Net> = all.filter_map(|range| range.parse().ok()).collect();
+    let mut ranges: Vec<IpNet> = all.filter_map(|range| range.parse().ok()).collect();
     ranges.dedup();
     ranges
 }

@@ -1,7 +1,7 @@
 //! Compiles the policies that select a pod into flat rules.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_model::names::NAMESPACE_SYSTEM;
@@ -100,7 +100,7 @@ fn dns_rules(peer: &Peer, port: &Port, around: &Surroundings<'_>) -> Vec<Rule> {
         Peer::Pods(group) => {
             group.covers(NAMESPACE_SYSTEM, around.system_labels) && group.selects(&DNS_POD)
         }
-        Peer::Range(first, last) => (*first..=*last).contains(&around.dns),
+        Peer::Range(first, last) => (*first..=*last).contains(&IpAddr::V4(around.dns)),
     };
     let allowed = if is_peer { ports_of(&DNS_POD, port) } else { Vec::new() };
     let is_allowed = |protocol: &PortProtocol| {
@@ -115,7 +115,7 @@ fn dns_rules(peer: &Peer, port: &Port, around: &Surroundings<'_>) -> Vec<Rule> {
     let mut rules = Vec::new();
     for protocol in [PortProtocol::Tcp, PortProtocol::Udp].into_iter().filter(is_allowed) {
         rules.extend(around.dns_ports.iter().map(|port| Rule {
-            peers: Peers::Range(around.dns, around.dns),
+            peers: Peers::Range(around.dns.into(), around.dns.into()),
             ports: Ports::Range(protocol, *port, *port),
         }));
     }

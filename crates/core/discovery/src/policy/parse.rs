@@ -1,17 +1,18 @@
 //! A parsed NetworkPolicy. What is invalid in a stored one allows nothing.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{
     IPBlock, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use pontoon_ip_family::last_bits;
 use pontoon_model::selector::ParsedLabelSelector;
 use sha2::{Digest, Sha256};
 
@@ -47,7 +48,7 @@ pub(super) struct PolicyRule {
 pub(super) enum Peer {
     Any,
     Pods(PodGroup),
-    Range(Ipv4Addr, Ipv4Addr),
+    Range(IpAddr, IpAddr),
 }
 
 #[derive(Debug)]
@@ -214,12 +215,22 @@ fn peer(namespace: &str, peer: &NetworkPolicyPeer) -> Option<Vec<Peer>> {
     Some(vec![Peer::Pods(PodGroup::new(namespaces, selector(peer.pod_selector.as_ref())?))])
 }
 
-/// The addresses of a block without its exceptions. `None` for IPv6, which pods do not have.
+/// The addresses of a block without its exceptions.
 fn ranges(block: &IPBlock) -> Option<Vec<Peer>> {
-    let bounds = |text: &String| {
-        let network: Ipv4Net = text.parse().ok()?;
-        Some((u32::from(network.network()), u32::from(network.broadcast())))
+    let is_ipv4 = block.cidr.parse::<IpNet>().ok()?.addr().is_ipv4();
+    let bits = |address| match address {
+        IpAddr::V4(address) => u128::from(address.to_bits()),
+        IpAddr::V6(address) => address.to_bits(),
     };
+    let address = |bits| match IpAddr::V6(Ipv6Addr::from_bits(bits)) {
+        address if is_ipv4 => last_bits(address).into(),
+        address => address,
+    };
+    let bounds = |text: &String| {
+        let network = text.parse().ok().filter(|it: &IpNet| it.addr().is_ipv4() == is_ipv4)?;
+        Some((bits(network.network()), bits(network.broadcast())))
+    };
+
     let (first, last) = bounds(&block.cidr)?;
     let mut holes: Vec<_> = block.except.iter().flatten().map(bounds).collect::<Option<_>>()?;
     holes.sort_unstable();
@@ -234,7 +245,7 @@ fn ranges(block: &IPBlock) -> Option<Vec<Peer>> {
     }
     found.extend(next.map(|start| (start, last)));
     found.retain(|(from, to)| from <= to);
-    Some(found.into_iter().map(|(from, to)| Peer::Range(from.into(), to.into())).collect())
+    Some(found.into_iter().map(|(from, to)| Peer::Range(address(from), address(to))).collect())
 }
 
 fn port(port: &NetworkPolicyPort) -> Option<Port> {
@@ -247,4 +258,20 @@ fn port(port: &NetworkPolicyPort) -> Option<Port> {
             Port::Range(protocol, (*first).try_into().ok()?, last.try_into().ok()?)
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_of_ipv6_keeps_its_family_and_loses_its_exceptions() {
+        let text = |except: &str| {
+            let block = IPBlock { cidr: "::/0".into(), except: Some(vec![except.into()]) };
+            ranges(&block).map(|all| format!("{all:?}"))
+        };
+        let last = "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff";
+        assert_eq!(text("::4/126").unwrap(), format!("[Range(::, ::3), Range(::8, {last})]"));
+        assert_eq!(text("10.0.0.0/8"), None);
+    }
 }

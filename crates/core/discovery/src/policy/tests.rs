@@ -8,6 +8,7 @@ use proptest::sample::{select, subsequence};
 use proptest::test_runner::RngSeed;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use std::net::Ipv4Addr;
 
 use super::explain::{Connection, Decision, Objects};
 use super::*;
@@ -173,7 +174,7 @@ fn allows(
         let has_peer = match &rule.peers {
             Peers::Any => true,
             Peers::Set(set) => has(set, peer, 0),
-            Peers::Range(first, last) => (*first..=*last).contains(&peer),
+            Peers::Range(first, last) => (*first..=*last).contains(&IpAddr::V4(peer)),
         };
         let has_port = match &rule.ports {
             Ports::Any => true,

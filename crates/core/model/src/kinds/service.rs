@@ -73,7 +73,6 @@ static RESOURCE: Resource = Resource {
 
 const UNSUPPORTED: &[UnsupportedField] = &[
     reject(&["healthCheckNodePort"], When::NotZero),
-    reject(&["ipFamilyPolicy"], When::Is("RequireDualStack")),
     reject(&["ports", "*", "protocol"], When::Is("SCTP")),
 ];
 

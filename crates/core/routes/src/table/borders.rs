@@ -33,11 +33,17 @@ pub struct Tenant {
 }
 
 impl ProxySettings {
+    /// The IPv4 form of an address that has one: a mapped one, or that of a pod or Service.
+    #[must_use]
+    pub fn canonical(&self, address: IpAddr) -> IpAddr {
+        self.ipv6_prefix.map_or(address, |prefix| prefix.origin(address)).to_canonical()
+    }
+
     /// Whether an address is the tenant's own, or outside of the cluster. `is_local` tells whether
     /// this node has it, which may have more addresses than the cluster knows.
     #[must_use]
     pub fn may_publish(&self, tenant: &str, address: SocketAddr, is_local: bool) -> bool {
-        let (borders, ip, port) = (&self.borders, address.ip().to_canonical(), address.port());
+        let (borders, ip, port) = (&self.borders, self.canonical(address.ip()), address.port());
         let own = borders.tenants.get(tenant);
         if borders.are_open || own.is_some_and(|own| own.sockets.contains(&(ip, port).into())) {
             return true;

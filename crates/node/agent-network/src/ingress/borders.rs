@@ -80,6 +80,10 @@ fn tenant(assignments: &Assignments, namespace: &str, nodes: &BTreeSet<IpAddr>) 
             }
         }
     }
+
+    if let Some(prefix) = assignments.ipv6_prefix() {
+        own.addresses = own.addresses.iter().map(|address| prefix.origin(*address)).collect();
+    }
     own
 }
 

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use pontoon_agent_state::Assignments;
 use pontoon_discovery::services::{PortProtocol, ServiceIndex};
+use pontoon_ip_family::{IpFamily, Stack};
+use pontoon_model::ip_families;
 use pontoon_model::names::ANNOTATION_ACME_THUMBPRINT;
 use pontoon_model::settings::{
     INGRESS_ACCESS_LOG, INGRESS_NORMALIZE_PATHS, INGRESS_PROXY_PROTOCOL, INGRESS_TRUSTED_PROXIES,
@@ -65,6 +67,8 @@ impl TableSource {
 
 fn settings(assignments: &Assignments, config: &NetworkConfig, borders: Borders) -> ProxySettings {
     let (all, node) = (assignments.settings(), &config.node_name);
+    let (ipv6_prefix, lost) = (assignments.ipv6_prefix(), lost_ranges(assignments, node));
+    let stacks = IpFamily::BOTH.into_iter().filter_map(|family| Stack::of(family, ipv6_prefix));
     ProxySettings {
         trusted_proxies: INGRESS_TRUSTED_PROXIES.ranges(all),
         proxy_protocol: INGRESS_PROXY_PROTOCOL.is_on(all),
@@ -74,7 +78,8 @@ fn settings(assignments: &Assignments, config: &NetworkConfig, borders: Borders)
         gateway: own_range(assignments, node).and_then(|range| range.hosts().next()),
         pod_range: Some(config.cluster_cidr.into()),
         service_range: Some(config.service_cidr.into()),
-        unreachable: lost_ranges(assignments, node).into_iter().map(Into::into).collect(),
+        ipv6_prefix,
+        unreachable: stacks.flat_map(|stack| lost.iter().map(move |it| stack.range(*it))).collect(),
         borders,
     }
 }
@@ -94,10 +99,13 @@ fn backend(services: &ServiceIndex, wanted: &ServicePort) -> Option<Backend> {
         let external = Some((spec.external_name.clone()?, number?));
         return Some(Backend { endpoints: Vec::new(), external, protocol });
     }
-    let pods = found.backends(port?.name.as_deref(), PortProtocol::Tcp, None);
-    let endpoints = match found.cluster_ip().filter(|_| wanted.by_cluster_ip && !pods.is_empty()) {
-        Some(address) => vec![SocketAddr::from((address, number?))],
-        None => pods.into_iter().map(SocketAddr::from).collect(),
-    };
+    // All pods have IPv4, but not all programs listen on IPv6.
+    let family = ip_families::of_service(found.service).into_iter().min()?;
+    let pods = found.backends(family, port?.name.as_deref(), PortProtocol::Tcp, None);
+    let endpoints =
+        match found.cluster_ip(family).filter(|_| wanted.by_cluster_ip && !pods.is_empty()) {
+            Some(address) => vec![SocketAddr::from((address, number?))],
+            None => pods,
+        };
     Some(Backend { endpoints, external: None, protocol })
 }

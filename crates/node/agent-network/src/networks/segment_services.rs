@@ -36,7 +36,7 @@ impl SegmentServices {
     /// The service table of a segment with this subnet.
     pub(super) fn table(&self, subnet: Ipv4Net) -> ServiceTable {
         ServiceTable {
-            cluster_cidr: subnet,
+            cluster_cidr: subnet.into(),
             // The virtual IPs are among the addresses of pods.
             service_cidr: None,
             services: self.by_key.clone(),
@@ -53,7 +53,7 @@ fn port_key((namespace, name): &ObjectKey, port: &NetworkServicePort) -> Service
 /// A port of a Service's virtual IP; `None` for a protocol without ports.
 fn virtual_service(service: &NetworkService, port: &NetworkServicePort) -> Option<VirtualService> {
     Some(VirtualService {
-        ip: service.address?,
+        ip: service.address?.into(),
         protocol: match port.protocol {
             services::PortProtocol::Tcp => TransportProtocol::Tcp,
             services::PortProtocol::Udp => TransportProtocol::Udp,
@@ -61,8 +61,8 @@ fn virtual_service(service: &NetworkService, port: &NetworkServicePort) -> Optio
         },
         port: port.number,
         node_port: None,
-        backends: port.backends.clone(),
-        local_backends: port.local_backends.clone(),
+        backends: port.backends.iter().copied().map(Into::into).collect(),
+        local_backends: port.local_backends.iter().copied().map(Into::into).collect(),
         external_local: false,
         internal_local: service.internal_local,
         affinity: service.affinity,

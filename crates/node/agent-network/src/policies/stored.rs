@@ -12,6 +12,7 @@ use std::time::Duration;
 use ipnet::Ipv4Net;
 use pontoon_discovery::policy::Members;
 use pontoon_files::write_private;
+use pontoon_ip_family::Ipv6Prefix;
 use pontoon_network::{PolicyDirection, PolicyRule, PolicyTable};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -33,6 +34,8 @@ struct StoredTable {
     /// Each list of rules once, with the pods that have it.
     rules: Vec<(Arc<[PolicyRule]>, Pods)>,
     sets: Vec<(Arc<str>, Vec<SocketAddrV4>)>,
+    #[serde(default)]
+    ipv6: Option<Ipv6Prefix>,
 }
 
 impl StoredTable {
@@ -43,7 +46,12 @@ impl StoredTable {
         }
         let sets =
             table.sets.iter().map(|(name, all)| (name.clone(), all.iter().copied().collect()));
-        Self { subnet: table.subnet, rules: rules.into_iter().collect(), sets: sets.collect() }
+        Self {
+            subnet: table.subnet,
+            ipv6: table.ipv6,
+            rules: rules.into_iter().collect(),
+            sets: sets.collect(),
+        }
     }
 
     fn into_table(self) -> PolicyTable {
@@ -52,7 +60,7 @@ impl StoredTable {
             pods.extend(with_them.into_iter().map(|pod| (pod, rules.clone())));
         }
         let sets = self.sets.into_iter().map(|(name, all)| (name, Members::from_iter(all)));
-        PolicyTable { subnet: self.subnet, pods, sets: sets.collect() }
+        PolicyTable { subnet: self.subnet, pods, sets: sets.collect(), ipv6: self.ipv6 }
     }
 }
 

@@ -59,7 +59,8 @@ impl TableCompiler {
         if !addresses.is_empty() {
             self.compile(&last, &mut before, subnet, addresses);
         }
-        let mut table = PolicyTable { subnet, pods: BTreeMap::new(), sets: imbl::OrdMap::new() };
+        let (pods, sets) = Default::default();
+        let mut table = PolicyTable { subnet, pods, sets, ipv6: all.ipv6_prefix() };
         for CompiledPod { address, rules, .. } in self.pods.values() {
             let keyed = rules.iter().map(|(direction, all)| ((*direction, *address), all.clone()));
             table.pods.extend(keyed);

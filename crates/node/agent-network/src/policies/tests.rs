@@ -91,7 +91,8 @@ fn the_kernel_takes_the_most_rules_that_a_pod_can_have() {
         };
         let rules = (1..).take(RULES_MAX).map(rule).collect();
         let pods = [((PolicyDirection::Ingress, ADDRESS), rules)].into();
-        let table = PolicyTable { subnet: ADDRESS.into(), pods, sets: imbl::OrdMap::new() };
+        let table =
+            PolicyTable { ipv6: None, subnet: ADDRESS.into(), pods, sets: imbl::OrdMap::new() };
         PolicyGuard::new("policy").unwrap().set(Arc::new(table)).await.unwrap();
     });
 }

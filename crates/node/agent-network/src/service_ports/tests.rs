@@ -40,7 +40,7 @@ fn compute(spec: &Value, slices: &[Arc<EndpointSlice>]) -> ServicePorts {
     let slices = slices.iter().enumerate().map(|(at, slice)| (name(at), Arc::clone(slice)));
     let mut index = ServiceIndex::default();
     let changed = index.update(&services, &slices.collect());
-    let mut ports = ServicePorts::new("n1");
+    let mut ports = ServicePorts::new("n1", IpFamily::V4);
     ports.update(&index, &changed);
     ports
 }
@@ -77,7 +77,8 @@ fn terminating_endpoints_that_serve_are_the_last_resort() {
         let ports = compute(&http_spec(), &slices);
         let port = ports.by_key.values().next().unwrap();
         for (found, expected) in [(&port.backends, all), (&port.local_backends, local)] {
-            let found: Vec<u8> = found.iter().map(|backend| backend.ip().octets()[3]).collect();
+            let found: Vec<u8> =
+                found.iter().map(|backend| last_bits(backend.ip()).octets()[3]).collect();
             assert_eq!(found, expected, "{endpoints:?}");
         }
     };
@@ -96,7 +97,8 @@ fn services_of_other_proxies_are_left_alone() {
     for label in ["service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless"] {
         let service = json!({"metadata": {"labels": {label: ""}}, "spec": http_spec()});
         let service = Arc::new(serde_json::from_value(service).unwrap());
-        let (mut index, mut ports) = (ServiceIndex::default(), ServicePorts::new("n1"));
+        let (mut index, mut ports) =
+            (ServiceIndex::default(), ServicePorts::new("n1", IpFamily::V4));
         let changed = index.update(&[(key(), service)].into_iter().collect(), &ObjectMap::new());
         ports.update(&index, &changed);
         assert!(ports.by_key.is_empty(), "{label}");
@@ -167,7 +169,7 @@ fn session_affinity_is_three_hours_by_default_and_a_day_at_most() {
 #[test]
 fn client_addresses_are_kept_while_a_service_with_a_node_port_asks_for_it() {
     let annotations = json!({"pontoon.io/preserve-client-address": "true"});
-    let (mut index, mut ports) = (ServiceIndex::default(), ServicePorts::new("n1"));
+    let (mut index, mut ports) = (ServiceIndex::default(), ServicePorts::new("n1", IpFamily::V4));
     let mut without_node_port = http_spec();
     without_node_port["ports"][0]["nodePort"] = Value::Null;
     for (spec, is_kept) in [(without_node_port, false), (http_spec(), true)] {
@@ -203,7 +205,7 @@ proptest! {
             (prop::sample::select(vec!["web", "web2"]), prop::option::of(any_spec()), 0..3_u8), 1..20),
     ) {
         let (mut services, mut slices) = (ObjectMap::new(), ObjectMap::new());
-        let (mut index, mut ports) = (ServiceIndex::default(), ServicePorts::new("n1"));
+        let (mut index, mut ports) = (ServiceIndex::default(), ServicePorts::new("n1", IpFamily::V4));
         for (name, spec, endpoint_count) in changes {
             let key = ("default".to_owned(), name.to_owned());
             match spec {
@@ -218,7 +220,7 @@ proptest! {
             let node_ports_changed = ports.update(&index, &changed);
             prop_assert!(node_ports_changed || node_ports_before == ports.node_ports);
         }
-        let (mut new_index, mut expected) = (ServiceIndex::default(), ServicePorts::new("n1"));
+        let (mut new_index, mut expected) = (ServiceIndex::default(), ServicePorts::new("n1", IpFamily::V4));
         let all_services = new_index.update(&services, &slices);
         expected.update(&new_index, &all_services);
         prop_assert_eq!(ports.by_key, expected.by_key);

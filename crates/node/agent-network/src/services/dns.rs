@@ -99,7 +99,7 @@ pub(super) fn serve_kube_dns(
         let served = ports.get_mut(&ServicePortKey { namespace, name, port });
         if let Some(served) = served.filter(|one| one.port == DNS_PORT && one.backends.is_empty()) {
             let served = Arc::make_mut(served);
-            (served.backends, served.local_backends) = (vec![server], vec![server]);
+            (served.backends, served.local_backends) = (vec![server.into()], vec![server.into()]);
         }
     }
 }
@@ -110,11 +110,11 @@ pub(super) fn dns_redirects(server: SocketAddrV4) -> [(ServicePortKey, Arc<Virtu
         // No Service has an empty namespace.
         let (namespace, name) = (String::new(), "dns".to_owned());
         let redirect = VirtualService {
-            ip: *server.ip(),
+            ip: (*server.ip()).into(),
             protocol,
             port: DNS_PORT,
             node_port: None,
-            backends: vec![server],
+            backends: vec![server.into()],
             local_backends: Vec::new(),
             external_local: false,
             internal_local: false,

@@ -111,6 +111,7 @@ fn with_node(test: impl AsyncFnOnce(HostFixture) + Send) {
         let kernel = Arc::new(FakeKernel::default());
         let networks = NodeNetworks::new(config.clone(), kernel, assignments.clone());
         let services = ServiceUpdater {
+            ipv6_rules: ServiceRules::in_family(&config.table, IpFamily::V6).unwrap(),
             zone: empty_zone(&config),
             config,
             network: node_network.clone(),

@@ -18,7 +18,8 @@ use super::devices::Amounts;
 use super::{Agent, CHECK_INTERVAL};
 use crate::config::AgentConfig;
 use crate::node::status::{
-    ReportedProblems, condition_events, equals_without_heartbeat, labels, node_status,
+    ReportedProblems, add_ipv6_address, condition_events, equals_without_heartbeat, labels,
+    node_status,
 };
 use crate::volume::directories;
 
@@ -53,6 +54,7 @@ impl Agent {
             let health = ReportedProblems::of(&problems.borrow_and_update());
             let last_status = reported.as_ref().map(|(status, _)| status);
             let mut status = node_status(now, config, &facts, &health, last_status);
+            add_ipv6_address(&mut status, self.inner.networking.ipv6_address());
             self.add_devices(&mut status, &mut devices, now);
             let is_due = reported.as_ref().is_none_or(|(old, at)| {
                 let age = Duration::try_from(now.duration_since(*at)).unwrap_or(HEARTBEAT);

@@ -13,12 +13,10 @@ use super::{ConfigError, PodContext};
 /// The value of a `fieldRef`.
 pub(crate) fn field(context: &PodContext<'_>, path: &str) -> Result<String, ConfigError> {
     let meta = &context.pod.metadata;
-    let pod_ip = || {
-        if uses_host_network(context.pod) {
-            context.host_ip.to_owned()
-        } else {
-            context.pod_ip.map(|ip| ip.to_string()).unwrap_or_default()
-        }
+    let host_ips = || context.ipv6.host_ips(context.host_ip);
+    let pod_ips = || match uses_host_network(context.pod) {
+        true => host_ips(),
+        false => context.ipv6.pod_ips(context.pod_ip),
     };
     Ok(match path {
         "metadata.name" => meta.name.clone().unwrap_or_default(),
@@ -30,8 +28,10 @@ pub(crate) fn field(context: &PodContext<'_>, path: &str) -> Result<String, Conf
         "spec.serviceAccountName" => {
             spec(context.pod).service_account_name.clone().unwrap_or_default()
         }
-        "status.hostIP" | "status.hostIPs" => context.host_ip.to_owned(),
-        "status.podIP" | "status.podIPs" => pod_ip(),
+        "status.hostIP" => context.host_ip.to_owned(),
+        "status.hostIPs" => host_ips().join(","),
+        "status.podIP" => pod_ips().into_iter().next().unwrap_or_default(),
+        "status.podIPs" => pod_ips().join(","),
         _ => {
             let (map, key) =
                 split_subscript(path).ok_or_else(|| ConfigError::Field(path.to_owned()))?;
@@ -136,6 +136,7 @@ mod tests {
             pod_ip: Some("10.244.1.2".parse().unwrap()),
             node_name: "n1",
             host_ip: "192.168.0.1",
+            ipv6: Default::default(),
             node_cpu_millis: 2000,
             node_memory_bytes: 1 << 30,
             assignments: &Assignments::default(),

@@ -181,12 +181,12 @@ fn distinct(list: Vec<String>) -> impl Iterator<Item = String> {
         .filter(move |word| seen.insert(word.clone()))
 }
 
-/// The pod's `hosts` file. `ip` is the pod's address (`None` with `hostNetwork`), `domain` the
+/// The pod's `hosts` file. `addresses` are the pod's (none with `hostNetwork`), `domain` the
 /// cluster's domain, and `node_file` the text of the node's `hosts`, which pods with `hostNetwork`
 /// include.
 pub(crate) fn hosts(
     pod: &Pod,
-    ip: Option<Ipv4Addr>,
+    addresses: &[IpAddr],
     hostname: &str,
     domain: &str,
     node_file: &str,
@@ -200,7 +200,7 @@ pub(crate) fn hosts(
             .to_owned()
     };
     let subdomain = spec(pod).subdomain.as_deref().unwrap_or_default();
-    if let Some(ip) = ip.filter(|_| !uses_host_network(pod)) {
+    for ip in addresses.iter().filter(|_| !uses_host_network(pod)) {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or("default");
         let line = if subdomain.is_empty() {
             format!("{ip}\t{hostname}\n")
@@ -322,7 +322,7 @@ mod tests {
         let spec = json!({"containers": [], "subdomain": "web",
             "hostAliases": [{"ip": "10.1.1.1", "hostnames": ["a", "b"]}, {"ip": "x", "hostnames": ["c"]}]});
         let address = Ipv4Addr::new(10, 244, 1, 9);
-        let text = hosts(&pod(spec), Some(address), "web-0", "cluster.local", "");
+        let text = hosts(&pod(spec), &[address.into()], "web-0", "cluster.local", "");
         assert!(text.starts_with("# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n"));
         assert!(
             text.ends_with("10.244.1.9\tweb-0.web.d.svc.cluster.local\tweb-0\n10.1.1.1\ta\tb\n")

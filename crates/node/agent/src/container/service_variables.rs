@@ -1,7 +1,7 @@
 //! Environment variables with the addresses of Services. Every pod gets those of the API server,
 //! and with service links also those of all Services in its namespace.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
 use pontoon_agent_state::Assignments;
@@ -29,7 +29,7 @@ pub(crate) fn service_links(assignments: &Assignments, pod: &Pod) -> Vec<(String
 /// are those of Docker's links.
 fn service_variables(name: &str, service: &Service) -> Vec<(String, String)> {
     let spec = service.spec.clone().unwrap_or_default();
-    let Some(Ok(ip)) = spec.cluster_ip.as_deref().map(str::parse::<Ipv4Addr>) else {
+    let Some(Ok(ip)) = spec.cluster_ip.as_deref().map(str::parse::<IpAddr>) else {
         return Vec::new();
     };
     let ports = spec.ports.unwrap_or_default();
@@ -58,9 +58,10 @@ fn service_variables(name: &str, service: &Service) -> Vec<(String, String)> {
 }
 
 /// The URL of a port, and its protocol in lower case.
-fn url(ip: Ipv4Addr, port: &ServicePort) -> (String, String) {
+fn url(ip: IpAddr, port: &ServicePort) -> (String, String) {
     let protocol = port.protocol.as_deref().unwrap_or("TCP").to_ascii_lowercase();
-    (format!("{protocol}://{ip}:{}", port.port), protocol)
+    let address = SocketAddr::new(ip, u16::try_from(port.port).unwrap_or_default());
+    (format!("{protocol}://{address}"), protocol)
 }
 
 /// The name of a Service or port as a part of variables' names: `MY_WEB` for `my-web`.

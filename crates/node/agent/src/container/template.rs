@@ -137,6 +137,7 @@ mod tests {
             pod_ip: None,
             node_name: "n1",
             host_ip: "192.0.2.1",
+            ipv6: Default::default(),
             node_cpu_millis: 1000,
             node_memory_bytes: 1 << 30,
             assignments: &assignments,

@@ -1,6 +1,7 @@
 //! The Kubernetes node status, computed from the machine's facts. Pure.
 
 use std::collections::BTreeMap;
+use std::net::Ipv6Addr;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
@@ -26,6 +27,8 @@ pub(crate) const RESERVED_MEMORY: u64 = 100 << 20;
 /// The condition of a node whose firewall drops pods' packets. This condition and the next ones are
 /// reported only while they are true.
 const NETWORK_CONDITION: &str = NodeConditionType::NetworkUnavailable.as_str();
+/// The condition of a node that gives its pods no IPv6, in a cluster with dual stack.
+const IPV6_CONDITION: &str = "IPv6Unavailable";
 /// The condition of a node whose DNS server does not run.
 const DNS_CONDITION: &str = "NamesUnavailable";
 /// The condition of a node on which programs of the host or pods have ports of Services.
@@ -42,6 +45,7 @@ pub(crate) struct ReportedProblems {
     pub not_ready: Vec<(&'static str, String)>,
     /// Which of the pods' packets the host's firewall drops, if any.
     pub firewall_problem: Option<String>,
+    pub ipv6_problem: Option<String>,
     /// Why the DNS server is not running, if so.
     pub dns_problem: Option<String>,
     /// Which ports of Services the node does not serve, if any.
@@ -75,6 +79,7 @@ impl ReportedProblems {
         Self {
             not_ready: not_ready.collect(),
             firewall_problem: problem(ProblemKind::Firewall),
+            ipv6_problem: problem(ProblemKind::Ipv6),
             dns_problem: problem(ProblemKind::Dns),
             ports_problem: problem(ProblemKind::PublishedPorts),
             ingress_problem: problem(ProblemKind::Ingress),
@@ -99,6 +104,8 @@ pub(crate) fn node_status(
     let port = i32::from(config.api_port);
     let mut addresses = vec![address("InternalIP", config.node_address.to_string())];
     addresses.extend(config.public_address.map(|ip| address("ExternalIP", ip.to_string())));
+    let ipv6 = config.network.advertised_ipv6;
+    addresses.extend(ipv6.map(|ip| address("ExternalIP", ip.to_string())));
     addresses.push(address("Hostname", config.node_name.clone()));
     NodeStatus {
         addresses: Some(addresses),
@@ -126,6 +133,13 @@ pub(crate) fn node_status(
             ..NodeSystemInfo::default()
         }),
         ..NodeStatus::default()
+    }
+}
+
+/// Adds the second `InternalIP` of a node with dual stack.
+pub(crate) fn add_ipv6_address(status: &mut NodeStatus, address: Option<Ipv6Addr>) {
+    if let (Some(all), Some(address)) = (&mut status.addresses, address) {
+        all.insert(1, NodeAddress { type_: "InternalIP".to_owned(), address: address.to_string() });
     }
 }
 
@@ -274,6 +288,8 @@ fn conditions(
     ));
     let gateways = health.gateway_problem.as_ref();
     let all = all.chain(NodeConditionValue::problem(CONDITION_PORTS_IN_USE, "PortInUse", gateways));
+    let ipv6 = health.ipv6_problem.as_ref();
+    let all = all.chain(NodeConditionValue::problem(IPV6_CONDITION, "SetupFailed", ipv6));
     all.map(|condition| condition.at(now, last_reported)).collect()
 }
 

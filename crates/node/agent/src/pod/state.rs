@@ -2,12 +2,13 @@
 //! a restart of the daemon.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ContainerPort;
 use pontoon_agent_network::InterfaceNames;
+use pontoon_agent_network::NodeIpv6;
 use pontoon_agent_state::StartFailure;
 use pontoon_backoff::Schedule;
 use pontoon_model::task_runs::REASON_UNHEALTHY;
@@ -264,6 +265,32 @@ pub(crate) struct PendingChange {
     pub message: String,
 }
 
+/// The IPv6 addresses of a pod and of its node. A pod whose sandbox is older than dual stack has
+/// neither.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct PodIpv6 {
+    pub pod: Option<Ipv6Addr>,
+    pub host: Option<Ipv6Addr>,
+}
+
+impl PodIpv6 {
+    /// Those of a new sandbox with this address.
+    pub(crate) fn new(node: Option<NodeIpv6>, address: Option<Ipv4Addr>) -> Self {
+        let pod = node.zip(address).map(|(node, address)| node.prefix.address(address));
+        Self { pod, host: node.and_then(|node| node.host) }
+    }
+
+    /// The addresses in `status.hostIPs`.
+    pub(crate) fn host_ips(self, ipv4: &str) -> Vec<String> {
+        [ipv4.to_owned()].into_iter().chain(self.host.map(|ip| ip.to_string())).collect()
+    }
+
+    /// Those in `status.podIPs`, unless the pod has `hostNetwork`.
+    pub(crate) fn pod_ips(self, ipv4: Option<Ipv4Addr>) -> Vec<String> {
+        ipv4.iter().map(ToString::to_string).chain(self.pod.map(|ip| ip.to_string())).collect()
+    }
+}
+
 /// The state of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct PodState {
@@ -271,6 +298,8 @@ pub(crate) struct PodState {
     pub containers: BTreeMap<String, TrackedContainer>,
     /// The pod's address. `None` with `hostNetwork`, and before the first sandbox.
     pub ip: Option<Ipv4Addr>,
+    #[serde(default)]
+    pub ipv6: PodIpv6,
     /// When this node began to create the pod's first sandbox.
     pub start_time: Option<Timestamp>,
     /// Set if the pod has failed as a whole, for example because it was evicted.

@@ -59,16 +59,17 @@ pub(crate) fn status(
         .collect();
     let ephemeral_statuses: Vec<_> =
         ephemeral_containers(pod).iter().map(|c| ephemeral_status(now, pod, c, state)).collect();
-    let ip = if uses_host_network(pod) {
-        Some(host_ip.to_owned()).filter(|_| state.start_time.is_some())
-    } else {
-        state.ip.map(|ip| ip.to_string())
+    let host_ips = state.ipv6.host_ips(host_ip);
+    let pod_ips = match uses_host_network(pod) && state.start_time.is_some() {
+        true => host_ips.clone(),
+        false => state.ipv6.pod_ips(state.ip),
     };
+    let ip = pod_ips.first().cloned();
     let mut status = PodStatus {
         phase: Some(phase.to_string()),
         host_ip: Some(host_ip.to_owned()),
-        host_ips: Some(vec![HostIP { ip: host_ip.to_owned() }]),
-        pod_ips: ip.clone().map(|ip| vec![PodIP { ip }]),
+        host_ips: Some(host_ips.into_iter().map(|ip| HostIP { ip }).collect()),
+        pod_ips: ip.as_ref().map(|_| pod_ips.into_iter().map(|ip| PodIP { ip }).collect()),
         pod_ip: ip,
         start_time: state.start_time.map(Time),
         qos_class: Some(qos_class(pod).to_owned()),

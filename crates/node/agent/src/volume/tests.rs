@@ -35,6 +35,7 @@ fn tokens() -> PodTokens {
 
 fn context<'a>(pod: &'a Pod, assignments: &'a Assignments) -> PodContext<'a> {
     PodContext {
+        ipv6: Default::default(),
         pod,
         pod_ip: None,
         node_name: "n",

@@ -193,6 +193,12 @@ pub struct NewManager {
 }
 
 impl NewManager {
+    /// Whether the manager gets an address in the tunnel, so that no device needs to have its own.
+    #[must_use]
+    pub fn has_internal_address(&self) -> bool {
+        self.manager.membership.internal.is_some()
+    }
+
     /// Locks the data directory of a daemon that does not run.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! The checks of the network between the server and a cluster.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -77,6 +77,9 @@ async fn examine_ways(options: &DoctorOptions, contact: Contact) -> Result<Vec<F
     let own = host::local_addresses().await?;
     match own.into_iter().find(|own| own.address.addr() == answer.seen_as) {
         _ if options.is_member => {}
+        _ if answer.seen_as.is_ipv6() => {
+            findings.push(inbound_on_ipv6(&manager, options.ports, &answer).await?);
+        }
         Some(own) => findings.extend(inbound(&manager, options.ports, &answer, &own).await?),
         None => findings.push(behind_nat(&answer)),
     }
@@ -89,6 +92,10 @@ fn behind_nat(answer: &ProbeResponse) -> Finding {
     let (result, advice) = match answer.role {
         NodeRole::Worker if answer.is_encrypted => (Verdict::Ok, "it joins through the tunnel"),
         NodeRole::Worker => (Verdict::Failed, "run `pontoon settings set encryption=true` there"),
+        NodeRole::Manager if answer.is_encrypted => (
+            Verdict::Warning,
+            "to be a manager, it must be reached there; give that as --advertise-addr and --public-addr",
+        ),
         NodeRole::Manager => (Verdict::Failed, "it can join only as a worker"),
     };
     let detail =
@@ -172,6 +179,31 @@ async fn inbound(
     });
     let fits = fits.map(|fits| Finding::of("MTU", fits));
     Ok([Finding::of("inbound", reached)].into_iter().chain(fits).collect())
+}
+
+/// The same for TCP alone. Pods' packets travel in the tunnel, which has its own check.
+async fn inbound_on_ipv6(
+    manager: &Manager,
+    ports: Ports,
+    answer: &ProbeResponse,
+) -> Result<Finding, RpcError> {
+    let tcp = probe::tcp_ports(answer.role, ports, answer.cluster_ports).into_iter();
+    let listeners = tcp.map(|port| TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)));
+    let Ok(_listeners) = listeners.collect::<io::Result<Vec<_>>>() else {
+        return Ok(Finding::new("inbound", Verdict::Failed, "a port of the node is in use"));
+    };
+
+    let closed = manager.probe(Some(ports), 0).await?.closed;
+    let (result, detail) = match (closed.first(), answer.role) {
+        (None, _) => (Verdict::Ok, "the manager reaches this server on all TCP ports".to_owned()),
+        (Some(_), NodeRole::Worker) if closed.contains(&ports.node_api) => {
+            (Verdict::Ok, "a firewall keeps the manager out, so it joins through the tunnel".into())
+        }
+        (Some(port), _) => {
+            (Verdict::Failed, format!("the manager cannot reach {} on {port}/tcp", answer.seen_as))
+        }
+    };
+    Ok(Finding::new("inbound", result, detail))
 }
 
 /// The size of the largest datagram of the manager that has arrived.

@@ -12,7 +12,7 @@ use pontoon_network::{Firewall, HostAddress, NetworkError, RequiredTraffic};
 use pontoon_plugins::{KUBELET_DIR, has_kubelet};
 
 use super::{DoctorOptions, Finding, Verdict};
-use crate::host::host_network;
+use crate::host::{default_address, host_network};
 
 /// The kernel modules that every node needs.
 const MODULES: [&str; 6] = ["overlay", "bridge", "veth", "vxlan", "nf_tables", "nf_nat"];
@@ -37,14 +37,23 @@ pub(super) async fn examine(options: &DoctorOptions, role: NodeRole) -> Vec<Find
     };
     match address {
         Ok(Some(address)) => findings.extend([device(&address), firewall(options, address).await]),
-        Ok(None) => findings.push(Finding::new(
-            "address",
-            Verdict::Warning,
-            "no default route found: set the node's address with --advertise-addr",
-        )),
+        Ok(None) => findings.push(without_ipv4().await),
         Err(why) => findings.push(Finding::new("address", Verdict::Failed, why)),
     }
     findings
+}
+
+async fn without_ipv4() -> Finding {
+    match default_address().await {
+        Ok(Some((address, link))) => {
+            Finding::new("address", Verdict::Ok, format!("{address} on {link}, without IPv4"))
+        }
+        _ => Finding::new(
+            "address",
+            Verdict::Warning,
+            "no default route found: set the node's address with --advertise-addr",
+        ),
+    }
 }
 
 fn kernel() -> Result<String, String> {

@@ -1,7 +1,7 @@
 //! Attaches a network namespace to a bridge by a veth pair. A thread in that namespace configures
 //! the other end.
 
-use super::{Links, check_mtu, check_name, check_tag};
+use super::{Links, check_mtu, check_name, check_tag, ipv6};
 use crate::netlink::{NetlinkFamily, NetlinkSocket};
 use crate::rtnl::link::{self, Veth, VethEnd};
 use crate::rtnl::{address, route};
@@ -45,7 +45,10 @@ impl Links {
         self.add_veth(&spec, &attachment.tag, |socket, index| {
             address::add(socket, index, Ipv4Net::from(pod_ip))?;
             route::add(socket, Ipv4Net::from(attachment.gateway), index, None)?;
-            route::add(socket, Ipv4Net::default(), index, Some(attachment.gateway))
+            route::add(socket, Ipv4Net::default(), index, Some(attachment.gateway.into()))?;
+            attachment.ipv6.map_or(Ok(()), |address| {
+                ipv6::configure_pod(socket, (spec.ifname, index), address, attachment.gateway)
+            })
         })
     }
 
@@ -100,7 +103,9 @@ impl Links {
             Setting::new("ipv4/ip_forward", "0").try_set();
             address::add(socket, index, machine.address)?;
             match machine.gateway {
-                Some(gateway) => route::add(socket, Ipv4Net::default(), index, Some(gateway)),
+                Some(gateway) => {
+                    route::add(socket, Ipv4Net::default(), index, Some(gateway.into()))
+                }
                 None => Ok(()),
             }
         })
@@ -125,7 +130,7 @@ impl Links {
                 link::set_up(&mut socket, link::LOOPBACK_INDEX)?;
                 let index = link::index(&mut socket, spec.ifname)?;
                 if spec.is_pod {
-                    // Pods have no IPv6 addresses. And duplicate address detection fails behind a
+                    // A pod gets no link-local address: duplicate address detection fails behind a
                     // hairpin port, where the pod receives its own probes.
                     Setting::new(format!("ipv6/conf/{}/disable_ipv6", spec.ifname), "1").try_set();
                 }

@@ -1,6 +1,6 @@
 //! The bridge whose ports are the pods' veths.
 
-use super::{Links, check_mtu, check_name};
+use super::{Links, check_mtu, check_name, ipv6};
 use crate::netlink::NetlinkSocket;
 use crate::rtnl::{address, link};
 use crate::sysctl::Setting;
@@ -88,12 +88,12 @@ impl Links {
         })
     }
 
-    /// Sets the sysctls of our links: no ICMP redirects, no IPv6, and reverse path filtering.
+    /// Sets the sysctls of our links: no ICMP redirects, no IPv6 without dual stack, and reverse path filtering.
     pub(super) fn set_sysctls(&self, name: &str, reverse_path_filter: &'static str) -> Result<()> {
         self.run_inside(|| {
             Setting::new(format!("ipv4/conf/{name}/send_redirects"), "0").try_set();
             Setting::new(format!("ipv4/conf/{name}/rp_filter"), reverse_path_filter).try_set();
-            Setting::new(format!("ipv6/conf/{name}/disable_ipv6"), "1").try_set();
+            ipv6::keep_off(name);
         })
     }
 }

@@ -1,5 +1,5 @@
 //! The VXLAN overlay: one device, which does not learn addresses from packets. Instead, each peer
-//! has a static route, ARP entry and FDB entry.
+//! has a static route, neighbour and FDB entry.
 
 use super::bridge::LOOSE_REVERSE_PATH;
 use super::{Links, check_mtu, check_name};
@@ -8,9 +8,10 @@ use crate::rtnl::link::{self, VxlanParameters};
 use crate::rtnl::neighbour::{self, Neighbour, NeighbourTable};
 use crate::rtnl::{address, route};
 use crate::{NetworkError, OverlayPeer, PeerChange, Result, Vxlan, mac};
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
+use pontoon_ip_family::{Ipv6Prefix, Stack, last_bits};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 /// VXLAN identifiers have 24 bits.
 const VNI_END: u32 = 1 << 24;
@@ -44,79 +45,106 @@ impl Links {
         self.set_sysctls(&vxlan.name, LOOSE_REVERSE_PATH)
     }
 
-    pub(crate) fn set_peers(&self, name: &str, peers: &[OverlayPeer]) -> Result<PeerChange> {
-        let desired: BTreeMap<Ipv4Net, OverlayPeer> =
-            peers.iter().map(|peer| (peer.subnet.trunc(), *peer)).collect();
+    pub(crate) fn set_peers(
+        &self,
+        name: &str,
+        stack: Stack,
+        peers: &[OverlayPeer],
+    ) -> Result<PeerChange> {
+        let entries = peers.iter().map(|peer| PeerEntries::of(stack, peer));
+        let desired: BTreeMap<_, _> = entries.map(|peer| (peer.subnet, peer)).collect();
         let mut socket = self.socket();
         let index = link::index(&mut socket, name)?;
-        let overlay = Overlay::read(&mut socket, index)?;
-        let removed = overlay.remove_others(&mut socket, index, &desired)?;
+        let overlay = Overlay::read(&mut socket, stack, index)?;
+        let removed = overlay.remove_others(&mut socket, &desired)?;
+
         let mut added = 0;
         for peer in desired.values().filter(|peer| !overlay.has(peer)) {
-            add_peer(&mut socket, index, peer)?;
+            overlay.add(&mut socket, peer)?;
             added += 1;
         }
         Ok(PeerChange { added, removed })
     }
 }
 
-/// Adds a peer's entries. The route is last, because packets use it as soon as it exists.
-fn add_peer(socket: &mut NetlinkSocket, index: u32, peer: &OverlayPeer) -> Result<()> {
-    let [arp, fdb] = entries(peer);
-    neighbour::add(socket, NeighbourTable::Fdb, index, fdb)?;
-    neighbour::add(socket, NeighbourTable::Arp, index, arp)?;
-    route::add(socket, peer.subnet.trunc(), index, Some(peer.subnet.network()))
+/// What leads to the pods of a peer in one family.
+struct PeerEntries {
+    subnet: IpNet,
+    /// The gateway of the route to `subnet`.
+    gateway: Neighbour,
+    fdb: Neighbour,
 }
 
-/// A peer's ARP entry and FDB entry.
-fn entries(peer: &OverlayPeer) -> [Neighbour; 2] {
-    let mac = mac::of(peer.subnet.network());
-    [Neighbour { address: peer.subnet.network(), mac }, Neighbour { address: peer.underlay, mac }]
+impl PeerEntries {
+    fn of(stack: Stack, peer: &OverlayPeer) -> Self {
+        let network = peer.subnet.network();
+        let address = match stack {
+            Stack::Ipv4 => network.into(),
+            Stack::Ipv6(_) => Ipv6Prefix::LINK_LOCAL.address(network).into(),
+        };
+        let mac = mac::of(network);
+        Self {
+            subnet: stack.range(peer.subnet.trunc()),
+            gateway: Neighbour { address, mac },
+            fdb: Neighbour { address: peer.underlay.into(), mac },
+        }
+    }
 }
 
 /// The overlay's routes and neighbours in the kernel. Sets, since there can be thousands of peers.
 struct Overlay {
+    index: u32,
     /// Each destination with its gateway.
-    routes: BTreeSet<(Ipv4Net, Ipv4Addr)>,
-    arp: BTreeSet<Neighbour>,
+    routes: BTreeSet<(IpNet, IpAddr)>,
+    gateway_table: NeighbourTable,
+    gateways: BTreeSet<Neighbour>,
     fdb: BTreeSet<Neighbour>,
 }
 
 impl Overlay {
-    fn read(socket: &mut NetlinkSocket, index: u32) -> Result<Self> {
-        let routes = route::list(socket)?.into_iter().filter(|route| route.link == index);
+    fn read(socket: &mut NetlinkSocket, stack: Stack, index: u32) -> Result<Self> {
+        let gateway_table =
+            if stack == Stack::Ipv4 { NeighbourTable::Arp } else { NeighbourTable::Ndp };
         Ok(Self {
-            routes: routes.filter_map(|route| Some((route.destination, route.gateway?))).collect(),
-            arp: neighbour::list(socket, NeighbourTable::Arp, index)?.into_iter().collect(),
+            index,
+            routes: route::list_via(socket, stack.family(), index)?.into_iter().collect(),
+            gateway_table,
+            gateways: neighbour::list(socket, gateway_table, index)?.into_iter().collect(),
             fdb: neighbour::list(socket, NeighbourTable::Fdb, index)?.into_iter().collect(),
         })
     }
 
-    fn has(&self, peer: &OverlayPeer) -> bool {
-        let [arp, fdb] = entries(peer);
-        let route = (peer.subnet.trunc(), peer.subnet.network());
-        self.routes.contains(&route) && self.arp.contains(&arp) && self.fdb.contains(&fdb)
+    fn has(&self, peer: &PeerEntries) -> bool {
+        self.routes.contains(&(peer.subnet, peer.gateway.address))
+            && self.gateways.contains(&peer.gateway)
+            && self.fdb.contains(&peer.fdb)
+    }
+
+    /// The route is last, because packets use it as soon as it exists.
+    fn add(&self, socket: &mut NetlinkSocket, peer: &PeerEntries) -> Result<()> {
+        neighbour::add(socket, NeighbourTable::Fdb, self.index, peer.fdb)?;
+        neighbour::add(socket, self.gateway_table, self.index, peer.gateway)?;
+        route::add(socket, peer.subnet, self.index, Some(peer.gateway.address))
     }
 
     /// Deletes the entries of all other peers; returns the number of those peers.
     fn remove_others(
         &self,
         socket: &mut NetlinkSocket,
-        index: u32,
-        desired: &BTreeMap<Ipv4Net, OverlayPeer>,
+        desired: &BTreeMap<IpNet, PeerEntries>,
     ) -> Result<usize> {
         let mut removed_macs = BTreeSet::new();
         for (destination, _) in self.routes.iter().filter(|(range, _)| !desired.contains_key(range))
         {
-            route::delete(socket, *destination, index)?;
-            removed_macs.insert(mac::of(destination.network()));
+            route::delete(socket, *destination, self.index)?;
+            removed_macs.insert(mac::of(last_bits(destination.network())));
         }
-        let macs: BTreeSet<[u8; 6]> =
-            desired.values().map(|peer| mac::of(peer.subnet.network())).collect();
-        for (table, entries) in [(NeighbourTable::Arp, &self.arp), (NeighbourTable::Fdb, &self.fdb)]
-        {
+
+        let macs: BTreeSet<[u8; 6]> = desired.values().map(|peer| peer.fdb.mac).collect();
+        let tables = [(self.gateway_table, &self.gateways), (NeighbourTable::Fdb, &self.fdb)];
+        for (table, entries) in tables {
             for entry in entries.iter().filter(|entry| !macs.contains(&entry.mac)) {
-                neighbour::delete(socket, table, index, *entry)?;
+                neighbour::delete(socket, table, self.index, *entry)?;
                 removed_macs.insert(entry.mac);
             }
         }

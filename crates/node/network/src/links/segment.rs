@@ -14,6 +14,7 @@ use crate::segments::{SegmentPort, SegmentSpec};
 use crate::sysctl::Setting;
 use crate::{Bridge, Link, LinkKind, NetworkError, Result, Route, mac};
 use ipnet::Ipv4Net;
+use pontoon_ip_family::last_bits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
@@ -88,7 +89,10 @@ impl Links {
         let Some(vxlan) = link::find(&mut socket, VXLAN)? else { return Ok(BTreeMap::new()) };
         let entries = neighbour::list(&mut socket, NeighbourTable::Arp, vxlan.link.index)?;
         let node = |entry: &Neighbour| mac::address(entry.mac);
-        Ok(entries.iter().filter_map(|entry| Some((entry.address, node(entry)?))).collect())
+        Ok(entries
+            .iter()
+            .filter_map(|entry| Some((last_bits(entry.address), node(entry)?)))
+            .collect())
     }
 
     /// Sets the members on other nodes. Correct entries are not touched.
@@ -110,20 +114,20 @@ impl Links {
             route::delete(&mut socket, *route, index)?;
         }
         for (address, mac) in arp.iter().filter(|(address, _)| !members.contains_key(*address)) {
-            let entry = Neighbour { address: *address, mac: *mac };
+            let entry = Neighbour { address: (*address).into(), mac: *mac };
             neighbour::delete(&mut socket, NeighbourTable::Arp, index, entry)?;
         }
         let nodes: BTreeSet<Ipv4Addr> = members.values().copied().collect();
         for (address, mac) in fdb.iter().filter(|(address, _)| !nodes.contains(*address)) {
-            let entry = Neighbour { address: *address, mac: *mac };
+            let entry = Neighbour { address: (*address).into(), mac: *mac };
             neighbour::delete(&mut socket, NeighbourTable::Fdb, index, entry)?;
         }
         for node in nodes.iter().filter(|node| !fdb.contains_key(*node)) {
-            let entry = Neighbour { address: *node, mac: mac::of(*node) };
+            let entry = Neighbour { address: (*node).into(), mac: mac::of(*node) };
             neighbour::add(&mut socket, NeighbourTable::Fdb, index, entry)?;
         }
         for (member, node) in members {
-            let entry = Neighbour { address: *member, mac: mac::of(*node) };
+            let entry = Neighbour { address: (*member).into(), mac: mac::of(*node) };
             if arp.get(member) != Some(&entry.mac) {
                 neighbour::add(&mut socket, NeighbourTable::Arp, index, entry)?;
             }
@@ -215,7 +219,7 @@ fn macs(
     link: u32,
 ) -> Result<BTreeMap<Ipv4Addr, [u8; 6]>> {
     let entries = neighbour::list(socket, table, link)?;
-    Ok(entries.into_iter().map(|entry| (entry.address, entry.mac)).collect())
+    Ok(entries.into_iter().map(|entry| (last_bits(entry.address), entry.mac)).collect())
 }
 
 /// Restores the address and routes of a member's interface; false if this namespace does not have

@@ -1,6 +1,6 @@
 //! Decodes netlink attributes: length, type and value, padded to four bytes.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 /// The two top bits of an attribute's type are flags: nested, and network byte order.
 const TYPE_MASK: u16 = 0x3fff;
@@ -48,6 +48,12 @@ pub(crate) fn be_u64(value: &[u8]) -> u64 {
 /// An address; `None` if the value is too short.
 pub(crate) fn ipv4(value: &[u8]) -> Option<Ipv4Addr> {
     value.first_chunk::<4>().map(|octets| Ipv4Addr::from(*octets))
+}
+
+/// An address of the family that has this length.
+pub(crate) fn ip(value: &[u8]) -> Option<IpAddr> {
+    let ipv4 = <[u8; 4]>::try_from(value).map(IpAddr::from);
+    ipv4.or_else(|_| <[u8; 16]>::try_from(value).map(IpAddr::from)).ok()
 }
 
 /// A string, with or without its closing NUL.

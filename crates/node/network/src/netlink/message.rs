@@ -1,6 +1,7 @@
 //! Encodes netlink messages: `nlmsghdr`, the family's header, and attributes, which can be nested.
 
-use std::net::Ipv4Addr;
+use pontoon_ip_family::octets;
+use std::net::IpAddr;
 
 /// Size of `nlmsghdr`: length, type, flags, sequence, port.
 pub(crate) const HEADER: usize = 16;
@@ -63,8 +64,8 @@ impl NetlinkMessage {
         self.put(kind, &value.to_be_bytes())
     }
 
-    pub(crate) fn put_ipv4(&mut self, kind: u16, value: Ipv4Addr) -> &mut Self {
-        self.put(kind, &value.octets())
+    pub(crate) fn put_ip(&mut self, kind: u16, value: impl Into<IpAddr>) -> &mut Self {
+        self.put(kind, &octets(value))
     }
 
     /// A string with its closing NUL.

@@ -4,14 +4,15 @@ use super::batch::{MapValues, NftBatch};
 use super::element::{Data, ElementField, numgen_key, target};
 use super::part::SessionAffinity;
 use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef, TARGET};
-use std::net::SocketAddrV4;
+use pontoon_ip_family::octets;
+use std::net::SocketAddr;
 
 /// Writes the last rules of a service's chain: DNAT to one of the backends. Without backends it
 /// writes none, and the packet continues.
 pub(super) fn write_balance(
     batch: &mut NftBatch,
     chain: &str,
-    backends: &[SocketAddrV4],
+    backends: &[SocketAddr],
     affinity: Option<&SessionAffinity>,
 ) {
     let Some(first) = backends.first() else { return };
@@ -19,7 +20,7 @@ pub(super) fn write_balance(
         (_, Some(affinity)) => write_affinity(batch, chain, backends, affinity),
         ([_], None) => {}
         (backends, None) if backends.iter().all(|backend| backend.port() == 0) => {
-            let addresses = backends.iter().map(|one| Data::Value(one.ip().octets().to_vec()));
+            let addresses = backends.iter().map(|one| Data::Value(octets(one.ip())));
             let map = add_round_robin_map(batch, MapValues::Addresses, addresses);
             batch.add_rule(chain, |rule| {
                 rule.numgen_inc(backends.len() as u32, KEY)
@@ -50,7 +51,7 @@ pub(super) fn write_balance(
 fn write_affinity(
     batch: &mut NftBatch,
     chain: &str,
-    backends: &[SocketAddrV4],
+    backends: &[SocketAddr],
     affinity: &SessionAffinity,
 ) {
     for backend in backends {
@@ -72,7 +73,7 @@ fn write_affinity(
 pub(super) fn write_backend(
     batch: &mut NftBatch,
     chain: &str,
-    backend: SocketAddrV4,
+    backend: SocketAddr,
     affinity: &SessionAffinity,
 ) {
     batch.add_rule(chain, |rule| {

@@ -3,6 +3,7 @@
 use super::element::{Data, ElementField, type_length, type_number};
 use super::rule::{ANONYMOUS, RuleWriter, write_data};
 use crate::netlink::{NetlinkMessage, nfta};
+use pontoon_ip_family::IpFamily;
 
 const SUBSYSTEM: u16 = libc::NFNL_SUBSYS_NFTABLES as u16;
 const CREATE: u16 = libc::NLM_F_CREATE as u16;
@@ -31,8 +32,35 @@ const HOST_ENDIAN_VALUES: [u8; 6] = [1, 4, 1, 0, 0, 0];
 /// The address family of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TableFamily {
-    Ipv4 = 2,
-    Bridge = 7,
+    Ipv4,
+    Ipv6,
+    Bridge,
+    /// Also `bridge`, for a table whose addresses are those of IPv6.
+    BridgeIpv6,
+}
+
+impl TableFamily {
+    /// That of a table for routed packets.
+    pub(super) fn packets(family: IpFamily) -> Self {
+        if family == IpFamily::V4 { Self::Ipv4 } else { Self::Ipv6 }
+    }
+
+    pub(super) fn number(self) -> u8 {
+        let number = match self {
+            Self::Ipv4 => libc::NFPROTO_IPV4,
+            Self::Ipv6 => libc::NFPROTO_IPV6,
+            Self::Bridge | Self::BridgeIpv6 => libc::NFPROTO_BRIDGE,
+        };
+        number as u8
+    }
+
+    /// The family of the addresses in rules and sets.
+    fn ip(self) -> IpFamily {
+        match self {
+            Self::Ipv4 | Self::Bridge => IpFamily::V4,
+            Self::Ipv6 | Self::BridgeIpv6 => IpFamily::V6,
+        }
+    }
 }
 
 /// A base chain: one that is attached to a netfilter hook.
@@ -102,7 +130,7 @@ impl NftBatch {
         write: impl FnOnce(&mut NetlinkMessage),
     ) {
         let kind = SUBSYSTEM << 8 | kind as u16;
-        let mut message = NetlinkMessage::new(kind, flags, &[self.family as u8, 0, 0, 0], what);
+        let mut message = NetlinkMessage::new(kind, flags, &[self.family.number(), 0, 0, 0], what);
         message.put_text(TABLE, &self.table);
         write(&mut message);
         self.messages.push(message);
@@ -187,10 +215,10 @@ impl NftBatch {
 
     /// Appends a rule.
     pub(super) fn add_rule(&mut self, chain: &str, write: impl FnOnce(&mut RuleWriter<'_>)) {
-        let what = format!("add a rule to the chain {chain}");
+        let (what, family) = (format!("add a rule to the chain {chain}"), self.family.ip());
         self.push(libc::NFT_MSG_NEWRULE, CREATE | APPEND, what, |m| {
             m.put_text(nfta::RULE_CHAIN, chain)
-                .nest(nfta::RULE_EXPRESSIONS, |m| write(&mut RuleWriter::new(m)));
+                .nest(nfta::RULE_EXPRESSIONS, |m| write(&mut RuleWriter::new(m, family)));
         });
     }
 
@@ -203,11 +231,11 @@ impl NftBatch {
         comment: &str,
         write: impl FnOnce(&mut RuleWriter<'_>),
     ) {
-        let what = format!("add a rule to the chain {chain}");
+        let (what, family) = (format!("add a rule to the chain {chain}"), self.family.ip());
         let flags = if before.is_some() { CREATE } else { CREATE | APPEND };
         self.push(libc::NFT_MSG_NEWRULE, flags, what, |m| {
             m.put_text(nfta::RULE_CHAIN, chain)
-                .nest(nfta::RULE_EXPRESSIONS, |m| write(&mut RuleWriter::new(m)));
+                .nest(nfta::RULE_EXPRESSIONS, |m| write(&mut RuleWriter::new(m, family)));
             if let Some(before) = before {
                 m.put_be64(nfta::RULE_POSITION, before);
             }
@@ -225,7 +253,7 @@ impl NftBatch {
     pub(super) fn add_set(&mut self, spec: SetSpec<'_>) {
         let what = format!("add the set {}", spec.name);
         self.sets += 1;
-        let id = self.sets;
+        let (id, family) = (self.sets, self.family.ip());
         self.push(libc::NFT_MSG_NEWSET, CREATE, what, |m| {
             let mut flags = 0;
             if spec.values != MapValues::None {
@@ -234,7 +262,7 @@ impl NftBatch {
             if spec.timeout.is_some() {
                 flags |= SET_TIMEOUT | SET_DYNAMIC;
             }
-            write_set(m, spec, flags, id);
+            write_set(m, family, spec, flags, id);
             if let Some(seconds) = spec.timeout {
                 m.put_be64(nfta::SET_TIMEOUT, u64::from(seconds) * 1000);
             }
@@ -259,12 +287,12 @@ impl NftBatch {
         elements: &[(Vec<u8>, Data)],
     ) -> u32 {
         self.sets += 1;
-        let id = self.sets;
+        let (id, family) = (self.sets, self.family.ip());
         let what = format!("add a set of {} backends", elements.len());
         self.push(libc::NFT_MSG_NEWSET, CREATE, what, |m| {
             let map = if values == MapValues::None { 0 } else { SET_MAP };
             let spec = SetSpec { name: ANONYMOUS, key, values, timeout: None };
-            write_set(m, spec, SET_ANONYMOUS | SET_CONSTANT | map, id);
+            write_set(m, family, spec, SET_ANONYMOUS | SET_CONSTANT | map, id);
             m.nest(nfta::SET_DESC, |description| {
                 description.put_be32(nfta::SET_DESC_SIZE, elements.len() as u32);
             });
@@ -339,20 +367,27 @@ fn write_element(list: &mut NetlinkMessage, (key, data): &(Vec<u8>, Data)) {
     });
 }
 
-fn write_set(message: &mut NetlinkMessage, spec: SetSpec<'_>, flags: u32, id: u32) {
+fn write_set(
+    message: &mut NetlinkMessage,
+    family: IpFamily,
+    spec: SetSpec<'_>,
+    flags: u32,
+    id: u32,
+) {
+    let key = ElementField::in_family(spec.key, family);
     message.put_text(nfta::SET_NAME, spec.name).put_be32(nfta::SET_FLAGS, flags);
-    message.put_be32(nfta::SET_KEY_TYPE, type_number(spec.key));
-    message.put_be32(nfta::SET_KEY_LEN, type_length(spec.key));
+    message.put_be32(nfta::SET_KEY_TYPE, type_number(&key));
+    message.put_be32(nfta::SET_KEY_LEN, type_length(&key));
     match spec.values {
         MapValues::None => {}
         MapValues::Verdicts => {
             message.put_be32(nfta::SET_DATA_TYPE, VERDICT_TYPE);
         }
         MapValues::Targets => {
-            write_value_type(message, &[ElementField::Address, ElementField::Port])
+            write_value_type(message, family, &[ElementField::Address, ElementField::Port])
         }
-        MapValues::Addresses => write_value_type(message, &[ElementField::Address]),
-        MapValues::Marks => write_value_type(message, &[ElementField::Mark]),
+        MapValues::Addresses => write_value_type(message, family, &[ElementField::Address]),
+        MapValues::Marks => write_value_type(message, family, &[ElementField::Mark]),
     }
     message.put_be32(nfta::SET_ID, id);
     if matches!(spec.key, [ElementField::Integer | ElementField::Interface]) {
@@ -363,7 +398,8 @@ fn write_set(message: &mut NetlinkMessage, spec: SetSpec<'_>, flags: u32, id: u3
     }
 }
 
-fn write_value_type(message: &mut NetlinkMessage, fields: &[ElementField]) {
+fn write_value_type(message: &mut NetlinkMessage, family: IpFamily, fields: &[ElementField]) {
+    let fields = &ElementField::in_family(fields, family);
     message.put_be32(nfta::SET_DATA_TYPE, type_number(fields));
     message.put_be32(nfta::SET_DATA_LEN, type_length(fields));
 }

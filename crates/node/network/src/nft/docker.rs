@@ -137,7 +137,7 @@ fn list(kernel: &mut NetfilterSocket, comment: &str) -> Result<Option<Vec<Existi
     // Type and length come first.
     let comment_with_nul = user_data.get(2..).unwrap_or_default();
     let kind = |message: i32| (libc::NFNL_SUBSYS_NFTABLES as u16) << 8 | message as u16;
-    let header = [TableFamily::Ipv4 as u8, 0, 0, 0];
+    let header = [TableFamily::Ipv4.number(), 0, 0, 0];
     let mut get_chain =
         NetlinkMessage::new(kind(libc::NFT_MSG_GETCHAIN), 0, &header, "look for Docker's chain");
     get_chain.put_text(nfta::CHAIN_TABLE, TABLE).put_text(nfta::CHAIN_NAME, CHAIN);

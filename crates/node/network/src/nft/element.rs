@@ -3,21 +3,36 @@
 
 use super::table::TransportProtocol;
 use crate::mac;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use pontoon_ip_family::{IpFamily, last_bits, octets};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// The size of a register. In a concatenated key a MAC takes two, all other fields one.
+/// The size of a register. In a concatenated key a MAC takes two, an IPv6 address four, and all
+/// other fields one.
 const FIELD: usize = 4;
 
 /// A field of a key or value, with the number of its `nft` data type, which only `nft list` uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ElementField {
     Integer = 4,
+    /// Of the table's family.
     Address = 7,
+    Ipv6Address = 8,
     Mac = 9,
     Protocol = 12,
     Port = 13,
     Mark = 19,
     Interface = 20,
+}
+
+impl ElementField {
+    /// The fields as a table of this family has them.
+    pub(super) fn in_family(fields: &[Self], family: IpFamily) -> Vec<Self> {
+        let is_ipv6 = |field: Self| field == Self::Address && family == IpFamily::V6;
+        fields
+            .iter()
+            .map(|field| if is_ipv6(*field) { Self::Ipv6Address } else { *field })
+            .collect()
+    }
 }
 
 /// The type number of a concatenation: six bits per field.
@@ -27,7 +42,11 @@ pub(super) fn type_number(fields: &[ElementField]) -> u32 {
 
 /// The size of a concatenated key in bytes.
 pub(super) fn type_length(fields: &[ElementField]) -> u32 {
-    let registers = |field: &ElementField| if *field == ElementField::Mac { 2 } else { 1 };
+    let registers = |field: &ElementField| match field {
+        ElementField::Ipv6Address => 4,
+        ElementField::Mac => 2,
+        _ => 1,
+    };
     (fields.iter().map(registers).sum::<usize>() * FIELD) as u32
 }
 
@@ -52,8 +71,12 @@ fn protocol_field(protocol: TransportProtocol) -> [u8; FIELD] {
 }
 
 /// address . protocol . port
-pub(super) fn destination(address: Ipv4Addr, protocol: TransportProtocol, port: u16) -> Vec<u8> {
-    [address.octets(), protocol_field(protocol), port_field(port)].concat()
+pub(super) fn destination(
+    address: impl Into<IpAddr>,
+    protocol: TransportProtocol,
+    port: u16,
+) -> Vec<u8> {
+    [octets(address), protocol_port(protocol, port)].concat()
 }
 
 /// protocol . port
@@ -62,19 +85,18 @@ pub(super) fn protocol_port(protocol: TransportProtocol, port: u16) -> Vec<u8> {
 }
 
 /// address . port
-pub(super) fn target(target: SocketAddrV4) -> Vec<u8> {
-    [target.ip().octets(), port_field(target.port())].concat()
+pub(super) fn target(target: SocketAddr) -> Vec<u8> {
+    [&octets(target.ip())[..], &port_field(target.port())].concat()
 }
 
 /// source . destination
-pub(super) fn address_pair(source: Ipv4Addr, destination: Ipv4Addr) -> Vec<u8> {
-    [source.octets(), destination.octets()].concat()
+pub(super) fn address_pair(source: IpAddr, destination: IpAddr) -> Vec<u8> {
+    [octets(source), octets(destination)].concat()
 }
 
-/// interface . MAC . IPv4 address of a pod
-pub(super) fn sender(interface: u32, address: Ipv4Addr) -> Vec<u8> {
-    let mac = mac::of(address);
-    [&interface.to_ne_bytes()[..], &mac, &[0, 0], &address.octets()].concat()
+/// interface . MAC . address of a pod
+pub(super) fn sender(interface: u32, address: IpAddr) -> Vec<u8> {
+    [neighbour(interface, mac::of(last_bits(address))), octets(address)].concat()
 }
 
 /// interface . MAC
@@ -110,7 +132,7 @@ mod tests {
             destination(ip, TransportProtocol::Tcp, 443),
             [10, 96, 0, 1, 6, 0, 0, 0, 1, 187, 0, 0]
         );
-        assert_eq!(target(SocketAddrV4::new(ip, 80)), [10, 96, 0, 1, 0, 80, 0, 0]);
+        assert_eq!(target(SocketAddrV4::new(ip, 80).into()), [10, 96, 0, 1, 0, 80, 0, 0]);
         assert_eq!(numgen_key(1), 1_u32.to_ne_bytes());
         let pod = [10, 244, 1, 2];
         assert_eq!(

@@ -6,7 +6,6 @@ use super::rule::PacketEnd;
 use super::table::TransportProtocol;
 use crate::{EMBEDDED_DNS, Result};
 use ipnet::Ipv4Net;
-use std::net::SocketAddrV4;
 
 const TABLE: &str = "pontoon-dns";
 const HOOK: Hook = Hook {
@@ -31,7 +30,7 @@ pub(crate) fn redirect_dns(udp: u16, tcp: u16) -> Result<()> {
         batch.add_rule(HOOK.chain, |rule| {
             rule.if_in(PacketEnd::Destination, Ipv4Net::from(EMBEDDED_DNS))
                 .if_to_port(protocol, DNS_PORT)
-                .dnat_to_backend(SocketAddrV4::new(EMBEDDED_DNS, port));
+                .dnat_to_backend((EMBEDDED_DNS, port).into());
         });
     }
     kernel.commit(batch)

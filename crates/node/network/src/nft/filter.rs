@@ -4,6 +4,7 @@ use super::batch::{NftBatch, TableFamily};
 use super::element::Data;
 use super::kernel::{NetfilterSocket, check_name};
 use crate::Result;
+use pontoon_ip_family::IpFamily;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The elements of each set, as keys.
@@ -28,6 +29,14 @@ impl FilterTable {
         check_name(name)?;
         let kernel = NetfilterSocket::open()?;
         Ok(Self { kernel, family, name: name.to_owned(), chain, applied: None })
+    }
+
+    /// A table for the frames of one IP version. That for IPv6 has a suffix, which needs room.
+    pub(super) fn for_frames(family: IpFamily, name: &str, chain: &'static str) -> Result<Self> {
+        match family {
+            IpFamily::V4 => Self::new(TableFamily::Bridge, name, chain),
+            IpFamily::V6 => Self::new(TableFamily::BridgeIpv6, &format!("{name}-ipv6"), chain),
+        }
     }
 
     /// Sets the elements of the table's sets, atomically. A correct table is not touched. The first

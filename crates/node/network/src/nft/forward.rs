@@ -8,7 +8,8 @@ use super::rule::{KEY, PacketEnd, RuleVerdict, RuleWriter, SetRef};
 use crate::bridges::GROUP;
 use crate::{HostForwarding, Result};
 use ipnet::Ipv4Net;
-use std::net::Ipv4Addr;
+use pontoon_ip_family::{IpFamily, Ipv6Prefix, Stack};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::{Arc, Mutex};
 
 pub(super) const HOOK: Hook = Hook {
@@ -21,15 +22,17 @@ pub(super) const HOOK: Hook = Hook {
 const FIRST_SEGMENT: u32 = 4096;
 /// The metadata services of clouds, which often have a server's credentials. The crate `probe`
 /// refuses the same addresses, in its `connect.rs`.
-const METADATA: [Ipv4Addr; 4] = [
+const METADATA: [IpAddr; 5] = [
     // Many clouds.
-    Ipv4Addr::new(169, 254, 169, 254),
+    IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)),
     // Azure.
-    Ipv4Addr::new(168, 63, 129, 16),
+    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
     // Alibaba Cloud.
-    Ipv4Addr::new(100, 100, 100, 200),
+    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
     // Oracle Cloud.
-    Ipv4Addr::new(192, 0, 0, 192),
+    IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
+    // AWS.
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
 ];
 /// Some clouds, such as Azure, have their DNS server at the same address.
 const DNS_PORT: u16 = 53;
@@ -72,7 +75,8 @@ pub struct ForwardingSettings {
 #[derive(Debug, Clone)]
 pub struct ForwardGuard {
     forwarding: Arc<ForwardingSettings>,
-    state: Arc<Mutex<ForwardingState>>,
+    ipv4: Arc<Mutex<ForwardingState>>,
+    ipv6: Arc<Mutex<ForwardingState>>,
 }
 
 #[derive(Debug)]
@@ -86,16 +90,28 @@ impl ForwardGuard {
     /// Opens the calling thread's namespace. The table gets this name (1 to 60 letters, digits,
     /// `-`, `_`).
     pub fn new(table: &str, forwarding: ForwardingSettings) -> Result<Self> {
-        let table = FilterTable::new(TableFamily::Ipv4, table, HOOK.chain)?;
-        let state = ForwardingState { table, is_router: None };
-        Ok(Self { forwarding: Arc::new(forwarding), state: Arc::new(Mutex::new(state)) })
+        let [ipv4, ipv6] = IpFamily::BOTH.map(|family| {
+            let table = FilterTable::new(TableFamily::packets(family), table, HOOK.chain);
+            table.map(|table| Arc::new(Mutex::new(ForwardingState { table, is_router: None })))
+        });
+        Ok(Self { forwarding: Arc::new(forwarding), ipv4: ipv4?, ipv6: ipv6? })
     }
 
     /// Creates or updates the table. A correct one is not touched. `host` is the result of
     /// [`crate::Network::host_forwarding`].
     pub async fn ensure(&self, host: HostForwarding) -> Result<()> {
+        self.ensure_in(Stack::Ipv4, host).await
+    }
+
+    /// The same for IPv6, with the result of [`crate::Network::host_ipv6_forwarding`].
+    pub async fn ensure_ipv6(&self, prefix: Ipv6Prefix, host: HostForwarding) -> Result<()> {
+        self.ensure_in(Stack::Ipv6(prefix), host).await
+    }
+
+    async fn ensure_in(&self, stack: Stack, host: HostForwarding) -> Result<()> {
         let forwarding = Arc::clone(&self.forwarding);
-        with_lock(&self.state, "restrict what is forwarded", move |state| {
+        let state = if stack == Stack::Ipv4 { &self.ipv4 } else { &self.ipv6 };
+        with_lock(state, "restrict what is forwarded", move |state| {
             let (is_router, members) = match host {
                 HostForwarding::All => (true, SetMembers::new()),
                 HostForwarding::Links(links) => {
@@ -106,32 +122,33 @@ impl ForwardGuard {
             if state.is_router.replace(is_router) != Some(is_router) {
                 state.table.force_replace();
             }
-            state.table.sync(members, |batch| add_rules(batch, &forwarding, is_router))
+            state.table.sync(members, |batch| add_rules(batch, stack, &forwarding, is_router))
         })
         .await
     }
 
-    /// Deletes the table; false if there was none.
+    /// Deletes the tables; false if there were none.
     pub async fn remove(&self) -> Result<bool> {
-        with_lock(&self.state, "stop restricting what is forwarded", |state| state.table.remove())
-            .await
+        let what = "stop restricting what is forwarded";
+        let remove = |state: &mut ForwardingState| state.table.remove();
+        Ok(with_lock(&self.ipv4, what, remove).await? | with_lock(&self.ipv6, what, remove).await?)
     }
 }
 
-fn add_rules(batch: &mut NftBatch, forwarding: &ForwardingSettings, is_router: bool) {
+fn add_rules(batch: &mut NftBatch, stack: Stack, forwarding: &ForwardingSettings, is_router: bool) {
     let ForwardingSettings { cluster_cidr, service_cidr, devices, from, .. } = forwarding;
     batch.add_hook(HOOK);
     let from_pods = |rule: &mut RuleWriter<'_>| {
-        rule.if_in(PacketEnd::Source, *cluster_cidr);
+        rule.if_in(PacketEnd::Source, stack.range(*cluster_cidr));
     };
     let from_bridges = |rule: &mut RuleWriter<'_>| {
         rule.if_group(PacketEnd::Source, GROUP);
     };
     let sources: [&dyn Fn(&mut RuleWriter<'_>); 2] = [&from_pods, &from_bridges];
     for source in sources {
-        restrict_outgoing(batch, forwarding, source);
+        restrict_outgoing(batch, stack, forwarding, source);
     }
-    for network in from {
+    for network in from.iter().filter(|_| stack == Stack::Ipv4) {
         batch.add_rule(HOOK.chain, |rule| {
             rule.if_in(PacketEnd::Source, *network).verdict(RuleVerdict::Accept);
         });
@@ -143,7 +160,9 @@ fn add_rules(batch: &mut NftBatch, forwarding: &ForwardingSettings, is_router: b
                 rule.if_not_device(PacketEnd::Source, device);
             });
             rule.if_not_group(PacketEnd::Source, GROUP);
-            rule.if_new().if_original_destination_in(*range).verdict(RuleVerdict::Drop);
+            rule.if_new()
+                .if_original_destination_in(stack.range(*range))
+                .verdict(RuleVerdict::Drop);
         });
     }
     if !is_router {
@@ -155,6 +174,7 @@ fn add_rules(batch: &mut NftBatch, forwarding: &ForwardingSettings, is_router: b
 /// senders.
 fn restrict_outgoing(
     batch: &mut NftBatch,
+    stack: Stack,
     forwarding: &ForwardingSettings,
     source: &dyn Fn(&mut RuleWriter<'_>),
 ) {
@@ -162,17 +182,19 @@ fn restrict_outgoing(
     for is_segment in [false, true] {
         batch.add_rule(HOOK.chain, |rule| {
             source(rule);
-            rule.if_not_in(PacketEnd::Destination, *cluster_cidr).if_udp_to(*port);
+            rule.if_not_in(PacketEnd::Destination, stack.range(*cluster_cidr)).if_udp_to(*port);
             let rule =
                 if is_segment { rule.if_vxlan_from(FIRST_SEGMENT) } else { rule.if_vxlan(*vni) };
             rule.verdict(RuleVerdict::Drop);
         });
     }
-    for address in METADATA.into_iter().filter(|_| !metadata) {
+    for address in
+        METADATA.into_iter().filter(|one| !metadata && IpFamily::of(*one) == stack.family())
+    {
         batch.add_rule(HOOK.chain, |rule| {
             source(rule);
             // Azure's load balancers probe node ports from there, and pods have to respond.
-            rule.if_in(PacketEnd::Destination, Ipv4Net::from(address))
+            rule.if_in(PacketEnd::Destination, address)
                 .if_not_to_port(DNS_PORT)
                 .if_new_or_invalid()
                 .reject();

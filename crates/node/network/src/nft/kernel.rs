@@ -4,6 +4,7 @@ use super::batch::{NftBatch, TableFamily};
 use crate::Result;
 use crate::netlink::{self, NetlinkMessage, NetlinkSocket, attributes, be_u32, be_u64, nfta};
 use crate::{NetworkError, network};
+use pontoon_ip_family::Stack;
 use std::sync::{Arc, Mutex, PoisonError};
 
 const SUBSYSTEM: u16 = libc::NFNL_SUBSYS_NFTABLES as u16;
@@ -41,7 +42,7 @@ impl NetfilterSocket {
     pub(super) fn handle(&mut self, family: TableFamily, table: &str) -> Result<Option<u64>> {
         let kind = SUBSYSTEM << 8 | libc::NFT_MSG_GETTABLE as u16;
         let what = format!("look for the nftables table {table}");
-        let mut message = NetlinkMessage::new(kind, 0, &[family as u8, 0, 0, 0], what);
+        let mut message = NetlinkMessage::new(kind, 0, &[family.number(), 0, 0, 0], what);
         message.put_text(nfta::TABLE_NAME, table);
         let mut handle = None;
         let result = self.0.query(message, |response| {
@@ -65,7 +66,7 @@ impl NetfilterSocket {
     ) -> Result<Option<u64>> {
         let kind = SUBSYSTEM << 8 | libc::NFT_MSG_GETCHAIN as u16;
         let what = format!("look for the chain {chain} of the nftables table {table}");
-        let mut message = NetlinkMessage::new(kind, 0, &[family as u8, 0, 0, 0], what);
+        let mut message = NetlinkMessage::new(kind, 0, &[family.number(), 0, 0, 0], what);
         message.put_text(nfta::CHAIN_TABLE, table).put_text(nfta::CHAIN_NAME, chain);
         let mut rule_count = 0;
         let result = self.0.query(message, |response| {
@@ -83,6 +84,11 @@ impl NetfilterSocket {
 
     /// Deletes a table; false if there was none.
     pub(super) fn remove(&mut self, family: TableFamily, table: &str) -> Result<bool> {
+        // A query is much cheaper than a transaction that fails.
+        if matches!(self.handle(family, table), Ok(None)) {
+            return Ok(false);
+        }
+
         let mut batch = NftBatch::new(family, table);
         batch.delete_table();
         match self.commit(batch) {
@@ -101,6 +107,11 @@ pub(super) fn with_lock<S: Send + 'static, T: Send + 'static>(
 ) -> impl Future<Output = Result<T>> {
     let state = Arc::clone(state);
     network::blocking(what, move || f(&mut state.lock().unwrap_or_else(PoisonError::into_inner)))
+}
+
+/// Whether a filter has failed because the kernel has no IPv6. Pods have none there either.
+pub(super) fn is_without_ipv6(stack: Stack, synced: &Result<()>) -> bool {
+    stack != Stack::Ipv4 && synced.as_ref().is_err_and(NetworkError::is_unsupported)
 }
 
 /// Checks a table's name: a letter, then letters, digits, `-` and `_`, 60 bytes at most.

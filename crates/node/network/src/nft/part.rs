@@ -11,9 +11,10 @@ use super::schema::{
 use super::table::{HostPortForward, ServicePortKey, TransportProtocol, VirtualService};
 use crate::conntrack::Frontend;
 use crate::{NetworkError, Result};
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
+use pontoon_ip_family::octets;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr};
 
 /// The longest key. It leaves room for a prefix in a chain's name.
 const MAX_KEY_BYTES: usize = 200;
@@ -27,7 +28,7 @@ const MAX_BACKENDS: usize = 20_000;
 pub(super) enum ChainBody {
     /// Round robin over the backends.
     Balance {
-        backends: Vec<SocketAddrV4>,
+        backends: Vec<SocketAddr>,
         affinity: Option<SessionAffinity>,
         keep_client_address: bool,
     },
@@ -35,14 +36,14 @@ pub(super) enum ChainBody {
     /// other clients continue in `chain_of_all`, the chain for all backends.
     External {
         chain_of_all: String,
-        local_backends: Vec<SocketAddrV4>,
+        local_backends: Vec<SocketAddr>,
         affinity: Option<SessionAffinity>,
     },
     /// A load balancer with source ranges: their clients continue in the chain `next`, or without
     /// one reach the host. The packets of others are dropped.
-    Admit { sources: Vec<Ipv4Net>, next: Option<String> },
+    Admit { sources: Vec<IpNet>, next: Option<String> },
     /// DNAT to this backend, which adds the client to its set.
-    Backend { backend: SocketAddrV4, affinity: SessionAffinity },
+    Backend { backend: SocketAddr, affinity: SessionAffinity },
 }
 
 /// Session affinity: each backend has a chain and a set of clients.
@@ -60,14 +61,23 @@ impl SessionAffinity {
 
     /// The name of a backend's set of clients. It contains the timeout, which cannot be changed on
     /// an existing set.
-    pub(super) fn clients(&self, backend: SocketAddrV4) -> String {
+    pub(super) fn clients(&self, backend: SocketAddr) -> String {
         let Self { key, seconds } = self;
-        format!("clients-{seconds}-{key}-{}-{}", backend.ip(), backend.port())
+        format!("clients-{seconds}-{key}-{}", backend_name(backend))
     }
 
     /// The name of a backend's chain.
-    pub(super) fn chain(&self, backend: SocketAddrV4) -> String {
-        format!("backend-{}-{}-{}", self.key, backend.ip(), backend.port())
+    pub(super) fn chain(&self, backend: SocketAddr) -> String {
+        format!("backend-{}-{}", self.key, backend_name(backend))
+    }
+}
+
+/// A backend in a name, where `nft` allows no colon. The longest name has 255 bytes, so an IPv6
+/// address has only its digits.
+fn backend_name(backend: SocketAddr) -> String {
+    match backend {
+        SocketAddr::V4(backend) => format!("{}-{}", backend.ip(), backend.port()),
+        SocketAddr::V6(backend) => format!("{:x}-{}", backend.ip().to_bits(), backend.port()),
     }
 }
 
@@ -79,7 +89,7 @@ pub(super) type Element = (&'static str, Vec<u8>);
 pub(super) struct Part {
     pub(super) elements: BTreeMap<Element, Data>,
     /// Where clients connect to, with the backends.
-    pub(super) frontends: BTreeMap<Frontend, Vec<SocketAddrV4>>,
+    pub(super) frontends: BTreeMap<Frontend, Vec<SocketAddr>>,
     pub(super) chains: BTreeMap<String, ChainBody>,
     /// Sets of clients, which rules update: name and timeout in seconds.
     pub(super) clients: BTreeSet<(String, u32)>,
@@ -97,7 +107,7 @@ impl Part {
         part
     }
 
-    pub(super) fn of_host_port(port: &HostPortForward, cluster: Ipv4Net) -> Self {
+    pub(super) fn of_host_port(port: &HostPortForward, cluster: IpNet) -> Self {
         let mut part = Self::default();
         if port.host_ip.is_some_and(|ip| ip.is_loopback() && ip != Ipv4Addr::LOCALHOST) {
             part.problem =
@@ -182,7 +192,7 @@ impl Part {
             self.chains.insert(chain.clone(), body);
         }
         let (set, destination) = match service.port {
-            0 => (ADDRESSES, service.ip.octets().to_vec()),
+            0 => (ADDRESSES, octets(service.ip)),
             port => (DESTINATIONS, destination(service.ip, service.protocol, port)),
         };
         self.add(set, destination, Data::Goto(chain));
@@ -191,7 +201,7 @@ impl Part {
     /// Refuses connections to the service's address.
     fn refuse(&mut self, service: &VirtualService) {
         let (set, destination) = match service.port {
-            0 => (REFUSED_ADDRESSES, service.ip.octets().to_vec()),
+            0 => (REFUSED_ADDRESSES, octets(service.ip)),
             port => (REFUSED, destination(service.ip, service.protocol, port)),
         };
         self.add(set, destination, Data::Member);
@@ -199,8 +209,8 @@ impl Part {
 
     /// A pod that connects to itself through a service must be masqueraded. Otherwise it would
     /// reply to itself directly.
-    fn add_hairpin(&mut self, backend: SocketAddrV4) {
-        self.add(HAIRPIN, address_pair(*backend.ip(), *backend.ip()), Data::Member);
+    fn add_hairpin(&mut self, backend: SocketAddr) {
+        self.add(HAIRPIN, address_pair(backend.ip(), backend.ip()), Data::Member);
     }
 }
 

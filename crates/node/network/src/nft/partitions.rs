@@ -51,12 +51,14 @@ fn drop_between(table: &str, pairs: &BTreeSet<(Ipv4Addr, Ipv4Addr)>) -> NftBatch
     batch.replace_table();
     let key = &[ElementField::Address, ElementField::Address];
     batch.add_set(SetSpec { name: PAIRS, key, values: MapValues::None, timeout: None });
-    let elements: Vec<_> =
-        pairs.iter().map(|(from, to)| (address_pair(*from, *to), Data::Member)).collect();
+    let elements: Vec<_> = pairs
+        .iter()
+        .map(|(from, to)| (address_pair((*from).into(), (*to).into()), Data::Member))
+        .collect();
     batch.add_elements(PAIRS, &elements);
     batch.add_hook(HOOK);
     batch.add_rule(HOOK.chain, |rule| {
-        rule.if_ipv4()
+        rule.if_ip()
             .address_pair(KEY)
             .if_member(SetRef::Named(PAIRS), KEY)
             .verdict(RuleVerdict::Drop);

@@ -3,13 +3,14 @@
 use super::batch::{Hook, MapValues, NftBatch, SetSpec, TableFamily};
 use super::element::{ElementField, destination};
 use super::filter::{FilterTable, SetMembers};
-use super::kernel::with_lock;
+use super::kernel::{is_without_ipv6, with_lock};
 use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef};
 use super::table::TransportProtocol;
 use super::{forward, guard, ports};
 use crate::Result;
 use crate::bridges::GROUP;
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
+use pontoon_ip_family::{IpFamily, Ipv6Prefix, Stack, octets};
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
@@ -42,6 +43,8 @@ pub struct PodGuardRules {
     pub services: Ipv4Net,
     /// The DNS server of this node's pods, which is their gateway.
     pub dns: Ipv4Addr,
+    /// With dual stack, all of this also holds for the derived addresses.
+    pub ipv6: Option<Ipv6Prefix>,
 }
 
 /// The tables that refuse connections from and to restricted pods of this node. One filters packets
@@ -49,60 +52,82 @@ pub struct PodGuardRules {
 /// directly to another pod. The tables are in the namespace in which this was created, whatever
 /// thread calls it. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct PodGuard(Arc<Mutex<PodGuardTables>>);
+pub struct PodGuard(Arc<Mutex<[PodGuardTables; 2]>>);
 
+/// Those of one family.
 #[derive(Debug)]
 struct PodGuardTables {
+    family: IpFamily,
     packets: FilterTable,
     frames: FilterTable,
     /// The ranges in the present rules; `None` before the first call.
-    ranges: Option<[Ipv4Net; 2]>,
+    ranges: Option<[IpNet; 2]>,
 }
 
 impl PodGuard {
-    /// Opens the calling thread's namespace. The tables get this name (1 to 60 letters, digits,
+    /// Opens the calling thread's namespace. The tables get this name (1 to 55 letters, digits,
     /// `-`, `_`).
     pub fn new(table: &str) -> Result<Self> {
-        let packets = FilterTable::new(TableFamily::Ipv4, table, forward::HOOK.chain)?;
-        let frames = FilterTable::new(TableFamily::Bridge, table, ports::HOOK.chain)?;
-        Ok(Self(Arc::new(Mutex::new(PodGuardTables { packets, frames, ranges: None }))))
+        let [ipv4, ipv6] = IpFamily::BOTH.map(|family| PodGuardTables::new(family, table));
+        Ok(Self(Arc::new(Mutex::new([ipv4?, ipv6?]))))
     }
 
     /// Sets the rules. Correct tables are not touched. Established connections continue. Without
     /// nftables' family `bridge` in the kernel, frames are not filtered.
     pub async fn set(&self, rules: PodGuardRules) -> Result<()> {
-        with_lock(&self.0, "guard pods", move |tables| {
-            let PodGuardRules { isolated, internal, nodes, cluster, services, dns } = rules;
-            let keys = |addresses: &BTreeSet<Ipv4Addr>| {
-                addresses.iter().map(|address| address.octets().to_vec()).collect()
-            };
-            let dns = [TransportProtocol::Tcp, TransportProtocol::Udp]
-                .map(|one| destination(dns, one, DNS_PORT));
-            let pods = SetMembers::from([(ISOLATED, keys(&isolated)), (INTERNAL, keys(&internal))]);
-            let mut members = pods.clone();
-            members.extend([(NODES, keys(&nodes)), (DNS, BTreeSet::from(dns))]);
-            if tables.ranges.replace([cluster, services]) != Some([cluster, services]) {
-                tables.packets.force_replace();
-            }
-            tables.packets.sync(members, |batch| add_packet_rules(batch, cluster, services))?;
-            match tables.frames.sync(pods, add_frame_rules) {
-                Err(error) if error.is_unsupported() => {
-                    tracing::debug!(%error, "frames between pods are not filtered");
-                    Ok(())
-                }
-                result => result,
-            }
+        with_lock(&self.0, "guard pods", move |both| {
+            both.iter_mut().try_for_each(|tables| tables.sync(&rules))
         })
         .await
     }
 
     /// Deletes the tables; false if there were none.
     pub async fn remove(&self) -> Result<bool> {
-        with_lock(&self.0, "stop guarding pods", |tables| {
-            let removed = [tables.packets.remove()?, tables.frames.remove()?];
-            Ok(removed.contains(&true))
+        with_lock(&self.0, "stop guarding pods", |both| {
+            let mut tables = both.iter_mut().flat_map(|one| [&mut one.packets, &mut one.frames]);
+            tables.try_fold(false, |has_removed, table| Ok(table.remove()? || has_removed))
         })
         .await
+    }
+}
+
+impl PodGuardTables {
+    fn new(family: IpFamily, table: &str) -> Result<Self> {
+        let packets = FilterTable::new(TableFamily::packets(family), table, forward::HOOK.chain)?;
+        let frames = FilterTable::for_frames(family, table, ports::HOOK.chain)?;
+        Ok(Self { family, packets, frames, ranges: None })
+    }
+
+    fn sync(&mut self, rules: &PodGuardRules) -> Result<()> {
+        let Some(stack) = Stack::of(self.family, rules.ipv6) else { return Ok(()) };
+        let keys = |addresses: &BTreeSet<Ipv4Addr>| {
+            addresses.iter().map(|address| octets(stack.address(*address))).collect()
+        };
+        let dns = [TransportProtocol::Tcp, TransportProtocol::Udp]
+            .map(|one| destination(stack.address(rules.dns), one, DNS_PORT));
+        let pods = [(ISOLATED, keys(&rules.isolated)), (INTERNAL, keys(&rules.internal))];
+        let pods = SetMembers::from(pods);
+        let mut members = pods.clone();
+        members.extend([(NODES, keys(&rules.nodes)), (DNS, BTreeSet::from(dns))]);
+
+        let ranges @ [cluster, services] =
+            [rules.cluster, rules.services].map(|it| stack.range(it));
+        if self.ranges.replace(ranges) != Some(ranges) {
+            self.packets.force_replace();
+        }
+        let synced = self.packets.sync(members, |batch| add_packet_rules(batch, cluster, services));
+        if is_without_ipv6(stack, &synced) {
+            return Ok(());
+        }
+        synced?;
+
+        match self.frames.sync(pods, add_frame_rules) {
+            Err(error) if error.is_unsupported() => {
+                tracing::debug!(%error, "frames between pods are not filtered");
+                Ok(())
+            }
+            result => result,
+        }
     }
 }
 
@@ -113,7 +138,7 @@ fn add_sets(batch: &mut NftBatch, names: &[&str]) {
     }
 }
 
-fn add_packet_rules(batch: &mut NftBatch, cluster: Ipv4Net, services: Ipv4Net) {
+fn add_packet_rules(batch: &mut NftBatch, cluster: IpNet, services: IpNet) {
     add_sets(batch, &[ISOLATED, INTERNAL, NODES]);
     let key = &[ElementField::Address, ElementField::Protocol, ElementField::Port];
     batch.add_set(SetSpec { name: DNS, key, values: MapValues::None, timeout: None });
@@ -181,7 +206,7 @@ fn add_frame_rules(batch: &mut NftBatch) {
     batch.add_hook(ports::HOOK);
     for (end, set) in [(PacketEnd::Destination, ISOLATED), (PacketEnd::Source, INTERNAL)] {
         batch.add_rule(ports::HOOK.chain, |rule| {
-            rule.if_ipv4()
+            rule.if_ip()
                 .if_not_to_bridge()
                 .address(end, KEY)
                 .if_member(SetRef::Named(set), KEY)

@@ -5,17 +5,18 @@ mod program;
 use super::batch::{MapValues, NftBatch, SetSpec, TableFamily};
 use super::element::ElementField;
 use super::filter::{FilterTable, SetMembers};
-use super::kernel::{NetfilterSocket, with_lock};
+use super::kernel::{NetfilterSocket, is_without_ipv6, with_lock};
 use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef};
 use super::sync::MIN_COMMIT_INTERVAL;
 use super::{forward, ports};
 use crate::Result;
 use imbl::{OrdMap, OrdSet};
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
+use pontoon_ip_family::{IpFamily, Ipv6Prefix, Stack, octets};
 use program::PolicyProgram;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -39,8 +40,8 @@ pub enum PolicyPeers {
     Any,
     /// One of [`PolicyTable::sets`], whose ports are 0.
     Set(Arc<str>),
-    /// The first and the last address.
-    Range(Ipv4Addr, Ipv4Addr),
+    /// The first and the last address. It counts only for connections of their family.
+    Range(IpAddr, IpAddr),
 }
 
 /// Ports of a connection's server, with the number of their IP protocol.
@@ -64,6 +65,8 @@ pub struct PolicyTable {
     pub pods: BTreeMap<(PolicyDirection, Ipv4Addr), Arc<[PolicyRule]>>,
     /// A missing set is empty.
     pub sets: OrdMap<Arc<str>, OrdSet<SocketAddrV4>>,
+    /// With dual stack, all of this also holds for the derived addresses.
+    pub ipv6: Option<Ipv6Prefix>,
 }
 
 /// The tables that drop what no rule allows, also in established connections. One filters the
@@ -71,10 +74,12 @@ pub struct PolicyTable {
 /// pod could send directly to another pod. The tables are in the namespace in which this was
 /// created, whatever thread calls it. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct PolicyGuard(Arc<Mutex<PolicyTables>>);
+pub struct PolicyGuard(Arc<Mutex<[PolicyTables; 2]>>);
 
+/// Those of one family.
 #[derive(Debug)]
 struct PolicyTables {
+    family: IpFamily,
     kernel: NetfilterSocket,
     name: String,
     /// What the table of packets has, and its handle.
@@ -84,13 +89,11 @@ struct PolicyTables {
 }
 
 impl PolicyGuard {
-    /// Opens the calling thread's namespace. The tables get this name (1 to 60 letters, digits,
+    /// Opens the calling thread's namespace. The tables get this name (1 to 55 letters, digits,
     /// `-`, `_`).
     pub fn new(table: &str) -> Result<Self> {
-        let frames = FilterTable::new(TableFamily::Bridge, table, ports::HOOK.chain)?;
-        let (kernel, name) = (NetfilterSocket::open()?, table.to_owned());
-        let tables = PolicyTables { kernel, name, applied: None, last_commit: None, frames };
-        Ok(Self(Arc::new(Mutex::new(tables))))
+        let [ipv4, ipv6] = IpFamily::BOTH.map(|family| PolicyTables::new(family, table));
+        Ok(Self(Arc::new(Mutex::new([ipv4?, ipv6?]))))
     }
 
     /// Applies what has changed since the last call, atomically. The first call replaces the
@@ -100,40 +103,55 @@ impl PolicyGuard {
         if desired.pods.is_empty() {
             return self.remove().await.map(drop);
         }
-        with_lock(&self.0, "enforce network policies", move |tables| {
-            tables.sync_packets(&desired)?;
-            tables.sync_frames(&desired)
+        with_lock(&self.0, "enforce network policies", move |both| {
+            both.iter_mut().try_for_each(|tables| tables.sync(&desired))
         })
         .await
     }
 
     /// Whether the kernel filters any pod, for this process or an earlier one.
     pub async fn exists(&self) -> Result<bool> {
-        let handle = with_lock(&self.0, "look for the policies' table", PolicyTables::handle);
+        let handle = with_lock(&self.0, "look for the policies' table", |[ipv4, _]| ipv4.handle());
         Ok(handle.await?.is_some())
     }
 
     /// Deletes the tables; false if there were none.
     pub async fn remove(&self) -> Result<bool> {
-        with_lock(&self.0, "stop enforcing network policies", |tables| {
-            tables.applied = None;
-            tables.frames.force_replace();
-            let mut has_removed = false;
-            // A query is much cheaper than a transaction that fails.
-            for family in [TableFamily::Bridge, TableFamily::Ipv4] {
-                if tables.kernel.handle(family, &tables.name)?.is_some() {
-                    has_removed |= tables.kernel.remove(family, &tables.name)?;
-                }
-            }
-            Ok(has_removed)
+        with_lock(&self.0, "stop enforcing network policies", |[ipv4, ipv6]| {
+            Ok(ipv4.remove()? | ipv6.remove()?)
         })
         .await
     }
 }
 
 impl PolicyTables {
+    fn new(family: IpFamily, table: &str) -> Result<Self> {
+        let frames = FilterTable::for_frames(family, table, ports::HOOK.chain)?;
+        let (kernel, name) = (NetfilterSocket::open()?, table.to_owned());
+        Ok(Self { family, kernel, name, applied: None, last_commit: None, frames })
+    }
+
+    fn sync(&mut self, desired: &PolicyTable) -> Result<()> {
+        let Some(stack) = Stack::of(self.family, desired.ipv6) else { return Ok(()) };
+        let synced = self.sync_packets(stack, desired);
+        if is_without_ipv6(stack, &synced) {
+            return Ok(());
+        }
+        synced.and_then(|()| self.sync_frames(stack, desired))
+    }
+
+    fn remove(&mut self) -> Result<bool> {
+        self.applied = None;
+        let packets = TableFamily::packets(self.family);
+        Ok(self.frames.remove()? | self.kernel.remove(packets, &self.name)?)
+    }
+
     fn handle(&mut self) -> Result<Option<u64>> {
-        self.kernel.handle_if_intact(TableFamily::Ipv4, &self.name, forward::HOOK.chain)
+        self.kernel.handle_if_intact(
+            TableFamily::packets(self.family),
+            &self.name,
+            forward::HOOK.chain,
+        )
     }
 
     fn commit(&mut self, batch: NftBatch) -> Result<()> {
@@ -147,12 +165,12 @@ impl PolicyTables {
         outcome
     }
 
-    fn sync_packets(&mut self, desired: &PolicyTable) -> Result<()> {
+    fn sync_packets(&mut self, stack: Stack, desired: &PolicyTable) -> Result<()> {
         let current = self.handle()?;
         // `applied` is set again only after a successful transaction.
         let intact = self.applied.take().filter(|(_, handle)| Some(*handle) == current);
         if let Some((mut program, handle)) = intact {
-            let mut batch = NftBatch::new(TableFamily::Ipv4, &self.name);
+            let mut batch = NftBatch::new(TableFamily::packets(self.family), &self.name);
             program.update(desired, &mut batch);
             match self.commit(batch) {
                 Ok(()) => {
@@ -164,22 +182,26 @@ impl PolicyTables {
                 }
             }
         }
-        let mut batch = NftBatch::new(TableFamily::Ipv4, &self.name);
+        let mut batch = NftBatch::new(TableFamily::packets(self.family), &self.name);
         batch.replace_table();
-        let mut program = PolicyProgram::new(&mut batch);
+        let mut program = PolicyProgram::new(stack, &mut batch);
         program.update(desired, &mut batch);
         self.commit(batch)?;
         self.applied = self.handle()?.map(|handle| (program, handle));
         Ok(())
     }
 
-    fn sync_frames(&mut self, desired: &PolicyTable) -> Result<()> {
+    fn sync_frames(&mut self, stack: Stack, desired: &PolicyTable) -> Result<()> {
         let mut members = SetMembers::new();
         for direction in PolicyDirection::BOTH {
             let pods = desired.pods.keys().filter(|(own, _)| *own == direction);
-            members.insert(direction.pods(), pods.map(|(_, pod)| pod.octets().to_vec()).collect());
+            members.insert(
+                direction.pods(),
+                pods.map(|(_, pod)| octets(stack.address(*pod))).collect(),
+            );
         }
-        match self.frames.sync(members, |batch| add_frame_rules(batch, desired.subnet)) {
+        match self.frames.sync(members, |batch| add_frame_rules(batch, stack.range(desired.subnet)))
+        {
             Err(error) if error.is_unsupported() => {
                 tracing::debug!(%error, "frames between pods are not filtered");
                 Ok(())
@@ -211,14 +233,19 @@ impl PolicyDirection {
 
 /// A pod has no route to others on its bridge except through the node. But with raw sockets it can
 /// send them frames, and broadcasts and multicasts reach them all.
-fn add_frame_rules(batch: &mut NftBatch, subnet: Ipv4Net) {
+fn add_frame_rules(batch: &mut NftBatch, subnet: IpNet) {
+    let multicast = match subnet {
+        IpNet::V4(_) => IpNet::new_assert([224, 0, 0, 0].into(), 3),
+        IpNet::V6(_) => IpNet::new_assert(Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0).into(), 8),
+    };
+
     batch.add_hook(ports::HOOK);
     for direction in PolicyDirection::BOTH {
         let (name, key) = (direction.pods(), &[ElementField::Address]);
         batch.add_set(SetSpec { name, key, values: MapValues::None, timeout: None });
         batch.add_rule(ports::HOOK.chain, |rule| {
             rule.if_not_to_bridge()
-                .if_ipv4()
+                .if_ip()
                 .address(direction.end(), KEY)
                 .if_member(SetRef::Named(name), KEY)
                 .verdict(RuleVerdict::Drop);
@@ -226,9 +253,9 @@ fn add_frame_rules(batch: &mut NftBatch, subnet: Ipv4Net) {
     }
     batch.add_rule(ports::HOOK.chain, |rule| {
         rule.if_not_to_bridge()
-            .if_ipv4()
+            .if_ip()
             .if_in(PacketEnd::Source, subnet)
-            .if_in(PacketEnd::Destination, Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 3))
+            .if_in(PacketEnd::Destination, multicast)
             .verdict(RuleVerdict::Drop);
     });
 }

@@ -1,5 +1,5 @@
 //! The port guard, a filter on the pods' bridge ports: a pod can send only from its own MAC and
-//! IPv4 address.
+//! addresses.
 
 use super::batch::{Hook, MapValues, NftBatch, SetSpec, TableFamily};
 use super::element::{ElementField, sender};
@@ -7,7 +7,8 @@ use super::filter::{FilterTable, SetMembers};
 use super::kernel::with_lock;
 use super::rule::{KEY, RuleVerdict, SetRef};
 use crate::Result;
-use std::collections::BTreeMap;
+use pontoon_ip_family::{Ipv6Prefix, Stack};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 
@@ -18,9 +19,11 @@ pub(super) const HOOK: Hook =
 const PORTS: &str = "ports";
 /// Set of permitted sources: interface . MAC . IPv4 address
 const SENDERS: &str = "senders";
+/// The same for IPv6.
+const IPV6_SENDERS: &str = "ipv6-senders";
 
-/// The table that keeps pods from spoofing each other's addresses. On a pod's port it accepts IPv4
-/// and ARP from the pod's own MAC and IPv4 address, and drops the rest. Other ports are not
+/// The table that keeps pods from spoofing each other's addresses. On a pod's port it accepts IP
+/// and ARP from the pod's own MAC and addresses, and drops the rest. Other ports are not
 /// affected, on any bridge. The table is in the namespace in which this was created, whatever
 /// thread calls it. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -35,14 +38,20 @@ impl PortGuard {
     }
 
     /// Sets the filtered ports, atomically: for each port's interface index the pod's address.
-    /// Indexes are never reused, so stale entries do no harm.
-    pub async fn set(&self, ports: BTreeMap<u32, Ipv4Addr>) -> Result<()> {
-        let senders = ports.iter().map(|(port, address)| sender(*port, *address)).collect();
-        let ports = ports.keys().map(|port| port.to_ne_bytes().to_vec()).collect();
-        with_lock(&self.0, "guard the pods' ports", move |table| {
-            table.sync(SetMembers::from([(PORTS, ports), (SENDERS, senders)]), add_rules)
-        })
-        .await
+    /// Indexes are never reused, so stale entries do no harm. Without a prefix, IPv6 is dropped.
+    pub async fn set(
+        &self,
+        ports: BTreeMap<u32, Ipv4Addr>,
+        ipv6: Option<Ipv6Prefix>,
+    ) -> Result<()> {
+        let on_ipv6 = ipv6.map(|prefix| senders(&ports, Stack::Ipv6(prefix)));
+        let members = SetMembers::from([
+            (PORTS, ports.keys().map(|port| port.to_ne_bytes().to_vec()).collect()),
+            (SENDERS, senders(&ports, Stack::Ipv4)),
+            (IPV6_SENDERS, on_ipv6.unwrap_or_default()),
+        ]);
+        with_lock(&self.0, "guard the pods' ports", move |table| table.sync(members, add_rules))
+            .await
     }
 
     /// Deletes the table; false if there was none.
@@ -65,7 +74,7 @@ impl MemberGuard {
     /// Sets the members' ports as [`PortGuard::set`] does. Without nftables' family `bridge` in the
     /// kernel nothing is filtered.
     pub(crate) fn set(&mut self, ports: BTreeMap<u32, Ipv4Addr>) -> Result<()> {
-        let senders = ports.iter().map(|(port, address)| sender(*port, *address)).collect();
+        let senders = senders(&ports, Stack::Ipv4);
         let synced = self.0.sync(SetMembers::from([(SENDERS, senders)]), |batch| {
             add_senders(batch);
             batch.add_hook(HOOK);
@@ -81,6 +90,10 @@ impl MemberGuard {
     }
 }
 
+fn senders(ports: &BTreeMap<u32, Ipv4Addr>, stack: Stack) -> BTreeSet<Vec<u8>> {
+    ports.iter().map(|(port, address)| sender(*port, stack.address(*address))).collect()
+}
+
 fn add_rules(batch: &mut NftBatch) {
     let key = &[ElementField::Interface];
     batch.add_set(SetSpec { name: PORTS, key, values: MapValues::None, timeout: None });
@@ -89,6 +102,15 @@ fn add_rules(batch: &mut NftBatch) {
     batch.add_rule(HOOK.chain, |rule| {
         rule.input_device(KEY)
             .if_not_member(SetRef::Named(PORTS), KEY)
+            .verdict(RuleVerdict::Accept);
+    });
+
+    let key = &[ElementField::Interface, ElementField::Mac, ElementField::Ipv6Address];
+    batch.add_set(SetSpec { name: IPV6_SENDERS, key, values: MapValues::None, timeout: None });
+    batch.add_rule(HOOK.chain, |rule| {
+        rule.if_ipv6()
+            .frame_sender(KEY)
+            .if_member(SetRef::Named(IPV6_SENDERS), KEY)
             .verdict(RuleVerdict::Accept);
     });
     accept_senders(batch);
@@ -103,7 +125,7 @@ fn add_senders(batch: &mut NftBatch) {
 fn accept_senders(batch: &mut NftBatch) {
     let senders = SetRef::Named(SENDERS);
     batch.add_rule(HOOK.chain, |rule| {
-        rule.if_ipv4().frame_sender(KEY).if_member(senders, KEY).verdict(RuleVerdict::Accept);
+        rule.if_ip().frame_sender(KEY).if_member(senders, KEY).verdict(RuleVerdict::Accept);
     });
     batch.add_rule(HOOK.chain, |rule| {
         rule.if_arp()

@@ -11,7 +11,7 @@ use crate::conntrack::{Frontend, Frontends};
 use imbl::ordmap::DiffItem;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// The service or port that an element or frontend belongs to. If several owners add the same
@@ -45,7 +45,7 @@ impl fmt::Display for Owner {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct TableProgram {
     elements: BTreeMap<(Element, Owner), Data>,
-    frontends: BTreeMap<(Frontend, Owner), Vec<SocketAddrV4>>,
+    frontends: BTreeMap<(Frontend, Owner), Vec<SocketAddr>>,
 }
 
 /// The changes to make to the kernel's table.
@@ -173,7 +173,7 @@ impl TableProgram {
 
     /// Whether any service or host port leads to this address: each such address has an element for
     /// the pod's connections to itself.
-    pub(super) fn has_backend(&self, address: Ipv4Addr) -> bool {
+    pub(super) fn has_backend(&self, address: IpAddr) -> bool {
         self.data(&(HAIRPIN, address_pair(address, address))).is_some()
     }
 }
@@ -229,7 +229,7 @@ mod tests {
     use crate::nft::table::{HostPortForward, ServiceTable, TransportProtocol, VirtualService};
     use proptest::prelude::*;
     use std::collections::{BTreeMap, BTreeSet};
-    use std::net::{Ipv4Addr, SocketAddrV4};
+    use std::net::{IpAddr, SocketAddr};
     use std::sync::Arc;
     use std::time::Duration;
 
@@ -283,7 +283,7 @@ mod tests {
     fn a_new_service_changes_nothing_of_the_others() {
         let services = (0..1000_u16).map(|number| {
             let [high, low] = number.to_be_bytes();
-            let ip = Ipv4Addr::new(10, 96, high, low);
+            let ip = IpAddr::from([10, 96, high, low]);
             let service = VirtualService { ip, ..service("10.96.0.0:80", &["10.244.1.2:80"]) };
             (key(&format!("s{number}")), Arc::new(service))
         });
@@ -342,7 +342,7 @@ mod tests {
     fn any_service() -> impl Strategy<Value = VirtualService> {
         // Few addresses and ports, so that services conflict.
         let backend = (2..6_u8, 80..82_u16)
-            .prop_map(|(pod, port)| SocketAddrV4::new([10, 244, 1, pod].into(), port));
+            .prop_map(|(pod, port)| SocketAddr::new([10, 244, 1, pod].into(), port));
         let backends = prop::collection::btree_set(backend, 0..4);
         let flags = (any::<bool>(), any::<bool>(), any::<bool>(), 0..3_usize, any::<bool>());
         let seconds = prop::option::of(60..62_u64);
@@ -351,8 +351,8 @@ mod tests {
                 let (udp, external_local, internal_local, local, keep_client_address) = flags;
                 // The last address has services for all ports.
                 let port = if ip == 2 { 0 } else { 80 };
-                let backend = |one: SocketAddrV4| match port {
-                    0 => SocketAddrV4::new(*one.ip(), 0),
+                let backend = |one: SocketAddr| match port {
+                    0 => SocketAddr::new(one.ip(), 0),
                     _ => one,
                 };
                 let backends: BTreeSet<_> = backends.into_iter().map(backend).collect();
@@ -381,10 +381,10 @@ mod tests {
 
     fn any_host_port() -> impl Strategy<Value = HostPortForward> {
         (0..3_u8, 2..4_u8).prop_map(|(address, pod)| HostPortForward {
-            host_ip: (address > 0).then(|| Ipv4Addr::new(172, 30, 0, address)),
+            host_ip: (address > 0).then(|| IpAddr::from([172, 30, 0, address])),
             protocol: TransportProtocol::Tcp,
             port: 30_000,
-            target: SocketAddrV4::new([10, 244, 1, pod].into(), 80),
+            target: SocketAddr::new([10, 244, 1, pod].into(), 80),
         })
     }
 

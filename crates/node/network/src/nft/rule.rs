@@ -11,8 +11,9 @@ pub(super) use connection::ConnectionField;
 use super::element::Data;
 use super::table::TransportProtocol;
 use crate::netlink::{NetlinkMessage, nfta};
-use ipnet::Ipv4Net;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use ipnet::IpNet;
+use pontoon_ip_family::{IpFamily, octets};
+use std::net::{Ipv4Addr, SocketAddr};
 
 /// `NFT_REG_VERDICT`
 const VERDICT_REGISTER: u32 = 0;
@@ -106,15 +107,29 @@ pub(super) enum RuleVerdict<'a> {
 }
 
 /// Writes a rule's expressions, in order.
-pub(super) struct RuleWriter<'m>(&'m mut NetlinkMessage);
+pub(super) struct RuleWriter<'m> {
+    message: &'m mut NetlinkMessage,
+    /// The family of the addresses that it loads.
+    family: IpFamily,
+}
 
 impl<'m> RuleWriter<'m> {
-    pub(super) fn new(message: &'m mut NetlinkMessage) -> Self {
-        Self(message)
+    pub(super) fn new(message: &'m mut NetlinkMessage, family: IpFamily) -> Self {
+        Self { message, family }
+    }
+
+    /// The value for the rule's family.
+    fn by_family<T>(&self, ipv4: T, ipv6: T) -> T {
+        if self.family == IpFamily::V4 { ipv4 } else { ipv6 }
+    }
+
+    /// The register after an address.
+    fn after_address(&self, address: Register) -> Register {
+        Register(address.0 + self.by_family(1, 4))
     }
 
     fn expression(&mut self, name: &str, write: impl FnOnce(&mut NetlinkMessage)) -> &mut Self {
-        self.0.nest(nfta::LIST_ELEM, |item| {
+        self.message.nest(nfta::LIST_ELEM, |item| {
             item.put_text(nfta::EXPR_NAME, name).nest(nfta::EXPR_DATA, write);
         });
         self
@@ -130,8 +145,9 @@ impl<'m> RuleWriter<'m> {
 
     /// Loads the source or destination address.
     pub(super) fn address(&mut self, end: PacketEnd, to: Register) -> &mut Self {
-        let offset = if end == PacketEnd::Source { 12 } else { 16 };
-        self.payload(NETWORK, offset, 4, to)
+        let (source, length) = self.by_family((12, 4), (8, 16));
+        let offset = if end == PacketEnd::Source { source } else { source + length };
+        self.payload(NETWORK, offset, length, to)
     }
 
     /// Loads the index of the input device.
@@ -170,12 +186,14 @@ impl<'m> RuleWriter<'m> {
 
     /// Loads source address . destination address.
     pub(super) fn address_pair(&mut self, to: Register) -> &mut Self {
-        self.address(PacketEnd::Source, to).address(PacketEnd::Destination, to.next())
+        let next = self.after_address(to);
+        self.address(PacketEnd::Source, to).address(PacketEnd::Destination, next)
     }
 
     /// Loads address . protocol . port of the destination.
     pub(super) fn destination(&mut self, to: Register) -> &mut Self {
-        self.address(PacketEnd::Destination, to).protocol_port(to.next())
+        let next = self.after_address(to);
+        self.address(PacketEnd::Destination, to).protocol_port(next)
     }
 
     /// Loads protocol . port of the destination.
@@ -263,47 +281,52 @@ impl<'m> RuleWriter<'m> {
     }
 
     /// register = (register & mask) ^ toggle
-    fn bitwise(&mut self, register: Register, mask: [u8; 4], toggle: [u8; 4]) -> &mut Self {
+    fn bitwise<B: AsRef<[u8]>>(&mut self, register: Register, mask: B, toggle: B) -> &mut Self {
+        let (mask, toggle) = (mask.as_ref(), toggle.as_ref());
         self.expression("bitwise", |m| {
             m.put_be32(nfta::BITWISE_SREG, register.0).put_be32(nfta::BITWISE_DREG, register.0);
             m.put_be32(nfta::BITWISE_LEN, mask.len() as u32);
             m.nest(nfta::BITWISE_MASK, |data| {
-                data.put(nfta::DATA_VALUE, &mask);
+                data.put(nfta::DATA_VALUE, mask);
             });
             m.nest(nfta::BITWISE_XOR, |data| {
-                data.put(nfta::DATA_VALUE, &toggle);
+                data.put(nfta::DATA_VALUE, toggle);
             });
         })
     }
 
     /// Matches packets whose source or destination is in the subnet.
-    pub(super) fn if_in(&mut self, end: PacketEnd, subnet: Ipv4Net) -> &mut Self {
-        self.address(end, KEY).mask_host_bits(subnet).if_equal(KEY, &subnet.network().octets())
+    pub(super) fn if_in(&mut self, end: PacketEnd, subnet: impl Into<IpNet>) -> &mut Self {
+        let subnet = subnet.into();
+        self.address(end, KEY).mask_host_bits(subnet).if_equal(KEY, &octets(subnet.network()))
     }
 
     /// Matches packets whose source or destination is outside the subnet.
-    pub(super) fn if_not_in(&mut self, end: PacketEnd, subnet: Ipv4Net) -> &mut Self {
-        self.address(end, KEY).mask_host_bits(subnet).if_not_equal(KEY, &subnet.network().octets())
+    pub(super) fn if_not_in(&mut self, end: PacketEnd, subnet: impl Into<IpNet>) -> &mut Self {
+        let subnet = subnet.into();
+        self.address(end, KEY).mask_host_bits(subnet).if_not_equal(KEY, &octets(subnet.network()))
     }
 
     /// Matches packets of connections whose original destination, before any DNAT, is in the
     /// subnet.
-    pub(super) fn if_original_destination_in(&mut self, subnet: Ipv4Net) -> &mut Self {
+    pub(super) fn if_original_destination_in(&mut self, subnet: impl Into<IpNet>) -> &mut Self {
+        let subnet = subnet.into();
         self.original_destination(KEY)
             .mask_host_bits(subnet)
-            .if_equal(KEY, &subnet.network().octets())
+            .if_equal(KEY, &octets(subnet.network()))
     }
 
     /// Loads the original destination address of the packet's connection, before any DNAT.
     pub(super) fn original_destination(&mut self, to: Register) -> &mut Self {
-        self.original(libc::NFT_CT_DST_IP, to)
+        self.original(self.by_family(libc::NFT_CT_DST_IP, libc::NFT_CT_DST_IP6), to)
     }
 
     /// Loads address . protocol . port of the original destination.
     pub(super) fn original_destination_port(&mut self, to: Register) -> &mut Self {
+        let next = self.after_address(to);
         self.original_destination(to)
-            .meta(libc::NFT_META_L4PROTO as u32, to.next())
-            .original(libc::NFT_CT_PROTO_DST, to.next().next())
+            .meta(libc::NFT_META_L4PROTO as u32, next)
+            .original(libc::NFT_CT_PROTO_DST, next.next())
     }
 
     /// Loads a `ct` key of the direction of the connection's first packet.
@@ -316,8 +339,9 @@ impl<'m> RuleWriter<'m> {
     }
 
     /// Leaves only the network's bits of the address in `KEY`.
-    fn mask_host_bits(&mut self, subnet: Ipv4Net) -> &mut Self {
-        self.bitwise(KEY, subnet.netmask().octets(), [0; 4])
+    fn mask_host_bits(&mut self, subnet: IpNet) -> &mut Self {
+        let mask = octets(subnet.netmask());
+        self.bitwise(KEY, &mask, &vec![0; mask.len()])
     }
 
     /// Matches addresses of this host.
@@ -371,9 +395,15 @@ impl<'m> RuleWriter<'m> {
         self.meta(libc::NFT_META_OIF as u32, KEY).if_equal(KEY, &LOOPBACK.to_ne_bytes())
     }
 
-    /// Matches frames with IPv4.
-    pub(super) fn if_ipv4(&mut self) -> &mut Self {
-        self.if_protocol(libc::ETH_P_IP)
+    /// Matches frames of the table's IP version.
+    pub(super) fn if_ip(&mut self) -> &mut Self {
+        self.if_protocol(self.by_family(libc::ETH_P_IP, libc::ETH_P_IPV6))
+    }
+
+    /// Matches frames with IPv6. The rest of the rule loads such addresses.
+    pub(super) fn if_ipv6(&mut self) -> &mut Self {
+        self.family = IpFamily::V6;
+        self.if_ip()
     }
 
     /// Matches frames with ARP.
@@ -464,8 +494,9 @@ impl<'m> RuleWriter<'m> {
 
     /// Loads a backend's address and port into [`TARGET`] by separate expressions, as `nft list`
     /// requires.
-    fn load_target(&mut self, target: SocketAddrV4) -> &mut Self {
-        self.load(&target.ip().octets(), TARGET).load(&target.port().to_be_bytes(), TARGET.next())
+    fn load_target(&mut self, target: SocketAddr) -> &mut Self {
+        let port = self.after_address(TARGET);
+        self.load(&octets(target.ip()), TARGET).load(&target.port().to_be_bytes(), port)
     }
 
     fn load(&mut self, value: &[u8], to: Register) -> &mut Self {
@@ -483,9 +514,9 @@ impl<'m> RuleWriter<'m> {
         })
     }
 
-    /// DNAT to the address and port in this register and the next.
+    /// DNAT to the address and port from this register on.
     pub(super) fn dnat_to(&mut self, from: Register) -> &mut Self {
-        self.dnat(from, Some(from.next()))
+        self.dnat(from, Some(self.after_address(from)))
     }
 
     /// DNAT to the address in this register. Works for all protocols, since the port is unchanged.
@@ -494,9 +525,10 @@ impl<'m> RuleWriter<'m> {
     }
 
     fn dnat(&mut self, address: Register, port: Option<Register>) -> &mut Self {
+        let family = self.by_family(libc::NFPROTO_IPV4, libc::NFPROTO_IPV6);
         self.expression("nat", |m| {
             m.put_be32(nfta::NAT_TYPE, libc::NFT_NAT_DNAT as u32);
-            m.put_be32(nfta::NAT_FAMILY, libc::NFPROTO_IPV4 as u32);
+            m.put_be32(nfta::NAT_FAMILY, family as u32);
             m.put_be32(nfta::NAT_REG_ADDR_MIN, address.0);
             if let Some(port) = port {
                 m.put_be32(nfta::NAT_REG_PROTO_MIN, port.0);
@@ -505,9 +537,9 @@ impl<'m> RuleWriter<'m> {
     }
 
     /// DNAT to a backend. If the backend's port is 0, the destination port is unchanged.
-    pub(super) fn dnat_to_backend(&mut self, backend: SocketAddrV4) -> &mut Self {
+    pub(super) fn dnat_to_backend(&mut self, backend: SocketAddr) -> &mut Self {
         match backend.port() {
-            0 => self.load(&backend.ip().octets(), TARGET).dnat_to_address(TARGET),
+            0 => self.load(&octets(backend.ip()), TARGET).dnat_to_address(TARGET),
             _ => self.load_target(backend).dnat_to(TARGET),
         }
     }
@@ -539,10 +571,10 @@ impl<'m> RuleWriter<'m> {
 
     /// Rejects with ICMP "port unreachable", which clients report as "connection refused".
     pub(super) fn reject(&mut self) -> &mut Self {
-        const PORT_UNREACHABLE: u8 = 3;
+        let port_unreachable = self.by_family(3, 4);
         self.expression("reject", |m| {
             m.put_be32(nfta::REJECT_TYPE, libc::NFT_REJECT_ICMP_UNREACH as u32);
-            m.put_u8(nfta::REJECT_ICMP_CODE, PORT_UNREACHABLE);
+            m.put_u8(nfta::REJECT_ICMP_CODE, port_unreachable);
         })
     }
 

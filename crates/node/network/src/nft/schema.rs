@@ -20,8 +20,8 @@ use super::batch::{Hook, MapValues, NftBatch, SetSpec};
 use super::element::ElementField;
 use super::rule::{KEY, PacketEnd, RuleVerdict, SetRef, TARGET};
 use super::table::{ServiceTable, TransportProtocol};
-use ipnet::Ipv4Net;
-use std::net::Ipv4Addr;
+use ipnet::IpNet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// address . protocol . port of a service → its chain.
 pub(super) const DESTINATIONS: &str = "services";
@@ -80,10 +80,13 @@ const DESTINATION: &[ElementField] =
 const ADDRESS: &[ElementField] = &[ElementField::Address];
 const PROTOCOL_PORT: &[ElementField] = &[ElementField::Protocol, ElementField::Port];
 
-/// The loopback range. Only 127.0.0.1 leads to pods; resolvers and other programs listen on the
-/// rest.
-fn loopback() -> Ipv4Net {
-    Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8)
+/// The loopback range in the family of `cluster`. Only 127.0.0.1 leads to pods; resolvers and other
+/// programs listen on the rest, and the kernel does not route ::1.
+fn loopback(cluster: IpNet) -> IpNet {
+    match cluster {
+        IpNet::V4(_) => IpNet::new_assert([127, 0, 0, 0].into(), 8),
+        IpNet::V6(_) => IpAddr::V6(Ipv6Addr::LOCALHOST).into(),
+    }
 }
 
 /// Adds the static part to an empty table.
@@ -96,7 +99,7 @@ pub(super) fn add(batch: &mut NftBatch, table: &ServiceTable) {
     add_refusal(batch, table.cluster_cidr, table.service_cidr);
     add_masquerade(batch, table.cluster_cidr);
     add_hooks(batch, table.cluster_cidr);
-    add_loopback_guard(batch);
+    add_loopback_guard(batch, table.cluster_cidr);
     if table.service_cidr.is_some() {
         add_pool_hooks(batch);
     }
@@ -124,7 +127,7 @@ fn add_sets(batch: &mut NftBatch) {
     }
 }
 
-fn add_dispatch(batch: &mut NftBatch, cluster: Ipv4Net) {
+fn add_dispatch(batch: &mut NftBatch, cluster: IpNet) {
     batch.add_rule(DISPATCH, |rule| {
         rule.destination(KEY).vmap(SetRef::Named(DESTINATIONS), KEY);
     });
@@ -139,15 +142,17 @@ fn add_dispatch(batch: &mut NftBatch, cluster: Ipv4Net) {
     });
     batch.add_rule(DISPATCH, |rule| {
         rule.if_local_address(PacketEnd::Destination)
-            .if_not_in(PacketEnd::Destination, loopback())
+            .if_not_in(PacketEnd::Destination, loopback(cluster))
             .verdict(RuleVerdict::Goto(OWN_ADDRESS));
     });
-    batch.add_rule(DISPATCH, |rule| {
-        rule.if_in(PacketEnd::Destination, Ipv4Net::from(Ipv4Addr::LOCALHOST))
-            .protocol_port(KEY)
-            .if_not_member(SetRef::Named(KEPT_PORTS), KEY)
-            .verdict(RuleVerdict::Goto(OWN_ADDRESS));
-    });
+    if cluster.addr().is_ipv4() {
+        batch.add_rule(DISPATCH, |rule| {
+            rule.if_in(PacketEnd::Destination, IpAddr::V4(Ipv4Addr::LOCALHOST))
+                .protocol_port(KEY)
+                .if_not_member(SetRef::Named(KEPT_PORTS), KEY)
+                .verdict(RuleVerdict::Goto(OWN_ADDRESS));
+        });
+    }
     // Port 53 of the pods' gateway belongs to the cluster's DNS, even if a pod has it as a host
     // port.
     batch.add_rule(OWN_ADDRESS, |rule| {
@@ -173,7 +178,7 @@ fn add_dispatch(batch: &mut NftBatch, cluster: Ipv4Net) {
     });
 }
 
-fn add_refusal(batch: &mut NftBatch, cluster: Ipv4Net, service_cidr: Option<Ipv4Net>) {
+fn add_refusal(batch: &mut NftBatch, cluster: IpNet, service_cidr: Option<IpNet>) {
     let reject = RuleVerdict::Goto(REJECTION);
     batch.add_rule(REFUSE, |rule| {
         rule.destination(KEY).if_member(SetRef::Named(REFUSED), KEY).verdict(reject);
@@ -213,7 +218,7 @@ fn add_refusal(batch: &mut NftBatch, cluster: Ipv4Net, service_cidr: Option<Ipv4
             rule.protocol_port(KEY)
                 .if_member(SetRef::Named(set), KEY)
                 .if_local_address(PacketEnd::Destination)
-                .if_not_in(PacketEnd::Destination, loopback())
+                .if_not_in(PacketEnd::Destination, loopback(cluster))
                 .verdict(verdict);
         });
     }
@@ -227,7 +232,7 @@ fn add_refusal(batch: &mut NftBatch, cluster: Ipv4Net, service_cidr: Option<Ipv4
     });
 }
 
-fn add_masquerade(batch: &mut NftBatch, cluster: Ipv4Net) {
+fn add_masquerade(batch: &mut NftBatch, cluster: IpNet) {
     batch.add_hook(Hook {
         chain: POSTROUTING,
         kind: "nat",
@@ -241,7 +246,7 @@ fn add_masquerade(batch: &mut NftBatch, cluster: Ipv4Net) {
         rule.if_marked_for_masquerade().masquerade();
     });
     batch.add_rule(POSTROUTING, |rule| {
-        rule.if_in(PacketEnd::Source, loopback()).masquerade();
+        rule.if_in(PacketEnd::Source, loopback(cluster)).masquerade();
     });
     batch.add_rule(POSTROUTING, |rule| {
         rule.address_pair(KEY).if_member(SetRef::Named(HAIRPIN), KEY).masquerade();
@@ -256,12 +261,12 @@ fn add_masquerade(batch: &mut NftBatch, cluster: Ipv4Net) {
 /// Our devices have `route_localnet` set, so that node ports work on 127.0.0.1. Without these
 /// rules, pods and neighbours could reach services on the host's loopback (CVE-2020-8558). Replies
 /// are not affected, since their address is translated later.
-fn add_loopback_guard(batch: &mut NftBatch) {
+fn add_loopback_guard(batch: &mut NftBatch, cluster: IpNet) {
     let (number, priority) = (libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_RAW);
     batch.add_hook(Hook { chain: RAW, kind: "filter", number, priority });
     for end in [PacketEnd::Source, PacketEnd::Destination] {
         batch.add_rule(RAW, |rule| {
-            rule.if_from_outside().if_in(end, loopback()).verdict(RuleVerdict::Drop);
+            rule.if_from_outside().if_in(end, loopback(cluster)).verdict(RuleVerdict::Drop);
         });
     }
 }
@@ -282,7 +287,7 @@ fn add_pool_hooks(batch: &mut NftBatch) {
     }
 }
 
-fn add_hooks(batch: &mut NftBatch, cluster: Ipv4Net) {
+fn add_hooks(batch: &mut NftBatch, cluster: IpNet) {
     let nat = [(PREROUTING, libc::NF_INET_PRE_ROUTING), (OUTPUT, libc::NF_INET_LOCAL_OUT)];
     for (chain, number) in nat {
         batch.add_hook(Hook { chain, kind: "nat", number, priority: libc::NF_IP_PRI_NAT_DST });

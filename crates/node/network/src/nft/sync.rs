@@ -8,9 +8,10 @@ use super::table::{ServiceTable, SyncResult};
 use super::update::{TableUpdate, change, rebuild};
 use crate::Result;
 use crate::conntrack::{self, Frontends, StaleEntries};
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
+use pontoon_ip_family::IpFamily;
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -31,10 +32,11 @@ pub struct ServiceRules(Arc<Mutex<SyncState>>);
 #[derive(Debug)]
 struct SyncState {
     table: String,
+    family: IpFamily,
     kernel: NetfilterSocket,
     applied: Option<Applied>,
     /// See [`ServiceRules::set_unreachable`].
-    unreachable: BTreeSet<Ipv4Net>,
+    unreachable: BTreeSet<IpNet>,
     /// When the last transaction ended.
     last_commit: Option<Instant>,
     /// Whether the table of [`SyncState::keep_connections`] exists.
@@ -54,11 +56,17 @@ impl ServiceRules {
     /// Opens the calling thread's namespace. The table gets this name (1 to 60 letters, digits,
     /// `-`, `_`).
     pub fn new(name: &str) -> Result<Self> {
+        Self::in_family(name, IpFamily::V4)
+    }
+
+    /// The same for tables whose addresses are of this family.
+    pub fn in_family(name: &str, family: IpFamily) -> Result<Self> {
         check_name(name)?;
         let kernel = NetfilterSocket::open()?;
         let table = name.to_owned();
         let state = SyncState {
             table,
+            family,
             kernel,
             applied: None,
             unreachable: BTreeSet::new(),
@@ -81,7 +89,7 @@ impl ServiceRules {
     /// close their connections. As soon as no service leads to such a backend, all its conntrack
     /// entries are deleted, and the clients of established connections get a reset in response to
     /// their next packet. Returns the number of entries that were deleted at once.
-    pub async fn set_unreachable(&self, ranges: BTreeSet<Ipv4Net>) -> Result<usize> {
+    pub async fn set_unreachable(&self, ranges: BTreeSet<IpNet>) -> Result<usize> {
         with_lock(&self.0, "reset connections to unreachable backends", move |state| {
             state.unreachable = ranges;
             if state.unreachable.is_empty() {
@@ -103,18 +111,22 @@ impl ServiceRules {
             state.applied = None;
             if std::mem::take(&mut state.keeps_connections) {
                 let table = state.connections_table();
-                state.kernel.remove(TableFamily::Ipv4, &table)?;
+                state.kernel.remove(state.table_family(), &table)?;
             }
-            state.kernel.remove(TableFamily::Ipv4, &state.table)
+            state.kernel.remove(state.table_family(), &state.table)
         })
         .await
     }
 }
 
 impl SyncState {
+    fn table_family(&self) -> TableFamily {
+        TableFamily::packets(self.family)
+    }
+
     /// The table's handle, if it exists and is not empty.
     fn handle(&mut self) -> Result<Option<u64>> {
-        self.kernel.handle_if_intact(TableFamily::Ipv4, &self.table, schema::PREROUTING)
+        self.kernel.handle_if_intact(self.table_family(), &self.table, schema::PREROUTING)
     }
 
     fn commit(&mut self, batch: NftBatch) -> Result<()> {
@@ -137,7 +149,7 @@ impl SyncState {
         if self.keeps_connections {
             return;
         }
-        let mut batch = NftBatch::new(TableFamily::Ipv4, &self.connections_table());
+        let mut batch = NftBatch::new(self.table_family(), &self.connections_table());
         batch.add_owned_table();
         batch.add_hook(TRANSLATION);
         // The rule has no effect, but needs connection tracking.
@@ -213,13 +225,13 @@ impl SyncState {
         // Without a table, it is not known to which backends services lead.
         let Some(Applied { program, .. }) = &self.applied else { return 0 };
         let unreachable = &self.unreachable;
-        let is_lost = |backend: Ipv4Addr| {
+        let is_lost = |backend: IpAddr| {
             unreachable.iter().any(|range| range.contains(&backend))
                 && !program.has_backend(backend)
         };
         let is_frontend = |frontend: &_| program.has_frontend(frontend);
         let socket = self.kernel.socket();
-        conntrack::delete_stale(socket, stale, is_frontend, is_lost).unwrap_or_else(|error| {
+        conntrack::delete_stale(socket, self.family, stale, is_frontend, is_lost).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot delete the conntrack entries of removed backends; they stay until they time out");
             0
         })

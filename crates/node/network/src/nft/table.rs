@@ -1,10 +1,11 @@
 //! The desired state of a node's services, as plain data.
 
 use imbl::OrdMap;
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
+use pontoon_ip_family::IpFamily;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,7 +56,7 @@ impl fmt::Display for ServicePortKey {
 /// backends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VirtualService {
-    pub ip: Ipv4Addr,
+    pub ip: IpAddr,
     pub protocol: TransportProtocol,
     /// The port. 0 matches all protocols and ports of `ip` that no other service uses. The backends
     /// then have port 0, too, and the destination port stays unchanged.
@@ -63,9 +64,9 @@ pub struct VirtualService {
     /// The node port, which is open on every address of the node and on 127.0.0.1.
     pub node_port: Option<u16>,
     /// All backends. Without any, connections are refused.
-    pub backends: Vec<SocketAddrV4>,
+    pub backends: Vec<SocketAddr>,
     /// The backends on this node; used only by `Local` policies.
-    pub local_backends: Vec<SocketAddrV4>,
+    pub local_backends: Vec<SocketAddr>,
     /// `externalTrafficPolicy: Local`: the node port leads external clients only to backends on
     /// this node, which see the client's address. Without local backends their packets are dropped.
     pub external_local: bool,
@@ -91,26 +92,26 @@ pub struct ExternalAccess {
     /// Whether the port is open as a node port is, for a load balancer.
     pub on_node: bool,
     /// The load balancer's own address. Its ports without a service are refused.
-    pub pool_address: Option<Ipv4Addr>,
+    pub pool_address: Option<IpAddr>,
     /// The load balancer's addresses that another program announces.
-    pub foreign_addresses: Vec<Ipv4Addr>,
+    pub foreign_addresses: Vec<IpAddr>,
     /// The clients of the load balancer; `None`: all. The packets of others are dropped.
-    pub source_ranges: Option<Vec<Ipv4Net>>,
+    pub source_ranges: Option<Vec<IpNet>>,
     /// Whether a program on the node with `pool_address` gets its connections, and no backend.
     pub to_host: bool,
     /// More addresses with the port, for all clients.
-    pub addresses: Vec<Ipv4Addr>,
+    pub addresses: Vec<IpAddr>,
 }
 
 impl VirtualService {
     /// The backends on this node.
-    pub(super) fn backends_on_node(&self) -> Vec<SocketAddrV4> {
+    pub(super) fn backends_on_node(&self) -> Vec<SocketAddr> {
         let local = self.local_backends.iter().filter(|backend| self.backends.contains(backend));
         local.copied().collect()
     }
 
     /// The backends of the cluster IP.
-    pub(super) fn cluster_ip_backends(&self) -> Vec<SocketAddrV4> {
+    pub(super) fn cluster_ip_backends(&self) -> Vec<SocketAddr> {
         if self.internal_local { self.backends_on_node() } else { self.backends.clone() }
     }
 }
@@ -120,21 +121,21 @@ impl VirtualService {
 pub struct HostPortForward {
     /// The host IP. `None` is any, including 127.0.0.1, but not those in the pods' range, where
     /// pods query DNS.
-    pub host_ip: Option<Ipv4Addr>,
+    pub host_ip: Option<IpAddr>,
     pub protocol: TransportProtocol,
     pub port: u16,
-    pub target: SocketAddrV4,
+    pub target: SocketAddr,
 }
 
-/// The service table of a node. Cheap to clone: copies share what is the same, which also makes
-/// their comparison cheap.
+/// The service table of a node, whose addresses are all of one family. Cheap to clone: copies share
+/// what is the same, which also makes their comparison cheap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceTable {
     /// The pods' address range. Packets that leave it are masqueraded, and so are those from
     /// outside of it to a service.
-    pub cluster_cidr: Ipv4Net,
+    pub cluster_cidr: IpNet,
     /// The services' address range. Connections to an address in it without a service are refused.
-    pub service_cidr: Option<Ipv4Net>,
+    pub service_cidr: Option<IpNet>,
     pub services: OrdMap<ServicePortKey, Arc<VirtualService>>,
     pub host_ports: BTreeSet<HostPortForward>,
     /// Published ports on which a program of the host already listens at 127.0.0.1. There, they are
@@ -143,6 +144,10 @@ pub struct ServiceTable {
 }
 
 impl ServiceTable {
+    pub(super) fn family(&self) -> IpFamily {
+        IpFamily::of(self.cluster_cidr.addr())
+    }
+
     /// The table for the same address ranges without services and ports.
     pub(super) fn without_services(&self) -> Self {
         Self {
@@ -171,7 +176,7 @@ pub struct SyncResult {
 pub(super) mod tests {
     use super::{ServicePortKey, ServiceTable, TransportProtocol, VirtualService};
     use std::collections::BTreeSet;
-    use std::net::SocketAddrV4;
+    use std::net::SocketAddr;
     use std::sync::Arc;
 
     pub(in crate::nft) fn key(name: &str) -> ServicePortKey {
@@ -183,9 +188,9 @@ pub(super) mod tests {
     }
 
     pub(in crate::nft) fn service(frontend: &str, backends: &[&str]) -> VirtualService {
-        let frontend: SocketAddrV4 = frontend.parse().unwrap();
+        let frontend: SocketAddr = frontend.parse().unwrap();
         VirtualService {
-            ip: *frontend.ip(),
+            ip: frontend.ip(),
             protocol: TransportProtocol::Tcp,
             port: frontend.port(),
             node_port: None,

@@ -8,7 +8,8 @@ use super::program::Difference;
 use super::rule::{PacketEnd, RuleVerdict};
 use super::schema;
 use super::table::ServiceTable;
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
+use pontoon_ip_family::IpFamily;
 
 /// A transaction, and the number of its changes.
 pub(super) struct TableUpdate {
@@ -18,7 +19,7 @@ pub(super) struct TableUpdate {
 
 /// Replaces the whole table; `content` is the difference to a table without services and ports.
 pub(super) fn rebuild(name: &str, table: &ServiceTable, content: &Difference) -> TableUpdate {
-    let mut batch = NftBatch::new(TableFamily::Ipv4, name);
+    let mut batch = NftBatch::new(TableFamily::packets(table.family()), name);
     batch.replace_table();
     schema::add(&mut batch, table);
     let changes = write(&mut batch, table.cluster_cidr, content);
@@ -26,15 +27,15 @@ pub(super) fn rebuild(name: &str, table: &ServiceTable, content: &Difference) ->
 }
 
 /// Writes only the difference.
-pub(super) fn change(name: &str, cluster: Ipv4Net, difference: &Difference) -> TableUpdate {
-    let mut batch = NftBatch::new(TableFamily::Ipv4, name);
+pub(super) fn change(name: &str, cluster: IpNet, difference: &Difference) -> TableUpdate {
+    let mut batch = NftBatch::new(TableFamily::packets(IpFamily::of(cluster.addr())), name);
     let changes = write(&mut batch, cluster, difference);
     TableUpdate { batch, changes }
 }
 
 /// Writes the changes and returns their number. The order is: new sets and chains, rules that refer
 /// to them, map elements that lead to the chains, and finally deletions.
-fn write(batch: &mut NftBatch, cluster: Ipv4Net, difference: &Difference) -> usize {
+fn write(batch: &mut NftBatch, cluster: IpNet, difference: &Difference) -> usize {
     for (name, seconds) in &difference.added_clients {
         let key = &[ElementField::Address];
         batch.add_set(SetSpec { name, key, values: MapValues::None, timeout: Some(*seconds) });
@@ -66,11 +67,12 @@ fn write(batch: &mut NftBatch, cluster: Ipv4Net, difference: &Difference) -> usi
     chains().count() + difference.removed_chains.len() + removed + added
 }
 
-fn write_chain(batch: &mut NftBatch, cluster: Ipv4Net, name: &str, body: &ChainBody) {
+fn write_chain(batch: &mut NftBatch, cluster: IpNet, name: &str, body: &ChainBody) {
     match body {
         ChainBody::Backend { backend, affinity } => write_backend(batch, name, *backend, affinity),
         ChainBody::Balance { backends, affinity, keep_client_address } => {
-            if *keep_client_address && backends.iter().all(|backend| cluster.contains(backend.ip()))
+            if *keep_client_address
+                && backends.iter().all(|backend| cluster.contains(&backend.ip()))
             {
                 // Replies to external clients have a return path. A node's own connections do not
                 // need one, and pods look like a node to those that refuse other pods.

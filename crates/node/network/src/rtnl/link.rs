@@ -165,7 +165,7 @@ fn new_vxlan(name: &str, mac: [u8; 6], mtu: u32, vxlan: VxlanParameters) -> Netl
     message.put(IFLA_ADDRESS, &mac).put_u32(IFLA_MTU, mtu);
     message.nest(IFLA_LINKINFO, |info| {
         info.put_text(IFLA_INFO_KIND, "vxlan").nest(IFLA_INFO_DATA, |data| {
-            data.put_u32(IFLA_VXLAN_ID, vxlan.vni).put_ipv4(IFLA_VXLAN_LOCAL, vxlan.local);
+            data.put_u32(IFLA_VXLAN_ID, vxlan.vni).put_ip(IFLA_VXLAN_LOCAL, vxlan.local);
             data.put_u8(IFLA_VXLAN_LEARNING, 0).put(IFLA_VXLAN_PORT, &vxlan.port.to_be_bytes());
         });
     });

@@ -1,23 +1,25 @@
-//! Permanent neighbour entries: ARP entries, and FDB entries of VXLAN devices.
+//! Permanent neighbour entries: those of ARP and NDP, and FDB entries of VXLAN devices.
 
-use super::{BRIDGE, DUMP, INET, REPLACE};
+use super::{BRIDGE, DUMP, INET, INET6, REPLACE};
 use crate::Result;
-use crate::netlink::{NetlinkMessage, NetlinkResponse, NetlinkSocket, attributes, ipv4, ne_u32};
+use crate::netlink::{NetlinkMessage, NetlinkResponse, NetlinkSocket, attributes, ip, ne_u32};
 use libc::{
     NDA_DST, NDA_LLADDR, NTF_SELF, NUD_PERMANENT, RTM_DELNEIGH, RTM_GETNEIGH, RTM_NEWNEIGH,
 };
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 /// Bytes of `ndmsg`.
 const INFO: usize = 12;
 /// The index in a request that lists the neighbours of all links.
 const ALL_LINKS: u32 = 0;
 
-/// One of a link's two neighbour tables.
+/// One of a link's neighbour tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NeighbourTable {
     /// IPv4 address to MAC.
     Arp,
+    /// IPv6 address to MAC.
+    Ndp,
     /// The FDB: MAC to underlay address.
     Fdb,
 }
@@ -26,16 +28,17 @@ impl NeighbourTable {
     fn family(self) -> u8 {
         match self {
             Self::Arp => INET,
+            Self::Ndp => INET6,
             Self::Fdb => BRIDGE,
         }
     }
 }
 
-/// An entry of either table.
+/// An entry of any table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Neighbour {
     /// The neighbour's own address, or in the FDB that of its node on the underlay.
-    pub(crate) address: Ipv4Addr,
+    pub(crate) address: IpAddr,
     pub(crate) mac: [u8; 6],
 }
 
@@ -83,7 +86,7 @@ fn message(
     let what =
         format!("{verb} the neighbour {} {}", entry.address, crate::mac::MacAddress(entry.mac));
     let mut message = NetlinkMessage::new(kind, flags, &header(table, link), what);
-    message.put_ipv4(NDA_DST, entry.address).put(NDA_LLADDR, &entry.mac);
+    message.put_ip(NDA_DST, entry.address).put(NDA_LLADDR, &entry.mac);
     message
 }
 
@@ -104,6 +107,11 @@ fn parse(response: NetlinkResponse<'_>, table: NeighbourTable, link: u32) -> Opt
     if response.kind != RTM_NEWNEIGH || info[0] != table.family() || ne_u32(&info[4..]) != link {
         return None;
     }
+    // The kernel also lists the multicast groups of IPv6.
+    let is_permanent = u16::from_ne_bytes([info[8], info[9]]) & NUD_PERMANENT != 0;
+    if table == NeighbourTable::Ndp && !is_permanent {
+        return None;
+    }
     let value = |kind| attributes(rest).find(|a| a.kind == kind).map(|a| a.value);
-    Some(Neighbour { address: ipv4(value(NDA_DST)?)?, mac: value(NDA_LLADDR)?.try_into().ok()? })
+    Some(Neighbour { address: ip(value(NDA_DST)?)?, mac: value(NDA_LLADDR)?.try_into().ok()? })
 }

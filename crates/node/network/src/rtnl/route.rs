@@ -1,15 +1,18 @@
-//! IPv4 routes, mostly of the main table.
+//! Routes, mostly of the main table.
 
-use super::{DUMP, INET, REPLACE};
+use super::{DUMP, INET, REPLACE, family_number};
 use crate::Result;
-use crate::netlink::{NetlinkMessage, NetlinkResponse, NetlinkSocket, attributes, ipv4, ne_u32};
+use crate::netlink::{
+    NetlinkMessage, NetlinkResponse, NetlinkSocket, attributes, ip, ipv4, ne_u32,
+};
 use crate::types::Route;
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use libc::{
     RT_SCOPE_LINK, RT_SCOPE_UNIVERSE, RT_TABLE_MAIN, RTA_DST, RTA_GATEWAY, RTA_OIF, RTA_PREFSRC,
     RTA_PRIORITY, RTA_TABLE, RTM_DELROUTE, RTM_GETROUTE, RTM_NEWROUTE, RTN_UNICAST,
 };
-use std::net::Ipv4Addr;
+use pontoon_ip_family::IpFamily;
+use std::net::{IpAddr, Ipv4Addr};
 
 /// The table that is used unless a rule says otherwise.
 pub(crate) const MAIN: u32 = RT_TABLE_MAIN as u32;
@@ -20,19 +23,41 @@ const RTNH_F_ONLINK: u32 = 4;
 /// Routing daemons leave these routes alone.
 const RTPROT_STATIC: u8 = 4;
 
+/// The IPv4 routes.
 pub(crate) fn list(socket: &mut NetlinkSocket) -> Result<Vec<Route>> {
+    socket.dump(list_request(IpFamily::V4), parse)
+}
+
+/// The destinations and gateways of the main table's routes through a link, but not of a default
+/// route.
+pub(crate) fn list_via(
+    socket: &mut NetlinkSocket,
+    family: IpFamily,
+    link: u32,
+) -> Result<Vec<(IpNet, IpAddr)>> {
+    socket.dump(list_request(family), |response| {
+        let (info, rest) = response.payload.split_at_checked(INFO)?;
+        let value = |kind| attributes(rest).find(|a| a.kind == kind).map(|a| a.value);
+        let is_wanted = ne_u32(value(RTA_OIF)?) == link && ne_u32(value(RTA_TABLE)?) == MAIN;
+        let destination = IpNet::new(ip(value(RTA_DST)?)?, info[1]).ok()?;
+        is_wanted.then_some((destination, ip(value(RTA_GATEWAY)?)?))
+    })
+}
+
+fn list_request(family: IpFamily) -> NetlinkMessage {
     let mut header = [0; INFO];
-    header[0] = INET;
-    socket.dump(NetlinkMessage::new(RTM_GETROUTE, DUMP, &header, "list the routes"), parse)
+    header[0] = family_number(family);
+    NetlinkMessage::new(RTM_GETROUTE, DUMP, &header, "list the routes")
 }
 
 /// Adds or replaces a route through a link, with or without a gateway.
 pub(crate) fn add(
     socket: &mut NetlinkSocket,
-    destination: Ipv4Net,
+    destination: impl Into<IpNet>,
     link: u32,
-    gateway: Option<Ipv4Addr>,
+    gateway: Option<IpAddr>,
 ) -> Result<()> {
+    let destination = destination.into();
     let via = gateway.map_or_else(String::new, |gateway| format!(" via {gateway}"));
     let what = format!("add the route to {destination}{via}");
     socket.request(message(RTM_NEWROUTE, REPLACE, destination, link, gateway, what))
@@ -50,7 +75,7 @@ pub(crate) fn set_default(socket: &mut NetlinkSocket, link: u32, gateway: Ipv4Ad
     ]);
     let what = format!("add the default route via {gateway}");
     let mut request = NetlinkMessage::new(RTM_NEWROUTE, REPLACE, &header, what);
-    request.put_u32(RTA_OIF, link).put_ipv4(RTA_GATEWAY, gateway);
+    request.put_u32(RTA_OIF, link).put_ip(RTA_GATEWAY, gateway);
     socket.request(request)
 }
 
@@ -64,7 +89,8 @@ pub(crate) fn add_in(
     gateway: Option<Ipv4Addr>,
 ) -> Result<()> {
     let what = format!("add the route to {destination} to the routing table {table}");
-    let mut request = message(RTM_NEWROUTE, REPLACE, destination, link, gateway, what);
+    let gateway = gateway.map(IpAddr::V4);
+    let mut request = message(RTM_NEWROUTE, REPLACE, destination.into(), link, gateway, what);
     request.put_u32(RTA_TABLE, table).put_u32(RTA_PRIORITY, metric);
     socket.request(request)
 }
@@ -78,7 +104,7 @@ pub(crate) fn delete_in(
 ) -> Result<()> {
     let what = format!("remove the route to {destination} from the routing table {table}");
     let any_gateway = None;
-    let mut request = message(RTM_DELROUTE, 0, destination, link, any_gateway, what);
+    let mut request = message(RTM_DELROUTE, 0, destination.into(), link, any_gateway, what);
     request.put_u32(RTA_TABLE, table);
     match socket.request(request) {
         Err(error) if !error.is_missing() => Err(error),
@@ -87,7 +113,12 @@ pub(crate) fn delete_in(
 }
 
 /// Deletes the route, if it exists.
-pub(crate) fn delete(socket: &mut NetlinkSocket, destination: Ipv4Net, link: u32) -> Result<()> {
+pub(crate) fn delete(
+    socket: &mut NetlinkSocket,
+    destination: impl Into<IpNet>,
+    link: u32,
+) -> Result<()> {
+    let destination = destination.into();
     let what = format!("remove the route to {destination}");
     let any_gateway = None;
     match socket.request(message(RTM_DELROUTE, 0, destination, link, any_gateway, what)) {
@@ -101,13 +132,13 @@ pub(crate) fn delete(socket: &mut NetlinkSocket, destination: Ipv4Net, link: u32
 fn message(
     kind: u16,
     flags: u16,
-    destination: Ipv4Net,
+    destination: IpNet,
     link: u32,
-    gateway: Option<Ipv4Addr>,
+    gateway: Option<IpAddr>,
     what: String,
 ) -> NetlinkMessage {
     let mut header = [0; INFO];
-    header[0] = INET;
+    header[0] = family_number(IpFamily::of(destination.addr()));
     header[1] = destination.prefix_len();
     header[4] = RT_TABLE_MAIN;
     if kind == RTM_NEWROUTE {
@@ -117,13 +148,14 @@ fn message(
     } else {
         header[6] = libc::RT_SCOPE_NOWHERE;
     }
-    if gateway.is_some() {
+    // Our IPv6 gateways are link-local.
+    if gateway.is_some_and(|gateway| gateway.is_ipv4()) {
         header[8..12].copy_from_slice(&RTNH_F_ONLINK.to_ne_bytes());
     }
     let mut message = NetlinkMessage::new(kind, flags, &header, what);
-    message.put_ipv4(RTA_DST, destination.network()).put_u32(RTA_OIF, link);
+    message.put_ip(RTA_DST, destination.network()).put_u32(RTA_OIF, link);
     if let Some(gateway) = gateway {
-        message.put_ipv4(RTA_GATEWAY, gateway);
+        message.put_ip(RTA_GATEWAY, gateway);
     }
     message
 }

@@ -104,7 +104,7 @@ fn message(kind: u16, flags: u16, rule: RoutingRule) -> NetlinkMessage {
     match packets {
         RoutedPackets::All => {}
         RoutedPackets::From(address) => {
-            message.put_ipv4(SOURCE, address);
+            message.put_ip(SOURCE, address);
         }
         RoutedPackets::Marked { mark, mask } | RoutedPackets::NotMarked { mark, mask } => {
             message.put_u32(MARK, mark).put_u32(MARK_MASK, mask);

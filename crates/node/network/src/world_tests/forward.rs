@@ -80,7 +80,7 @@ async fn add_pod_with_ports(world: &NetworkWorld) -> WorldPod {
         host_ip: None,
         protocol: TransportProtocol::Udp,
         port: HOST_PORT,
-        target,
+        target: target.into(),
     };
     desired.host_ports.insert(port);
     world.sync(&desired).await;

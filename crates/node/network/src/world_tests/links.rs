@@ -133,6 +133,7 @@ async fn a_failed_attachment_leaves_no_links() {
     let before = node.network.links().await.unwrap().len();
     let pod = Netns::create().unwrap();
     let attachment = |bridge: &str, ifname: &str| crate::Attachment {
+        ipv6: None,
         netns: pod.path(),
         host_ifname: "veth-x".to_owned(),
         ifname: ifname.to_owned(),

@@ -49,12 +49,17 @@ async fn the_ports_of_a_held_address_are_not_those_of_containers() {
     let node = &world.nodes[0];
     let (pod, container) = (node.add_pod(2).await, node.add_pod(3).await);
     let mut tcp = service([10, 96, 0, 10], &[&pod]);
-    tcp.external.pool_address = Some(ADDRESS);
+    tcp.external.pool_address = Some(ADDRESS.into());
     let udp = VirtualService { protocol: TransportProtocol::Udp, ..tcp.clone() };
     world.sync(&table([("tcp", tcp), ("udp", udp)])).await;
     // Of two chains with the same priority, the newer one comes first.
     let (protocol, target) = (TransportProtocol::Tcp, container.target());
-    let host_ports = [80, 81].map(|port| HostPortForward { host_ip: None, protocol, port, target });
+    let host_ports = [80, 81].map(|port| HostPortForward {
+        host_ip: None,
+        protocol,
+        port,
+        target: target.into(),
+    });
     let published = ServiceTable { service_cidr: None, host_ports: host_ports.into(), ..table([]) };
     let of_containers = node.netns.run(|| ServiceRules::new("containers")).unwrap().unwrap();
     of_containers.sync(Arc::new(published)).await.unwrap();

@@ -46,7 +46,8 @@ async fn connections_to_a_lost_node_are_reset_and_others_continue() {
     let port = SocketAddrV4::new(node.underlay, NODE_PORT);
     let clients = [(&client.netns, VIP), (&node.netns, VIP), (&world.outside, port)];
     let set_unreachable = |ranges| node.service_rules.set_unreachable(ranges);
-    let lost_ranges = BTreeSet::from([Ipv4Net::from(lost_node.underlay), lost_node.subnet]);
+    let lost_ranges =
+        BTreeSet::from([Ipv4Net::from(lost_node.underlay), lost_node.subnet].map(Into::into));
 
     // Another backend remains. The service changes before the node is known to be lost.
     world.sync(&web(&[&lost])).await;

@@ -26,6 +26,7 @@ fn rules(world: &NetworkWorld, isolated: &[&WorldPod], internal: &[&WorldPod]) -
     let addresses = |pods: &[&WorldPod]| pods.iter().map(|pod| pod.address).collect();
     let nodes = world.nodes.iter();
     PodGuardRules {
+        ipv6: None,
         isolated: addresses(isolated),
         internal: addresses(internal),
         nodes: nodes.flat_map(|node| [node.underlay, node.address(0), node.address(1)]).collect(),
@@ -54,7 +55,7 @@ async fn isolated_pods_accept_nodes_and_published_ports_but_no_pods() {
         host_ip: None,
         protocol,
         port: HOST_PORT,
-        target,
+        target: target.into(),
     });
     world.sync(&services).await;
     set_return_paths(&world).await;
@@ -119,7 +120,7 @@ async fn internal_pods_connect_only_to_the_dns_server() {
     let redirect = |protocol| VirtualService {
         protocol,
         port: dns.port(),
-        backends: vec![SocketAddrV4::new(*dns.ip(), PORT)],
+        backends: vec![SocketAddrV4::new(*dns.ip(), PORT).into()],
         ..service(dns.ip().octets(), &[])
     };
     let [tcp, udp] = [TransportProtocol::Tcp, TransportProtocol::Udp].map(redirect);

@@ -34,7 +34,11 @@ impl<'a> Guarded<'a> {
     fn new(node: &'a WorldNode) -> Self {
         let guard = node.netns.run(|| PolicyGuard::new(&format!("{TABLE}-policy")).unwrap());
         let (pods, sets) = Default::default();
-        Self { node, guard: guard.unwrap(), table: PolicyTable { subnet: node.subnet, pods, sets } }
+        Self {
+            node,
+            guard: guard.unwrap(),
+            table: PolicyTable { ipv6: None, subnet: node.subnet, pods, sets },
+        }
     }
 
     async fn allow(&mut self, pod: &WorldPod, direction: PolicyDirection, rules: &[PolicyRule]) {
@@ -135,7 +139,10 @@ async fn ingress_rules_hold_on_the_node_across_nodes_and_through_services() {
     }
     let node_port = SocketAddrV4::new(node.underlay, NODE_PORT);
     assert!(!guarded.passes(&world.outside, TCP, node_port));
-    let outside = rule(PolicyPeers::Range(Ipv4Addr::new(172, 30, 0, 9), OUTSIDE), PolicyPorts::Any);
+    let outside = rule(
+        PolicyPeers::Range(Ipv4Addr::new(172, 30, 0, 9).into(), OUTSIDE.into()),
+        PolicyPorts::Any,
+    );
     guarded.allow(&server, Ingress, &[outside]).await;
     assert!(guarded.passes(&world.outside, TCP, node_port));
     assert!(!guarded.passes(&world.nodes[1].netns, TCP, server.target()), "from another node");

@@ -138,7 +138,7 @@ async fn members_on_two_nodes_connect_directly_and_by_a_virtual_ip() {
 
     let members = [near, neighbour, far];
     let mut web = service(VIP.octets(), &[]);
-    web.backends = members.map(|pod| at(member(pod))).to_vec();
+    web.backends = members.map(|pod| at(member(pod)).into()).to_vec();
     for one in &all {
         let table = services("10.0.1.0/24", web.clone());
         let synced = one.segments.sync_services(WEB, table).await.unwrap();
@@ -166,7 +166,7 @@ async fn a_virtual_ip_for_all_ports_leads_to_the_port_that_was_asked_for() {
     let [client, first, second] = &pods[0][..] else { unreachable!() };
     let mut web = service(VIP.octets(), &[]);
     web.port = 0;
-    web.backends = [first, second].map(|pod| SocketAddrV4::new(member(pod), 0)).to_vec();
+    web.backends = [first, second].map(|pod| (member(pod), 0).into()).to_vec();
     let sync = async |web: &VirtualService| {
         let table = services("10.0.1.0/24", web.clone());
         all[0].segments.sync_services(WEB, table).await.unwrap()
@@ -199,7 +199,7 @@ async fn connections_by_a_virtual_ip_to_a_member_that_has_left_are_reset() {
     let segments = &all[0].segments;
     let sync = async |backend: &WorldPod| {
         let mut web = service(VIP.octets(), &[]);
-        web.backends = vec![at(member(backend))];
+        web.backends = vec![at(member(backend)).into()];
         segments.sync_services(WEB, services("10.0.1.0/24", web)).await.unwrap();
     };
     let members = BTreeMap::from([(member(far), two.underlay)]);

@@ -88,8 +88,12 @@ async fn a_pod_can_connect_to_itself_by_its_service_and_host_port() {
         let pod = node.add_pod(2).await;
         let mut desired = table([("self", service(VIP.ip().octets(), &[&pod]))]);
         let target = pod.target();
-        let port =
-            HostPortForward { host_ip: None, protocol: TransportProtocol::Tcp, port: 8000, target };
+        let port = HostPortForward {
+            host_ip: None,
+            protocol: TransportProtocol::Tcp,
+            port: 8000,
+            target: target.into(),
+        };
         desired.host_ports.insert(port);
         world.sync(&desired).await;
         assert_eq!(server_names(&pod.netns, VIP, 3), [pod.name.as_str(); 3]);
@@ -110,7 +114,7 @@ async fn host_ports_lead_to_their_pod_and_preserve_the_client_address() {
         host_ip,
         protocol: TransportProtocol::Tcp,
         port: 8000,
-        target: pod.target(),
+        target: pod.target().into(),
     };
     let mut desired = table([]);
     desired.host_ports =
@@ -210,7 +214,7 @@ async fn a_service_without_backends_refuses_connections() {
     refused(&node.netns, port);
     refused(&pod.netns, port);
     // With one backend, and then without any again.
-    empty.backends = vec![pod.target()];
+    empty.backends = vec![pod.target().into()];
     world.sync(&table([("empty", empty.clone())])).await;
     assert_eq!(server_name(request(&node.netns, VIP)), pod.name);
     assert_eq!(server_name(request(&world.outside, port)), pod.name);
@@ -236,7 +240,7 @@ async fn a_udp_client_gets_another_backend_when_its_own_is_removed() {
     for text in ["a", "b"] {
         assert_eq!(exchange(&socket, text).unwrap(), format!("pod1-3 {} {text}", client.address));
     }
-    dns.backends = vec![two.target()];
+    dns.backends = vec![two.target().into()];
     let synced = node.service_rules.sync(Arc::new(table([("dns", dns)]))).await.unwrap();
     assert_eq!(synced.connections_deleted, 1);
     assert_eq!(exchange(&socket, "c").unwrap(), format!("pod1-4 {} c", client.address));
@@ -256,7 +260,7 @@ async fn external_traffic_policy_local_uses_local_backends_and_preserves_the_cli
     let node = &world.nodes[0];
     let sync = |local_backends: Vec<SocketAddrV4>| {
         let mut service = local.clone();
-        service.local_backends = local_backends;
+        service.local_backends = local_backends.into_iter().map(Into::into).collect();
         node.service_rules.sync(Arc::new(table([("local", service)])))
     };
     sync(Vec::new()).await.unwrap();
@@ -302,7 +306,7 @@ async fn with_session_affinity_a_client_keeps_its_backend_while_that_exists() {
     sticky.backends.remove(0);
     world.sync(&table([("sticky", sticky.clone())])).await;
     assert_eq!(request_all(), all(["pod1-3", "pod1-3", "pod1-4", "pod1-4"]));
-    sticky.backends.insert(0, pods[0].target());
+    sticky.backends.insert(0, pods[0].target().into());
     world.sync(&table([("sticky", sticky.clone())])).await;
     assert_eq!(request_all(), all(["pod1-3", "pod1-3", "pod1-4", "pod1-4"]));
     // Without affinity a client's requests are distributed again.
@@ -322,7 +326,7 @@ async fn a_backend_can_be_a_node() {
     let _server = EchoServer::start(&world.nodes[0].netns, "node1");
     let mut api = service(VIP.ip().octets(), &[]);
     api.node_port = Some(NODE_PORT);
-    api.backends = vec![SocketAddrV4::new(world.nodes[0].underlay, PORT)];
+    api.backends = vec![SocketAddrV4::new(world.nodes[0].underlay, PORT).into()];
     world.sync(&table([("api", api)])).await;
     for from in [&world.nodes[0].netns, &world.nodes[1].netns, &near.netns, &far.netns] {
         assert_eq!(server_names(from, VIP, 2), ["node1"; 2]);
@@ -345,10 +349,10 @@ async fn a_host_port_at_127_0_0_1_is_reachable_only_from_the_node() {
     let mut desired = table([]);
     for address in [Ipv4Addr::LOCALHOST, Ipv4Addr::new(127, 0, 0, 2)] {
         desired.host_ports.insert(HostPortForward {
-            host_ip: Some(address),
+            host_ip: Some(address.into()),
             protocol: TransportProtocol::Tcp,
             port: 8000,
-            target: pod.target(),
+            target: pod.target().into(),
         });
     }
     let synced = node.service_rules.sync(Arc::new(desired)).await.unwrap();
@@ -378,13 +382,17 @@ async fn host_ports_do_not_apply_to_the_pods_gateway() {
     // elsewhere.
     let _names = EchoServer::start(&node.netns, "node");
     let gateway = SocketAddrV4::new(Ipv4Addr::new(10, 244, 1, 1), PORT);
-    let port =
-        |host_ip, protocol| HostPortForward { host_ip, protocol, port: PORT, target: pod.target() };
+    let port = |host_ip, protocol| HostPortForward {
+        host_ip,
+        protocol,
+        port: PORT,
+        target: pod.target().into(),
+    };
     let mut desired = table([]);
     for protocol in [TransportProtocol::Tcp, TransportProtocol::Udp] {
         desired.host_ports.insert(port(None, protocol));
     }
-    desired.host_ports.insert(port(Some(*gateway.ip()), TransportProtocol::Tcp));
+    desired.host_ports.insert(port(Some((*gateway.ip()).into()), TransportProtocol::Tcp));
     let synced = node.service_rules.sync(Arc::new(desired)).await.unwrap();
     assert_eq!(synced.not_served.len(), 1, "{:?}", synced.not_served);
     assert_eq!(server_name(request(&client.netns, gateway)), "node");
@@ -409,7 +417,12 @@ async fn node_ports_and_host_ports_work_at_127_0_0_1() {
     let mut desired = table([("hello", hello)]);
     for port in [8000, PORT] {
         let (protocol, target) = (TransportProtocol::Tcp, near.target());
-        desired.host_ports.insert(HostPortForward { host_ip: None, protocol, port, target });
+        desired.host_ports.insert(HostPortForward {
+            host_ip: None,
+            protocol,
+            port,
+            target: target.into(),
+        });
     }
     // A program of the host listens on this port.
     let _server = EchoServer::start(&node.netns, "node");
@@ -465,7 +478,7 @@ async fn internal_traffic_policy_local_applies_only_to_the_cluster_ip() {
     let (near, far) = (node.add_pod(2).await, other.add_pod(2).await);
     let mut local = service(VIP.ip().octets(), &[&near, &far]);
     (local.node_port, local.internal_local) = (Some(NODE_PORT), true);
-    local.local_backends = vec![near.target()];
+    local.local_backends = vec![near.target().into()];
     let sync = |service| node.service_rules.sync(Arc::new(table([("local", service)])));
     sync(local.clone()).await.unwrap();
     let port = SocketAddrV4::new(node.underlay, NODE_PORT);

@@ -121,13 +121,15 @@ async fn a_change_of_one_among_thousands_of_services_is_small() {
         let [high, low] = number.to_be_bytes();
         let mut one = service([10, 96, high, low], &[]);
         one.node_port = Some(30_000 + number);
-        one.backends = (0..5).map(|backend_number| backend(number, backend_number)).collect();
+        one.backends =
+            (0..5).map(|backend_number| backend(number, backend_number).into()).collect();
         desired.services.insert(key(&format!("s{number}")), Arc::new(one));
     }
     let big = key("s7");
     if let Some(service) = desired.services.get_mut(&big) {
-        Arc::make_mut(service).backends =
-            (1..=5_000).map(|port| SocketAddrV4::new([10, 244, 9, 9].into(), port)).collect();
+        Arc::make_mut(service).backends = (1..=5_000)
+            .map(|port| SocketAddrV4::new([10, 244, 9, 9].into(), port).into())
+            .collect();
     }
     tables.sync(Arc::new(desired.clone())).await.unwrap();
     // One backend less.
@@ -156,7 +158,7 @@ fn random_table(seed: u64) -> ServiceTable {
         let mut one = service([10, 96, 0, pick(4) as u8], &[]);
         one.protocol = if pick(3) == 0 { TransportProtocol::Udp } else { TransportProtocol::Tcp };
         let backend = |n: u64| SocketAddrV4::new(Ipv4Addr::new(10, 244, 1, n as u8), 80);
-        one.backends = (0..pick(4)).map(|n| backend(n + 2)).collect();
+        one.backends = (0..pick(4)).map(|n| backend(n + 2).into()).collect();
         one.node_port = (pick(2) == 0).then(|| 30_000 + pick(3) as u16);
         one.external_local = pick(3) == 0;
         one.local_backends = one.backends.iter().copied().take(pick(3) as usize).collect();
@@ -167,10 +169,10 @@ fn random_table(seed: u64) -> ServiceTable {
         let host_ip = (pick(2) == 0).then_some(Ipv4Addr::new(172, 30, 0, 1));
         let target = SocketAddrV4::new(Ipv4Addr::new(10, 244, 1, pick(9) as u8), 80);
         desired.host_ports.insert(HostPortForward {
-            host_ip,
+            host_ip: host_ip.map(Into::into),
             protocol: TransportProtocol::Tcp,
             port,
-            target,
+            target: target.into(),
         });
     }
     desired

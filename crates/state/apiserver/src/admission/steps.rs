@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::admission::caller::Caller;
 use crate::admission::classes::TRAFFIC_PROTOCOL;
 use crate::admission::pod_security::PodSecurity;
-use crate::admission::{account, classes, encryption, sign_in_settings, time_zone, volumes};
+use crate::admission::{account, classes, node_network, sign_in_settings, time_zone, volumes};
 use crate::allocation::networks;
 use crate::clock;
 use crate::error::reject_invalid;
@@ -127,9 +127,14 @@ const CHECKS: &[Step<Check>] = &[
         },
     },
     Step {
-        applies: |write| encryption::applies_to(write.resource, write.name),
+        applies: |write| node_network::applies_to(write.resource, write.name),
         run: |write, new| {
-            Box::pin(encryption::check(write.storage, (write.resource, write.name), new, write.old))
+            Box::pin(node_network::check(
+                write.storage,
+                (write.resource, write.name),
+                new,
+                write.old,
+            ))
         },
     },
     Step {

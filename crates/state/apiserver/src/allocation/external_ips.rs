@@ -2,14 +2,12 @@
 //! capture the connections of all pods to it (CVE-2020-8554).
 
 use pontoon_model::load_balancer::AllowedAddresses;
-use pontoon_model::names::NAMESPACE_SYSTEM;
-use pontoon_model::resource::{NAMESPACES, SERVICES};
+use pontoon_model::resource::SERVICES;
 use pontoon_model::status::Status;
-use pontoon_store::Read;
 use serde_json::Value;
 
-use crate::allocation::protocol;
 use crate::allocation::ranges::ServiceRanges;
+use crate::allocation::{protocol, settings};
 use crate::error::{invalid_value, reject_invalid};
 use crate::storage::Storage;
 
@@ -34,12 +32,9 @@ pub(crate) async fn admit_external_ips(
     if addresses.is_empty() {
         return Ok(());
     }
-    let system = match storage.load(NAMESPACES, None, NAMESPACE_SYSTEM, Read::Linearizable).await {
-        Err(status) if status.is_not_found() => None,
-        system => Some(system?),
-    };
-    let settings = system.as_ref().map(|system| &system.meta.annotations);
-    let allowed = AllowedAddresses::new(settings, [ranges.cluster_cidr, ranges.service_cidr]);
+    let settings = settings(storage).await?;
+    let allowed =
+        AllowedAddresses::new(Some(&settings), [ranges.cluster_cidr, ranges.service_cidr]);
     let old_addresses = old.map(|old| list(old, "externalIPs")).unwrap_or_default();
     let mut errors = Vec::new();
     for (i, address) in addresses.iter().enumerate() {

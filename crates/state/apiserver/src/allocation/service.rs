@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use pontoon_ip_family::Ipv6Prefix;
 use pontoon_model::names;
 use pontoon_model::resource::{NODES, SERVICES};
+use pontoon_model::settings::{LOAD_BALANCER_POOL, ipv6_prefix};
 use pontoon_model::status::Status;
 use pontoon_model::validate::FieldError;
 use serde_json::{Map, Value, json};
@@ -13,8 +15,8 @@ use crate::allocation::external_ips::admit_external_ips;
 use crate::allocation::networks::{self, DOCKER_PROTOCOL, check_docker_protocol};
 use crate::allocation::ranges::ServiceRanges;
 use crate::allocation::{
-    ADDRESS_PREFIX, Allocation, AllocationChanges, PORT_PREFIX, address_candidates, first_free,
-    protocol,
+    ADDRESS_PREFIX, Allocation, AllocationChanges, PORT_PREFIX, address_candidates, families,
+    first_free, protocol, settings,
 };
 use crate::clock;
 use crate::error::{invalid_value, reject_invalid};
@@ -59,6 +61,10 @@ pub(crate) fn keep_allocations(new: &mut Value, old: &Value) {
             if let Some(value) = old.get(field) {
                 new.insert(field.to_owned(), value.clone());
             }
+        }
+        let count = new.get("ipFamilies").and_then(Value::as_array).map_or(1, Vec::len);
+        if let Some(Value::Array(addresses)) = new.get_mut("clusterIPs") {
+            addresses.truncate(count.max(1));
         }
     }
     let old_ports = old.get("ports").and_then(Value::as_array).cloned().unwrap_or_default();
@@ -128,7 +134,7 @@ impl ServiceAllocator<'_> {
     /// The cluster IP and the node ports in a service.
     pub(crate) fn allocations_of(&self, service: &Value) -> BTreeSet<Allocation> {
         let Some(spec) = service["spec"].as_object() else { return BTreeSet::new() };
-        let address = text(spec, "clusterIP").parse().ok().map(Allocation::Address);
+        let address = families::allocated_address(spec).map(Allocation::Address);
         let ports = spec.get("ports").and_then(Value::as_array).into_iter().flatten();
         address.into_iter().chain(ports.filter_map(|port| self.port_allocation(port))).collect()
     }
@@ -167,35 +173,58 @@ impl ServiceAllocator<'_> {
         }
         admit_external_ips(self.storage, self.ranges, name, new, old).await?;
         if let Some(spec) = new.get_mut("spec").and_then(Value::as_object_mut) {
+            let prefix = self.admit_families(name, spec, old).await?;
             let address = self.check_address(spec, &old_allocations, is_api_service);
             let ports = self.check_node_ports(spec, &old_allocations, any_port);
             reject_invalid(SERVICES, name, address.into_iter().chain(ports).collect())?;
-            self.allocate_address(spec).await?;
+            self.allocate_address(name, spec, prefix).await?;
             self.allocate_ports(spec, &old_allocations).await?;
         }
         Ok(AllocationChanges::between(&old_allocations, &self.allocations_of(new)))
     }
 
-    async fn allocate_address(&self, spec: &mut Spec) -> Result<(), Status> {
+    /// Settles the Service's families. Returns the cluster's prefix, if the Service needs it.
+    async fn admit_families(
+        &self,
+        name: &str,
+        spec: &mut Spec,
+        old: Option<&Value>,
+    ) -> Result<Option<Ipv6Prefix>, Status> {
+        if !families::wants_ipv6(spec) {
+            return Ok(None);
+        }
+
+        let settings = settings(self.storage).await?;
+        let prefix = ipv6_prefix(Some(&settings));
+        let has_pool = !LOAD_BALANCER_POOL.ranges(Some(&settings)).is_empty();
+        let admitted =
+            families::complete(spec, old.and_then(|old| old["spec"].as_object()), prefix)
+                .and_then(|()| families::check_ipv4_only(spec, has_pool));
+        reject_invalid(SERVICES, name, admitted.err().into_iter().collect()).map(|()| prefix)
+    }
+
+    async fn allocate_address(
+        &self,
+        name: &str,
+        spec: &mut Spec,
+        prefix: Option<Ipv6Prefix>,
+    ) -> Result<(), Status> {
         if text(spec, "type") == "ExternalName" {
             spec.remove("clusterIP");
             spec.remove("clusterIPs");
             return Ok(());
         }
-        if needs_address(spec) && text(spec, "clusterIP").is_empty() {
-            // The client may have set only `clusterIPs`.
-            let requested = spec.get("clusterIPs").and_then(|l| l.get(0)).and_then(Value::as_str);
-            let address = match requested {
-                Some(requested) => requested.to_owned(),
-                None => self.free_address().await?.ok_or_else(range_exhausted)?.to_string(),
-            };
-            spec.insert("clusterIP".to_owned(), Value::String(address));
+        if !needs_address(spec) {
+            spec.insert("clusterIPs".to_owned(), json!(["None"]));
+            return Ok(());
         }
-        if spec.get("clusterIPs").and_then(Value::as_array).is_none_or(Vec::is_empty) {
-            let address = spec["clusterIP"].clone();
-            spec.insert("clusterIPs".to_owned(), json!([address]));
-        }
-        Ok(())
+
+        let address = match families::allocated_address(spec) {
+            Some(address) => address,
+            None => self.free_address().await?.ok_or_else(range_exhausted)?,
+        };
+        let written = families::set_addresses(spec, address, prefix);
+        reject_invalid(SERVICES, name, written.err().into_iter().collect())
     }
 
     async fn allocate_ports(
@@ -260,7 +289,7 @@ impl ServiceAllocator<'_> {
         is_api_service: bool,
     ) -> Option<FieldError> {
         let range = self.ranges.service_cidr;
-        let address: Ipv4Addr = text(spec, "clusterIP").parse().ok()?;
+        let address = families::allocated_address(spec)?;
         if old_allocations.contains(&Allocation::Address(address)) {
             return None;
         }

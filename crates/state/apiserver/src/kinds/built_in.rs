@@ -7,7 +7,7 @@ use pontoon_model::{defaults, quantity, times, validate};
 use pontoon_store::FIRST_PROTOCOL;
 use serde_json::{Value, json};
 
-use crate::allocation::{networks, service};
+use crate::allocation::{families, networks, service};
 use crate::body::{check_kind, object_mut};
 use crate::error::type_error;
 use crate::kind::{Kind, Replicas, both, findings};
@@ -85,6 +85,9 @@ impl Kind for BuiltIn {
             networks::keep_attachments(&mut merged, old);
         }
         if sub.changes_desired_state() {
+            if resource.admits(Admission::ServiceAllocation) {
+                families::keep_families(&mut merged, old);
+            }
             self.set_defaults(&mut merged);
             defaults::remove_default_host_ports(resource, &mut merged, old, owners);
             resource.strategy.prepare_for_update(&mut merged, old);

@@ -13,7 +13,7 @@ use crate::objects::Objects;
 use crate::options::{DeleteOptions, Patch, WriteOptions, WrittenPart};
 
 /// A service with one port, 80, and with these fields of `spec`.
-fn service_with(name: &str, spec: Value) -> Value {
+pub(super) fn service_with(name: &str, spec: Value) -> Value {
     let mut body = service(name);
     json_patch::merge(&mut body, &json!({ "spec": spec }));
     body
@@ -37,7 +37,7 @@ async fn cluster_ip(fixture: &ObjectsFixture, name: &str) -> String {
     fixture.value(SERVICES, name).await["spec"]["clusterIP"].as_str().unwrap_or_default().to_owned()
 }
 
-async fn patch_service(
+pub(super) async fn patch_service(
     fixture: &ObjectsFixture,
     name: &str,
     patch: Value,

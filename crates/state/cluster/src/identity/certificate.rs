@@ -1,6 +1,6 @@
 //! A node's own key and certificate, and what a peer's certificate says about the peer.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
@@ -157,8 +157,8 @@ impl NodeCredentials {
     /// the node's after a change, or that of the service `kubernetes` if an earlier version signed
     /// it.
     #[must_use]
-    pub fn is_valid_for(&self, address: Ipv4Addr) -> bool {
-        self.has_name(&GeneralName::IPAddress(&address.octets()))
+    pub fn is_valid_for(&self, address: IpAddr) -> bool {
+        self.has_name(&GeneralName::IPAddress(&pontoon_ip_family::octets(address)))
     }
 
     /// Whether the certificate has the name of all nodes. Those of earlier versions lack it.

@@ -29,7 +29,7 @@ impl NodeRecord {
     /// Its public, tunnel and underlay addresses.
     #[must_use]
     pub fn addresses(&self) -> NodeAddresses {
-        NodeAddresses::advertised(self.address)
+        NodeAddresses::new(self.address, self.internal)
     }
 
     /// The address of its manager port.
@@ -87,12 +87,14 @@ impl ClusterRecords {
         let (mut required, mut version_precondition) = self.required_protocol().await?;
         loop {
             check_version(required)?;
-            let txn = Txn::new()
+            let mut txn = Txn::new()
                 .when(version_precondition)
                 .when(Compare::absent(node_key(&node.name)))
-                .when(Compare::absent(address_key(node.address)))
-                .then(Put::new(node_key(&node.name), encode(node)))
-                .then(Put::new(address_key(node.address), node.name.clone()));
+                .then(Put::new(node_key(&node.name), encode(node)));
+            for address in [node.address].into_iter().chain(node.internal.map(IpAddr::V4)) {
+                let key = address_key(address);
+                txn = txn.when(Compare::absent(key.clone())).then(Put::new(key, node.name.clone()));
+            }
             if self.store.txn(txn).await.map_err(|e| RpcError::internal(&e))?.succeeded {
                 return Ok(());
             }

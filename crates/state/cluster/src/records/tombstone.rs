@@ -80,8 +80,8 @@ impl ClusterRecords {
                 .then(release_address(&node.name, record.address))
                 .then(put_tombstone(node, now))
                 .then(Put::new(CLUSTER_KEY, encode(&cluster)));
-            if let Some(tunnel) = record.tunnel.as_ref().filter(|_| !record.is_behind_nat()) {
-                txn = txn.then(release_address(&node.name, tunnel.address.into()));
+            if let Some(address) = record.second_address() {
+                txn = txn.then(release_address(&node.name, address.into()));
             }
             for range in dependents {
                 txn = txn.then(range.clone());

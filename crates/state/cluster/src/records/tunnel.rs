@@ -33,6 +33,13 @@ impl NodeRecord {
     pub fn is_behind_nat(&self) -> bool {
         is_tunnel_address(self.address)
     }
+
+    /// The address that the node has in the tunnel and in the index, beside the advertised one.
+    #[must_use]
+    pub fn second_address(&self) -> Option<Ipv4Addr> {
+        let offered = self.tunnel.as_ref().map(|tunnel| tunnel.address);
+        self.internal.or(offered).filter(|_| !self.is_behind_nat())
+    }
 }
 
 /// Those of these nodes that are in the tunnel.
@@ -92,9 +99,9 @@ impl ClusterRecords {
         }
 
         self.change_tunnel(node, |record| async move {
-            let address = match (&record.tunnel, record.address) {
+            let address = match (&record.tunnel, record.addresses().underlay) {
                 (Some(tunnel), _) => tunnel.address,
-                (None, IpAddr::V4(address)) if record.is_behind_nat() => address,
+                (None, IpAddr::V4(address)) if is_tunnel_address(address.into()) => address,
                 (None, _) => self.free_tunnel_address().await?,
             };
             let seen_at = record.tunnel.as_ref().and_then(|tunnel| tunnel.seen_at);
@@ -132,10 +139,8 @@ impl ClusterRecords {
             let mut txn = Txn::new()
                 .when(Compare::unchanged(node_key(&node.name), revision))
                 .then(Put::new(node_key(&node.name), encode(&new)));
-            if let Some(tunnel) =
-                new.tunnel.filter(|_| old.tunnel.is_none() && !old.is_behind_nat())
-            {
-                let key = address_key(tunnel.address.into());
+            if let Some(address) = new.second_address().filter(|_| old.second_address().is_none()) {
+                let key = address_key(address.into());
                 txn = txn.when(Compare::absent(key.clone())).then(Put::new(key, node.name.clone()));
             }
             if self.store.txn(txn).await.map_err(|e| RpcError::internal(&e))?.succeeded {

@@ -1,7 +1,9 @@
 //! Encryption between nodes on one network. The lab tests the kernel's WireGuard.
 
 mod homes;
+mod ipv6;
 mod mesh;
+mod translated;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};

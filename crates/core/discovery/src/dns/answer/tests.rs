@@ -263,3 +263,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn each_family_has_its_own_records() {
+    let spec = json!({"clusterIP": "fd00::a60:a", "clusterIPs": ["fd00::a60:a", "10.96.0.10"],
+        "ports": [{"name": "http", "port": 80}]});
+    let zone = zone_of(&[service("web", spec)], &[]);
+    let ask = |name: &str, kind| match answer(&zone, &request(name, kind), &Rotation::default()) {
+        DnsOutcome::Reply(reply) => (data(&reply.answers), data(&reply.additionals)),
+        other => panic!("{name}: {other:?}"),
+    };
+
+    let name = "web.default.svc.cluster.local.";
+    assert_eq!(ask(name, RecordType::A).0, ["10.96.0.10"]);
+    assert_eq!(ask(name, RecordType::AAAA).0, ["fd00::a60:a"]);
+    let (ports, addresses) = ask(name, RecordType::SRV);
+    assert_eq!((ports.len(), addresses.len()), (1, 2));
+    let reverse = Name::from("fd00::a60:a".parse::<IpAddr>().unwrap());
+    assert_eq!(ask(&reverse.to_ascii(), RecordType::PTR).0, [name]);
+}

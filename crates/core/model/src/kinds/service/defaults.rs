@@ -1,5 +1,6 @@
 //! Defaults of Services.
 
+use pontoon_ip_family::IpFamily;
 use serde_json::{Value, json};
 
 use crate::defaults::{JsonObject, each_of, set_default, set_default_text, text, with};
@@ -38,7 +39,8 @@ pub(super) fn set_spec_defaults(spec: &mut JsonObject) {
     }
     set_default(spec, "internalTrafficPolicy", json!("Cluster"));
     set_default(spec, "ipFamilyPolicy", json!("SingleStack"));
-    set_default(spec, "ipFamilies", json!(["IPv4"]));
+    let families = requested_families(spec);
+    set_default(spec, "ipFamilies", json!(families));
     let external_ips = spec.get("externalIPs").and_then(Value::as_array);
     let has_external_ips = external_ips.is_some_and(|all| !all.is_empty());
     if service_type == "NodePort" || service_type == "LoadBalancer" || has_external_ips {
@@ -47,4 +49,12 @@ pub(super) fn set_spec_defaults(spec: &mut JsonObject) {
     if service_type == "LoadBalancer" {
         set_default(spec, "allocateLoadBalancerNodePorts", json!(true));
     }
+}
+
+/// The families of the cluster IPs that a Service asks for, or else IPv4.
+fn requested_families(spec: &JsonObject) -> Vec<&'static str> {
+    let primary = IpFamily::of_text(text(spec, "clusterIP")).unwrap_or(IpFamily::V4);
+    let second = spec.get("clusterIPs").and_then(|all| IpFamily::of_text(all[1].as_str()?));
+    let second = second.filter(|second| *second != primary);
+    [primary].into_iter().chain(second).map(IpFamily::name).collect()
 }

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
+use pontoon_ip_family::IpFamily;
 
 use crate::validate::{ErrorList, FieldPath, PROTOCOLS, SPEC, meta, name, probe};
 
 const TYPES: &[&str] = &["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
 const POLICIES: &[&str] = &["Cluster", "Local"];
+const INVALID_ADDRESS: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
 /// The longest session affinity: a day.
 const MAX_AFFINITY_SECONDS: i32 = 86_400;
 
@@ -154,9 +156,8 @@ fn check_port(at: &FieldPath<'_>, port: &ServicePort, name_required: bool, error
 fn check_addresses(spec: &ServiceSpec, errors: &mut ErrorList) {
     let ip = spec.cluster_ip.as_deref().unwrap_or_default();
     let at = SPEC.child("clusterIPs");
-    if !["", "None"].contains(&ip) && !matches!(ip.parse(), Ok(IpAddr::V4(_))) {
-        let why = "must be a valid IP address, (e.g. 10.9.8.7); this cluster's services have IPv4 addresses";
-        errors.invalid(&at.index(0), ip, why);
+    if !["", "None"].contains(&ip) && IpFamily::of_text(ip).is_none() {
+        errors.invalid(&at.index(0), ip, INVALID_ADDRESS);
     }
     let all = spec.cluster_ips.as_deref().unwrap_or_default();
     if let Some(first) = all.first()
@@ -168,15 +169,55 @@ fn check_addresses(spec: &ServiceSpec, errors: &mut ErrorList) {
         let policies = &["PreferDualStack", "RequireDualStack", "SingleStack"];
         errors.one_of(&SPEC.child("ipFamilyPolicy"), policy, policies);
     }
-    let families = spec.ip_families.as_deref().unwrap_or_default();
-    if let Some(family) = families.iter().find(|f| *f != "IPv4") {
-        let at = SPEC.child("ipFamilies");
-        errors.invalid(&at.index(0), family, "not configured on this cluster");
-    }
+    check_families(spec, errors);
     for (i, ip) in spec.external_ips.iter().flatten().enumerate() {
         if !matches!(ip.parse(), Ok(IpAddr::V4(_))) {
             let at = SPEC.child("externalIPs");
             errors.invalid(&at.index(i), ip, "must be a valid IP address, (e.g. 10.9.8.7)");
         }
+    }
+}
+
+/// Checks that the families, the cluster IPs and the policy agree.
+fn check_families(spec: &ServiceSpec, errors: &mut ErrorList) {
+    let (families_at, addresses_at) = (SPEC.child("ipFamilies"), SPEC.child("clusterIPs"));
+    let families = spec.ip_families.as_deref().unwrap_or_default();
+    for (i, family) in families.iter().enumerate() {
+        errors.one_of(&families_at.index(i), family, &["IPv4", "IPv6"]);
+        if families[..i].contains(family) {
+            errors.duplicate(&families_at.index(i), family);
+        }
+    }
+
+    let all = spec.cluster_ips.as_deref().unwrap_or_default();
+    let addresses: Vec<&String> = spec.cluster_ip.iter().chain(all.iter().skip(1)).collect();
+    if let [first, second, rest @ ..] = &addresses[..] {
+        let [first, second] = [first, second].map(|address| IpFamily::of_text(address));
+        if second.is_none() {
+            errors.invalid(&addresses_at.index(1), addresses[1], INVALID_ADDRESS);
+        } else if is_headless(spec) {
+            errors.invalid(&addresses_at, all, "'None' must be the first and only value");
+        } else if first == second || !rest.is_empty() {
+            errors.invalid(
+                &addresses_at,
+                all,
+                "may specify no more than one IP for each IP family",
+            );
+        }
+    }
+    for (i, (address, family)) in addresses.iter().zip(families).enumerate() {
+        if IpFamily::of_text(address).is_some_and(|own| own.name() != family) {
+            let why = format!("expected an {family} value as indicated by `ipFamilies[{i}]`");
+            errors.invalid(&addresses_at.index(i), address, &why);
+        }
+    }
+
+    let policy = spec.ip_family_policy.as_deref().unwrap_or_default();
+    if policy == "SingleStack" && families.len().max(addresses.len()) > 1 {
+        let many = if addresses.len() > 1 { "cluster IPs" } else { "IP families" };
+        let why = format!(
+            "must be 'RequireDualStack' or 'PreferDualStack' when multiple {many} are specified"
+        );
+        errors.invalid(&SPEC.child("ipFamilyPolicy"), policy, &why);
     }
 }

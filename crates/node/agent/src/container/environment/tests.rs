@@ -27,6 +27,7 @@ fn environment_of(container: Value) -> Result<Vec<String>, String> {
         json!({"metadata": {"name": "p", "namespace": "d"}, "spec": {"containers": [container]}});
     let pod = serde_json::from_value(pod).unwrap();
     let context = PodContext {
+        ipv6: Default::default(),
         pod: &pod,
         pod_ip: None,
         node_name: "n1",

@@ -1,5 +1,5 @@
 //! The host ports that only Docker's containers and tasks have: those whose number the node
-//! chooses, and those on IPv6, which the daemon [relays](crate::pod::relay).
+//! chooses, and those on IPv6, which the daemon [relays](pontoon_agent_network::relay).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
+use pontoon_agent_network::relay::{ClientFilter, Relay, RelayedPort, has_ipv6};
 use pontoon_agent_network::{
     LocalNetworking, PodNetworkError, PodPort, all_host_ports, gateway_endpoint,
 };
@@ -28,7 +29,6 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::PodEvent;
-use crate::pod::relay::{ClientFilter, Relay, RelayedPort, has_ipv6};
 use crate::pod::state::{PodState, SandboxState};
 use crate::shared::WorkerContext;
 
@@ -162,7 +162,12 @@ fn free_port(shared: &WorkerContext, protocol: TransportProtocol) -> io::Result<
 /// The pod's host ports, which lead to its address in the pod network or in a bridge network.
 pub(super) fn host_ports(pod: &Pod, state: &PodState) -> Vec<PodPort> {
     let Some(address) = port_target(pod, state) else { return Vec::new() };
-    all_host_ports(pod, &state.added_ports, address)
+    let mut ports = all_host_ports(pod, &state.added_ports, address);
+
+    // Docker's are relayed, which also reaches a program that listens only on IPv4.
+    let is_dual_stack = state.ipv6.pod.is_some() && docker_settings(pod).is_none();
+    ports.iter_mut().for_each(|port| port.is_dual_stack = is_dual_stack && port.host_ip.is_none());
+    ports
 }
 
 /// The address to which the pod's host ports lead.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ pub(super) fn filled_in(
     restarts: u32,
 ) -> Result<Arc<Pod>, ConfigError> {
     let assignments = shared.assignments.borrow().clone();
-    let context = shared.context(pod, state.ip, &assignments);
+    let context = shared.context(pod, state, &assignments);
     Ok(match template::fill_in(&context, restarts)? {
         Cow::Borrowed(_) => pod.clone(),
         Cow::Owned(pod) => Arc::new(pod),
@@ -87,7 +87,9 @@ impl EtcFiles<'_> {
             let node = self.shared.config.node_address;
             docker_hosts::hosts(self.pod, addresses, &hostname, node, &node_hosts)
         } else {
-            hosts(self.pod, addresses.first().copied(), &hostname, domain, &node_hosts)
+            let ipv4 = addresses.first().copied().map(IpAddr::V4);
+            let own = Vec::from_iter(ipv4.into_iter().chain(self.state.ipv6.pod.map(IpAddr::V6)));
+            hosts(self.pod, &own, &hostname, domain, &node_hosts)
         };
         write_if_changed(&self.dirs.data.join("etc/hosts"), &text)
     }

@@ -25,7 +25,7 @@ use super::{PodEventType, PodWorker};
 use crate::container::{ConfigError, limits};
 use crate::kept::ContainerDirectory;
 use crate::pod::plan::is_terminal;
-use crate::pod::state::{SANDBOX_BACKOFF, SandboxState, after};
+use crate::pod::state::{PodIpv6, SANDBOX_BACKOFF, SandboxState, after};
 use crate::pod::sysctls::sysctls;
 use crate::shared::WorkerContext;
 use crate::start_failure;
@@ -124,6 +124,7 @@ impl PodWorker {
             true => Some(self.shared.pod_network.allocate(&self.id.uid)?),
             false => None,
         };
+        self.state.ipv6 = PodIpv6::new(self.shared.pod_network.ipv6(), self.state.ip);
         self.state.holds_address = has_address;
         self.state.added_ports.clear();
         let ports = host_ports(&self.pod, &self.state);

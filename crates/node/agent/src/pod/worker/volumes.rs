@@ -32,7 +32,7 @@ impl PodWorker {
     /// The volumes of `pod`, which is the worker's pod with or without its placeholders.
     pub(super) fn resolve_volumes(&self, pod: &Pod) -> PodVolumeSpec {
         let assignments = self.shared.assignments.borrow().clone();
-        let context = self.shared.context(pod, self.state.ip, &assignments);
+        let context = self.shared.context(pod, &self.state, &assignments);
         sources::resolve_on_node(&context, &self.shared.config)
     }
 
@@ -61,13 +61,13 @@ impl PodWorker {
 
         // Volumes outlive the restarts of containers, so template variables in them have the values
         // of the first run.
-        let (shared, ip) = (self.shared.clone(), self.state.ip);
+        let shared = self.shared.clone();
         let pod = filled_in(&shared, &self.pod, &self.state, 0)?;
         let (assignments, run) =
             (shared.assignments.borrow().clone(), present_run(&self.pod, &self.state));
         let assignments =
-            file_templates::expand(&shared.context(&self.pod, ip, &assignments), run)?;
-        let context = shared.context(&pod, ip, &assignments);
+            file_templates::expand(&shared.context(&self.pod, &self.state, &assignments), run)?;
+        let context = shared.context(&pod, &self.state, &assignments);
 
         let spec = sources::resolve_on_node(&context, &shared.config);
         if self.state.sandbox != SandboxState::Ready {

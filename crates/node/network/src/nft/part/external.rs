@@ -8,6 +8,7 @@ use crate::nft::schema::{
     DESTINATIONS, DROPPED, DROPPED_PORTS, NODE_PORTS, POOL, POOL_PORTS, REFUSED, REFUSED_PORTS,
 };
 use crate::nft::table::{ServicePortKey, VirtualService};
+use pontoon_ip_family::octets;
 
 impl Part {
     /// `chain_of_all` is the chain for all backends, if there are any.
@@ -20,7 +21,7 @@ impl Part {
         let (access, protocol, port) = (&service.external, service.protocol, service.port);
         if let Some(address) = access.pool_address {
             let open_port = destination(address, protocol, port);
-            self.add(POOL, address.octets().to_vec(), Data::Member);
+            self.add(POOL, octets(address), Data::Member);
             self.add(POOL_PORTS, open_port.clone(), Data::Member);
             if access.to_host
                 && let Some(chain) = self.admission_chain(key, service, None)

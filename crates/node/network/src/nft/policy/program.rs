@@ -23,8 +23,9 @@ use crate::nft::rule::{KEY, RuleVerdict, RuleWriter, SetRef};
 use crate::nft::{forward, guard};
 use imbl::OrdSet;
 use imbl::ordset::DiffItem;
+use pontoon_ip_family::{IpFamily, Stack, octets};
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 
 /// After the tables that reject packets, so that their clients get the error.
@@ -52,8 +53,9 @@ type SetKey = (Arc<str>, bool);
 type ChainKey = (PolicyDirection, Arc<[PolicyRule]>);
 
 /// What the table in the kernel has. Chains and sets have numbers that are never used again.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct PolicyProgram {
+    stack: Stack,
     /// The number of each pod's chain of rules.
     pods: BTreeMap<(PolicyDirection, Ipv4Addr), u64>,
     chains: BTreeMap<ChainKey, u64>,
@@ -65,7 +67,7 @@ pub(super) struct PolicyProgram {
 
 impl PolicyProgram {
     /// Adds the static part to an empty table.
-    pub(super) fn new(batch: &mut NftBatch) -> Self {
+    pub(super) fn new(stack: Stack, batch: &mut NftBatch) -> Self {
         for direction in PolicyDirection::BOTH {
             let chains = direction.chains();
             let sets =
@@ -99,7 +101,8 @@ impl PolicyProgram {
                 rule.address(direction.end(), KEY).if_member(pods, KEY).verdict(RuleVerdict::Drop);
             });
         }
-        let program = Self::default();
+        let (pods, chains, sets) = Default::default();
+        let program = Self { stack, pods, chains, sets, allowed: 0, last_number: 0 };
         program.add_allowed_sets(batch);
         program
     }
@@ -198,9 +201,13 @@ impl PolicyProgram {
             batch.add_set(SetSpec { name, key, values: MapValues::None, timeout: None });
             (number, OrdSet::new())
         });
-        let element = |member: &SocketAddrV4| match has_ports {
-            true => target(*member),
-            false => member.ip().octets().to_vec(),
+        let element = |member: &SocketAddrV4| {
+            let address = self.stack.address(*member.ip());
+            if has_ports {
+                target(SocketAddr::new(address, member.port()))
+            } else {
+                octets(address)
+            }
         };
         let (mut added, mut removed) = (Vec::new(), Vec::new());
         if !old.ptr_eq(&members) {
@@ -227,7 +234,11 @@ impl PolicyProgram {
         let number = self.next_number();
         let (chain, allow) = (rules_chain(number), direction.named("allow"));
         batch.add_chain(&chain);
-        for one in rules {
+        let is_of_family = |rule: &&PolicyRule| match rule.peers {
+            PolicyPeers::Range(first, _) => IpFamily::of(first) == self.stack.family(),
+            PolicyPeers::Any | PolicyPeers::Set(_) => true,
+        };
+        for one in rules.iter().filter(is_of_family) {
             batch.add_rule(&chain, |rule| {
                 self.write_conditions(direction, one, rule);
                 rule.verdict(RuleVerdict::Goto(&allow));
@@ -261,7 +272,7 @@ impl PolicyProgram {
                 rule.connection(&[peer]).if_member(SetRef::Named(&set(name, false)), KEY);
             }
             PolicyPeers::Range(first, last) => {
-                rule.if_connection_has(peer, &first.octets(), &last.octets());
+                rule.if_connection_has(peer, &octets(*first), &octets(*last));
             }
         }
     }
@@ -274,7 +285,7 @@ impl PolicyProgram {
     ) -> bool {
         let old = std::mem::replace(&mut self.pods, pods);
         for &(direction, address) in old.keys().filter(|pod| !self.pods.contains_key(*pod)) {
-            let (chain, key) = (direction.chain_of(address), [address.octets().to_vec()]);
+            let (chain, key) = (direction.chain_of(address), [octets(self.stack.address(address))]);
             batch.delete_elements(direction.pods(), &key);
             batch.delete_elements(&direction.chains(), &key);
             batch.flush_chain(&chain);
@@ -282,13 +293,13 @@ impl PolicyProgram {
         }
         for (pod, number) in self.pods.iter().filter(|(pod, new)| old.get(*pod) != Some(*new)) {
             let (direction, address) = *pod;
-            let (chain, key) = (direction.chain_of(address), address.octets());
+            let (chain, key) = (direction.chain_of(address), octets(self.stack.address(address)));
             if old.contains_key(pod) {
                 batch.flush_chain(&chain);
             } else {
                 batch.add_chain(&chain);
-                batch.add_elements(direction.pods(), &[(key.to_vec(), Data::Member)]);
-                let element = (key.to_vec(), Data::Goto(chain.clone()));
+                batch.add_elements(direction.pods(), &[(key.clone(), Data::Member)]);
+                let element = (key.clone(), Data::Goto(chain.clone()));
                 batch.add_elements(&direction.chains(), &[element]);
             }
             batch.add_rule(&chain, |rule| {

@@ -22,10 +22,11 @@ impl RuleWriter<'_> {
     /// Loads these fields, concatenated, into [`KEY`]. No packet without a connection matches.
     pub(in crate::nft) fn connection(&mut self, fields: &[ConnectionField]) -> &mut Self {
         let mut to: Register = KEY;
+        let source = self.by_family(libc::NFT_CT_SRC_IP, libc::NFT_CT_SRC_IP6);
         for field in fields {
             let (key, direction) = match field {
-                ConnectionField::Client => (libc::NFT_CT_SRC_IP, ORIGINAL),
-                ConnectionField::Server => (libc::NFT_CT_SRC_IP, REPLY),
+                ConnectionField::Client => (source, ORIGINAL),
+                ConnectionField::Server => (source, REPLY),
                 ConnectionField::Protocol => (libc::NFT_CT_PROTOCOL, ORIGINAL),
                 ConnectionField::Port => (libc::NFT_CT_PROTO_SRC, REPLY),
             };
@@ -33,7 +34,7 @@ impl RuleWriter<'_> {
                 m.put_be32(nfta::CT_DREG, to.0).put_be32(nfta::CT_KEY, key as u32);
                 m.put_u8(nfta::CT_DIRECTION, direction);
             });
-            to = to.next();
+            to = if key == source { self.after_address(to) } else { to.next() };
         }
         self
     }

@@ -6,7 +6,7 @@ use crate::netlink::NetlinkMessage;
 /// The bytes after `nlmsghdr`.
 fn bytes(write: impl FnOnce(&mut RuleWriter<'_>)) -> Vec<u8> {
     let mut message = NetlinkMessage::new(0, 0, &[], "test");
-    write(&mut RuleWriter::new(&mut message));
+    write(&mut RuleWriter::new(&mut message, pontoon_ip_family::IpFamily::V4));
     message.bytes()[16..].to_vec()
 }
 

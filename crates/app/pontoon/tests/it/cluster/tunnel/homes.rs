@@ -37,10 +37,10 @@ struct Sites {
 }
 
 /// Takes a machine's address and link, and gives it 192.168.1.2 instead.
-struct Router(Netns, Ipv4Addr);
+pub(super) struct Router(Netns, Ipv4Addr);
 
 impl Router {
-    fn in_front_of(world: &World, machine: &str) -> Self {
+    pub(super) fn in_front_of(world: &World, machine: &str) -> Self {
         let router = Self(Netns::create().unwrap(), world.address(machine));
         let (home, own) =
             (format!("/proc/{}/ns/net", world.pid(machine)), router.0.path_for_others());
@@ -68,6 +68,14 @@ impl Router {
              ip address add {}/24 dev eth0",
             self.1
         ));
+    }
+
+    /// Also lets everything in.
+    pub(super) fn translate_one_to_one(&self) {
+        self.run(
+            "nft 'table ip router { chain arriving { type nat hook prerouting priority -100;
+                 iifname eth0 dnat to 192.168.1.2; }; }'",
+        );
     }
 
     fn run(&self, script: &str) {
@@ -166,7 +174,10 @@ fn homes_are_workers_and_need_encryption(sites: &Sites) {
     let promotion = refusal(&["node", "promote", HOMES[0]]);
     assert!(promotion.contains("home1 is behind NAT"), "{promotion}");
     for change in [["settings", "set", "encryption=false"], ["settings", "unset", "encryption"]] {
-        assert!(refusal(&change).contains("is behind NAT and needs encryption"), "{change:?}");
+        assert!(
+            refusal(&change).contains("is behind NAT or on IPv6, and needs encryption"),
+            "{change:?}"
+        );
     }
 }
 

@@ -1,5 +1,5 @@
-//! Relays a host port on IPv6 to a container, as `docker-proxy` does. Containers have only IPv4
-//! addresses, and nftables cannot translate between the families.
+//! Relays a port on IPv6 to a container or Service that has only IPv4, as `docker-proxy` does.
+//! nftables cannot translate between the families.
 
 use std::collections::HashMap;
 use std::io;
@@ -50,18 +50,18 @@ pub fn has_ipv6() -> bool {
 }
 
 /// Tells whether the client with this address is served.
-pub(crate) type ClientFilter = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
+pub type ClientFilter = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
 
 /// A port of the node, and where it leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct RelayedPort {
+pub struct RelayedPort {
     pub protocol: TransportProtocol,
     pub address: SocketAddrV6,
     pub target: SocketAddrV4,
 }
 
 /// An open port.
-pub(crate) struct Relay {
+pub struct Relay {
     socket: RelaySocket,
     target: SocketAddrV4,
     _permit: SemaphorePermit<'static>,
@@ -73,7 +73,9 @@ enum RelaySocket {
 }
 
 impl Relay {
-    pub(crate) fn open(port: RelayedPort) -> io::Result<Self> {
+    /// # Errors
+    /// When the port is in use, or the node has too many.
+    pub fn open(port: RelayedPort) -> io::Result<Self> {
         let too_many = |_| io::Error::other("the node has too many ports on IPv6");
         let permit = PORTS.try_acquire().map_err(too_many)?;
         let is_tcp = port.protocol == TransportProtocol::Tcp;
@@ -99,7 +101,7 @@ impl Relay {
     }
 
     /// Serves clients. Dropping the future closes the port and their connections.
-    pub(crate) async fn run(self, filter: ClientFilter) {
+    pub async fn run(self, filter: ClientFilter) {
         match &self.socket {
             RelaySocket::Tcp(listener) => serve_tcp(listener, self.target, &filter).await,
             RelaySocket::Udp(socket) => serve_udp(socket, self.target, &filter).await,

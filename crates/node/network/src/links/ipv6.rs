@@ -1,0 +1,140 @@
+//! IPv6 for pods, beside IPv4.
+//!
+//! Neighbour discovery is not used: MACs follow from addresses, so each neighbour has a permanent
+//! entry, which no pod can forge. No link has a link-local address. Without one, the kernel sends no
+//! redirects, which would lead pods past NAT and policies, and which no sysctl turns off.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use ipnet::Ipv6Net;
+use pontoon_ip_family::{Ipv6Prefix, last_bits};
+
+use super::Links;
+use crate::netlink::NetlinkSocket;
+use crate::rtnl::neighbour::{self, Neighbour, NeighbourTable};
+use crate::rtnl::{address, link, route};
+use crate::sysctl::{self, Setting};
+use crate::{HostAddress, HostForwarding, Ipv6Links, Result, mac};
+
+const LINKS: &str = "ipv6/conf";
+/// The value of `forwarding` when a node has enabled it. The kernel only asks whether it is 0, and
+/// other programs write 1.
+const FORWARDS_FOR_PODS: &str = "2";
+
+fn setting(link: &str, name: &str, value: &'static str) -> Setting {
+    Setting::new(format!("{LINKS}/{link}/{name}"), value)
+}
+
+fn no_link_local(link: &str) -> Setting {
+    setting(link, "addr_gen_mode", "1")
+}
+
+/// Disables IPv6 on a link of the calling thread's namespace, unless [`enable`] has enabled it.
+pub(super) fn keep_off(link: &str) {
+    if !no_link_local(link).is_set() {
+        setting(link, "disable_ipv6", "1").try_set();
+    }
+}
+
+/// Enables IPv6 on such a link, without any address or route that the kernel would add by itself.
+fn enable(link: &str) -> Result<()> {
+    no_link_local(link).set()?;
+    let off = ["accept_ra", "accept_redirects", "accept_dad", "disable_ipv6"];
+    off.into_iter().try_for_each(|name| setting(link, name, "0").set())
+}
+
+/// Gives a pod's link its address and default route. The thread must be in the pod's namespace.
+pub(super) fn configure_pod(
+    socket: &mut NetlinkSocket,
+    (name, index): (&str, u32),
+    address: Ipv6Addr,
+    gateway: Ipv4Addr,
+) -> Result<()> {
+    enable(name)?;
+    address::add_ipv6(socket, index, address)?;
+
+    let gateway = entry(Ipv6Prefix::LINK_LOCAL.address(gateway));
+    neighbour::add(socket, NeighbourTable::Ndp, index, gateway)?;
+    route::add(socket, Ipv6Net::default(), index, Some(gateway.address))
+}
+
+fn entry(address: Ipv6Addr) -> Neighbour {
+    let address = IpAddr::V6(address);
+    Neighbour { address, mac: mac::of(last_bits(address)) }
+}
+
+impl Links {
+    pub(crate) fn ensure_ipv6(&self, links: &Ipv6Links) -> Result<()> {
+        self.run_inside(|| {
+            enable(&links.bridge)?;
+            enable(&links.vxlan)?;
+            forward()
+        })??;
+
+        let mut socket = self.socket();
+        let bridge = link::index(&mut socket, &links.bridge)?;
+        address::add_ipv6(&mut socket, bridge, links.prefix.address(links.gateway))?;
+        // For this node's pods and for Services. It also keeps the default route from taking
+        // packets for a node whose own route is missing.
+        route::add(&mut socket, links.prefix.all(), bridge, None)
+    }
+
+    pub(crate) fn set_ipv6_pods(&self, bridge: &str, pods: BTreeSet<Ipv6Addr>) -> Result<()> {
+        let mut socket = self.socket();
+        let bridge = link::index(&mut socket, bridge)?;
+        let present =
+            BTreeSet::from_iter(neighbour::list(&mut socket, NeighbourTable::Ndp, bridge)?);
+        let wanted: BTreeSet<_> = pods.into_iter().map(entry).collect();
+
+        for stale in present.difference(&wanted) {
+            neighbour::delete(&mut socket, NeighbourTable::Ndp, bridge, *stale)?;
+        }
+        let mut missing = wanted.difference(&present);
+        missing.try_for_each(|pod| neighbour::add(&mut socket, NeighbourTable::Ndp, bridge, *pod))
+    }
+
+    pub(crate) fn host_ipv6_forwarding(&self) -> Result<HostForwarding> {
+        self.run_inside(|| match setting("all", "forwarding", "1").is_set() {
+            true => HostForwarding::All,
+            false => HostForwarding::Links(BTreeSet::new()),
+        })
+    }
+
+    pub(crate) fn stop_ipv6_forwarding(&self) -> Result<()> {
+        self.run_inside(|| match setting("all", "forwarding", FORWARDS_FOR_PODS).is_set() {
+            true => setting("all", "forwarding", "0").set(),
+            false => Ok(()),
+        })?
+    }
+
+    /// Those of global scope that are meant to last, without the addresses of our own links.
+    pub(crate) fn ipv6_addresses(&self) -> Result<Vec<HostAddress<Ipv6Net>>> {
+        let mut links = self.links()?;
+        links.retain(|link| link.alias.as_deref().and_then(|alias| self.tag(alias)).is_none());
+        let addresses = address::list_ipv6(&mut self.socket())?;
+
+        let stable = addresses.into_iter().filter(|address| address.global);
+        let with_link = stable.filter_map(|address| {
+            let link = links.iter().find(|link| link.index == address.link)?;
+            Some(HostAddress { address: address.address, link: link.name.clone(), mtu: link.mtu })
+        });
+        Ok(with_link.collect())
+    }
+}
+
+/// Enables forwarding, which IPv6 has only for the whole host. The kernel would then drop the routes
+/// that it has learned from routers, except on links whose `accept_ra` is 2.
+fn forward() -> Result<()> {
+    if !setting("all", "forwarding", "0").is_set() {
+        return Ok(());
+    }
+
+    for link in sysctl::list(LINKS)? {
+        let listens = setting(&link, "accept_ra", "1").is_set();
+        if listens && setting(&link, "forwarding", "0").is_set() {
+            setting(&link, "accept_ra", "2").try_set();
+        }
+    }
+    setting("all", "forwarding", FORWARDS_FOR_PODS).set()
+}
