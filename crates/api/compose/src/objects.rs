@@ -198,7 +198,7 @@ fn read_network(
     if let Some(field) = fields.take("enable_ipv6")
         && field.flag()?
     {
-        notices.push(field.message("has no effect: networks have only IPv4 addresses"));
+        notices.push(field.message("has no effect: overlay networks have only IPv4 addresses"));
     }
     if fields.read("enable_ipv4", ComposeField::flag)? == Some(false) {
         request.insert("EnableIPv4".to_owned(), json!(false));

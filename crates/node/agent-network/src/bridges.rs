@@ -151,7 +151,15 @@ impl NodeBridges {
         }
         if let Some(endpoint) = gateway_endpoint(endpoints).filter(|_| is_gateway) {
             let (interface, gateway) = (endpoint.interface.clone(), endpoint.bridge.address.addr());
-            self.kernel.set_gateway(netns.clone(), interface, gateway).await?;
+            self.kernel.set_gateway(netns.clone(), interface, gateway.into()).await?;
+        }
+        let on_ipv6 =
+            Vec::from_iter(endpoints.iter().filter(|it| it.bridge.ipv6.is_some()).cloned());
+        if let Some(endpoint) = gateway_endpoint(&on_ipv6).filter(|_| is_gateway)
+            && let Some(gateway) = endpoint.bridge.ipv6_gateway()
+        {
+            let interface = endpoint.interface.clone();
+            self.kernel.set_gateway(netns.clone(), interface, gateway.addr().into()).await?;
         }
         Ok(())
     }
@@ -241,6 +249,9 @@ impl NodeBridges {
         });
         self.kernel.set(BridgeSet { bridges: bridges.clone(), pods }).await?;
         self.network.ensure_forwarding().await?;
+        if bridges.iter().any(|bridge| bridge.ipv6.is_some()) {
+            self.network.guard_ipv6_forwarding().await?;
+        }
         self.firewall.accept(&written.devices, &bridges).await?;
         for bridge in &bridges {
             if let Err(error) = self.kernel.ensure(bridge.clone(), self.ports_of(bridge)).await {
@@ -278,13 +289,15 @@ fn names(members: &BTreeMap<String, DockerNetworking>, network: &str) -> Option<
     let mut endpoints = all.filter(|endpoint| endpoint.network == network).peekable();
     let any = *endpoints.peek()?;
     let named = endpoints.map(|endpoint| (endpoint.address, endpoint.names.as_slice()));
-    Some(NetworkNames::of_members(&any.network_name, any.bridge.address.trunc(), named))
+    let names = NetworkNames::of_members(&any.network_name, any.bridge.address.trunc(), named);
+    Some(names.with_ipv6(any.bridge.ipv6_prefix()))
 }
 
 fn device(bridge: &Bridge, host_mtu: u32) -> HostBridge {
     HostBridge {
         name: bridge.device.clone(),
         address: bridge.address,
+        ipv6: bridge.ipv6_gateway(),
         mtu: bridge.mtu.unwrap_or(host_mtu),
         internal: bridge.internal,
         masquerade: bridge.masquerade,
@@ -298,6 +311,7 @@ fn port(uid: &str, netns: &Arc<Netns>, endpoint: &BridgeEndpoint) -> BridgePort 
         bridge: endpoint.bridge.device.clone(),
         interface: endpoint.interface.clone(),
         address: Ipv4Net::new_assert(endpoint.address, endpoint.bridge.address.prefix_len()),
+        ipv6: endpoint.bridge.ipv6_of(endpoint.address),
         link_local: endpoint.link_local.clone(),
         mac: endpoint.mac,
         isolated: !endpoint.bridge.connects_members,

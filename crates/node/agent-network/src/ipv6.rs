@@ -77,7 +77,7 @@ impl Ipv6Network {
 
         let ensured = async {
             // The filter must exist before forwarding is enabled.
-            guard.ensure_ipv6(prefix, self.network.host_ipv6_forwarding().await?).await?;
+            guard.ensure_ipv6(Some(prefix), self.network.host_ipv6_forwarding().await?).await?;
             let (bridge, vxlan) = (self.config.bridge.clone(), self.config.vxlan.clone());
             self.network.ensure_ipv6(Ipv6Links { prefix, bridge, gateway, vxlan }).await?;
             Ok(NodeIpv6 { prefix, host: self.host_address().await? })

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent_state::pod_spec::is_docker_container;
+use pontoon_ip_family::Ipv6Prefix;
 use pontoon_model::docker::annotation;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,9 @@ pub struct Bridge {
     pub device: String,
     /// The gateway's address, with the prefix of the subnet.
     pub address: Ipv4Net,
+    /// The IPv6 subnet, if it has one; /96 or larger.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<Ipv6Net>,
     /// `None` follows the host's link.
     pub mtu: Option<u32>,
     /// Whether its members reach nothing outside of it.
@@ -27,6 +31,23 @@ pub struct Bridge {
     pub masquerade: bool,
     /// Whether its members reach each other.
     pub connects_members: bool,
+}
+
+impl Bridge {
+    pub(crate) fn ipv6_prefix(&self) -> Option<Ipv6Prefix> {
+        self.ipv6.map(|subnet| subnet.network().into())
+    }
+
+    /// The IPv6 address of the member or gateway at this address, with the subnet's prefix length.
+    #[must_use]
+    pub fn ipv6_of(&self, address: Ipv4Addr) -> Option<Ipv6Net> {
+        Some(Ipv6Net::new_assert(self.ipv6_prefix()?.address(address), self.ipv6?.prefix_len()))
+    }
+
+    #[must_use]
+    pub fn ipv6_gateway(&self) -> Option<Ipv6Net> {
+        self.ipv6_of(self.address.addr())
+    }
 }
 
 /// A local pod's place in a bridge network.

@@ -308,6 +308,12 @@ impl NodeNetwork {
         }
     }
 
+    /// Restricts what the host forwards of IPv6, before a bridge network enables that.
+    pub(crate) async fn guard_ipv6_forwarding(&self) -> Result<(), NetworkError> {
+        let host = self.network.host_ipv6_forwarding().await?;
+        self.forward_guard.ensure_ipv6(self.ipv6.wanted(), host).await
+    }
+
     /// Reverts [`Self::ensure_forwarding`].
     pub(crate) async fn stop_forwarding(&self) -> Result<(), NetworkError> {
         self.network.stop_forwarding().await?;

@@ -52,8 +52,17 @@ pub struct NewNetworkBody {
 impl NewNetworkBody {
     /// The ranges of IPv4 addresses. As Docker does, a network without IPv6 passes over the others.
     fn ranges(&self) -> impl Iterator<Item = &RangeBody> {
-        let all = self.ipam.iter().flat_map(|ipam| ipam.config.iter().flatten());
-        all.filter(|range| !range.subnet.as_ref().is_some_and(|text| text.contains(':')))
+        self.all_ranges().filter(|range| !range.is_ipv6())
+    }
+
+    fn all_ranges(&self) -> impl Iterator<Item = &RangeBody> {
+        self.ipam.iter().flat_map(|ipam| ipam.config.iter().flatten())
+    }
+
+    /// The ranges of IPv6 addresses; `None` for a network without that family.
+    pub fn ipv6_ranges(&self) -> Option<Vec<&RangeBody>> {
+        let ranges = self.all_ranges().filter(|range| range.is_ipv6());
+        (self.enable_ipv6 == Some(true)).then(|| ranges.collect())
     }
 
     pub fn ipam_options(&self) -> Option<Labels> {
@@ -81,6 +90,12 @@ pub struct RangeBody {
     pub ip_range: Option<String>,
     pub gateway: Option<String>,
     pub auxiliary_addresses: Option<BTreeMap<String, String>>,
+}
+
+impl RangeBody {
+    fn is_ipv6(&self) -> bool {
+        self.subnet.as_ref().is_some_and(|text| text.contains(':'))
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -132,8 +147,12 @@ pub fn check_supported(body: &NewNetworkBody) -> DockerResult<()> {
         (body.config_only, "ConfigOnly", "create the network directly"),
         (!config_from.is_empty(), "ConfigFrom", "repeat the options"),
         (!["", own_scope].contains(&scope), "Scope", "the driver `overlay` is for all nodes"),
-        (body.enable_ipv6 == Some(true), "EnableIPv6", "networks have only IPv4 addresses"),
-        (body.enable_ipv4 == Some(false), "EnableIPv4", "networks have only IPv4 addresses"),
+        (
+            body.enable_ipv6 == Some(true) && own_scope == "swarm",
+            "EnableIPv6",
+            "overlay networks have only IPv4 addresses; the setting ipv6-prefix gives their members IPv6 beside them",
+        ),
+        (body.enable_ipv4 == Some(false), "EnableIPv4", "every network has IPv4 addresses"),
         (!["", "default"].contains(&ipam_driver), "IPAM.Driver", "use `default`"),
         (
             ipam_options.is_some_and(|options| !options.is_empty()),

@@ -4,9 +4,10 @@
 use crate::links::Links;
 use crate::nft::BridgeRules;
 use crate::{Netns, Result, network};
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
+use pontoon_ip_family::IpFamily;
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The device group of these bridges, by which rules recognize them whatever their names. Any
@@ -20,6 +21,8 @@ pub struct HostBridge {
     pub name: String,
     /// The gateway's address, with the prefix of the subnet.
     pub address: Ipv4Net,
+    /// The same for IPv6, if the network has that.
+    pub ipv6: Option<Ipv6Net>,
     pub mtu: u32,
     /// Whether the host forwards nothing from and to it.
     pub internal: bool,
@@ -58,6 +61,7 @@ pub struct BridgePort {
     pub interface: String,
     /// Its address, with the prefix of the subnet.
     pub address: Ipv4Net,
+    pub ipv6: Option<Ipv6Net>,
     /// Further addresses, in `169.254.0.0/16`.
     pub link_local: Vec<Ipv4Addr>,
     pub mac: [u8; 6],
@@ -72,14 +76,15 @@ pub struct BridgePort {
 #[derive(Debug, Clone)]
 pub struct HostBridges {
     links: Arc<Links>,
-    rules: Arc<Mutex<BridgeRules>>,
+    rules: Arc<Mutex<[BridgeRules; 2]>>,
 }
 
 impl HostBridges {
     /// Opens the calling thread's namespace. `owner` (1 to 40 letters, digits, `-`) marks the
     /// links, and is the name of the nftables table.
     pub fn new(owner: &str) -> Result<Self> {
-        let rules = Arc::new(Mutex::new(BridgeRules::new(owner)?));
+        let [ipv4, ipv6] = IpFamily::BOTH.map(|family| BridgeRules::new(family, owner));
+        let rules = Arc::new(Mutex::new([ipv4?, ipv6?]));
         Ok(Self { links: Arc::new(Links::new(owner)?), rules })
     }
 
@@ -89,7 +94,8 @@ impl HostBridges {
         let Self { links, rules } = self.clone();
         network::blocking("set the bridges of containers", move || {
             links.remove_other_bridges(&set.bridges)?;
-            rules.lock().unwrap_or_else(PoisonError::into_inner).set(set)
+            let mut both = rules.lock().unwrap_or_else(PoisonError::into_inner);
+            both.iter_mut().try_for_each(|rules| rules.set(set.clone()))
         })
         .await
     }
@@ -120,7 +126,7 @@ impl HostBridges {
         &self,
         netns: Arc<Netns>,
         interface: String,
-        gateway: Ipv4Addr,
+        gateway: IpAddr,
     ) -> Result<()> {
         let set = move |_: &Links| crate::links::set_default_route(&netns, &interface, gateway);
         self.run("set the default route of a container", set).await

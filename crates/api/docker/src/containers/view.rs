@@ -216,6 +216,14 @@ impl ContainerViewer {
         if !endpoint.bridge.internal {
             view["Gateway"] = json!(endpoint.bridge.address.addr());
         }
+        if let Some(address) = endpoint.bridge.ipv6_of(endpoint.address) {
+            view["GlobalIPv6Address"] = json!(address.addr());
+            view["GlobalIPv6PrefixLen"] = json!(address.prefix_len());
+        }
+        if let Some(gateway) = endpoint.bridge.ipv6_gateway().filter(|_| !endpoint.bridge.internal)
+        {
+            view["IPv6Gateway"] = json!(gateway.addr());
+        }
         if !endpoint.names.is_empty() {
             view["DNSNames"] = json!(endpoint.names);
         }

@@ -1,12 +1,13 @@
 //! What a request to create a network says about a bridge network. Pure.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use pontoon_agent_network::Bridge;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::networks::{NewNetworkBody, OPTION_MTU, parse_subnet, unsupported};
 use pontoon_engine::networks::{BridgeNetwork, DOCKER_OPTIONS};
+use pontoon_ip_family::Ipv6Prefix;
 
 /// The prefix lengths of subnets: the smallest has room for one container.
 const PREFIXES: std::ops::RangeInclusive<u8> = 8..=30;
@@ -33,6 +34,7 @@ pub(super) fn describe(
 ) -> DockerResult<BridgeNetwork> {
     let mut network = BridgeNetwork::new(id, &body.name, subnet);
     network.bridge.internal = body.internal;
+    network.bridge.ipv6 = ipv6_subnet(body, &network.id)?;
     network.attachable = body.attachable;
     network.labels = body.labels.clone().unwrap_or_default();
     network.ipam_options = body.ipam_options();
@@ -63,6 +65,30 @@ pub(super) fn describe(
     Ok(network)
 }
 
+/// The IPv6 subnet that the client has chosen, or else a unique local one that follows from the ID.
+fn ipv6_subnet(body: &NewNetworkBody, id: &str) -> DockerResult<Option<Ipv6Net>> {
+    let Some(ranges) = body.ipv6_ranges() else { return Ok(None) };
+    let range = match ranges[..] {
+        [] => {
+            let random = id.get(..14).and_then(|digits| u128::from_str_radix(digits, 16).ok());
+            let address = Ipv6Addr::from_bits(0xfd << 120 | random.unwrap_or_default() << 64);
+            return Ok(Some(Ipv6Net::new_assert(address, 64)));
+        }
+        [range] => range,
+        _ => return Err(unsupported("IPAM.Config", "a network has one subnet of each family")),
+    };
+
+    let has_reserved = range.auxiliary_addresses.iter().any(|all| !all.is_empty());
+    if has_reserved || given(range.gateway.as_ref()).or(given(range.ip_range.as_ref())).is_some() {
+        let advice = "IPv6 addresses follow from the IPv4 ones; give only the IPv6 subnet";
+        return Err(unsupported("IPAM.Config", advice));
+    }
+    let text = range.subnet.as_deref().unwrap_or_default();
+    let invalid = |why| DockerError::bad_request(format!("Invalid subnet {text}: it {why}"));
+    text.parse::<Ipv6Prefix>().map_err(invalid)?;
+    Ok(text.parse::<Ipv6Net>().ok().map(|subnet| subnet.trunc()))
+}
+
 fn given(text: Option<&String>) -> Option<&str> {
     text.map(String::as_str).filter(|text| !text.is_empty())
 }
@@ -87,10 +113,11 @@ fn set_option(bridge: &mut Bridge, option: &str, value: &str) -> DockerResult<()
         ("bridge.enable_ip_masquerade", _) => bridge.masquerade = flag()?,
         // These ask for what every network has.
         ("bridge.host_binding_ipv4", "0.0.0.0")
-        | ("bridge.gateway_mode_ipv4", "nat")
+        | ("bridge.gateway_mode_ipv4" | "bridge.gateway_mode_ipv6", "nat")
         | ("container_iface_prefix", "eth") => {}
         ("enable_ipv4", _) if flag()? => {}
-        ("enable_ipv6" | "bridge.default_bridge", _) if !flag()? => {}
+        ("enable_ipv6", _) if flag()? == bridge.ipv6.is_some() => {}
+        ("bridge.default_bridge", _) if !flag()? => {}
         ("bridge.host_binding_ipv4", _) => {
             return Err(unsupported(option, "name the address in each --publish"));
         }

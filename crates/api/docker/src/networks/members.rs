@@ -56,12 +56,13 @@ pub(super) async fn local_members(
     let member = |pod: &Arc<Pod>| {
         let address = address(network, pod)?;
         let container = main_container(pod, &node)?;
+        let ipv6 = endpoint(network, pod).and_then(|one| one.bridge.ipv6_of(one.address));
         let member = json!({
             "Name": container.name,
             "EndpointID": endpoint_id(&network.id, pod),
             "MacAddress": endpoint(network, pod).map(|one| format_mac(one.mac)).unwrap_or_default(),
             "IPv4Address": address,
-            "IPv6Address": "",
+            "IPv6Address": ipv6.map(|address| address.to_string()).unwrap_or_default(),
         });
         Some((container.id, member))
     };

@@ -22,7 +22,7 @@ pub(super) fn describe(network: &KnownNetwork, version: ApiVersion) -> Value {
         "Created": engine::time(meta.creation_timestamp),
         "Scope": network.scope(),
         "Driver": network.driver(),
-        "EnableIPv6": false,
+        "EnableIPv6": network.bridge.as_ref().is_some_and(|one| one.bridge.ipv6.is_some()),
         "IPAM": {
             "Driver": if is_predefined { "" } else { "default" },
             "Options": match &network.bridge {
@@ -63,7 +63,9 @@ fn ranges(network: &KnownNetwork) -> Vec<Value> {
     if let Some(bridge) = network.bridge.as_ref().filter(|bridge| !bridge.reserved.is_empty()) {
         range["AuxiliaryAddresses"] = json!(bridge.reserved);
     }
-    vec![range]
+    let gateway = network.bridge.as_ref().and_then(|one| one.bridge.ipv6_gateway());
+    let ipv6 = gateway.map(|gateway| json!({"Subnet": gateway.trunc(), "Gateway": gateway.addr()}));
+    [range].into_iter().chain(ipv6).collect()
 }
 
 fn options(network: &KnownNetwork) -> Labels {

@@ -131,7 +131,12 @@ async fn wrong_networks_are_refused_by_name() {
         (range(json!({"Subnet": "172.31.0.0/33"})), 400, "Invalid subnet 172.31.0.0/33"),
         (range(json!({"Subnet": "192.0.2.0/25"})), 403, "the network of the device eth0"),
         (range(json!({"AuxiliaryAddresses": {"a": "10.0.0.1"}})), 400, "auxiliary address"),
-        (json!({"Name": "x", "EnableIPv6": true}), 501, "EnableIPv6"),
+        (json!({"Name": "x", "EnableIPv6": true, "Driver": "overlay"}), 501, "EnableIPv6"),
+        (
+            json!({"Name": "x", "EnableIPv6": true, "IPAM": {"Config": [{"Subnet": "fd00::/112"}]}}),
+            400,
+            "/96 or larger",
+        ),
         (json!({"Name": "x", "ConfigOnly": true}), 501, "ConfigOnly"),
         (json!({"Name": "x", "Driver": "overlay", "Options": {"parent": "eth0"}}), 501, "parent"),
         (option("com.docker.network.bridge.inhibit_ipv4"), 501, "bridge.inhibit_ipv4"),

@@ -41,7 +41,7 @@ impl NodeProxy for NodeApiProxy {
                 .iter()
                 .any(|r| r.name == node && r.addresses().underlay == address),
             IpAddr::V4(address) => self.cluster_cidr.contains(&address),
-            // Pods have only IPv4 addresses.
+            // Every pod has an IPv4 address, too.
             IpAddr::V6(_) => false,
         }
     }

@@ -104,7 +104,6 @@ pub(super) fn answer_in_networks<R: Rng + ?Sized>(
         NetworkLookup::Addresses(mut addresses) => {
             addresses.shuffle(random);
             let no_rotation = 0;
-            let addresses = Vec::from_iter(addresses.into_iter().map(IpAddr::V4));
             add_addresses(&mut reply, query, &addresses, no_rotation);
         }
         NetworkLookup::Name(name) => {

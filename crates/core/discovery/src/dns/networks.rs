@@ -9,6 +9,7 @@ use hickory_proto::rr::Name;
 use imbl::OrdMap;
 use ipnet::Ipv4Net;
 use pontoon_dial::resolver::Upstream;
+use pontoon_ip_family::{IpFamily, Ipv6Prefix, Stack};
 
 use super::question::{Question, classify, lower_case};
 use super::records::absolute_name;
@@ -35,6 +36,8 @@ pub struct NetworkNames {
     docker_name: Option<Box<str>>,
     /// Its address range.
     subnet: Ipv4Net,
+    /// Set if its members also have IPv6 addresses.
+    ipv6: Option<Ipv6Prefix>,
     addresses: OrdMap<NameKey, Arc<[Ipv4Addr]>>,
     /// The names for PTR records, with their owners.
     names: OrdMap<Ipv4Addr, (Box<str>, Box<str>)>,
@@ -44,7 +47,7 @@ impl NetworkNames {
     /// No names in the network with this name, in lower case, and range.
     pub(crate) fn new(network: Box<str>, subnet: Ipv4Net) -> Self {
         let (addresses, names) = (OrdMap::new(), OrdMap::new());
-        Self { network, docker_name: None, subnet, addresses, names }
+        Self { network, docker_name: None, subnet, ipv6: None, addresses, names }
     }
 
     /// The names in a network without Services. Each member has an address and names, of which the
@@ -66,6 +69,12 @@ impl NetworkNames {
             }
         }
         all
+    }
+
+    /// The same names, which also have the addresses behind this prefix.
+    #[must_use]
+    pub fn with_ipv6(self, ipv6: Option<Ipv6Prefix>) -> Self {
+        Self { ipv6, ..self }
     }
 
     /// Sets the network's name in Docker, in lower case.
@@ -101,7 +110,7 @@ impl NetworkNames {
     }
 
     /// The addresses of `NAME` or `NAME.NETWORK`; `None` if the network has no such name.
-    fn find(&self, name: &str) -> Option<Vec<Ipv4Addr>> {
+    fn find(&self, name: &str) -> Option<Vec<IpAddr>> {
         self.addresses(name).or_else(|| {
             self.docker_name.iter().chain([&self.network]).find_map(|network| {
                 self.addresses(name.strip_suffix(&**network)?.strip_suffix('.')?)
@@ -109,7 +118,7 @@ impl NetworkNames {
         })
     }
 
-    fn addresses(&self, name: &str) -> Option<Vec<Ipv4Addr>> {
+    fn addresses(&self, name: &str) -> Option<Vec<IpAddr>> {
         let first: NameKey = (name.into(), NameOwner::Service, Box::default());
         let mut found = self.addresses.range(first..).take_while(|(key, _)| *key.0 == *name);
         let ((_, kind, _), addresses) = found.next()?;
@@ -118,11 +127,16 @@ impl NetworkNames {
         all.extend(same_kind.flat_map(|(_, addresses)| addresses.iter().copied()));
         all.sort_unstable();
         all.dedup();
-        Some(all)
+
+        let stacks = IpFamily::BOTH.into_iter().filter_map(|family| Stack::of(family, self.ipv6));
+        Some(stacks.flat_map(|stack| all.iter().map(move |one| stack.address(*one))).collect())
     }
 
     /// Finds the name of an address.
-    fn reverse(&self, address: Ipv4Addr) -> Option<NetworkLookup> {
+    fn reverse(&self, address: IpAddr) -> Option<NetworkLookup> {
+        let IpAddr::V4(address) = self.ipv6.map_or(address, |prefix| prefix.origin(address)) else {
+            return None;
+        };
         let Some((name, _)) = self.names.get(&address) else {
             return self.subnet.contains(&address).then_some(NetworkLookup::NxDomain);
         };
@@ -135,7 +149,7 @@ impl NetworkNames {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum NetworkLookup {
     /// The name exists, with these addresses (perhaps none).
-    Addresses(Vec<Ipv4Addr>),
+    Addresses(Vec<IpAddr>),
     /// The name of an address.
     Name(Name),
     /// An address of the network that no pod or Service has.
@@ -203,7 +217,7 @@ impl NetworkZones {
         let text = lower_case(name)?;
         let mut networks = client.networks.iter().filter_map(|key| self.networks.get(key));
         let name = match classify(&text, domain) {
-            Question::Reverse(IpAddr::V4(address)) => {
+            Question::Reverse(address) => {
                 return networks.find_map(|network| network.reverse(address));
             }
             // Resolvers append the first search domain, which is that of the pod's namespace.
@@ -261,7 +275,7 @@ mod tests {
     }
 
     fn addresses(addresses: &[[u8; 4]]) -> Option<NetworkLookup> {
-        let addresses = addresses.iter().copied().map(Ipv4Addr::from).collect();
+        let addresses = addresses.iter().copied().map(IpAddr::from).collect();
         Some(NetworkLookup::Addresses(addresses))
     }
 
@@ -304,11 +318,11 @@ mod tests {
         let mut names = names("front", 1);
         let address = |last| -> Arc<[Ipv4Addr]> { Arc::from([Ipv4Addr::new(10, 0, 1, last)]) };
         names.insert("web", NameOwner::UnreadyPod, "u-1", &address(11));
-        assert_eq!(names.find("web"), Some(vec![Ipv4Addr::new(10, 0, 1, 11)]));
+        assert_eq!(names.find("web"), Some(vec![IpAddr::from([10, 0, 1, 11])]));
         for (last, owner) in [(13, "u-3"), (12, "u-2")] {
             names.insert("web", NameOwner::ReadyPod, owner, &address(last));
         }
-        let ready = [12, 13].map(|last| Ipv4Addr::new(10, 0, 1, last));
+        let ready = [12, 13].map(|last| IpAddr::from([10, 0, 1, last]));
         assert_eq!(names.find("web"), Some(ready.to_vec()));
         let none: Arc<[Ipv4Addr]> = Arc::default();
         names.insert("web", NameOwner::Service, "d/web", &none);

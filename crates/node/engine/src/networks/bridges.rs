@@ -39,6 +39,14 @@ pub async fn create_bridge(
         return Err(already_exists(&network.name));
     }
     check_subnet(network.subnet(), &used)?;
+    let overlaps = |other: &&Arc<BridgeNetwork>| {
+        let both = other.bridge.ipv6.zip(network.bridge.ipv6);
+        both.is_some_and(|(one, other)| one.contains(&other) || other.contains(&one))
+    };
+    if let Some(other) = engine.bridges.all().iter().find(overlaps) {
+        let why = format!("the IPv6 subnet overlaps with that of the network {}", other.name);
+        return Err(DockerError::new(StatusCode::FORBIDDEN, why));
+    }
     add(engine, network).await
 }
 

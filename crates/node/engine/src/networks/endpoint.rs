@@ -54,7 +54,10 @@ impl EndpointBody {
             return Err(unsupported(option, "leave it out; --sysctl sets sysctls"));
         }
         if !body.ipam_config.ipv6.is_empty() {
-            return Err(unsupported("IPv6Address", "networks have only IPv4 addresses"));
+            return Err(unsupported(
+                "IPv6Address",
+                "it follows from the IPv4 address; choose that with --ip",
+            ));
         }
         if [&body.aliases, &body.links, &body.ipam_config.link_local]
             .iter()

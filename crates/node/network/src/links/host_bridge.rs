@@ -1,7 +1,7 @@
 //! The devices of [`crate::bridges`].
 
 use super::attach::VethSpec;
-use super::{Links, check_tag};
+use super::{Links, check_tag, ipv6};
 use crate::bridges::{BridgePort, GROUP, HostBridge};
 use crate::netlink::{NetlinkFamily, NetlinkSocket};
 use crate::rtnl::{address, link, route};
@@ -10,7 +10,7 @@ use fnv::FnvHasher;
 use ipnet::Ipv4Net;
 use std::collections::BTreeMap;
 use std::hash::Hasher;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 const LINK_LOCAL_PREFIX: u8 = 16;
 
@@ -52,6 +52,13 @@ impl Links {
                 link::isolate_port(&mut socket, port.index)?;
             }
         }
+        if let Some(address) = bridge.ipv6 {
+            let socket = &mut *socket;
+            self.run_inside(|| {
+                ipv6::configure_member(socket, (&name, index), address)
+                    .and_then(|()| ipv6::forward())
+            })??;
+        }
         drop(socket);
         self.route_loopback(&[name])
     }
@@ -87,6 +94,9 @@ impl Links {
         };
         let index = self.add_veth(&spec, &port.tag, |socket, index| {
             address::add_with_broadcast(socket, index, port.address)?;
+            if let Some(address) = port.ipv6 {
+                ipv6::configure_member(socket, (&port.interface, index), address)?;
+            }
             port.link_local.iter().try_for_each(|one| {
                 address::add(socket, index, Ipv4Net::new_assert(*one, LINK_LOCAL_PREFIX))
             })
@@ -116,7 +126,7 @@ fn has_interface(name: &str) -> Result<bool> {
     Ok(link::find(&mut NetlinkSocket::open(NetlinkFamily::Route)?, name)?.is_some())
 }
 
-pub(crate) fn set_default_route(netns: &Netns, interface: &str, gateway: Ipv4Addr) -> Result<()> {
+pub(crate) fn set_default_route(netns: &Netns, interface: &str, gateway: IpAddr) -> Result<()> {
     netns.run(|| {
         let mut socket = NetlinkSocket::open(NetlinkFamily::Route)?;
         let index = link::index(&mut socket, interface)?;

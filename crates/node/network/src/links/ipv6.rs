@@ -1,6 +1,6 @@
-//! IPv6 for pods, beside IPv4.
+//! IPv6 for pods and bridge networks, beside IPv4.
 //!
-//! Neighbour discovery is not used: MACs follow from addresses, so each neighbour has a permanent
+//! Pods need no neighbour discovery: MACs follow from addresses, so each neighbour has a permanent
 //! entry, which no pod can forge. No link has a link-local address. Without one, the kernel sends no
 //! redirects, which would lead pods past NAT and policies, and which no sysctl turns off.
 
@@ -52,11 +52,24 @@ pub(super) fn configure_pod(
     gateway: Ipv4Addr,
 ) -> Result<()> {
     enable(name)?;
-    address::add_ipv6(socket, index, address)?;
+    address::add_ipv6(socket, index, address.into())?;
 
     let gateway = entry(Ipv6Prefix::LINK_LOCAL.address(gateway));
     neighbour::add(socket, NeighbourTable::Ndp, index, gateway)?;
     route::add(socket, Ipv6Net::default(), index, Some(gateway.address))
+}
+
+/// Gives a link in a bridge network its addresses. The thread must be in the link's namespace.
+/// Members may choose their MACs, so they use neighbour discovery, which needs the link-local one.
+pub(super) fn configure_member(
+    socket: &mut NetlinkSocket,
+    (name, index): (&str, u32),
+    address: Ipv6Net,
+) -> Result<()> {
+    enable(name)?;
+    let link_local = Ipv6Prefix::LINK_LOCAL.address(last_bits(address.addr().into()));
+    address::add_ipv6(socket, index, Ipv6Net::new_assert(link_local, 64))?;
+    address::add_ipv6(socket, index, address)
 }
 
 fn entry(address: Ipv6Addr) -> Neighbour {
@@ -74,7 +87,7 @@ impl Links {
 
         let mut socket = self.socket();
         let bridge = link::index(&mut socket, &links.bridge)?;
-        address::add_ipv6(&mut socket, bridge, links.prefix.address(links.gateway))?;
+        address::add_ipv6(&mut socket, bridge, links.prefix.address(links.gateway).into())?;
         // For this node's pods and for Services. It also keeps the default route from taking
         // packets for a node whose own route is missing.
         route::add(&mut socket, links.prefix.all(), bridge, None)
@@ -125,7 +138,7 @@ impl Links {
 
 /// Enables forwarding, which IPv6 has only for the whole host. The kernel would then drop the routes
 /// that it has learned from routers, except on links whose `accept_ra` is 2.
-fn forward() -> Result<()> {
+pub(super) fn forward() -> Result<()> {
     if !setting("all", "forwarding", "0").is_set() {
         return Ok(());
     }

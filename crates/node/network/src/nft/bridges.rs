@@ -7,6 +7,8 @@ use super::forward::HOOK as FORWARD;
 use super::rule::{PacketEnd, RuleVerdict};
 use crate::Result;
 use crate::bridges::{BridgeSet, GROUP, HostBridge};
+use ipnet::IpNet;
+use pontoon_ip_family::IpFamily;
 
 /// Before the tables of services, which would give connections to pods the node's address.
 const POSTROUTING: Hook = Hook {
@@ -20,6 +22,7 @@ const BRIDGES: &str = "bridges";
 
 #[derive(Debug)]
 pub(crate) struct BridgeRules {
+    family: IpFamily,
     table: FilterTable,
     /// What the present rules were written for.
     written: Option<BridgeSet>,
@@ -27,13 +30,20 @@ pub(crate) struct BridgeRules {
 
 impl BridgeRules {
     /// Opens the calling thread's namespace.
-    pub(crate) fn new(table: &str) -> Result<Self> {
-        let table = FilterTable::new(TableFamily::Ipv4, table, FORWARD.chain)?;
-        Ok(Self { table, written: None })
+    pub(crate) fn new(family: IpFamily, table: &str) -> Result<Self> {
+        let table = FilterTable::new(TableFamily::packets(family), table, FORWARD.chain)?;
+        Ok(Self { family, table, written: None })
     }
 
     /// Writes the table, or deletes it if there are no bridges. A correct one is not touched.
-    pub(crate) fn set(&mut self, set: BridgeSet) -> Result<()> {
+    pub(crate) fn set(&mut self, mut set: BridgeSet) -> Result<()> {
+        let family = self.family;
+        if family == IpFamily::V6 {
+            // The forward guard keeps members from the IPv6 addresses of pods.
+            set.pods = None;
+            set.bridges.retain(|bridge| bridge.ipv6.is_some());
+        }
+
         if self.written.take().as_ref() != Some(&set) {
             self.table.force_replace();
         }
@@ -42,7 +52,7 @@ impl BridgeRules {
         }
         self.table.sync(SetMembers::new(), |batch| {
             add_filter(batch, &set);
-            add_masquerade(batch, &set);
+            add_masquerade(batch, family, &set);
         })?;
         self.written = Some(set);
         Ok(())
@@ -94,14 +104,15 @@ fn add_filter(batch: &mut NftBatch, BridgeSet { bridges, pods }: &BridgeSet) {
     });
 }
 
-fn add_masquerade(batch: &mut NftBatch, BridgeSet { bridges, pods }: &BridgeSet) {
+fn add_masquerade(batch: &mut NftBatch, family: IpFamily, BridgeSet { bridges, pods }: &BridgeSet) {
     batch.add_hook(POSTROUTING);
     // The host's own connections keep their addresses.
     batch.add_rule(POSTROUTING.chain, |rule| {
         rule.if_local_address(PacketEnd::Source).verdict(RuleVerdict::Accept);
     });
-    for HostBridge { name, address, masquerade, .. } in bridges {
-        let subnet = address.trunc();
+    for HostBridge { name, address, ipv6, masquerade, .. } in bridges {
+        let ipv6 = ipv6.filter(|_| family == IpFamily::V6);
+        let subnet = ipv6.map_or(IpNet::V4(*address), IpNet::V6).trunc();
         // The answer to a connection by a published port must return through the host.
         batch.add_rule(POSTROUTING.chain, |rule| {
             rule.if_in(PacketEnd::Source, subnet)

@@ -34,6 +34,8 @@ const METADATA: [IpAddr; 5] = [
     // AWS.
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
 ];
+/// The prefix of pods on a node where only bridges have IPv6. No packet has it (RFC 6666).
+const NO_PODS: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 0);
 /// Some clouds, such as Azure, have their DNS server at the same address.
 const DNS_PORT: u16 = 53;
 /// The chain for connections that neither arrive nor leave by a device of the cluster.
@@ -69,7 +71,7 @@ pub struct ForwardingSettings {
 /// - connections from outside the cluster to pods and services, except by a port of this node;
 /// - all other forwarded packets, unless the host forwarded them before there was a node.
 ///
-/// The members of [`crate::bridges`] count as pods.
+/// The members of [`crate::bridges`] count as pods, but reach pods only by IPv4.
 ///
 /// It is in the namespace in which this was created, whatever thread calls it. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -82,8 +84,8 @@ pub struct ForwardGuard {
 #[derive(Debug)]
 struct ForwardingState {
     table: FilterTable,
-    /// Whether the present rules are those for a router; `None` before the first call.
-    is_router: Option<bool>,
+    /// The stack of the present rules, and whether they are those for a router.
+    written: Option<(Stack, bool)>,
 }
 
 impl ForwardGuard {
@@ -92,7 +94,7 @@ impl ForwardGuard {
     pub fn new(table: &str, forwarding: ForwardingSettings) -> Result<Self> {
         let [ipv4, ipv6] = IpFamily::BOTH.map(|family| {
             let table = FilterTable::new(TableFamily::packets(family), table, HOOK.chain);
-            table.map(|table| Arc::new(Mutex::new(ForwardingState { table, is_router: None })))
+            table.map(|table| Arc::new(Mutex::new(ForwardingState { table, written: None })))
         });
         Ok(Self { forwarding: Arc::new(forwarding), ipv4: ipv4?, ipv6: ipv6? })
     }
@@ -100,17 +102,26 @@ impl ForwardGuard {
     /// Creates or updates the table. A correct one is not touched. `host` is the result of
     /// [`crate::Network::host_forwarding`].
     pub async fn ensure(&self, host: HostForwarding) -> Result<()> {
-        self.ensure_in(Stack::Ipv4, host).await
+        self.ensure_in(&self.ipv4, Some(Stack::Ipv4), host).await
     }
 
-    /// The same for IPv6, with the result of [`crate::Network::host_ipv6_forwarding`].
-    pub async fn ensure_ipv6(&self, prefix: Ipv6Prefix, host: HostForwarding) -> Result<()> {
-        self.ensure_in(Stack::Ipv6(prefix), host).await
+    /// The same for IPv6, with the result of [`crate::Network::host_ipv6_forwarding`]. Without
+    /// a prefix, that of an earlier call stays.
+    pub async fn ensure_ipv6(
+        &self,
+        prefix: Option<Ipv6Prefix>,
+        host: HostForwarding,
+    ) -> Result<()> {
+        self.ensure_in(&self.ipv6, prefix.map(Stack::Ipv6), host).await
     }
 
-    async fn ensure_in(&self, stack: Stack, host: HostForwarding) -> Result<()> {
+    async fn ensure_in(
+        &self,
+        state: &Arc<Mutex<ForwardingState>>,
+        stack: Option<Stack>,
+        host: HostForwarding,
+    ) -> Result<()> {
         let forwarding = Arc::clone(&self.forwarding);
-        let state = if stack == Stack::Ipv4 { &self.ipv4 } else { &self.ipv6 };
         with_lock(state, "restrict what is forwarded", move |state| {
             let (is_router, members) = match host {
                 HostForwarding::All => (true, SetMembers::new()),
@@ -119,7 +130,9 @@ impl ForwardGuard {
                     (false, SetMembers::from([(HOST_LINKS, links)]))
                 }
             };
-            if state.is_router.replace(is_router) != Some(is_router) {
+            let earlier = state.written.map(|(stack, _)| stack);
+            let stack = stack.or(earlier).unwrap_or(Stack::Ipv6(NO_PODS.into()));
+            if state.written.replace((stack, is_router)) != Some((stack, is_router)) {
                 state.table.force_replace();
             }
             state.table.sync(members, |batch| add_rules(batch, stack, &forwarding, is_router))
@@ -159,7 +172,9 @@ fn add_rules(batch: &mut NftBatch, stack: Stack, forwarding: &ForwardingSettings
             devices.iter().for_each(|device| {
                 rule.if_not_device(PacketEnd::Source, device);
             });
-            rule.if_not_group(PacketEnd::Source, GROUP);
+            if stack == Stack::Ipv4 {
+                rule.if_not_group(PacketEnd::Source, GROUP);
+            }
             rule.if_new()
                 .if_original_destination_in(stack.range(*range))
                 .verdict(RuleVerdict::Drop);

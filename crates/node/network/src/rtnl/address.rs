@@ -8,7 +8,7 @@ use libc::{
     IFA_ADDRESS, IFA_F_NOPREFIXROUTE, IFA_FLAGS, IFA_LOCAL, RTM_DELADDR, RTM_GETADDR, RTM_NEWADDR,
 };
 use pontoon_ip_family::IpFamily;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::Ipv4Addr;
 
 /// Bytes of `ifaddrmsg`.
 const INFO: usize = 8;
@@ -56,11 +56,11 @@ fn list_request(family: IpFamily) -> NetlinkMessage {
     NetlinkMessage::new(RTM_GETADDR, DUMP, &any_link, "list the addresses")
 }
 
-/// Adds an IPv6 address without a route. It is usable at once, since nobody else can have it.
-pub(crate) fn add_ipv6(socket: &mut NetlinkSocket, link: u32, address: Ipv6Addr) -> Result<()> {
+/// Adds an IPv6 address. It is usable at once, since nobody else can have it.
+pub(crate) fn add_ipv6(socket: &mut NetlinkSocket, link: u32, address: Ipv6Net) -> Result<()> {
     let what = format!("add the address {address} to the network interface with index {link}");
-    let mut request = message(RTM_NEWADDR, REPLACE, link, Ipv6Net::from(address), what);
-    request.put_u32(IFA_FLAGS, libc::IFA_F_NODAD | IFA_F_NOPREFIXROUTE);
+    let mut request = message(RTM_NEWADDR, REPLACE, link, address, what);
+    request.put_u32(IFA_FLAGS, libc::IFA_F_NODAD);
     socket.request(request)
 }
 

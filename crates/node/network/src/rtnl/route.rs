@@ -64,9 +64,9 @@ pub(crate) fn add(
 }
 
 /// Sets the default route as `ip route replace` does, through a gateway in the link's subnet.
-pub(crate) fn set_default(socket: &mut NetlinkSocket, link: u32, gateway: Ipv4Addr) -> Result<()> {
+pub(crate) fn set_default(socket: &mut NetlinkSocket, link: u32, gateway: IpAddr) -> Result<()> {
     let mut header = [0; INFO];
-    header[0] = INET;
+    header[0] = family_number(IpFamily::of(gateway));
     header[4..8].copy_from_slice(&[
         RT_TABLE_MAIN,
         libc::RTPROT_BOOT,

@@ -44,7 +44,7 @@ async fn world() -> Option<NetworkWorld> {
         node.ipv6 = Some(prefix());
         let (network, guard) =
             (&node.network, node.restrict_forwarding(default_forwarding()).await);
-        guard.ensure_ipv6(prefix(), network.host_ipv6_forwarding().await.unwrap()).await.unwrap();
+        guard.ensure_ipv6(node.ipv6, network.host_ipv6_forwarding().await.unwrap()).await.unwrap();
 
         let (bridge, vxlan) = ("br0".to_owned(), "vx0".to_owned());
         let links = Ipv6Links { prefix: prefix(), bridge, gateway: node.address(1), vxlan };

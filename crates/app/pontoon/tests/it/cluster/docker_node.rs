@@ -18,6 +18,7 @@ const SERVE: &str = r##"sh -c 'busybox mkdir -p /tmp/cgi-bin; cd /tmp; echo serv
 scenario!(a_node_of_its_own: set_up => [
     bridges_are_on_the_host,
     ports_are_published_on_ipv6,
+    a_bridge_can_have_ipv6,
     containers_share_processes,
     containers_have_dockers_names,
     networks_are_isolated,
@@ -157,6 +158,40 @@ fn ports_are_published_on_ipv6(world: &World) {
 
     world.kill_daemon("b");
     wait_until("the next daemon relays", || is_served("[::1]", 8080).then_some(()));
+}
+
+fn a_bridge_can_have_ipv6(world: &World) {
+    for (machine, address) in [("a", "2001:db8:6::a/64"), ("b", "2001:db8:6::b/64")] {
+        world
+            .run_inside(machine, &["ip", "address", "add", address, "dev", "eth0", "nodad"])
+            .expect_ok();
+    }
+    let serve = "--network host --entrypoint /pontoon pontoon.local/hello hello --port 8066";
+    docker_on(world, "a", &format!("run --detach --name outside {serve}")).expect_ok();
+    output(world, "network create --ipv6 --subnet 172.29.0.0/24 --subnet fd00:6::/64 six");
+    output(world, "network create --ipv6 other");
+    output(world, "run --detach --name six --network six pontoon.local/hello");
+    let address =
+        output(world, "inspect --format {{.NetworkSettings.Networks.six.GlobalIPv6Address}} six");
+    assert_eq!(address, "fd00:6::ac1d:2");
+
+    let hello = |network: &str, command: &str| {
+        let run = "run --rm --entrypoint /pontoon";
+        docker(world, &format!("{run} --network {network} pontoon.local/hello hello {command}")).out
+    };
+    let get = format!("get --timeout-ms 2000 http://[{address}]:8080/");
+    wait_until("a member connects", || {
+        hello("six", &get).contains("[fd00:6::ac1d:3]").then_some(())
+    });
+    assert!(hello("other", &get).contains("no response"));
+    assert!(hello("six", "resolve six").contains(&address));
+    wait_until("the outside sees the host", || {
+        hello("other", "get http://[2001:db8:6::a]:8066/").contains("[2001:db8:6::b]").then_some(())
+    });
+
+    output(world, "rm --force six");
+    output(world, "network rm six other");
+    docker_on(world, "a", "rm --force outside").expect_ok();
 }
 
 fn containers_share_processes(world: &World) {
