@@ -43,10 +43,14 @@ fn pods_reach_each_other_and_the_api(mesh: &Mesh) {
         let call = ["exec", pod, "--", "/pontoon", "hello", "api", "/version"];
         wait_until("the pod reaches the API", || mesh.world.pontoon("a", &call).ok.then_some(()));
     }
-    mesh.world.kubectl("a", &["get", "nodes"]).expect_ok();
+    mesh.in_pod("b", "timeout 5 bash -c ': > /dev/tcp/2001:db8::1/2377'").expect_ok();
 
-    let ports = "timeout 5 nsenter --net --target $(pgrep -of '^/pontoon hello') bash -c ': > /dev/tcp/2001:db8::1/2377'";
-    mesh.shell("b", ports).expect_ok();
+    // The tests' own network has no IPv6, so kubectl runs on a node.
+    let kubectl = mesh.world.kubectl_command("a", &["get", "nodes"]);
+    let words = std::iter::once(kubectl.get_program()).chain(kubectl.get_args());
+    let words: Vec<_> = words.map(|word| word.to_str().unwrap()).collect();
+    mesh.world.run_inside("a", &words).expect_ok();
+
     let refusal = mesh.world.pontoon("a", &["settings", "set", "encryption=false"]).expect_error();
     assert!(refusal.contains("needs encryption"), "{refusal}");
 }

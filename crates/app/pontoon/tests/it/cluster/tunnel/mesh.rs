@@ -80,7 +80,7 @@ impl Mesh {
     }
 
     /// Runs a program of the machine in the network of its pod. This needs no daemon.
-    fn in_pod(&self, node: &str, command: &str) -> CommandOutput {
+    pub(super) fn in_pod(&self, node: &str, command: &str) -> CommandOutput {
         self.shell(
             node,
             &format!("nsenter --net --target $(pgrep -of '^/pontoon hello') {command}"),
