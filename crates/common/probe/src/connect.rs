@@ -11,7 +11,7 @@ use pontoon_http::BoxedStream;
 use tokio::net::{TcpSocket, TcpStream};
 
 /// The metadata services of cloud providers that have no link-local address. The crate `network`
-/// closes the IPv4 ones to pods, in its `nft/forward.rs`.
+/// closes them to pods, in its `nft/forward.rs`.
 const METADATA: &[IpAddr] = &[
     // Azure.
     IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
@@ -19,8 +19,16 @@ const METADATA: &[IpAddr] = &[
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
     // Oracle Cloud.
     IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
-    // AWS, over IPv6.
+    // AWS.
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+    // Google Cloud.
+    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
+    // Oracle Cloud.
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xc1, 0, 0, 0, 0, 0xa9fe, 0xa9fe)),
+    // Linode.
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xa9fe, 0xa9fe, 0, 0, 0, 0, 1)),
+    // Scaleway.
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0x42, 0, 0, 0, 0, 0, 0x42)),
 ];
 
 /// The user `nobody`.
@@ -91,6 +99,7 @@ mod tests {
             "64:ff9b::a9fe:a9fe",
             "fe80::1",
             "fd00:ec2::254",
+            "fd20:ce::254",
             "168.63.129.16",
             "100.100.100.200",
             "192.0.0.192",

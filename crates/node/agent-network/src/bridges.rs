@@ -234,7 +234,7 @@ impl NodeBridges {
         // No rule may apply to another program's device.
         let mut bridges = Vec::new();
         for bridge in wanted.iter().map(|one| device(one, host_mtu)) {
-            match self.kernel.check_name(bridge.clone()).await {
+            match self.kernel.check(bridge.clone()).await {
                 Ok(()) => bridges.push(bridge),
                 Err(error) => drop(written.failures.insert(bridge.name, error.to_string())),
             }
@@ -248,10 +248,7 @@ impl NodeBridges {
             source: own.broadcast(),
         });
         self.kernel.set(BridgeSet { bridges: bridges.clone(), pods }).await?;
-        self.network.ensure_forwarding().await?;
-        if bridges.iter().any(|bridge| bridge.ipv6.is_some()) {
-            self.network.guard_ipv6_forwarding().await?;
-        }
+        self.network.ensure_forwarding(bridges.iter().any(|bridge| bridge.ipv6.is_some())).await?;
         self.firewall.accept(&written.devices, &bridges).await?;
         for bridge in &bridges {
             if let Err(error) = self.kernel.ensure(bridge.clone(), self.ports_of(bridge)).await {

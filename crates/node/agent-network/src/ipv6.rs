@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ipnet::Ipv4Net;
 use pontoon_ip_family::Ipv6Prefix;
 use pontoon_network::{ForwardGuard, Ipv6Links, Network, NetworkError, OverlayPeer};
 
@@ -66,7 +67,7 @@ impl Ipv6Network {
     pub(crate) async fn ensure(
         &self,
         prefix: Option<Ipv6Prefix>,
-        gateway: Ipv4Addr,
+        gateway: Ipv4Net,
         guard: &ForwardGuard,
     ) {
         {
@@ -79,11 +80,25 @@ impl Ipv6Network {
             // The filter must exist before forwarding is enabled.
             guard.ensure_ipv6(Some(prefix), self.network.host_ipv6_forwarding().await?).await?;
             let (bridge, vxlan) = (self.config.bridge.clone(), self.config.vxlan.clone());
-            self.network.ensure_ipv6(Ipv6Links { prefix, bridge, gateway, vxlan }).await?;
+            let ranges = [self.config.cluster_cidr, self.config.service_cidr];
+            self.network.ensure_ipv6(Ipv6Links { prefix, bridge, gateway, vxlan, ranges }).await?;
             Ok(NodeIpv6 { prefix, host: self.host_address().await? })
         };
         let ready = self.note(ensured.await);
         self.lock().ready = ready;
+    }
+
+    /// Restricts what the host forwards of IPv6 before a bridge network enables that, and while it
+    /// stays enabled.
+    pub(crate) async fn guard_forwarding(
+        &self,
+        guard: &ForwardGuard,
+        has_bridges: bool,
+    ) -> Result<(), NetworkError> {
+        if !has_bridges && !self.network.has_enabled_ipv6_forwarding().await? {
+            return Ok(());
+        }
+        guard.ensure_ipv6(self.wanted(), self.network.host_ipv6_forwarding().await?).await
     }
 
     /// The advertised address or, if that is of IPv4, one on the same link.

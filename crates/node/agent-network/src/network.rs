@@ -207,7 +207,8 @@ impl NodeNetwork {
         let plain_mtu = self.plain_mtu().await.unwrap_or(last_mtu);
         let underlay = Underlay { address, is_encrypted, plain_mtu };
         self.ensure_devices(range, underlay).await?;
-        self.ipv6.ensure(prefix, Ipam::new(range)?.gateway(), &self.forward_guard).await;
+        let gateway = Ipv4Net::new_assert(Ipam::new(range)?.gateway(), range.prefix_len());
+        self.ipv6.ensure(prefix, gateway, &self.forward_guard).await;
 
         let pods = {
             let mut state = self.lock();
@@ -298,20 +299,15 @@ impl NodeNetwork {
     }
 
     /// Lets the host forward the packets of pods and containers, and no others than before.
-    pub(crate) async fn ensure_forwarding(&self) -> Result<(), NetworkError> {
+    pub(crate) async fn ensure_forwarding(&self, with_ipv6: bool) -> Result<(), NetworkError> {
         // The filter must exist before forwarding is enabled.
         let host = self.network.host_forwarding().await?;
         self.forward_guard.ensure(host.clone()).await?;
+        self.ipv6.guard_forwarding(&self.forward_guard, with_ipv6).await?;
         match host {
             HostForwarding::All => self.network.ensure_router().await,
             HostForwarding::Links(_) => self.network.ensure_forwarding().await,
         }
-    }
-
-    /// Restricts what the host forwards of IPv6, before a bridge network enables that.
-    pub(crate) async fn guard_ipv6_forwarding(&self) -> Result<(), NetworkError> {
-        let host = self.network.host_ipv6_forwarding().await?;
-        self.forward_guard.ensure_ipv6(self.ipv6.wanted(), host).await
     }
 
     /// Reverts [`Self::ensure_forwarding`].
@@ -330,9 +326,12 @@ impl NodeNetwork {
         self.lock().ipam.as_ref().map(Ipam::range)
     }
 
-    /// The MTU of the link with the default route.
+    /// The MTU of the link with the default route or, without IPv4, of those with IPv6.
     pub(crate) async fn host_mtu(&self) -> Option<u32> {
-        Some(self.network.default_address().await.ok()??.mtu)
+        let Some(uplink) = self.network.default_address().await.ok()? else {
+            return self.network.ipv6_mtu().await;
+        };
+        Some(uplink.mtu)
     }
 
     /// Creates the bridge, the overlay and the routes, or corrects them if they exist.
@@ -344,7 +343,7 @@ impl NodeNetwork {
         let (bridge, config, mtu) = (self.config.bridge.clone(), &self.config, underlay.pod_mtu());
         let gateway = Ipam::new(range)?.gateway();
         let address = Ipv4Net::new(gateway, range.prefix_len()).unwrap_or(range);
-        self.ensure_forwarding().await?;
+        self.ensure_forwarding(false).await?;
         self.network.ensure_bridge(Bridge { name: bridge.clone(), address, mtu }).await?;
         let vxlan = Vxlan {
             name: config.vxlan.clone(),

@@ -100,9 +100,10 @@ impl HostBridges {
         .await
     }
 
-    /// Fails if another program has a device with the name of this bridge.
-    pub async fn check_name(&self, bridge: HostBridge) -> Result<()> {
-        self.run("check the name of a bridge", move |links| links.check_bridge_name(&bridge)).await
+    /// Fails if another program has a device with the name of this bridge, or if the bridge is new
+    /// and the host has an address in its IPv6 subnet.
+    pub async fn check(&self, bridge: HostBridge) -> Result<()> {
+        self.run("check a bridge", move |links| links.check_bridge(&bridge)).await
     }
 
     /// Creates or corrects one of the bridges. `ports` are the tags of those that belong to it.

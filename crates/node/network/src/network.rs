@@ -103,6 +103,16 @@ impl Network {
         self.run("check what the host forwards", Links::host_ipv6_forwarding).await
     }
 
+    /// Whether a node has enabled it.
+    pub async fn has_enabled_ipv6_forwarding(&self) -> Result<bool> {
+        self.run("check what the host forwards", Links::has_enabled_ipv6_forwarding).await
+    }
+
+    /// The smallest MTU of the links with such addresses as [`Self::ipv6_addresses`] returns.
+    pub async fn ipv6_mtu(&self) -> Option<u32> {
+        self.ipv6_addresses().await.ok()?.into_iter().map(|address| address.mtu).min()
+    }
+
     /// The host's stable IPv6 addresses of global scope.
     pub async fn ipv6_addresses(&self) -> Result<Vec<HostAddress<Ipv6Net>>> {
         self.run("list IPv6 addresses", Links::ipv6_addresses).await

@@ -44,9 +44,11 @@ impl Vxlan {
 pub struct Ipv6Links {
     pub prefix: Ipv6Prefix,
     pub bridge: String,
-    /// The bridge's IPv4 address.
-    pub gateway: Ipv4Addr,
+    /// The bridge's IPv4 address, in the node's range.
+    pub gateway: Ipv4Net,
     pub vxlan: String,
+    /// The IPv4 ranges of all pods and of Services.
+    pub ranges: [Ipv4Net; 2],
 }
 
 /// Another node of the cluster, as a peer of the overlay.

@@ -245,7 +245,11 @@ impl Tunnel {
         self.state.send_modify(|state| state.offer = offer.filter(|_| offer != recorded));
 
         let Some(own) = own else { return Ok(()) };
-        running.device.ensure(own.address, uplink.map_or(DEFAULT_MTU, |link| link.mtu)).await
+        let mtu = match uplink {
+            Some(uplink) => uplink.mtu,
+            None => self.network.ipv6_mtu().await.unwrap_or(DEFAULT_MTU),
+        };
+        running.device.ensure(own.address, mtu).await
     }
 
     /// Brings the device's peers up to date, and probes them. Unless the tunnel `has_all_nodes`, a

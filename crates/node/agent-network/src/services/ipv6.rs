@@ -121,6 +121,8 @@ impl ServiceUpdater {
 }
 
 /// The ports that Services without IPv6 have on this node, if the setting asks for them.
+/// Relayed connections come from the node, which NetworkPolicies let in. So a Service whose pods
+/// may have such policies is not relayed.
 fn relayed_ports(assignments: &Assignments, applied: &AppliedState) -> Vec<(RelayedPort, Clients)> {
     let is_on = IPV6_RELAY.is_on(assignments.settings());
     let served = applied.table.iter().filter(|_| is_on).flat_map(|table| &table.services);
@@ -128,8 +130,15 @@ fn relayed_ports(assignments: &Assignments, applied: &AppliedState) -> Vec<(Rela
     let mut relayed = Vec::new();
     for (key, service) in served.filter(|(key, _)| !applied.ipv6.ports.by_key.contains_key(*key)) {
         let SocketAddr::V4(target) = SocketAddr::new(service.ip, service.port) else { continue };
+        let object = assignments.services.get(&(key.namespace.clone(), key.name.clone()));
+        // Without a selector, the endpoints may be pods of any namespace.
+        let selector = object.and_then(|service| service.spec.as_ref()?.selector.as_ref());
+        let policies = &assignments.policies;
+        if policies.guards(&key.namespace) || (selector.is_none() && !policies.is_empty()) {
+            continue;
+        }
+
         for (protocol, number) in ports_on_node(service) {
-            let object = assignments.services.get(&(key.namespace.clone(), key.name.clone()));
             let balancer = object.filter(|_| service.external.on_node && number == service.port);
             let ranges = balancer.and_then(|balancer| source_ranges(balancer, IpFamily::V6));
             let address = SocketAddrV6::new(Ipv6Addr::UNSPECIFIED, number, 0, 0);
@@ -140,8 +149,7 @@ fn relayed_ports(assignments: &Assignments, applied: &AppliedState) -> Vec<(Rela
     relayed
 }
 
-/// Relayed connections come from the node, which NetworkPolicies let in. So a namespace with such
-/// policies gets none.
+/// Also refuses clients between a new policy and the next sync.
 fn client_filter(
     clients: &Clients,
     assignments: watch::Receiver<Arc<Assignments>>,

@@ -19,11 +19,13 @@ impl Links {
         link.alias.as_deref().is_some_and(|alias| self.tag(alias).is_some())
     }
 
-    pub(crate) fn check_bridge_name(
-        &self,
-        HostBridge { name, address, .. }: &HostBridge,
-    ) -> Result<()> {
+    pub(crate) fn check_bridge(&self, bridge: &HostBridge) -> Result<()> {
+        let HostBridge { name, address, ipv6, .. } = bridge;
         let existing = link::find(&mut self.socket(), name)?.map(|details| details.link);
+        if let Some(subnet) = ipv6.filter(|_| existing.is_none()) {
+            return self.check_ipv6_subnet(subnet);
+        }
+
         // A daemon that died before it set the alias has left its MAC.
         let is_own = |link: &Link| self.is_own(link) || link.mac == Some(mac::of(address.addr()));
         if existing.is_some_and(|link| !is_own(&link)) {
@@ -34,7 +36,7 @@ impl Links {
     }
 
     pub(crate) fn ensure_host_bridge(&self, bridge: &HostBridge, ports: &[String]) -> Result<()> {
-        self.check_bridge_name(bridge)?;
+        self.check_bridge(bridge)?;
         let HostBridge { name, address, mtu, .. } = bridge.clone();
         self.ensure_bridge(&Bridge { name: name.clone(), address, mtu })?;
         let mut socket = self.socket();

@@ -15,7 +15,7 @@ use crate::netlink::NetlinkSocket;
 use crate::rtnl::neighbour::{self, Neighbour, NeighbourTable};
 use crate::rtnl::{address, link, route};
 use crate::sysctl::{self, Setting};
-use crate::{HostAddress, HostForwarding, Ipv6Links, Result, mac};
+use crate::{HostAddress, HostForwarding, Ipv6Links, NetworkError, Result, mac};
 
 const LINKS: &str = "ipv6/conf";
 /// The value of `forwarding` when a node has enabled it. The kernel only asks whether it is 0, and
@@ -86,11 +86,16 @@ impl Links {
         })??;
 
         let mut socket = self.socket();
+        let (prefix, gateway) = (links.prefix, links.gateway);
+        // For masqueraded packets. Policies take the gateway's address for that of the proxy.
+        let vxlan = link::index(&mut socket, &links.vxlan)?;
+        address::add_ipv6(&mut socket, vxlan, prefix.address(gateway.network()).into())?;
         let bridge = link::index(&mut socket, &links.bridge)?;
-        address::add_ipv6(&mut socket, bridge, links.prefix.address(links.gateway).into())?;
-        // For this node's pods and for Services. It also keeps the default route from taking
-        // packets for a node whose own route is missing.
-        route::add(&mut socket, links.prefix.all(), bridge, None)
+        address::add_ipv6(&mut socket, bridge, prefix.address(gateway.addr()).into())?;
+
+        // The rest of the prefix is left alone, because the host's neighbours may be in it.
+        let mut ranges = links.ranges.into_iter();
+        ranges.try_for_each(|range| route::add(&mut socket, prefix.range(range), bridge, None))
     }
 
     pub(crate) fn set_ipv6_pods(&self, bridge: &str, pods: BTreeSet<Ipv6Addr>) -> Result<()> {
@@ -112,6 +117,20 @@ impl Links {
             true => HostForwarding::All,
             false => HostForwarding::Links(BTreeSet::new()),
         })
+    }
+
+    pub(crate) fn has_enabled_ipv6_forwarding(&self) -> Result<bool> {
+        self.run_inside(|| setting("all", "forwarding", FORWARDS_FOR_PODS).is_set())
+    }
+
+    /// Fails if the host has an address in the subnet of a new bridge.
+    pub(super) fn check_ipv6_subnet(&self, subnet: Ipv6Net) -> Result<()> {
+        let mut addresses = address::list_ipv6(&mut self.socket())?.into_iter();
+        let Some(taken) = addresses.find(|one| subnet.contains(&one.address.addr())) else {
+            return Ok(());
+        };
+        let problem = format!("{} has the host's address {}", subnet.trunc(), taken.address.addr());
+        Err(NetworkError::Invalid { field: "subnet", problem })
     }
 
     pub(crate) fn stop_ipv6_forwarding(&self) -> Result<()> {

@@ -17,6 +17,7 @@ const POSTROUTING: Hook = Hook {
     number: libc::NF_INET_POST_ROUTING,
     priority: libc::NF_IP_PRI_NAT_SRC - 1,
 };
+const INPUT: Hook = Hook { chain: "input", number: libc::NF_INET_LOCAL_IN, ..FORWARD };
 /// The chain for new connections from or to a bridge.
 const BRIDGES: &str = "bridges";
 
@@ -51,7 +52,10 @@ impl BridgeRules {
             return self.table.remove().map(drop);
         }
         self.table.sync(SetMembers::new(), |batch| {
-            add_filter(batch, &set);
+            add_filter(batch, family, &set);
+            if family == IpFamily::V6 {
+                close_relays(batch, &set.bridges);
+            }
             add_masquerade(batch, family, &set);
         })?;
         self.written = Some(set);
@@ -59,7 +63,17 @@ impl BridgeRules {
     }
 }
 
-fn add_filter(batch: &mut NftBatch, BridgeSet { bridges, pods }: &BridgeSet) {
+/// Keeps internal networks from the host, whose relays lead to the published ports of others.
+fn close_relays(batch: &mut NftBatch, bridges: &[HostBridge]) {
+    batch.add_hook(INPUT);
+    for bridge in bridges.iter().filter(|bridge| bridge.internal) {
+        batch.add_rule(INPUT.chain, |rule| {
+            rule.if_device(PacketEnd::Source, &bridge.name).if_new().verdict(RuleVerdict::Drop);
+        });
+    }
+}
+
+fn add_filter(batch: &mut NftBatch, family: IpFamily, BridgeSet { bridges, pods }: &BridgeSet) {
     batch.add_chain(BRIDGES);
     batch.add_hook(FORWARD);
     for end in [PacketEnd::Source, PacketEnd::Destination] {
@@ -67,7 +81,7 @@ fn add_filter(batch: &mut NftBatch, BridgeSet { bridges, pods }: &BridgeSet) {
             rule.if_group(end, GROUP).if_new_or_invalid().verdict(RuleVerdict::Goto(BRIDGES));
         });
     }
-    for HostBridge { name, address, internal, masquerade, connects_members, .. } in bridges {
+    for HostBridge { name, address, ipv6, internal, masquerade, connects_members, .. } in bridges {
         // With `br_netfilter`, frames between the ports of a bridge traverse this chain, too.
         batch.add_rule(BRIDGES, |rule| {
             rule.if_device(PacketEnd::Source, name).if_device(PacketEnd::Destination, name);
@@ -82,6 +96,14 @@ fn add_filter(batch: &mut NftBatch, BridgeSet { bridges, pods }: &BridgeSet) {
                 rule.if_device(PacketEnd::Source, name)
                     .if_not_in(PacketEnd::Source, address.trunc())
                     .if_in(PacketEnd::Destination, pods.cluster)
+                    .verdict(RuleVerdict::Drop);
+            });
+        }
+        if let Some(subnet) = ipv6.filter(|_| family == IpFamily::V6) {
+            // By a published port, a member could reach a pod with the forged address of another.
+            batch.add_rule(BRIDGES, |rule| {
+                rule.if_device(PacketEnd::Source, name)
+                    .if_not_in(PacketEnd::Source, subnet.trunc())
                     .verdict(RuleVerdict::Drop);
             });
         }

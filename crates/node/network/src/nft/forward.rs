@@ -7,7 +7,7 @@ use super::kernel::with_lock;
 use super::rule::{KEY, PacketEnd, RuleVerdict, RuleWriter, SetRef};
 use crate::bridges::GROUP;
 use crate::{HostForwarding, Result};
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use pontoon_ip_family::{IpFamily, Ipv6Prefix, Stack};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::{Arc, Mutex};
@@ -18,11 +18,14 @@ pub(super) const HOOK: Hook = Hook {
     number: libc::NF_INET_FORWARD,
     priority: libc::NF_IP_PRI_FILTER,
 };
+/// After NAT, and after the hooks of other programs.
+const LEAVING: Hook =
+    Hook { chain: "postrouting", number: libc::NF_INET_POST_ROUTING, priority: 300, ..HOOK };
 /// The lowest VNI of additional networks.
 const FIRST_SEGMENT: u32 = 4096;
 /// The metadata services of clouds, which often have a server's credentials. The crate `probe`
 /// refuses the same addresses, in its `connect.rs`.
-const METADATA: [IpAddr; 5] = [
+const METADATA: [IpAddr; 9] = [
     // Many clouds.
     IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)),
     // Azure.
@@ -33,6 +36,14 @@ const METADATA: [IpAddr; 5] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
     // AWS.
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+    // Google Cloud.
+    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
+    // Oracle Cloud.
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xc1, 0, 0, 0, 0, 0xa9fe, 0xa9fe)),
+    // Linode.
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xa9fe, 0xa9fe, 0, 0, 0, 0, 1)),
+    // Scaleway.
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0x42, 0, 0, 0, 0, 0, 0x42)),
 ];
 /// The prefix of pods on a node where only bridges have IPv6. No packet has it (RFC 6666).
 const NO_PODS: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 0);
@@ -79,6 +90,9 @@ pub struct ForwardGuard {
     forwarding: Arc<ForwardingSettings>,
     ipv4: Arc<Mutex<ForwardingState>>,
     ipv6: Arc<Mutex<ForwardingState>>,
+    /// For IPv6 without a prefix. A daemon that does not know the prefix yet must not replace the
+    /// other table.
+    ipv6_bridges: Arc<Mutex<ForwardingState>>,
 }
 
 #[derive(Debug)]
@@ -89,36 +103,44 @@ struct ForwardingState {
 }
 
 impl ForwardGuard {
-    /// Opens the calling thread's namespace. The table gets this name (1 to 60 letters, digits,
+    /// Opens the calling thread's namespace. The table gets this name (1 to 52 letters, digits,
     /// `-`, `_`).
     pub fn new(table: &str, forwarding: ForwardingSettings) -> Result<Self> {
-        let [ipv4, ipv6] = IpFamily::BOTH.map(|family| {
-            let table = FilterTable::new(TableFamily::packets(family), table, HOOK.chain);
+        let open = |family, name: &str| {
+            let table = FilterTable::new(TableFamily::packets(family), name, HOOK.chain);
             table.map(|table| Arc::new(Mutex::new(ForwardingState { table, written: None })))
-        });
-        Ok(Self { forwarding: Arc::new(forwarding), ipv4: ipv4?, ipv6: ipv6? })
+        };
+        Ok(Self {
+            forwarding: Arc::new(forwarding),
+            ipv4: open(IpFamily::V4, table)?,
+            ipv6: open(IpFamily::V6, table)?,
+            ipv6_bridges: open(IpFamily::V6, &format!("{table}-bridges"))?,
+        })
     }
 
     /// Creates or updates the table. A correct one is not touched. `host` is the result of
     /// [`crate::Network::host_forwarding`].
     pub async fn ensure(&self, host: HostForwarding) -> Result<()> {
-        self.ensure_in(&self.ipv4, Some(Stack::Ipv4), host).await
+        self.ensure_in(&self.ipv4, Stack::Ipv4, host).await
     }
 
-    /// The same for IPv6, with the result of [`crate::Network::host_ipv6_forwarding`]. Without
-    /// a prefix, that of an earlier call stays.
+    /// The same for IPv6, with the result of [`crate::Network::host_ipv6_forwarding`].
     pub async fn ensure_ipv6(
         &self,
         prefix: Option<Ipv6Prefix>,
         host: HostForwarding,
     ) -> Result<()> {
-        self.ensure_in(&self.ipv6, prefix.map(Stack::Ipv6), host).await
+        let Some(prefix) = prefix else {
+            return self.ensure_in(&self.ipv6_bridges, Stack::Ipv6(NO_PODS.into()), host).await;
+        };
+        self.ensure_in(&self.ipv6, Stack::Ipv6(prefix), host).await?;
+        remove(&self.ipv6_bridges).await.map(drop)
     }
 
     async fn ensure_in(
         &self,
         state: &Arc<Mutex<ForwardingState>>,
-        stack: Option<Stack>,
+        stack: Stack,
         host: HostForwarding,
     ) -> Result<()> {
         let forwarding = Arc::clone(&self.forwarding);
@@ -130,8 +152,6 @@ impl ForwardGuard {
                     (false, SetMembers::from([(HOST_LINKS, links)]))
                 }
             };
-            let earlier = state.written.map(|(stack, _)| stack);
-            let stack = stack.or(earlier).unwrap_or(Stack::Ipv6(NO_PODS.into()));
             if state.written.replace((stack, is_router)) != Some((stack, is_router)) {
                 state.table.force_replace();
             }
@@ -142,10 +162,13 @@ impl ForwardGuard {
 
     /// Deletes the tables; false if there were none.
     pub async fn remove(&self) -> Result<bool> {
-        let what = "stop restricting what is forwarded";
-        let remove = |state: &mut ForwardingState| state.table.remove();
-        Ok(with_lock(&self.ipv4, what, remove).await? | with_lock(&self.ipv6, what, remove).await?)
+        let had_ipv6 = remove(&self.ipv6).await? | remove(&self.ipv6_bridges).await?;
+        Ok(remove(&self.ipv4).await? || had_ipv6)
     }
+}
+
+async fn remove(state: &Arc<Mutex<ForwardingState>>) -> Result<bool> {
+    with_lock(state, "stop restricting what is forwarded", |state| state.table.remove()).await
 }
 
 fn add_rules(batch: &mut NftBatch, stack: Stack, forwarding: &ForwardingSettings, is_router: bool) {
@@ -183,6 +206,22 @@ fn add_rules(batch: &mut NftBatch, stack: Stack, forwarding: &ForwardingSettings
     if !is_router {
         isolate_networks(batch, devices);
     }
+    if stack != Stack::Ipv4 {
+        keep_in_overlay(batch, stack.range(*cluster_cidr), devices);
+    }
+}
+
+/// Drops packets for pods that the default route takes while their own is missing. They would leave
+/// unencrypted. For IPv4, the tunnel's guard does that.
+fn keep_in_overlay(batch: &mut NftBatch, pods: IpNet, devices: &[String]) {
+    batch.add_hook(LEAVING);
+    batch.add_rule(LEAVING.chain, |rule| {
+        rule.if_in(PacketEnd::Destination, pods).if_not_device(PacketEnd::Destination, "lo");
+        for device in devices {
+            rule.if_not_device(PacketEnd::Destination, device);
+        }
+        rule.verdict(RuleVerdict::Drop);
+    });
 }
 
 /// Drops VXLAN packets and rejects connections to the metadata service. `source` matches the

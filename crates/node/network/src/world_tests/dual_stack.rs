@@ -47,7 +47,9 @@ async fn world() -> Option<NetworkWorld> {
         guard.ensure_ipv6(node.ipv6, network.host_ipv6_forwarding().await.unwrap()).await.unwrap();
 
         let (bridge, vxlan) = ("br0".to_owned(), "vx0".to_owned());
-        let links = Ipv6Links { prefix: prefix(), bridge, gateway: node.address(1), vxlan };
+        let gateway = ipnet::Ipv4Net::new_assert(node.address(1), node.subnet.prefix_len());
+        let ranges = [cluster_cidr(), service_cidr()];
+        let links = Ipv6Links { prefix: prefix(), bridge, gateway, vxlan, ranges };
         network.ensure_ipv6(links).await.unwrap();
         network.set_ipv6_peers("vx0", prefix(), vec![peer]).await.unwrap();
     }
@@ -107,6 +109,9 @@ async fn pods_reach_pods_services_and_the_outside() {
         let names = [(); 3].map(|()| server_name(request(from, to)));
         assert_eq!(names, ["pod1-2", "pod1-3", "pod2-2"], "to {to}");
     }
+    let mut by_node_port = (0..3).map(|_| request(&world.outside, node_port).unwrap());
+    let masqueraded = format!("{} {}", far.name, derived(first.address(0)));
+    assert!(by_node_port.any(|response| response == masqueraded), "only the proxy is the gateway");
     let unused = request(&client.netns, (derived([10, 96, 0, 11]), 80));
     assert_eq!(unused.unwrap_err().kind(), ErrorKind::ConnectionRefused);
 
@@ -142,6 +147,24 @@ async fn pods_cannot_spoof_and_the_outside_has_no_way_in() {
     assert!(!reaches(outside));
     shell(&node.netns, &format!("nft delete table ip6 {TABLE}-forward"));
     assert!(reaches(outside));
+}
+
+#[tokio::test]
+async fn the_default_route_takes_nothing_for_pods_and_keeps_the_rest_of_the_prefix() {
+    let Some(world) = world().await else { return };
+    let node = &world.nodes[0];
+    shell(&node.netns, "ip -6 route add default via 2001:db8::200");
+    assert!(shell(&node.netns, "ip route get fd00:1::1").contains("eth0"));
+
+    // A daemon that has just started does not know the prefix.
+    let guard = node.restrict_forwarding(default_forwarding()).await;
+    guard.ensure_ipv6(None, node.network.host_ipv6_forwarding().await.unwrap()).await.unwrap();
+    shell(&node.netns, "ip link delete br0; ip link delete vx0");
+    let send = |to: IpAddr| {
+        node.netns.run(|| UdpSocket::bind("[::]:0")?.send_to(b"1", (to, PORT))).unwrap()
+    };
+    assert_eq!(send(derived(node.address(2))).unwrap_err().kind(), ErrorKind::PermissionDenied);
+    send("fd00:1::1".parse().unwrap()).unwrap();
 }
 
 #[tokio::test]
@@ -191,7 +214,7 @@ async fn policies_and_isolation_hold_for_both_families() {
 }
 
 #[tokio::test]
-async fn the_host_keeps_its_routers_and_gets_its_forwarding_back() {
+async fn the_host_listens_to_routers_and_gets_its_forwarding_back() {
     let Some(world) = world().await else { return };
     let WorldNode { netns, network, .. } = &world.nodes[0];
     let read = |path: &str| shell(netns, &format!("cat /proc/sys/net/ipv6/conf/{path}"));

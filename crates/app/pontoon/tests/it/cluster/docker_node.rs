@@ -189,8 +189,23 @@ fn a_bridge_can_have_ipv6(world: &World) {
         hello("other", "get http://[2001:db8:6::a]:8066/").contains("[2001:db8:6::b]").then_some(())
     });
 
-    output(world, "rm --force six");
-    output(world, "network rm six other");
+    let refusal =
+        docker(world, "network create --ipv6 --subnet 2001:db8:6::/64 own").expect_error();
+    assert!(refusal.contains("has the host's address 2001:db8:6::b"), "{refusal}");
+    output(
+        world,
+        "network create --ipv6 --internal --subnet 172.30.0.0/24 --subnet fd00:7::/64 closed",
+    );
+    output(world, "run --detach --name published --publish 8067:8080 pontoon.local/hello");
+    let relayed = "get --timeout-ms 2000 http://[2001:db8:6::b]:8067/";
+    wait_until("the relay answers", || hello("six", relayed).contains("client").then_some(()));
+    assert!(
+        hello("closed", "get --timeout-ms 2000 http://[fd00:7::ac1e:1]:8067/")
+            .contains("no response")
+    );
+
+    output(world, "rm --force six published");
+    output(world, "network rm six other closed");
     docker_on(world, "a", "rm --force outside").expect_ok();
 }
 

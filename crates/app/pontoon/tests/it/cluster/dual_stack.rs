@@ -124,6 +124,12 @@ fn published_ports_are_open_on_ipv6(world: &World) {
     assert_eq!(get(world, "[2001:db8::1]:8004"), None);
     world.pontoon("a", &["settings", "set", "ipv6-relay=true"]).expect_ok();
     wait_until("the relay answers", || get(world, "[2001:db8::1]:8004"));
+
+    let ranges = r#"{"spec": {"loadBalancerSourceRanges": ["2001:db8:1::/48"]}}"#;
+    world.kubectl("a", &["patch", "service", "relayed", "--patch", ranges]).expect_ok();
+    wait_until("the relay keeps other clients out", || {
+        get(world, "[2001:db8::1]:8004").is_none().then_some(())
+    });
 }
 
 fn policies_hold_on_ipv6(world: &World) {
