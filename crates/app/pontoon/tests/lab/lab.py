@@ -7,6 +7,7 @@ import argparse
 import contextlib
 import fcntl
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -16,6 +17,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import accidents
+import arm
 import clocks
 import clusters
 import installs
@@ -59,6 +61,7 @@ SCENARIOS: dict[str, Callable[[Lab], None]] = {
         clocks.clock,
         clusters.readme,
         clusters.upgrade,
+        arm.arm64,
     ]
 }
 USAGE = """
@@ -82,6 +85,7 @@ def parse_arguments() -> argparse.Namespace:
     )
     parser.add_argument("--program", type=Path, help="the binary to try, instead of a new build")
     parser.add_argument("--previous", type=Path, help="the binary of the last release")
+    parser.add_argument("--arm64", type=Path, help="a static binary for arm64")
     for option, kernel, meaning in [
         ("--namespaces", Kernel.SHARED, "boot on this computer's kernel, which is fast"),
         ("--uml", Kernel.UML, "boot User-Mode Linux, which is fast and has DRBD"),
@@ -118,7 +122,11 @@ def enter_network(lab: Lab) -> None:
 def prepare(lab: Lab, arguments: argparse.Namespace) -> None:
     """Gives the servers the binaries, and says how they run."""
     SHARE.mkdir(exist_ok=True)
-    (SHARE / "previous").unlink(missing_ok=True)
+    for name in ("previous", "arm64"):
+        (SHARE / name).unlink(missing_ok=True)
+    if arguments.arm64:
+        # This computer's `strip` may not know it.
+        shutil.copy(arguments.arm64, SHARE / "arm64")
     for name, program in [("pontoon", arguments.program), ("previous", arguments.previous)]:
         if program:
             lab.share(program, name)
@@ -180,6 +188,7 @@ def main() -> int:
         image = Path(__file__).with_name("image")
         parts = ["qemu"] if arguments.words == ["runtime"] else ["qemu", "server"]
         parts += ["uml"] if arguments.kernel == Kernel.UML else []
+        parts += ["arm64"] if arguments.arm64 else []
         subprocess.run(["unshare", "--mount", image, arguments.dir, *parts], check=True)
 
     (arguments.dir / "state").mkdir(parents=True, exist_ok=True)

@@ -140,6 +140,8 @@ class Server:
 
     def __init__(self, lab: Path, number: int, kernel: Kernel) -> None:
         self.lab = lab
+        #: What `image` has made for it.
+        self.image = lab / "server"
         self.kernel = kernel
         self.number = number
         self.name = f"server{number}"
@@ -165,7 +167,7 @@ class Server:
             return
         if not self.disk.exists():
             self.console.unlink(missing_ok=True)
-            run("cp", "--sparse=always", "--reflink=auto", self.lab / "server/disk", self.disk)
+            run("cp", "--sparse=always", "--reflink=auto", self.image / "disk", self.disk)
         match self.kernel:
             case Kernel.DEBIAN:
                 self.start_qemu(days_ahead)
@@ -227,20 +229,26 @@ class Server:
         run("ip", "link", "set", tap, "master", "lab", "up")
         return tap
 
+    def machine(self) -> list[str]:
+        """The beginning of QEMU's command: the processor and the kernel."""
+        return [
+            *qemu(self.lab),
+            *accelerator(self.lab),
+            *("-kernel", f"{self.image}/vmlinuz", "-initrd", f"{self.image}/initrd"),
+            *("-append", f"{KERNEL_OPTIONS} systemd.hostname={self.name}"),
+        ]
+
     def start_qemu(self, days_ahead: int) -> None:
         tap = self.tap()
         clock = time.strftime("%FT%T", time.gmtime(time.time() + days_ahead * DAY))
         # A power cut still loses the guest's own cache, as long as this computer stays up.
         drives = [("-drive", f"file={it},format=raw,if=virtio,cache=unsafe") for it in self.disks()]
         run(
-            *qemu(self.lab),
-            *accelerator(self.lab),
+            *self.machine(),
             *("-m", str(MEMORY_MIB), "-daemonize", "-pidfile", f"{self.name}.pid"),
             *("-rtc", f"base={clock}"),
             *("-chardev", f"file,id=console,path={self.console},append=on"),
             *("-serial", "chardev:console", "-device", "virtio-rng-pci"),
-            *("-kernel", self.lab / "server/vmlinuz", "-initrd", self.lab / "server/initrd"),
-            *("-append", f"{KERNEL_OPTIONS} systemd.hostname={self.name}"),
             *(word for drive in drives for word in drive),
             *("-virtfs", "local,path=share,mount_tag=lab,security_model=none,readonly=on"),
             *("-netdev", f"tap,id=lab,ifname={tap},script=no,downscript=no"),
@@ -328,7 +336,7 @@ class Server:
             "StrictHostKeyChecking=no",
             "UserKnownHostsFile=/dev/null",
         ]
-        login = ["-F", "none", "-i", f"{self.lab}/server/key", *options, f"root@{self.address}"]
+        login = ["-F", "none", "-i", f"{self.image}/key", *options, f"root@{self.address}"]
         return ["ssh", *(f"-o{setting}" for setting in settings), *login]
 
     def connect(self) -> bool:
@@ -369,6 +377,28 @@ class Server:
 
     def get(self, path: str) -> Any:
         return self.request("GET", path)
+
+
+class ArmServer(Server):
+    """Server 4, which is always emulated. It has little more than systemd and sshd."""
+
+    def __init__(self, lab: Path) -> None:
+        super().__init__(lab, 4, Kernel.DEBIAN)
+        self.image = lab / "arm64"
+        #: The kernel that it boots next, by the size of its pages: `4k` or `16k`.
+        self.pages = "4k"
+
+    def machine(self) -> list[str]:
+        options = KERNEL_OPTIONS.replace("ttyS0", "ttyAMA0")
+        return [
+            *foreign_program(self.image / "tools", "usr/bin/qemu-system-aarch64"),
+            *("-nodefaults", "-display", "none", "-accel", "tcg"),
+            # That of a Raspberry Pi 5.
+            *("-machine", "virt", "-cpu", "cortex-a76"),
+            *("-kernel", f"{self.image}/vmlinuz-{self.pages}"),
+            *("-initrd", f"{self.image}/initrd-{self.pages}"),
+            *("-append", f"{options} systemd.hostname={self.name}"),
+        ]
 
 
 def create_network() -> None:

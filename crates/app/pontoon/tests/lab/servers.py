@@ -3,7 +3,7 @@
 import time
 from pathlib import Path
 
-from machines import Failure, Kernel, Server, boot, run
+from machines import ArmServer, Failure, Kernel, Server, boot, run
 
 REPOSITORY = Path(__file__).resolve().parents[5]
 #: The directory that the servers see as /lab.
@@ -43,9 +43,10 @@ class Lab:
         self.tools = tools
         self.kernel = kernel
         self.servers = [Server(directory, number, kernel) for number in (1, 2, 3)]
+        self.arm = ArmServer(directory)
 
     def running(self) -> list[Server]:
-        return [server for server in self.servers if server.pid()]
+        return [server for server in [*self.servers, self.arm] if server.pid()]
 
     def share(self, program: Path, name: str) -> None:
         """Gives the servers a binary as /lab/NAME, without its symbols."""
@@ -69,7 +70,7 @@ class Lab:
 
     def down(self) -> None:
         """Cuts the power of all servers, and removes their disks."""
-        for server in self.servers:
+        for server in [*self.servers, self.arm]:
             server.cut()
             server.disk.unlink(missing_ok=True)
 
