@@ -15,6 +15,7 @@ use pontoon_gossip::Gossip;
 use pontoon_manager::node_removal::NodeRemoval;
 use pontoon_manager::view::View;
 use pontoon_metrics::usage::UsageSource;
+use pontoon_model::tunnel::TunnelStatus;
 use pontoon_store::Store;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -22,6 +23,9 @@ use tokio_util::task::TaskTracker;
 
 use crate::leave::LeaveRequests;
 use crate::shared_apis::KubernetesApi;
+
+/// Returns this node's present view of the tunnel; `None` while that is off.
+pub type TunnelView = Arc<dyn Fn() -> Option<TunnelStatus> + Send + Sync>;
 
 /// The parts of a node that dialects use.
 #[derive(Clone)]
@@ -32,6 +36,7 @@ pub struct DialectContext {
     /// Sends requests to any manager.
     pub client: ManagerClient,
     pub gossip: Gossip,
+    pub tunnel: TunnelView,
     /// Takes this node out of the cluster for a client.
     pub leave: LeaveRequests,
     /// Only on a manager.

@@ -14,7 +14,7 @@ pub mod origin;
 mod retrying_listener;
 mod shared_apis;
 
-pub use context::{DialectContext, ManagerContext};
+pub use context::{DialectContext, ManagerContext, TunnelView};
 pub use dialect::{
     Dialect, Dialects, ExtendedCommand, Requester, domain, for_path, no_such_request,
 };

@@ -18,7 +18,8 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 
 /// The paths below `/ui` that `assets/api/types.js` names. They are not views of the page.
-const REQUESTS: [&str; 5] = ["/ui/session", "/ui/oidc", "/ui/live", "/ui/history", "/ui/objects"];
+const REQUESTS: [&str; 6] =
+    ["/ui/session", "/ui/oidc", "/ui/live", "/ui/history", "/ui/objects", "/ui/tunnel"];
 
 /// A Content-Security-Policy with these sources of styles, and of documents that may frame it.
 macro_rules! policy {

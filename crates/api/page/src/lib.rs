@@ -13,6 +13,7 @@ pub mod oidc;
 pub mod respond;
 pub mod server;
 pub mod sessions;
+mod tunnel;
 
 pub use dialect::PageDialect;
 pub use endpoint::{Action, Endpoint, PageUser, Permissions};

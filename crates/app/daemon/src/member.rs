@@ -176,6 +176,7 @@ impl ClusterMember {
             tls: tls.clone(),
             client: client.clone(),
             gossip: gossip.clone(),
+            tunnel: Arc::new(|| None),
             leave: LeaveRequests::new(commands.clone(), MemberCommand::Leave, stop.clone()),
             manager: None,
             stop: stop.clone(),
@@ -201,6 +202,7 @@ impl ClusterMember {
         // Last, so that a member that cannot start does not disturb the containers.
         stop_other_agent.await;
         let agent = create_agent(config, Some(&membership), &images, reports, responder, tokens)?;
+        context.tunnel = tunnel::view(&agent);
         let receiver = AssignmentReceiver::new(&membership.node, cached_assignments);
         let inner = MemberInner {
             config: config.clone(),

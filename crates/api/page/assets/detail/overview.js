@@ -11,6 +11,7 @@ import { mark, shape } from '../parts/icons.js';
 import { ago, command, nameOf, nodeLink, none, refLink, statusOf } from '../parts/pieces.js';
 import { changesOf, timeline } from '../views/changes.js';
 import { certificate, COLUMNS, name as nameColumn } from '../views/columns.js';
+import { handshake, linkTo, tunnel, way } from '../parts/tunnel.js';
 import { gauges } from '../views/nodes.js';
 import { autoscaler } from './autoscaler.js';
 import { cause } from './cause.js';
@@ -57,6 +58,7 @@ const PARTS = {
       ['Role', node.role],
       ['Address', mono(node.address)],
       ['Pod range', mono(node.podRange)],
+      ...tunnelFacts(node.name),
       ['Zone', node.zone],
       ['Version', node.version],
       ['System', [object?.status.nodeInfo?.osImage, object?.status.nodeInfo?.kernelVersion].filter(Boolean).join(', ')],
@@ -100,6 +102,13 @@ const PARTS = {
   configs: (config) => ({ facts: [['Type', config.type], ['Keys', tags(config.keys)]] }),
   custom: customParts,
 };
+
+/** @param {string} node @returns {[string, import('../core/html.js').View][]} */
+function tunnelFacts(node) {
+  const all = tunnel();
+  const link = linkTo(all, node);
+  return all && link ? [[`Tunnel from ${all.from}`, way(link)], ['Last handshake', handshake(link)]] : [];
+}
 
 /** @param {Row} row @param {keyof Lists} list @param {Row[]} own All rows of the object. */
 export function overview(row, list, own) {

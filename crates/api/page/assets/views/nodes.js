@@ -6,8 +6,9 @@ import { html, repeat, svg } from '../core/html.js';
 import { linkOpen, linkWith, refText, route, set } from '../core/route.js';
 import { grid } from '../parts/grid.js';
 import { icon, mark } from '../parts/icons.js';
-import { command, empty, failure, meter, nameOf, prose, toggle } from '../parts/pieces.js';
+import { command, empty, failure, meter, nameOf, none, prose, toggle } from '../parts/pieces.js';
 import { listQuery, noMatch, STATES, toolbar } from '../parts/toolbar.js';
+import { handshake, linkTo, tunnel, tunnelLine, way } from '../parts/tunnel.js';
 import { COLUMNS } from './columns.js';
 
 /** @import { View } from '../core/html.js' */
@@ -38,11 +39,22 @@ export function nodes() {
   };
   const body = form === 'cards'
     ? map(rows({ sort: 'name', limit: CARDS_MAX }), total)
-    : grid({ id: 'list-nodes', label: 'Nodes', columns: COLUMNS.nodes, rows, empty: noMatch });
+    : grid({ id: 'list-nodes', label: 'Nodes', columns: columns(), rows, empty: noMatch });
   const switcher = html`<a class="button plain" href=${linkOpen({ kind: 'Cluster', namespace: '', name: '' })}>Graphs</a>
     <div class="segments" role="group" aria-label="Form">${forms.map((known) =>
       toggle(html`<span class="capital">${known}</span>`, known === form, () => set({ as: known })))}</div>`;
   return html`${toolbar('nodes', counts, switcher)}${form === 'strips' ? strips() : ''}${body}`;
+}
+
+/** With one for the tunnel, if it is on. @returns {typeof COLUMNS.nodes} */
+function columns() {
+  const all = tunnel();
+  if (!all) return COLUMNS.nodes;
+  const cell = (/** @type {Lists['nodes']} */ { name }) => {
+    const path = linkTo(all, name);
+    return path ? html`<span title="Last handshake: ${handshake(path)}">${way(path)}</span>` : none;
+  };
+  return COLUMNS.nodes.toSpliced(-2, 0, { title: `Tunnel from ${all.from}`, width: 170, grow: 1, rank: 4, cell });
 }
 
 /** @param {string} title @param {Amount} amount @param {string} all */
@@ -83,6 +95,7 @@ function card(node, pods) {
     <header><h2><a class="name" href=${linkOpen(node)}>${node.name}</a></h2><span class="tag">${node.role}</span>
       ${mark(node.state, node.status)}</header>
     <small>${[node.address, node.zone, count(node.pods, 'pod')].filter(Boolean).join(' · ')}</small>
+    ${tunnelLine(node.name)}
     ${node.cause && html`<p>${prose(node.cause)}</p>`}
     ${gauges(node)}
     <div class="pods">${repeat(pods, (pod) => pod.id, square)}

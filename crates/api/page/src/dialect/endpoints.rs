@@ -8,6 +8,7 @@ use super::source::ManagerSource;
 use crate::Endpoint;
 use crate::live::Live;
 use crate::objects::Converter;
+use crate::tunnel::TunnelLinks;
 
 /// Creates the endpoints, when the manager starts.
 pub(super) fn all(context: &DialectContext, manager: &ManagerContext) -> Vec<Arc<dyn Endpoint>> {
@@ -15,5 +16,9 @@ pub(super) fn all(context: &DialectContext, manager: &ManagerContext) -> Vec<Arc
     vec![
         Arc::new(Live::new(source, context.stop.clone())),
         Arc::new(Converter::new(manager.objects.clone())),
+        Arc::new(TunnelLinks {
+            node: context.membership.node.clone(),
+            tunnel: context.tunnel.clone(),
+        }),
     ]
 }

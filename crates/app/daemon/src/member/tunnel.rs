@@ -1,11 +1,14 @@
 //! Brings what this node's tunnel knows into the nodes' records: its own offer and, on the leader,
 //! where the nodes behind NAT are.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
+use pontoon_agent::Agent;
 use pontoon_backoff::Schedule;
 use pontoon_cluster::rpc::RpcError;
+use pontoon_dialect::TunnelView;
 use pontoon_model::tunnel::TunnelOffer;
 
 use super::ClusterMember;
@@ -14,6 +17,12 @@ use super::manager_api::TUNNEL_PATH;
 const BACKOFF: Schedule = Schedule::new(Duration::from_millis(500), Duration::from_secs(30));
 /// Each change goes to all nodes, so a link that flaps must not cause more than this allows.
 const SIGHTING_INTERVAL: Duration = Duration::from_secs(3);
+
+/// What dialects see of the agent's tunnel.
+pub(super) fn view(agent: &Agent) -> TunnelView {
+    let state = agent.tunnel();
+    Arc::new(move || state.borrow().status.clone())
+}
 
 /// Sends each offer until the node's assignments show it.
 pub(super) async fn send_offers(member: ClusterMember) {

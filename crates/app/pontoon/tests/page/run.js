@@ -45,6 +45,7 @@ const JOURNEYS = [
   [work.aComposeFileIsPasted, MAIN],
   [work.twentyPodsAreDeleted, OTHER],
   [problems.aBadImageIsRolledBack, OTHER],
+  [views.nodesShowTheirTunnel, OTHER],
   [failures.aLostNodeSaysWhereItsPodsWent, OTHER],
   [failures.withoutAQuorumItStillReads, OTHER],
   [failures.onePressGoesOnAtAnotherManager, OTHER],

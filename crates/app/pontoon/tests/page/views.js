@@ -3,6 +3,7 @@
 import { join } from 'node:path';
 
 import { audit, PHONE, sees, visit, WIDE } from './browser.js';
+import { pontoon } from './cluster.js';
 import { shop } from './shop.js';
 
 /** @import { Page } from 'playwright-core' */
@@ -74,4 +75,24 @@ export async function axeFindsNothingInOtherSizes(page) {
       await audit(page, `${view[0]}, ${density}`);
     }
   }
+}
+
+/** @param {Page} page */
+export async function nodesShowTheirTunnel(page) {
+  const card = page.getByRole('article', { name: 'b', exact: true });
+  const direct = /direct, [\d.]+ ms/;
+  await visit(page, 'nodes');
+  await pontoon('settings', 'set', 'encryption=true');
+  try {
+    await card.getByText(/^Tunnel from a: direct, [\d.]+ ms · handshake \d+ \w+ ago$/).waitFor();
+    await audit(page, 'cards with the tunnel');
+
+    await visit(page, 'nodes?as=rows');
+    await page.locator('#list-nodes').getByText(direct).nth(1).waitFor();
+    await visit(page, 'nodes?open=Node//b');
+    await page.locator('#detail .facts').getByText(direct).waitFor();
+  } finally {
+    await pontoon('settings', 'set', 'encryption=false');
+  }
+  await card.getByText('Tunnel').waitFor({ state: 'detached' });
 }
