@@ -187,9 +187,7 @@ impl ClusterMember {
             _ => Some(Manager::start(config, &context, &dialects, bootstrap).await?),
         };
         context.manager = manager.as_ref().map(Manager::context);
-        let mut known_nodes = KnownNodes::default();
-        known_nodes.set_managers(&membership.managers);
-        let known_nodes = watch::Sender::new(Arc::new(known_nodes));
+        let known_nodes = watch::Sender::new(Arc::new(known_managers(&membership)));
         let peers = Peers::new(&membership.node, &tls, gossip.members(), known_nodes.subscribe());
         let images = images.with_peers(peers);
         let own = manager.as_ref().map(|manager| (&manager.report_handler, &manager.quorum));
@@ -540,6 +538,13 @@ impl ClusterMember {
 /// that was never in the group knows no members.
 fn is_last_manager(this_manager: u64, raft_members: &[u64]) -> bool {
     raft_members == [this_manager]
+}
+
+/// The nodes that a member knows before it has its assignments.
+fn known_managers(membership: &Membership) -> KnownNodes {
+    let mut known = KnownNodes::default();
+    known.set_managers(&membership.managers);
+    known
 }
 
 /// The last known managers without this node.
