@@ -96,8 +96,7 @@ impl Manager {
         bootstrap: Option<Bootstrap>,
     ) -> Result<Self, RpcError> {
         let DialectContext { membership, tls, gossip, stop, tasks, .. } = context;
-        let address =
-            SocketAddr::new(membership.listen_ip(config.listen_ip()), membership.ports.manager);
+        let address = (membership.listen_ip(config.listen_ip()), membership.ports.manager).into();
         let socket = listen::bind(address).await.map_err(|e| RpcError::conflict(e.to_string()))?;
         let encryption_keys = secrets_keys::load(&config.secrets_keys_file())?;
         let threads = Arc::new(StoreThreads::start()?);

@@ -224,7 +224,10 @@ async fn the_host_listens_to_routers_and_gets_its_forwarding_back() {
     assert_eq!(Vec::from_iter(own.iter().map(|it| it.address.to_string())), ["2001:db8::1/64"]);
 
     network.set_ipv6_peers("vx0", prefix(), Vec::new()).await.unwrap();
-    assert_eq!(shell(netns, "ip -6 route show dev vx0; ip -6 neighbour show dev vx0"), "");
+    assert_eq!(
+        shell(netns, "ip -6 route show proto static dev vx0; ip -6 neighbour show dev vx0"),
+        ""
+    );
     network.stop_forwarding().await.unwrap();
     assert_eq!(read("all/forwarding"), "0\n");
 

@@ -123,7 +123,8 @@ pub(super) fn allocated_address(spec: &Spec) -> Option<Ipv4Addr> {
 /// Refuses what only IPv4 has for a Service without that family.
 pub(super) fn check_ipv4_only(spec: &Spec, has_pool: bool) -> Result<(), FieldError> {
     let is_in_pool = has_pool && spec.get("type").is_some_and(|kind| kind == "LoadBalancer");
-    if families(spec) != [IpFamily::V6] || !(is_in_pool || !list(spec, "externalIPs").is_empty()) {
+    let needs_ipv4 = is_in_pool || !list(spec, "externalIPs").is_empty();
+    if families(spec) != [IpFamily::V6] || !needs_ipv4 {
         return Ok(());
     }
     let why = "must include IPv4: `externalIPs` and the pool of load balancers have no IPv6";

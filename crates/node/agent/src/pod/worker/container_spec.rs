@@ -67,7 +67,7 @@ impl SpecBuilder<'_> {
             docker::change_defaults(settings, &mut image.defaults);
         }
         let assignments = self.shared.assignments.borrow().clone();
-        let context = self.shared.context(&pod, &self.state, &assignments);
+        let context = self.shared.context(&pod, self.state, &assignments);
         let variables = environment(&context, container)?;
         let ContainerMounts { mut mounts, mut sub_paths, propagation, block_devices } =
             volume::mounts(container, self.volumes.prepared(), &variables, &self.files.dirs)?;
