@@ -132,7 +132,7 @@ pub const INGRESS_TRUSTED_PROXIES: Setting =
 
 /// Turns dual stack on. The IPv6 addresses of pods and Services begin with it.
 pub const IPV6_PREFIX: Setting =
-    addresses("ipv6-prefix", "IPv6 range of pods and Services; empty: none", Unit::Ipv6Prefix);
+    addresses("ipv6-prefix", "IPv6 range of new pods and Services; set once", Unit::Ipv6Prefix);
 
 /// Whether nodes relay IPv6 clients to the published ports of Services that have only IPv4.
 pub const IPV6_RELAY: Setting =
@@ -381,9 +381,10 @@ impl Setting {
             Unit::Pairs => length(is_line && pairs(text).is_some()),
         };
         value.filter(|value| (least..=most).contains(value)).ok_or_else(|| match self.unit {
-            Unit::Seconds => {
-                format!("must be a time in whole seconds up to {}d, such as 90s or 5m", most / DAY)
-            }
+            Unit::Seconds => format!(
+                "must be a time in whole seconds from {least}s to {}d, such as 90s or 5m",
+                most / DAY
+            ),
             Unit::Count => format!("must be a number from {least} to {most}"),
             Unit::Bytes => {
                 format!(

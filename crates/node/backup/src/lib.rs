@@ -125,7 +125,8 @@ pub fn restore(restore: &Restore, dialect_keys: DialectKeys) -> Result<Value, Rp
     let state =
         DetachedState::from_snapshot(&restore.file).map_err(|e| backup_error(&restore.file, &e))?;
     let (revision, keys) = (state.revision(), state.keys());
-    let mut manager = keep_only_manager(state, &restore.node, restore.address, dialect_keys)?;
+    let mut manager =
+        keep_only_manager(state, &restore.node, (restore.address, None), dialect_keys)?;
     let encryption_keys = secrets::find_keys(&mut manager.state, restore)?;
     make_dir(dir)?;
     if dir_lock.is_none() {
@@ -357,7 +358,7 @@ fn write_forced(
     dialect_keys: DialectKeys,
 ) -> Result<Membership, RpcError> {
     let SoleManager { state, membership, member } =
-        keep_only_manager(detach(store)?, name, None, dialect_keys)?;
+        keep_only_manager(detach(store)?, name, (None, None), dialect_keys)?;
     remove_dir(new)?;
     state.into_store(new, &member).map_err(|e| RpcError::unavailable(error_chain(&e)))?;
     Ok(membership)
@@ -421,11 +422,12 @@ fn detach(store: &Path) -> Result<DetachedState, RpcError> {
 }
 
 /// Changes the state so that the node `name` is the only manager. Other managers are removed as by
-/// `node rm`; workers stay. `address` is `None` if the node keeps its recorded address.
+/// `node rm`; workers stay. `address` is `None` if the node keeps its recorded address. It gets
+/// the `internal` one unless the records have another.
 fn keep_only_manager(
     mut state: DetachedState,
     name: &str,
-    address: Option<IpAddr>,
+    (address, internal): (Option<IpAddr>, Option<Ipv4Addr>),
     dialect_keys: DialectKeys,
 ) -> Result<SoleManager, RpcError> {
     let mut cluster = cluster_of(&state)?;
@@ -434,7 +436,8 @@ fn keep_only_manager(
     let records: Result<Vec<NodeRecord>, RpcError> =
         records.iter().map(|kv| decode(&kv.value)).collect();
     let records = records?;
-    let node = sole_manager_record(&records, name, address)?;
+    let mut node = sole_manager_record(&records, name, address)?;
+    node.internal = node.internal.or(internal);
     let mut txn = Txn::new()
         .then(Put::new(node_key(name), encode(&node)))
         .then(DeleteRange::key(tombstone_key(node.node_id)));

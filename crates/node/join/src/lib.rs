@@ -423,8 +423,11 @@ impl JoinPath {
     /// Verifies the node's address, and gives it one in the tunnel if it needs that.
     async fn place(&self, records: &ClusterRecords, node: &mut NodeRecord) -> Result<(), RpcError> {
         let node_api = SocketAddr::new(node.address, node.ports.node_api);
-        // A connection from the address is proof enough, unless a router or a cloud lets none in.
-        let is_proven = self.from == Some(node.address) && !self.needs_internal;
+        // A connection from the address is proof enough. But a firewall may let none in, which
+        // matters if the node needs the tunnel, or if that would help.
+        let can_use_tunnel =
+            self.is_encrypted && self.may_be_behind_nat && node.role == NodeRole::Worker;
+        let is_proven = self.from == Some(node.address) && !self.needs_internal && !can_use_tunnel;
         if !is_proven && !address::verify_proof(node_api, &node.request_digest).await {
             if !self.may_be_behind_nat {
                 return Err(address::unreachable_error(node_api));
@@ -473,6 +476,12 @@ fn is_repeated_join(existing: &NodeRecord, joining: &NodeRecord) -> bool {
         == (&joining.name, &joining.role, address(joining), &joining.request_digest)
 }
 
+/// The address in the tunnel of a cluster's only node, if it cannot use its own there.
+#[must_use]
+pub fn first_internal_address(address: IpAddr, is_translated: bool) -> Option<Ipv4Addr> {
+    ADDRESSES.hosts().next().filter(|_| address.is_ipv6() || is_translated)
+}
+
 /// Creates a cluster with this node as its first manager: the cluster's record, and the node's
 /// membership. No device has the address if it `is_translated`.
 ///
@@ -511,7 +520,7 @@ pub fn bootstrap_cluster(
         role: NodeRole::Manager,
         learner: false,
         address,
-        internal: ADDRESSES.hosts().next().filter(|_| address.is_ipv6() || is_translated),
+        internal: first_internal_address(address, is_translated),
         ports: config.ports,
         request_digest: String::new(),
         tunnel: None,

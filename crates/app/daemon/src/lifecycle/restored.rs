@@ -32,13 +32,12 @@ impl Lifecycle {
             Some(address) => address,
             None => self.default_address().await?,
         };
-        host::check_own(config, address).await?;
+        let is_translated = host::check_own(config, address).await?.is_none();
 
         report("preparing the state".to_owned());
-        let manager = download.prepare(&config.node_name, address, dialects::keys_of_node).await?;
-        if !manager.has_internal_address() {
-            host::check_local(address).await?;
-        }
+        let manager = download
+            .prepare(&config.node_name, address, is_translated, dialects::keys_of_node)
+            .await?;
         let cluster = &manager.cluster;
         config.check_cluster_ports(cluster.ports).map_err(RpcError::conflict)?;
         let ranges = ClusterRanges { pods: cluster.cluster_cidr, services: cluster.service_cidr };

@@ -135,7 +135,8 @@ async fn without_daemon(
     let spinner = output::spinner("");
     let report: Arc<ReportStep> = Arc::new(move |step: String| spinner.set_message(step));
     let download = ChosenBackup::open(wanted, &*report).await?.download(dir, &report).await?;
-    let manager = download.prepare(&node, address, dialects::keys_of_node).await?;
+    let is_translated = false;
+    let manager = download.prepare(&node, address, is_translated, dialects::keys_of_node).await?;
     let is_pinned = options.advertise_addr.is_some();
     let (_, result) = manager.install(dir, &images, is_pinned, &*report).await?;
     drop(report);

@@ -149,10 +149,11 @@ impl Download {
         self,
         node: &str,
         address: IpAddr,
+        is_translated: bool,
         dialect_keys: DialectKeys,
     ) -> Result<NewManager, RpcError> {
         let node = node.to_owned();
-        let prepare = move || self.prepare_blocking(&node, address, dialect_keys);
+        let prepare = move || self.prepare_blocking(&node, address, is_translated, dialect_keys);
         tokio::task::spawn_blocking(prepare).await.map_err(|it| RpcError::internal(&it))?
     }
 
@@ -160,6 +161,7 @@ impl Download {
         self,
         node: &str,
         address: IpAddr,
+        is_translated: bool,
         dialect_keys: DialectKeys,
     ) -> Result<NewManager, RpcError> {
         pontoon_join::check_name(node)?;
@@ -172,12 +174,21 @@ impl Download {
         })?;
         let keys = crate::secrets::find_keys(&mut detached, &keys_in(&dir, node))?;
 
+        let internal = pontoon_join::first_internal_address(address, is_translated);
+        if internal.is_some() && !state::has_encryption(&mut detached)? {
+            return Err(RpcError::conflict(format!(
+                "a manager at {address} needs encryption, which is off in this backup; give an \
+                 IPv4 address of one of this server's devices with --advertise-addr"
+            )));
+        }
+
         let ChosenBackup { request, snapshots } = &self.backup;
         let companions = companions(snapshots, &self.state, &request.moment);
         let source = state::Source { request, state: &self.state, companions: &companions };
         let plan = state::rewrite(&mut detached, &source, &keys, dialect_keys)?;
 
-        let manager = crate::keep_only_manager(detached, node, Some(address), dialect_keys)?;
+        let manager =
+            crate::keep_only_manager(detached, node, (Some(address), internal), dialect_keys)?;
         let cluster = crate::cluster_of(&manager.state)?;
         Ok(NewManager { cluster, manager, keys, plan, files: self.files })
     }
@@ -193,12 +204,6 @@ pub struct NewManager {
 }
 
 impl NewManager {
-    /// Whether the manager gets an address in the tunnel, so that no device needs to have its own.
-    #[must_use]
-    pub fn has_internal_address(&self) -> bool {
-        self.manager.membership.internal.is_some()
-    }
-
     /// Locks the data directory of a daemon that does not run.
     ///
     /// # Errors

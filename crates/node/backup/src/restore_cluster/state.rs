@@ -14,9 +14,10 @@ use pontoon_model::backups::{BackupSettings, SETTINGS_KEY};
 use pontoon_model::names::{BACKUP_SETTINGS_NAME, NAMESPACE_SYSTEM, RESTORE_STATUS_NAME};
 use pontoon_model::object::Object;
 use pontoon_model::resource::{
-    CONFIG_MAPS, CSI_NODES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Resource,
-    SECRETS, VOLUME_ATTACHMENTS,
+    CONFIG_MAPS, CSI_NODES, NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS,
+    Resource, SECRETS, VOLUME_ATTACHMENTS,
 };
+use pontoon_model::settings::ENCRYPTION;
 use pontoon_store::{DeleteRange, DetachedState, KeyValue, Op, Put, Range, Txn};
 use pontoon_volumes::backup_access::{from_entries, to_entries};
 use pontoon_volumes::backup_layout::{BackupKind, TaggedSnapshot};
@@ -72,6 +73,16 @@ pub(super) fn rewrite(
     state.set_target(request, keys)?;
     state.put(CONFIG_MAPS, plan.config_map())?;
     Ok(plan)
+}
+
+/// Whether the cluster encrypts the traffic between its nodes.
+pub(super) fn has_encryption(state: &mut DetachedState) -> Result<bool, RpcError> {
+    let stored = Editor(state).read(&Range::key(NAMESPACES.key(None, NAMESPACE_SYSTEM)))?;
+    let Some((_, system)) = stored.first().and_then(|it| decode_object(NAMESPACES, it)) else {
+        return Ok(false);
+    };
+    let text = system["metadata"]["annotations"][ENCRYPTION.annotation()].as_str();
+    Ok(text.is_some_and(|text| ENCRYPTION.parse(text) == Ok(1)))
 }
 
 struct Editor<'a>(&'a mut DetachedState);

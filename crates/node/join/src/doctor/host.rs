@@ -135,8 +135,11 @@ fn free_ports(options: &DoctorOptions, role: NodeRole) -> Result<String, String>
 
 fn device(address: &HostAddress) -> Finding {
     let pod_mtu = address.mtu.saturating_sub(OVERLAY_BYTES);
-    let found =
-        format!("{} on {}; pods get an MTU of {pod_mtu}", address.address.addr(), address.link);
+    let found = format!(
+        "{} on {}; pods get an MTU of up to {pod_mtu}",
+        address.address.addr(),
+        address.link
+    );
     match pod_mtu < LEAST_POD_MTU {
         true => Finding::new("address", Verdict::Warning, format!("{found}, too little for QUIC")),
         false => Finding::new("address", Verdict::Ok, found),

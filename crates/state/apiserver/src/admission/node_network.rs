@@ -74,8 +74,8 @@ async fn node_in_tunnel(storage: &Storage) -> Result<Option<String>, Status> {
     let found = find_node(storage, |_, address| is_tunnel_address(address.into())).await?;
     Ok(found.map(|name| {
         format!(
-            "node {name} is behind NAT or on IPv6, and needs encryption; run `pontoon node rm \
-             {name}` first"
+            "node {name} is behind NAT or on IPv6, and needs encryption, which stays on while the \
+             cluster has such a node"
         )
     }))
 }

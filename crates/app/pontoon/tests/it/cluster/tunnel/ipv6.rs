@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::mesh::{Capture, Mesh};
-use crate::harness::{require, scenario};
-use crate::world::{binary, machines, text, wait_until};
+use crate::harness::{require, scenario, tests};
+use crate::world::{World, binary, machines, text, wait_until};
 
 const NODES: [&str; 4] = ["a", "b", "c", "home"];
 
@@ -14,15 +14,22 @@ scenario!(without_ipv4: set_up => [
     the_leader_is_replaced,
 ]);
 
-fn set_up() -> Option<Mesh> {
-    require("tcpdump");
-    let mesh = Mesh::new(machines(&NODES)?, &NODES);
-    for (number, node) in (1..).zip(NODES) {
+tests![a_backup_is_restored_on_a_new_server];
+
+fn machines_without_ipv4(names: &[&str]) -> Option<World> {
+    let world = machines(names)?;
+    for (number, node) in (1..).zip(names) {
         let script = format!(
             "ip -4 address flush dev eth0; ip address add 2001:db8::{number}/64 dev eth0 nodad"
         );
-        mesh.shell(node, &script).expect_ok();
+        world.run_inside(node, &["sh", "-c", &script]).expect_ok();
     }
+    Some(world)
+}
+
+fn set_up() -> Option<Mesh> {
+    require("tcpdump");
+    let mesh = Mesh::new(machines_without_ipv4(&NODES)?, &NODES);
     let firewall = "nft 'table inet router { chain input { type filter hook input priority 0;
         iifname eth0 meta l4proto { tcp, udp } ct state new drop; }; }'";
     mesh.shell("home", firewall).expect_ok();
@@ -89,4 +96,21 @@ fn the_leader_is_replaced(mesh: &Mesh) {
     let logs = ["logs", &mesh.pod("home").0];
     wait_until("a manager reaches the home", || world.pontoon("b", &logs).ok.then_some(()));
     assert!(mesh.reaches("home", "c"));
+}
+
+fn a_backup_is_restored_on_a_new_server() {
+    let Some(world) = machines_without_ipv4(&["lost", "new", "worker"]) else { return };
+    world.form_cluster(&["lost"]);
+    world.pontoon("lost", &["run", "web", "--image", "pontoon.local/hello"]).expect_ok();
+    let [target, password] = ["backups", "password"]
+        .map(|name| world.machine_dir("new").join(name).display().to_string());
+    std::fs::write(&password, "a long password").unwrap();
+    world.pontoon("lost", &["backup", "setup", &target, "--password-file", &password]).expect_ok();
+    world.pontoon("lost", &["backup", "now"]).expect_ok();
+    world.kill("lost");
+
+    world.pontoon("new", &["backup", "restore", &target, "--password-file", &password]).expect_ok();
+    world.wait_for_pods("new", "web", 1);
+    world.join("worker", "new", "worker").expect_ok();
+    world.wait_for_nodes("new", 2);
 }

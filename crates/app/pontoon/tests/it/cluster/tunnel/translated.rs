@@ -8,7 +8,7 @@ use crate::world::{machines, text, wait_until};
 
 const NODES: [&str; 3] = ["cloud1", "cloud2", "plain"];
 
-tests![managers_advertise_addresses_that_no_device_has];
+tests![managers_advertise_addresses_that_no_device_has, a_closed_firewall_counts_as_nat];
 
 fn managers_advertise_addresses_that_no_device_has() {
     require("nft");
@@ -42,4 +42,20 @@ fn managers_advertise_addresses_that_no_device_has() {
             mesh.world.pontoon("cloud1", &call).ok.then_some(())
         });
     }
+}
+
+fn a_closed_firewall_counts_as_nat() {
+    require("nft");
+    let Some(world) = machines(&["open", "closed"]) else { return };
+    let firewall = "table inet router { chain input { type filter hook input priority 0;
+        iifname eth0 ct state new drop; }; }";
+    world.run_inside("closed", &["nft", firewall]).expect_ok();
+    world.form_cluster(&["open"]);
+    world.pontoon("open", &["settings", "set", "encryption=true"]).expect_ok();
+
+    world.join("closed", "open", "worker").expect_ok();
+    world.wait_for_nodes("open", 2);
+    let node = world.api_get("open", "/api/v1/nodes/closed").unwrap();
+    let address = text(&node["status"]["addresses"][0]["address"]);
+    assert!(address.starts_with("241.76."), "{address}");
 }
