@@ -41,7 +41,7 @@ impl Core {
                 self.hash(revision).await
             } else {
                 let peer = self.network.peer(member);
-                match peer.call(PeerCall::Hash(revision), HASH_TIMEOUT).await {
+                match peer.query(|| PeerCall::Hash(revision), HASH_TIMEOUT).await {
                     Ok(PeerResponse::Hash(result)) => result,
                     Ok(_) => return Err("it sent an unexpected response".to_owned()),
                     Err(error) => return Err(error.to_string()),

@@ -132,7 +132,7 @@ impl Core {
         if member.id == self.me() {
             return self.verify_own_files().await;
         }
-        match self.network.peer(member).call(PeerCall::Files, VERIFY_TIMEOUT).await {
+        match self.network.peer(member).query(|| PeerCall::Files, VERIFY_TIMEOUT).await {
             Ok(PeerResponse::Files(result)) => result,
             Ok(_) => Err("it sent an unexpected response".to_owned()),
             Err(error) => Err(error.to_string()),

@@ -138,6 +138,15 @@ impl RaftPeer {
         self.calls.call(call, timeout).await
     }
 
+    /// See [`RpcClient::query`].
+    pub(crate) async fn query(
+        &self,
+        call: impl Fn() -> PeerCall,
+        timeout: Duration,
+    ) -> Result<PeerResponse, CallError> {
+        self.calls.query(call, timeout).await
+    }
+
     /// Logs that a snapshot could not be sent, but not for every retry.
     fn warn_unsent(&self, error: &io::Error) {
         let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);

@@ -20,6 +20,8 @@ use crate::runtime::{self, Instant};
 
 /// Calls that may wait to be sent on one connection.
 const MAX_QUEUED: usize = 1024;
+/// Why a call was lost, if not by a timeout.
+const BROKEN: &str = "the connection broke";
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
@@ -73,8 +75,21 @@ impl RpcClient {
         };
         match runtime::timeout_at(deadline, receiver).await {
             Ok(Ok(result)) => Ok(result?),
-            Ok(Err(_)) => Err(CallError::Lost("the connection broke")),
+            Ok(Err(_)) => Err(CallError::Lost(BROKEN)),
             Err(_) => Err(CallError::Lost("it took too long")),
+        }
+    }
+
+    /// The same for a call without effects, which is repeated if the connection breaks. An idle one
+    /// does that at its first use after the member's server has restarted.
+    pub(crate) async fn query(
+        &self,
+        call: impl Fn() -> PeerCall,
+        timeout: Duration,
+    ) -> Result<PeerResponse, CallError> {
+        match self.call(call(), timeout).await {
+            Err(CallError::Lost(BROKEN)) => self.call(call(), timeout).await,
+            result => result,
         }
     }
 
