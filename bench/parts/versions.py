@@ -20,6 +20,7 @@ PEERS = {
     "docker": (*DOCKER, "Docker CLI"),
     "overlay": DOCKER,
     "proxy": ("nginx", "haproxy"),
+    "tunnel": ("wireguard-go",),
     "takeover": ("keepalived",),
     "api": KUBERNETES,
     "operators": KUBERNETES,

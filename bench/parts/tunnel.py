@@ -1,0 +1,119 @@
+"""TCP throughput between pods of two nodes with encryption, in turn with a WireGuard link that is
+made by hand, and the failover of pods. Both use the kernel's WireGuard if it has one."""
+
+# The other modules have no annotations.
+# mypy: allow-untyped-calls
+
+import argparse
+import contextlib
+import pathlib
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator
+
+from cluster import Cluster
+from failover import APP, REPLICAS, power_off, restore
+from load import CpuOfOthers
+from overlay import namespaces, throughput
+from table import Table, summary
+
+ROUNDS = 5
+PORT = 51820
+
+
+def inside(pid: int, script: str) -> str:
+    """Runs a script in the network namespace of a process."""
+    command = ["nsenter", "--net", f"--target={pid}", "sh", "-ec", script]
+    return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
+
+
+def start(stack: contextlib.ExitStack, command: list[str]) -> int:
+    """Starts a process that ends with the stack, and gives it time to set itself up."""
+    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    stack.enter_context(process)
+    stack.callback(process.terminate)
+    time.sleep(0.5)
+    return process.pid
+
+
+@contextlib.contextmanager
+def link_by_hand(scratch: pathlib.Path) -> Iterator[tuple[str, list[str]]]:
+    """The peer's name, its pair of namespaces, and its server's address."""
+    with contextlib.ExitStack() as stack:
+        ends = [start(stack, ["unshare", "--net", "sleep", "inf"]) for _ in range(2)]
+        inside(ends[0], f"ip link add eth0 type veth peer name eth0 netns {ends[1]}")
+        files = [scratch / f"wireguard-{pid}.key" for pid in ends]
+        keys = [inside(ends[0], f"wg genkey | tee {file} | wg pubkey") for file in files]
+
+        name = "the kernel's WireGuard"
+        for own, other in ((0, 1), (1, 0)):
+            device = f"bench{ends[own]}"
+            try:
+                inside(ends[own], f"ip link add {device} type wireguard")
+            except subprocess.CalledProcessError:
+                name = "wireguard-go"
+                start(stack, ["nsenter", "--net", f"--target={ends[own]}", name, "-f", device])
+            inside(
+                ends[own],
+                f"""ip address add 192.0.2.{own + 1}/24 dev eth0; ip link set eth0 up
+                wg set {device} private-key {files[own]} listen-port {PORT} peer {keys[other]} \
+                    endpoint 192.0.2.{other + 1}:{PORT} allowed-ips 198.51.100.{other + 1}
+                ip address add 198.51.100.{own + 1}/24 dev {device}; ip link set {device} up""",
+            )
+        yield name, [*(f"/proc/{pid}/ns/net" for pid in ends), "198.51.100.1"]
+
+
+def encrypt(cluster: Cluster) -> None:
+    """Turns encryption on, and waits until all nodes' overlays use the tunnel."""
+    cluster.on(cluster.names[0], "settings", "set", "encryption=true")
+    pids = [cluster.machine(name)["pid"] for name in cluster.names]
+    show = "ip -details link show pontoon-vx || true"
+    cluster.wait_until(
+        lambda: all("local 241.76." in inside(pid, show) for pid in pids), "the tunnel is in use"
+    )
+
+
+def measure_throughput(options: argparse.Namespace, rows: Table, group: object) -> None:
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(Cluster(options, 2))
+        encrypt(cluster)
+        cluster.deploy("pair", 2, image="pontoon.local/hello", args=None)
+        cluster.wait_ready("pair", 2)
+        pods = {pod["spec"]["nodeName"]: pod["status"]["podIP"] for pod in cluster.pods("pair")}
+        links = [namespaces(cluster, [pods[name] for name in cluster.names])]
+
+        name = ""
+        if options.peers.enabled and shutil.which("wg") and shutil.which("wireguard-go"):
+            name, link = stack.enter_context(link_by_hand(options.scratch))
+            links.append(link)
+
+        with CpuOfOthers(group) as others:
+            rounds = [[throughput(*link) for link in links] for _ in range(ROUNDS)]
+    ours, *peers = (summary(speeds, "Gbit/s", others) for speeds in zip(*rounds, strict=True))
+    peer = peers[0] if peers else None
+    rows.add("TCP between two nodes, encrypted", ours, name, peer, more_is_better=True)
+
+
+def measure_failover(options: argparse.Namespace, rows: Table, group: object) -> None:
+    with Cluster(options, 3) as cluster:
+        encrypt(cluster)
+        cluster.load_image()
+        cluster.deploy(APP, REPLICAS)
+        cluster.wait_ready(APP, REPLICAS)
+
+        times = []
+        with CpuOfOthers(group) as others:
+            for _ in range(options.runs):
+                restore(cluster)
+                times.append(power_off(cluster, "leader")[0])
+    cell = summary(times, "ms", others, worst=True)
+    rows.add("leader powered off → its pods run elsewhere, encrypted", cell)
+
+
+def measure(options: argparse.Namespace, rows: Table, group: object) -> None:
+    if not shutil.which("iperf3"):
+        print("   skipped, because iperf3 is not installed")
+        return
+    measure_throughput(options, rows, group)
+    measure_failover(options, rows, group)
