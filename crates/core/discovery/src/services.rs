@@ -255,7 +255,7 @@ mod tests {
         Arc::new(Service::default())
     }
 
-    /// An EndpointSlice of this Service with one endpoint. `family` is `IPv4` or `IPv6`.
+    /// An EndpointSlice of this Service with one endpoint. `family` is its `addressType`.
     fn slice(service: &str, family: &str) -> Arc<EndpointSlice> {
         let labels = json!({"kubernetes.io/service-name": service});
         let body = json!({"metadata": {"namespace": "d", "labels": labels},
@@ -270,11 +270,11 @@ mod tests {
             (0..1000).map(|number| (key(&format!("s{number}")), service())).collect();
         assert_eq!(index.update(&services, &slices).len(), 1000);
         assert!(index.update(&services, &slices).is_empty());
-        // Slices with IPv6 addresses are ignored. A slice may come before its Service, here `new`.
+        // Slices with host names are ignored. A slice may come before its Service, here `new`.
         for (name, service, family) in [
             ("slice-1", "s7", "IPv4"),
             ("slice-2", "s7", "IPv4"),
-            ("slice-3", "s8", "IPv6"),
+            ("slice-3", "s8", "FQDN"),
             ("slice-4", "new", "IPv4"),
         ] {
             slices.insert(key(name), slice(service, family));
