@@ -89,5 +89,5 @@ fn a_member_checks_the_others(world: &World) {
 
 fn an_address_behind_nat_is_explained(world: &World) {
     let error = world.pontoon("new", &["init", "--advertise-addr", "192.0.2.77"]).expect_error();
-    assert!(error.contains("without NAT") && error.contains("VPN"), "{error}");
+    assert!(error.contains("--public-addr") && error.contains("behind NAT"), "{error}");
 }
