@@ -16,7 +16,7 @@ use crate::engine::DockerEngine;
 use crate::error::{ComposeError, ComposeResult};
 use crate::objects::STACK_LABEL;
 use crate::progress::ServiceProgress;
-use crate::service::{BUILD, DependencyCondition, IMAGE_LABEL, StackService};
+use crate::service::{DependencyCondition, IMAGE_LABEL, StackService};
 use crate::stack::{Stack, label_filter};
 
 /// The interval at which the services are checked.
@@ -27,8 +27,6 @@ const STABLE_LOOKS: u32 = 5;
 /// The maximum number of attempts of an update that conflicts with others.
 const ATTEMPTS: u32 = 3;
 const OUT_OF_SEQUENCE: &str = "update out of sequence";
-/// What the API says of an image that only other nodes have.
-const LOADED_IMAGE: &str = "was loaded into the cluster";
 
 /// What happens while a stack is deployed, removed or imported.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +77,6 @@ pub fn deploy<'d>(
         let updates =
             updates.map(|(name, service)| (name.clone(), service["UpdateStatus"].clone()));
         deployment.earlier_updates = updates.collect();
-        deployment.check_built_images().await?;
         deployment.create_directories().await?;
         networks::create(engine, stack, report).await?;
         deployment.write_contents("secret", &stack.secrets).await?;
@@ -131,22 +128,6 @@ struct Deployment<'d> {
 impl Deployment<'_> {
     async fn services(&self) -> ComposeResult<Vec<Value>> {
         self.engine.list("/services", &label_filter(&self.stack.name)).await
-    }
-
-    /// Checks that the images exist which Compose would build.
-    async fn check_built_images(&self) -> ComposeResult<()> {
-        for service in self.stack.services.iter().filter(|service| service.is_built) {
-            let image = service.spec["Labels"][IMAGE_LABEL].as_str().unwrap_or_default();
-            let path = format!("{}/json", encode_path(image));
-            if self.engine.get(&format!("/images/{path}")).await.is_err()
-                && let Err(why) = self.engine.get(&format!("/distribution/{path}")).await
-                && !why.to_string().contains(LOADED_IMAGE)
-            {
-                let why = format!("the image {image} is missing; {BUILD}");
-                return Err(self.stack.error("service", &self.stack.full_name(&service.name), why));
-            }
-        }
-        Ok(())
     }
 
     /// Creates the missing directories of the project that services bind, as Compose does, if this

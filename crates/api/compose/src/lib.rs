@@ -5,6 +5,7 @@
 //! own clients know the stack, too. [`import()`] copies services from a Swarm.
 
 mod budget;
+mod built;
 mod deploy;
 mod dotenv;
 mod engine;
@@ -32,6 +33,7 @@ mod units;
 mod variables;
 mod yaml;
 
+pub use built::{ImageBuild, remove_old_builds};
 pub use deploy::{DeployOptions, StackEvent, StackReporter, deploy, remove};
 pub use engine::DockerEngine;
 pub use error::ComposeError;
@@ -39,5 +41,6 @@ pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
 pub use pasted::load_pasted;
 pub use project::{ProjectOptions, load, project_name};
+pub use service::{BuildSource, ServiceBuild};
 pub use stack::Stack;
 pub use status::{LineReceiver, StackLogOptions, logs, tasks};

@@ -1,6 +1,7 @@
 //! Translates a service of a Compose file to Docker's specification of a service. The result is
 //! that of `docker stack deploy`, which ignores some of the fields that are supported here.
 
+mod build;
 mod deploy;
 mod environment;
 mod hardware;
@@ -21,13 +22,14 @@ use crate::fields::{ComposeField, FieldReader, FieldsWithoutEffect};
 use crate::names::{SERVICE_LABEL, dns_name};
 use crate::objects::{DeclaredObject, DeclaredVolume, JsonMembers, ProjectScope, put};
 use crate::refusals::{self, refusal};
+pub use build::{BuildSource, ServiceBuild};
 pub(crate) use reach::{DEFAULT_NETWORK, NO_NETWORK, lone_network};
 
 /// The label with the image's name in the file. If it has not changed, Docker's clients keep the
 /// digest of the running service.
 pub(crate) const IMAGE_LABEL: &str = "com.docker.stack.image";
-pub(crate) const BUILD: &str =
-    "images are not built here: push the image to a registry, or load it with `pontoon image load`";
+const NO_SOURCE: &str =
+    "a pasted file has no source to build; run `pontoon compose up --build` in its directory";
 const NO_TUNING: &str = "use `deploy.resources`";
 const OWN_NAMESPACE: &str = "each task has namespaces of its own";
 
@@ -46,7 +48,6 @@ const WITHOUT_EFFECT: FieldsWithoutEffect = &[
     ("annotations", "use `labels`"),
     ("attach", ""),
     ("blkio_config", NO_TUNING),
-    ("build", BUILD),
     ("cgroup", OWN_NAMESPACE),
     ("cgroup_parent", NO_TUNING),
     ("cpu_count", NO_TUNING),
@@ -119,8 +120,8 @@ pub(crate) struct StackService {
     pub dependencies: Vec<ServiceDependency>,
     /// The networks of the file that it uses.
     pub networks: BTreeSet<String>,
-    /// Whether it names no image, but says how to build one.
-    pub is_built: bool,
+    /// How its image is built. What is wrong there matters only to a build.
+    pub build: Option<ComposeResult<ServiceBuild>>,
     /// The relative paths that it binds in the short form, which Compose creates.
     pub directories: Vec<String>,
 }
@@ -191,14 +192,19 @@ fn read(
         }
     }
     let image = fields.take_filled("image").as_ref().map(read_image).transpose()?;
+    let build = fields.take("build");
     // Compose gives this name to what it builds.
-    let built = image.is_none().then(|| fields.take("build")).flatten().map(|build| {
-        let image = format!("{}-{name}", scope.name).to_lowercase();
-        notices.push(build.message(format!("the service runs the image {image}; {BUILD}")));
-        image
-    });
-    let (is_built, image) = (built.is_some(), image.or(built));
+    let built = || build.as_ref().map(|_| format!("{}-{name}", scope.name).to_lowercase());
+    let image = image.or_else(built);
+    if let Some((build, image)) =
+        build.as_ref().zip(image.as_ref()).filter(|_| scope.loader.is_pasted)
+    {
+        notices.push(build.message(format!("the service runs the image {image}; {NO_SOURCE}")));
+    }
+
     let mut context = ServiceContext { name, scope, objects, notices };
+    let build =
+        build.filter(|_| !scope.loader.is_pasted).map(|field| build::read(&field, &context));
     let mut draft = ServiceDraft::default();
     program::read(&mut fields, &mut context, &mut draft)?;
     security::read(&mut fields, &mut draft)?;
@@ -217,7 +223,7 @@ fn read(
     put(&mut draft.container, "Image", image.as_str());
     let spec = draft.finish(scope, name, image);
     let (name, ServiceDraft { networks, directories, .. }) = (name.to_owned(), draft);
-    Ok(StackService { name, spec, dependencies, networks, is_built, directories })
+    Ok(StackService { name, spec, dependencies, networks, build, directories })
 }
 
 impl ServiceDraft {

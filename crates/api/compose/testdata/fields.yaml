@@ -207,13 +207,10 @@
 - fields: {logging: {driver: json-file, options: {max-size: 10m}}}
   task: {LogDriver: {Name: json-file, Options: {max-size: 10m}}}
 
-- fields: {build: ., cpu_shares: 5}
-  notice: "services.web.build: has no effect: images are not built here"
 - fields: {cpu_shares: 5}
   notice: use `deploy.resources`
 - fields: {image: , build: .}
   container: {Image: p-web}
-  notice: the service runs the image p-web
 - fields: {logging: {driver: none}}
   task: {LogDriver: {Name: none}}
 - fields: {image: }

@@ -4,6 +4,7 @@
 
 mod archive;
 mod attach;
+mod commit;
 mod create;
 mod defaults;
 mod detach;
@@ -34,8 +35,8 @@ use pontoon_docker_types::call::{DockerCall, Routed, complete};
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::respond;
 use pontoon_engine::containers::{
-    FoundContainer, access_error, find, kill, remove, restart, running_key, set_paused,
-    signal_number, start, stop, wait_for_records,
+    ContainerConfig, FoundContainer, HostConfig, access_error, find, kill, remove, restart,
+    running_key, set_paused, signal_number, start, stop, wait_for_records,
 };
 use pontoon_engine::events::record_event;
 use pontoon_http::Body;
@@ -43,10 +44,18 @@ use serde_json::{Map, Value};
 
 use crate::server::DockerServer;
 pub(crate) use attach::{WantedStreams, copy_input, copy_output, discard_output};
+pub(crate) use commit::commit;
 pub(crate) use detach::DetachKeys;
 pub(crate) use mounts::check_volume_name;
 pub(crate) use other_nodes::node_of;
 pub(crate) use users::{ImageUser, image_users};
+
+/// Checks a `HostConfig` alone, as far as that needs no image and no other container.
+pub(crate) fn check_host_config(sent: &Value) -> DockerResult<()> {
+    let host = HostConfig::parse(&mut request::with_defaults(sent))?;
+    create::check_host(&host)?;
+    options::check(&ContainerConfig::default(), &host)
+}
 
 pub(crate) async fn route(server: &DockerServer, call: &mut DockerCall) -> Routed {
     let segments = call.segments.clone();

@@ -21,11 +21,12 @@ use pontoon_docker_types::events::DockerEvent;
 use pontoon_docker_types::respond;
 use pontoon_go_compat::json as go_json;
 use pontoon_http::Body;
-use pontoon_image::{Digest, Image};
+use pontoon_image::{Digest, Image, ImageReference};
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
 
 use crate::server::DockerServer;
+pub(crate) use names::{parse as parse_name, parse_with as parse_name_with, tagged};
 
 /// The largest configuration of an image.
 const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
@@ -209,9 +210,12 @@ async fn tag(server: &DockerServer, call: &DockerCall, name: &str) -> DockerResu
     if let Some(warning) = tagged.warning {
         tracing::warn!(image = %target, warning, "tagged an image");
     }
-    let id = find(server, &target.to_string())?.id.to_string();
-    record_event(server, "tag", &id, &names::tagged(&target));
+    record_tag(server, &find(server, &target.to_string())?.id, &target);
     Ok(respond::empty(StatusCode::CREATED))
+}
+
+pub(crate) fn record_tag(server: &DockerServer, id: &Digest, name: &ImageReference) {
+    record_event(server, "tag", &id.to_string(), &tagged(name));
 }
 
 fn record_event(server: &DockerServer, action: &str, id: &str, name: &str) {

@@ -2,6 +2,7 @@
 //! requests, and renders the answers. The containers of `docker run` and the node's bridge networks
 //! belong to `pontoon-engine`. Requests about Swarm's objects go on to `pontoon-docker-swarm`.
 
+mod build;
 mod containers;
 pub mod dialect;
 mod distribution;
@@ -21,7 +22,7 @@ mod system;
 mod tests;
 mod volumes;
 
-pub use host::{DockerHost, ImageArchive, ImageHost, NewImages, OwnNetworkRequest};
+pub use host::{DockerHost, OwnNetworkRequest};
 pub use server::DockerServer;
 pub use socket::serve_client;
 pub use symlink::DockerSymlink;

@@ -22,7 +22,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::server::DockerServer;
-use crate::{containers, distribution, exec, images, networks, refused, system, volumes};
+use crate::{build, containers, distribution, exec, images, networks, refused, system, volumes};
 
 /// The version of requests without one.
 const NEWEST: ApiVersion = ApiVersion(1, 51);
@@ -114,7 +114,7 @@ impl DockerServer {
                 })*
             };
         }
-        try_parts!(system networks distribution containers exec images volumes refused);
+        try_parts!(system networks distribution containers exec images volumes build refused);
         Err(no_such_page())
     }
 

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::Response;
+use pontoon_builder::Builder;
 use pontoon_docker_swarm::{ClusterAccess, SwarmMembership, SwarmState};
 use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
@@ -12,6 +13,7 @@ use pontoon_engine::{Engine, EngineHost};
 use pontoon_http::Body;
 use pontoon_image::Digest;
 
+use crate::build::buildkit::BuildKit;
 use crate::exec::ExecSessions;
 use crate::host::DockerHost;
 use crate::swarm_view::SwarmView;
@@ -24,6 +26,8 @@ const CLUSTER_TIMEOUT: Duration = Duration::from_millis(200);
 pub struct DockerServer {
     pub(crate) host: Arc<dyn DockerHost>,
     pub(crate) engine: Engine,
+    pub(crate) builder: Builder,
+    pub(crate) buildkit: Arc<BuildKit>,
     /// The commands that run in containers.
     pub(crate) execs: Arc<ExecSessions>,
     /// The defaults of the image that was used last, by its ID: the next container often has it,
@@ -35,7 +39,15 @@ impl DockerServer {
     /// The API of this node, with its engine.
     pub fn new<H: DockerHost + EngineHost>(host: Arc<H>) -> Self {
         let engine = Engine::open(host.clone(), Arc::new(SwarmView(host.clone())));
-        Self { host, engine, execs: Arc::default(), last_image: Arc::default() }
+        let builder = Builder::new(engine.clone(), host.clone(), host.build_limits());
+        Self {
+            host,
+            engine,
+            builder,
+            buildkit: Arc::default(),
+            execs: Arc::default(),
+            last_image: Arc::default(),
+        }
     }
 
     #[must_use]

@@ -10,9 +10,11 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_audit::RequestAudit;
 use pontoon_cluster::listen;
+use pontoon_grpc::GrpcCall;
 use pontoon_http::Body;
 use tokio::net::UnixStream;
 
+use crate::build::buildkit;
 use crate::server::DockerServer;
 use head_first::{HeadFirst, StreamNotice, StreamRequest};
 
@@ -30,6 +32,12 @@ async fn handle(
     stream: Option<StreamRequest>,
     request: Request<Incoming>,
 ) -> Response<Body> {
+    if request.uri().path().starts_with("/moby.buildkit.") {
+        let response =
+            buildkit::handle(server, GrpcCall::new(request, buildkit::MESSAGE_LIMITS)).await;
+        return response.map(|body| body.map_err(io::Error::other).boxed_unsync());
+    }
+
     let audit = RequestAudit::begin_docker(&request);
     let request = request.map(|body| body.map_err(io::Error::other).boxed_unsync());
     let response = audit.finish(server.handle(request).await);

@@ -44,6 +44,8 @@ fn ping(server: &DockerServer) -> Response<Body> {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store, must-revalidate"));
     headers.insert(PRAGMA, HeaderValue::from_static("no-cache"));
+    // Docker 20.10 then uses `POST /build` as it always did. Later clients use buildx if they have it.
+    headers.insert("builder-version", HeaderValue::from_static("1"));
     // Clients hide the commands that this node would refuse.
     let swarm = HeaderName::from_static("swarm");
     headers.insert(swarm, HeaderValue::from_static(swarm_header(&server.host.swarm_membership())));

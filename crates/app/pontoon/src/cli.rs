@@ -3,6 +3,7 @@
 mod acme;
 mod audit;
 mod backup;
+mod build;
 mod ca;
 mod cert;
 mod compose;
@@ -39,6 +40,7 @@ use std::path::PathBuf;
 pub(crate) use acme::{AcmeCommand, AcmeOptions};
 pub(crate) use audit::{AuditLevelName, AuditLogOptions, AuditQuery};
 pub(crate) use backup::{BackupCommand, BackupSetup, TargetAccess};
+pub(crate) use build::{BuildOptions, SecretSource};
 pub(crate) use ca::Ca;
 pub(crate) use cert::Cert;
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -331,6 +333,11 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon run hello --image pontoon.local/hello --replicas 6 --port 80:8080\n  pontoon run hello --publish 80:8080        opens port 80 on every node\n  pontoon run hello --port 8080 --host hello.example.com\n\n`kubectl scale deployment hello --replicas 9` changes the number of pods, and `kubectl set image deployment/hello hello=IMAGE` the image; `pontoon service rm hello` removes the application."
     )]
     Run(RunOptions),
+    /// Build an image from a Dockerfile; on a manager, for all nodes
+    #[command(
+        after_help = "Examples:\n  pontoon build --tag web:1\n  pontoon build api --target production --secret id=npmrc,src=.npmrc"
+    )]
+    Build(BuildOptions),
     /// Run the services of Compose files, as `docker stack deploy` does
     #[command(
         after_help = "Examples:\n  pontoon compose up                                         runs what compose.yaml describes\n  pontoon compose convert | kubectl apply -f -"

@@ -7,6 +7,7 @@ mod application_ingress;
 mod application_wait;
 mod audit;
 mod backup;
+mod build;
 mod ca;
 mod cert;
 mod cluster;
@@ -92,6 +93,7 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Image(command) => image::run(&client, output, command).await?,
         CliCommand::Volume(command) => volume::run(&client, output, command).await?,
         CliCommand::Run(options) => application::run(&client, output, options).await?,
+        CliCommand::Build(options) => build::run(&client, &global, options).await?,
         CliCommand::Compose(options) => compose::run(&client, &global, options).await?,
         CliCommand::Import(source) => import::run(&client, &global, source).await?,
         CliCommand::Service(ServiceCommand::Ls(scope)) => {

@@ -285,6 +285,11 @@ impl Spinner {
         self.bar.suspend(|| note(message));
     }
 
+    /// Hides the spinner while `write` writes to standard error.
+    pub(crate) fn suspend(&self, write: impl FnOnce()) {
+        self.bar.suspend(write);
+    }
+
     /// Replaces the message.
     pub(crate) fn set_message(&self, message: impl Into<Cow<'static, str>>) {
         self.bar.set_message(one_line(&message.into()));

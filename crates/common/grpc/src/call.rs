@@ -52,7 +52,9 @@ struct CallParts {
 }
 
 impl GrpcCall {
-    pub(crate) fn new(request: Request<Incoming>, limits: MessageLimits) -> GrpcCall {
+    /// For a server that also serves other requests on its connections.
+    #[must_use]
+    pub fn new(request: Request<Incoming>, limits: MessageLimits) -> GrpcCall {
         GrpcCall(Box::new(CallParts { request, limits }))
     }
 

@@ -93,7 +93,7 @@ impl GrpcClient {
     /// # Errors
     /// When the server returns an error, or the connection fails.
     pub async fn send(&self, path: &str, request: Bytes) -> Result<Bytes, GrpcError> {
-        let (head, body) = self.open(path, full(request)).await?.into_parts();
+        let (head, body) = self.open(path, HeaderMap::new(), full(request)).await?.into_parts();
         let body = Limited::new(body, self.settings.response_max);
         let body = body.collect().await.map_err(transport_error)?;
 
@@ -107,16 +107,33 @@ impl GrpcClient {
     /// # Errors
     /// When the server returns an error, or the connection fails.
     pub async fn stream(&self, path: &str, first: &impl Message) -> Result<GrpcStream, GrpcError> {
+        self.open_stream(path, HeaderMap::new(), Some(frame(first))).await
+    }
+
+    /// Opens a bidirectional stream with metadata, in which the server sends first.
+    ///
+    /// # Errors
+    /// When the server returns an error, or the connection fails.
+    pub async fn listen(&self, path: &str, metadata: HeaderMap) -> Result<GrpcStream, GrpcError> {
+        self.open_stream(path, metadata, None).await
+    }
+
+    async fn open_stream(
+        &self,
+        path: &str,
+        metadata: HeaderMap,
+        first: Option<Bytes>,
+    ) -> Result<GrpcStream, GrpcError> {
         let (messages, receiver) = mpsc::channel::<Bytes>(SEND_QUEUE);
-        messages.try_send(frame(first)).map_err(transport_error)?;
+        first.map(|first| messages.try_send(first)).transpose().map_err(transport_error)?;
         let frames = unfold(receiver, |mut receiver| async {
             let message = receiver.recv().await?;
             Some((Ok(Frame::data(message)), receiver))
         });
 
-        let body = self.open(path, StreamBody::new(frames).boxed_unsync()).await?.into_body();
+        let body = self.open(path, metadata, StreamBody::new(frames).boxed_unsync()).await?;
         let bytes_max = self.settings.response_max;
-        Ok(GrpcStream { messages, body, buffer: BytesMut::new(), bytes_max })
+        Ok(GrpcStream { messages, body: body.into_body(), buffer: BytesMut::new(), bytes_max })
     }
 
     /// Makes a call in which only the server streams. Go's servers wait for the end of its request.
@@ -128,20 +145,27 @@ impl GrpcClient {
         path: &str,
         request: &impl Message,
     ) -> Result<GrpcStream, GrpcError> {
-        let body = self.open(path, full(frame(request))).await?.into_body();
+        let body = self.open(path, HeaderMap::new(), full(frame(request))).await?.into_body();
         let (messages, _closed) = mpsc::channel::<Bytes>(1);
         let bytes_max = self.settings.response_max;
         Ok(GrpcStream { messages, body, buffer: BytesMut::new(), bytes_max })
     }
 
     /// Sends a request, and returns the response unless its headers report an error.
-    async fn open(&self, path: &str, body: Body) -> Result<Response<Incoming>, GrpcError> {
-        let request = Request::post(format!("{}{path}", self.settings.base))
+    async fn open(
+        &self,
+        path: &str,
+        metadata: HeaderMap,
+        body: Body,
+    ) -> Result<Response<Incoming>, GrpcError> {
+        let mut request = Request::post(format!("{}{path}", self.settings.base))
             .header(CONTENT_TYPE, GRPC_CONTENT_TYPE)
             .header(TE, "trailers")
             .header(USER_AGENT, self.settings.user_agent)
             .body(body)
             .map_err(transport_error)?;
+        request.headers_mut().extend(metadata);
+
         let mut sender = self.sender.clone();
         sender.ready().await.map_err(transport_error)?;
         let response = sender.send_request(request).await.map_err(transport_error)?;
@@ -202,6 +226,12 @@ impl GrpcStream {
     /// When the stream has ended.
     pub async fn send(&self, message: &impl Message) -> Result<(), GrpcError> {
         self.messages.send(frame(message)).await.map_err(transport_error)
+    }
+
+    /// Sends messages while another future receives.
+    #[must_use]
+    pub fn sender(&self) -> mpsc::Sender<Bytes> {
+        self.messages.clone()
     }
 
     /// Receives the next message; `None` if the stream has ended without an error.

@@ -21,6 +21,14 @@ pub fn describe_handle(handle: BorrowedFd<'_>, path: &[u8]) -> io::Result<Option
     read_entry(handle, path, Attributes::Volume)
 }
 
+/// Like [`describe_handle`], with the attributes that the layer of an image has.
+///
+/// # Errors
+/// When its attributes cannot be read, or are too large.
+pub fn describe_for_layer(handle: BorrowedFd<'_>, path: &[u8]) -> io::Result<Option<TreeEntry>> {
+    read_entry(handle, path, Attributes::Layer)
+}
+
 /// Opens the file of a handle; `None` if it is not a regular file.
 ///
 /// # Errors

@@ -7,7 +7,10 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FileType, Mode, Stat, XattrFlags, fsetxattr, getxattr, lstat, mknodat};
+use rustix::fs::{
+    AtFlags, FileType, Mode, Stat, XattrFlags, fsetxattr, getxattr, lstat, mknodat, statat,
+    unlinkat,
+};
 use rustix::io::Errno;
 
 use crate::entry::{EntryKind, split_path};
@@ -18,7 +21,13 @@ use crate::writer::is_directory;
 const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
 /// The same in a user namespace, where overlayfs is mounted with `userxattr`.
 const USER_OPAQUE_XATTR: &str = "user.overlay.opaque";
-const WHITEOUT: EntryKind = EntryKind::CharDevice { major: 0, minor: 0 };
+/// The marks of a renamed directory, and of a file of which only the attributes were copied.
+const REFERENCE_XATTRS: [&str; 2] = ["trusted.overlay.redirect", "trusted.overlay.metacopy"];
+pub(crate) const WHITEOUT: EntryKind = EntryKind::CharDevice { major: 0, minor: 0 };
+/// In an archive, the prefix of an entry that deletes a file of the layers below.
+pub(crate) const WHITEOUT_PREFIX: &[u8] = b".wh.";
+/// In an archive, marks its directory as opaque: the layers below do not contribute to it.
+pub(crate) const OPAQUE_NAME: &[u8] = b".wh..wh..opq";
 
 /// How a path differs from the layers below.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +91,40 @@ pub fn layer_changes(upper: &Path, lower: &[PathBuf]) -> io::Result<Vec<ChangedF
     Ok(changes)
 }
 
+/// Removes what was created in the layer `upper` only for a mount at `path`: the empty file or
+/// directory, and its empty parents, as far as the layers `lower` lack them. The path has no symlinks.
+///
+/// # Errors
+/// If the layer cannot be changed.
+pub fn remove_mount_point(upper: &Path, lower: &[PathBuf], path: &Path) -> io::Result<()> {
+    let upper = FileTree::open(upper)?;
+    let path = path.strip_prefix("/").unwrap_or(path);
+    let is_new = |path: &&Path| path.file_name().is_some() && find_in_layers(lower, path).is_none();
+
+    for created in path.ancestors().take_while(is_new) {
+        let (parent, name) = split_path(created.as_os_str().as_bytes());
+        let Ok(parent) = upper.find_directory(parent) else { continue };
+        let Ok(stat) = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
+
+        let flags = match FileType::from_raw_mode(stat.st_mode) {
+            FileType::Directory => AtFlags::REMOVEDIR,
+            FileType::RegularFile if created == path && stat.st_size == 0 => AtFlags::empty(),
+            _ => break,
+        };
+        match unlinkat(&parent, name, flags) {
+            Err(Errno::NOTEMPTY) => break,
+            removed => removed?,
+        }
+    }
+    Ok(())
+}
+
+/// Whether a file of an upper directory has its content elsewhere. Overlayfs does that only with
+/// the options `redirect_dir` and `metacopy`.
+pub(crate) fn refers_to_lower_layer(file: &Path) -> bool {
+    REFERENCE_XATTRS.into_iter().any(|name| getxattr(file, name, &mut [0_u8; 0][..]).is_ok())
+}
+
 /// Finds the file that the merged layers have at this path: that of the topmost layer with the
 /// path. Nothing writes to these layers, and their symlinks are not followed.
 fn find_in_layers(layers: &[PathBuf], path: &Path) -> Option<Stat> {
@@ -118,7 +161,7 @@ pub(crate) fn make_whiteout(parent: BorrowedFd<'_>, name: &[u8]) -> io::Result<(
 }
 
 /// Whether a directory hides the content that it has in the layers below.
-fn is_opaque(directory: &Path) -> bool {
+pub(crate) fn is_opaque(directory: &Path) -> bool {
     let mut value = [0_u8; 1];
     [OPAQUE_XATTR, USER_OPAQUE_XATTR]
         .into_iter()

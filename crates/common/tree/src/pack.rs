@@ -10,11 +10,12 @@ use rustix::fs::{OFlags, readlinkat, symlinkat};
 use rustix::io::Errno;
 
 use crate::content::{CHUNK, next_data, read_at};
-use crate::entry::{EntryKind, InodeId, TreeEntry};
-use crate::error::{changed_error, in_entry, mount_error};
-use crate::root::{Confinement, FileTree, open_regular, read_entry};
+use crate::entry::{EntryKind, InodeId, TreeEntry, join, split_path};
+use crate::error::{changed_error, in_entry, invalid, mount_error};
+use crate::overlay::{OPAQUE_NAME, WHITEOUT, WHITEOUT_PREFIX, is_opaque, refers_to_lower_layer};
+use crate::root::{Confinement, FileTree, open_regular, path_of, read_entry};
 use crate::tar_writer::{BLOCK, Member, TarFormat, TarWriter};
-use crate::walker::{TreeWalker, Visit, Walk};
+use crate::walker::{TreeWalker, Visit, Walk, walk_files};
 
 /// A file with more parts between its holes is written with zeros instead of holes.
 const FRAGMENTS_MAX: usize = 1_000_000;
@@ -55,6 +56,26 @@ pub fn pack_container_files(
     };
     let confinement = if crosses_mounts { Confinement::NoSymlinks } else { Confinement::Strict };
     packer.pack(top, name, confinement)
+}
+
+/// Packs the upper directory of an overlay as the layer of an image, in which deleted files and
+/// replaced directories are entries with special names.
+///
+/// # Errors
+/// When a file cannot be read or has such a name, or the output fails.
+pub fn pack_layer(upper: &Path, output: &mut dyn Write) -> io::Result<()> {
+    let mut packer = Packer {
+        walk: Walk::Layer,
+        tar: TarWriter { format: TarFormat::Gnu, output },
+        first_links: FirstLinks::InMemory(HashMap::new()),
+        buffer: vec![0; CHUNK as usize],
+    };
+
+    for found in walk_files(FileTree::open(upper)?.root().try_clone_to_owned()?) {
+        let (entry, handle) = found?;
+        packer.add_change(&entry, &handle).map_err(|error| in_entry(&entry.path, &error))?;
+    }
+    packer.tar.finish()
 }
 
 struct Packer<'a> {
@@ -101,11 +122,39 @@ impl Packer<'_> {
         self.tar.finish()
     }
 
+    /// Writes an entry of an upper directory.
+    fn add_change(&mut self, entry: &TreeEntry, handle: &OwnedFd) -> io::Result<()> {
+        let (parent, name) = split_path(&entry.path);
+        if name.starts_with(WHITEOUT_PREFIX) {
+            return Err(invalid("an image cannot have a file whose name begins with .wh."));
+        }
+        if refers_to_lower_layer(&path_of(handle)) {
+            return Err(invalid(
+                "overlayfs keeps its content in another layer; create the container again",
+            ));
+        }
+
+        let mark = match entry.kind {
+            WHITEOUT => join(parent, &[WHITEOUT_PREFIX, name].concat()),
+            EntryKind::Directory => {
+                self.add(entry, None, &[&entry.path[..], b"/"].concat())?;
+                if !is_opaque(&path_of(handle)) {
+                    return Ok(());
+                }
+                join(&entry.path, OPAQUE_NAME)
+            }
+            _ => return self.add(entry, Some(handle), &entry.path),
+        };
+        let (kind, xattrs) = (EntryKind::File { size: 0 }, Vec::new());
+        let empty = TreeEntry { kind, mode: 0, xattrs, linked_inode: None, ..entry.clone() };
+        self.add(&empty, None, &mark)
+    }
+
     /// Writes an entry under this path of the archive.
     fn add(&mut self, entry: &TreeEntry, handle: Option<&OwnedFd>, path: &[u8]) -> io::Result<()> {
         let member = Member { path, ..Member::default() };
         // The archives of containers have hard links only for regular files.
-        let can_link = self.walk != Walk::Container || matches!(entry.kind, EntryKind::File { .. });
+        let can_link = self.walk.is_volume() || matches!(entry.kind, EntryKind::File { .. });
         if let Some(inode) = entry.linked_inode.filter(|_| can_link)
             && let Some(first) = self.first_links.find_or_add(inode, path)?
         {
@@ -136,7 +185,7 @@ impl Packer<'_> {
     fn write_part(&mut self, file: &File, mut position: u64, end: u64) -> io::Result<()> {
         while position < end {
             let chunk = &mut self.buffer[..CHUNK.min(end - position) as usize];
-            if read_at(file, chunk, position)? < chunk.len() && self.walk != Walk::Container {
+            if read_at(file, chunk, position)? < chunk.len() && self.walk.is_volume() {
                 return Err(changed_error());
             }
             self.tar.output.write_all(chunk)?;

@@ -26,6 +26,8 @@ pub(crate) enum Walk {
     Volume { is_quiesced: bool },
     /// Mounts that the tree's confinement excludes are empty, and so are virtual file systems.
     Container,
+    /// The same, with the attributes that the layer of an image has.
+    Layer,
 }
 
 impl Walk {
@@ -33,7 +35,12 @@ impl Walk {
         match self {
             Self::Volume { .. } => Attributes::Volume,
             Self::Container => Attributes::Container,
+            Self::Layer => Attributes::Layer,
         }
+    }
+
+    pub(crate) fn is_volume(self) -> bool {
+        matches!(self, Self::Volume { .. })
     }
 }
 
@@ -63,6 +70,17 @@ struct OpenDirectory {
     names: vec::IntoIter<Vec<u8>>,
     /// Where its subdirectories begin in the queue.
     queue_start: usize,
+}
+
+/// The entries below a directory with their handles and the attributes of a layer, each after its
+/// parent. Sockets and mounts are left out.
+pub fn walk_files(directory: OwnedFd) -> impl Iterator<Item = io::Result<(TreeEntry, OwnedFd)>> {
+    let walker = TreeWalker::new(FileTree::new(directory, Confinement::Strict), Walk::Layer);
+    walker.filter_map(|visit| match visit {
+        Ok(Visit::Entry(entry, Some(handle))) => Some(Ok((entry, handle))),
+        Ok(_) => None,
+        Err(error) => Some(Err(error)),
+    })
 }
 
 impl TreeWalker {
@@ -97,7 +115,7 @@ impl TreeWalker {
     fn open(&self, path: &[u8]) -> io::Result<Option<OpenDirectory>> {
         let file = match self.tree.open_directory(path) {
             Err(error) if is_gone(error) => return self.allow_gone(),
-            Err(Errno::XDEV) if self.walk == Walk::Container => return Ok(None),
+            Err(Errno::XDEV) if !self.walk.is_volume() => return Ok(None),
             Err(Errno::XDEV) => return Err(mount_error()),
             file => file?,
         };
@@ -131,7 +149,7 @@ impl TreeWalker {
             handle => handle?,
         };
 
-        let is_container = self.walk == Walk::Container;
+        let is_container = !self.walk.is_volume();
         if is_container && is_excluded {
             let stat = fstat(&handle)?;
             let is_directory = FileType::from_raw_mode(stat.st_mode).is_dir();
@@ -158,7 +176,7 @@ impl TreeWalker {
 
         let entry = match self.tree.find_directory(&directory.path) {
             Err(error) if is_gone(error) => None,
-            Err(Errno::XDEV) if self.walk == Walk::Container => None,
+            Err(Errno::XDEV) if !self.walk.is_volume() => None,
             handle => read_entry(handle?.as_fd(), &directory.path, self.walk.attributes())?,
         };
         entry.map_or_else(|| self.allow_gone(), |entry| Ok(Some(Visit::End(entry))))
@@ -174,7 +192,7 @@ impl TreeWalker {
 
     /// Enforces a limit of volumes.
     fn limit(&self, value: usize, maximum: usize, problem: &str) -> io::Result<()> {
-        if value > maximum && self.walk != Walk::Container {
+        if value > maximum && self.walk.is_volume() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, problem));
         }
         Ok(())

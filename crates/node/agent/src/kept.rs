@@ -140,6 +140,15 @@ impl ContainerDirectory {
         fs::write(self.0.join(IMAGE), serde_json::to_vec(&local_image(image))?)
     }
 
+    /// Like [`Self::set_image`], for layers that are no image and have no defaults.
+    ///
+    /// # Errors
+    /// If the directory is missing or cannot be written.
+    pub fn set_layers(&self, name: &str, layers: Vec<PathBuf>) -> io::Result<()> {
+        let image = LocalImage { id: name.to_owned(), layers, ..LocalImage::default() };
+        fs::write(self.0.join(IMAGE), serde_json::to_vec(&image)?)
+    }
+
     /// Stores the name of the pod that is the next run. It is durable after [`Self::sync_pod`].
     ///
     /// # Errors

@@ -141,6 +141,18 @@ pub struct DaemonConfig {
     pub page: PageOptions,
     pub audit: AuditOptions,
     pub eviction: EvictionOptions,
+    pub build: BuildOptions,
+}
+
+/// What builds of images may use of a node.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BuildOptions {
+    /// Of each command; `None` for a share of the machine's memory.
+    pub memory_bytes: Option<u64>,
+    /// Of each build.
+    pub disk_bytes: u64,
+    pub cache_bytes: u64,
+    pub timeout: Duration,
 }
 
 /// What a node does when its resources are low.
@@ -405,6 +417,7 @@ pub fn testing(dir: &Path) -> DaemonConfig {
         kubelet_dir: None,
         docker_symlink: false,
         docker_group: None,
+        build: BuildOptions::default(),
         rebalance: true,
         pod_security: true,
         shutdown_grace_period: Duration::from_secs(DEFAULT_SHUTDOWN_GRACE_SECONDS.into()),

@@ -15,7 +15,8 @@ use pontoon_cluster::quorum::Quorum;
 use pontoon_cluster::rpc::{RpcError, error_chain};
 use pontoon_http::Body;
 use pontoon_image::{
-    Image, ImageError, ImageReference, ImportChanges, Keychain, Origin, Progress, Removed, builtin,
+    Image, ImageError, ImageReference, ImportChanges, Keychain, LayerStack, Origin, Progress,
+    Removed, builtin,
 };
 use pontoon_store::Store;
 use tokio::io::AsyncRead;
@@ -162,25 +163,35 @@ pub async fn copy_missing(
     Ok(())
 }
 
+fn check_not_built_in(name: &ImageReference) -> Result<(), RpcError> {
+    if name.registry() != Some(builtin::REGISTRY) {
+        return Ok(());
+    }
+    Err(RpcError::bad_request(format!(
+        "{name}: images below {} are built in and cannot be tagged",
+        builtin::REGISTRY
+    )))
+}
+
+/// Checks a name that an image is to get.
+pub fn check_target(target: &ImageReference) -> Result<(), RpcError> {
+    if target.digest().is_some() {
+        return Err(RpcError::bad_request(format!(
+            "{target}: a target cannot have a digest; leave out the part after the @"
+        )));
+    }
+    check_not_built_in(target)
+}
+
 /// Tags an image. The new name is published like that of a loaded image.
 pub async fn tag(
     node: &dyn ImageNode,
     source: &ImageReference,
     target: &ImageReference,
 ) -> Result<ChangedImage, ImageChangeError> {
-    for name in [source, target] {
-        if name.registry() == Some(builtin::REGISTRY) {
-            return Err(ImageChangeError::Refused(RpcError::bad_request(format!(
-                "{name}: images below {} are built in and cannot be tagged",
-                builtin::REGISTRY
-            ))));
-        }
-    }
-    if target.digest().is_some() {
-        return Err(ImageChangeError::Refused(RpcError::bad_request(format!(
-            "{target}: a target cannot have a digest; leave out the part after the @"
-        ))));
-    }
+    check_not_built_in(source)?;
+    check_target(target)?;
+
     let _loading = node.images().loading.read().await;
     copy_missing(node, std::slice::from_ref(source)).await?;
     let image = node.images().store.tag(source, target).await?;
@@ -199,6 +210,36 @@ pub async fn import(
     let _loading = node.images().loading.read().await;
     let image = store.import(archive, reference, changes, Progress::none()).await?;
     let warning = publish(node, std::slice::from_ref(reference)).await;
+    Ok(ChangedImage { image, warning })
+}
+
+/// Makes an image of the layers of a build under each of these names, and publishes them. Without a
+/// name, the image stays on this node.
+pub async fn add_built(
+    node: &dyn ImageNode,
+    layers: &LayerStack,
+    config: &[u8],
+    references: &[ImageReference],
+) -> Result<ChangedImage, ImageChangeError> {
+    references.iter().try_for_each(check_target)?;
+    let store = &node.images().store;
+    let _loading = node.images().loading.read().await;
+
+    let image = store.name_layers(layers, config, references.first()).await?;
+    for reference in references.iter().skip(1) {
+        store.name_layers(layers, config, Some(reference)).await?;
+    }
+
+    // A build that has changed nothing writes nothing.
+    let member = node.image_member().await;
+    let is_published = |reference: &ImageReference| {
+        let shared = member.as_ref().and_then(|member| member.images.shared_image(reference));
+        shared.is_some_and(|shared| shared.digest == image.digest)
+    };
+    let warning = match references.iter().all(is_published) {
+        true => None,
+        false => publish(node, references).await,
+    };
     Ok(ChangedImage { image, warning })
 }
 
@@ -228,28 +269,42 @@ pub async fn remove(
         Some(member) => unpublish(member, reference).await?,
         None => false,
     };
+    let in_use = layers_in_use(node, member)
+        .map_err(|e| RpcError::unavailable(format!("remove {reference}: {e}")))?;
+    match node.images().store.remove(reference, in_use).await {
+        // The image was on other nodes only, or this node has already removed it.
+        Err(ImageError::NotFound(_)) if was_shared => Ok(Removed::default()),
+        removed => Ok(removed?),
+    }
+}
+
+/// Deletes the blobs and layers that nothing uses.
+pub async fn collect_garbage(node: &dyn ImageNode) -> Result<Removed, ImageChangeError> {
+    let in_use = layers_in_use(node, node.image_member().await).map_err(RpcError::unavailable)?;
+    Ok(node.images().store.collect_garbage(in_use).await?)
+}
+
+/// A filter for the layers that containers use. Fails if that is unknown, before anything is removed.
+fn layers_in_use(
+    node: &dyn ImageNode,
+    member: Option<ImageMember>,
+) -> Result<impl Fn(&Path) -> bool + Send + use<>, String> {
     let data_dir = node.data_dir().to_owned();
     let layers = move || match &member {
         Some(member) => member.agent.layers_in_use(),
         // Pods keep running while the node cannot rejoin its cluster.
         None => pontoon_agent::recorded_layers(&data_dir),
     };
-    // Fail before anything is removed if it is unknown which layers are in use.
-    layers()
-        .map_err(|e| RpcError::unavailable(format!("remove {reference}: {}", error_chain(&e))))?;
-    // The store calls `in_use` after it has removed the name. The layers are read again then,
+    layers().map_err(|error| error_chain(&error))?;
+
+    // The store calls the filter after it has removed a name. The layers are read again then,
     // because a pod that resolved the name just before has recorded its layers by now. If that
     // fails, all layers count as used.
     let layers_in_use = OnceLock::new();
-    let in_use = move |layer: &Path| {
+    Ok(move |layer: &Path| {
         let layers_in_use = layers_in_use.get_or_init(|| layers().ok()).as_ref();
         layers_in_use.is_none_or(|layers| layers.contains(layer))
-    };
-    match node.images().store.remove(reference, in_use).await {
-        // The image was on other nodes only, or this node has already removed it.
-        Err(ImageError::NotFound(_)) if was_shared => Ok(Removed::default()),
-        removed => Ok(removed?),
-    }
+    })
 }
 
 /// Whether the name belongs to an image that was loaded, on this node or for all nodes, or is built

@@ -22,6 +22,7 @@ mod remove;
 mod request;
 mod run_state;
 mod start;
+mod step;
 mod stop;
 mod table;
 mod update;
@@ -48,6 +49,8 @@ pub use request::{
     RestartBody, decode,
 };
 pub use start::{restart, start};
+pub(crate) use step::is_step_pod;
+pub use step::{StepContainer, StepExit};
 pub(crate) use stop::stop_for_volume;
 pub use stop::{access_error, kill, set_paused, signal_number, stop};
 pub use table::{ContainerTable, DockerContainer};

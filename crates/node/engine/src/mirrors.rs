@@ -19,7 +19,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::containers::mirror_of;
+use crate::containers::{is_step_pod, mirror_of};
 use crate::host::{OwnPodRequest, PodIdentity};
 
 /// How old a pod is before it gets a mirror, unless it publishes ports. Short runs cost no writes.
@@ -106,7 +106,7 @@ async fn sync(
     assignments: &Assignments,
     tracked: &mut HashMap<String, Tracked>,
 ) {
-    let local = agent.local_runs().pods().into_iter();
+    let local = agent.local_runs().pods().into_iter().filter(|pod| !is_step_pod(pod));
     let local: BTreeMap<String, Pod> =
         local.filter_map(|pod| Some((pod.metadata.name.clone()?, pod))).collect();
     let mirrors = assignments.pods.iter().filter(|((namespace, name), pod)| {

@@ -9,7 +9,7 @@ mod lookup;
 
 pub(crate) use addresses::member_address;
 pub use bridge_table::{BridgeNetwork, BridgeTable, DEFAULT_ID, DOCKER_OPTIONS, already_exists};
-pub use bridges::{create_bridge, remove_bridge};
+pub use bridges::{create_bridge, default_network, remove_bridge};
 pub use endpoint::{EndpointBody, format_mac};
 pub use known::KnownNetwork;
 pub use lookup::{find, find_in, known, uses_pod_network};

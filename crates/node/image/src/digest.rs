@@ -91,19 +91,19 @@ impl From<Digest> for String {
 }
 
 /// Hashes and counts the bytes that are read or written through it.
-pub(crate) struct HashingStream<T> {
+pub struct HashingStream<T> {
     inner: T,
     hasher: Context,
     count: u64,
 }
 
 impl<T> HashingStream<T> {
-    pub(crate) fn new(inner: T) -> Self {
+    pub fn new(inner: T) -> Self {
         Self { inner, hasher: Context::new(&SHA256), count: 0 }
     }
 
     /// The inner value, the digest and the number of bytes.
-    pub(crate) fn finish(self) -> (T, Digest, u64) {
+    pub fn finish(self) -> (T, Digest, u64) {
         (self.inner, Digest::from_ring(self.hasher.finish()), self.count)
     }
 

@@ -75,6 +75,9 @@ pub enum ImageError {
     /// The stream is not an image archive, or is truncated.
     #[error("cannot read the archive: {0}")]
     Archive(io::Error),
+    /// The files of a new layer cannot be read or stored.
+    #[error("cannot make the layer: {0}")]
+    Layer(io::Error),
     /// A layer cannot be unpacked.
     #[error("cannot unpack layer {layer}: entry `{entry}`: {reason}")]
     Unpack {

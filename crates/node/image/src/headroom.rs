@@ -53,17 +53,20 @@ pub fn check(dir: &Path, more: u64) -> io::Result<()> {
 }
 
 /// Counts what is written to the disk of a directory, and fails before that takes the headroom.
-pub(crate) struct Meter<'a> {
+pub struct Meter<'a> {
     dir: &'a Path,
     unchecked: u64,
 }
 
 impl<'a> Meter<'a> {
-    pub(crate) fn new(dir: &'a Path) -> Self {
+    #[must_use]
+    pub fn new(dir: &'a Path) -> Self {
         Self { dir, unchecked: 0 }
     }
 
-    pub(crate) fn add(&mut self, bytes: usize) -> io::Result<()> {
+    /// # Errors
+    /// As for [`check`].
+    pub fn add(&mut self, bytes: usize) -> io::Result<()> {
         self.unchecked += bytes as u64;
         if self.unchecked < STEP_BYTES {
             return Ok(());

@@ -23,7 +23,7 @@ mod store;
 
 pub use compression::decompress;
 pub use config::{ImageConfig, ImageConfiguration, ImageHealthcheck};
-pub use digest::{Digest, DigestError};
+pub use digest::{Digest, DigestError, HashingStream};
 pub use error::ImageError;
 pub use image::{BlobInfo, Image, ImageSummary, ImportChanges, Origin, Removed};
 pub use keychain::{Keychain, KeychainError, RegistryCredentials};
@@ -32,6 +32,9 @@ pub use peer::BlobSource;
 pub use progress::{Phase, Progress, ProgressEvent};
 pub use reference::{DefaultRegistry, ImageReference, ReferenceError};
 pub use registry::{
-    LoginError, PushedImage, RegistryConfig, RegistryMirror, RemoteImage, check_login,
+    LoginError, PushedImage, RegistryConfig, RegistryMirror, RemoteImage, check_login, web_client,
 };
-pub use store::{ImageLayout, ImageStore};
+pub use store::{
+    BuildCache, CacheDirectory, CacheKind, CacheRecord, ImageLayout, ImageStore, LayerStack,
+    Scratch,
+};

@@ -150,7 +150,7 @@ pub(crate) fn parse_config(
 }
 
 /// A layer of an image, identified by all layers below it.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct ChainLayer {
     pub(crate) blob: BlobInfo,
     /// The diff ID: the digest of the uncompressed tar.
@@ -159,7 +159,7 @@ pub(crate) struct ChainLayer {
     pub(crate) chain: Digest,
 }
 
-fn chain_id(below: &Digest, diff: &Digest) -> Digest {
+pub(crate) fn chain_id(below: &Digest, diff: &Digest) -> Digest {
     let text = format!("{below} {diff}");
     Digest::of(text.as_bytes())
 }

@@ -30,6 +30,7 @@ use crate::progress::Progress;
 use crate::reference::ImageReference;
 use crate::store::{ImageStore, NameAssignment, ResolvedManifest};
 
+pub use connection::web_client;
 pub use description::RemoteImage;
 pub(crate) use description::describe;
 pub use login::{LoginError, check_login};

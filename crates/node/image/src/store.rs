@@ -1,6 +1,8 @@
 //! The image store of a node: names, content-addressed blobs and unpacked layers in one directory.
 
 mod blobs;
+mod built;
+mod cache;
 mod files;
 mod garbage;
 mod layers;
@@ -31,6 +33,8 @@ use crate::reference::{DefaultRegistry, ImageReference};
 use crate::registry::{self, PushedImage, RegistryConfig, RemoteImage};
 
 pub(crate) use self::blobs::ExpectedBlob;
+pub use self::built::{LayerStack, Scratch};
+pub use self::cache::{BuildCache, CacheDirectory, CacheKind, CacheRecord};
 pub(crate) use self::files::ImageStoreFiles;
 use self::layers::LayerUnpacker;
 pub(crate) use self::layers::{ContentLimits, LayerInfo};
@@ -55,6 +59,8 @@ pub(crate) struct StoreState {
     unfinished: Mutex<Vec<(Digest, PinSession)>>,
     /// The layers that were unpacked for an image that has no name yet. No container has them.
     unnamed_layers: Mutex<HashSet<PathBuf>>,
+    /// Locked after `names`.
+    cache: Mutex<cache::CacheIndex>,
 }
 
 /// What a name refers to: the manifest for this machine, and the index that lists it, if there is
@@ -86,9 +92,17 @@ impl ImageStore {
     ) -> Result<Self> {
         let files = ImageStoreFiles::open(dir)?;
         let names = Mutex::new(ImageNames::open(&files, default)?);
-        let (pins, unfinished, unnamed_layers) = Default::default();
+        let (pins, unfinished, unnamed_layers, cache) = Default::default();
         Ok(Self {
-            state: Arc::new(StoreState { files, pins, limits, names, unfinished, unnamed_layers }),
+            state: Arc::new(StoreState {
+                files,
+                pins,
+                limits,
+                names,
+                unfinished,
+                unnamed_layers,
+                cache,
+            }),
         })
     }
 
@@ -466,7 +480,8 @@ impl StoreState {
     /// Collects garbage.
     fn sweep(&self, in_use: &dyn Fn(&Path) -> bool) -> Result<Removed> {
         let names = self.names();
-        let (removed, trash) = garbage::sweep(&self.files, &self.pins, &names, in_use)?;
+        let cached = self.cached_digests()?;
+        let (removed, trash) = garbage::sweep(&self.files, &self.pins, &names, cached, in_use)?;
         drop(names);
         // Deletes the files, which takes longer, without the lock on the names.
         drop(trash);

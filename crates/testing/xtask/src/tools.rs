@@ -21,8 +21,9 @@ use crate::workspace::Workspace;
 const KUBECTL: conda::Package = conda::Package { name: "kubernetes-client", version: "1.32.3" };
 
 /// Programs from conda-forge, which Debian lacks or has in too old a version.
-const CONDA_PROGRAMS: [(&str, conda::Package); 9] = [
+const CONDA_PROGRAMS: [(&str, conda::Package); 10] = [
     ("docker", conda::Package { name: "docker-cli", version: "28.3.1" }),
+    ("docker-buildx", conda::Package { name: "docker-buildx", version: "0.34.1" }),
     ("docker-compose", conda::Package { name: "docker-compose", version: "5.5.1" }),
     ("helm", conda::Package { name: "kubernetes-helm", version: "4.2.0" }),
     // The newest that conda-forge has.

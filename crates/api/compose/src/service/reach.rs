@@ -153,7 +153,7 @@ fn with_domain(aliases: Vec<String>, network: &DeclaredObject) -> Vec<String> {
 }
 
 /// Reads `extra_hosts` as lines of `/etc/hosts`, in the order of their names.
-fn read_hosts(field: &ComposeField<'_>) -> ComposeResult<Vec<String>> {
+pub(super) fn read_hosts(field: &ComposeField<'_>) -> ComposeResult<Vec<String>> {
     let list = as_hosts(field.node.clone());
     let (mut items, mut lines) =
         (ComposeField::new(field.path.as_str(), &list).items()?, Vec::new());

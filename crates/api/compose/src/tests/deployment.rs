@@ -178,18 +178,35 @@ async fn directories_are_created_only_on_a_single_node() {
 }
 
 #[tokio::test]
-async fn an_image_that_compose_would_build_must_exist() {
+async fn missing_images_are_built_after_those_that_they_use() {
     let directory = tempfile::tempdir().unwrap();
-    let mock = MockEngine::new(&json!({"/images/loaded-web/json": {}}));
+    let mock = MockEngine::new(&json!({"/images/p-loaded/json": {}}));
     let engine = mock.start(directory.path(), "docker.sock").await;
-    for name in ["loaded", "p"] {
-        let file = directory.path().join(format!("{name}.yaml"));
-        std::fs::write(file, "services:\n  web:\n    build: .").unwrap();
-    }
-    let error = try_run(&engine, directory.path(), "p").await.0.unwrap_err().to_string();
-    assert!(error.contains("p.yaml:2: services.web: the image p-web is missing"), "{error}");
-    assert!(mock.take_changes().is_empty());
-    run(&engine, directory.path(), "loaded").await;
+    let text = "services:
+  app: {build: {context: app, args: [SET, UNSET], additional_contexts: {b: 'service:base'}}}
+  base: {build: ., image: 'example.test/base:1'}
+  loaded: {build: {ssh: [default]}}
+  private: {build: ., image: example.test/private}";
+    let files = crate::files::tests::FilesInMemory::new(&[("/p/compose.yaml", text)]);
+    let environment = [("SET".to_owned(), "1".to_owned())].into();
+    let options =
+        crate::ProjectOptions { directory: "/p".into(), environment, ..Default::default() };
+    let stack = crate::load(&options, &files).unwrap();
+
+    let builds = stack.builds(&engine, false).await.unwrap();
+    assert_eq!(
+        builds.iter().map(|one| &one.image).collect::<Vec<_>>(),
+        ["example.test/base:1", "p-app"]
+    );
+    let app = &builds[1].build;
+    assert_eq!(
+        (app.dockerfile.to_str(), &app.arguments),
+        (Some("/p/app/Dockerfile"), &options.environment)
+    );
+    assert_eq!(app.contexts["b"], crate::BuildSource::Image("example.test/base:1".to_owned()));
+
+    let error = stack.builds(&engine, true).await.unwrap_err().to_string();
+    assert!(error.contains("compose.yaml:4: services.loaded.build.ssh: is unknown"), "{error}");
 }
 
 #[tokio::test]

@@ -63,7 +63,7 @@ fn public_files_become_objects() {
     check(
         "prometheus",
         &[("Network", 1), ("ConfigMap", 1), ("DaemonSet", 2), ("Deployment", 2), ("Service", 4)],
-        &["services.grafana.volumes[1]", "services.grafana.build", "services.nodeexporter.pid"],
+        &["services.grafana.volumes[1]", "services.nodeexporter.pid"],
     );
 }
 

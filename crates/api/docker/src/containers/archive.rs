@@ -113,6 +113,7 @@ async fn stopped(
         writable_layer: Some(container.directory.layer()),
         mounts: Vec::new(),
         mount_dir: container.directory.path().join("mounts"),
+        volatile_layer: false,
     };
     let (mut mounts, mut filled) = (Vec::new(), Vec::new());
     for mount in container.read(|record| record.mounts.clone()) {
@@ -226,7 +227,11 @@ async fn extract(
         true => owner(server, files.clone(), found).await.map_err(ExtractError::Files)?,
         false => None,
     };
-    let options = ExtractOptions { keeps_kinds: call.flag("noOverwriteDirNonDir"), owner };
+    let options = ExtractOptions {
+        keeps_kinds: call.flag("noOverwriteDirNonDir"),
+        owner,
+        skips_devices: false,
+    };
     let archive = StreamReader::new(call.take_body()?.into_data_stream());
     files.extract(path.to_owned(), archive, options).await.map_err(ExtractError::Files)?;
     drop(guard);

@@ -21,7 +21,10 @@ pub(super) async fn prune(server: &DockerServer, filters: Option<&str>) -> Docke
     for container in server.engine.containers.all() {
         let record = container.record();
         let labels = record.request.config().labels;
-        if record.run.is_active() || !filters.prune(&labels, Some(record.created))? {
+        if record.run.is_active()
+            || record.is_build_step()
+            || !filters.prune(&labels, Some(record.created))?
+        {
             continue;
         }
         let size = sizes::of_layer(&container).await;

@@ -6,6 +6,7 @@ use futures::TryStreamExt;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
 use http_body_util::BodyExt;
+use pontoon_builder::ImageArchive;
 use pontoon_docker_types::call::DockerCall;
 use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::id;
@@ -16,7 +17,6 @@ use tokio_util::io::StreamReader;
 
 use super::transfer::error_line;
 use super::{changes, check_own_platform, find, names, record_event};
-use crate::host::ImageArchive;
 use crate::server::DockerServer;
 
 /// The number of random digits in the name of an image that is imported without one.

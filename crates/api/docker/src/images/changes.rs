@@ -1,111 +1,40 @@
 //! The instructions of `docker import --change`, as in a Dockerfile.
 
 use pontoon_docker_types::error::{DockerError, DockerResult};
+use pontoon_dockerfile::{ImageDocument, change};
 use pontoon_image::ImportChanges;
-
-/// The default `SHELL`, which runs commands in shell form.
-const SHELL: [&str; 2] = ["/bin/sh", "-c"];
 
 /// Converts the instructions to the config of the imported image. An item can have several lines,
 /// each with an instruction.
 pub(super) fn parse<'t>(
     instructions: impl IntoIterator<Item = &'t str>,
 ) -> DockerResult<ImportChanges> {
-    let mut changes = ImportChanges::default();
-    let instructions = instructions.into_iter().flat_map(str::lines).map(str::trim);
-    for instruction in instructions.filter(|instruction| !instruction.is_empty()) {
-        let (name, rest) = instruction.split_once(char::is_whitespace).unwrap_or((instruction, ""));
-        let rest = rest.trim();
-        if rest.is_empty() {
-            return Err(DockerError::bad_request(format!("{name} requires an argument")));
-        }
-        match name.to_ascii_uppercase().as_str() {
-            "CMD" => changes.cmd = command(rest),
-            "ENTRYPOINT" => changes.entrypoint = command(rest),
-            "ENV" => {
-                let pairs = pairs(rest)?.into_iter();
-                changes.env.extend(pairs.map(|(name, value)| format!("{name}={value}")));
-            }
-            "LABEL" => changes.labels.extend(pairs(rest)?),
-            "EXPOSE" => {
-                let with_protocol = |port: String| {
-                    if port.contains('/') { port } else { format!("{port}/tcp") }
-                };
-                changes.exposed_ports.extend(words(rest)?.into_iter().map(with_protocol));
-            }
-            "VOLUME" => match list(rest) {
-                Some(volumes) => changes.volumes.extend(volumes),
-                None => changes.volumes.extend(words(rest)?),
-            },
-            "USER" => changes.user = Some(rest.to_owned()),
-            "WORKDIR" => changes.working_dir = Some(rest.to_owned()),
-            "STOPSIGNAL" => changes.stop_signal = Some(rest.to_owned()),
-            "HEALTHCHECK" | "ONBUILD" => {
-                return Err(DockerError::unsupported(format!(
-                    "{name} is not supported when importing; build the image with it elsewhere, and load that"
-                )));
-            }
-            _ => {
-                let name = name.to_ascii_lowercase();
-                return Err(DockerError::bad_request(format!(
-                    "{name} is not a valid change command"
-                )));
-            }
-        }
-    }
-    Ok(changes)
-}
+    let mut document = ImageDocument::default();
+    let instructions: Vec<&str> = instructions.into_iter().collect();
+    change(&mut document, &instructions.join("\n")).map_err(DockerError::bad_request)?;
 
-/// Parses a command in exec form (a JSON list) or in shell form.
-fn command(text: &str) -> Vec<String> {
-    let for_shell = || SHELL.into_iter().chain([text]).map(str::to_owned).collect();
-    list(text).unwrap_or_else(for_shell)
-}
-
-fn list(text: &str) -> Option<Vec<String>> {
-    serde_json::from_str(text).ok()
-}
-
-/// `NAME=VALUE` pairs, or one `NAME VALUE`.
-fn pairs(text: &str) -> DockerResult<Vec<(String, String)>> {
-    let words = words(text)?;
-    if words.first().is_some_and(|first| !first.contains('=')) {
-        let (name, value) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
-        return Ok(vec![(name.to_owned(), value.trim().to_owned())]);
+    let config = document.config;
+    let refused =
+        [("HEALTHCHECK", config.healthcheck.is_empty()), ("ONBUILD", config.on_build.is_empty())];
+    if let Some((name, _)) = refused.into_iter().find(|(_, is_unset)| !is_unset) {
+        return Err(DockerError::unsupported(format!(
+            "{name} is not supported when importing; add it with `docker build`"
+        )));
     }
-    let pair = |word: &String| {
-        let pair = word.split_once('=').filter(|(name, _)| !name.is_empty());
-        let (name, value) = pair.ok_or_else(|| {
-            DockerError::bad_request(format!("Syntax error - can't find = in {word:?}"))
-        })?;
-        Ok((name.to_owned(), value.to_owned()))
-    };
-    words.iter().map(pair).collect()
-}
 
-/// Splits a text at spaces that are neither quoted nor escaped.
-fn words(text: &str) -> DockerResult<Vec<String>> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    let mut characters = text.chars();
-    while let Some(character) = characters.next() {
-        match (character, quote) {
-            (c, Some(open)) if c == open => quote = None,
-            ('"' | '\'', None) => {
-                quote = Some(character);
-                word.get_or_insert_default();
-            }
-            ('\\', None | Some('"')) => {
-                word.get_or_insert_default().extend(characters.next());
-            }
-            (c, None) if c.is_whitespace() => words.extend(word.take()),
-            (c, _) => word.get_or_insert_default().push(c),
-        }
-    }
-    if quote.is_some() {
-        return Err(DockerError::bad_request(format!("a quote is not closed in {text:?}")));
-    }
-    words.extend(word);
-    Ok(words)
+    let set = |text: String| Some(text).filter(|text| !text.is_empty());
+    Ok(ImportChanges {
+        entrypoint: config.entrypoint,
+        cmd: config.cmd,
+        env: config.env,
+        working_dir: set(config.working_dir),
+        user: set(config.user),
+        exposed_ports: config.exposed_ports.into_keys().collect(),
+        volumes: config.volumes.into_keys().collect(),
+        labels: config.labels,
+        stop_signal: set(config.stop_signal),
+        ..ImportChanges::default()
+    })
 }
 
 #[cfg(test)]
@@ -131,8 +60,8 @@ mod tests {
         assert_eq!(changes.entrypoint, ["/bin/sh", "-c", "run this"]);
         assert_eq!(changes.env, ["A=b c", "D=e", "F=g h", "NAME=a value"]);
         assert_eq!(changes.labels["x"], "y");
-        assert_eq!(changes.exposed_ports, ["80/tcp", "53/udp"]);
-        assert_eq!(changes.volumes, ["/data", "/a", "/b"]);
+        assert_eq!(changes.exposed_ports, ["53/udp", "80/tcp"]);
+        assert_eq!(changes.volumes, ["/a", "/b", "/data"]);
         let [user, dir, signal] = [changes.user, changes.working_dir, changes.stop_signal];
         assert_eq!([user.unwrap(), dir.unwrap(), signal.unwrap()], ["app", "/srv", "SIGINT"]);
     }

@@ -19,12 +19,12 @@ fn familiar(name: &str) -> &str {
 }
 
 /// Parses the name of an image.
-pub(super) fn parse(name: &str) -> DockerResult<ImageReference> {
+pub(crate) fn parse(name: &str) -> DockerResult<ImageReference> {
     familiar(name).parse().map_err(|_| DockerError::bad_request("invalid reference format"))
 }
 
 /// The name with this tag or digest, if there is one, instead of its own.
-pub(super) fn parse_with(name: &str, tag: Option<&str>) -> DockerResult<ImageReference> {
+pub(crate) fn parse_with(name: &str, tag: Option<&str>) -> DockerResult<ImageReference> {
     let parsed = parse(name)?;
     match tag {
         None => Ok(parsed),
@@ -65,7 +65,7 @@ pub(super) fn repository(reference: &ImageReference) -> String {
 }
 
 /// The name with its tag, or else its digest.
-pub(super) fn tagged(reference: &ImageReference) -> String {
+pub(crate) fn tagged(reference: &ImageReference) -> String {
     let name = repository(reference);
     match (reference.tag(), reference.digest()) {
         (None, Some(digest)) => format!("{name}@{digest}"),

@@ -1,4 +1,4 @@
-//! `GET /system/df`: the disk space of images, containers and volumes.
+//! `GET /system/df`: the disk space of images, containers, volumes and the build cache.
 
 use http::Response;
 use pontoon_docker_types::call::DockerCall;
@@ -7,6 +7,7 @@ use pontoon_docker_types::respond;
 use pontoon_http::Body;
 use serde_json::{Value, json};
 
+use crate::build::cache;
 use crate::server::DockerServer;
 
 /// The values of the parameter `type`.
@@ -33,12 +34,15 @@ pub(super) async fn disk_usage(
         // `usage` is an internal parameter: clients get the sizes of volumes only here.
         volumes = server.get_json("/volumes?usage=1").await?;
     }
+    let build_cache =
+        if is_wanted("build-cache") { cache::usage(server).await? } else { json!([]) };
+
     respond::json(&json!({
         "LayersSize": layers_size(&images),
         "Images": images,
         "Containers": containers,
         "Volumes": volumes["Volumes"].take(),
-        "BuildCache": [],
+        "BuildCache": build_cache,
     }))
 }
 

@@ -16,6 +16,7 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::Agent;
 use pontoon_agent_network::Bridge;
 use pontoon_apiserver::{Objects, WriteOptions, WrittenPart};
+use pontoon_builder::{BuildLimits, ImageArchive, ImageHost, NewImages};
 use pontoon_cache::ClusterSettings;
 use pontoon_docker_swarm::{
     ClusterAccess, JoinTokens, SwarmHost, SwarmInit, SwarmJoin, SwarmManager, SwarmMembership,
@@ -25,7 +26,8 @@ use pontoon_docker_types::error::{DockerError, HostFuture};
 use pontoon_engine::{EngineHost, OwnPodRequest};
 use pontoon_http::Body;
 use pontoon_image::{
-    Image, ImageReference, ImageStore, ImportChanges, Keychain, Progress, RegistryConfig, Removed,
+    Image, ImageReference, ImageStore, ImportChanges, Keychain, LayerStack, Progress,
+    RegistryConfig, Removed,
 };
 use pontoon_manager::view::View;
 use pontoon_model::object::Object;
@@ -37,7 +39,7 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::host::{DockerHost, ImageArchive, ImageHost, NewImages, OwnNetworkRequest};
+use crate::host::{DockerHost, OwnNetworkRequest};
 use crate::networks::handle_network_request;
 use crate::server::DockerServer;
 
@@ -287,6 +289,10 @@ impl EngineHost for FakeHost {
 }
 
 impl DockerHost for FakeHost {
+    fn build_limits(&self) -> BuildLimits {
+        BuildLimits::default()
+    }
+
     fn cgroup_parent(&self) -> String {
         String::new()
     }
@@ -353,6 +359,19 @@ impl SwarmHost for FakeHost {
 }
 
 impl ImageHost for FakeHost {
+    fn add_built_image<'a>(
+        &'a self,
+        _: &'a LayerStack,
+        _: &'a [u8],
+        _: &'a [ImageReference],
+    ) -> HostFuture<'a, (Arc<Image>, Option<String>)> {
+        absent("builder")
+    }
+
+    fn collect_garbage(&self) -> HostFuture<'_, Removed> {
+        absent("builder")
+    }
+
     fn image_store(&self) -> ImageStore {
         self.images.clone()
     }

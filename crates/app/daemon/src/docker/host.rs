@@ -11,7 +11,9 @@ use k8s_openapi::api::core::v1::Pod;
 use pontoon_agent::{Agent, AgentError};
 use pontoon_agent_network::Bridge;
 use pontoon_api_docker::{DockerHost, OwnNetworkRequest, dialect, forward};
+use pontoon_builder::BuildLimits;
 use pontoon_cluster::rpc::RpcReason;
+use pontoon_config::BuildOptions;
 use pontoon_docker_swarm::{SwarmMembership, SwarmState};
 use pontoon_docker_types::error::{DockerError, ErrorReason, HostFuture};
 use pontoon_engine::{EngineHost, OwnPodRequest};
@@ -132,6 +134,13 @@ impl EngineHost for DockerNode {
 impl DockerHost for DockerNode {
     fn cgroup_parent(&self) -> String {
         self.lifecycle.config.cgroup_parent.clone()
+    }
+
+    fn build_limits(&self) -> BuildLimits {
+        let config = &self.lifecycle.config;
+        let BuildOptions { memory_bytes, disk_bytes, cache_bytes, timeout } = config.build;
+        let secrets_dir = config.run_dir.join("build-secrets");
+        BuildLimits { memory_bytes, disk_bytes, cache_bytes, timeout, secrets_dir }
     }
 
     fn forward<'a>(

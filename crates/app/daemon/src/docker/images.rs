@@ -3,12 +3,13 @@
 use std::slice;
 use std::sync::Arc;
 
-use pontoon_api_docker::{ImageArchive, ImageHost, NewImages};
+use pontoon_builder::{ImageArchive, ImageHost, NewImages};
 use pontoon_distribution::changes::{self, ChangedImage, ImageChangeError, ImageNode};
 use pontoon_docker_types::error::{DockerError, HostFuture};
 use pontoon_http::Body;
 use pontoon_image::{
-    Image, ImageReference, ImageStore, ImportChanges, Keychain, Progress, RegistryConfig, Removed,
+    Image, ImageReference, ImageStore, ImportChanges, Keychain, LayerStack, Progress,
+    RegistryConfig, Removed,
 };
 
 use super::error::docker_error;
@@ -85,6 +86,24 @@ impl ImageHost for DockerNode {
     fn remove_image<'a>(&'a self, reference: &'a ImageReference) -> HostFuture<'a, Removed> {
         Box::pin(
             async move { changes::remove(&*self.lifecycle, reference).await.map_err(change_error) },
+        )
+    }
+
+    fn add_built_image<'a>(
+        &'a self,
+        layers: &'a LayerStack,
+        config: &'a [u8],
+        references: &'a [ImageReference],
+    ) -> HostFuture<'a, (Arc<Image>, Option<String>)> {
+        Box::pin(async move {
+            let added = changes::add_built(&*self.lifecycle, layers, config, references).await;
+            added.map(|ChangedImage { image, warning }| (image, warning)).map_err(change_error)
+        })
+    }
+
+    fn collect_garbage(&self) -> HostFuture<'_, Removed> {
+        Box::pin(
+            async move { changes::collect_garbage(&*self.lifecycle).await.map_err(change_error) },
         )
     }
 

@@ -39,9 +39,12 @@ pub(crate) struct ComposeFiles {
 pub(crate) enum ComposeCommand {
     /// Create or update the services, and wait until they run
     #[command(
-        after_help = "Examples:\n  pontoon compose up\n  pontoon compose -f compose.yaml -f production.yaml -p shop up --detach\n\nIt names each field that the cluster cannot honour."
+        after_help = "Examples:\n  pontoon compose up\n  pontoon compose up --build\n  pontoon compose -f compose.yaml -f production.yaml -p shop up --detach\n\nIt names each field that the cluster cannot honour."
     )]
     Up {
+        /// Build the images of all services with `build`, and not only the missing ones
+        #[arg(long)]
+        build: bool,
         /// Return when everything is created
         #[arg(long, short)]
         detach: bool,

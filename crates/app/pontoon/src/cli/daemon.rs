@@ -13,6 +13,7 @@ use pontoon_model::names::{CLUSTER_CIDR, SERVICE_CIDR};
 
 use super::EtcdPort;
 use super::audit::AuditLogOptions;
+use super::build::BuildFlags;
 use super::forwarding::ForwardingOptions;
 use super::page::PagePort;
 use super::values::{
@@ -106,6 +107,8 @@ pub(crate) struct DaemonOptions {
     pub shutdown_grace_period: u32,
     #[command(flatten)]
     pub eviction: EvictionFlags,
+    #[command(flatten)]
+    pub build: BuildFlags,
     /// Log format [default: journal under systemd, text with `up` and on a terminal, otherwise json]
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,

@@ -115,6 +115,15 @@ pub(super) fn megabytes(text: &str) -> Result<u32, String> {
     size.ok_or_else(|| format!("{text:?} is not a number of MB from 256 to 16000000"))
 }
 
+/// A size as Docker writes it, such as `512m`.
+pub(super) fn size(text: &str) -> Result<u64, String> {
+    let bytes =
+        pontoon_go_compat::size::parse_binary(text).and_then(|bytes| u64::try_from(bytes).ok());
+    bytes
+        .filter(|bytes| *bytes >= 16 << 20)
+        .ok_or_else(|| format!("{text:?} is not a size of 16m or more, such as 2g"))
+}
+
 /// A host or user for ssh, which must not look like an option.
 pub(super) fn ssh_host(text: &str) -> Result<String, String> {
     let is_bad = |c: char| c.is_whitespace() || c.is_control() || c == '/';

@@ -27,21 +27,18 @@ pub(super) async fn run(
     let project = project(options.files)?;
     let name = || pontoon_compose::project_name(&project, &LocalFiles);
     match options.command {
-        ComposeCommand::Up { detach, remove_orphans, wait_timeout } => {
+        ComposeCommand::Up { build, detach, remove_orphans, wait_timeout } => {
             let stack = load(&project)?;
             let options = DeployOptions {
                 removes_orphans: remove_orphans,
                 waits: !detach,
                 timeout: Duration::from_secs(wait_timeout.into()),
             };
-            let engine = engine(client, global).await?;
-            let spinner = output::spinner("");
-            let report = |event| show(&spinner, event);
-            pontoon_compose::deploy(&engine, &stack, options, &report).await?;
-            drop(spinner);
+            let name = stack.name.clone();
+            up(&engine(client, global).await?, global, stack, (build, options)).await?;
             let done = if detach { "is deployed" } else { "runs" };
-            let result = json!({ "project": stack.name, "state": done });
-            output::print_result(global.output, &result, &format!("{} {done}", stack.name))
+            let result = json!({ "project": name, "state": done });
+            output::print_result(global.output, &result, &format!("{} {done}", name))
         }
         ComposeCommand::Down => {
             let (name, engine) = (name()?, engine(client, global).await?);
@@ -62,6 +59,27 @@ pub(super) async fn run(
         }
         ComposeCommand::Convert => convert(&load(&project)?, global.output),
     }
+}
+
+/// Builds the images of a stack, all of them or the missing ones, and deploys it.
+async fn up(
+    engine: &DockerEngine,
+    global: &Global,
+    mut stack: Stack,
+    (builds_all, options): (bool, DeployOptions),
+) -> anyhow::Result<()> {
+    let builds = stack.builds(engine, builds_all).await?;
+    for build in &builds {
+        super::build::build_service(global, build).await?;
+    }
+    stack.pin_builds(engine, &builds).await?;
+
+    let spinner = output::spinner("");
+    pontoon_compose::deploy(engine, &stack, options, &|event| show(&spinner, event)).await?;
+    if !builds.is_empty() {
+        pontoon_compose::remove_old_builds(engine, &builds).await?;
+    }
+    Ok(())
 }
 
 /// The project that the options name.

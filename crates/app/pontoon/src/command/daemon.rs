@@ -104,6 +104,7 @@ pub(super) fn config(global: &Global, options: cli::DaemonOptions) -> anyhow::Re
         ipv6_ports: !options.no_ipv6_ports,
         docker_symlink: options.docker_symlink,
         docker_group: options.docker_group,
+        build: options.build.into(),
         rebalance: !options.no_rebalance,
         pod_security: !options.no_pod_security,
         shutdown_grace_period: Duration::from_secs(options.shutdown_grace_period.into()),

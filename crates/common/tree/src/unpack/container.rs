@@ -25,6 +25,8 @@ pub struct ExtractOptions {
     pub keeps_kinds: bool,
     /// The user and group that own the files; by default, those in the archive.
     pub owner: Option<(u32, u32)>,
+    /// Leaves devices out instead of refusing them: an archive of a whole system has some.
+    pub skips_devices: bool,
 }
 
 /// Unpacks an archive into a directory of the container whose root directory is `root`.
@@ -68,6 +70,9 @@ fn prepare(
     };
     let Some(path) = place(&entry.path)? else { return Ok(None) };
     match entry.kind {
+        TarEntryKind::Char { .. } | TarEntryKind::Block { .. } if options.skips_devices => {
+            return Ok(None);
+        }
         TarEntryKind::Char { .. } | TarEntryKind::Block { .. } => {
             return Err(invalid(
                 "devices cannot be copied; `docker run --device` gives them to a container",

@@ -13,15 +13,11 @@ use super::{DEFAULT_MODE, Postponed, Unpacker, clean_path};
 use crate::attributes::Attributes;
 use crate::entry::{join, split_path};
 use crate::error::{invalid, printable};
-use crate::overlay::{is_whiteout, make_whiteout, set_opaque};
+use crate::overlay::{OPAQUE_NAME, WHITEOUT_PREFIX, is_whiteout, make_whiteout, set_opaque};
 use crate::root::{Confinement, FileTree};
 use crate::tar_reader::{TarEntry, TarEntryKind, TarReader};
 use crate::writer::{TreeWriter, is_directory};
 
-/// Prefix of a whiteout, an entry that deletes a file of the layers below.
-const WHITEOUT: &[u8] = b".wh.";
-/// Marks its directory as opaque: the layers below do not contribute to it.
-const OPAQUE: &[u8] = b".wh..wh..opq";
 /// Prefix of aufs's own files, which are ignored.
 const AUFS_METADATA: &[u8] = b".wh..wh.";
 
@@ -94,7 +90,7 @@ impl LayerRules<'_> {
     ) -> io::Result<Option<Vec<u8>>> {
         let path = clean_path(&entry.path)?;
         let (directory, name) = split_path(&path);
-        if name.starts_with(AUFS_METADATA) && name != OPAQUE {
+        if name.starts_with(AUFS_METADATA) && name != OPAQUE_NAME {
             return Ok(None);
         }
         unpacker.create_parents(&path, |unpacker, missing, error| {
@@ -102,10 +98,10 @@ impl LayerRules<'_> {
         })?;
 
         let target = &mut unpacker.target;
-        if name == OPAQUE {
+        if name == OPAQUE_NAME {
             return self.make_opaque(target, directory).map(|()| None);
         }
-        if let Some(deleted) = name.strip_prefix(WHITEOUT) {
+        if let Some(deleted) = name.strip_prefix(WHITEOUT_PREFIX) {
             if matches!(deleted, b"" | b"." | b"..") {
                 return Err(invalid("the whiteout has no file name"));
             }

@@ -1,11 +1,11 @@
-//! Image garbage collection: removes unreferenced layers regularly, and unused images when the disk
-//! is nearly full.
+//! Image garbage collection: removes unreferenced layers regularly, and the build cache and unused
+//! images when the disk is nearly full.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use jiff::{SignedDuration, Timestamp};
-use pontoon_image::{ImageError, ImageReference, headroom};
+use pontoon_image::{CacheRecord, ImageError, ImageReference, headroom};
 
 use crate::agent::Agent;
 use crate::node::facts::Facts;
@@ -49,6 +49,8 @@ impl ImageGc {
         if disk_percent(facts) <= HIGH_PERCENT && !needs_all_room {
             return Ok(());
         }
+        prune_build_cache(agent, if needs_all_room { SignedDuration::ZERO } else { MIN_AGE })
+            .await?;
         for reference in self.unused(now) {
             if !needs_all_room
                 && disk_percent(&Facts::read(&agent.config().data_dir)) <= LOW_PERCENT
@@ -90,6 +92,22 @@ impl ImageGc {
         unused.sort();
         unused.into_iter().map(|(_, reference)| reference.clone()).collect()
     }
+}
+
+/// Removes what builds have cached, and have not used for this long.
+async fn prune_build_cache(agent: &Agent, unused: SignedDuration) -> Result<(), ImageError> {
+    let cache = agent.images().build_cache();
+    let is_old = move |record: &CacheRecord| {
+        record.last_used.elapsed().is_ok_and(|age| age >= unused.unsigned_abs())
+    };
+    let pruning = tokio::task::spawn_blocking(move || cache.prune(&is_old, None));
+    let entries = pruning.await.map_err(|_| ImageError::Interrupted)??.len();
+
+    if entries > 0 {
+        agent.images().collect_garbage(layers_to_keep(agent)).await?;
+        tracing::info!(entries, "removed the build cache to make room on the disk");
+    }
+    Ok(())
 }
 
 /// A filter for the layers that must be kept. It reads which are in use at its first call; if that

@@ -218,7 +218,7 @@ mod tests {
 
     fn container(dir: &Path, mounts: Vec<Mount>) -> StoppedContainer {
         let rootfs = Rootfs { layers: vec![image(dir)] };
-        StoppedContainer { rootfs, writable_layer: None, mounts, mount_dir: dir.join("mounts") }
+        StoppedContainer { rootfs, mounts, mount_dir: dir.join("mounts"), ..Default::default() }
     }
 
     fn open(root: BorrowedFd<'_>) -> Root {

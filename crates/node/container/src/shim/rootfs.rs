@@ -28,6 +28,12 @@ pub(super) const MAX_LINKS: u32 = 40;
 /// Makes overlayfs keep its attributes below `user.overlay.`, as the image store does in a user
 /// namespace, where `trusted.overlay.` is not permitted.
 const USER_XATTR: &str = "userxattr";
+/// The options that make overlayfs copy all that changes into the upper directory, so that it can
+/// become the layer of an image. `USER_XATTR` implies them.
+const SELF_CONTAINED: [&str; 2] = ["redirect_dir", "metacopy"];
+/// The file beside an upper directory that has always been mounted with those options turned off.
+/// An older one may need them.
+const SELF_CONTAINED_MARK: &str = "self-contained";
 
 /// The directories of one container.
 #[derive(Clone, Debug)]
@@ -62,11 +68,24 @@ impl Dirs {
             }
             _ => {}
         }
+        let is_new = !upper.exists();
         for dir in [&upper, &work, &self.root()] {
             fs::create_dir_all(dir)
                 .map_err(|e| system_error(&format!("create {}", dir.display()), e))?;
         }
+        if is_new && self.kept_layer.is_some() {
+            let mark = self.layer().join(SELF_CONTAINED_MARK);
+            fs::write(&mark, "")
+                .map_err(|e| system_error(&format!("create {}", mark.display()), e))?;
+        }
         Ok(())
+    }
+
+    /// The options of the overlay that are turned off.
+    fn disabled_options(&self) -> &'static [&'static str] {
+        let is_marked =
+            self.kept_layer.is_some() && self.layer().join(SELF_CONTAINED_MARK).exists();
+        if is_marked && !in_user_namespace() { &SELF_CONTAINED } else { &[] }
     }
 
     /// Unmounts and removes everything that exists.
@@ -143,6 +162,9 @@ fn mount_with_fsconfig(paths: &[PathBuf], layers: &[OwnedFd], dirs: &Dirs) -> io
     if in_user_namespace() {
         fsconfig_set_flag(&filesystem, USER_XATTR)?;
     }
+    for option in dirs.disabled_options() {
+        fsconfig_set_string(&filesystem, *option, "off")?;
+    }
     fsconfig_create(&filesystem)?;
     let tree = fsmount(&filesystem, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?;
     Ok(move_mount(&tree, "", CWD, dirs.root(), MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?)
@@ -163,6 +185,7 @@ fn mount_legacy(layers: &[OwnedFd], dirs: &Dirs) -> io::Result<()> {
     if in_user_namespace() {
         options.extend([",", USER_XATTR]);
     }
+    options.extend(dirs.disabled_options().iter().flat_map(|option| [",", option, "=off"]));
     let options = std::ffi::CString::new(options)?;
     Ok(mount("overlay", dirs.root(), "overlay", MountFlags::empty(), Some(options.as_c_str()))?)
 }

@@ -29,6 +29,8 @@ pub struct StoppedContainer {
     pub mounts: Vec<Mount>,
     /// A directory for the mount points. It is created, and removed afterwards.
     pub mount_dir: PathBuf,
+    /// See [`ContainerSpec::volatile_layer`](crate::ContainerSpec::volatile_layer).
+    pub volatile_layer: bool,
 }
 
 impl StoppedContainer {
@@ -59,7 +61,7 @@ impl StoppedContainer {
             run: self.mount_dir.join("run"),
             state: self.mount_dir.join("state"),
             kept_layer: self.writable_layer.clone(),
-            is_volatile: self.writable_layer.is_none(),
+            is_volatile: self.writable_layer.is_none() || self.volatile_layer,
         };
         dirs.create()?;
         let result = self.run_mounted(&dirs, work);
@@ -115,6 +117,7 @@ mod tests {
                 read_only: false,
             }],
             mount_dir: dir.path().join("mounts"),
+            volatile_layer: false,
         };
         let write = |name: &'static str| {
             let create = OFlags::CREATE | OFlags::WRONLY;

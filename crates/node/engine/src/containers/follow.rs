@@ -21,6 +21,7 @@ use super::record::{ContainerRecord, DockerRun, RunPhase, RunPod};
 use super::remove;
 use super::run_state::LOST;
 use super::start::start;
+use super::step;
 use super::stop::grace_seconds;
 use super::table::DockerContainer;
 use crate::engine::Engine;
@@ -53,6 +54,9 @@ async fn follow_reports(engine: Engine, agent: Agent) {
     let deadline = Instant::now() + RECOVERY_TIMEOUT;
     while !agent.local_runs().are_known() && Instant::now() < deadline {
         tokio::time::sleep(RECOVERY_POLL_INTERVAL).await;
+    }
+    if !engine.has_restarted.load(Ordering::Relaxed) {
+        step::remove_abandoned(&engine, &agent).await;
     }
     let lost = recover(&engine, &agent);
     note_restarts(&engine, &lost);
@@ -197,7 +201,8 @@ pub(super) fn update(
         change(&mut record.run);
         has_ended = record.run.exit_count > before.exit_count;
         // Decide this now: a client's restart continues as soon as it sees that the run has ended.
-        is_removed = has_ended && !record.is_restarting && record.request.host().auto_remove;
+        let is_kept = record.is_restarting || record.is_build_step();
+        is_removed = has_ended && !is_kept && record.request.host().auto_remove;
         // Likewise: the next run may have begun before the task below does.
         pod.clone_from(&record.run.pod);
         record.run != before

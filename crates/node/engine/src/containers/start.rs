@@ -92,6 +92,10 @@ async fn begin(engine: &Engine, container: &Arc<DockerContainer>) -> DockerResul
     let pod = next_pod(engine, (id, &record), &connections, &agent).await;
     let mut pod = pod.map_err(|error| with_endpoint(id, &record.name, error))?;
     if !connections.requests.is_empty() {
+        if record.is_build_step() {
+            let why = "a build cannot join a network of the cluster; use a bridge network, or the default";
+            return Err(DockerError::unsupported(why));
+        }
         // The last mirror may still have the addresses. Usually it is gone.
         if !last.is_empty() {
             let (pod, grace_seconds) = (RunPod::mirror(&last), Some(0));

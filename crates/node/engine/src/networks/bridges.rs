@@ -51,7 +51,7 @@ pub async fn create_bridge(
 }
 
 /// The network of containers that name none. It is created for the first of them.
-pub(crate) async fn default_network(engine: &Engine) -> DockerResult<Arc<BridgeNetwork>> {
+pub async fn default_network(engine: &Engine) -> DockerResult<Arc<BridgeNetwork>> {
     if let Some(network) = engine.bridges.get(DEFAULT_ID) {
         return Ok(network);
     }

@@ -98,6 +98,16 @@ impl Resolve for RegistryNames {
     }
 }
 
+/// An HTTP client that trusts the system's authorities, and looks up names as the one of registries.
+///
+/// # Errors
+/// If the authorities cannot be read.
+pub async fn web_client() -> std::io::Result<reqwest::Client> {
+    let client =
+        http_client(&RegistryConfig::default(), Transport::Verified, Some(READ_TIMEOUT)).await;
+    client.map_err(|failure| std::io::Error::other(format!("{failure:?}")))
+}
+
 /// An HTTP client for a transport. A registry that is not verified may redirect downloads to any
 /// server: that gets no password, and content is verified by its digest.
 pub(super) async fn http_client(

@@ -6,6 +6,8 @@
 //! blobs/sha256/DIGEST       manifests, configurations, layers as they were received
 //! layers/CHAIN-ID/fs        an unpacked layer
 //! layers/CHAIN-ID/layer.json
+//! cache/KEY/record.json     an entry of the build cache
+//! cache/KEY/data            its files, if it is a directory
 //! tmp/NUMBER                deleted when the store is opened
 //! lock                      held by the process that has opened the store
 //! ```

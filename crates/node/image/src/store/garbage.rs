@@ -14,14 +14,16 @@ use crate::manifest::{Index, MAX_MANIFEST, Manifest};
 
 /// Moves garbage to `tmp`, which is fast, since `names` are locked. Dropping the returned files
 /// deletes them. Concurrent operations pin a digest before they check whether it exists, and unpin
-/// it only after their name is in `names`. So nothing that they need is deleted.
+/// it only after their name is in `names`. So nothing that they need is deleted. `live`
+/// has what the build cache keeps.
 pub(crate) fn sweep(
     files: &ImageStoreFiles,
     pins: &Pins,
     names: &ImageNames,
+    mut live: HashSet<Digest>,
     in_use: &dyn Fn(&Path) -> bool,
 ) -> Result<(Removed, Vec<Temporary>)> {
-    let live = live(files, names)?;
+    live.extend(named(files, names)?);
     let mut removed = Removed::default();
     let mut trash = Vec::new();
     for (digest, path) in entries_by_digest(&files.blobs())? {
@@ -44,7 +46,7 @@ pub(crate) fn sweep(
 
 /// The digests of everything that a name refers to: manifests, indexes and blobs, and the chain IDs
 /// of layers.
-fn live(files: &ImageStoreFiles, names: &ImageNames) -> Result<HashSet<Digest>> {
+fn named(files: &ImageStoreFiles, names: &ImageNames) -> Result<HashSet<Digest>> {
     let mut live = HashSet::new();
     for image in names.all() {
         if live.insert(image.digest) {
@@ -87,7 +89,7 @@ fn other_platforms(files: &ImageStoreFiles, index: &Digest) -> Result<Vec<Digest
 }
 
 /// The digests that name the entries of a directory; other entries are ignored.
-fn entries_by_digest(dir: &Path) -> Result<Vec<(Digest, PathBuf)>> {
+pub(super) fn entries_by_digest(dir: &Path) -> Result<Vec<(Digest, PathBuf)>> {
     let entries = fs::read_dir(dir).map_err(ImageError::io("list", dir))?;
     let paths = entries
         .map(|entry| entry.map(|entry| entry.path()))
@@ -101,7 +103,7 @@ fn digest_of(path: &Path) -> Option<Digest> {
 }
 
 /// Moves a file or directory to `tmp`.
-fn discard(files: &ImageStoreFiles, path: &Path) -> Result<Temporary> {
+pub(super) fn discard(files: &ImageStoreFiles, path: &Path) -> Result<Temporary> {
     let trash = files.temporary();
     fs::rename(path, &trash.path).map_err(ImageError::io("remove", path))?;
     Ok(trash)

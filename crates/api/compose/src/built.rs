@@ -1,0 +1,181 @@
+//! The images that are built for services.
+//!
+//! A new image under an old name restarts no task, and leaves nothing to roll back to. So each build
+//! also gets a tag of its own, which has its ID, and the service runs that.
+
+use std::collections::BTreeSet;
+
+use pontoon_http::percent::{encode, encode_path};
+use serde_json::{Value, json};
+
+use crate::engine::DockerEngine;
+use crate::error::{ComposeError, ComposeResult};
+use crate::service::{BuildSource, IMAGE_LABEL, ServiceBuild, StackService};
+use crate::stack::Stack;
+
+/// What the API says of an image that only other nodes have.
+const LOADED_IMAGE: &str = "was loaded into the cluster";
+/// The beginning of the tag of a build.
+const TAG_PREFIX: &str = "build-";
+
+/// An image to build.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImageBuild {
+    pub service: String,
+    pub image: String,
+    /// It has no [`BuildSource::Service`].
+    pub build: ServiceBuild,
+}
+
+fn image_of(service: &StackService) -> &str {
+    service.spec["Labels"][IMAGE_LABEL].as_str().unwrap_or_default()
+}
+
+/// The name without its tag.
+fn repository(image: &str) -> &str {
+    image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(image, |(name, _)| name)
+}
+
+/// Whether the cluster or a registry has an image.
+async fn exists(engine: &DockerEngine, image: &str) -> bool {
+    let path = format!("{}/json", encode_path(image));
+    engine.get(&format!("/images/{path}")).await.is_ok()
+        || engine
+            .get(&format!("/distribution/{path}"))
+            .await
+            .err()
+            .is_none_or(|why| why.to_string().contains(LOADED_IMAGE))
+}
+
+impl Stack {
+    /// The images to build, each after those that it uses: all of them, or those that are missing.
+    ///
+    /// # Errors
+    /// If the field `build` of one of them is invalid.
+    pub async fn builds(
+        &self,
+        engine: &DockerEngine,
+        wants_all: bool,
+    ) -> Result<Vec<ImageBuild>, ComposeError> {
+        let mut builds = Vec::new();
+        for service in self.services.iter().filter(|service| service.build.is_some()) {
+            // A registry may have the image, and show it only to the credentials of the service.
+            let image = image_of(service);
+            if wants_all || (!image.contains('/') && !exists(engine, image).await) {
+                self.add_build(service, &mut builds, self.services.len())?;
+            }
+        }
+        Ok(builds)
+    }
+
+    fn add_build(
+        &self,
+        service: &StackService,
+        builds: &mut Vec<ImageBuild>,
+        depth_left: usize,
+    ) -> ComposeResult<()> {
+        let error = |why: String| self.error("service", &self.full_name(&service.name), why);
+        let is_added = builds.iter().any(|known| known.service == service.name);
+        let Some(mut build) = service.build.clone().filter(|_| !is_added).transpose()? else {
+            return Ok(());
+        };
+        let depth_left = depth_left
+            .checked_sub(1)
+            .ok_or_else(|| error("builds use each other's images".to_owned()))?;
+
+        for source in build.contexts.values_mut() {
+            let BuildSource::Service(name) = source else { continue };
+            let other = self.services.iter().find(|other| other.name == *name);
+            let other = other.ok_or_else(|| {
+                error(format!("its build uses the service {name}, which is not active"))
+            })?;
+
+            self.add_build(other, builds, depth_left)?;
+            *source = BuildSource::Image(image_of(other).to_owned());
+        }
+        builds.push(ImageBuild {
+            service: service.name.clone(),
+            image: image_of(service).to_owned(),
+            build,
+        });
+        Ok(())
+    }
+
+    /// Lets each service with `build` run the newest build of its image by that build's own tag.
+    /// `built` are the services that were built just now.
+    ///
+    /// # Errors
+    /// If an image cannot be tagged.
+    pub async fn pin_builds(
+        &mut self,
+        engine: &DockerEngine,
+        built: &[ImageBuild],
+    ) -> Result<(), ComposeError> {
+        for service in self.services.iter_mut().filter(|service| service.build.is_some()) {
+            let image = image_of(service).to_owned();
+            let Ok(found) = engine.get(&format!("/images/{}/json", encode_path(&image))).await
+            else {
+                continue;
+            };
+            let digits: String = found["Id"]
+                .as_str()
+                .unwrap_or_default()
+                .chars()
+                .skip("sha256:".len())
+                .take(12)
+                .collect();
+            let (name, tag) = (repository(&image), format!("{TAG_PREFIX}{digits}"));
+
+            let pinned = format!("{name}:{tag}");
+            if engine.get(&format!("/images/{}/json", encode_path(&pinned))).await.is_err() {
+                // An image from elsewhere keeps its name, so that its tasks keep running.
+                if !built.iter().any(|one| one.service == service.name) {
+                    continue;
+                }
+                let path =
+                    format!("/images/{}/tag?repo={}&tag={tag}", encode_path(&image), encode(name));
+                engine.post(&path, &Value::Null).await?;
+            }
+            service.spec["Labels"][IMAGE_LABEL] = json!(pinned);
+            service.spec["TaskTemplate"]["ContainerSpec"]["Image"] = json!(pinned);
+        }
+        Ok(())
+    }
+}
+
+/// Removes the builds of these images that no service runs or can roll back to.
+///
+/// # Errors
+/// If the images or the services cannot be listed.
+pub async fn remove_old_builds(
+    engine: &DockerEngine,
+    built: &[ImageBuild],
+) -> Result<(), ComposeError> {
+    let services = engine.list("/services", &json!({})).await?;
+    let specs = services.iter().flat_map(|service| [&service["Spec"], &service["PreviousSpec"]]);
+    let images = specs.filter_map(|spec| spec["TaskTemplate"]["ContainerSpec"]["Image"].as_str());
+    let used: BTreeSet<&str> =
+        images.filter_map(|image| image.split('@').next()?.rsplit(':').next()).collect();
+
+    for build in built {
+        let prefix = format!("{}:{TAG_PREFIX}", repository(&build.image));
+        let images =
+            engine.list("/images/json", &json!({"reference": [format!("{prefix}*")]})).await?;
+        let own = |image: &Value, name: &str| {
+            let digits = name.strip_prefix(&prefix).filter(|digits| digits.len() == 12);
+            digits.is_some_and(|digits| image["Id"].as_str().is_some_and(|id| id.contains(digits)))
+        };
+
+        for image in &images {
+            let names =
+                image["RepoTags"].as_array().into_iter().flatten().filter_map(Value::as_str);
+            for name in names.filter(|name| {
+                own(image, name) && !used.contains(name.rsplit(':').next().unwrap_or(name))
+            }) {
+                // The engine refuses while a container has it, and then the next deployment tries again.
+                drop(engine.delete(&format!("/images/{}", encode_path(name))).await);
+            }
+        }
+    }
+    Ok(())
+}

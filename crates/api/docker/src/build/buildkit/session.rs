@@ -1,0 +1,142 @@
+//! A session: the connection on which this node calls a client.
+
+use std::io;
+use std::sync::Arc;
+
+use futures::stream;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use pontoon_builder::{BuildError, BuildResult, ImageArchive};
+use pontoon_grpc::Code;
+use pontoon_grpc::client::{ClientSettings, GrpcClient, GrpcError, GrpcStream};
+use pontoon_http::client::http2::Http2Settings;
+use pontoon_http::{BoxedStream, percent};
+use pontoon_image::RegistryCredentials;
+use tokio_util::io::{InspectReader, StreamReader};
+use tokio_util::sync::CancellationToken;
+
+use super::MESSAGE_LIMITS;
+use super::messages::{Credentials, Name, Payload};
+use super::table::Table;
+
+pub(super) struct Session {
+    client: GrpcClient,
+    /// The same for all builds of one directory on one computer.
+    pub shared_key: String,
+}
+
+/// Keeps a session in the table until its client disconnects.
+pub(super) async fn serve(
+    sessions: Arc<Table<Session>>,
+    id: String,
+    shared_key: String,
+    stream: BoxedStream,
+) {
+    // The connection's task drops the stream at its end, and so the guard.
+    let closed = CancellationToken::new();
+    let ((reader, writer), guard) = (tokio::io::split(stream), closed.clone().drop_guard());
+    let reader = InspectReader::new(reader, move |_| _ = &guard);
+
+    let settings = ClientSettings {
+        base: "http://session".to_owned(),
+        user_agent: "pontoon",
+        response_max: MESSAGE_LIMITS.receive_max,
+        http2: Http2Settings {
+            stream_window: 4 << 20,
+            connection_window: 16 << 20,
+            keep_alive: None,
+        },
+    };
+    let Ok(client) = GrpcClient::new(Box::new(tokio::io::join(reader, writer)), settings).await
+    else {
+        return;
+    };
+    if let Some(_registration) = sessions.insert(id, Arc::new(Session { client, shared_key })) {
+        closed.cancelled().await;
+    }
+}
+
+pub(super) fn client_error(error: GrpcError) -> BuildError {
+    match error {
+        GrpcError::Status { message, .. } => BuildError::new(message),
+        other => BuildError::new(format!("the connection to the client has failed: {other}")),
+    }
+}
+
+impl Session {
+    /// Makes a call that a client may not serve, or for which it may have nothing.
+    async fn ask<T: prost::Message + Default>(
+        &self,
+        method: &str,
+        name: &str,
+    ) -> BuildResult<Option<T>> {
+        let absent = [Code::NotFound as u32, Code::Unimplemented as u32];
+        match self.client.call(method, &Name { name: name.to_owned() }).await {
+            Err(GrpcError::Status { code, .. }) if absent.contains(&code) => Ok(None),
+            answer => answer.map(Some).map_err(client_error),
+        }
+    }
+
+    pub(super) async fn secret(&self, id: &str) -> BuildResult<Option<Vec<u8>>> {
+        let secret: Option<Payload> =
+            self.ask("/moby.buildkit.secrets.v1.Secrets/GetSecret", id).await?;
+        Ok(secret.map(|secret| secret.data.into()))
+    }
+
+    pub(super) async fn credentials(
+        &self,
+        registry: &str,
+    ) -> BuildResult<Option<RegistryCredentials>> {
+        // Clients know Docker Hub by the host of its API.
+        let host = if registry == "docker.io" { "registry-1.docker.io" } else { registry };
+        let login: Option<Credentials> =
+            self.ask("/moby.filesync.v1.Auth/Credentials", host).await?;
+
+        let login = login.filter(|login| !login.username.is_empty());
+        Ok(login.map(|Credentials { username, secret }| RegistryCredentials {
+            username,
+            password: secret,
+        }))
+    }
+
+    /// Opens a stream with lists as its metadata.
+    pub(super) async fn listen(
+        &self,
+        method: &str,
+        lists: &[(&str, &[String])],
+    ) -> BuildResult<GrpcStream> {
+        let mut metadata = HeaderMap::new();
+        let mut add = |name: &str, value: &str| -> Result<(), Box<dyn std::error::Error>> {
+            Ok(metadata
+                .try_append(HeaderName::try_from(name)?, HeaderValue::try_from(value)?)
+                .map(drop)?)
+        };
+        for (name, values) in lists {
+            let is_plain =
+                values.iter().all(|value| value.bytes().all(|byte| matches!(byte, b' '..=b'~')));
+            for value in *values {
+                add(
+                    name,
+                    &if is_plain { value.clone() } else { percent::encode(value).to_string() },
+                )
+                .map_err(BuildError::new)?;
+            }
+            if !is_plain {
+                add(&format!("{name}-encoded"), "1").map_err(BuildError::new)?;
+            }
+        }
+        self.client.listen(method, metadata).await.map_err(client_error)
+    }
+
+    /// The archive that a client offers under this path.
+    pub(super) async fn upload(&self, path: &str) -> BuildResult<ImageArchive> {
+        let lists =
+            [("urlhost", &["buildkit-session".to_owned()][..]), ("urlpath", &[path.to_owned()])];
+        let chunks = self.listen("/moby.upload.v1.Upload/Pull", &lists).await?;
+
+        let chunks = stream::try_unfold(chunks, async |mut chunks| {
+            let chunk: Option<Payload> = chunks.receive().await.map_err(io::Error::other)?;
+            io::Result::Ok(chunk.map(|chunk| (chunk.data, chunks)))
+        });
+        Ok(Box::new(StreamReader::new(Box::pin(chunks))))
+    }
+}

@@ -1,0 +1,183 @@
+//! The builder's side of the protocol.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{SinkExt, StreamExt};
+use pontoon_dockerfile::{NamedContext, PlanOptions};
+use pontoon_http::BoxedStream;
+use pontoon_image::{Digest, ImageReference, Keychain};
+use serde_json::json;
+use tokio::sync::{Mutex, mpsc};
+
+use super::{BuildOrder, FromBuilder, FromClient, encode, framed};
+use crate::builder::Builder;
+use crate::context::{BuildContext, ContextListing};
+use crate::error::{BuildError, BuildResult};
+use crate::events::{Reporter, StepReporter};
+use crate::request::{BuildClient, BuildRequest};
+
+/// How many messages wait in each direction.
+const QUEUE: usize = 16;
+const ORDER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Serves one build, which ends if the client disconnects. Returns the ID and the names of its image.
+pub fn serve_build(
+    builder: Builder,
+    stream: BoxedStream,
+) -> BoxFuture<'static, Option<(Digest, Vec<ImageReference>)>> {
+    Box::pin(async move {
+        let (mut sink, mut frames) = framed(stream).split();
+        let ((outgoing, mut to_send), (received, incoming)) =
+            (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
+        let reading = async move {
+            while let Some(Ok(frame)) = frames.next().await {
+                let Ok(message) = pontoon_tree::decode(&frame) else { break };
+                // After the end of the build, the client's messages are dropped until it has the result.
+                drop(received.send(message).await);
+            }
+        };
+        let writing = async move {
+            while let Some(Ok(frame)) = to_send.recv().await.as_ref().map(encode) {
+                drop(sink.send(frame).await);
+            }
+        };
+
+        let client = StreamClient { builder, outgoing, incoming: Mutex::new(incoming) };
+        tokio::select! {
+            biased;
+            (built, ()) = futures::future::join(client.run(), writing) => built,
+            () = reading => None,
+        }
+    })
+}
+
+struct StreamClient {
+    builder: Builder,
+    outgoing: mpsc::Sender<FromBuilder>,
+    incoming: Mutex<mpsc::Receiver<FromClient>>,
+}
+
+fn unexpected() -> BuildError {
+    BuildError::new("the client has sent an unexpected message")
+}
+
+impl StreamClient {
+    async fn run(self) -> Option<(Digest, Vec<ImageReference>)> {
+        let Ok(Ok(FromClient::Order(order, directories))) =
+            tokio::time::timeout(ORDER_TIMEOUT, self.next()).await
+        else {
+            return None;
+        };
+
+        let (names, (reporter, mut events)) = (order.names.clone(), Reporter::channel());
+        let building = async {
+            let reporter = reporter;
+            let built = self.builder.build(request(*order, directories), &self, &reporter).await?;
+            self.builder.export(&built, &names, &reporter).await.map(|image| image.id)
+        };
+        let forwarding = async {
+            while let Some(event) = events.recv().await {
+                self.send(FromBuilder::Event(event)).await;
+            }
+        };
+
+        let (result, ()) = tokio::join!(building, forwarding);
+        self.send(FromBuilder::Result(result.clone().map_err(|error| error.to_string()))).await;
+        result.ok().map(|id| (id, names))
+    }
+
+    async fn send(&self, message: FromBuilder) {
+        drop(self.outgoing.send(message).await);
+    }
+
+    async fn next(&self) -> BuildResult<FromClient> {
+        self.incoming.lock().await.recv().await.ok_or_else(unexpected)
+    }
+
+    async fn receive(
+        &self,
+        name: &str,
+        paths: &BTreeSet<String>,
+        step: &StepReporter,
+    ) -> BuildResult<Arc<BuildContext>> {
+        self.send(FromBuilder::List { directory: name.to_owned(), paths: paths.clone() }).await;
+        let mut listing = ContextListing::default();
+        let identity = loop {
+            match self.next().await? {
+                FromClient::Entries(entries) => {
+                    entries.into_iter().try_for_each(|entry| listing.push(entry))?
+                }
+                FromClient::Listed(identity) => break identity,
+                _ => return Err(unexpected()),
+            }
+        };
+
+        let description = format!("files of {identity}");
+        let mut update =
+            self.builder.update_context(&["stream", &identity], description, listing).await?;
+        self.send(FromBuilder::Send(std::mem::take(&mut update.needed))).await;
+        while !update.is_complete() {
+            let FromClient::Data(position, data) = self.next().await? else {
+                return Err(unexpected());
+            };
+            update.write(position, data, Some(step)).await?;
+        }
+        update.finish(Some(step)).await
+    }
+}
+
+fn request(order: BuildOrder, directories: Vec<String>) -> BuildRequest {
+    let BuildOrder { dockerfile, target, arguments, labels, aliases, network, extra_hosts, .. } =
+        order;
+    let images = aliases.into_iter().map(|(name, image)| (name, NamedContext::Image(image)));
+    let directories =
+        directories.into_iter().map(|name| (name.clone(), NamedContext::Directory(name)));
+    let contexts = images.chain(directories).collect();
+
+    let mut request = BuildRequest {
+        dockerfile,
+        options: PlanOptions { target, arguments, labels, contexts, ..PlanOptions::default() },
+        uncached: order.ignores_cache.then(Vec::new),
+        pulls: order.pulls,
+        allows_host_network: network.as_deref() == Some("host"),
+        ..BuildRequest::default()
+    };
+    let network = network.filter(|mode| mode != "default");
+    request.host_config.extend(network.map(|mode| ("NetworkMode".to_owned(), json!(mode))));
+    request.host_config.insert("ExtraHosts".to_owned(), json!(extra_hosts));
+    request
+}
+
+impl BuildClient for StreamClient {
+    fn context<'a>(
+        &'a self,
+        name: &'a str,
+        paths: &'a BTreeSet<String>,
+        step: &'a StepReporter,
+    ) -> BoxFuture<'a, BuildResult<Arc<BuildContext>>> {
+        Box::pin(self.receive(name, paths, step))
+    }
+
+    fn secret<'a>(&'a self, id: &'a str) -> BoxFuture<'a, BuildResult<Option<Vec<u8>>>> {
+        Box::pin(async move {
+            self.send(FromBuilder::Secret(id.to_owned())).await;
+            let FromClient::Secret(value) = self.next().await? else { return Err(unexpected()) };
+            Ok(value)
+        })
+    }
+
+    fn keychain<'a>(&'a self, image: &'a ImageReference) -> BoxFuture<'a, BuildResult<Keychain>> {
+        Box::pin(async move {
+            self.send(FromBuilder::Login(image.registry().unwrap_or_default().to_owned())).await;
+            let FromClient::Login(login) = self.next().await? else { return Err(unexpected()) };
+
+            let keychain = login.map(|json| Keychain::of_config_json(json.as_bytes())).transpose();
+            Ok(keychain
+                .map_err(|error| BuildError::new(format!("Docker's config.json: {error}")))?
+                .unwrap_or_default())
+        })
+    }
+}
