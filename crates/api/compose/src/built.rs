@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::engine::DockerEngine;
 use crate::error::{ComposeError, ComposeResult};
-use crate::service::{BuildSource, IMAGE_LABEL, ServiceBuild, StackService};
-use crate::stack::Stack;
+use crate::service::{BuildSource, IMAGE_LABEL, NO_SOURCE, ServiceBuild, StackService};
+use crate::stack::{Stack, label_filter};
 
 /// What the API says of an image that only other nodes have.
 const LOADED_IMAGE: &str = "was loaded into the cluster";
@@ -101,8 +101,8 @@ impl Stack {
         Ok(())
     }
 
-    /// Lets each service with `build` run the newest build of its image by that build's own tag.
-    /// `built` are the services that were built just now.
+    /// Lets the services that were `built` just now run those builds by their own tags. The other
+    /// services with `build` keep the builds that they run.
     ///
     /// # Errors
     /// If an image cannot be tagged.
@@ -111,36 +111,52 @@ impl Stack {
         engine: &DockerEngine,
         built: &[ImageBuild],
     ) -> Result<(), ComposeError> {
-        for service in self.services.iter_mut().filter(|service| service.build.is_some()) {
-            let image = image_of(service).to_owned();
-            let Ok(found) = engine.get(&format!("/images/{}/json", encode_path(&image))).await
-            else {
-                continue;
-            };
-            let digits: String = found["Id"]
-                .as_str()
-                .unwrap_or_default()
-                .chars()
-                .skip("sha256:".len())
-                .take(12)
-                .collect();
-            let (name, tag) = (repository(&image), format!("{TAG_PREFIX}{digits}"));
+        if self.services.iter().all(|service| service.build.is_none()) {
+            return Ok(());
+        }
 
-            let pinned = format!("{name}:{tag}");
-            if engine.get(&format!("/images/{}/json", encode_path(&pinned))).await.is_err() {
-                // An image from elsewhere keeps its name, so that its tasks keep running.
-                if !built.iter().any(|one| one.service == service.name) {
-                    continue;
-                }
-                let path =
-                    format!("/images/{}/tag?repo={}&tag={tag}", encode_path(&image), encode(name));
-                engine.post(&path, &Value::Null).await?;
-            }
+        let running = engine.list("/services", &label_filter(&self.name)).await?;
+        for service in self.services.iter_mut().filter(|service| service.build.is_some()) {
+            let image = image_of(service);
+            let pinned = if built.iter().any(|one| one.service == service.name) {
+                Some(tag_build(engine, image).await?)
+            } else {
+                let prefix = format!("{}:{TAG_PREFIX}", repository(image));
+                let own = running.iter().find(|one| one["Spec"]["Name"] == service.spec["Name"]);
+                let present = own.and_then(|own| own["Spec"]["Labels"][IMAGE_LABEL].as_str());
+                present.filter(|name| name.starts_with(&prefix)).map(str::to_owned)
+            };
+
+            let Some(pinned) = pinned else { continue };
             service.spec["Labels"][IMAGE_LABEL] = json!(pinned);
             service.spec["TaskTemplate"]["ContainerSpec"]["Image"] = json!(pinned);
         }
         Ok(())
     }
+
+    /// Checks that the images exist which a pasted file cannot build.
+    pub(crate) async fn check_built_images(&self, engine: &DockerEngine) -> ComposeResult<()> {
+        for service in self.services.iter().filter(|service| service.lacks_source) {
+            let image = image_of(service);
+            if !exists(engine, image).await {
+                let why = format!("the image {image} is missing; {NO_SOURCE}");
+                return Err(self.error("service", &self.full_name(&service.name), why));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Gives an image the tag of its build, and returns that name.
+async fn tag_build(engine: &DockerEngine, image: &str) -> ComposeResult<String> {
+    let path = format!("/images/{}", encode_path(image));
+    let found = engine.get(&format!("{path}/json")).await?;
+    let digits = found["Id"].as_str().unwrap_or_default().chars().skip("sha256:".len());
+    let tag = TAG_PREFIX.to_owned() + &digits.take(12).collect::<String>();
+
+    let name = repository(image);
+    engine.post(&format!("{path}/tag?repo={}&tag={tag}", encode(name)), &Value::Null).await?;
+    Ok(format!("{name}:{tag}"))
 }
 
 /// Removes the builds of these images that no service runs or can roll back to.

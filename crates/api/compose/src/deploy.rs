@@ -77,6 +77,7 @@ pub fn deploy<'d>(
         let updates =
             updates.map(|(name, service)| (name.clone(), service["UpdateStatus"].clone()));
         deployment.earlier_updates = updates.collect();
+        stack.check_built_images(engine).await?;
         deployment.create_directories().await?;
         networks::create(engine, stack, report).await?;
         deployment.write_contents("secret", &stack.secrets).await?;

@@ -28,7 +28,7 @@ pub(crate) use reach::{DEFAULT_NETWORK, NO_NETWORK, lone_network};
 /// The label with the image's name in the file. If it has not changed, Docker's clients keep the
 /// digest of the running service.
 pub(crate) const IMAGE_LABEL: &str = "com.docker.stack.image";
-const NO_SOURCE: &str =
+pub(crate) const NO_SOURCE: &str =
     "a pasted file has no source to build; run `pontoon compose up --build` in its directory";
 const NO_TUNING: &str = "use `deploy.resources`";
 const OWN_NAMESPACE: &str = "each task has namespaces of its own";
@@ -122,6 +122,8 @@ pub(crate) struct StackService {
     pub networks: BTreeSet<String>,
     /// How its image is built. What is wrong there matters only to a build.
     pub build: Option<ComposeResult<ServiceBuild>>,
+    /// Whether it has `build` and no `image` in a pasted file.
+    pub lacks_source: bool,
     /// The relative paths that it binds in the short form, which Compose creates.
     pub directories: Vec<String>,
 }
@@ -193,6 +195,7 @@ fn read(
     }
     let image = fields.take_filled("image").as_ref().map(read_image).transpose()?;
     let build = fields.take("build");
+    let lacks_source = scope.loader.is_pasted && image.is_none();
     // Compose gives this name to what it builds.
     let built = || build.as_ref().map(|_| format!("{}-{name}", scope.name).to_lowercase());
     let image = image.or_else(built);
@@ -223,7 +226,7 @@ fn read(
     put(&mut draft.container, "Image", image.as_str());
     let spec = draft.finish(scope, name, image);
     let (name, ServiceDraft { networks, directories, .. }) = (name.to_owned(), draft);
-    Ok(StackService { name, spec, dependencies, networks, build, directories })
+    Ok(StackService { name, spec, dependencies, networks, build, lacks_source, directories })
 }
 
 impl ServiceDraft {

@@ -49,8 +49,9 @@ pub(crate) async fn route(server: &DockerServer, call: &mut DockerCall) -> Route
     Some(match call.path()[..] {
         ["build"] => classic::build(server, call).await,
         ["build", "prune"] => cache::prune(server, call).await,
-        // A client also closes its connection, which ends the build.
-        ["build", "cancel"] => Ok(respond::empty(StatusCode::NO_CONTENT)),
+        ["build", "cancel"] => {
+            Err(DockerError::unsupported("to cancel a build, close its connection"))
+        }
         ["build", "stream"] => stream(server, call),
         ["commit"] => containers::commit(server, call).await,
         ["grpc"] => buildkit::upgrade_control(server, call),

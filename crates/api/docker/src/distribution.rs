@@ -2,6 +2,8 @@
 //! make all tasks of a service run the same image. A loaded image has no digest there, and clients
 //! send its name, which is the same image on all nodes.
 
+use std::sync::PoisonError;
+
 use http::{Method, Response};
 use pontoon_docker_types::call::{DockerCall, Routed};
 use pontoon_docker_types::error::{DockerError, DockerResult};
@@ -11,6 +13,9 @@ use pontoon_image::{ImagePlatform, ImageReference, RegistryConfig};
 use serde_json::{Value, json};
 
 use crate::server::DockerServer;
+
+/// How many pushes are remembered.
+const PUSHES_MAX: usize = 64;
 
 pub(crate) async fn route(server: &DockerServer, call: &mut DockerCall) -> Routed {
     // Names of images have slashes.
@@ -31,7 +36,7 @@ async fn describe(
 ) -> DockerResult<Response<Body>> {
     let reference: ImageReference =
         name.parse().map_err(|_| DockerError::bad_request("invalid reference format"))?;
-    if server.host.is_loaded_image(&reference).await? {
+    if server.host.is_loaded_image(&reference).await? && !was_pushed(server, &reference) {
         let why = format!("{reference} was loaded into the cluster, and is not in a registry");
         return Err(DockerError::not_found(why));
     }
@@ -50,6 +55,21 @@ async fn describe(
         },
         "Platforms": platforms,
     }))
+}
+
+/// Notes that the registry has this node's image of a name. buildx asks for its digest next.
+pub(crate) fn note_push(server: &DockerServer, reference: &ImageReference) {
+    let Some(image) = server.host.image_store().get_any_platform(reference) else { return };
+
+    let mut pushes = server.last_pushes.lock().unwrap_or_else(PoisonError::into_inner);
+    pushes.push_front((image.reference.clone(), image.digest));
+    pushes.truncate(PUSHES_MAX);
+}
+
+fn was_pushed(server: &DockerServer, reference: &ImageReference) -> bool {
+    let image = server.host.image_store().get_any_platform(reference);
+    let pushes = server.last_pushes.lock().unwrap_or_else(PoisonError::into_inner);
+    image.is_some_and(|image| pushes.contains(&(image.reference.clone(), image.digest)))
 }
 
 fn platform(platform: &ImagePlatform) -> Value {

@@ -1,5 +1,6 @@
 //! [`DockerServer`]: what all parts of the API share.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_engine::containers::ContainerConfig;
 use pontoon_engine::{Engine, EngineHost};
 use pontoon_http::Body;
-use pontoon_image::Digest;
+use pontoon_image::{Digest, ImageReference};
 
 use crate::build::buildkit::BuildKit;
 use crate::exec::ExecSessions;
@@ -33,6 +34,8 @@ pub struct DockerServer {
     /// The defaults of the image that was used last, by its ID: the next container often has it,
     /// too.
     pub(crate) last_image: Arc<Mutex<Option<(Digest, ContainerConfig)>>>,
+    /// The names and digests of the images that were pushed last.
+    pub(crate) last_pushes: Arc<Mutex<VecDeque<(ImageReference, Digest)>>>,
 }
 
 impl DockerServer {
@@ -47,6 +50,7 @@ impl DockerServer {
             buildkit: Arc::default(),
             execs: Arc::default(),
             last_image: Arc::default(),
+            last_pushes: Arc::default(),
         }
     }
 

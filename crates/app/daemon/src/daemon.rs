@@ -95,7 +95,9 @@ impl Daemon {
         let tasks = TaskTracker::new();
         let clock = pontoon_clock::start(config.clock_file());
         tasks.spawn(stop.clone().run_until_cancelled_owned(clock).boxed());
+        let (started, stop) = docker::after_builds(stop, &tasks);
         let lifecycle = Lifecycle::start(config, images, membership, stop.clone(), &tasks).await;
+        drop(started.send(lifecycle.clone()));
         tasks.spawn(admin::serve(lifecycle.clone(), listener, stop.clone()).boxed());
         tasks.spawn(docker::serve(lifecycle.clone(), docker_listener, stop).boxed());
         tasks.close();

@@ -8,9 +8,13 @@ mod swarm;
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use pontoon_api_docker::{DockerServer, serve_client};
+use pontoon_engine::containers::kill_build_steps;
 use tokio::net::UnixListener;
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::lifecycle::Lifecycle;
 use crate::unix_socket;
@@ -30,6 +34,30 @@ pub(crate) async fn serve(
         () = serving => {}
         () = following => {}
     }
+}
+
+/// Returns a token that is cancelled after `requested`, once the commands of builds are killed. That
+/// takes the agent of the lifecycle, which is sent when it has started.
+pub(crate) fn after_builds(
+    requested: CancellationToken,
+    tasks: &TaskTracker,
+) -> (oneshot::Sender<Arc<Lifecycle>>, CancellationToken) {
+    let ((sender, mut started), stop) =
+        (oneshot::channel::<Arc<Lifecycle>>(), CancellationToken::new());
+    let guard = stop.clone().drop_guard();
+
+    let killing = async move {
+        let _guard = guard;
+        requested.cancelled().await;
+        let Ok(lifecycle) = started.try_recv() else { return };
+
+        // There is none while the membership changes.
+        if let Some(agent) = lifecycle.running_agent().now_or_never().flatten() {
+            kill_build_steps(&agent).await;
+        }
+    };
+    tasks.spawn(killing.boxed());
+    (sender, stop)
 }
 
 /// Gives the API to each member that starts. While there is none, the node's containers get an

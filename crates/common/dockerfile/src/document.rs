@@ -86,7 +86,13 @@ impl ImageDocument {
     /// The configuration of `scratch`.
     #[must_use]
     pub fn empty(architecture: &str) -> Self {
-        Self { architecture: architecture.to_owned(), os: "linux".to_owned(), ..Self::default() }
+        let config = ContainerDefaults { working_dir: "/".to_owned(), ..Default::default() };
+        Self {
+            architecture: architecture.to_owned(),
+            os: "linux".to_owned(),
+            config,
+            ..Self::default()
+        }
     }
 
     /// Decodes a configuration as Go does.

@@ -5,26 +5,44 @@ use std::str::Chars;
 
 use regex::{NoExpand, Regex};
 
+use crate::budget::Budget;
+
 /// The size of the longest result. Each `ENV A=$A$A` doubles a value.
 const RESULT_BYTES_MAX: usize = 1 << 20;
 /// How deeply `${…}` can be nested.
 const DEPTH_MAX: usize = 32;
+/// What the compilation of a pattern counts in the budget.
+const PATTERN_BYTES: usize = 8 << 10;
 const TOO_LONG: &str = "a value is longer than 1 MiB";
 const NO_BRACE: &str = "a ${ is not closed";
 
 /// Variables, in the order in which they were first set.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Variables(Vec<(String, String)>);
+pub(crate) struct Variables {
+    values: Vec<(String, String)>,
+    /// It pays for each use of a variable.
+    pub budget: Budget,
+}
 
 impl Variables {
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    pub(crate) fn new(budget: Budget) -> Self {
+        Self { values: Vec::new(), budget }
+    }
+
+    /// Like [`Self::get`], and charges the search and the value.
+    pub(crate) fn fetch(&self, name: &str) -> Result<Option<&str>, String> {
+        let value = self.get(name);
+        self.budget.charge(self.values.len() + value.map_or(0, str::len)).map(|()| value)
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        self.values.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
     pub(crate) fn set(&mut self, name: &str, value: &str) {
-        match self.0.iter_mut().find(|(known, _)| known == name) {
+        match self.values.iter_mut().find(|(known, _)| known == name) {
             Some((_, known)) => value.clone_into(known),
-            None => self.0.push((name.to_owned(), value.to_owned())),
+            None => self.values.push((name.to_owned(), value.to_owned())),
         }
     }
 
@@ -38,11 +56,14 @@ impl Variables {
 
     /// `NAME=VALUE` each.
     pub(crate) fn assignments(&self) -> Vec<String> {
-        self.0.iter().map(|(name, value)| format!("{name}={value}")).collect()
+        self.values.iter().map(|(name, value)| format!("{name}={value}")).collect()
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.0.iter().map(|(name, value)| name.len() + value.len()).sum()
+        self.values
+            .iter()
+            .map(|(name, value)| size_of::<(String, String)>() + name.len() + value.len())
+            .sum()
     }
 
     /// Expands a word.
@@ -108,7 +129,7 @@ impl Expansion<'_> {
     fn variable(&mut self) -> Result<String, String> {
         if self.rest.next_if_eq(&'{').is_none() {
             let name = self.name();
-            let value = if name.is_empty() { Some("$") } else { self.variables.get(&name) };
+            let value = if name.is_empty() { Some("$") } else { self.variables.fetch(&name)? };
             return Ok(value.unwrap_or_default().to_owned());
         }
 
@@ -116,9 +137,9 @@ impl Expansion<'_> {
         if self.depth > DEPTH_MAX {
             return Err(format!("variables are nested more than {DEPTH_MAX} deep"));
         }
-        let value = self.braced();
+        let value = self.braced()?;
         self.depth -= 1;
-        value
+        self.variables.budget.charge(value.len()).map(|()| value)
     }
 
     fn name(&mut self) -> String {
@@ -143,8 +164,12 @@ impl Expansion<'_> {
             return Err("a ${ is not followed by a name".to_owned());
         }
 
-        let value = self.variables.get(&name).filter(|value| !has_colon || !value.is_empty());
+        let value = self.variables.fetch(&name)?.filter(|value| !has_colon || !value.is_empty());
         let text = value.unwrap_or_default();
+        if matches!(operator, '#' | '%' | '/') {
+            self.variables.budget.charge(PATTERN_BYTES)?;
+        }
+
         match (operator, has_colon) {
             ('}', false) => Ok(text.to_owned()),
             ('-', _) => self.until(Some('}'), false).map(|word| value.map_or(word, str::to_owned)),

@@ -3,6 +3,7 @@
 //! [`Dockerfile::parse`] splits the text into statements. [`plan()`] expands their variables, and
 //! returns the steps of the stages that the target needs, with the configuration of the image.
 
+mod budget;
 mod document;
 mod expand;
 mod flags;

@@ -3,6 +3,7 @@
 use pontoon_go_compat::duration::parse_nanos;
 use serde_json::{Map, Value, json};
 
+use crate::budget::Budget;
 use crate::document::ImageDocument;
 use crate::expand::Variables;
 use crate::flags::Flags;
@@ -31,6 +32,8 @@ const DURATIONS: [(&str, &str); 4] = [
     ("start-period", "StartPeriod"),
     ("start-interval", "StartInterval"),
 ];
+/// What an exposed port takes in memory.
+const PORT_BYTES: usize = 80;
 const MILLISECOND: u64 = 1_000_000;
 
 /// Applies the instructions of `--change`.
@@ -45,7 +48,7 @@ pub fn change(document: &mut ImageDocument, instructions: &str) -> Result<(), St
         if is_allowed(word) { error.message } else { refusal(word) }
     })?;
 
-    let mut settings = Settings::new(std::mem::take(document), parsed.escape);
+    let mut settings = Settings::new(std::mem::take(document), parsed.escape, Budget::default());
     for statement in &parsed.statements {
         if !is_allowed(&statement.keyword) {
             return Err(refusal(&statement.keyword));
@@ -68,10 +71,18 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn new(document: ImageDocument, escape: char) -> Self {
-        let mut variables = Variables::default();
+    pub(crate) fn new(document: ImageDocument, escape: char, budget: Budget) -> Self {
+        let mut variables = Variables::new(budget);
         variables.set_all(&document.config.env);
         Self { document, variables, escape, has_command: false }
+    }
+
+    /// Roughly, the size of a clone.
+    pub(crate) fn bytes(&self) -> usize {
+        let config = &self.document.config;
+        let members = config.exposed_ports.len() + config.volumes.len() + config.labels.len();
+        let text = serde_json::to_vec(&self.document).map_or(0, |json| json.len());
+        self.variables.bytes() + members * PORT_BYTES + text
     }
 
     pub(crate) fn expand(&self, word: &str) -> Result<String, String> {
@@ -130,6 +141,7 @@ impl Settings {
             expanded.iter().map(|(name, value)| format!("{name}={value}")).collect();
         for (name, value) in expanded {
             if statement.keyword == "ENV" {
+                self.variables.fetch(&name)?;
                 self.variables.set(&name, &value);
                 self.document.config.set_variable(&name, &value);
             } else {
@@ -165,8 +177,11 @@ impl Settings {
             let word = self.expand(word.trim())?;
             let config = &mut self.document.config;
             if statement.keyword == "EXPOSE" {
-                for port in word.split_whitespace() {
-                    config.exposed_ports.extend(ports(port)?.map(|port| (port, Map::new())));
+                for range in word.split_whitespace() {
+                    for port in ports(range)? {
+                        self.variables.budget.charge(PORT_BYTES)?;
+                        config.exposed_ports.insert(port, Map::new());
+                    }
                 }
             } else if word.is_empty() {
                 return Err("the path of a volume is empty".to_owned());

@@ -17,8 +17,8 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 const PROXY_ARGUMENTS: [&str; 5] =
     ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"];
 const STAGES_MAX: usize = 200;
-/// The size of all steps with their variables.
-const PLAN_BYTES_MAX: usize = 32 << 20;
+/// The longest chain of stages that use each other, which are planned by recursion.
+const DEPTH_MAX: usize = 40;
 
 /// What a client says about a build.
 #[derive(Clone, Debug, Default)]
@@ -101,7 +101,7 @@ pub fn plan(
         written: &written,
         planned: BTreeMap::new(),
         stages: Vec::new(),
-        bytes: 0,
+        depth: 0,
     };
     for statement in head {
         planner.declare_globals(statement).map_err(|fault| fault.at(statement.line))?;
@@ -209,7 +209,8 @@ struct Planner<'a> {
     /// By their position in the Dockerfile: that in `stages`, and the state at their end.
     planned: BTreeMap<usize, (usize, StageState)>,
     stages: Vec<Stage>,
-    bytes: usize,
+    /// How many stages are being planned.
+    depth: usize,
 }
 
 impl Planner<'_> {
@@ -225,11 +226,7 @@ impl Planner<'_> {
     }
 
     /// Applies an `ARG`. Returns the names.
-    fn declare(
-        &mut self,
-        statement: &Statement,
-        known: &mut Variables,
-    ) -> Result<Vec<String>, Fault> {
+    fn declare(&self, statement: &Statement, known: &mut Variables) -> Result<Vec<String>, Fault> {
         statement.refuse_flags()?;
         let mut names = Vec::new();
         for word in quoted_words(&statement.arguments, self.escape) {
@@ -238,24 +235,22 @@ impl Planner<'_> {
                 _ if name.is_empty() => return Err(format!("{word:?} has no name").into()),
                 (Some(given), _) => Some(given.clone()),
                 (None, Some(default)) => Some(known.expand(default, self.escape)?),
-                (None, None) => self.globals.get(name).map(str::to_owned),
+                (None, None) => self.globals.fetch(name)?.map(str::to_owned),
             };
 
             if let Some(value) = value {
                 self.charge(value.len())?;
+                known.fetch(name)?;
                 known.set(name, &value);
             }
+            self.charge(names.len())?;
             names.push(name.to_owned());
         }
         Ok(names)
     }
 
-    fn charge(&mut self, bytes: usize) -> Result<(), Fault> {
-        self.bytes += bytes;
-        if self.bytes > PLAN_BYTES_MAX {
-            return Err("the steps are larger than 32 MiB with their variables".into());
-        }
-        Ok(())
+    fn charge(&self, bytes: usize) -> Result<(), Fault> {
+        Ok(self.globals.budget.charge(bytes)?)
     }
 
     /// Plans a stage after those that it uses, unless it is planned.
@@ -265,6 +260,11 @@ impl Planner<'_> {
         }
 
         let WrittenStage { from, name, body, .. } = &self.written[index];
+        if self.depth == DEPTH_MAX {
+            return Err(Fault::from("stages use each other more than 40 deep").at(from.line));
+        }
+        self.depth += 1;
+
         let replacement = name.as_ref().and_then(|name| self.context(name));
         let body = if replacement.is_some() { &[] } else { *body };
         let begun = self.begin(index, replacement);
@@ -278,8 +278,10 @@ impl Planner<'_> {
 
         let name = name.clone().unwrap_or_else(|| format!("stage-{index}"));
         self.stages.push(Stage { name, base, steps });
+        self.charge(state.settings.bytes()).map_err(|fault| fault.at(from.line))?;
         let planned = (self.stages.len() - 1, state);
         self.planned.insert(index, planned.clone());
+        self.depth -= 1;
         Ok(planned)
     }
 
@@ -304,7 +306,8 @@ impl Planner<'_> {
             }
             None => {
                 let base = replacement.unwrap_or_else(|| self.outside(&name));
-                let settings = Settings::new(self.document(&base)?, self.escape);
+                let settings =
+                    Settings::new(self.document(&base)?, self.escape, self.globals.budget.clone());
                 (base, StageState { index, settings, arguments: Vec::new() })
             }
         };
@@ -385,9 +388,10 @@ impl Planner<'_> {
 
         let earlier = find_stage(&self.written[..state.index], name);
         match name.parse().ok().or(earlier).or_else(|| find_stage(self.written, name)) {
-            Some(index) if index < state.index => {
-                Ok(Source::Stage(self.stage(index).map_err(Fault::Located)?.0))
-            }
+            Some(index) if index < state.index => match self.planned.get(&index) {
+                Some((position, _)) => Ok(Source::Stage(*position)),
+                None => Ok(Source::Stage(self.stage(index).map_err(Fault::Located)?.0)),
+            },
             Some(_) => Err(format!("the stage {name} must be above the one that uses it").into()),
             None => {
                 let source = self.outside(name);
@@ -407,7 +411,8 @@ impl Planner<'_> {
                 .map(|(shown, copy)| (shown, Some(Action::Copy(copy))))?,
             "ARG" => {
                 let names = self.declare(statement, &mut state.settings.variables)?;
-                let shown = assignments(&names, &state.settings.variables).join(" ");
+                let shown = assignments(&names, &state.settings.variables)?.join(" ");
+                self.charge(names.len() * state.arguments.len())?;
                 state.arguments.retain(|known| !names.contains(known));
                 state.arguments.extend(names);
                 (shown, None)
@@ -428,10 +433,9 @@ impl Planner<'_> {
 }
 
 /// `NAME=VALUE` for each name, or the name alone if it has no value.
-fn assignments(names: &[String], variables: &Variables) -> Vec<String> {
-    let assignment = |name: &String| match variables.get(name) {
-        Some(value) => format!("{name}={value}"),
-        None => name.clone(),
+fn assignments(names: &[String], variables: &Variables) -> Result<Vec<String>, String> {
+    let assignment = |name: &String| {
+        Ok(variables.fetch(name)?.map_or_else(|| name.clone(), |value| format!("{name}={value}")))
     };
     names.iter().map(assignment).collect()
 }

@@ -252,7 +252,7 @@ fn the_last_pattern_of_an_ignore_file_decides() {
     for path in ["a.log", "x/y/a.log", "build", "build/a/b", "NOTES.md", "tmp1/x", "bx"] {
         assert!(patterns.matches(path.as_bytes()), "{path}");
     }
-    for path in ["build/keep/a", "docs/a.md", "README.md", "tmp", "dx", "x/build", "# all logs"] {
+    for path in ["build/keep/a", "sub/a.md", "README.md", "tmp", "dx", "x/build", "# all logs"] {
         assert!(!patterns.matches(path.as_bytes()), "{path}");
     }
 
@@ -296,5 +296,38 @@ proptest! {
     fn an_argument_stays_text(value in "\\PC{0,20}") {
         let plan = try_plan("FROM base\nARG V\nENV E=$V F=\"${V}\"", &options(&[("V", &value)])).unwrap();
         prop_assert_eq!(&plan.document.config.env[2..], [format!("E={value}"), format!("F={value}")]);
+    }
+}
+
+#[test]
+fn a_short_dockerfile_cannot_stand_for_gigabytes() {
+    let head = format!("FROM base AS a\nENV A=0123456789abcdef\n{}", "ENV A=$A$A\n".repeat(15));
+    for (keyword, item, count) in [
+        ("ARG", " A", 600),
+        ("VOLUME", " $A", 600),
+        ("RUN", " --mount=type=tmpfs,target=/$A", 600),
+        ("EXPOSE", " 1-65535", 120),
+        ("", "FROM a AS a\nENV B=$A\n", 35),
+    ] {
+        let end = if keyword == "RUN" { " true" } else { "" };
+        let text = format!("{head}{keyword}{}{end}", item.repeat(count));
+
+        let Err(PlanError::Invalid(error)) = try_plan(&text, &options(&[])) else {
+            unreachable!("{item} is accepted")
+        };
+        assert!(error.message.contains("64 MiB"), "{item}: {error}");
+    }
+}
+
+#[test]
+fn stages_are_nested_up_to_a_limit() {
+    for stage in ["FROM a AS a\n", "FROM base AS a\nRUN --mount=from=a,dst=/a true\n"] {
+        let nested = |depth: usize| {
+            try_plan(&format!("FROM base AS a\n{}", stage.repeat(depth - 1)), &options(&[]))
+        };
+        assert_eq!(nested(40).unwrap().stages.len(), 40);
+        assert!(
+            matches!(nested(41), Err(PlanError::Invalid(error)) if error.message.contains("40 deep"))
+        );
     }
 }

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 
+use rustix::fs::fstat;
 use rustix::io::Errno;
 
 use crate::attributes::{Attributes, set_time};
@@ -13,11 +14,15 @@ use crate::error::{in_entry, invalid};
 use crate::root::{Confinement, FileTree};
 use crate::writer::{TreeWriter, is_directory};
 
+const SET_GROUP_ID: u32 = 0o2000;
+
 /// A root filesystem to which entries are added. Their paths are relative to its root.
 pub struct Graft {
     target: TreeWriter,
     /// The first path of each inode with several hard links.
     links: HashMap<InodeId, Vec<u8>>,
+    /// Those inodes, by the numbers of their copies.
+    copies: HashMap<u64, InodeId>,
     /// The times of directories, which they get at the end.
     times: Vec<(Vec<u8>, (i64, u32))>,
 }
@@ -28,7 +33,7 @@ impl Graft {
     pub fn new(root: BorrowedFd<'_>) -> io::Result<Self> {
         let tree = FileTree::new(root.try_clone_to_owned()?, Confinement::InRoot);
         let target = TreeWriter::new(tree, Attributes::Layer);
-        Ok(Self { target, links: HashMap::new(), times: Vec::new() })
+        Ok(Self { target, links: HashMap::new(), copies: HashMap::new(), times: Vec::new() })
     }
 
     /// Whether a path leads to a directory.
@@ -38,16 +43,23 @@ impl Graft {
     }
 
     /// Creates the directory of `entry` and those above it with its attributes, unless they exist.
+    /// As with `mkdir`, only a parent gives them the set-group-ID bit, and then its group unless
+    /// `keeps_group`.
     ///
     /// # Errors
     /// If something else is in the way.
-    pub fn create_directories(&mut self, entry: &TreeEntry) -> io::Result<()> {
+    pub fn create_directories(&mut self, entry: &TreeEntry, keeps_group: bool) -> io::Result<()> {
         let path = &entry.path;
         for end in (0..path.len()).filter(|end| path[*end] == b'/').chain([path.len()]) {
-            if !self.is_directory(&path[..end]) {
-                let missing = TreeEntry { path: path[..end].to_vec(), ..entry.clone() };
-                self.add(&missing, &mut io::empty())?;
+            if self.is_directory(&path[..end]) {
+                continue;
             }
+
+            let parent = fstat(self.target.parent(&path[..end])?.0)?;
+            let inherited = parent.st_mode & SET_GROUP_ID;
+            let gid = if inherited == 0 || keeps_group { entry.gid } else { parent.st_gid };
+            let (path, mode) = (path[..end].to_vec(), entry.mode & 0o1777 | inherited);
+            self.add(&TreeEntry { path, mode, gid, ..entry.clone() }, &mut io::empty())?;
         }
         Ok(())
     }
@@ -63,8 +75,13 @@ impl Graft {
     }
 
     fn write(&mut self, entry: &TreeEntry, content: &mut dyn Read) -> io::Result<()> {
-        let was_directory = self.target.stat(&entry.path)?.map(|stat| is_directory(&stat));
-        match (&entry.kind, was_directory) {
+        let replaced = self.target.stat(&entry.path)?;
+        // A later link must not get what replaces the first path.
+        if let Some(inode) = replaced.and_then(|stat| self.copies.remove(&stat.st_ino)) {
+            self.links.remove(&inode);
+        }
+
+        match (&entry.kind, replaced.as_ref().map(is_directory)) {
             (EntryKind::Directory, Some(false)) if self.is_directory(&entry.path) => return Ok(()),
             (EntryKind::Directory, Some(false)) => return Err(Errno::NOTDIR.into()),
             (EntryKind::Directory, _) => {
@@ -86,6 +103,9 @@ impl Graft {
             }
         }
         let mut file = self.target.create_file(&entry.path)?;
+        if let Some(inode) = entry.linked_inode {
+            self.copies.insert(fstat(&file)?.st_ino, inode);
+        }
         io::copy(content, &mut file)?;
         self.target.attributes.apply(file.as_fd(), entry)
     }

@@ -22,6 +22,8 @@ const IMAGE: &str = "image.json";
 const POD: &str = "pod";
 /// The file with the container's `--cgroup-parent`.
 const CGROUP_PARENT: &str = "cgroup-parent";
+/// The file with the variables of a build's command that have secrets, and where their values are.
+const SECRET_VARIABLES: &str = "secret-variables.json";
 /// The directory of a log that version 0.3 or earlier has written, and its newest file.
 const OLD_LOGS: &str = "log";
 const OLD_LOG: &str = "0.log";
@@ -129,6 +131,32 @@ impl ContainerDirectory {
 
     pub(crate) fn cgroup_parent(&self) -> Option<String> {
         fs::read_to_string(self.0.join(CGROUP_PARENT)).ok()
+    }
+
+    /// Gives the next run these variables with the content of these files, so that no record on the
+    /// disk has their values.
+    ///
+    /// # Errors
+    /// If the directory is missing or cannot be written.
+    pub fn set_secret_variables(&self, files: &[(String, PathBuf)]) -> io::Result<()> {
+        if files.is_empty() {
+            return Ok(());
+        }
+        fs::write(self.0.join(SECRET_VARIABLES), serde_json::to_vec(files)?)
+    }
+
+    /// Sets those variables in an environment.
+    pub(crate) fn add_secret_variables(&self, env: &mut Vec<(String, String)>) -> io::Result<()> {
+        let list = match fs::read(self.0.join(SECRET_VARIABLES)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            list => list?,
+        };
+
+        for (name, file) in serde_json::from_slice::<Vec<(String, PathBuf)>>(&list)? {
+            env.retain(|(known, _)| *known != name);
+            env.push((name, fs::read_to_string(file)?));
+        }
+        Ok(())
     }
 
     /// Stores the container's image, which stays the same if the image's name refers to another one

@@ -8,6 +8,9 @@ use pontoon_tree::{ExtractOptions, TarReader, unpack_into_container};
 
 use crate::disk::{Counted, Tally};
 
+/// The first entry may follow headers with attributes and long names.
+const FIRST_HEADERS_MAX: u64 = 16;
+
 fn decompressed<'a>(mut reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let mut head = Vec::new();
     reader.by_ref().take(10).read_to_end(&mut head)?;
@@ -22,7 +25,8 @@ fn decompressed<'a>(mut reader: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>
 
 /// Whether a stream is a tar archive, by its first entry.
 pub(crate) fn is_archive(reader: &mut dyn Read) -> bool {
-    let first = decompressed(reader).and_then(|plain| TarReader::new(plain, 1).next_entry());
+    let first = decompressed(reader)
+        .and_then(|plain| TarReader::new(plain, FIRST_HEADERS_MAX).next_entry());
     matches!(first, Ok(Some(_)))
 }
 

@@ -11,16 +11,19 @@ use jiff::Timestamp;
 use pontoon_dockerfile::{
     Action, CopyFiles, CopySource, HistoryEntry, MAIN_CONTEXT, Plan, Source, Stage, Step,
 };
+use pontoon_engine::containers::signal_number;
 use pontoon_image::{Digest, LayerStack};
 
 use crate::builder::Builder;
 use crate::built::BuiltImage;
 use crate::context::BuildContext;
 use crate::disk::DiskAllowance;
-use crate::error::BuildResult;
+use crate::error::{BuildError, BuildResult};
 use crate::events::{Reporter, StepKind, StepOutcome};
 use crate::files::Files;
 use crate::request::{BuildClient, BuildRequest};
+use crate::run::DiskWatcher;
+use crate::select::Selection;
 
 /// A build in progress.
 pub(crate) struct Build<'a> {
@@ -32,6 +35,7 @@ pub(crate) struct Build<'a> {
     pub proxy_variables: Vec<String>,
     /// The directories of the cache that commands have mounted.
     pub mounted_caches: Mutex<Vec<Digest>>,
+    pub watcher: tokio::sync::Mutex<DiskWatcher>,
     reporter: &'a Reporter,
     images: BTreeMap<String, BuiltImage>,
     contexts: BTreeMap<String, Arc<BuildContext>>,
@@ -66,9 +70,11 @@ impl<'a> Build<'a> {
         client: &'a dyn BuildClient,
         reporter: &'a Reporter,
     ) -> Self {
+        let disk = Arc::new(builder.disk_allowance());
         Self {
             images: std::mem::take(&mut request.inputs),
-            disk: Arc::new(builder.disk_allowance()),
+            watcher: DiskWatcher::new(Arc::clone(&disk)).into(),
+            disk,
             builder,
             request,
             client,
@@ -81,7 +87,18 @@ impl<'a> Build<'a> {
     }
 
     pub(crate) async fn run(&mut self) -> BuildResult<BuiltImage> {
+        let epoch = self.request.options.arguments.get("SOURCE_DATE_EPOCH");
+        if epoch.is_some_and(|text| !text.is_empty()) && self.fixed_time().is_none() {
+            return Err(BuildError::new("SOURCE_DATE_EPOCH is not a number of seconds"));
+        }
+
         let plan = self.plan().await?;
+        let signal = &plan.document.config.stop_signal;
+        if !signal.is_empty() {
+            signal_number(signal)
+                .map_err(|error| BuildError::new(format!("STOPSIGNAL: {error}")))?;
+        }
+
         self.proxy_variables.clone_from(&plan.proxy_variables);
         self.receive_contexts(&plan).await?;
 
@@ -125,6 +142,10 @@ impl<'a> Build<'a> {
             Source::Image(name) => Files::Layers(self.images[name].layers.clone()),
             Source::Context(name) => Files::Context(Arc::clone(&self.contexts[name])),
         }
+    }
+
+    pub(crate) async fn digest(&self, files: Files, selection: Selection) -> BuildResult<Digest> {
+        self.builder.digest(files, selection, Arc::clone(&self.disk)).await
     }
 
     async fn run_stage(

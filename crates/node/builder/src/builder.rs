@@ -1,11 +1,15 @@
 //! [`Builder`]: what the builds of a node share.
 
 use std::collections::HashMap;
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use futures::FutureExt;
+use bytes::Bytes;
 use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt};
+use pontoon_docker_types::call::complete;
 use pontoon_docker_types::engine::image_architecture;
 use pontoon_dockerfile::ImageDocument;
 use pontoon_engine::Engine;
@@ -13,22 +17,24 @@ use pontoon_files::remove_tree;
 use pontoon_go_compat::duration::GoDuration;
 use pontoon_image::{CacheRecord, Digest, Image, ImageReference, ImageStore};
 use pontoon_mounts::disk_usage::disk_usage;
-use tokio::sync::Semaphore;
-use tokio_util::io::SyncIoBridge;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use crate::build::Build;
 use crate::built::{BuiltImage, add_changes};
-use crate::context::{BuildContext, ContextListing, ContextUpdate};
+use crate::context::{BuildContext, ContextListing, ContextUpdate, from_client};
 use crate::disk::DiskAllowance;
 use crate::error::{BuildError, BuildResult, blocking};
 use crate::events::{Reporter, StepKind};
 use crate::files::Files;
-use crate::images::{ImageArchive, ImageHost};
+use crate::images::ImageHost;
 use crate::request::{BuildClient, BuildLimits, BuildRequest};
 use crate::select::Selection;
 
 /// How many digests of files are remembered.
 const DIGESTS_MAX: usize = 4096;
+/// How many contexts are received at the same time. Each takes a thread for blocking work.
+const UPLOADS_MAX: usize = 32;
 
 /// The builder of a node. Cheap to clone.
 #[derive(Clone)]
@@ -41,6 +47,7 @@ pub(crate) struct Shared {
     pub limits: BuildLimits,
     /// One permit for each command that may run at the same time.
     pub commands: Semaphore,
+    uploads: Arc<Semaphore>,
     /// The digests of selected files, by the version of their tree and the selection.
     digests: Mutex<HashMap<Digest, Digest>>,
 }
@@ -62,6 +69,7 @@ impl Builder {
             store,
             limits,
             commands,
+            uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
             digests: Mutex::default(),
         }))
     }
@@ -95,7 +103,12 @@ impl Builder {
         reporter: &Reporter,
     ) -> BuildResult<Arc<Image>> {
         let step = reporter.begin("store the image".to_owned(), StepKind::Internal).await;
-        let added = self.0.images.add_built_image(&built.layers, &built.config(), names).await;
+
+        // In a task, so that a client that disconnects leaves no name behind on one node alone.
+        let (images, built, names) = (Arc::clone(&self.0.images), built.clone(), names.to_vec());
+        let adding =
+            async move { images.add_built_image(&built.layers, &built.config(), &names).await };
+        let added = complete(adding).await;
 
         if let Ok((_, Some(warning))) = &added {
             step.output(true, format!("Warning: {warning}\n")).await;
@@ -135,10 +148,27 @@ impl Builder {
     }
 
     /// Receives a context as an archive.
-    pub async fn unpack_context(&self, archive: ImageArchive) -> BuildResult<BuildContext> {
-        let (store, disk, mut archive) =
-            (self.0.store.clone(), self.disk_allowance(), SyncIoBridge::new(archive));
-        blocking(move || BuildContext::unpack(&store, &mut archive, &disk)).await
+    pub async fn unpack_context(
+        &self,
+        chunks: BoxStream<'static, io::Result<Bytes>>,
+    ) -> BuildResult<BuildContext> {
+        let permit = self.upload_permit().await?;
+        let chunks = stream::unfold(chunks, |mut chunks| async move {
+            let chunk = from_client(chunks.next()).await.unwrap_or_else(|error| Some(Err(error)));
+            Some((chunk?, chunks))
+        });
+
+        let mut archive = SyncIoBridge::new(StreamReader::new(chunks.fuse().boxed()));
+        let (store, disk) = (self.0.store.clone(), self.disk_allowance());
+        blocking(move || {
+            let _permit = permit;
+            BuildContext::unpack(&store, &mut archive, &disk)
+        })
+        .await
+    }
+
+    async fn upload_permit(&self) -> BuildResult<OwnedSemaphorePermit> {
+        Arc::clone(&self.0.uploads).acquire_owned().await.map_err(BuildError::new)
     }
 
     /// Begins to receive a context by its list. The files of the last one with this key are reused,
@@ -152,7 +182,7 @@ impl Builder {
         let key = Digest::of(format!("context {key:?}").as_bytes());
         ContextUpdate::begin(
             self.0.store.build_cache(),
-            self.disk_allowance(),
+            (self.disk_allowance(), self.upload_permit().await?),
             (key, description),
             listing,
         )
@@ -205,7 +235,12 @@ impl Builder {
     }
 
     /// The digest of selected files. Those of an unchanged tree are not read again.
-    pub(crate) async fn digest(&self, files: Files, selection: Selection) -> BuildResult<Digest> {
+    pub(crate) async fn digest(
+        &self,
+        files: Files,
+        selection: Selection,
+        disk: Arc<DiskAllowance>,
+    ) -> BuildResult<Digest> {
         let key =
             Digest::of(serde_json::json!([files.version(), selection]).to_string().as_bytes());
         let digests = || self.0.digests.lock().unwrap_or_else(PoisonError::into_inner);
@@ -215,7 +250,9 @@ impl Builder {
 
         let store = self.0.store.clone();
         let hash = move || {
-            files.with_root(&store, |root| selection.digest(root).map_err(|e| files.explain(e)))
+            files.with_root(&store, |root| {
+                selection.digest(root, &disk).map_err(|e| files.explain(e))
+            })
         };
         let digest = blocking(hash).await?;
 

@@ -9,6 +9,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -19,7 +20,8 @@ use pontoon_tree::{Confinement, EntryKind, TreeEntry, TreeReceiver, open_handle,
 use rustix::fs::{AtFlags, OFlags, unlinkat};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use crate::archive;
 use crate::disk::{DiskAllowance, ENTRY_BYTES};
@@ -35,6 +37,13 @@ const OPEN_FILES_MAX: usize = 64;
 const CHUNKS_WAITING: usize = 64;
 /// The progress is reported after this many bytes.
 const PROGRESS_BYTES: u64 = 1 << 20;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Waits for the next part of a context.
+pub(crate) async fn from_client<T>(part: impl Future<Output = T>) -> io::Result<T> {
+    let part = tokio::time::timeout(IDLE_TIMEOUT, part).await;
+    part.map_err(|_| io::Error::other("the client has sent nothing for two minutes"))
+}
 
 /// The files of a client on this node's disk. They belong to root.
 pub struct BuildContext {
@@ -181,7 +190,7 @@ impl ContextUpdate {
     /// Compares a list with the directory that was last sent under this key.
     pub(crate) async fn begin(
         cache: BuildCache,
-        disk: DiskAllowance,
+        (disk, permit): (DiskAllowance, OwnedSemaphorePermit),
         (key, description): (Digest, String),
         listing: ContextListing,
     ) -> BuildResult<Self> {
@@ -198,7 +207,10 @@ impl ContextUpdate {
         let needed_bytes = needed.iter().map(size).sum();
 
         let (chunks, receiver) = mpsc::channel(CHUNKS_WAITING);
-        let writer = blocking(move || writer.receive(receiver, &disk));
+        let writer = blocking(move || {
+            let _permit = permit;
+            writer.receive(receiver, &disk)
+        });
         Ok(Self { pending: needed.len(), needed, needed_bytes, received_bytes: 0, chunks, writer })
     }
 
@@ -285,7 +297,7 @@ impl ContextWriter {
         disk: &DiskAllowance,
     ) -> BuildResult<Arc<BuildContext>> {
         let (mut open, mut tally) = (HashMap::new(), disk.tally());
-        while let Some((position, data)) = chunks.blocking_recv() {
+        while let Some((position, data)) = Handle::current().block_on(from_client(chunks.recv()))? {
             if !self.needed.contains(&position) || open.len() > OPEN_FILES_MAX {
                 return Err(BuildError::new("the client has sent a file that was not requested"));
             }

@@ -96,7 +96,7 @@ impl<'a> Copier<'a> {
 
     /// Creates the destination as a directory.
     pub(crate) fn create_destination(&mut self) -> io::Result<()> {
-        self.create_directories(self.destination.clone())
+        self.create_directories(self.destination.clone(), self.mode)
     }
 
     /// Returns the warnings.
@@ -104,14 +104,11 @@ impl<'a> Copier<'a> {
         self.graft.finish().map(|()| self.warnings)
     }
 
-    fn create_directories(&mut self, path: Vec<u8>) -> io::Result<()> {
-        let mode = self.mode.and_then(ModeChange::number).unwrap_or(0o755);
+    fn create_directories(&mut self, path: Vec<u8>, mode: Option<&ModeChange>) -> io::Result<()> {
+        let mode = mode.and_then(ModeChange::number).unwrap_or(0o755);
         let (uid, gid) = self.owner.unwrap_or_default();
-        self.graft.create_directories(&TreeEntry {
-            uid,
-            gid,
-            ..new_entry(path, EntryKind::Directory, mode)
-        })
+        let entry = TreeEntry { uid, gid, ..new_entry(path, EntryKind::Directory, mode) };
+        self.graft.create_directories(&entry, self.owner.is_some())
     }
 
     fn below(&self, path: &[u8]) -> Vec<u8> {
@@ -128,7 +125,7 @@ impl<'a> Copier<'a> {
         let path = if is_directory { self.below(name) } else { self.destination.clone() };
 
         let parent = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
-        self.create_directories(path[..parent].to_vec()).map(|()| path)
+        self.create_directories(path[..parent].to_vec(), self.mode).map(|()| path)
     }
 
     /// An entry with the owner and the mode that the instruction wants.
@@ -162,10 +159,7 @@ impl<'a> Copier<'a> {
             return Ok(false);
         }
 
-        let (uid, gid) = self.owner.unwrap_or_default();
-        let directory = new_entry(self.destination.clone(), EntryKind::Directory, 0o755);
-        self.graft.create_directories(&TreeEntry { uid, gid, ..directory })?;
-
+        self.create_directories(self.destination.clone(), None)?;
         file.rewind()?;
         let destination = String::from_utf8_lossy(&self.destination);
         archive::unpack(&mut file, (self.root, &destination), self.owner, &mut self.tally)?;

@@ -41,9 +41,7 @@ impl DiskAllowance {
 
     /// Fails if this many more bytes would pass the limit.
     pub(crate) fn check(&self, bytes: u64) -> io::Result<()> {
-        if self.is_cancelled.load(Ordering::Relaxed) {
-            return Err(io::Error::other("the build was cancelled"));
-        }
+        self.check_cancellation()?;
         if bytes <= self.left() {
             return Ok(());
         }
@@ -52,6 +50,13 @@ impl DiskAllowance {
         let advice = "list large files in .dockerignore, or raise the daemon's --build-disk";
         let message = format!("the build needs more than its {limit} of disk space; {advice}");
         Err(io::Error::new(io::ErrorKind::QuotaExceeded, message))
+    }
+
+    pub(crate) fn check_cancellation(&self) -> io::Result<()> {
+        if self.is_cancelled.load(Ordering::Relaxed) {
+            return Err(io::Error::other("the build was cancelled"));
+        }
+        Ok(())
     }
 
     pub(crate) fn cancel(&self) {

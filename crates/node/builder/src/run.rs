@@ -22,6 +22,7 @@ use crate::built::add_changes;
 use crate::error::{BuildError, BuildResult, blocking};
 use crate::events::StepReporter;
 use crate::files::{Files, Temporary, mountable};
+pub(crate) use watch::DiskWatcher;
 
 /// The host name that BuildKit gives its containers, which some programs record.
 const HOSTNAME: &str = "buildkitsandbox";
@@ -37,6 +38,8 @@ pub(crate) struct Command {
     pub mounts: Vec<TaskMount>,
     /// The values that are masked in the output.
     pub secrets: Vec<Vec<u8>>,
+    /// The variables that have a secret, and the files with their values.
+    pub secret_variables: Vec<(String, PathBuf)>,
     /// The mounted directories of the node to which the command can write.
     pub writable: Vec<PathBuf>,
     /// What must exist until the command has ended.
@@ -98,27 +101,35 @@ impl Build<'_> {
         reporter: &StepReporter,
     ) -> BuildResult<StepContainer> {
         let shared = &self.builder.0;
+        if shared.commands.available_permits() == 0 {
+            reporter.output(true, "Waiting for the commands of other builds\n").await;
+        }
         let _permit = shared.commands.acquire().await.map_err(BuildError::new)?;
 
         let memory = self.memory_limit();
         let request = (self.container_config(&command), self.host_config(command.network, memory));
-        let Command { mounts, secrets, writable, borrowed, .. } = command;
-        let watcher = watch::DiskWatcher::new(Arc::clone(&self.disk), writable)?;
+        let Command { arguments, mounts, secrets, secret_variables, writable, borrowed, .. } =
+            command;
+        let masker = output::Masker::new(&secrets)?;
+        let mut watcher = self.watcher.lock().await;
+        watcher.add_mounts(writable)?;
         let mut container =
             StepContainer::create(&shared.engine, layers, request, mounts, Box::new(borrowed))
                 .await?;
+        container.set_secret_variables(&secret_variables)?;
         let (streams, changes) = (container.start().await?, container.changes());
 
         let running = async {
-            let stdout = output::forward(streams.stdout, false, &secrets, reporter);
-            let stderr = output::forward(streams.stderr, true, &secrets, reporter);
+            let stdout = output::forward(streams.stdout, false, masker.clone(), reporter);
+            let stderr = output::forward(streams.stderr, true, masker, reporter);
             tokio::join!(container.exit(), stdout, stderr).0
         };
         let exit = tokio::select! {
             exit = running => exit?,
-            error = watcher.until_exceeded(changes) => return Err(error),
+            error = watcher.until_exceeded(&changes) => return Err(error),
         };
-        check_exit(&exit, memory).map(|()| container)
+        watcher.check(&changes).await?;
+        check_exit(&exit, &arguments, memory).map(|()| container)
     }
 
     /// What the client has asked for, within the node's limit.
@@ -134,13 +145,14 @@ impl Build<'_> {
         let is_unset = |proxy: &&String| !command.env.iter().any(|own| name(own) == name(proxy));
         let env: Vec<&String> =
             self.proxy_variables.iter().filter(is_unset).chain(&command.env).collect();
+        let hostname = self.request.options.arguments.get("BUILDKIT_SANDBOX_HOSTNAME");
 
         json!({
             "Entrypoint": command.arguments,
             "Env": env,
             "WorkingDir": command.directory,
             "User": command.user,
-            "Hostname": self.request.hostname.as_deref().unwrap_or(HOSTNAME),
+            "Hostname": hostname.or(self.request.hostname.as_ref()).map_or(HOSTNAME, String::as_str),
         })
     }
 
@@ -159,14 +171,17 @@ impl Build<'_> {
     }
 }
 
-fn check_exit(exit: &StepExit, memory: u64) -> BuildResult<()> {
+fn check_exit(exit: &StepExit, arguments: &[String], memory: u64) -> BuildResult<()> {
     let message = match *exit {
         StepExit { code: 0, .. } => return Ok(()),
         StepExit { is_out_of_memory: true, .. } => format!(
             "the command ran out of memory, of which it may use {}; see the daemon's --build-memory",
             format_decimal(memory)
         ),
-        StepExit { code, .. } => format!("the command returned a non-zero code: {code}"),
+        // Clients look for these words.
+        StepExit { code, .. } => {
+            format!("The command '{:.200}' returned a non-zero code: {code}", arguments.join(" "))
+        }
     };
     Err(BuildError { exit_code: Some(exit.code), ..BuildError::new(message) })
 }

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::io::{self, BufReader, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use pontoon_dockerfile::{Patterns, Wildcard};
@@ -15,8 +15,12 @@ use rustix::fs::{Dir, OFlags};
 use rustix::io::Errno;
 use serde::Serialize;
 
+use crate::disk::DiskAllowance;
+
 /// The most paths that a wildcard stands for.
 const MATCHES_MAX: usize = 500_000;
+/// How many bytes are hashed before a cancellation is noticed.
+const HASHED_AT_ONCE: u64 = 16 << 20;
 
 /// Which files of a tree are wanted.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -105,7 +109,7 @@ impl Selection {
     }
 
     /// The digest of the names, attributes and content of the files, without their times.
-    pub(crate) fn digest(&self, root: BorrowedFd<'_>) -> io::Result<Digest> {
+    pub(crate) fn digest(&self, root: BorrowedFd<'_>, disk: &DiskAllowance) -> io::Result<Digest> {
         let mut hash = HashingStream::new(io::sink());
         self.visit(root, &mut |selected| {
             let (role, entry, handle) = match selected {
@@ -116,8 +120,11 @@ impl Selection {
             let TreeEntry { path, kind, mode, uid, gid, xattrs, .. } = entry;
             hash.write_all(&serde_json::to_vec(&(role, path, kind, mode, uid, gid, xattrs))?)?;
 
-            if let Some(file) = handle.map(content).transpose()?.flatten() {
-                io::copy(&mut BufReader::with_capacity(128 << 10, file), &mut hash)?;
+            disk.check_cancellation()?;
+            let Some(file) = handle.map(content).transpose()?.flatten() else { return Ok(()) };
+            let mut file = BufReader::with_capacity(128 << 10, file);
+            while io::copy(&mut (&mut file).take(HASHED_AT_ONCE), &mut hash)? == HASHED_AT_ONCE {
+                disk.check_cancellation()?;
             }
             Ok(())
         })?;
@@ -147,12 +154,13 @@ pub(crate) fn open(root: BorrowedFd<'_>, path: &[u8], flags: OFlags) -> io::Resu
 /// The existing paths that match a pattern, sorted.
 fn matches(root: BorrowedFd<'_>, pattern: &str) -> io::Result<Vec<Vec<u8>>> {
     let mut paths = vec![Vec::new()];
+    // As in BuildKit, symlinks are followed only up to the first wildcard.
+    let mut flags = OFlags::RDONLY | OFlags::DIRECTORY;
     for part in pattern.split('/') {
         let wildcard = Wildcard::new(part).map_err(io::Error::other)?;
         let mut longer = Vec::new();
         for directory in paths {
-            let (flags, absolute) =
-                (OFlags::RDONLY | OFlags::DIRECTORY, [b"/", &directory[..]].concat());
+            let absolute = [b"/", &directory[..]].concat();
             let Ok(opened) = open_in(root, &absolute[..], flags, Confinement::InRoot) else {
                 continue;
             };
@@ -171,6 +179,9 @@ fn matches(root: BorrowedFd<'_>, pattern: &str) -> io::Result<Vec<Vec<u8>>> {
             }
         }
         paths = longer;
+        if matches!(wildcard, Wildcard::Expression(_)) {
+            flags |= OFlags::NOFOLLOW;
+        }
     }
 
     paths.sort_unstable();

@@ -50,7 +50,7 @@ pub use request::{
 };
 pub use start::{restart, start};
 pub(crate) use step::is_step_pod;
-pub use step::{StepContainer, StepExit};
+pub use step::{StepContainer, StepExit, kill_build_steps};
 pub(crate) use stop::stop_for_volume;
 pub use stop::{access_error, kill, set_paused, signal_number, stop};
 pub use table::{ContainerTable, DockerContainer};

@@ -14,6 +14,7 @@ mod frontend;
 mod jobs;
 mod messages;
 mod session;
+mod state;
 mod status;
 mod table;
 
@@ -25,24 +26,23 @@ use futures::future::BoxFuture;
 use http::{Response, StatusCode};
 use pontoon_audit::RequestAudit;
 use pontoon_docker_types::call::DockerCall;
-use pontoon_docker_types::error::{DockerError, DockerResult};
+use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::respond;
 use pontoon_grpc::{
-    Code, GRPC_STATUS, GrpcCall, GrpcStatus, HttpResponse, MessageLimits, ServerSettings,
-    error_response, unary,
+    Code, GRPC_STATUS, GrpcCall, GrpcStatus, HttpResponse, ServerSettings, error_response, unary,
 };
 use pontoon_http::Body;
 use pontoon_http::server::{ConnectionLimits, Http2Limits};
 
 pub(super) use self::client::{ContextOptions, SessionClient};
 use self::messages::Empty;
+pub(crate) use self::messages::MESSAGE_LIMITS;
+use self::session::SessionNames;
+pub(crate) use self::state::BuildKit;
 pub(super) use self::status::Vertices;
-use self::table::Table;
 use super::upgrade;
 use crate::server::DockerServer;
 
-pub(crate) const MESSAGE_LIMITS: MessageLimits =
-    MessageLimits { receive_max: 16 << 20, send_max: 16 << 20 };
 const SETTINGS: ServerSettings = ServerSettings {
     connection: ConnectionLimits {
         head_timeout: Duration::from_secs(30),
@@ -60,13 +60,6 @@ const SETTINGS: ServerSettings = ServerSettings {
     send_buffer: 256 << 10,
 };
 
-/// The open sessions and jobs of all clients.
-#[derive(Default)]
-pub(crate) struct BuildKit {
-    sessions: Arc<Table<session::Session>>,
-    jobs: Arc<Table<jobs::Job>>,
-}
-
 /// `POST /grpc`.
 pub(super) fn upgrade_control(
     server: &DockerServer,
@@ -83,15 +76,9 @@ pub(super) fn upgrade_session(
     server: &DockerServer,
     call: &mut DockerCall,
 ) -> DockerResult<Response<Body>> {
-    let header = |name: &str| {
-        call.headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned)
-    };
-    let id = header("x-docker-expose-session-uuid")
-        .ok_or_else(|| DockerError::bad_request("the session has no ID"))?;
-    let shared_key = header("x-docker-expose-session-sharedkey").unwrap_or_default();
-
-    let sessions = Arc::clone(&server.buildkit.sessions);
-    upgrade(call, "h2c", move |stream| session::serve(sessions, id, shared_key, stream).boxed())
+    let (names, sessions) =
+        (SessionNames::of(&call.headers)?, Arc::clone(&server.buildkit.sessions));
+    upgrade(call, "h2c", move |stream| session::serve(sessions, names, stream).boxed())
 }
 
 /// Answers a call, which came by `/grpc` or by HTTP/2 on the socket itself.
@@ -114,6 +101,9 @@ pub(crate) fn handle(server: DockerServer, call: GrpcCall) -> BoxFuture<'static,
                 RequestAudit::begin_docker(&call),
                 unary(call, |request| jobs::run(server, request)).await,
             ),
+            "Control/Session" => {
+                session::serve_in_call(Arc::clone(&server.buildkit.sessions), call)
+            }
             "Control/Status" => jobs::status(server, call).await,
             "frontend.LLBBridge/Ping" => {
                 unary(call, async |Empty {}| Ok(control::capabilities())).await
@@ -143,11 +133,6 @@ fn audited(audit: RequestAudit, response: HttpResponse) -> HttpResponse {
         StatusCode::OK
     })));
     response
-}
-
-/// The status of a failed call. Clients show other codes as a part of the message.
-fn failure(error: impl ToString) -> GrpcStatus {
-    GrpcStatus::new(Code::Unknown, error.to_string())
 }
 
 /// The request of a call in which the server streams.

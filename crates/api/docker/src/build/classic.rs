@@ -20,7 +20,6 @@ use pontoon_http::Body;
 use pontoon_image::{ImageReference, Keychain};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
-use tokio_util::io::StreamReader;
 
 use super::buildkit::{ContextOptions, SessionClient};
 use super::lines::{LineFormat, respond};
@@ -60,8 +59,7 @@ pub(super) async fn build(
         (None, _) => {
             let keychain = keychain(&call.headers)?;
             let archive = call.take_body()?.into_data_stream().map_err(io::Error::other);
-            let received =
-                server.builder.unpack_context(Box::new(StreamReader::new(archive))).await;
+            let received = server.builder.unpack_context(Box::pin(archive)).await;
             let opened = received.and_then(|context| take_dockerfile(context, &filename));
             let (context, dockerfile) =
                 opened.map_err(|error| DockerError::bad_request(error.message))?;

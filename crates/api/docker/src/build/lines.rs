@@ -22,6 +22,10 @@ use tokio_util::task::AbortOnDropHandle;
 use super::buildkit::Vertices;
 use crate::images;
 
+/// The colours by which clients tell stderr from stdout.
+const RED: &str = "\x1b[91m";
+const PLAIN: &str = "\x1b[0m";
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LineFormat {
     /// Text for the user.
@@ -114,7 +118,12 @@ impl ClassicText {
                 let mut all = [&unfinished[..], &bytes].concat();
                 let cut = all.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len());
                 *unfinished = all.split_off(all.len() - cut);
-                vec![stream_line(String::from_utf8_lossy(&all))]
+                let text = String::from_utf8_lossy(&all);
+                vec![stream_line(if is_stderr {
+                    format!("{RED}{text}{PLAIN}")
+                } else {
+                    text.into()
+                })]
             }
             BuildEvent::Transfer { item, current, total, .. } => {
                 let detail = json!({"current": current, "total": total.unwrap_or(0)});

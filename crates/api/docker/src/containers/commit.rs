@@ -10,8 +10,8 @@ use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_docker_types::respond;
 use pontoon_dockerfile::{ContainerDefaults, HistoryEntry, ImageDocument, change};
 use pontoon_engine::containers::{
-    ContainerConfig, DockerContainer, FoundContainer, decode, find, no_such_container, running_key,
-    set_paused,
+    ContainerConfig, ContainerRecord, DockerContainer, FoundContainer, decode, find,
+    no_such_container, running_key, set_paused,
 };
 use pontoon_engine::events::record_event;
 use pontoon_http::Body;
@@ -28,6 +28,10 @@ pub(crate) async fn commit(
     let FoundContainer::Own(container) = &found else {
         return Err(DockerError::unsupported("only containers of `docker run` can be committed"));
     };
+    if container.read(ContainerRecord::is_build_step) {
+        return Err(DockerError::conflict("the container of a build cannot be committed"));
+    }
+
     let name = call
         .parameter("repo")
         .map(|repository| images::parse_name_with(repository, call.parameter("tag")));

@@ -119,6 +119,7 @@ pub(super) async fn push(
                 Ok(pushed) => pushed,
                 Err(error) => return fail(&output, error.into()).await,
             };
+            crate::distribution::note_push(&server, &reference);
             let name = names::tagged(&reference);
             record_event(&server, "push", &name, &repository);
             let tag = reference.tag().unwrap_or_default();

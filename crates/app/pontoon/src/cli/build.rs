@@ -13,7 +13,7 @@ pub(crate) struct BuildOptions {
     /// Directory with the files that the Dockerfile copies
     #[arg(default_value = ".", value_name = "DIR")]
     pub directory: PathBuf,
-    /// Name of the image; repeatable [default: that of the directory]
+    /// Name of the image; repeatable [default: that of the directory, with the tag local]
     #[arg(long, short, value_name = "NAME[:TAG]", value_parser = image)]
     pub tag: Vec<String>,
     /// The Dockerfile [default: Dockerfile in the directory]

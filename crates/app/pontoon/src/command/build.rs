@@ -34,8 +34,9 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let directory = std::fs::canonicalize(&options.directory)
         .with_context(|| format!("open {}", options.directory.display()))?;
+    // Not `latest`: a directory is often named after the image that its Dockerfile begins with.
     let default_name =
-        || directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+        || directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase() + ":local";
     let names = if options.tag.is_empty() { vec![default_name()] } else { options.tag };
 
     let order = BuildOrder {

@@ -5,6 +5,7 @@ mod alone;
 mod autoscaling;
 mod backups;
 mod borders;
+mod builds;
 mod ca_rotation;
 mod certificates;
 mod commands;

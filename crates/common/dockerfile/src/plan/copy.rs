@@ -64,7 +64,7 @@ impl Planner<'_> {
 
     /// Sets the sources and the destination, and returns them as words.
     fn add_paths(
-        &mut self,
+        &self,
         copy: &mut CopyFiles,
         statement: &Statement,
         settings: &Settings,

@@ -43,7 +43,7 @@ impl Planner<'_> {
 
         let Settings { document, variables, .. } = &state.settings;
         let (command, script) = command(statement, &state.settings)?;
-        let mut shown = assignments(&state.arguments, variables);
+        let mut shown = assignments(&state.arguments, variables)?;
         if !shown.is_empty() {
             shown.insert(0, format!("|{}", shown.len()));
         }

@@ -104,9 +104,8 @@ impl Build<'_> {
             Action::Run(run) => {
                 for mount in &run.mounts {
                     if let MountKind::Bind { from, path } = &mount.kind {
-                        digests.push(
-                            self.builder.digest(self.files(from), Selection::of_path(path)).await?,
-                        );
+                        digests
+                            .push(self.digest(self.files(from), Selection::of_path(path)).await?);
                     }
                 }
             }
@@ -118,7 +117,7 @@ impl Build<'_> {
                             download.insert(self.download(url, None, reporter).await?).digest,
                         );
                     } else if let Some(selection) = selection(copy, source) {
-                        digests.push(self.builder.digest(self.files(&copy.from), selection).await?);
+                        digests.push(self.digest(self.files(&copy.from), selection).await?);
                     }
                     downloads.push(download);
                 }

@@ -117,7 +117,9 @@ fn a_copy_ends_at_the_limit_of_the_build() {
 #[test]
 fn the_digest_has_content_and_modes_but_no_times() {
     let context = tree(&["d/a", "other"]);
-    let digest = || pattern("d").digest(File::open(context.path()).unwrap().as_fd()).unwrap();
+    let disk = DiskAllowance::new(context.path().to_owned(), 0);
+    let digest =
+        || pattern("d").digest(File::open(context.path()).unwrap().as_fd(), &disk).unwrap();
     let (first, file) = (digest(), context.path().join("d/a"));
 
     File::open(&file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
@@ -148,4 +150,13 @@ fn owners_are_names_or_numbers() {
             "{owner}"
         );
     }
+}
+
+#[test]
+fn a_hard_link_does_not_get_what_has_replaced_its_first_path() {
+    let (context, image) = (tree(&["a/x", "b/x", "c/"]), tree(&[]));
+    fs::hard_link(context.path().join("a/x"), context.path().join("c/y")).unwrap();
+
+    copy(context.path(), &pattern("?"), image.path(), "/d/", u64::MAX).unwrap();
+    assert_eq!(files(image.path()), ["d/x=b/x", "d/y=a/x"]);
 }

@@ -83,19 +83,22 @@ impl Build<'_> {
         files: Files,
         path: &str,
     ) -> BuildResult<()> {
-        let source = match &files {
+        let own = match &files {
             Files::Context(context) if mount.is_read_only => {
-                let handle = select::open(
-                    File::open(context.path())?.as_fd(),
-                    path.as_bytes(),
-                    OFlags::empty(),
-                );
-                let source =
-                    fs::read_link(path_of(&handle.map_err(|error| files.explain(error))?))?;
-                command.borrowed.push(Box::new(files.clone()));
+                let root = File::open(context.path())?;
+                let handle = select::open(root.as_fd(), path.as_bytes(), OFlags::empty());
+                Some(fs::read_link(path_of(&handle.map_err(|error| files.explain(error))?))?)
+            }
+            _ => None,
+        };
+
+        // The engine takes text. Any other path would become that of another file, or of a symlink.
+        let source = match own.filter(|source| source.to_str().is_some()) {
+            Some(source) => {
+                command.borrowed.push(Box::new(files));
                 source
             }
-            _ => {
+            None => {
                 let copy = self.duplicate(files, path).await?;
                 let source = copy.path().join(COPY);
                 command.writable.extend((!mount.is_read_only).then(|| source.clone()));
@@ -138,7 +141,7 @@ impl Build<'_> {
         let CacheMount { id, sharing, access, from, path } = wanted.clone();
         let seed = match from {
             Source::Scratch => None,
-            _ => Some(self.builder.digest(self.files(&from), Selection::of_path(&path)).await?),
+            _ => Some(self.digest(self.files(&from), Selection::of_path(&path)).await?),
         };
         let namespace = self.request.options.arguments.get("BUILDKIT_CACHE_MOUNT_NS");
         let key = json!(["mount", self.request.scope, namespace, id, access, seed]);
@@ -197,11 +200,13 @@ impl Build<'_> {
         };
 
         if let Some(variable) = &secret.variable {
-            let Some(text) = str::from_utf8(&value).ok().filter(|text| !text.contains('\0')) else {
+            if !str::from_utf8(&value).is_ok_and(|text| !text.contains('\0')) {
                 return refuse("is not text, which a variable must be");
-            };
-            command.env.retain(|known| known.split('=').next() != Some(variable));
-            command.env.push(format!("{variable}={text}"));
+            }
+            let access = FileAccess { uid: 0, gid: 0, mode: 0o400 };
+            let file = SecretFile::write(&self.builder.0.limits.secrets_dir, &value, access)?;
+            command.secret_variables.push((variable.clone(), file.0.clone()));
+            command.borrowed.push(Box::new(file));
         }
         if !mount.target.is_empty() {
             let file =

@@ -1,7 +1,7 @@
 //! Ends a command that writes more than its build may. Not every file system has quotas, so this
 //! watches the free space, and measures the command's files only when enough of that has gone.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +13,10 @@ use crate::error::{BuildError, BuildResult, blocking};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) struct DiskWatcher {
+/// Watches all commands of a build.
+pub(crate) struct DiskWatcher {
     disk: Arc<DiskAllowance>,
-    /// The mounted directories to which the command can write.
+    /// The mounted directories to which its commands could write.
     mounted: Vec<PathBuf>,
     /// The most free space since the last measurement.
     free: u64,
@@ -24,23 +25,36 @@ pub(super) struct DiskWatcher {
 }
 
 impl DiskWatcher {
-    pub(super) fn new(disk: Arc<DiskAllowance>, mounted: Vec<PathBuf>) -> BuildResult<Self> {
-        Ok(Self { free: free_bytes(&disk)?, slack: disk.left(), disk, mounted })
+    pub(crate) fn new(disk: Arc<DiskAllowance>) -> Self {
+        Self { free: 0, slack: 0, disk, mounted: Vec::new() }
     }
 
-    /// Returns only if the command must end. `changes` is the upper directory of its container. All
-    /// of a mounted cache counts once the command has written much.
-    pub(super) async fn until_exceeded(mut self, changes: PathBuf) -> BuildError {
-        self.mounted.push(changes);
+    /// Prepares for a command that can write to these directories.
+    pub(super) fn add_mounts(&mut self, mounted: Vec<PathBuf>) -> BuildResult<()> {
+        // What earlier commands have written is charged, except for that in mounts.
+        if self.mounted.is_empty() {
+            (self.free, self.slack) = (free_bytes(&self.disk)?, self.disk.left());
+        }
+
+        self.mounted.extend(mounted);
+        self.mounted.sort();
+        self.mounted.dedup();
+        Ok(())
+    }
+
+    /// Returns only if the command must end.
+    pub(super) async fn until_exceeded(&mut self, changes: &Path) -> BuildError {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            if let Err(error) = self.check().await {
+            if let Err(error) = self.check(changes).await {
                 return error;
             }
         }
     }
 
-    async fn check(&mut self) -> BuildResult<()> {
+    /// `changes` is the upper directory of the command's container. All of a mounted cache counts
+    /// once the build has written much.
+    pub(super) async fn check(&mut self, changes: &Path) -> BuildResult<()> {
         headroom::check(self.disk.directory(), 0)?;
         let free = free_bytes(&self.disk)?;
         self.free = self.free.max(free);
@@ -48,7 +62,7 @@ impl DiskWatcher {
             return Ok(());
         }
 
-        let directories = self.mounted.clone();
+        let directories = [&self.mounted[..], &[changes.to_owned()]].concat();
         let written = blocking(move || Ok(of_all(&directories).bytes)).await?;
         self.disk.check(written)?;
         (self.free, self.slack) = (free, self.disk.left().saturating_sub(written));

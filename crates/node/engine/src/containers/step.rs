@@ -1,6 +1,7 @@
 //! The container in which a build runs one command. It is confined like any other container, but has
 //! no mirror, which would show the command and its secrets to the cluster's users.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,6 +104,11 @@ impl StepContainer {
         self.container.directory.layer().join("upper")
     }
 
+    /// See [`ContainerDirectory::set_secret_variables`].
+    pub fn set_secret_variables(&self, files: &[(String, PathBuf)]) -> io::Result<()> {
+        self.container.directory.set_secret_variables(files)
+    }
+
     /// Starts the command, and returns all of its output.
     pub async fn start(&self) -> DockerResult<AttachedStreams> {
         let lost = || DockerError::internal("cannot attach to the command");
@@ -167,7 +173,17 @@ pub(super) async fn remove_abandoned(engine: &Engine, agent: &Agent) {
     let mut steps = engine.containers.all();
     steps.retain(|container| container.read(ContainerRecord::is_build_step));
 
-    let pods: Vec<String> = steps.iter().filter_map(|step| step.directory.pod()).collect();
+    kill(agent, steps.iter().filter_map(|step| step.directory.pod()).collect()).await;
+    steps.iter().for_each(|step| forget(engine, step, false));
+}
+
+/// Kills the running steps, which nothing would limit once the daemon has stopped.
+pub async fn kill_build_steps(agent: &Agent) {
+    let pods = agent.local_runs().pods().into_iter().filter(is_step_pod);
+    kill(agent, pods.filter_map(|pod| pod.metadata.name.clone()).collect()).await;
+}
+
+async fn kill(agent: &Agent, pods: Vec<String>) {
     let runs = agent.local_runs();
     for pod in &pods {
         runs.delete(pod, Duration::ZERO);
@@ -175,6 +191,4 @@ pub(super) async fn remove_abandoned(engine: &Engine, agent: &Agent) {
     let removals = futures::future::join_all(pods.iter().map(|pod| runs.removed(pod)));
     // Their files are removed anyway. If that fails, the next daemon tries again.
     drop(tokio::time::timeout(KILL_TIMEOUT, removals).await);
-
-    steps.iter().for_each(|step| forget(engine, step, false));
 }

@@ -194,7 +194,7 @@ impl BuildCache {
         // Declared before the lock, so that the files are deleted after its release.
         let (mut removed, mut trash) = (Vec::new(), Vec::new());
         let mut index = store.cache()?;
-        let mut bytes: u64 = index.records.values().map(|record| record.size).sum();
+        let mut bytes: u64 = index.records.values().map(CacheRecord::weight).sum();
         if kept_bytes.is_some_and(|kept| bytes <= kept) {
             return Ok(removed);
         }
@@ -213,7 +213,7 @@ impl BuildCache {
             }
             trash.push(discard(&store.files, &store.cache_entry(&record.key))?);
             index.records.remove(&record.key);
-            bytes -= record.size;
+            bytes -= record.weight();
             removed.push(record);
         }
         Ok(removed)
@@ -228,6 +228,11 @@ fn last_uses(records: &[CacheRecord]) -> BTreeMap<Digest, SystemTime> {
 }
 
 impl CacheRecord {
+    /// What it counts against the cache's limit. Even an empty one has a file and a directory.
+    fn weight(&self) -> u64 {
+        self.size.max(8 << 10)
+    }
+
     fn new(key: Digest, kind: CacheKind, description: &str) -> Self {
         let now = SystemTime::now();
         Self {

@@ -13,9 +13,9 @@ use serde_json::json;
 
 use super::messages::{
     Capability, DiskUsageResponse, InfoResponse, Platform, PongResponse, PruneRequest, UsageRecord,
-    Version, Worker, WorkersResponse, signed,
+    Version, Worker, WorkersResponse, failure, signed,
 };
-use super::{failure, only_request};
+use super::only_request;
 use crate::build::cache;
 use crate::server::DockerServer;
 

@@ -70,8 +70,6 @@ pub(super) fn parse(
         }
     }
 
-    let hostname = request.options.arguments.get("BUILDKIT_SANDBOX_HOSTNAME").cloned();
-    request.hostname = hostname.or(request.hostname.take());
     contexts.target = request.options.target.clone().unwrap_or_default();
     check_host_config(&request).map(|()| (request, contexts))
 }

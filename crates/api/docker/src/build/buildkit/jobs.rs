@@ -1,62 +1,37 @@
 //! Jobs: a `Control.Solve` from its beginning to the export, and the calls that belong to it.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
-use pontoon_builder::{BuildEvent, BuiltImage, Reporter};
+use pontoon_builder::{BuiltImage, Reporter};
 use pontoon_docker_types::error::DockerResult;
 use pontoon_docker_types::id;
 use pontoon_grpc::{GrpcCall, GrpcStatus, HttpResponse, error_response, frame, stream_response};
 use pontoon_image::{Digest, ImageReference};
 use prost::Message;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::client::SessionClient;
 use super::messages::{
     Definition, Empty, Exporter, JobRequest, JobResponse, Name, Operation, Reference,
-    ReturnRequest, SolveRequest, SolveResponse, SolveResult,
+    ReturnRequest, SolveRequest, SolveResponse, SolveResult, failure,
 };
+use super::state::{Job, JobState};
 use super::status::Vertices;
 use super::table::Registration;
-use super::{failure, frontend, only_request};
+use super::{frontend, only_request};
 use crate::build::{CACHE_WARNING, export, parse_names, unsupported};
 use crate::server::DockerServer;
 
 /// How long a job is known after its end. A client may ask for the status of a short one only then.
 const LINGER: Duration = Duration::from_secs(10);
 /// The attributes of an exporter that change nothing here, or that the client carries out.
-const PLAIN_ATTRIBUTES: [&str; 7] =
-    ["name", "push", "load", "unpack", "oci-artifact", "prefer-image-digest", "source-date-epoch"];
+const PLAIN_ATTRIBUTES: [&str; 6] =
+    ["name", "push", "load", "unpack", "oci-artifact", "prefer-image-digest"];
 /// The prefix of a source in a graph that is the result of a job: `JOB/RESULT` follows.
 const RESULT_SCHEME: &str = "pontoon-build://";
-
-pub(super) struct Job {
-    session: String,
-    allows_host_network: bool,
-    /// Whether the client wants to judge each source.
-    has_policy: bool,
-    ended: CancellationToken,
-    state: Mutex<JobState>,
-}
-
-#[derive(Default)]
-struct JobState {
-    /// Until the end of the job.
-    reporter: Option<Reporter>,
-    /// Until a client asks for the status.
-    events: Option<mpsc::Receiver<BuildEvent>>,
-    returned: Option<oneshot::Sender<ReturnRequest>>,
-    results: BTreeMap<String, BuiltImage>,
-}
-
-impl Job {
-    fn state(&self) -> MutexGuard<'_, JobState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// Ends a job when it is dropped, as it is if the client disconnects.
 struct Running(Arc<Job>, Option<Registration<Job>>);
@@ -250,9 +225,11 @@ async fn build(
 fn graph_of(source: String) -> Definition {
     let source =
         Operation { source: Some(Name { name: source }), ..Operation::default() }.encode_to_vec();
-    let end =
-        Operation { inputs: vec![Name { name: Digest::of(&source).to_string() }], source: None };
-    Definition { operations: vec![source, end.encode_to_vec()] }
+    let name = Digest::of(&source).to_string();
+    let metadata = [(name.clone(), Empty {})].into();
+
+    let end = Operation { inputs: vec![Name { name }], source: None };
+    Definition { operations: vec![source, end.encode_to_vec()], metadata }
 }
 
 /// The result for which [`graph_of`] has made a graph.

@@ -3,7 +3,16 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use pontoon_grpc::{Code, GrpcStatus, MessageLimits};
 use prost::Message;
+
+pub(crate) const MESSAGE_LIMITS: MessageLimits =
+    MessageLimits { receive_max: 16 << 20, send_max: 16 << 20 };
+
+/// The status of a failed call. Clients show other codes as a part of the message.
+pub(super) fn failure(error: impl ToString) -> GrpcStatus {
+    GrpcStatus::new(Code::Unknown, error.to_string())
+}
 
 /// A message without fields, or whose fields are not read.
 #[derive(Clone, PartialEq, Message)]
@@ -246,6 +255,9 @@ pub(crate) struct StatusResponse {
 pub(crate) struct Definition {
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub operations: Vec<Vec<u8>>,
+    /// By the digest of an operation. Clients take a graph without any for none.
+    #[prost(btree_map = "string, message", tag = "2")]
+    pub metadata: BTreeMap<String, Empty>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -3,20 +3,24 @@
 use std::io;
 use std::sync::Arc;
 
-use futures::stream;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use pontoon_builder::{BuildError, BuildResult, ImageArchive};
-use pontoon_grpc::Code;
+use pontoon_builder::{BuildError, BuildResult};
+use pontoon_docker_types::error::{DockerError, DockerResult};
 use pontoon_grpc::client::{ClientSettings, GrpcClient, GrpcError, GrpcStream};
+use pontoon_grpc::{Code, GrpcCall, HttpResponse, decode, error_response, frame, stream_response};
 use pontoon_http::client::http2::Http2Settings;
 use pontoon_http::{BoxedStream, percent};
 use pontoon_image::RegistryCredentials;
-use tokio_util::io::{InspectReader, StreamReader};
+use tokio_util::io::{InspectReader, ReaderStream, StreamReader};
 use tokio_util::sync::CancellationToken;
 
-use super::MESSAGE_LIMITS;
-use super::messages::{Credentials, Name, Payload};
+use super::messages::{Credentials, MESSAGE_LIMITS, Name, Payload, failure};
 use super::table::Table;
+
+const PIPE_BYTES: usize = 64 << 10;
 
 pub(super) struct Session {
     client: GrpcClient,
@@ -24,13 +28,47 @@ pub(super) struct Session {
     pub shared_key: String,
 }
 
-/// Keeps a session in the table until its client disconnects.
-pub(super) async fn serve(
-    sessions: Arc<Table<Session>>,
+/// What a client says about a new session.
+pub(super) struct SessionNames {
     id: String,
     shared_key: String,
-    stream: BoxedStream,
-) {
+}
+
+impl SessionNames {
+    pub(super) fn of(headers: &HeaderMap) -> DockerResult<Self> {
+        let header =
+            |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
+        let id = header("x-docker-expose-session-uuid")
+            .ok_or_else(|| DockerError::bad_request("the session has no ID"))?;
+        Ok(Self { id, shared_key: header("x-docker-expose-session-sharedkey").unwrap_or_default() })
+    }
+}
+
+/// `Control.Session`: a session whose bytes are the messages of a call. `bake` shares files by one.
+pub(super) fn serve_in_call(sessions: Arc<Table<Session>>, call: GrpcCall) -> HttpResponse {
+    let names = match SessionNames::of(call.headers()) {
+        Ok(names) => names,
+        Err(error) => return error_response(&failure(error)),
+    };
+
+    let received = stream::try_unfold(call.into_messages(), async |mut messages| {
+        let chunk =
+            messages.next().await.and_then(|message| message.map(decode::<Payload>).transpose());
+        let chunk = chunk.map_err(|status| io::Error::other(status.message))?;
+        io::Result::Ok(chunk.map(|chunk| (chunk.data, messages)))
+    });
+    let (writer, sent) = tokio::io::duplex(PIPE_BYTES);
+    let stream = tokio::io::join(StreamReader::new(Box::pin(received)), writer);
+    tokio::spawn(serve(sessions, names, Box::new(stream)).boxed());
+
+    let frames =
+        ReaderStream::new(sent).map(|data| Ok(frame(&Payload { data: data.map_err(failure)? })));
+    stream_response(frames.boxed())
+}
+
+/// Keeps a session in the table until its client disconnects.
+pub(super) async fn serve(sessions: Arc<Table<Session>>, names: SessionNames, stream: BoxedStream) {
+    let SessionNames { id, shared_key } = names;
     // The connection's task drops the stream at its end, and so the guard.
     let closed = CancellationToken::new();
     let ((reader, writer), guard) = (tokio::io::split(stream), closed.clone().drop_guard());
@@ -128,7 +166,10 @@ impl Session {
     }
 
     /// The archive that a client offers under this path.
-    pub(super) async fn upload(&self, path: &str) -> BuildResult<ImageArchive> {
+    pub(super) async fn upload(
+        &self,
+        path: &str,
+    ) -> BuildResult<BoxStream<'static, io::Result<Bytes>>> {
         let lists =
             [("urlhost", &["buildkit-session".to_owned()][..]), ("urlpath", &[path.to_owned()])];
         let chunks = self.listen("/moby.upload.v1.Upload/Pull", &lists).await?;
@@ -137,6 +178,6 @@ impl Session {
             let chunk: Option<Payload> = chunks.receive().await.map_err(io::Error::other)?;
             io::Result::Ok(chunk.map(|chunk| (chunk.data, chunks)))
         });
-        Ok(Box::new(StreamReader::new(Box::pin(chunks))))
+        Ok(chunks.boxed())
     }
 }

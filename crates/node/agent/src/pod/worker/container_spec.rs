@@ -117,8 +117,8 @@ impl SpecBuilder<'_> {
         };
         let mut filled_volumes = Vec::new();
         if let Some(settings) = &settings {
-            let pids_max = self.shared.config.pod_pids_limit;
-            docker::apply(settings, hostname(), pids_max, &mut spec)?;
+            docker::apply(settings, hostname(), self.shared.config.pod_pids_limit, &mut spec)?;
+            self.add_secret_variables(name, &mut spec)?;
             self.adapt_standard_files(name, &mut spec);
             volume::share_binds(settings, &pod, container, &mut spec.propagation);
             filled_volumes = self.filled_volumes(container, settings);
@@ -128,6 +128,16 @@ impl SpecBuilder<'_> {
         spec.devices.extend(block_devices);
         let must_not_be_root = security::must_not_be_root(&pod, container);
         Ok(PreparedContainer { spec, sub_paths, must_not_be_root, filled_volumes })
+    }
+
+    fn add_secret_variables(
+        &self,
+        name: &str,
+        spec: &mut ContainerSpec,
+    ) -> Result<(), ConfigError> {
+        let Some(kept) = kept(self.shared, self.pod, name) else { return Ok(()) };
+        let added = kept.add_secret_variables(&mut spec.env);
+        added.map_err(|error| ConfigError::Docker(format!("cannot read a secret: {error}")))
     }
 
     /// Sets [`SubPath::upgraded`]. The directories of the host and of NFS servers are left to their
