@@ -4,7 +4,6 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use pontoon_go_compat::size::format_decimal;
 use pontoon_image::headroom::Meter;
 
 /// What each file counts besides its content.
@@ -46,9 +45,9 @@ impl DiskAllowance {
             return Ok(());
         }
 
-        let limit = format_decimal(self.limit);
+        let limit = self.limit >> 20;
         let advice = "list large files in .dockerignore, or raise the daemon's --build-disk";
-        let message = format!("the build needs more than its {limit} of disk space; {advice}");
+        let message = format!("the build needs more than its {limit} MiB of disk space; {advice}");
         Err(io::Error::new(io::ErrorKind::QuotaExceeded, message))
     }
 

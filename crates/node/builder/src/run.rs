@@ -12,7 +12,6 @@ use pontoon_container::resolve_targets;
 use pontoon_docker_types::spec::TaskMount;
 use pontoon_dockerfile::{Network, Run};
 use pontoon_engine::containers::{StepContainer, StepExit};
-use pontoon_go_compat::size::format_decimal;
 use pontoon_image::LayerStack;
 use pontoon_tree::{path_of, remove_mount_point};
 use serde_json::{Value, json};
@@ -175,8 +174,8 @@ fn check_exit(exit: &StepExit, arguments: &[String], memory: u64) -> BuildResult
     let message = match *exit {
         StepExit { code: 0, .. } => return Ok(()),
         StepExit { is_out_of_memory: true, .. } => format!(
-            "the command ran out of memory, of which it may use {}; see the daemon's --build-memory",
-            format_decimal(memory)
+            "the command ran out of memory, of which it may use {} MiB; see the daemon's --build-memory",
+            memory >> 20
         ),
         // Clients look for these words.
         StepExit { code, .. } => {

@@ -8,12 +8,12 @@ use anyhow::{Context, bail};
 use http::header::{CONNECTION, HOST, UPGRADE};
 use http::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use indicatif::HumanBytes;
 use pontoon_builder::{
     BuildEvent, BuildOrder, LocalBuild, STREAM_PROTOCOL, StepKind, StepOutcome, order_build,
 };
 use pontoon_compose::{BuildSource, ImageBuild};
 use pontoon_config::docker_socket_in;
-use pontoon_go_compat::size::format_decimal;
 use pontoon_http::{BoxedStream, client, full};
 use pontoon_image::Digest;
 use serde_json::{Value, json};
@@ -213,8 +213,8 @@ impl BuildProgress {
             BuildEvent::Transfer { step, current, total, .. } => {
                 let Some((title, _)) = self.steps.get(&step) else { return };
                 let total =
-                    total.map(|total| format!(" of {}", format_decimal(total))).unwrap_or_default();
-                self.spinner.set_message(format!("{title}: {}{total}", format_decimal(current)));
+                    total.map(|total| format!(" of {}", HumanBytes(total))).unwrap_or_default();
+                self.spinner.set_message(format!("{title}: {}{total}", HumanBytes(current)));
             }
             BuildEvent::End { step, outcome } => match (self.steps.remove(&step), outcome) {
                 (Some((title, true)), StepOutcome::Cached) => {
