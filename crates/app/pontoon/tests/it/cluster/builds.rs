@@ -224,8 +224,7 @@ fn compose_builds_services_on_each_other(cluster: &Cluster) {
             |line: &str| run_in_time(&cluster.command(Protocol::BuildKit, &context, line));
 
         compose("compose up --build app").expect_ok();
-        let shown = compose("compose logs --no-log-prefix app").expect_ok().out;
-        assert!(shown.contains(&format!("one\n{page}")), "{shown}");
+        assert_eq!(cluster.docker("logs shop-app-1"), format!("one\n{page}"));
         compose("compose down").expect_ok();
     }
 }
