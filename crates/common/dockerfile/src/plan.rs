@@ -87,7 +87,7 @@ pub fn plan(
     let target = match &options.target {
         Some(name) => find_stage(&written, name).ok_or_else(|| {
             let names: Vec<&str> = written.iter().filter_map(|one| one.name.as_deref()).collect();
-            format!("there is no stage {name:?}; the names are: {}", names.join(", "))
+            format!("stage {name:?} not found; the stages are: {}", names.join(", "))
         }),
         None => written.len().checked_sub(1).ok_or_else(|| "the Dockerfile has no FROM".to_owned()),
     };

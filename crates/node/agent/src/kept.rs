@@ -168,7 +168,7 @@ impl ContainerDirectory {
         fs::write(self.0.join(IMAGE), serde_json::to_vec(&local_image(image))?)
     }
 
-    /// Like [`Self::set_image`], for layers that are no image and have no defaults.
+    /// Like [`Self::set_image`], for layers without an image configuration.
     ///
     /// # Errors
     /// If the directory is missing or cannot be written.

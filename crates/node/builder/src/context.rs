@@ -81,7 +81,7 @@ impl BuildContext {
         }
     }
 
-    /// Reads a Dockerfile or a `.dockerignore`; `None` if there is no such file.
+    /// Reads a Dockerfile or a `.dockerignore`; `None` if the file does not exist.
     ///
     /// # Errors
     /// If it is larger than 1 MiB.

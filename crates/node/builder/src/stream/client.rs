@@ -97,7 +97,7 @@ impl Client<'_> {
     async fn send_list(&mut self, name: &str, paths: &BTreeSet<String>) -> BuildResult<()> {
         let directory = self.build.directories.get(name);
         let directory =
-            directory.ok_or_else(|| BuildError::new(format!("there is no context {name}")))?;
+            directory.ok_or_else(|| BuildError::new(format!("context {name} not found")))?;
         let ignored = match self.build.ignored.clone().filter(|_| name == MAIN_CONTEXT) {
             Some(text) => text,
             None => read_ignore_file(&directory.join(".dockerignore"))?,

@@ -40,7 +40,7 @@ impl LayerStack {
         &self.directories
     }
 
-    /// Identifies the content of all layers; `None` if there is no layer.
+    /// Identifies the content of all layers; `None` for an empty stack.
     #[must_use]
     pub fn chain_id(&self) -> Option<Digest> {
         self.layers.last().map(|layer| layer.chain)

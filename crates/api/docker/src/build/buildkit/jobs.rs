@@ -135,7 +135,7 @@ fn exported_names(request: &JobRequest) -> DockerResult<Option<Vec<ImageReferenc
 }
 
 async fn find(server: &DockerServer, id: &str) -> Result<Arc<Job>, GrpcStatus> {
-    server.buildkit.jobs.get(id).await.ok_or_else(|| failure(format!("there is no build {id}")))
+    server.buildkit.jobs.get(id).await.ok_or_else(|| failure(format!("build {id} not found")))
 }
 
 /// `Control.Status`.
@@ -204,7 +204,7 @@ async fn build(
         frontend::parse(&request.frontend, request.options).map_err(failure)?;
     match (job.has_policy, &contexts.upload) {
         (false, _) => {}
-        // buildx announces a policy for every archive, because it cannot look for one in there.
+        // buildx announces a policy for every archive, because it cannot inspect the archive.
         (true, Some(_)) => {
             reporter.warn("if the archive has a policy for sources, it is not applied").await
         }

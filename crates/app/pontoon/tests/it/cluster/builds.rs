@@ -318,7 +318,7 @@ fn failures_name_their_cause(cluster: &Cluster) {
             ("FROM box:1\nRUN --network=host true", "", "--allow network.host"),
             ("FROM box:1\nRUN --mount=type=ssh true", "", "`docker buildx create`"),
             ("FROM box:1", "--platform linux/s390x", "the platform linux/s390x is not supported"),
-            ("FROM box:1", "--target none", "there is no stage \"none\""),
+            ("FROM box:1", "--target none", "stage \"none\" not found"),
         ] {
             let context = cluster.context("failing", dockerfile, &[]);
             let error = cluster
