@@ -9,6 +9,8 @@ use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::DaemonConfig;
 use pontoon_dialect::ExtendedCommand;
+use pontoon_manager::view::View;
+use pontoon_model::stack::Stack;
 use pontoon_proxy::ProxyPaths;
 use pontoon_store::MemberStatus;
 use serde_json::{Value, json};
@@ -17,6 +19,7 @@ use crate::daemon::{Daemon, NodeStatus};
 use crate::member::ClockFault;
 use crate::{backups, ingress, nodes};
 
+const STACK_WARNINGS_MAX: usize = 5;
 const FULL_LOG: &str = "the replicated log cannot grow: its disk is full, or too many files are open; \
                         until that is fixed, writes are refused";
 
@@ -78,6 +81,7 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
         warnings.extend(nodes::pressure_warning(&member, &config.node_name));
         warnings.extend(rotation_warning(&member.membership));
         warnings.extend(outsiders);
+        warnings.extend(stack_warnings(&manager.view));
         warnings.extend(ingress::add_certificates(manager, &mut status));
     }
     warnings.extend(member.extend_output(ExtendedCommand::Status, &mut status).await);
@@ -87,6 +91,14 @@ pub(crate) async fn show(daemon: &Arc<dyn Daemon>) -> Result<Value, RpcError> {
     problems.extend(backups::add_summary(&member, &mut status));
     status["problem"] = one_line(&problems);
     Ok(status)
+}
+
+/// The first stacks whose newest version does not run.
+fn stack_warnings(view: &View) -> Vec<String> {
+    let cache = view.read();
+    let findings =
+        cache.list::<Stack>(None).flat_map(|stack| pontoon_diagnosis::stack::findings(stack));
+    findings.take(STACK_WARNINGS_MAX).map(|finding| finding.cause.sentence()).collect()
 }
 
 /// The messages in one line; null if there are none.

@@ -3,9 +3,11 @@
 //! A new image under an old name restarts no task, and leaves nothing to roll back to. So each build
 //! also gets a tag of its own, which has its ID, and the service runs that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use pontoon_docker_types::spec::LABEL_SIDECARS;
 use pontoon_http::percent::{encode, encode_path};
+use pontoon_model::stack::ServiceImage;
 use serde_json::{Value, json};
 
 use crate::engine::DockerEngine;
@@ -58,14 +60,58 @@ impl Stack {
         wants_all: bool,
     ) -> Result<Vec<ImageBuild>, ComposeError> {
         let mut builds = Vec::new();
-        for service in self.services.iter().filter(|service| service.build.is_some()) {
+        for service in self.containers().filter(|service| service.build.is_some()) {
             // A registry may have the image, and show it only to the credentials of the service.
             let image = image_of(service);
             if wants_all || (!image.contains('/') && !exists(engine, image).await) {
-                self.add_build(service, &mut builds, self.services.len())?;
+                self.add_build(service, &mut builds, self.declared.len())?;
             }
         }
         Ok(builds)
+    }
+
+    /// All images to build, each after those that it uses.
+    ///
+    /// # Errors
+    /// If the field `build` of one of them is invalid.
+    pub fn all_builds(&self) -> Result<Vec<ImageBuild>, ComposeError> {
+        let mut builds = Vec::new();
+        for service in self.containers() {
+            self.add_build(service, &mut builds, self.declared.len())?;
+        }
+        Ok(builds)
+    }
+
+    /// Lets the services of a kept stack run their builds, on nodes of that architecture.
+    pub(crate) fn use_builds(
+        &mut self,
+        builds: &BTreeMap<String, ServiceImage>,
+    ) -> ComposeResult<()> {
+        let all = self.services.iter_mut().chain(&mut self.sidecars);
+        for service in all.filter(|service| service.build.is_some()) {
+            let built = builds.get(&service.name).ok_or_else(|| {
+                let name = &service.name;
+                ComposeError::new(format!(
+                    "the service {name} has no image yet; `pontoon deploy` builds it"
+                ))
+            })?;
+            service.set_image(&built.image);
+
+            let platforms = &mut service.spec["TaskTemplate"]["Placement"]["Platforms"];
+            if platforms.is_null() {
+                *platforms = json!([{"Architecture": built.architecture, "OS": "linux"}]);
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets services run the images that they have run before, whatever their tags name now.
+    pub fn use_images(&mut self, images: &BTreeMap<String, String>) {
+        for service in &mut self.services {
+            if let Some(image) = images.get(&service.name) {
+                service.set_image(image);
+            }
+        }
     }
 
     fn add_build(
@@ -85,7 +131,7 @@ impl Stack {
 
         for source in build.contexts.values_mut() {
             let BuildSource::Service(name) = source else { continue };
-            let other = self.services.iter().find(|other| other.name == *name);
+            let other = self.containers().find(|other| other.name == *name);
             let other = other.ok_or_else(|| {
                 error(format!("its build uses the service {name}, which is not active"))
             })?;
@@ -111,12 +157,13 @@ impl Stack {
         engine: &DockerEngine,
         built: &[ImageBuild],
     ) -> Result<(), ComposeError> {
-        if self.services.iter().all(|service| service.build.is_none()) {
+        if self.containers().all(|service| service.build.is_none()) {
             return Ok(());
         }
 
         let running = engine.list("/services", &label_filter(&self.name)).await?;
-        for service in self.services.iter_mut().filter(|service| service.build.is_some()) {
+        let all = self.services.iter_mut().chain(&mut self.sidecars);
+        for service in all.filter(|service| service.build.is_some()) {
             let image = image_of(service);
             let pinned = if built.iter().any(|one| one.service == service.name) {
                 Some(tag_build(engine, image).await?)
@@ -127,16 +174,16 @@ impl Stack {
                 present.filter(|name| name.starts_with(&prefix)).map(str::to_owned)
             };
 
-            let Some(pinned) = pinned else { continue };
-            service.spec["Labels"][IMAGE_LABEL] = json!(pinned);
-            service.spec["TaskTemplate"]["ContainerSpec"]["Image"] = json!(pinned);
+            if let Some(pinned) = pinned {
+                service.set_image(&pinned);
+            }
         }
         Ok(())
     }
 
     /// Checks that the images exist which a pasted file cannot build.
     pub(crate) async fn check_built_images(&self, engine: &DockerEngine) -> ComposeResult<()> {
-        for service in self.services.iter().filter(|service| service.lacks_source) {
+        for service in self.containers().filter(|service| service.lacks_source) {
             let image = image_of(service);
             if !exists(engine, image).await {
                 let why = format!("the image {image} is missing; {NO_SOURCE}");
@@ -169,6 +216,8 @@ pub async fn remove_old_builds(
 ) -> Result<(), ComposeError> {
     let services = engine.list("/services", &json!({})).await?;
     let specs = services.iter().flat_map(|service| [&service["Spec"], &service["PreviousSpec"]]);
+    let sidecars =
+        String::from_iter(specs.clone().filter_map(|spec| spec["Labels"][LABEL_SIDECARS].as_str()));
     let images = specs.filter_map(|spec| spec["TaskTemplate"]["ContainerSpec"]["Image"].as_str());
     let used: BTreeSet<&str> =
         images.filter_map(|image| image.split('@').next()?.rsplit(':').next()).collect();
@@ -186,7 +235,8 @@ pub async fn remove_old_builds(
             let names =
                 image["RepoTags"].as_array().into_iter().flatten().filter_map(Value::as_str);
             for name in names.filter(|name| {
-                own(image, name) && !used.contains(name.rsplit(':').next().unwrap_or(name))
+                let tag = name.rsplit(':').next().unwrap_or(name);
+                own(image, name) && !used.contains(tag) && !sidecars.contains(tag)
             }) {
                 // The engine refuses while a container has it, and then the next deployment tries again.
                 drop(engine.delete(&format!("/images/{}", encode_path(name))).await);

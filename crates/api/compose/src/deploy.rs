@@ -17,6 +17,7 @@ use crate::error::{ComposeError, ComposeResult};
 use crate::objects::STACK_LABEL;
 use crate::progress::ServiceProgress;
 use crate::service::{DependencyCondition, IMAGE_LABEL, StackService};
+use crate::sidecars;
 use crate::stack::{Stack, label_filter};
 
 /// The interval at which the services are checked.
@@ -24,6 +25,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 20
 /// How many successive checks have to find that all tasks run: some programs exit soon after their
 /// start.
 const STABLE_LOOKS: u32 = 5;
+const STABLE_LOOKS_OF_NEW: u32 = 12;
 /// The maximum number of attempts of an update that conflicts with others.
 const ATTEMPTS: u32 = 3;
 const OUT_OF_SEQUENCE: &str = "update out of sequence";
@@ -51,6 +53,9 @@ pub struct DeployOptions {
     /// command always waits for it.
     pub waits: bool,
     pub timeout: Duration,
+    /// Whether a manager deploys a kept stack. Then nothing is created on this machine, and only
+    /// changes are reported.
+    pub is_kept: bool,
 }
 
 /// Creates or updates the objects of a stack.
@@ -66,7 +71,7 @@ pub fn deploy<'d>(
 ) -> BoxFuture<'d, Result<(), ComposeError>> {
     Box::pin(async move {
         let (ids, earlier_updates) = (BTreeMap::new(), BTreeMap::new());
-        let mut deployment = Deployment { engine, stack, report, ids, earlier_updates };
+        let mut deployment = Deployment { engine, stack, options, report, ids, earlier_updates };
         // Before secrets and configs change, which updates the services that use them.
         let existing = deployment.services().await?;
         let mut existing: BTreeMap<String, Value> = existing
@@ -78,7 +83,9 @@ pub fn deploy<'d>(
             updates.map(|(name, service)| (name.clone(), service["UpdateStatus"].clone()));
         deployment.earlier_updates = updates.collect();
         stack.check_built_images(engine).await?;
-        deployment.create_directories().await?;
+        if !options.is_kept {
+            deployment.create_directories().await?;
+        }
         networks::create(engine, stack, report).await?;
         deployment.write_contents("secret", &stack.secrets).await?;
         deployment.write_contents("config", &stack.configs).await?;
@@ -86,19 +93,21 @@ pub fn deploy<'d>(
             for needed in &service.dependencies {
                 if needed.condition != DependencyCondition::Started {
                     let services = BTreeSet::from([stack.full_name(&needed.service)]);
-                    deployment.wait(&services, needed.condition, options.timeout).await?;
+                    deployment.wait(&services, needed.condition).await?;
                 }
             }
             let present = existing.remove(&stack.full_name(&service.name));
             deployment.write_service(service, present).await?;
         }
         // Keep services whose profiles are off.
-        existing.retain(|name, _| !stack.declared.iter().any(|own| stack.full_name(own) == *name));
+        let declared = stack.declared.iter().filter(|own| !stack.is_sidecar(own));
+        let declared: BTreeSet<String> = declared.map(|own| stack.full_name(own)).collect();
+        existing.retain(|name, _| !declared.contains(name));
         for (name, service) in existing {
             if options.removes_orphans {
                 engine.delete(&format!("/services/{}", id(&service))).await?;
                 report(StackEvent::Done(format!("removed service {name}")));
-            } else {
+            } else if !options.is_kept {
                 let why = "is not in the files; --remove-orphans removes it";
                 report(StackEvent::Notice(format!("the service {name} {why}")));
             }
@@ -106,8 +115,12 @@ pub fn deploy<'d>(
         if !options.waits {
             return Ok(());
         }
+        if let Some(step) = stack.services.last().filter(|last| last.step_before.is_some()) {
+            let names = BTreeSet::from([stack.full_name(&step.name)]);
+            return deployment.wait(&names, DependencyCondition::Completed).await;
+        }
         let names = stack.services.iter().map(|service| stack.full_name(&service.name));
-        deployment.wait(&names.collect(), DependencyCondition::Healthy, options.timeout).await
+        deployment.wait(&names.collect(), DependencyCondition::Healthy).await
     })
 }
 
@@ -119,6 +132,7 @@ pub(crate) fn id(object: &Value) -> &str {
 struct Deployment<'d> {
     engine: &'d DockerEngine,
     stack: &'d Stack,
+    options: DeployOptions,
     report: &'d StackReporter<'d>,
     /// The ids of secrets and configs by kind and name.
     ids: BTreeMap<(&'static str, String), String>,
@@ -197,7 +211,7 @@ impl Deployment<'_> {
     ) -> ComposeResult<()> {
         let name = self.stack.full_name(&service.name);
         let error = |why: &dyn std::fmt::Display| self.stack.error("service", &name, why);
-        let mut spec = service.spec.clone();
+        let mut spec = sidecars::spec_with(service, &self.stack.sidecars);
         self.fill_in_ids(&mut spec).map_err(|why| error(&why))?;
         self.fill_in_digest(&mut spec, present.as_ref()).await;
         let Some(mut present) = present else {
@@ -206,6 +220,11 @@ impl Deployment<'_> {
             (self.report)(StackEvent::Done(format!("created service {name}")));
             return Ok(());
         };
+        // An update would run it again.
+        if service.step_before.is_some() {
+            return Ok(());
+        }
+
         let mut attempt = 1;
         loop {
             // Keep the counter: a change of it restarts the tasks.
@@ -216,7 +235,11 @@ impl Deployment<'_> {
             match self.engine.post(&update, &spec).await {
                 Ok(answer) => {
                     self.warn(&answer);
-                    (self.report)(StackEvent::Done(format!("updated service {name}")));
+                    if !self.options.is_kept
+                        || self.engine.get(&path).await?["Spec"] != present["Spec"]
+                    {
+                        (self.report)(StackEvent::Done(format!("updated service {name}")));
+                    }
                     return Ok(());
                 }
                 Err(failure)
@@ -305,9 +328,13 @@ impl Deployment<'_> {
         &self,
         names: &BTreeSet<String>,
         condition: DependencyCondition,
-        timeout: Duration,
     ) -> ComposeResult<()> {
-        let start = Instant::now();
+        let (start, timeout) = (Instant::now(), self.options.timeout);
+        // Only the tasks of an update are monitored by the cluster.
+        let is_new = |name: &String| !self.earlier_updates.contains_key(name);
+        let is_watched = self.options.is_kept && condition == DependencyCondition::Healthy;
+        let looks =
+            if is_watched && names.iter().any(is_new) { STABLE_LOOKS_OF_NEW } else { STABLE_LOOKS };
         let mut stable = 0;
         loop {
             let services = self.progress(names).await?;
@@ -320,20 +347,20 @@ impl Deployment<'_> {
                 ))
             });
             if let Some(failed) = failed {
-                return Err(failed);
+                return Err(failed.about_tasks());
             }
             let late = services.iter().filter(|(_, progress)| !progress.meets(condition));
             let first = late.clone().next().map_or("", |(name, _)| name.as_str());
             let waiting: Vec<String> =
                 late.map(|(name, progress)| format!("{name} {}", progress.describe())).collect();
             stable = if waiting.is_empty() { stable + 1 } else { 0 };
-            if stable == STABLE_LOOKS {
+            if stable == looks {
                 return Ok(());
             }
             let waiting = waiting.join(", ");
             if start.elapsed() >= timeout {
                 let why = format!("not everything runs after {} s: {waiting}", timeout.as_secs());
-                return Err(self.stack.error("service", first, why));
+                return Err(self.stack.error("service", first, why).about_tasks());
             }
             (self.report)(StackEvent::Waiting(waiting));
             tokio::time::sleep(LOOK_PAUSE).await;

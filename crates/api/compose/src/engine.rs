@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use pontoon_http::client::{self, BodyError, ResponseConnection};
 use pontoon_http::full;
 use pontoon_http::percent::encode;
+use pontoon_model::names::NAMESPACE_DEFAULT;
 use serde_json::Value;
 use tokio::net::UnixStream;
 
@@ -29,6 +30,8 @@ pub struct DockerEngine {
     socket: PathBuf,
     /// The first segment of all paths, such as `/v1.51`.
     version: String,
+    /// Whether lists leave out the services and networks of other namespaces than `default`.
+    is_confined: bool,
 }
 
 /// A response whose body is streamed.
@@ -45,7 +48,7 @@ impl DockerEngine {
     /// # Errors
     /// If no engine responds there.
     pub async fn connect(socket: &Path) -> Result<Self, ComposeError> {
-        let engine = Self { socket: socket.to_owned(), version: String::new() };
+        let engine = Self { socket: socket.to_owned(), version: String::new(), is_confined: false };
         let shown = socket.display();
         let answer = engine.answer(Method::GET, "/_ping", None).await;
         let (response, _connection) = answer.map_err(|failure| {
@@ -60,6 +63,12 @@ impl DockerEngine {
         Ok(Self { version: format!("/v{major}.{minor}"), ..engine })
     }
 
+    /// The same engine without the objects of other namespaces, whatever their labels.
+    #[must_use]
+    pub fn in_default_namespace(self) -> Self {
+        Self { is_confined: true, ..self }
+    }
+
     /// Reads a JSON document.
     pub(crate) async fn get(&self, path: &str) -> ComposeResult<Value> {
         self.json(Method::GET, path, None).await
@@ -67,6 +76,11 @@ impl DockerEngine {
 
     /// Reads a list with the objects that match these filters.
     pub(crate) async fn list(&self, path: &str, filters: &Value) -> ComposeResult<Vec<Value>> {
+        let mut filters = filters.clone();
+        if self.is_confined && ["/networks", "/services"].contains(&path) {
+            filters["_namespace"] = serde_json::json!([NAMESPACE_DEFAULT]);
+        }
+
         let sign = if path.contains('?') { '&' } else { '?' };
         let path = format!("{path}{sign}filters={}", encode(&filters.to_string()));
         match self.get(&path).await? {

@@ -7,8 +7,11 @@ pub(crate) type ComposeResult<T> = Result<T, ComposeError>;
 
 /// Why a file is invalid, or a deployment has failed. The message says where, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct ComposeError(String);
+#[error("{message}")]
+pub struct ComposeError {
+    message: String,
+    is_about_tasks: bool,
+}
 
 /// A message of Docker's API without its prefix `rpc error: code = … desc = `.
 pub(crate) fn plain_message(message: &str) -> &str {
@@ -18,6 +21,15 @@ pub(crate) fn plain_message(message: &str) -> &str {
 
 impl ComposeError {
     pub(crate) fn new(message: impl Display) -> Self {
-        Self(message.to_string())
+        Self { message: message.to_string(), is_about_tasks: false }
+    }
+
+    /// Marks an error as that of tasks which do not run, unlike that of a request.
+    pub(crate) fn about_tasks(self) -> Self {
+        Self { is_about_tasks: true, ..self }
+    }
+
+    pub(crate) fn is_about_tasks(&self) -> bool {
+        self.is_about_tasks
     }
 }

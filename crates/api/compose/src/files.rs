@@ -56,6 +56,8 @@ pub(crate) struct FileLoader<'l> {
     pub budget: Budget,
     /// Whether the project is only a text, without a directory.
     pub is_pasted: bool,
+    /// Whether the cluster keeps the project, and so has only the files that it reads.
+    pub is_kept: bool,
 }
 
 impl<'l> FileLoader<'l> {
@@ -69,6 +71,7 @@ impl<'l> FileLoader<'l> {
             included: 0,
             budget: Budget::default(),
             is_pasted: false,
+            is_kept: false,
         }
     }
 
@@ -160,6 +163,12 @@ impl<'l> FileLoader<'l> {
     pub(crate) fn check_node_path(&self, text: &str) -> Result<(), String> {
         if self.is_pasted && !text.starts_with('/') {
             return Err(format!("{IS_ALONE}; use a volume or an absolute path instead of {text}"));
+        }
+        if self.is_kept && !text.starts_with('/') {
+            return Err(format!(
+                "the nodes do not have {text}; copy it into the image, use a volume for data, or \
+                 bind single files or an absolute path of the nodes"
+            ));
         }
         Ok(())
     }

@@ -3,6 +3,9 @@
 //! [`load`] turns the files of a project into a [`Stack`]; it has no side effects except that it
 //! reads files. [`deploy()`] sends the requests that `docker stack deploy` sends, so that Docker's
 //! own clients know the stack, too. [`import()`] copies services from a Swarm.
+//!
+//! For a stack that the cluster keeps, [`snapshot`] saves what a project reads, [`load_kept`] loads
+//! that again, and a [`Rollout`] deploys it.
 
 mod budget;
 mod built;
@@ -15,6 +18,7 @@ mod fields;
 mod files;
 mod import;
 mod include;
+mod kept;
 mod merge;
 mod names;
 mod objects;
@@ -22,8 +26,10 @@ mod pasted;
 mod progress;
 mod project;
 mod refusals;
+mod rollout;
 mod service;
 mod short;
+mod sidecars;
 mod stack;
 mod status;
 mod subnets;
@@ -39,8 +45,10 @@ pub use engine::DockerEngine;
 pub use error::ComposeError;
 pub use files::{LocalFiles, ProjectFiles};
 pub use import::{ImportOptions, import};
+pub use kept::{has_compose_file, kept_name, load_kept, snapshot};
 pub use pasted::load_pasted;
 pub use project::{ProjectOptions, load, project_name};
+pub use rollout::{Rollout, RunningService};
 pub use service::{BuildSource, ServiceBuild};
 pub use stack::Stack;
 pub use status::{LineReceiver, StackLogOptions, logs, tasks};

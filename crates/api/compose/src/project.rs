@@ -13,7 +13,7 @@ use crate::variables::{ComposeVariables, Expander, unset_notice};
 use crate::yaml::{YamlNode, YamlValue};
 
 /// The default file names in order of precedence, and those of the override files.
-const DEFAULT_FILES: [&str; 4] =
+pub(crate) const DEFAULT_FILES: [&str; 4] =
     ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 const OVERRIDES: [&str; 4] = [
     "compose.override.yml",
@@ -21,7 +21,7 @@ const OVERRIDES: [&str; 4] = [
     "docker-compose.override.yml",
     "docker-compose.override.yaml",
 ];
-const VARIABLE_FILES: &str = "COMPOSE_FILE";
+pub(crate) const VARIABLE_FILES: &str = "COMPOSE_FILE";
 const VARIABLE_SEPARATOR: &str = "COMPOSE_PATH_SEPARATOR";
 const VARIABLE_ENV_FILES: &str = "COMPOSE_ENV_FILES";
 pub(crate) const VARIABLE_NAME: &str = "COMPOSE_PROJECT_NAME";
@@ -60,11 +60,18 @@ struct ProjectSource {
 /// If a file is invalid, or has options that the cluster does not support and must not ignore.
 pub fn load(options: &ProjectOptions, files: &dyn ProjectFiles) -> Result<Stack, ComposeError> {
     let mut loader = FileLoader::new(files, ComposeVariables::new(options.environment.clone()));
-    let ProjectSource { roots, name } = open(options, &mut loader)?;
+    load_by(options, &mut loader)
+}
+
+pub(crate) fn load_by(
+    options: &ProjectOptions,
+    loader: &mut FileLoader<'_>,
+) -> ComposeResult<Stack> {
+    let ProjectSource { roots, name } = open(options, loader)?;
     loader.variables.set(VARIABLE_NAME, &name);
-    let root = include::combine(roots, &mut loader)?;
-    let profiles = profiles(options, &loader);
-    let mut stack = translate(&root, &name, &loader, &profiles)?;
+    let root = include::combine(roots, loader)?;
+    let profiles = profiles(options, loader);
+    let mut stack = translate(&root, &name, loader, &profiles)?;
     let unset = loader.unset.iter().map(|name| unset_notice(name));
     let notices = loader.notices.iter().cloned().chain(unset);
     stack.notices = notices.chain(std::mem::take(&mut stack.notices)).collect();
@@ -185,6 +192,10 @@ fn find_name(
             return Ok(simplified(&name));
         }
     }
+    name_of_directory(directory)
+}
+
+pub(crate) fn name_of_directory(directory: &Path) -> ComposeResult<String> {
     checked(&simplified(&normal(directory).file_name().unwrap_or_default().to_string_lossy()))
 }
 

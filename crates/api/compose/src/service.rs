@@ -15,6 +15,7 @@ mod x_ports;
 use std::collections::{BTreeMap, BTreeSet};
 
 use pontoon_docker_types::CreateRequests;
+use pontoon_model::ingress_label::{self, LABEL_ROUTES, LabelRoute};
 use serde_json::{Value, json};
 
 use crate::error::ComposeResult;
@@ -90,7 +91,7 @@ pub(crate) struct DeclaredObjects {
 }
 
 /// What a service waits for before it starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DependencyCondition {
     /// The other service exists.
     Started,
@@ -126,6 +127,26 @@ pub(crate) struct StackService {
     pub lacks_source: bool,
     /// The relative paths that it binds in the short form, which Compose creates.
     pub directories: Vec<String>,
+    /// The requests for the secrets that stand for the project's files that it binds.
+    pub bound_files: Vec<Value>,
+    /// The service whose network it shares.
+    pub host: Option<ServiceDependency>,
+    /// What `x-pre_deploy` changes in the container.
+    pub pre_deploy: Option<JsonMembers>,
+    /// The service whose `x-pre_deploy` this job runs.
+    pub step_before: Option<String>,
+}
+
+impl StackService {
+    pub(crate) fn routes(&self) -> Vec<LabelRoute> {
+        let label = self.spec["Labels"][LABEL_ROUTES].as_str();
+        label.and_then(|label| ingress_label::parse(label).ok()).unwrap_or_default()
+    }
+
+    pub(crate) fn set_image(&mut self, image: &str) {
+        self.spec["Labels"][IMAGE_LABEL] = json!(image);
+        self.spec["TaskTemplate"]["ContainerSpec"]["Image"] = json!(image);
+    }
 }
 
 /// The specification while it is built.
@@ -136,6 +157,8 @@ struct ServiceDraft {
     container: JsonMembers,
     mounts: Vec<Value>,
     directories: Vec<String>,
+    bound_files: Vec<Value>,
+    host: Option<ServiceDependency>,
     task: JsonMembers,
     endpoint: JsonMembers,
     service: JsonMembers,
@@ -216,6 +239,7 @@ fn read(
     reach::read(&mut fields, &mut context, &mut draft)?;
     deploy::read(&mut fields, &mut context, &mut draft)?;
     x_ports::read(&mut fields, &mut context, &mut draft)?;
+    let pre_deploy = program::read_pre_deploy(&mut fields, &mut context)?;
     let dependencies = read_dependencies(&mut fields, context.notices)?;
     // These fields were read before.
     for known in ["container_name", "links", "profiles"] {
@@ -225,8 +249,20 @@ fn read(
     let image = image.ok_or_else(|| field.error("needs the field `image`"))?;
     put(&mut draft.container, "Image", image.as_str());
     let spec = draft.finish(scope, name, image);
-    let (name, ServiceDraft { networks, directories, .. }) = (name.to_owned(), draft);
-    Ok(StackService { name, spec, dependencies, networks, build, lacks_source, directories })
+    let ServiceDraft { networks, directories, bound_files, host, .. } = draft;
+    Ok(StackService {
+        name: name.to_owned(),
+        spec,
+        dependencies,
+        networks,
+        build,
+        lacks_source,
+        directories,
+        bound_files,
+        host,
+        pre_deploy,
+        step_before: None,
+    })
 }
 
 impl ServiceDraft {

@@ -19,6 +19,7 @@ use crate::service::{
     self, DEFAULT_NETWORK, DeclaredObjects, DependencyCondition, NO_NETWORK, StackService,
     lone_network,
 };
+use crate::sidecars;
 use crate::subnets::NetworkDemand;
 use crate::yaml::{YamlNode, YamlValue};
 
@@ -39,16 +40,33 @@ pub struct Stack {
     pub(crate) configs: Vec<Value>,
     /// Each service comes after those that it depends on.
     pub(crate) services: Vec<StackService>,
+    /// The services that run in the tasks of others.
+    pub(crate) sidecars: Vec<StackService>,
     /// The names of all services in the files, also of those whose profiles are off.
     pub(crate) declared: BTreeSet<String>,
     /// The file, line and path of each object, by its kind and its name in the cluster.
-    places: BTreeMap<(&'static str, String), String>,
+    pub(crate) places: BTreeMap<(&'static str, String), String>,
 }
 
 impl Stack {
+    /// A stack without services.
+    #[must_use]
+    pub fn named(name: &str) -> Self {
+        Self { name: name.to_owned(), ..Self::default() }
+    }
+
     /// The name of a service in the cluster.
     pub(crate) fn full_name(&self, service: &str) -> String {
         dns_name(&format!("{}_{service}", self.name))
+    }
+
+    pub(crate) fn is_sidecar(&self, service: &str) -> bool {
+        self.sidecars.iter().any(|sidecar| sidecar.name == service)
+    }
+
+    /// The services and their sidecars.
+    pub(crate) fn containers(&self) -> impl Iterator<Item = &StackService> {
+        self.services.iter().chain(&self.sidecars)
     }
 
     /// A message about the `service`, `network`, `secret` or `config` with this name in the
@@ -74,7 +92,11 @@ impl Stack {
             networks: self.networks.iter().map(sized).collect(),
             secrets: self.secrets.clone(),
             configs: self.configs.clone(),
-            services: self.services.iter().map(|service| service.spec.clone()).collect(),
+            services: self
+                .services
+                .iter()
+                .map(|one| sidecars::spec_with(one, &self.sidecars))
+                .collect(),
         }
     }
 
@@ -115,6 +137,8 @@ pub(crate) fn translate(
     for (name, field) in &active {
         services.push(service::translate(field, name, &scope, &objects, &mut notices)?);
     }
+    let bound_files = Vec::from_iter(services.iter().flat_map(|one| one.bound_files.clone()));
+    let sidecars = sidecars::separate(&mut services, &mut notices)?;
     run_once(&mut services);
     let used: BTreeSet<&String> = services.iter().flat_map(|service| &service.networks).collect();
     objects.networks.retain(|name, _| used.contains(name));
@@ -134,7 +158,7 @@ pub(crate) fn translate(
     }
     let external = objects.networks.values().filter(|network| network.request.is_none());
     let external_networks = external.map(|network| network.name.clone()).collect();
-    let requests = |objects: BTreeMap<String, DeclaredObject>| {
+    let requests = |objects: BTreeMap<String, DeclaredObject>| -> Vec<Value> {
         objects.into_values().filter_map(|object| object.request).collect()
     };
     Ok(Stack {
@@ -142,9 +166,10 @@ pub(crate) fn translate(
         notices,
         networks: requests(objects.networks),
         external_networks,
-        secrets: requests(objects.secrets),
+        secrets: [requests(objects.secrets), bound_files].concat(),
         configs: requests(objects.configs),
         services: in_order(services)?,
+        sidecars,
         declared: names,
         places,
     })

@@ -1,6 +1,8 @@
 //! Variables in Compose files: `$NAME`, `${NAME:-default}`, `${NAME:?why}`, `${NAME:+other}`.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 /// The maximum nesting of variables in defaults.
 const DEPTH_MAX: usize = 16;
@@ -9,28 +11,38 @@ const BYTES_MAX: usize = 4 << 20;
 
 /// The variables of a project.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ComposeVariables(BTreeMap<String, String>);
+pub(crate) struct ComposeVariables {
+    values: BTreeMap<String, String>,
+    /// The names that were looked up, also in clones.
+    read: Rc<RefCell<BTreeSet<String>>>,
+}
 
 impl ComposeVariables {
     /// The variables of the shell, which take precedence over those of files.
     pub(crate) fn new(environment: BTreeMap<String, String>) -> Self {
-        Self(environment)
+        Self { values: environment, read: Rc::default() }
     }
 
     /// The value of a variable; `None` if it is not set.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
+        let value = self.values.get(name)?;
+        self.read.borrow_mut().insert(name.to_owned());
+        Some(value)
+    }
+
+    pub(crate) fn was_read(&self, name: &str) -> bool {
+        self.read.borrow().contains(name)
     }
 
     /// Sets a variable, whatever it was.
     pub(crate) fn set(&mut self, name: &str, value: &str) {
-        self.0.insert(name.to_owned(), value.to_owned());
+        self.values.insert(name.to_owned(), value.to_owned());
     }
 
     /// Adds variables. Keeps those that are already set.
     pub(crate) fn extend(&mut self, others: impl IntoIterator<Item = (String, String)>) {
         for (name, value) in others {
-            self.0.entry(name).or_insert(value);
+            self.values.entry(name).or_insert(value);
         }
     }
 }

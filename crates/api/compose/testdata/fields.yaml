@@ -127,8 +127,8 @@
   notice: "services.web.ports: has no effect"
 - fields: {network_mode: host, networks: [back]}
   error: cannot be combined with `networks`
-- fields: {network_mode: "service:vpn"}
-  error: "`docker compose` on one node"
+- fields: {network_mode: "container:vpn"}
+  error: "use `service:NAME`"
 - fields: {dns: 1.1.1.1, dns_search: [a.example], extra_hosts: ["db:10.0.0.1", "host.docker.internal:host-gateway"]}
   container:
     DNSConfig: {Nameservers: [1.1.1.1], Search: [a.example]}

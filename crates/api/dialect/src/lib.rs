@@ -21,4 +21,6 @@ pub use dialect::{
 pub use leave::LeaveRequests;
 pub use open_port::OpenPort;
 pub use retrying_listener::RetryingListener;
-pub use shared_apis::{CatalogApi, ClientAddress, ConnectionCancellation, KubernetesApi};
+pub use shared_apis::{
+    CatalogApi, ClientAddress, ConnectionCancellation, KubernetesApi, MountedApi, WEBHOOKS_PATH,
+};

@@ -1,6 +1,7 @@
 //! The APIs that are served on more than one port: on their own, and on the page's.
 
 use std::net::IpAddr;
+use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
 use http::{Request, Response};
@@ -24,7 +25,23 @@ pub trait KubernetesApi: Send + Sync {
 
     /// Whether a request for this path would be passed on to a pod or node.
     fn is_proxy_path(&self, path: &str) -> bool;
+
+    /// Passes the requests whose paths have this prefix to another API, as long as that exists.
+    fn mount(&self, prefix: &'static str, api: Weak<dyn MountedApi>);
 }
+
+/// An API that is served wherever the Kubernetes API is, to the same users.
+pub trait MountedApi: Send + Sync {
+    /// Authorizes and handles a request, whose user may be anonymous.
+    fn serve(
+        self: Arc<Self>,
+        identity: Identity,
+        request: Request<Body>,
+    ) -> BoxFuture<'static, Response<Body>>;
+}
+
+/// The path prefix of webhooks, which come without a user, and to the page's port, too.
+pub const WEBHOOKS_PATH: &str = "/hooks/";
 
 /// The client's address, as an extension of the request. Proxied requests pass it on in
 /// `X-Forwarded-For`.

@@ -33,7 +33,7 @@ use crate::tasks::{DESCRIBED_AT_ONCE, TaskCounts, TaskService, of_service, task_
 pub(crate) use find::{FoundService, find, is_service, workloads};
 pub(crate) use view::DockerServiceView;
 
-const FILTERS: &[&str] = &["id", "label", "mode", "name", "runtime"];
+const FILTERS: &[&str] = &["_namespace", "id", "label", "mode", "name", "runtime"];
 
 pub(crate) async fn route(
     server: &SwarmServer,
@@ -66,6 +66,10 @@ async fn list(server: &SwarmServer, call: &DockerCall) -> DockerResult<Response<
     for some in all.chunks(DESCRIBED_AT_ONCE) {
         let cache = access.view.read();
         views.extend(some.iter().filter_map(|workload| {
+            if !filters.any("_namespace", |name| workload.meta().namespace.as_deref() == Some(name))
+            {
+                return None;
+            }
             let found = FoundService::of(&cache, workload);
             let mut view = DockerServiceView::new(&found, &cache)?;
             if !matches(&view, &filters) {

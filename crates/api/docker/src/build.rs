@@ -65,8 +65,8 @@ fn stream(server: &DockerServer, call: &mut DockerCall) -> DockerResult<Response
     let server = server.clone();
     upgrade(call, STREAM_PROTOCOL, move |stream| {
         Box::pin(async move {
-            if let Some((id, names)) = serve_build(server.builder.clone(), stream).await {
-                names.iter().for_each(|name| images::record_tag(&server, &id, name));
+            if let Some(built) = serve_build(server.builder.clone(), stream, None).await {
+                built.names.iter().for_each(|name| images::record_tag(&server, &built.id, name));
             }
         })
     })

@@ -59,6 +59,11 @@ impl DockerServer {
         &self.engine
     }
 
+    #[must_use]
+    pub fn builder(&self) -> &Builder {
+        &self.builder
+    }
+
     /// The cluster's objects, if this is a manager that has them. Requests about the node's own
     /// containers do not wait for a quorum.
     pub(crate) async fn cluster_now(&self) -> Option<ClusterAccess> {

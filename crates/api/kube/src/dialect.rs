@@ -78,6 +78,7 @@ impl Clients {
             if let Some(address) = address {
                 request.extensions_mut().insert(ClientAddress(address));
             }
+            request.extensions_mut().insert(limits.clone());
             let user = RequestUser::default();
             request.extensions_mut().insert(user.clone());
             let identity = identity(peer.as_ref(), &self.node_records.borrow());

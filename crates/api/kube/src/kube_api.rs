@@ -1,8 +1,9 @@
 //! The server of the Kubernetes API on a manager, for its own port and for the admin socket.
 
+mod mounts;
 mod node_proxy;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -12,7 +13,7 @@ use pontoon_apiserver::Objects;
 use pontoon_audit::AuditedBody;
 use pontoon_cluster::quorum::Quorum;
 use pontoon_cluster::rpc::{RpcError, json};
-use pontoon_dialect::KubernetesApi;
+use pontoon_dialect::{KubernetesApi, MountedApi};
 use pontoon_http::Body;
 use pontoon_metrics::usage::UsageSource;
 use pontoon_rbac::{AccessRequest, Identity};
@@ -32,6 +33,7 @@ const OBJECT_STATE: &str = "/metrics/state";
 pub struct KubeApi {
     server: Arc<ApiServer>,
     quorum: Quorum,
+    mounts: Arc<mounts::Mounts>,
 }
 
 impl KubeApi {
@@ -48,7 +50,7 @@ impl KubeApi {
         let server = ApiServer::new(objects, Arc::new(proxy), build, stop.clone());
         let server = server.with_tokens(Arc::new(token_keys));
         server.start_registration();
-        Self { server: Arc::new(server), quorum: quorum.clone() }
+        Self { server: Arc::new(server), quorum: quorum.clone(), mounts: Arc::default() }
     }
 
     /// Issues a token for a volume of a pod to the pod's node.
@@ -94,6 +96,10 @@ impl KubeApi {
 
     /// Handles a request.
     pub async fn handle(self, identity: Identity, request: Request<AuditedBody>) -> Response<Body> {
+        if let Some(api) = self.mounts.find(request.uri().path()) {
+            return Box::pin(mounts::serve(&self.server, api, identity, request)).await;
+        }
+
         let (head, body) = request.into_parts();
         let identity = self.server.authenticate(identity, &head.headers).await;
         let request = Request::from_parts(head, body);
@@ -144,6 +150,10 @@ impl KubernetesApi for KubeApi {
 
     fn is_proxy_path(&self, path: &str) -> bool {
         self.server.is_proxy_path(path)
+    }
+
+    fn mount(&self, prefix: &'static str, api: Weak<dyn MountedApi>) {
+        self.mounts.add(prefix, api);
     }
 }
 

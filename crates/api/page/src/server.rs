@@ -12,7 +12,7 @@ use http::header::SET_COOKIE;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, LengthLimitError, Limited, StreamBody};
 use hyper::body::{Body as _, Incoming};
-use pontoon_dialect::origin;
+use pontoon_dialect::{WEBHOOKS_PATH, origin};
 use pontoon_http::Body;
 use pontoon_model::status::Status;
 use serde::Deserialize;
@@ -37,6 +37,13 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The rest of a manager.
 pub trait PageBackend: Send + Sync + 'static {
+    /// Passes on a request that has no session, but a signature.
+    fn webhook(
+        &self,
+        address: Option<IpAddr>,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'static, Response<Body>>;
+
     /// The permissions of this user.
     fn permissions(&self, grant: &Grant) -> Arc<dyn Permissions>;
 
@@ -134,7 +141,10 @@ impl PageServer {
             if let Some(file) = files::serve(PageMode::Cluster, method, path, request.headers()) {
                 return file.map(pontoon_http::full);
             }
-            let response = self.authenticate(&connection, request).await;
+            let response = match path.starts_with(WEBHOOKS_PATH) {
+                true => Ok(self.backend.webhook(connection.address, request).await),
+                false => self.authenticate(&connection, request).await,
+            };
             let mut response = response.unwrap_or_else(|status| respond::status(&status));
             files::sandbox(response.headers_mut());
             response

@@ -9,6 +9,7 @@ mod cert;
 mod compose;
 mod consul;
 mod daemon;
+mod deploy;
 pub(crate) mod environment;
 mod etcd;
 mod forwarding;
@@ -51,6 +52,10 @@ pub(crate) use consul::{
 pub(crate) use daemon::{
     DaemonOptions, DoctorOptions, InitOptions, JoinOptions, LeaveOptions, LogFormat, Registries,
     UpOptions,
+};
+pub(crate) use deploy::{
+    AppOptions, ClusterChoice, DeployOptions, GitOptions, RollbackOptions, StackCommand,
+    StackOptions,
 };
 pub(crate) use etcd::EtcdPort;
 pub(crate) use image::ImageCommand;
@@ -333,6 +338,19 @@ pub(crate) enum CliCommand {
         after_help = "Examples:\n  pontoon run hello --image pontoon.local/hello --replicas 6 --port 80:8080\n  pontoon run hello --publish 80:8080        opens port 80 on every node\n  pontoon run hello --port 8080 --host hello.example.com\n\n`kubectl scale deployment hello --replicas 9` changes the number of pods, and `kubectl set image deployment/hello hello=IMAGE` the image; `pontoon service rm hello` removes the application."
     )]
     Run(RunOptions),
+    /// Build an application and roll it out without a gap; goes back if the new version fails
+    #[command(
+        after_help = "Examples:\n  pontoon deploy                              the Compose file or Dockerfile in this directory\n  pontoon deploy --host shop.example.com --replicas 3\n  pontoon deploy --kubeconfig ci.yaml         from another computer\n  pontoon deploy --git https://git.example.com/me/shop.git --branch main"
+    )]
+    Deploy(Box<DeployOptions>),
+    /// Go back to an earlier deployment of a stack
+    #[command(after_help = "Examples:\n  pontoon rollback\n  pontoon rollback shop --to 7")]
+    Rollback(RollbackOptions),
+    /// Show and change the stacks that `deploy` has made
+    #[command(
+        after_help = "Examples:\n  pontoon stack ls\n  pontoon stack history shop\n  pontoon stack set shop MODE=live"
+    )]
+    Stack(StackOptions),
     /// Build an image from a Dockerfile; on a manager, for all nodes
     #[command(
         after_help = "Examples:\n  pontoon build --tag web:1\n  pontoon build api --target production --secret id=npmrc,src=.npmrc"

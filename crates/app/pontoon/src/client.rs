@@ -1,17 +1,23 @@
 //! The client for this node's daemon: HTTP over its Unix socket. `/pontoon/v1` is the daemon's
-//! admin API, `/api` and `/apis` are the Kubernetes API as `system:masters`.
+//! admin API, `/api` and `/apis` are the Kubernetes API as `system:masters`. The commands for stacks
+//! can also use the Kubernetes API of a remote cluster.
+
+mod remote;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pontoon_config::socket_in;
-use pontoon_http::{Body, client, full};
+use pontoon_http::{Body, BoxedStream, client, full};
 use serde_json::Value;
 use tokio::net::UnixStream;
 
+use self::remote::RemoteCluster;
+use crate::cli::{ClusterChoice, Global};
 use crate::output::spinner;
 
 /// An error response of the daemon.
@@ -49,6 +55,17 @@ pub(crate) fn is_not_found(error: &anyhow::Error) -> bool {
     response.is_some_and(|response| response.status == StatusCode::NOT_FOUND)
 }
 
+/// Whether an object was not changed because it has changed since it was read.
+pub(crate) fn is_conflict(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<ErrorResponse>().is_some_and(|response| response.reason == "Conflict")
+}
+
+/// Whether the user may not send the request.
+pub(crate) fn is_refusal(error: &anyhow::Error) -> bool {
+    let status = error.downcast_ref::<ErrorResponse>().map(|response| response.status);
+    matches!(status, Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN))
+}
+
 /// Whether an object was not created because another one has its name. Workers answer 409, too.
 pub(crate) fn already_exists(error: &anyhow::Error) -> bool {
     let response = error.downcast_ref::<ErrorResponse>();
@@ -70,12 +87,53 @@ pub(crate) fn explain_not_found(
 #[derive(Clone)]
 pub(crate) struct DaemonClient {
     socket: PathBuf,
+    /// Gets the requests in place of the socket.
+    remote: Option<Arc<RemoteCluster>>,
 }
 
 impl DaemonClient {
     /// A client of the daemon with this run directory.
     pub(crate) fn new(run_dir: &Path) -> Self {
-        Self { socket: socket_in(run_dir) }
+        Self { socket: socket_in(run_dir), remote: None }
+    }
+
+    /// A client of the cluster that the options name. By default that is this node's, or on a
+    /// computer without a daemon the one that `kubectl` uses.
+    ///
+    /// # Errors
+    /// If the kubeconfig is invalid, or there is neither one nor a daemon.
+    pub(crate) async fn choose(global: &Global, choice: &ClusterChoice) -> anyhow::Result<Self> {
+        let local = Self::new(&global.run_dir);
+        let is_chosen = choice.kubeconfig.is_some() || choice.context.is_some();
+        // A node whose daemon is down must not turn to another cluster.
+        let is_node = global.run_dir.exists();
+        if !is_chosen && is_node && rustix::process::geteuid().is_root() {
+            return local.connect().await.map(|_| local.clone());
+        }
+
+        let listed = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty());
+        let mut paths = match listed {
+            Some(list) => std::env::split_paths(&list).collect(),
+            None => Vec::from_iter(std::env::home_dir().map(|home| home.join(".kube/config"))),
+        };
+        paths.retain(|path| path.is_file());
+        let paths = choice.kubeconfig.clone().map_or(paths, |path| vec![path]);
+        if paths.is_empty() && !is_chosen && is_node {
+            return local.connect().await.map(|_| local.clone());
+        }
+        anyhow::ensure!(
+            !paths.is_empty(),
+            "no cluster found: run this on a manager, or get a kubeconfig there with `pontoon user add \
+             NAME --role pontoon:deployer --namespace default`, and name it with --kubeconfig"
+        );
+
+        let remote =
+            RemoteCluster::open(&paths, choice.context.as_deref()).context("use the kubeconfig")?;
+        Ok(Self { remote: Some(Arc::new(remote)), ..local })
+    }
+
+    pub(crate) fn is_remote(&self) -> bool {
+        self.remote.is_some()
     }
 
     /// Connects to the socket.
@@ -105,8 +163,23 @@ impl DaemonClient {
     ///
     /// # Errors
     /// When the daemon cannot be reached.
-    pub(crate) async fn send(&self, request: Request<Body>) -> anyhow::Result<Response<Incoming>> {
-        let sent = client::send(Box::new(self.connect().await?), request).await;
+    pub(crate) async fn send(
+        &self,
+        mut request: Request<Body>,
+    ) -> anyhow::Result<Response<Incoming>> {
+        let stream: BoxedStream = match &self.remote {
+            Some(remote) => {
+                let (headers, host) = (request.headers_mut(), remote.server.authority());
+                headers.insert(header::HOST, host.map_or("", |host| host.as_str()).parse()?);
+                headers.extend(
+                    remote.authorization.clone().map(|token| (header::AUTHORIZATION, token)),
+                );
+                remote.connect().await?
+            }
+            None => Box::new(self.connect().await?),
+        };
+
+        let sent = client::send(stream, request).await;
         let (response, connection) = sent.context("send a request to the daemon")?;
         connection.detach();
         Ok(response)

@@ -15,6 +15,7 @@ mod compose;
 mod consul;
 mod daemon;
 mod demo;
+mod deploy;
 mod doctor;
 mod etcd;
 mod exec;
@@ -37,6 +38,7 @@ mod restore;
 mod secret;
 mod secrets_key;
 mod settings;
+mod stack;
 mod store;
 mod top;
 mod upgrade;
@@ -93,7 +95,10 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         CliCommand::Image(command) => image::run(&client, output, command).await?,
         CliCommand::Volume(command) => volume::run(&client, output, command).await?,
         CliCommand::Run(options) => application::run(&client, output, options).await?,
-        CliCommand::Build(options) => build::run(&client, &global, options).await?,
+        CliCommand::Deploy(options) => deploy::run(&global, *options).await?,
+        CliCommand::Rollback(options) => stack::roll_back(&global, options).await?,
+        CliCommand::Stack(options) => stack::run(&global, options).await?,
+        CliCommand::Build(options) => build::run(&global, options).await?,
         CliCommand::Compose(options) => compose::run(&client, &global, options).await?,
         CliCommand::Import(source) => import::run(&client, &global, source).await?,
         CliCommand::Service(ServiceCommand::Ls(scope)) => {

@@ -31,6 +31,7 @@ pub fn main() -> ExitCode {
     pontoon_tunnel::run_if_tunnel();
     pontoon_restic::run_if_restic();
     pontoon_builder::run_if_download();
+    pontoon_git::run_if_git();
     pontoon_machine::run_if_machine(hide_tokens);
     let cli = cli::Cli::read();
     hide_tokens();

@@ -17,6 +17,9 @@ pub struct ImageDocument {
     /// The message of `docker commit`, which no later image inherits.
     #[serde(skip_serializing_if = "is_default", skip_deserializing)]
     pub comment: String,
+    /// The ID of the image whose container was committed. No later image inherits it either.
+    #[serde(skip_serializing_if = "is_default", skip_deserializing)]
+    pub parent: String,
     pub architecture: String,
     #[serde(skip_serializing_if = "is_default")]
     pub variant: String,

@@ -22,6 +22,7 @@ use k8s_openapi::api::storage::v1::{
 use pontoon_crd::Definition;
 use pontoon_model::object::{BadObject, Meta, Object};
 use pontoon_model::resource::{CUSTOM_RESOURCE_DEFINITIONS, Typed};
+use pontoon_model::stack::Stack;
 use pontoon_model::task_record::TaskRecord;
 use serde_json::value::RawValue;
 
@@ -204,5 +205,6 @@ cached! {
     PodDisruptionBudget,
     HorizontalPodAutoscaler,
     ResourceQuota,
+    Stack,
     TaskRecord,
 }

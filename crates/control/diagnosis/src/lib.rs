@@ -22,6 +22,7 @@ pub mod node;
 pub mod pod;
 pub mod service;
 mod sight;
+pub mod stack;
 pub mod warnings;
 pub mod words;
 pub mod workload;

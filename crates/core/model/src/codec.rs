@@ -16,7 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::{networks, task_record};
+use crate::{networks, stack, task_record};
 
 const ENCODABLE: &str = "API types have string keys and finite numbers";
 
@@ -96,6 +96,7 @@ codecs! {
         CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment,
         VolumeAttributesClass,
     }
+    stack => { Stack, StackDeployment }
     task_record => { TaskRecord }
 
     // The parts of objects that are converted alone.

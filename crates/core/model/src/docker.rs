@@ -19,8 +19,8 @@ pub use run::{CpuQuota, RunOptions};
 /// The most replicas of a Deployment with [`names::ANNOTATION_UPDATE`]. Each has a slot.
 pub const REPLICAS_MAX: i32 = 100_000;
 
-/// Further settings of a pod's container, for the agent: [`names::ANNOTATION_CONTAINER`]. Such a
-/// pod has one container.
+/// Further settings of a pod's container, for the agent: [`names::ANNOTATION_CONTAINER`]. They apply
+/// to all of its containers but the `sidecars`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ContainerSettings {
@@ -101,6 +101,18 @@ pub struct ContainerSettings {
     /// Whether the container is removed with its files as soon as it has ended.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub auto_remove: bool,
+    /// The settings of further containers, by their names.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sidecars: BTreeMap<String, ContainerSettings>,
+}
+
+impl ContainerSettings {
+    /// The settings of one container of the pod.
+    #[must_use]
+    pub fn of_container(mut self, name: &str) -> Self {
+        let Some(own) = self.sidecars.remove(name) else { return self };
+        Self { volumes: self.volumes, file_owners: self.file_owners, ..own }
+    }
 }
 
 /// A port of a container.

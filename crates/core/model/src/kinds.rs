@@ -61,6 +61,8 @@ kinds! {
     runtime_class::RUNTIME_CLASSES,
     pod_disruption_budget::POD_DISRUPTION_BUDGETS,
     network::NETWORKS,
+    stack_deployment::STACK_DEPLOYMENTS,
+    stack::STACKS,
     task_record::TASK_RECORDS,
     cluster_role_binding::CLUSTER_ROLE_BINDINGS,
     cluster_role::CLUSTER_ROLES,

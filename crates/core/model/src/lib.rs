@@ -49,6 +49,7 @@ pub mod runtime_class;
 pub mod selector;
 pub mod settings;
 pub mod signal;
+pub mod stack;
 pub mod status;
 pub mod swarm_id;
 pub mod task_id;

@@ -36,6 +36,9 @@ pub use strategy::{Strategy, Untyped};
 pub(crate) use subresource::{CONNECT, CREATE, GET_WRITE};
 pub use subresource::{SCALE, Subresource, status};
 
+/// The kinds that the keys of Secrets encrypt in the store, in the order of their prefixes.
+pub const ENCRYPTED: [&Resource; 3] = [SECRETS, STACK_DEPLOYMENTS, STACKS];
+
 /// Admission that reads other objects or the state of the cluster, which this crate cannot:
 /// `objects` carries it out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -189,8 +189,11 @@ pub const OIDC_REQUIRED_CLAIMS: Setting =
 pub const OIDC_SCOPES: Setting =
     text("oidc-scopes", "scopes that the page asks for", Unit::Text, "email,profile");
 
+/// Whether managers serve a registry on the port of the Kubernetes API.
+pub const REGISTRY: Setting = flag("registry", "let clients push images to the managers", "false");
+
 /// All settings.
-pub const ALL: [Setting; 34] = [
+pub const ALL: [Setting; 35] = [
     DEFER_TO_CERT_MANAGER,
     DEFER_TO_METALLB,
     ENCRYPTION,
@@ -220,6 +223,7 @@ pub const ALL: [Setting; 34] = [
     OIDC_SCOPES,
     OIDC_USERNAME_CLAIM,
     OIDC_USERNAME_PREFIX,
+    REGISTRY,
     REPLICA_REBUILD_DELAY,
     REPLICA_VERIFY_INTERVAL,
     SNAPSHOT_INTERVAL,
@@ -474,7 +478,7 @@ mod tests {
     #[test]
     fn values_are_parsed_and_checked() {
         let first = [1, 1, 0, 2_592_000, 0, 0, 300, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 0];
-        let from_oidc_on = [0, 0, 6, 5, 0, 0, 13, 3, 5, 600, 604_800, 43_200, 5, 2 << 30];
+        let from_oidc_on = [0, 0, 6, 5, 0, 0, 13, 3, 5, 0, 600, 604_800, 43_200, 5, 2 << 30];
         let defaults = [&first[..], &from_oidc_on].concat();
         assert_eq!(ALL.map(|setting| setting.value(None))[..], defaults[..]);
         for (text, seconds) in [("0", 0), ("90s", 90), ("1h30m", 5_400), ("2d", 172_800)] {

@@ -8,7 +8,7 @@ use pontoon_cluster::records::{decode, encode};
 use pontoon_cluster::rpc::RpcError;
 use pontoon_config::secrets_keys_in;
 use pontoon_manager::secrets_keys::{load, merge};
-use pontoon_model::resource::SECRETS;
+use pontoon_model::resource::ENCRYPTED;
 use pontoon_store::{DeleteRange, DetachedState, Put, Range, Txn};
 
 use crate::options::Restore;
@@ -36,7 +36,10 @@ pub(crate) fn find_keys(
     let record = read(Range::key(SECRETS_ENCRYPTION))?.kvs;
     let record = record.first().map(|kv| decode::<SecretsEncryption>(&kv.value)).transpose()?;
     let mut record = record.unwrap_or_default();
-    let secrets = read(Range::prefix(SECRETS.prefix(None)))?.kvs;
+    let mut secrets = Vec::new();
+    for resource in ENCRYPTED {
+        secrets.extend(read(Range::prefix(resource.prefix(None)))?.kvs);
+    }
     let unreadable: Vec<_> =
         secrets.iter().filter(|kv| key_id_of(&kv.value).is_some_and(is_missing)).collect();
     let missing_ids: BTreeSet<String> = unreadable

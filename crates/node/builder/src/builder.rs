@@ -1,6 +1,6 @@
 //! [`Builder`]: what the builds of a node share.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -50,6 +50,8 @@ pub(crate) struct Shared {
     uploads: Arc<Semaphore>,
     /// The digests of selected files, by the version of their tree and the selection.
     digests: Mutex<HashMap<Digest, Digest>>,
+    /// The keys of recent steps that change no files, which the cache on the disk does not have.
+    plain_steps: Mutex<HashSet<Digest>>,
 }
 
 impl Builder {
@@ -71,6 +73,7 @@ impl Builder {
             commands,
             uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
             digests: Mutex::default(),
+            plain_steps: Mutex::default(),
         }))
     }
 
@@ -228,6 +231,15 @@ impl Builder {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(trimming.boxed());
         }
+    }
+
+    /// Remembers a step that changes no files, and returns whether a recent build has had it.
+    pub(crate) fn repeats_step(&self, key: Digest) -> bool {
+        let mut steps = self.0.plain_steps.lock().unwrap_or_else(PoisonError::into_inner);
+        if steps.len() == DIGESTS_MAX {
+            steps.clear();
+        }
+        !steps.insert(key)
     }
 
     pub(crate) fn disk_allowance(&self) -> DiskAllowance {

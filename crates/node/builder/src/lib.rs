@@ -25,4 +25,6 @@ pub use error::{BuildError, BuildResult};
 pub use events::{BuildEvent, Reporter, StepKind, StepOutcome, StepReporter};
 pub use images::{ImageArchive, ImageHost, NewImages};
 pub use request::{BuildClient, BuildLimits, BuildRequest, SECRET_BYTES_MAX};
-pub use stream::{BuildOrder, LocalBuild, STREAM_PROTOCOL, order_build, serve_build};
+pub use stream::{
+    BuildGuest, BuildOrder, BuildSummary, LocalBuild, STREAM_PROTOCOL, order_build, serve_build,
+};

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 pub use self::client::{LocalBuild, order_build};
-pub use self::server::serve_build;
+pub use self::server::{BuildGuest, serve_build};
 use crate::context::ContextEntry;
 use crate::events::BuildEvent;
 
@@ -28,6 +28,8 @@ const MESSAGE_BYTES_MAX: usize = 8 << 20;
 pub struct BuildOrder {
     pub dockerfile: String,
     pub names: Vec<ImageReference>,
+    /// A repository in which the image gets a tag that is made of its ID.
+    pub repository: Option<String>,
     pub target: Option<String>,
     pub arguments: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
@@ -39,6 +41,17 @@ pub struct BuildOrder {
     pub network: Option<String>,
     /// `NAME:ADDRESS` each.
     pub extra_hosts: Vec<String>,
+}
+
+/// The image that a build has made.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuildSummary {
+    pub id: Digest,
+    /// Those of the order, and last the one in its repository.
+    pub names: Vec<ImageReference>,
+    pub architecture: String,
+    /// The TCP ports that the image exposes.
+    pub ports: Vec<u16>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -66,8 +79,8 @@ enum FromBuilder {
     Send(Vec<u32>),
     Secret(String),
     Login(String),
-    /// The last message: the ID of the image, or why there is none.
-    Result(Result<Digest, String>),
+    /// The last message: the image, or why the build has failed.
+    Result(Result<BuildSummary, String>),
 }
 
 fn framed(stream: BoxedStream) -> Framed<BoxedStream, LengthDelimitedCodec> {

@@ -5,6 +5,7 @@
 pub mod changes;
 pub mod disk_cache;
 mod peers;
+pub mod pushed;
 pub mod records;
 pub mod shared;
 

@@ -156,6 +156,19 @@ impl ImageRecords {
         })
     }
 
+    /// The loaded images whose fully qualified names begin with this text.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn with_prefix(
+        &self,
+        prefix: &str,
+        read: Read,
+    ) -> Result<Vec<SharedImage>, RpcError> {
+        let found = self.0.range(Range::prefix(format!("{PREFIX}{prefix}")), read).await;
+        found.map_err(|e| RpcError::internal(&e))?.kvs.iter().map(|kv| decode(&kv.value)).collect()
+    }
+
     /// What tells this cluster from others that were restored from the same state, and from their
     /// original: an ID that each restore chooses. `0` if there was none.
     ///

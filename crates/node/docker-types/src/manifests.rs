@@ -12,7 +12,7 @@ use crate::spec::{self, ReferenceKind, ReferencedObject, References, ServiceTarg
 
 /// The bodies of requests to `/networks/create`, `/secrets/create`, `/configs/create` and
 /// `/services/create`.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct CreateRequests {
     pub networks: Vec<Value>,
     pub secrets: Vec<Value>,

@@ -22,6 +22,7 @@ mod refused;
 mod resources;
 mod security;
 mod service;
+mod sidecars;
 mod stated;
 mod template;
 #[cfg(test)]
@@ -58,7 +59,10 @@ use endpoint::ServiceOwner;
 pub use endpoint::{INGRESS, published_ports, task_host_ports};
 pub(crate) use files::CONTENT_KEY;
 use own_labels::OwnLabels;
-pub use own_labels::{LABEL_DEVICES, LABEL_PRIVILEGED, LABEL_SCHEDULE};
+pub use own_labels::{
+    LABEL_DEVICES, LABEL_PRIVILEGED, LABEL_READY_PORT, LABEL_RESTART_ON_CHANGE, LABEL_SCHEDULE,
+    LABEL_SIDECARS,
+};
 pub use placement::placement_warnings;
 use references::NoReferences;
 pub(crate) use references::ReferencedObject;
@@ -177,6 +181,8 @@ pub fn build(
     mounts::write(&container.mounts, &mut draft)?;
     files::write(container, references, &mut draft)?;
     task.log_driver.iter().try_for_each(|driver| logs::write(driver, &mut draft))?;
+    program::write_ready_port(own.ready_port, &mut draft);
+    own.sidecars.iter().try_for_each(|label| sidecars::write(label, references, &mut draft))?;
     let networks = if task.networks.is_empty() { &spec.networks } else { &task.networks };
     let networks = attachments::write(networks, references, &mut draft)?;
     let endpoint = spec.endpoint_spec.clone().unwrap_or_default();
@@ -214,6 +220,8 @@ pub fn build(
         (ANNOTATION_WAIT_FOR_NODE, own.waits_for_node.map(|waits| waits.to_string())),
         (LABEL_ROUTES, own.routes),
         (LABEL_AUTOSCALE, own.autoscale),
+        (LABEL_READY_PORT, own.ready_port.map(|port| port.to_string())),
+        (LABEL_SIDECARS, own.sidecars),
     ] {
         names::set_annotation(&mut workload, name, value);
     }
@@ -271,6 +279,8 @@ pub fn read(
             .and_then(|text| text.parse().ok()),
         routes: own_labels::read_routes(&meta.annotations, &mode),
         autoscale: meta.annotations.get(LABEL_AUTOSCALE).cloned(),
+        ready_port: meta.annotations.get(LABEL_READY_PORT).and_then(|port| port.parse().ok()),
+        sidecars: meta.annotations.get(LABEL_SIDECARS).cloned(),
     };
     let mut labels = names::shown_labels(meta);
     own.add_to(&mut labels);

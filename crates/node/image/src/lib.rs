@@ -35,6 +35,6 @@ pub use registry::{
     LoginError, PushedImage, RegistryConfig, RegistryMirror, RemoteImage, check_login, web_client,
 };
 pub use store::{
-    BuildCache, CacheDirectory, CacheKind, CacheRecord, ImageLayout, ImageStore, LayerStack,
-    Scratch,
+    BlobPin, BuildCache, CacheDirectory, CacheKind, CacheRecord, ImageLayout, ImageStore,
+    LayerStack, PushedManifest, Scratch,
 };

@@ -9,6 +9,7 @@ mod layers;
 mod layout;
 mod names;
 mod pins;
+mod uploads;
 
 use std::collections::HashSet;
 use std::io::Read;
@@ -42,6 +43,7 @@ pub use self::layout::ImageLayout;
 pub(crate) use self::names::NameAssignment;
 use self::names::{ImageNames, assemble};
 pub(crate) use self::pins::{PinSession, Pins};
+pub use self::uploads::{BlobPin, PushedManifest};
 
 /// The image store. Clones share it. Only one process can have it open.
 #[derive(Clone)]

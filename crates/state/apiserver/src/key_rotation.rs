@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use pontoon_model::resource::SECRETS;
+use pontoon_model::resource::ENCRYPTED;
 use pontoon_model::status::Status;
 use pontoon_store::{
     Compare, DeleteRange, KeyValue, Put, Range, RangeResponse, Read, Txn, WatchRequest, prefix_end,
@@ -210,22 +210,34 @@ impl<'s> KeyRotation<'s> {
         Ok(if is_written { Reencryption::Written } else { Reencryption::NotNeeded })
     }
 
-    /// The first stored Secrets after this key; an empty key means the beginning.
+    /// The first stored Secrets, or else other encrypted objects, after this key. An empty key means
+    /// the beginning.
     async fn stored_secrets(&self, last_key: &[u8]) -> Result<RangeResponse, Status> {
-        let prefix = SECRETS.prefix(None);
-        let end = Some(prefix_end(prefix.as_bytes()));
-        let key = match last_key {
-            [] => Bytes::from(prefix),
-            // The smallest key after it.
-            last_key => Bytes::from([last_key, &[0]].concat()),
-        };
-        let range = Range { key, end, limit: PAGE, ..Range::default() };
-        self.storage.store().range(range, Read::Local).await.map_err(|error| read_error(&error))
+        let mut page = RangeResponse::default();
+        for resource in ENCRYPTED {
+            let prefix = Bytes::from(resource.prefix(None));
+            let end = prefix_end(&prefix);
+            // The smallest key after the last one.
+            let key = prefix.max(Bytes::from([last_key, &[0]].concat()));
+            if key >= end {
+                continue;
+            }
+
+            let range = Range { key, end: Some(end), limit: PAGE, ..Range::default() };
+            let found = self.storage.store().range(range, Read::Local).await;
+            let found = found.map_err(|error| read_error(&error))?;
+            page.kvs.extend(found.kvs);
+            if found.more {
+                return Ok(RangeResponse { more: true, ..page });
+            }
+        }
+        Ok(page)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use pontoon_model::resource::SECRETS;
     use pontoon_model::status::InnerReason;
     use serde_json::json;
 

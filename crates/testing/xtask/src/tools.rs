@@ -21,7 +21,8 @@ use crate::workspace::Workspace;
 const KUBECTL: conda::Package = conda::Package { name: "kubernetes-client", version: "1.32.3" };
 
 /// Programs from conda-forge, which Debian lacks or has in too old a version.
-const CONDA_PROGRAMS: [(&str, conda::Package); 10] = [
+const CONDA_PROGRAMS: [(&str, conda::Package); 12] = [
+    ("crane", conda::Package { name: "crane", version: "0.21.6" }),
     ("docker", conda::Package { name: "docker-cli", version: "28.3.1" }),
     ("docker-buildx", conda::Package { name: "docker-buildx", version: "0.34.1" }),
     ("docker-compose", conda::Package { name: "docker-compose", version: "5.5.1" }),
@@ -32,6 +33,7 @@ const CONDA_PROGRAMS: [(&str, conda::Package); 10] = [
     // Debian's cannot discover the targets of Kubernetes, and this one has no promtool.
     ("prometheus", conda::Package { name: "prometheus", version: "2.34.0" }),
     ("restic", conda::Package { name: "restic", version: "0.18.1" }),
+    ("skopeo", conda::Package { name: "skopeo", version: "1.22.0" }),
     ("traefik", conda::Package { name: "traefik", version: "3.7.1" }),
     // A server for S3.
     ("weed", conda::Package { name: "seaweedfs", version: "4.18" }),

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use pontoon_go_compat::size;
 use serde_json::{Value, json};
 
@@ -9,6 +11,7 @@ use super::{ServiceContext, ServiceDraft};
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader};
 use crate::files::normal;
+use crate::names::content_name;
 use crate::objects::{DeclaredVolume, JsonMembers, own_path, put};
 use crate::short::ShortMount;
 
@@ -17,6 +20,8 @@ const BIND: &str = "bind";
 const TMPFS: &str = "tmpfs";
 const SHARED_MEMORY: &str = "/dev/shm";
 const SHARED_MEMORY_MODE: u32 = 0o1777;
+/// A bound file may be a script.
+const BOUND_FILE_MODE: u32 = 0o555;
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 /// Options for SELinux and for Docker Desktop, and options that are the default.
 const OPTIONS_WITHOUT_EFFECT: [&str; 6] =
@@ -32,6 +37,9 @@ pub(super) fn read(
     draft: &mut ServiceDraft,
 ) -> ComposeResult<()> {
     for item in fields.read("volumes", ComposeField::items)?.unwrap_or_default() {
+        if context.scope.loader.is_kept && bind_own_file(&item, context, draft)? {
+            continue;
+        }
         let mount = match item.node.text() {
             Some(text) => read_short(&item, text, context)?,
             None => read_long(&item, context)?,
@@ -55,6 +63,48 @@ pub(super) fn read(
         draft.mounts.push(json!({"Type": TMPFS, "Target": SHARED_MEMORY, "TmpfsOptions": options}));
     }
     Ok(())
+}
+
+/// Makes a secret of a file of the project that a kept stack binds, because the nodes do not have
+/// it. Returns whether the item is such a bind.
+fn bind_own_file(
+    item: &ComposeField<'_>,
+    context: &mut ServiceContext<'_>,
+    draft: &mut ServiceDraft,
+) -> ComposeResult<bool> {
+    let member = |name| item.node.map()?.get(name)?.text();
+    let (source, target, is_read_only) = match item.node.text().and_then(ShortMount::parse) {
+        Some(mount) if mount.is_path() => {
+            (mount.source, mount.target, mount.options.contains(&"ro"))
+        }
+        _ if member("type") == Some(BIND) => {
+            let [source, target] = ["source", "target"].map(|name| member(name).unwrap_or("/"));
+            (source, target, member("read_only") == Some("true"))
+        }
+        _ => return Ok(false),
+    };
+    let (scope, target) = (context.scope, clean(target));
+    let path = scope.loader.host_path(item.node.place.directory(), source);
+    if source.starts_with('/') || !scope.loader.exists(Path::new(&path)) {
+        return Ok(false);
+    }
+
+    let content = scope.loader.bytes(Path::new(&path)).map_err(|error| item.error(error))?;
+    if content.is_empty() {
+        return Err(item.error(format!("{source} is empty; use a volume for data")));
+    }
+    if !is_read_only {
+        context.notices.push(item.message(format!("the tasks get a read-only copy of {source}")));
+    }
+
+    let name = content_name(&scope.scoped(&format!("{}{target}", context.name)));
+    let (labels, data) = (scope.labels([].into()), STANDARD.encode(content));
+    draft.bound_files.push(json!({"Name": name, "Labels": labels, "Data": data}));
+    let file = json!({"Name": target, "UID": "0", "GID": "0", "Mode": BOUND_FILE_MODE});
+    if let Value::Array(secrets) = draft.container.entry("Secrets").or_insert_with(|| json!([])) {
+        secrets.push(json!({"File": file, "SecretName": name}));
+    }
+    Ok(true)
 }
 
 fn read_short(

@@ -51,6 +51,29 @@ pub(super) fn read(
     Ok(())
 }
 
+/// Reads `x-pre_deploy`, as the members that it replaces in the container.
+pub(super) fn read_pre_deploy(
+    fields: &mut FieldReader<'_>,
+    context: &mut ServiceContext<'_>,
+) -> ComposeResult<Option<JsonMembers>> {
+    let Some(field) = fields.take("x-pre_deploy") else { return Ok(None) };
+    if !context.scope.loader.is_kept {
+        context.notices.push(field.message("has no effect: only `pontoon deploy` runs it"));
+        return Ok(None);
+    }
+
+    let (mut fields, mut changes) = (field.reader()?, JsonMembers::new());
+    let (program, arguments) = read_command(&mut fields, context)?;
+    if program.is_empty() && arguments.is_empty() {
+        return Err(field.error("needs the field `command`"));
+    }
+    put(&mut changes, "Command", program);
+    put(&mut changes, "User", fields.read("user", ComposeField::text)?);
+    changes.insert("Args".to_owned(), json!(arguments));
+    fields.refuse_others("is not supported; a step has `command`, `entrypoint` and `user`")?;
+    Ok(Some(changes))
+}
+
 /// Reads `entrypoint` and `command`.
 fn read_command(
     fields: &mut FieldReader<'_>,

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{ServiceContext, ServiceDraft, ports};
+use super::{DependencyCondition, ServiceContext, ServiceDependency, ServiceDraft, ports};
 use crate::error::ComposeResult;
 use crate::fields::{ComposeField, FieldReader, FieldsWithoutEffect};
 use crate::merge::as_hosts;
@@ -16,7 +16,8 @@ pub(crate) const DEFAULT_NETWORK: &str = "default";
 pub(crate) const NO_NETWORK: &str = "none";
 /// The host's own network, which has no names.
 const HOST_NETWORK: &str = "host";
-const SHARED_NETWORK: &str = "tasks cannot share a network stack, since each may run on another node; put both services into one network, or run the project with `docker compose` on one node";
+const SHARED_NETWORK: &str =
+    "the container may be on another node; use `service:NAME`, or a network";
 const ADDRESSES: &str = "the cluster chooses addresses; use names";
 
 /// Fields of a service's networks that have no effect here.
@@ -93,7 +94,14 @@ fn read_networks(
                 context.notices.extend(fields.take("ports").map(|ports| ports.message(why)));
             }
             HOST_NETWORK => return Ok(vec![json!({"Target": HOST_NETWORK})]),
-            other if other.starts_with("service:") || other.starts_with("container:") => {
+            other if let Some(service) = other.strip_prefix("service:") => {
+                let (service, condition) = (service.to_owned(), DependencyCondition::Started);
+                let place = mode.place();
+                draft.host =
+                    Some(ServiceDependency { service, condition, is_required: true, place });
+                return Ok(Vec::new());
+            }
+            other if other.starts_with("container:") => {
                 return Err(mode.error(format!("{other} is not supported: {SHARED_NETWORK}")));
             }
             other => {

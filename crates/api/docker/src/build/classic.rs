@@ -39,12 +39,19 @@ pub(super) async fn build(
     let mut request = parse_request(call)?;
     let names = parse_names(call.query.all("t").map(String::as_str))?;
     let filename = call.parameter("dockerfile").unwrap_or("Dockerfile").to_owned();
-    let imports_cache = !json_parameter::<Vec<String>>(call, "cachefrom")?.is_empty();
+    let cache_sources: Vec<String> = json_parameter(call, "cachefrom")?;
+    let imports_cache = !cache_sources.is_empty();
     let format = match call.parameter("version") {
         _ if call.flag("q") => LineFormat::Quiet,
         Some("2") => LineFormat::BuildKit,
         _ => LineFormat::Classic,
     };
+
+    // To Docker's first builder, these images are the only cache.
+    let is_missing = |name: &String| crate::images::find(server, name).is_err();
+    if imports_cache && format != LineFormat::BuildKit && cache_sources.iter().all(is_missing) {
+        request.uncached = Some(Vec::new());
+    }
 
     let client = match (call.parameter("remote"), call.parameter("session")) {
         (Some(FROM_SESSION), Some(session)) => {

@@ -54,6 +54,7 @@ pub(crate) async fn commit(
     let (created, author, comment) =
         (Timestamp::now().to_string(), text("author"), text("comment"));
     let image = &mut built.document;
+    image.parent = container.read(|record| record.image_id.clone());
     image.config =
         ContainerDefaults { shell: std::mem::take(&mut image.config.shell), ..document.config };
     (image.created, image.author, image.comment) =

@@ -31,7 +31,7 @@ pub(super) async fn inspect(
         "Id": image.id.to_string(),
         "RepoTags": named.as_ref().map(NamedImage::tags),
         "RepoDigests": named.as_ref().map(NamedImage::digests),
-        "Parent": "",
+        "Parent": text("parent"),
         "Comment": text("comment"),
         "Created": time(created(&image)),
         "Container": "",

@@ -1,6 +1,6 @@
 //! Connects the page's server to a manager's APIs, roles and audit log.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -67,6 +67,19 @@ fn has_host_port(pod: &Pod, port: u16) -> bool {
 }
 
 impl PageBackend for ManagerBackend {
+    fn webhook(
+        &self,
+        address: Option<IpAddr>,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        let Identity { user, groups, .. } = Identity::anonymous();
+        let client =
+            AuditedClient { api: pontoon_audit::PAGE, user, groups, certificate: None, address };
+        let mut audit = RequestAudit::begin(&request, || client);
+        let response = self.manager.kube.serve(Identity::anonymous(), audit.attach(request));
+        Box::pin(async move { audit.finish(response.await) })
+    }
+
     fn permissions(&self, grant: &Grant) -> Arc<dyn Permissions> {
         let (api, identity) = (self.manager.kube.clone(), identity(grant));
         Arc::new(move |action: &Action<'_>| {

@@ -88,6 +88,8 @@ pub(super) fn mark_dependents(
         let states = change.states().filter_map(|state| state.get::<PersistentVolume>());
         outdated.mark(List::Volumes, states.filter_map(|volume| volumes::claim_of(volume)));
         outdated.mark(List::Pods, volumes::pods_with_named(cache, change));
+    } else if key.is(pontoon_model::resource::STACKS) {
+        outdated.mark(List::Apps, apps::of_changed_stack(change, cache));
     } else if key.is(NODES) {
         let [old, new] = [&change.old, &change.new]
             .map(|node| node.as_ref()?.get::<Node>().map(|node| node.is_recorded_down()));

@@ -11,7 +11,7 @@ use crate::endpoint::{Action, Permissions};
 pub(super) const AUTOSCALERS: &str = "horizontalpodautoscalers";
 
 /// The resources that rows are made of.
-const SHOWN: [&str; 21] = [
+const SHOWN: [&str; 22] = [
     "configmaps",
     "controllerrevisions",
     "cronjobs",
@@ -32,6 +32,7 @@ const SHOWN: [&str; 21] = [
     "replicationcontrollers",
     "secrets",
     "services",
+    "stacks",
     "statefulsets",
 ];
 

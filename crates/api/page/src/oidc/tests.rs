@@ -32,6 +32,14 @@ impl Transport for NoPeers {
 struct Echo;
 
 impl PageBackend for Echo {
+    fn webhook(
+        &self,
+        _: Option<std::net::IpAddr>,
+        _: Request<Incoming>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        unreachable!("the tests send no webhook")
+    }
+
     fn permissions(&self, _: &Grant) -> Arc<dyn Permissions> {
         Arc::new(|_: &Action<'_>| false)
     }

@@ -1,5 +1,7 @@
 //! Docker's API on a member: its membership status, and the requests that managers forward to it.
 
+use std::sync::Arc;
+
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use pontoon_agent_state::Assignments;
@@ -8,10 +10,12 @@ use pontoon_cluster::identity::NodeRole;
 use pontoon_cluster::quorum::is_alive;
 use pontoon_cluster::rpc::RpcError;
 use pontoon_dialect::DialectContext;
+use pontoon_distribution::changes::ImageNode;
 use pontoon_docker_swarm::{SwarmManager, SwarmMembership, SwarmState, SwarmTrust};
 use pontoon_docker_types::error::DockerError;
 use pontoon_engine::{containers, mirrors, volumes};
 use pontoon_http::Body;
+use pontoon_stacks::StackHost;
 
 use super::ClusterMember;
 
@@ -38,6 +42,27 @@ impl ClusterMember {
                 server.follow_cluster(view).await;
             });
         }
+    }
+
+    /// On a manager, serves stacks, builds and the registry until this member stops. Does nothing
+    /// from the second time on.
+    pub(crate) fn serve_deployments(&self, server: &DockerServer, images: Arc<dyn ImageNode>) {
+        let (context, is_first) = (self.context(), self.inner.docker.get().is_none());
+        let Some(manager) = context.manager.clone().filter(|_| is_first) else { return };
+
+        self.spawn_until_stop(pontoon_registry::run(
+            manager.clone(),
+            Arc::clone(&images),
+            context.membership.cluster_ports.kube,
+        ));
+        self.spawn_until_stop(pontoon_stacks::run(StackHost {
+            manager,
+            address: context.membership.addresses().public,
+            builder: server.builder().clone(),
+            docker_socket: self.inner.config.docker_socket(),
+            images,
+            stop: context.stop.clone(),
+        }));
     }
 
     /// Keeps a mirror in the cluster for each container of `docker run`, until this member stops.

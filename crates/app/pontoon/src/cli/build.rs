@@ -40,6 +40,8 @@ pub(crate) struct BuildOptions {
     /// Pull the base images, even if this node has them
     #[arg(long)]
     pub pull: bool,
+    #[command(flatten)]
+    pub cluster: super::ClusterChoice,
 }
 
 /// Where the value of a secret is.

@@ -1,37 +1,34 @@
-//! `pontoon build`, and the builds of `pontoon compose up`.
+//! `pontoon build`, and the builds of `pontoon deploy` and `pontoon compose up`.
 
-use std::collections::HashMap;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use http::header::{CONNECTION, HOST, UPGRADE};
-use http::{Request, StatusCode};
+use http::header::{CONNECTION, UPGRADE};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use indicatif::HumanBytes;
 use pontoon_builder::{
-    BuildEvent, BuildOrder, LocalBuild, STREAM_PROTOCOL, StepKind, StepOutcome, order_build,
+    BuildEvent, BuildOrder, BuildSummary, LocalBuild, STREAM_PROTOCOL, order_build,
 };
-use pontoon_compose::{BuildSource, ImageBuild};
+use pontoon_compose::ImageBuild;
 use pontoon_config::docker_socket_in;
-use pontoon_http::{BoxedStream, client, full};
-use pontoon_image::Digest;
+use pontoon_http::{Body, BoxedStream, client, full};
+use pontoon_image::ImageReference;
+use pontoon_stacks::{BUILDS_PATH, BuildLines, SourceTree, build_of, read_dockerfile};
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 
 use crate::cli::{BuildOptions, Global, SecretSource};
-use crate::client::DaemonClient;
+use crate::client::{DaemonClient, error_for_status, request};
 use crate::output::{self, Spinner};
 
 /// The name of the context among a build's directories.
 const CONTEXT: &str = "";
 
 /// Builds a Dockerfile.
-pub(super) async fn run(
-    daemon: &DaemonClient,
-    global: &Global,
-    options: BuildOptions,
-) -> anyhow::Result<()> {
+pub(super) async fn run(global: &Global, options: BuildOptions) -> anyhow::Result<()> {
     let directory = std::fs::canonicalize(&options.directory)
         .with_context(|| format!("open {}", options.directory.display()))?;
     // Not `latest`: a directory is often named after the image that its Dockerfile begins with.
@@ -40,6 +37,7 @@ pub(super) async fn run(
     let names = if options.tag.is_empty() { vec![default_name()] } else { options.tag };
 
     let order = BuildOrder {
+        names: parse_names(&names)?,
         target: options.target,
         arguments: options.build_arg.into_iter().filter_map(with_variable).collect(),
         labels: options.label.into_iter().collect(),
@@ -48,13 +46,18 @@ pub(super) async fn run(
         network: options.network,
         ..BuildOrder::default()
     };
-    let mut build = local_build(order, &names, directory.clone())?;
-    read_dockerfile(&mut build, &options.file.unwrap_or_else(|| directory.join("Dockerfile")))?;
+    let directories = [(CONTEXT.to_owned(), directory.clone())].into();
+    let mut build = LocalBuild { order, directories, ..LocalBuild::default() };
+    let dockerfile = options.file.unwrap_or_else(|| directory.join("Dockerfile"));
+    read_dockerfile(&SourceTree::Local, &dockerfile, &mut build).map_err(anyhow::Error::msg)?;
     build.secrets = options.secret.into_iter().map(read_secret).collect::<anyhow::Result<_>>()?;
 
-    // Its error says how to start the daemon.
-    daemon.connect().await?;
-    let id = send(global, &build).await?;
+    let cluster = DaemonClient::choose(global, &options.cluster).await?;
+    let stream = match cluster.is_remote() {
+        true => connect_to_manager(&cluster, "").await?,
+        false => connect_to_node(global).await?,
+    };
+    let id = self::order(stream, build).await?.id;
     let result = json!({ "id": id.to_string(), "references": names });
     output::print_result(
         global.output,
@@ -65,56 +68,22 @@ pub(super) async fn run(
 
 /// Builds the image of a service.
 pub(super) async fn build_service(global: &Global, wanted: &ImageBuild) -> anyhow::Result<()> {
-    let ImageBuild { service, image, build: from } = wanted.clone();
+    let ImageBuild { service, image, build: from } = wanted;
     output::note(&format!("building {image} for the service {service}"));
     from.notices.iter().for_each(|notice| output::note(&format!("warning: {notice}")));
 
-    let order = BuildOrder {
-        target: from.target,
-        arguments: from.arguments,
-        labels: from.labels,
-        ignores_cache: from.ignores_cache,
-        pulls: from.pulls,
-        network: from.network,
-        extra_hosts: from.extra_hosts,
-        ..BuildOrder::default()
-    };
-    let mut build = local_build(order, &[vec![image], from.tags].concat(), from.context)?;
-    build.secrets = from.secrets;
-    for (name, source) in from.contexts {
-        match source {
-            BuildSource::Directory(path) => drop(build.directories.insert(name, path)),
-            BuildSource::Image(image) | BuildSource::Service(image) => {
-                drop(build.order.aliases.insert(name, image))
-            }
-        }
-    }
-    match from.inline_dockerfile {
-        Some(text) => build.order.dockerfile = text,
-        None => read_dockerfile(&mut build, &from.dockerfile)?,
-    }
-
-    send(global, &build).await.map(drop).with_context(|| format!("build the service {service}"))
+    let mut build = build_of(&SourceTree::Local, wanted).map_err(anyhow::Error::msg)?;
+    build.order.names = parse_names(&[std::slice::from_ref(image), &from.tags].concat())?;
+    let built = order(connect_to_node(global).await?, build).await;
+    built.map(drop).with_context(|| format!("build the service {service}"))
 }
 
-fn local_build(
-    mut order: BuildOrder,
-    names: &[String],
-    context: PathBuf,
-) -> anyhow::Result<LocalBuild> {
+fn parse_names(names: &[String]) -> anyhow::Result<Vec<ImageReference>> {
     let parse = |name: &String| {
         name.parse()
             .with_context(|| format!("{name:?} cannot name an image; choose another with --tag"))
     };
-    order.names = names.iter().map(parse).collect::<anyhow::Result<_>>()?;
-
-    let directories = [(CONTEXT.to_owned(), context)].into();
-    Ok(LocalBuild {
-        order,
-        directories,
-        docker_config: docker_config().unwrap_or_default(),
-        ..LocalBuild::default()
-    })
+    names.iter().map(parse).collect()
 }
 
 /// The file in which `docker login` keeps credentials.
@@ -122,19 +91,6 @@ fn docker_config() -> Option<Value> {
     let default = || std::env::home_dir().map(|home| home.join(".docker"));
     let directory = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(default)?;
     serde_json::from_slice(&std::fs::read(directory.join("config.json")).ok()?).ok()
-}
-
-/// Reads a Dockerfile, and its own list of ignored files if it has one.
-fn read_dockerfile(build: &mut LocalBuild, path: &Path) -> anyhow::Result<()> {
-    let read =
-        |path: &Path| std::fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    let lower_case = path.ends_with("Dockerfile").then(|| path.with_file_name("dockerfile"));
-    let text =
-        read(path).or_else(|error| lower_case.and_then(|path| read(&path).ok()).ok_or(error));
-
-    build.order.dockerfile = text.with_context(|| format!("read {}", path.display()))?;
-    build.ignored = read(&path.with_added_extension("dockerignore")).ok();
-    Ok(())
 }
 
 /// `NAME=VALUE`, or `NAME` with the value of that variable if it is set.
@@ -158,22 +114,44 @@ fn read_secret((id, source): (String, SecretSource)) -> anyhow::Result<(String, 
     Ok((id, value))
 }
 
-async fn send(global: &Global, build: &LocalBuild) -> anyhow::Result<Digest> {
-    let mut progress = BuildProgress { spinner: output::spinner(""), steps: HashMap::new() };
-    Ok(order_build(connect(global).await?, build, &mut |event| progress.show(event)).await?)
+/// Has a builder build, with the user's logins at registries, and shows its progress.
+pub(super) async fn order(stream: BoxedStream, build: LocalBuild) -> anyhow::Result<BuildSummary> {
+    let build = LocalBuild { docker_config: docker_config().unwrap_or_default(), ..build };
+    let (spinner, mut lines) = (output::spinner(""), BuildLines::default());
+    Ok(order_build(stream, &build, &mut |event| show(&spinner, &mut lines, &event)).await?)
 }
 
 /// Opens a stream to this node's builder.
-async fn connect(global: &Global) -> anyhow::Result<BoxedStream> {
+async fn connect_to_node(global: &Global) -> anyhow::Result<BoxedStream> {
     let socket = docker_socket_in(&global.run_dir);
     let stream = UnixStream::connect(&socket)
         .await
         .with_context(|| format!("connect to {}", socket.display()))?;
-    let request =
-        Request::post("/build/stream").header(HOST, "pontoon").header(CONNECTION, "Upgrade");
-    let request = request.header(UPGRADE, STREAM_PROTOCOL).body(full(""))?;
+    let (response, _connection) =
+        client::send(Box::new(stream), upgrade_request("/build/stream")?).await?;
+    upgraded(response).await
+}
 
-    let (response, _connection) = client::send(Box::new(stream), request).await?;
+/// Opens a stream to a manager's builder, for a stack or for none.
+pub(super) async fn connect_to_manager(
+    cluster: &DaemonClient,
+    stack: &str,
+) -> anyhow::Result<BoxedStream> {
+    let response = cluster.send(upgrade_request(&format!("{BUILDS_PATH}/{stack}"))?).await?;
+    match response.status() {
+        StatusCode::NOT_FOUND => upgraded(response).await,
+        _ => upgraded(error_for_status(response).await?).await,
+    }
+}
+
+fn upgrade_request(path: &str) -> anyhow::Result<Request<Body>> {
+    let mut request = request(Method::POST, path, full(""))?;
+    request.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    request.headers_mut().insert(UPGRADE, HeaderValue::from_static(STREAM_PROTOCOL));
+    Ok(request)
+}
+
+async fn upgraded(response: Response<Incoming>) -> anyhow::Result<BoxedStream> {
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         bail!(
             "the daemon cannot build for this version of the command; upgrade the daemon, or use its own binary"
@@ -182,47 +160,23 @@ async fn connect(global: &Global) -> anyhow::Result<BoxedStream> {
     Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await?)))
 }
 
-/// Shows a build on standard error.
-struct BuildProgress {
-    spinner: Spinner,
-    /// The title of each running step, until it is printed with its first output or at its end.
-    steps: HashMap<u32, (String, bool)>,
-}
-
-impl BuildProgress {
-    fn show(&mut self, event: BuildEvent) {
-        match event {
-            BuildEvent::Begin { step, text, kind } => {
-                let (title, is_instruction) = match kind {
-                    StepKind::Internal => (text, false),
-                    StepKind::Instruction { label: Some(label), .. } => {
-                        (format!("[{label}] {text}"), true)
-                    }
-                    StepKind::Instruction { label: None, .. } => return,
-                };
-                self.spinner.set_message(title.clone());
-                self.steps.insert(step, (output::one_line(&title), is_instruction));
-            }
-            BuildEvent::Output { step, bytes, .. } => {
-                self.steps
-                    .remove(&step)
-                    .into_iter()
-                    .for_each(|(title, _)| self.spinner.note(&title));
-                self.spinner.suspend(|| drop(std::io::stderr().write_all(&bytes)));
-            }
-            BuildEvent::Transfer { step, current, total, .. } => {
-                let Some((title, _)) = self.steps.get(&step) else { return };
-                let total =
-                    total.map(|total| format!(" of {}", HumanBytes(total))).unwrap_or_default();
-                self.spinner.set_message(format!("{title}: {}{total}", HumanBytes(current)));
-            }
-            BuildEvent::End { step, outcome } => match (self.steps.remove(&step), outcome) {
-                (Some((title, true)), StepOutcome::Cached) => {
-                    self.spinner.note(&format!("{title} (cached)"))
-                }
-                (Some((title, true)), _) => self.spinner.note(&title),
-                _ => {}
-            },
-        }
+/// Shows an event of a build on standard error.
+fn show(spinner: &Spinner, lines: &mut BuildLines, event: &BuildEvent) {
+    let text = lines.text(event);
+    if !text.is_empty() {
+        spinner.suspend(|| drop(std::io::stderr().write_all(&text)));
     }
+
+    let (step, amount) = match event {
+        BuildEvent::Begin { step, .. } => (step, String::new()),
+        BuildEvent::Transfer { step, current, total, .. } => {
+            let total = total.map(|total| format!(" of {}", HumanBytes(total))).unwrap_or_default();
+            (step, format!(": {}{total}", HumanBytes(*current)))
+        }
+        BuildEvent::Output { .. } | BuildEvent::End { .. } => return,
+    };
+    lines
+        .title(*step)
+        .into_iter()
+        .for_each(|title| spinner.set_message(format!("{title}{amount}")));
 }

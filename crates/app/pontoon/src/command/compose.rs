@@ -1,5 +1,6 @@
 //! `pontoon compose`: runs Compose files by the daemon's Docker API.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -33,6 +34,7 @@ pub(super) async fn run(
                 removes_orphans: remove_orphans,
                 waits: !detach,
                 timeout: Duration::from_secs(wait_timeout.into()),
+                is_kept: false,
             };
             let name = stack.name.clone();
             up(&engine(client, global).await?, global, stack, (build, options)).await?;
@@ -84,17 +86,21 @@ async fn up(
 
 /// The project that the options name.
 fn project(files: ComposeFiles) -> anyhow::Result<ProjectOptions> {
-    // Other variables cannot be in a file.
-    let environment = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     Ok(ProjectOptions {
         files: files.file,
         directory: std::env::current_dir().context("find the working directory")?,
         name: files.project_name,
         profiles: files.profile,
         env_files: files.env_file,
-        environment: environment.collect(),
+        environment: environment(),
     })
+}
+
+/// The variables of the shell that are UTF-8. Others cannot be in a file.
+pub(super) fn environment() -> BTreeMap<String, String> {
+    let all = std::env::vars_os();
+    all.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect()
 }
 
 /// Loads the files, and prints what the cluster does not honour.

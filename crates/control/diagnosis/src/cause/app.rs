@@ -24,6 +24,12 @@ pub enum AppCause {
     /// The newest finished Job of a CronJob has failed.
     LastJobFailed(String),
     AutoscalerFailed(String),
+    /// The newest version of its stack does not run.
+    NotDeployed {
+        stack: String,
+        what: String,
+        why: String,
+    },
 }
 
 impl AppCause {
@@ -44,6 +50,9 @@ impl AppCause {
             }
             Self::JobFailed(why) => format!("The job has failed: {}", clause(why)),
             Self::LastJobFailed(why) => format!("The last job has failed: {}", clause(why)),
+            Self::NotDeployed { stack, what, why } => {
+                format!("{what} (see `pontoon stack logs {stack}`): {}", clause(why))
+            }
             Self::AutoscalerFailed(why) => {
                 format!("The autoscaler does not scale: {}", clause(why))
             }

@@ -43,8 +43,18 @@ pub(super) fn check(pod: &CheckedPod<'_>, is_restricted: bool) -> Option<Violati
     // Read as the node reads it, which ignores an annotation that it cannot read.
     let text = pod.annotations[ANNOTATION_CONTAINER].as_str()?;
     let settings: ContainerSettings = serde_json::from_str(text).ok()?;
+    let forbidden = forbidden(&settings, pod, is_restricted);
+    let detail = format!("annotation {ANNOTATION_CONTAINER} must not set {}", forbidden.join(", "));
+    (!forbidden.is_empty()).then_some(Violation { reason: "Docker settings", detail })
+}
+
+fn forbidden(
+    settings: &ContainerSettings,
+    pod: &CheckedPod<'_>,
+    is_restricted: bool,
+) -> Vec<String> {
     let mut forbidden = Vec::new();
-    for (name, _) in set_fields(&settings) {
+    for (name, _) in set_fields(settings) {
         match name.as_str() {
             "oomScoreAdj" => {
                 let is_protected = settings.oom_score_adj.is_some_and(|score| score < 0);
@@ -59,12 +69,15 @@ pub(super) fn check(pod: &CheckedPod<'_>, is_restricted: bool) -> Option<Violati
                 let what = volume_fault(volume, pod.namespace, is_restricted)?;
                 Some(format!("{what} for volume {}", quoted([name])))
             })),
+            "sidecars" => {
+                let sidecars = settings.sidecars.values();
+                forbidden.extend(sidecars.flat_map(|own| self::forbidden(own, pod, is_restricted)));
+            }
             name if HARMLESS.contains(&name) => {}
             name => forbidden.push(name.to_owned()),
         }
     }
-    let detail = format!("annotation {ANNOTATION_CONTAINER} must not set {}", forbidden.join(", "));
-    (!forbidden.is_empty()).then_some(Violation { reason: "Docker settings", detail })
+    forbidden
 }
 
 /// The fields that do not have their defaults.

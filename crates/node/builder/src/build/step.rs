@@ -35,7 +35,11 @@ impl Build<'_> {
             Some(action) => {
                 self.change_files(action, &step.text, state, uses_cache, reporter).await?
             }
-            None => false,
+            None if step.history.is_none() => false,
+            None => {
+                let key = json!([state.key, state.layers.chain_id(), step.text]).to_string();
+                self.builder.repeats_step(Digest::of(key.as_bytes())) && uses_cache
+            }
         };
 
         let empty_layer = state.layers.directories().len() == before;

@@ -10,12 +10,11 @@ use futures::future::BoxFuture;
 use futures::{SinkExt, StreamExt};
 use pontoon_dockerfile::{MAIN_CONTEXT, Patterns};
 use pontoon_http::BoxedStream;
-use pontoon_image::Digest;
 use serde_json::{Value, json};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 use super::directory::list;
-use super::{BuildOrder, FromBuilder, FromClient, encode, framed};
+use super::{BuildOrder, BuildSummary, FromBuilder, FromClient, encode, framed};
 use crate::context::ContextEntry;
 use crate::error::{BuildError, BuildResult};
 use crate::events::BuildEvent;
@@ -34,14 +33,16 @@ pub struct LocalBuild {
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// Docker's `config.json`.
     pub docker_config: Value,
+    /// Whether the directories are in another place each time. They are then known by their names.
+    pub is_temporary: bool,
 }
 
-/// Has a builder build, and returns the ID of the image.
+/// Has a builder build.
 pub fn order_build<'a>(
     stream: BoxedStream,
     build: &'a LocalBuild,
     report: &'a mut (dyn FnMut(BuildEvent) + Send),
-) -> BoxFuture<'a, BuildResult<Digest>> {
+) -> BoxFuture<'a, BuildResult<BuildSummary>> {
     Box::pin(async move {
         let mut client = Client { frames: framed(stream), build, listed: Vec::new() };
         let named = build.directories.keys().filter(|name| *name != MAIN_CONTEXT);
@@ -112,12 +113,13 @@ impl Client<'_> {
         }
 
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let purpose = self.build.order.names.first().map(|name| format!(", for {}", name.name()));
-        let identity = format!(
-            "{host}:{}{}",
-            fs::canonicalize(directory)?.display(),
-            purpose.unwrap_or_default()
-        );
+        let order = &self.build.order;
+        let purpose = order.repository.clone().or_else(|| Some(order.names.first()?.name()));
+        let purpose = purpose.map(|name| format!(", for {name}")).unwrap_or_default();
+        let identity = match self.build.is_temporary {
+            true => format!("the context {name:?}{purpose}"),
+            false => format!("{host}:{}{purpose}", fs::canonicalize(directory)?.display()),
+        };
         self.send(&FromClient::Listed(identity)).await.map(drop)
     }
 

@@ -12,8 +12,9 @@ use pontoon_image::{Digest, ImageReference, Keychain};
 use serde_json::json;
 use tokio::sync::{Mutex, mpsc};
 
-use super::{BuildOrder, FromBuilder, FromClient, encode, framed};
+use super::{BuildOrder, BuildSummary, FromBuilder, FromClient, encode, framed};
 use crate::builder::Builder;
+use crate::built::BuiltImage;
 use crate::context::{BuildContext, ContextListing};
 use crate::error::{BuildError, BuildResult};
 use crate::events::{Reporter, StepReporter};
@@ -23,11 +24,27 @@ use crate::request::{BuildClient, BuildRequest};
 const QUEUE: usize = 16;
 const ORDER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves one build, which ends if the client disconnects. Returns the ID and the names of its image.
+const GUEST_NETWORKS: [&str; 2] = ["default", "none"];
+/// The digits of an image's ID in its tag: too many to find another image for that tag.
+const TAG_DIGITS: usize = 16;
+
+/// A client that is not root on the node. It shares no cache with others, and its commands get
+/// neither the node's network nor a network of other containers.
+pub struct BuildGuest {
+    /// What tells it from other clients.
+    pub scope: String,
+    pub check_names: Box<CheckNames>,
+}
+
+/// Says why a guest may not give an image the names in an order.
+type CheckNames = dyn Fn(&BuildOrder) -> Result<(), String> + Send + Sync;
+
+/// Serves one build, which ends if the client disconnects.
 pub fn serve_build(
     builder: Builder,
     stream: BoxedStream,
-) -> BoxFuture<'static, Option<(Digest, Vec<ImageReference>)>> {
+    guest: Option<BuildGuest>,
+) -> BoxFuture<'static, Option<BuildSummary>> {
     Box::pin(async move {
         let (mut sink, mut frames) = framed(stream).split();
         let ((outgoing, mut to_send), (received, incoming)) =
@@ -45,7 +62,7 @@ pub fn serve_build(
             }
         };
 
-        let client = StreamClient { builder, outgoing, incoming: Mutex::new(incoming) };
+        let client = StreamClient { builder, guest, outgoing, incoming: Mutex::new(incoming) };
         tokio::select! {
             biased;
             (built, ()) = futures::future::join(client.run(), writing) => built,
@@ -56,6 +73,7 @@ pub fn serve_build(
 
 struct StreamClient {
     builder: Builder,
+    guest: Option<BuildGuest>,
     outgoing: mpsc::Sender<FromBuilder>,
     incoming: Mutex<mpsc::Receiver<FromClient>>,
 }
@@ -65,19 +83,15 @@ fn unexpected() -> BuildError {
 }
 
 impl StreamClient {
-    async fn run(self) -> Option<(Digest, Vec<ImageReference>)> {
+    async fn run(self) -> Option<BuildSummary> {
         let Ok(Ok(FromClient::Order(order, directories))) =
             tokio::time::timeout(ORDER_TIMEOUT, self.next()).await
         else {
             return None;
         };
 
-        let (names, (reporter, mut events)) = (order.names.clone(), Reporter::channel());
-        let building = async {
-            let reporter = reporter;
-            let built = self.builder.build(request(*order, directories), &self, &reporter).await?;
-            self.builder.export(&built, &names, &reporter).await.map(|image| image.id)
-        };
+        let (reporter, mut events) = Reporter::channel();
+        let building = self.build(*order, directories, reporter);
         let forwarding = async {
             while let Some(event) = events.recv().await {
                 self.send(FromBuilder::Event(event)).await;
@@ -86,7 +100,40 @@ impl StreamClient {
 
         let (result, ()) = tokio::join!(building, forwarding);
         self.send(FromBuilder::Result(result.clone().map_err(|error| error.to_string()))).await;
-        result.ok().map(|id| (id, names))
+        result.ok()
+    }
+
+    fn scope(&self) -> &str {
+        self.guest.as_ref().map_or("", |guest| &guest.scope)
+    }
+
+    async fn build(
+        &self,
+        order: BuildOrder,
+        directories: Vec<String>,
+        reporter: Reporter,
+    ) -> BuildResult<BuildSummary> {
+        if let Some(guest) = &self.guest {
+            (guest.check_names)(&order).map_err(BuildError::new)?;
+            if let Some(network) =
+                order.network.as_ref().filter(|n| !GUEST_NETWORKS.contains(&n.as_str()))
+            {
+                return Err(BuildError::new(format!(
+                    "only an administrator's own build may use the network {network}; use default or none"
+                )));
+            }
+        }
+
+        let (mut names, repository) = (order.names.clone(), order.repository.clone());
+        let request =
+            BuildRequest { scope: self.scope().to_owned(), ..request(order, directories) };
+        let built = self.builder.build(request, self, &reporter).await?;
+        names.extend(repository.map(|name| name_by_id(&name, &built)).transpose()?);
+        let id = self.builder.export(&built, &names, &reporter).await?.id;
+
+        let exposed = built.document.config.exposed_ports.keys();
+        let ports = exposed.filter_map(|port| port.trim_end_matches("/tcp").parse().ok()).collect();
+        Ok(BuildSummary { id, names, architecture: built.document.architecture, ports })
     }
 
     async fn send(&self, message: FromBuilder) {
@@ -116,8 +163,10 @@ impl StreamClient {
         };
 
         let description = format!("files of {identity}");
-        let mut update =
-            self.builder.update_context(&["stream", &identity], description, listing).await?;
+        let mut update = self
+            .builder
+            .update_context(&["stream", self.scope(), &identity], description, listing)
+            .await?;
         self.send(FromBuilder::Send(std::mem::take(&mut update.needed))).await;
         while !update.is_complete() {
             let FromClient::Data(position, data) = self.next().await? else {
@@ -127,6 +176,12 @@ impl StreamClient {
         }
         update.finish(Some(step)).await
     }
+}
+
+fn name_by_id(repository: &str, built: &BuiltImage) -> BuildResult<ImageReference> {
+    let id = Digest::of(&built.config()).to_string();
+    let tag: String = id.chars().skip("sha256:".len()).take(TAG_DIGITS).collect();
+    format!("{repository}:{tag}").parse().map_err(BuildError::new)
 }
 
 fn request(order: BuildOrder, directories: Vec<String>) -> BuildRequest {

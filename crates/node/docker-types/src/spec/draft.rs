@@ -23,6 +23,8 @@ pub(super) struct TemplateDraft {
     /// The members of the pod's security context.
     pub(super) pod_security: Members,
     pub(super) container: Members,
+    /// The containers after the first.
+    pub(super) sidecars: Vec<Value>,
     pub(super) volumes: Vec<Value>,
     pub(super) mounts: Vec<Value>,
     /// The members of the container's security context.
@@ -47,7 +49,8 @@ impl TemplateDraft {
     pub(super) fn finish(mut self, labels: &Value) -> Value {
         put(&mut self.container, "volumeMounts", self.mounts);
         put(&mut self.container, "securityContext", self.security);
-        self.pod.insert("containers".to_owned(), json!([self.container]));
+        self.sidecars.insert(0, Value::Object(self.container));
+        put(&mut self.pod, "containers", self.sidecars);
         put(&mut self.pod, "securityContext", self.pod_security);
         put(&mut self.pod, "volumes", self.volumes);
         let settings = json!(self.settings).to_string();

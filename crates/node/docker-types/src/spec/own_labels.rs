@@ -16,7 +16,9 @@ pub const LABEL_SCHEDULE: &str = "pontoon.schedule";
 const TIME_ZONE: &str = "pontoon.timezone";
 pub const LABEL_PRIVILEGED: &str = "pontoon.privileged";
 pub const LABEL_DEVICES: &str = "pontoon.devices";
-const RESTART_ON_CHANGE: &str = "pontoon.restart-on-change";
+pub const LABEL_READY_PORT: &str = "pontoon.ready-port";
+pub const LABEL_SIDECARS: &str = "pontoon.sidecars";
+pub const LABEL_RESTART_ON_CHANGE: &str = "pontoon.restart-on-change";
 const WAIT_FOR_NODE: &str = "pontoon.wait-for-node";
 /// The default access to a device: read, write and mknod.
 const ACCESS: &str = "rwm";
@@ -38,6 +40,9 @@ pub(super) struct OwnLabels {
     pub(super) routes: Option<String>,
     /// The bounds and targets of the service's autoscaler.
     pub(super) autoscale: Option<String>,
+    /// The port at which a task must accept connections before it counts as running; 0 for none.
+    pub(super) ready_port: Option<u16>,
+    pub(super) sidecars: Option<String>,
 }
 
 impl OwnLabels {
@@ -64,8 +69,8 @@ impl OwnLabels {
                     let devices = value.split(',').filter(|device| !device.is_empty());
                     own.devices = devices.map(device).collect::<DockerResult<_>>()?;
                 }
-                RESTART_ON_CHANGE => {
-                    own.restarts_on_change = Some(boolean(RESTART_ON_CHANGE, &value)?);
+                LABEL_RESTART_ON_CHANGE => {
+                    own.restarts_on_change = Some(boolean(LABEL_RESTART_ON_CHANGE, &value)?);
                 }
                 WAIT_FOR_NODE => own.waits_for_node = Some(boolean(WAIT_FOR_NODE, &value)?),
                 LABEL_ROUTES => {
@@ -74,16 +79,23 @@ impl OwnLabels {
                     own.routes = Some(value);
                 }
                 LABEL_AUTOSCALE => own.autoscale = Some(value),
+                LABEL_READY_PORT => {
+                    let invalid = |_| malformed(LABEL_READY_PORT, &value, "it must be a port");
+                    own.ready_port = Some(value.parse().map_err(invalid)?);
+                }
+                LABEL_SIDECARS => own.sidecars = Some(value),
                 unknown => {
                     let known = [
                         LABEL_SCHEDULE,
                         TIME_ZONE,
                         LABEL_PRIVILEGED,
                         LABEL_DEVICES,
-                        RESTART_ON_CHANGE,
+                        LABEL_RESTART_ON_CHANGE,
                         WAIT_FOR_NODE,
                         LABEL_ROUTES,
                         LABEL_AUTOSCALE,
+                        LABEL_READY_PORT,
+                        LABEL_SIDECARS,
                     ]
                     .join(", ");
                     return Err(invalid(format!(
@@ -111,10 +123,12 @@ impl OwnLabels {
             (TIME_ZONE, self.time_zone),
             (LABEL_PRIVILEGED, self.privileged.then(|| "true".to_owned())),
             (LABEL_DEVICES, (!devices.is_empty()).then(|| devices.join(","))),
-            (RESTART_ON_CHANGE, self.restarts_on_change.map(|restarts| restarts.to_string())),
+            (LABEL_RESTART_ON_CHANGE, self.restarts_on_change.map(|restarts| restarts.to_string())),
             (WAIT_FOR_NODE, self.waits_for_node.map(|waits| waits.to_string())),
             (LABEL_ROUTES, self.routes),
             (LABEL_AUTOSCALE, self.autoscale),
+            (LABEL_READY_PORT, self.ready_port.map(|port| port.to_string())),
+            (LABEL_SIDECARS, self.sidecars),
         ];
         labels.extend(texts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))));
     }
@@ -252,7 +266,7 @@ mod tests {
             (TIME_ZONE, "Europe/Berlin"),
             (LABEL_PRIVILEGED, "true"),
             (LABEL_DEVICES, "/dev/fuse,/dev/sda:/dev/xvda:r,nvidia.com/gpu=0:1"),
-            (RESTART_ON_CHANGE, "false"),
+            (LABEL_RESTART_ON_CHANGE, "false"),
             (LABEL_ROUTES, "Blog.example.com:8080, example.com/blog:8080/http"),
         ]);
         let mut rest = all.clone();
@@ -300,7 +314,7 @@ mod tests {
             (LABEL_DEVICES, "fuse"),
             (LABEL_DEVICES, "/dev/../etc"),
             (LABEL_DEVICES, "/dev/a:/dev/b:x"),
-            (RESTART_ON_CHANGE, ""),
+            (LABEL_RESTART_ON_CHANGE, ""),
             (LABEL_ROUTES, "blog.example.com"),
             ("pontoon.privilaged", "true"),
         ] {

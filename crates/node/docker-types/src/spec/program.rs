@@ -37,6 +37,12 @@ pub(super) fn write(spec: &DockerContainerSpec, draft: &mut TemplateDraft) -> Do
     Ok(())
 }
 
+/// Makes a task ready only while its program accepts connections at a port.
+pub(super) fn write_ready_port(port: Option<u16>, draft: &mut TemplateDraft) {
+    let probe = |port| json!({"tcpSocket": {"port": port}, "periodSeconds": 1});
+    put(&mut draft.container, "readinessProbe", port.filter(|port| *port != 0).map(probe));
+}
+
 /// Reads the program of a container.
 pub(super) fn read(source: &TemplateSource<'_>, spec: &mut DockerContainerSpec) {
     let (container, settings) = (source.container, &source.settings);

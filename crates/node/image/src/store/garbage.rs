@@ -70,13 +70,13 @@ fn unless_corrupt(found: Result<Vec<Digest>>) -> Result<Vec<Digest>> {
 }
 
 /// The blobs of a stored manifest.
-fn blobs_of(files: &ImageStoreFiles, manifest: &Digest) -> Result<Vec<Digest>> {
+pub(super) fn blobs_of(files: &ImageStoreFiles, manifest: &Digest) -> Result<Vec<Digest>> {
     let bytes = files.read_blob(manifest, "a stored manifest", MAX_MANIFEST)?;
     Ok(Manifest::parse(&bytes)?.blobs().iter().map(|blob| blob.digest).collect())
 }
 
 /// The stored blobs of an index's images for other platforms, which other nodes may fetch.
-fn other_platforms(files: &ImageStoreFiles, index: &Digest) -> Result<Vec<Digest>> {
+pub(super) fn other_platforms(files: &ImageStoreFiles, index: &Digest) -> Result<Vec<Digest>> {
     let bytes = files.read_blob(index, "a stored index", MAX_MANIFEST)?;
     let entries = Index::parse(&bytes)?.map(|index| index.manifests).unwrap_or_default();
     let mut live = Vec::new();

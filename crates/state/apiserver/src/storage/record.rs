@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use pontoon_model::object::{Meta, Object};
-use pontoon_model::resource::{Resource, SECRETS};
+use pontoon_model::resource::{ENCRYPTED, Resource};
 use pontoon_model::status::{InnerReason, Status};
 use pontoon_store::{Compare, CompareOp, KeyValue, Operand, Range, Read, prefix_end};
 
@@ -46,7 +46,7 @@ pub(crate) fn decode(
     {
         return Ok(object);
     }
-    let value = match resource == SECRETS {
+    let value = match ENCRYPTED.contains(&resource) {
         true => keyring.decrypt(&kv.key, &kv.value).map_err(|e| encryption_error(kv, &e))?,
         false => kv.value.clone(),
     };
@@ -128,7 +128,7 @@ impl Storage {
             return Box::pin(self.encode_custom(object)).await;
         }
         let plain = object.in_storage_version().map_err(|e| object_error(&e))?.stored();
-        if object.resource != SECRETS {
+        if !ENCRYPTED.contains(&object.resource) {
             return Ok(StoredValue { value: plain, condition: None });
         }
         let (encryption, revision) = self.secrets_encryption(Read::Local).await?;

@@ -7,11 +7,12 @@ use anyhow::{Result, ensure};
 use crate::command::{self, CommandExt};
 
 /// Debian's packages, each with a program or file that shows that it is installed.
-const PACKAGES: [(&str, &str); 15] = [
+const PACKAGES: [(&str, &str); 16] = [
     ("bind9-dnsutils", "dig"),
     ("chromium", "chromium"),
     ("curl", "curl"),
     ("e2fsprogs", "e2fsck"),
+    ("git", "git"),
     ("iproute2", "ip"),
     ("iptables", "iptables"),
     ("nftables", "nft"),

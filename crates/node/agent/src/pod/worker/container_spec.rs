@@ -62,7 +62,7 @@ impl SpecBuilder<'_> {
         let mut image = self.state.images.get(name).cloned().unwrap_or_default();
         // An ephemeral container has no part in them.
         let is_main = containers(&pod).iter().any(|container| container.name == name);
-        let settings = docker_settings(&pod).filter(|_| is_main);
+        let settings = docker_settings(&pod).filter(|_| is_main).map(|all| all.of_container(name));
         if let Some(settings) = &settings {
             docker::change_defaults(settings, &mut image.defaults);
         }

@@ -18,6 +18,7 @@ impl PodWorker {
     pub(super) fn start_health_check(&mut self, name: &str) {
         self.health.remove(name);
         let Some(settings) = docker_settings(&self.pod) else { return };
+        let settings = settings.of_container(name);
         let defaults =
             self.state.images.get(name).map(|image| image.defaults.clone()).unwrap_or_default();
         let (own, of_image) = (settings.healthcheck.as_ref(), defaults.healthcheck.as_ref());

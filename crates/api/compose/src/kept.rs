@@ -1,0 +1,193 @@
+//! Projects that the cluster keeps. A [`StackVersion`] has the files and variables that a project
+//! has read, so that any manager can load it again.
+
+mod app;
+mod defaults;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use k8s_openapi::ByteString;
+use pontoon_model::stack::{StackVersion, VERSION_BYTES_MAX};
+
+use self::app::AppFiles;
+use crate::error::{ComposeError, ComposeResult};
+use crate::files::{FileLoader, ProjectFiles, STDIN, normal};
+use crate::project::{self, DEFAULT_FILES, ProjectOptions, VARIABLE_FILES};
+use crate::stack::Stack;
+use crate::variables::ComposeVariables;
+
+/// Whether a project has a Compose file. Unlike Compose, this does not look above its directory.
+///
+/// # Errors
+/// If it has no Dockerfile either.
+pub fn has_compose_file(
+    options: &ProjectOptions,
+    files: &dyn ProjectFiles,
+) -> Result<bool, ComposeError> {
+    let loader = FileLoader::new(files, ComposeVariables::default());
+    let has_any = |names: &[&str]| names.iter().any(|n| loader.exists(&options.directory.join(n)));
+    let is_named = !options.files.is_empty() || options.environment.contains_key(VARIABLE_FILES);
+    if is_named || has_any(&DEFAULT_FILES) {
+        return Ok(true);
+    }
+    has_any(&["Dockerfile", "dockerfile"]).then_some(false).ok_or_else(|| {
+        let directory = options.directory.display();
+        ComposeError::new(format!("{directory} has neither a compose.yaml nor a Dockerfile"))
+    })
+}
+
+/// The name of a project, which may have only a Dockerfile.
+///
+/// # Errors
+/// If it has none, or an invalid one.
+pub fn kept_name(
+    options: &ProjectOptions,
+    files: &dyn ProjectFiles,
+) -> Result<String, ComposeError> {
+    match (&options.name, has_compose_file(options, files)?) {
+        (None, false) => project::name_of_directory(&options.directory),
+        _ => project::project_name(options, files),
+    }
+}
+
+/// Loads a project with the variables and the application's settings of an earlier version. Returns
+/// the stack, whose builds have the paths of `files`, and the new version without its builds.
+///
+/// # Errors
+/// As those of [`crate::load`], and if the project is too large to keep.
+pub fn snapshot(
+    name: &str,
+    options: &ProjectOptions,
+    files: &dyn ProjectFiles,
+    earlier: &StackVersion,
+) -> Result<(Stack, StackVersion), ComposeError> {
+    if options.files.iter().any(|path| path == Path::new(STDIN)) {
+        return Err(ComposeError::new("a stack cannot be kept from the standard input"));
+    }
+    let is_app = !has_compose_file(options, files)?;
+    let mut version = StackVersion {
+        profiles: options.profiles.clone(),
+        variables: earlier.variables.clone(),
+        app: is_app.then(|| earlier.app.clone().unwrap_or_default()),
+        ..StackVersion::default()
+    };
+
+    let recorder = Recorder { files, read: RefCell::default() };
+    let (stack, variables) = load_with(name, options.clone(), &recorder, &version)?;
+    version.environment.clone_from(&options.environment);
+    version.environment.retain(|name, _| variables.was_read(name));
+    version.environment.retain(|name, _| !earlier.variables.contains_key(name));
+
+    // The files keep their whole paths only if one of them is named by that.
+    let read = recorder.read.into_inner();
+    let mut roots = options.directory.ancestors();
+    let root = roots.find(|root| read.keys().all(|path| path.starts_with(root)));
+    let mut kept = below(root.unwrap_or(Path::new("/")), options, &read, version.clone());
+    let is_whole = load_files(name, &kept).is_ok_and(|same| same.requests() == stack.requests());
+    if !is_whole {
+        kept = below(Path::new("/"), options, &read, version);
+    }
+
+    if kept.bytes() > VERSION_BYTES_MAX {
+        return Err(ComposeError::new(format!(
+            "the Compose files, with their variables, secrets, configs and bound files, have more \
+             than {} KiB; copy large files into the image",
+            VERSION_BYTES_MAX >> 10
+        )));
+    }
+    Ok((stack, kept))
+}
+
+/// Adds files to a version, with their paths below `root`.
+fn below(
+    root: &Path,
+    options: &ProjectOptions,
+    read: &BTreeMap<PathBuf, Vec<u8>>,
+    mut version: StackVersion,
+) -> StackVersion {
+    let inside =
+        |path: &Path| path.strip_prefix(root).unwrap_or(path).to_string_lossy().into_owned();
+    for (path, content) in read {
+        match String::from_utf8(content.clone()) {
+            Ok(text) => drop(version.files.insert(inside(path), text)),
+            Err(_) => drop(version.binary_files.insert(inside(path), ByteString(content.clone()))),
+        }
+    }
+
+    let option = |path: &PathBuf| match path.is_absolute() {
+        true => format!("/{}", inside(&normal(path))),
+        false => inside(path),
+    };
+    version.directory = inside(&options.directory);
+    version.compose_files = options.files.iter().map(option).collect();
+    version.env_files = options.env_files.iter().map(option).collect();
+    version
+}
+
+/// Loads a version, ready to be rolled out.
+///
+/// # Errors
+/// If its files are invalid, or a service lacks its build.
+pub fn load_kept(name: &str, version: &StackVersion) -> Result<Stack, ComposeError> {
+    let mut stack = load_files(name, version)?;
+    stack.use_builds(&version.builds)?;
+    stack.services.iter_mut().for_each(|service| defaults::leave_no_gap(service, &stack.sidecars));
+    Ok(stack)
+}
+
+fn load_files(name: &str, version: &StackVersion) -> ComposeResult<Stack> {
+    let paths = |all: &[String]| all.iter().map(PathBuf::from).collect();
+    let options = ProjectOptions {
+        files: paths(&version.compose_files),
+        directory: Path::new("/").join(&version.directory),
+        name: None,
+        profiles: version.profiles.clone(),
+        env_files: paths(&version.env_files),
+        environment: version.environment.clone(),
+    };
+    load_with(name, options, version, version).map(|(stack, _)| stack)
+}
+
+fn load_with(
+    name: &str,
+    mut options: ProjectOptions,
+    files: &dyn ProjectFiles,
+    version: &StackVersion,
+) -> ComposeResult<(Stack, ComposeVariables)> {
+    options.name = Some(name.to_owned());
+    options.environment.extend(version.variables.clone());
+    let app = AppFiles::of(version, &mut options, files)?;
+
+    let files = app.as_ref().map_or(files, |app| app as &dyn ProjectFiles);
+    let mut loader = FileLoader::new(files, ComposeVariables::new(options.environment.clone()));
+    loader.is_kept = true;
+    let stack = project::load_by(&options, &mut loader)?;
+    Ok((stack, loader.variables))
+}
+
+impl ProjectFiles for StackVersion {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let path = normal(path);
+        let name = path.strip_prefix("/").unwrap_or(&path).to_string_lossy();
+        let text = self.files.get(&*name).map(|text| text.clone().into_bytes());
+        let content = text.or_else(|| self.binary_files.get(&*name).map(|bytes| bytes.0.clone()));
+        content.ok_or_else(|| io::Error::new(ErrorKind::NotFound, "the stack has no such file"))
+    }
+}
+
+/// Keeps what is read.
+struct Recorder<'r> {
+    files: &'r dyn ProjectFiles,
+    read: RefCell<BTreeMap<PathBuf, Vec<u8>>>,
+}
+
+impl ProjectFiles for Recorder<'_> {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let content = self.files.read(path)?;
+        self.read.borrow_mut().insert(normal(path), content.clone());
+        Ok(content)
+    }
+}

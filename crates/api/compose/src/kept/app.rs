@@ -1,0 +1,87 @@
+//! The Compose file of a project that has only a Dockerfile.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use pontoon_model::stack::{AppSettings, StackVersion};
+use serde_json::{Value, json};
+
+use crate::error::{ComposeError, ComposeResult};
+use crate::files::{ENV_FILE, ProjectFiles};
+use crate::project::ProjectOptions;
+
+const SERVICE: &str = "web";
+/// The name of the file in messages.
+const FILE: &str = "settings";
+
+/// The files of a project, and its generated Compose file.
+pub(super) struct AppFiles<'a> {
+    files: &'a dyn ProjectFiles,
+    path: PathBuf,
+    text: String,
+    /// `.env` is for Compose files, so it is not read unless it is named.
+    hidden: Option<PathBuf>,
+}
+
+impl<'a> AppFiles<'a> {
+    /// `None` for a version that has a Compose file. Otherwise the options get the generated one.
+    pub(super) fn of(
+        version: &StackVersion,
+        options: &mut ProjectOptions,
+        files: &'a dyn ProjectFiles,
+    ) -> ComposeResult<Option<Self>> {
+        let Some(app) = &version.app else { return Ok(None) };
+        let env_files = std::mem::take(&mut options.env_files);
+        let mut service = service(app, version)?;
+        service["env_file"] = env_files.iter().map(|path| path.to_string_lossy()).collect();
+
+        let path = options.directory.join(FILE);
+        (options.files, options.environment) = (vec![path.clone()], [].into());
+        let hidden = env_files.is_empty().then(|| options.directory.join(ENV_FILE));
+        // The values are literal.
+        let text = json!({"services": {SERVICE: service}}).to_string().replace('$', "$$");
+        Ok(Some(Self { files, path, text, hidden }))
+    }
+}
+
+impl ProjectFiles for AppFiles<'_> {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        if path == self.path {
+            return Ok(self.text.clone().into_bytes());
+        }
+        match self.hidden.as_deref() == Some(path) {
+            true => Err(ErrorKind::NotFound.into()),
+            false => self.files.read(path),
+        }
+    }
+}
+
+fn service(app: &AppSettings, version: &StackVersion) -> ComposeResult<Value> {
+    let mut service = json!({"build": ".", "environment": version.variables});
+    if let Some(replicas) = app.replicas {
+        service["deploy"] = json!({"replicas": replicas});
+    }
+    if !app.pre_deploy.is_empty() {
+        service["x-pre_deploy"] = json!({"entrypoint": ["/bin/sh", "-c", app.pre_deploy]});
+    }
+
+    let exposed = version.builds.get(SERVICE).map(|built| &built.ports);
+    let plain = exposed.into_iter().flatten().copied().filter(|port| *port != 443).min();
+    let Some(port) = app.port.or(plain) else {
+        let is_site = !app.hosts.is_empty() || app.published_port.is_some();
+        if is_site && exposed.is_some() {
+            return Err(ComposeError::new(
+                "the program's port is unknown; name it with --port, or with EXPOSE in the Dockerfile",
+            ));
+        }
+        return Ok(service);
+    };
+
+    service["x-ports"] = app.hosts.iter().map(|host| format!("{host}:{port}/https")).collect();
+    service["ports"] = match app.published_port {
+        Some(published) => json!([format!("{published}:{port}")]),
+        None if app.hosts.is_empty() => json!([port.to_string()]),
+        None => json!([]),
+    };
+    Ok(service)
+}

@@ -1,0 +1,182 @@
+//! What follows from a stack's deployments, which are sorted by their numbers. Pure.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pontoon_model::stack::{
+    ANNOTATION_CHANGED_BY, DeploymentPhase, DeploymentSpec, LABEL_STACK, Stack, StackDeployment,
+};
+use serde_json::{Value, json};
+
+/// How many deployments are kept, besides those that a rollback needs.
+const KEPT: usize = 10;
+
+#[must_use]
+pub fn deployment_name(stack: &str, number: u32) -> String {
+    format!("{stack}-{number}")
+}
+
+/// Whether a deployment is the one that the stack asks for.
+pub(crate) fn is_wanted(stack: &Stack, deployment: &DeploymentSpec) -> bool {
+    stack.spec.request == deployment.request && stack.spec.version == deployment.version
+}
+
+/// The newest deployment that has succeeded.
+pub(crate) fn current(history: &[StackDeployment]) -> Option<&StackDeployment> {
+    history.iter().rfind(|one| one.status.phase == DeploymentPhase::Succeeded)
+}
+
+/// Where a rollback leads by default: to the last good version other than the newest one.
+#[must_use]
+pub fn rollback_target(history: &[StackDeployment]) -> Option<&StackDeployment> {
+    let newest = history.last()?;
+    history.iter().rfind(|one| {
+        let has_other_images = || {
+            newest.status.phase == DeploymentPhase::Succeeded
+                && one.status.images != newest.status.images
+        };
+        one.status.phase == DeploymentPhase::Succeeded
+            && (one.spec.version != newest.spec.version || has_other_images())
+    })
+}
+
+/// The deployment that a stack lacks.
+pub(crate) fn next(stack: &Stack, history: &[StackDeployment]) -> Option<StackDeployment> {
+    let (spec, last) = (&stack.spec, history.last());
+    // A change that was taken back at once has still ended its deployment.
+    let is_done = |last: &StackDeployment| {
+        is_wanted(stack, &last.spec) && last.status.phase != DeploymentPhase::Superseded
+    };
+    if !spec.version.has_source() || last.is_some_and(is_done) {
+        return None;
+    }
+
+    let name = stack.metadata.name.clone()?;
+    let number = last.map_or(0, |last| last.spec.number).max(stack.status.latest).checked_add(1)?;
+    let user = stack.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION_CHANGED_BY));
+    let is_origin = |one: &&StackDeployment| {
+        Some(one.spec.number) == spec.rollback_to && one.spec.version == spec.version
+    };
+    Some(StackDeployment {
+        metadata: ObjectMeta {
+            name: Some(deployment_name(&name, number)),
+            namespace: stack.metadata.namespace.clone(),
+            labels: Some([(LABEL_STACK.to_owned(), name.clone())].into()),
+            ..ObjectMeta::default()
+        },
+        spec: DeploymentSpec {
+            stack: name,
+            number,
+            user: user.cloned().unwrap_or_default(),
+            request: spec.request.clone(),
+            rollback_to: history.iter().find(is_origin).map(|one| one.spec.number),
+            version: spec.version.clone(),
+        },
+        ..StackDeployment::default()
+    })
+}
+
+/// The part of a stack's status that is about its deployments.
+pub(crate) fn summary(history: &[StackDeployment]) -> Option<Value> {
+    let (newest, current) = (history.last()?, current(history));
+    let created = newest.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    Some(json!({
+        "latest": newest.spec.number,
+        "phase": newest.status.phase,
+        "cause": newest.status.cause,
+        "since": newest.status.finished_at.or(created),
+        "current": current.map_or(0, |one| one.spec.number),
+        "urls": current.map_or(&[][..], |one| &one.status.urls),
+    }))
+}
+
+/// The deployments to delete, and the images that nothing needs without them.
+pub(crate) fn expired<'h>(
+    stack: &Stack,
+    history: &'h [StackDeployment],
+) -> (Vec<&'h StackDeployment>, BTreeSet<&'h str>) {
+    let good = history.iter().rposition(|one| one.status.phase == DeploymentPhase::Succeeded);
+    let before = good.and_then(|position| rollback_target(&history[..=position]));
+    let needed = [current(history), before].map(|one| one.map(|one| one.spec.number));
+
+    let old = &history[..history.len().saturating_sub(KEPT)];
+    let expired = Vec::from_iter(old.iter().filter(|one| !needed.contains(&Some(one.spec.number))));
+    let kept =
+        history.iter().filter(|one| expired.iter().all(|old| old.spec.number != one.spec.number));
+    let kept = kept.map(|one| &one.spec.version).chain([&stack.spec.version]);
+    let used: BTreeSet<&str> =
+        kept.flat_map(|version| version.builds.values()).map(|built| &*built.image).collect();
+
+    let builds = expired.iter().flat_map(|one| one.spec.version.builds.values());
+    let images =
+        builds.map(|built| built.image.as_str()).filter(|image| !used.contains(image)).collect();
+    (expired, images)
+}
+
+#[cfg(test)]
+mod tests {
+    use pontoon_model::stack::{ServiceImage, StackVersion};
+
+    use super::*;
+
+    fn version(image: char) -> StackVersion {
+        let built = ServiceImage { image: image.to_string(), ..ServiceImage::default() };
+        StackVersion { builds: [("web".to_owned(), built)].into(), ..StackVersion::default() }
+    }
+
+    /// A letter is an image. The deployment of a capital one has failed.
+    fn history(letters: &str) -> Vec<StackDeployment> {
+        let deployment = |(number, letter): (u32, char)| {
+            let mut one = StackDeployment::default();
+            (one.spec.number, one.spec.version) = (number, version(letter.to_ascii_lowercase()));
+            one.status.phase = if letter.is_lowercase() {
+                DeploymentPhase::Succeeded
+            } else {
+                DeploymentPhase::RolledBack
+            };
+            one
+        };
+        (1..).zip(letters.chars()).map(deployment).collect()
+    }
+
+    fn stack(image: char) -> Stack {
+        let mut stack = Stack::default();
+        (stack.metadata.name, stack.spec.version) = (Some("shop".to_owned()), version(image));
+        stack
+    }
+
+    #[test]
+    fn a_rollback_skips_failures_and_repetitions() {
+        for (letters, expected) in
+            [("ab", Some(1)), ("aBcc", Some(1)), ("abC", Some(2)), ("aa", None), ("Ab", None)]
+        {
+            let target = rollback_target(&history(letters)).map(|one| one.spec.number);
+            assert_eq!(target, expected, "{letters}");
+        }
+    }
+
+    #[test]
+    fn a_failed_version_is_not_tried_again_until_it_is_requested() {
+        let (mut stack, history) = (stack('b'), history("aB"));
+        assert_eq!(next(&stack, &history), None);
+
+        (stack.spec.request, stack.spec.rollback_to) = ("again".to_owned(), Some(1));
+        let again = next(&stack, &history).unwrap();
+        assert_eq!(
+            (again.metadata.name.as_deref(), again.spec.rollback_to),
+            (Some("shop-3"), None)
+        );
+
+        stack.spec.version = version('a');
+        assert_eq!(next(&stack, &history).unwrap().spec.rollback_to, Some(1));
+    }
+
+    #[test]
+    fn many_failures_do_not_push_out_the_good_versions() {
+        let history = history("abcXYZZZZZZZZZX");
+        let (expired, images) = expired(&stack('x'), &history);
+
+        assert_eq!(Vec::from_iter(expired.iter().map(|one| one.spec.number)), [1, 4, 5]);
+        assert_eq!(Vec::from_iter(images), ["a", "y"]);
+    }
+}

@@ -1,0 +1,75 @@
+//! The logs of builds and deployments, which their clients read from the objects.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use pontoon_builder::{BuildEvent, StepKind, StepOutcome};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// The pause between two writes of a status grows with the work's duration, up to a limit.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+const PAUSE_DIVISOR: u32 = 20;
+
+/// Saves each new state, with pauses. Never returns.
+pub(crate) async fn save_changes<T: Clone, F: Future>(
+    state: &watch::Sender<T>,
+    save: impl Fn(T) -> F,
+) -> std::convert::Infallible {
+    let (began, mut changes) = (Instant::now(), state.subscribe());
+    loop {
+        // The sender outlives this.
+        drop(changes.changed().await);
+        let newest = changes.borrow_and_update().clone();
+        save(newest).await;
+        tokio::time::sleep((began.elapsed() / PAUSE_DIVISOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    }
+}
+
+/// Makes text of a build's events: the title of each step, and its output.
+#[derive(Default)]
+pub struct BuildLines {
+    /// The title of each running step until it is shown, and whether the step is an instruction.
+    titles: HashMap<u32, (String, bool)>,
+}
+
+impl BuildLines {
+    /// The title of a step that has printed nothing yet.
+    #[must_use]
+    pub fn title(&self, step: u32) -> Option<&str> {
+        self.titles.get(&step).map(|(title, _)| title.as_str())
+    }
+
+    /// What to print for an event.
+    pub fn text(&mut self, event: &BuildEvent) -> Vec<u8> {
+        let title = match event {
+            BuildEvent::Begin { step, text, kind } => {
+                let title = match kind {
+                    StepKind::Internal => Some((text.clone(), false)),
+                    StepKind::Instruction { label, .. } => {
+                        label.as_ref().map(|label| (format!("[{label}] {text}"), true))
+                    }
+                };
+                let one_line = |(title, is_shown): (String, bool)| {
+                    (title.replace(char::is_control, " "), is_shown)
+                };
+                self.titles.extend(title.map(|title| (*step, one_line(title))));
+                None
+            }
+            BuildEvent::Output { step, .. } => self.titles.remove(step).map(|(title, _)| title),
+            BuildEvent::End { step, outcome } => {
+                let title = self.titles.remove(step).filter(|(_, is_instruction)| *is_instruction);
+                let note = if *outcome == StepOutcome::Cached { " (cached)" } else { "" };
+                title.map(|(title, _)| title + note)
+            }
+            BuildEvent::Transfer { .. } => None,
+        };
+
+        let mut text = title.map(|title| title + "\n").unwrap_or_default().into_bytes();
+        if let BuildEvent::Output { bytes, .. } = event {
+            text.extend_from_slice(bytes);
+        }
+        text
+    }
+}

@@ -1,0 +1,208 @@
+//! Options of `deploy`, `rollback` and `stack`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::values::{host_name, number, replicas, time_to_live};
+
+/// Which cluster a command is for.
+#[derive(Args)]
+#[command(next_help_heading = "Cluster")]
+pub(crate) struct ClusterChoice {
+    /// Credentials for a remote cluster [default: this node's daemon, or without one $KUBECONFIG or
+    /// ~/.kube/config]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
+    /// Context of the kubeconfig [default: the current one]
+    #[arg(long, global = true, value_name = "NAME")]
+    pub context: Option<String>,
+}
+
+/// Options of `deploy`.
+#[derive(Args)]
+pub(crate) struct DeployOptions {
+    /// Directory with a Compose file or a Dockerfile; with --git, in the repository
+    #[arg(default_value = ".", value_name = "DIR")]
+    pub directory: PathBuf,
+    /// Name of the stack [default: that in the Compose file, or of the directory or repository]
+    #[arg(long, short = 'p', visible_alias = "project-name", value_name = "NAME")]
+    pub name: Option<String>,
+    /// Compose file, relative to DIR; repeatable [default: compose.yaml]
+    #[arg(long, short, value_name = "FILE")]
+    pub file: Vec<PathBuf>,
+    /// Also run the services of a profile; repeatable
+    #[arg(long, value_name = "NAME")]
+    pub profile: Vec<String>,
+    /// Set a variable of the stack, which later deployments keep; repeatable
+    #[arg(long, short, value_name = "NAME[=VALUE]", value_parser = variable)]
+    pub env: Vec<(String, String)>,
+    /// File with variables, relative to DIR; repeatable [default: .env, for a Compose file]
+    #[arg(long, value_name = "FILE")]
+    pub env_file: Vec<PathBuf>,
+    /// Run all steps of the builds, even if they are cached
+    #[arg(long, conflicts_with = "git")]
+    pub no_cache: bool,
+    /// Pull the base images, even if the manager has them
+    #[arg(long, conflicts_with = "git")]
+    pub pull: bool,
+    /// How long services may take to start, in this and later deployments [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = time_to_live)]
+    pub timeout: Option<u32>,
+    /// Return when the cluster has the new version, without waiting for its rollout
+    #[arg(long, short)]
+    pub detach: bool,
+    #[command(flatten)]
+    pub app: AppOptions,
+    #[command(flatten)]
+    pub repository: GitOptions,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
+}
+
+#[derive(Args, Default, PartialEq)]
+#[command(next_help_heading = "Without a Compose file (later deployments keep these)")]
+pub(crate) struct AppOptions {
+    /// Serve the application at this name, with HTTPS; repeatable
+    #[arg(long, value_name = "HOST", value_parser = host_name)]
+    pub host: Vec<String>,
+    /// Port of the program [default: the one that the image exposes]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub port: Option<u16>,
+    /// Open this port on all nodes; 0 undoes that [default: a free one, unless there is a host]
+    #[arg(long, value_name = "PORT", value_parser = number::<u16>)]
+    pub publish: Option<u16>,
+    /// Number of tasks [default: 1]
+    #[arg(long, value_name = "COUNT", value_parser = replicas)]
+    pub replicas: Option<u32>,
+    /// Shell command that runs in the new image before the rollout, such as a migration
+    #[arg(long, value_name = "COMMAND")]
+    pub pre_deploy: Option<String>,
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "From Git")]
+pub(crate) struct GitOptions {
+    /// Follow a repository, and deploy each new commit
+    #[arg(long, value_name = "URL")]
+    pub git: Option<String>,
+    /// Branch to follow [default: the repository's default]
+    #[arg(long, value_name = "NAME", requires = "git")]
+    pub branch: Option<String>,
+    /// File with a token or password for the repository, or - for standard input
+    #[arg(long, value_name = "FILE", requires = "git")]
+    pub git_token_file: Option<PathBuf>,
+    /// User of that token [default: git]
+    #[arg(long, value_name = "NAME", requires = "git_token_file")]
+    pub git_user: Option<String>,
+    /// Certificate of the Git server's own authority
+    #[arg(long, value_name = "FILE", requires = "git")]
+    pub git_ca: Option<PathBuf>,
+    /// Time between two looks for a new commit; 0 leaves it to the webhook [default: 1m]
+    #[arg(long, value_name = "DURATION", value_parser = time_to_live, requires = "git")]
+    pub poll: Option<u32>,
+    /// Make a new secret for the repository's webhook, and print it
+    #[arg(long, requires = "git")]
+    pub webhook: bool,
+}
+
+/// `NAME=VALUE`, or `NAME` with the value that it has in the shell.
+fn variable(text: &str) -> Result<(String, String), String> {
+    let (name, value) = match text.split_once('=') {
+        Some((name, value)) => (name, Ok(value.to_owned())),
+        None => (text, std::env::var(text)),
+    };
+    if name.is_empty() || name.contains(|c: char| c.is_whitespace() || c.is_control()) {
+        return Err(format!("{name:?} cannot name a variable"));
+    }
+    Ok((name.to_owned(), value.map_err(|_| format!("write {name}=VALUE, or export {name}"))?))
+}
+
+/// Options of `rollback`.
+#[derive(Args)]
+pub(crate) struct RollbackOptions {
+    /// The stack [default: that of this directory]
+    pub stack: Option<String>,
+    /// Number of the deployment [default: the last good one with another version]
+    #[arg(long, value_name = "NUMBER", value_parser = number::<u32>)]
+    pub to: Option<u32>,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
+}
+
+/// Options of `stack`.
+#[derive(Args)]
+pub(crate) struct StackOptions {
+    #[command(subcommand)]
+    pub command: StackCommand,
+    #[command(flatten)]
+    pub cluster: ClusterChoice,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum StackCommand {
+    /// List the stacks
+    #[command(visible_alias = "list", after_help = "Examples:\n  pontoon stack ls")]
+    Ls,
+    /// Show a stack's state, source and files, and the names of its variables
+    #[command(
+        after_help = "Examples:\n  pontoon stack show shop\n  pontoon stack show shop -o yaml     with all values"
+    )]
+    Show {
+        /// The stack
+        stack: String,
+    },
+    /// List the deployments of a stack
+    #[command(after_help = "Examples:\n  pontoon stack history shop")]
+    History {
+        /// The stack
+        stack: String,
+    },
+    /// Print the log of a deployment, and of the newest commit's build
+    #[command(after_help = "Examples:\n  pontoon stack logs shop\n  pontoon stack logs shop 7")]
+    Logs {
+        /// The stack
+        stack: String,
+        /// The deployment [default: the newest]
+        #[arg(value_parser = number::<u32>)]
+        number: Option<u32>,
+    },
+    /// Set variables, and deploy the stack with them
+    #[command(
+        after_help = "Examples:\n  pontoon stack set shop MODE=live\n  TOKEN=… pontoon stack set shop TOKEN"
+    )]
+    Set {
+        /// The stack
+        stack: String,
+        /// The variables; one without a value has that of the shell
+        #[arg(required = true, value_name = "NAME[=VALUE]", value_parser = variable)]
+        variables: Vec<(String, String)>,
+    },
+    /// Remove variables, and deploy the stack without them
+    #[command(after_help = "Examples:\n  pontoon stack unset shop MODE")]
+    Unset {
+        /// The stack
+        stack: String,
+        /// The variables
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// Deploy a stack again; one that follows a branch builds the newest commit first
+    #[command(after_help = "Examples:\n  pontoon stack redeploy shop")]
+    Redeploy {
+        /// The stack
+        stack: String,
+    },
+    /// Stop following a branch; the stack keeps running
+    #[command(after_help = "Examples:\n  pontoon stack unfollow shop")]
+    Unfollow {
+        /// The stack
+        stack: String,
+    },
+    /// Remove a stack with its services, history and builds; volumes stay
+    #[command(after_help = "Examples:\n  pontoon stack rm shop")]
+    Rm {
+        /// The stack
+        stack: String,
+    },
+}

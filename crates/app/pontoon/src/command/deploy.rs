@@ -1,0 +1,258 @@
+//! `pontoon deploy`: makes a version of a stack from a directory, or has the stack follow a branch.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow, ensure};
+use futures::future::BoxFuture;
+use http::Method;
+use pontoon_builder::{BuildSummary, LocalBuild};
+use pontoon_compose::{LocalFiles, ProjectOptions};
+use pontoon_model::resource::STACKS;
+use pontoon_model::stack::{GitSource, Stack, StackVersion};
+use pontoon_stacks::{
+    KEY_CA, KEY_PASSWORD, KEY_USERNAME, KEY_WEBHOOK, Source, SourceBuilder, SourceTree,
+};
+use serde_json::{Map, Value, json};
+
+use super::build;
+use super::stack::client::{StackClient, new_request};
+use super::stack::wait;
+use crate::cli::{AppOptions, DeployOptions, GitOptions, Global};
+use crate::client::DaemonClient;
+use crate::output;
+
+const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+
+pub(super) async fn run(global: &Global, options: DeployOptions) -> anyhow::Result<()> {
+    let name = name(&options)?;
+    if let Some(why) = (STACKS.validate_name)(&name).first() {
+        return Err(anyhow!("the name {name:?} {why}; choose another with --name"));
+    }
+    let cluster = &DaemonClient::choose(global, &options.cluster).await?;
+    let client = StackClient { cluster, name: &name };
+
+    let stack = match &options.repository.git {
+        Some(url) => follow(client, &options, url).await?,
+        None => send(client, &options).await?,
+    };
+    if options.detach {
+        let text = format!("{name} is being deployed; see `pontoon stack history {name}`");
+        return output::print_result(global.output, &json!({ "stack": name }), &text);
+    }
+    match options.repository.git {
+        Some(_) => wait::for_commit(client, &stack, global.output).await,
+        None => wait::for_version(client, &stack, global.output).await,
+    }
+}
+
+/// The project in a directory, with the variables of the shell.
+pub(super) fn project(directory: &Path) -> anyhow::Result<ProjectOptions> {
+    let directory =
+        directory.canonicalize().with_context(|| format!("open {}", directory.display()))?;
+    Ok(ProjectOptions {
+        directory,
+        environment: super::compose::environment(),
+        ..ProjectOptions::default()
+    })
+}
+
+fn project_of(options: &DeployOptions) -> anyhow::Result<ProjectOptions> {
+    Ok(ProjectOptions {
+        files: options.file.clone(),
+        name: options.name.clone(),
+        profiles: options.profile.clone(),
+        env_files: options.env_file.clone(),
+        ..project(&options.directory)?
+    })
+}
+
+fn name(options: &DeployOptions) -> anyhow::Result<String> {
+    Ok(match (&options.name, &options.repository.git) {
+        (Some(name), _) => name.clone(),
+        (None, None) => pontoon_compose::kept_name(&project_of(options)?, &LocalFiles)?,
+        (None, Some(url)) => {
+            let last = url.trim_end_matches('/').rsplit(['/', ':']).next().unwrap_or_default();
+            last.trim_end_matches(".git").to_lowercase().replace('.', "-")
+        }
+    })
+}
+
+/// Sets what the options say, and what later versions inherit.
+fn configure(version: &mut StackVersion, options: &DeployOptions) {
+    version.variables.extend(options.env.clone());
+    if options.app == AppOptions::default() {
+        return;
+    }
+
+    let (app, given) = (version.app.get_or_insert_default(), &options.app);
+    if !given.host.is_empty() {
+        app.hosts.clone_from(&given.host);
+    }
+    app.port = given.port.or(app.port);
+    app.published_port = given.publish.or(app.published_port).filter(|port| *port != 0);
+    app.replicas = given.replicas.or(app.replicas);
+    given.pre_deploy.iter().for_each(|command| app.pre_deploy.clone_from(command));
+}
+
+/// Builds a directory, and makes it the stack's version.
+async fn send(client: StackClient<'_>, options: &DeployOptions) -> anyhow::Result<Stack> {
+    let project = project_of(options)?;
+    ensure!(
+        !pontoon_compose::has_compose_file(&project, &LocalFiles)?
+            || options.app == AppOptions::default(),
+        "--host, --port, --publish, --replicas and --pre-deploy are for a project without a Compose \
+         file; write `x-ports`, `ports`, `deploy.replicas` or `x-pre_deploy` in the file"
+    );
+    let present = client.find().await?.unwrap_or_default().spec;
+    if let Some(git) = &present.git {
+        output::note(&format!(
+            "warning: {} follows {}, whose next commit replaces this version",
+            client.name, git.url
+        ));
+    }
+
+    let mut earlier = present.version;
+    configure(&mut earlier, options);
+    let source = Source {
+        stack: client.name,
+        tree: &SourceTree::Local,
+        options: &project,
+        earlier: &earlier,
+    };
+    let mut builder =
+        ClusterBuilder { client, ignores_cache: options.no_cache, pulls: options.pull };
+    let mut version = source.build(&mut builder).await.map_err(anyhow::Error::msg)?;
+    version.commit = pontoon_git::head(&project.directory).unwrap_or_default();
+
+    let request = new_request();
+    let replace = |stack: &mut Stack| {
+        let spec = &mut stack.spec;
+        // Others may have changed them during the build.
+        let mut variables = std::mem::take(&mut spec.version.variables);
+        variables.extend(options.env.clone());
+        spec.version = StackVersion { variables, ..version.clone() };
+        (spec.request, spec.rollback_to) = (request.clone(), None);
+        spec.timeout_seconds = options.timeout.or(spec.timeout_seconds);
+        Ok(())
+    };
+    client.change(replace).await
+}
+
+struct ClusterBuilder<'c> {
+    client: StackClient<'c>,
+    ignores_cache: bool,
+    pulls: bool,
+}
+
+impl SourceBuilder for ClusterBuilder<'_> {
+    fn note(&mut self, text: &str) {
+        output::note(text);
+    }
+
+    fn build(&mut self, mut wanted: LocalBuild) -> BoxFuture<'_, Result<BuildSummary, String>> {
+        wanted.order.ignores_cache |= self.ignores_cache;
+        wanted.order.pulls |= self.pulls;
+        Box::pin(async move {
+            let built = async {
+                build::order(
+                    build::connect_to_manager(self.client.cluster, self.client.name).await?,
+                    wanted,
+                )
+                .await
+            };
+            built.await.map_err(|error| format!("{error:#}"))
+        })
+    }
+}
+
+/// Has the stack follow a branch.
+async fn follow(
+    client: StackClient<'_>,
+    options: &DeployOptions,
+    url: &str,
+) -> anyhow::Result<Stack> {
+    let (given, request) = (&options.repository, new_request());
+    let present = client.find().await?.and_then(|stack| stack.spec.git);
+    // The credentials of one repository are not sent to another.
+    let same = present.filter(|git| git.url == url).unwrap_or_default();
+
+    let credentials = credentials(given)?;
+    let mut secret_name = same.secret_name.clone();
+    let is_new = secret_name.is_empty() && !credentials.is_empty();
+    if is_new {
+        secret_name = format!("{}-git-{request:.6}", client.name.replace('_', "-"));
+        let secret = json!({"metadata": {"name": secret_name}, "stringData": credentials});
+        client.cluster.post(SECRETS, &secret).await?;
+    } else if !credentials.is_empty() {
+        client
+            .cluster
+            .merge(&format!("{SECRETS}/{secret_name}"), &json!({ "stringData": credentials }))
+            .await?;
+    }
+
+    let texts =
+        |paths: &[PathBuf]| paths.iter().map(|path| path.to_string_lossy().into_owned()).collect();
+    let git = GitSource {
+        url: url.to_owned(),
+        branch: given.branch.clone().unwrap_or(same.branch),
+        directory: options.directory.to_string_lossy().trim_end_matches('/').to_owned(),
+        secret_name: secret_name.clone(),
+        poll_seconds: given.poll.or(same.poll_seconds),
+        compose_files: texts(&options.file),
+        env_files: texts(&options.env_file),
+        profiles: options.profile.clone(),
+        request,
+    };
+    let follow = |stack: &mut Stack| {
+        configure(&mut stack.spec.version, options);
+        stack.spec.git = Some(git.clone());
+        stack.spec.timeout_seconds = options.timeout.or(stack.spec.timeout_seconds);
+        Ok(())
+    };
+    let stack = client.change(follow).await;
+
+    if is_new {
+        let path = format!("{SECRETS}/{secret_name}");
+        match &stack {
+            Ok(stack) => drop(client.cluster.merge(&path, &owned_by(stack)).await?),
+            Err(_) => drop(client.cluster.call(Method::DELETE, &path, None).await),
+        }
+    }
+    if let (Ok(_), Some(Value::String(secret))) = (&stack, credentials.get(KEY_WEBHOOK)) {
+        let path = pontoon_stacks::webhook_path(client.name);
+        output::note(&format!(
+            "webhook: https://HOST{path}, where HOST is the page's, or a manager with port 6443"
+        ));
+        output::note(&format!("secret of the webhook: {secret}"));
+    }
+    stack
+}
+
+/// The patch by which an object is deleted together with a stack.
+fn owned_by(stack: &Stack) -> Value {
+    let (name, uid) = (&stack.metadata.name, &stack.metadata.uid);
+    let owner =
+        json!({"apiVersion": STACKS.api_version(), "kind": STACKS.kind, "name": name, "uid": uid});
+    json!({"metadata": {"ownerReferences": [owner]}})
+}
+
+/// What the options add to the repository's Secret.
+fn credentials(options: &GitOptions) -> anyhow::Result<Map<String, Value>> {
+    let read = |path: &PathBuf| {
+        let text = match path == Path::new("-") {
+            true => std::io::read_to_string(std::io::stdin()),
+            false => std::fs::read_to_string(path),
+        };
+        text.with_context(|| format!("read {}", path.display()))
+    };
+    let values = [
+        (KEY_USERNAME, options.git_user.clone()),
+        (KEY_PASSWORD, options.git_token_file.as_ref().map(read).transpose()?),
+        (KEY_CA, options.git_ca.as_ref().map(read).transpose()?),
+        (KEY_WEBHOOK, options.webhook.then(|| new_request() + &new_request())),
+    ];
+    Ok(values
+        .into_iter()
+        .filter_map(|(key, value)| Some((key.to_owned(), json!(value?))))
+        .collect())
+}

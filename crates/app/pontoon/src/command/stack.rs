@@ -1,0 +1,175 @@
+//! `pontoon stack` and `pontoon rollback`.
+
+pub(super) mod client;
+mod show;
+pub(super) mod wait;
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use http::Method;
+use pontoon_compose::LocalFiles;
+use pontoon_model::stack::{DeploymentPhase, Stack, StackSpec};
+use serde_json::json;
+
+use self::client::{StackClient, new_request};
+use crate::cli::{Global, OutputFormat, RollbackOptions, StackCommand, StackOptions};
+use crate::client::{DaemonClient, explain_not_found};
+use crate::output;
+
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
+const REMOVAL_PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) async fn run(global: &Global, options: StackOptions) -> anyhow::Result<()> {
+    let (cluster, output) = (&DaemonClient::choose(global, &options.cluster).await?, global.output);
+    let of = |name| StackClient { cluster, name };
+    match &options.command {
+        StackCommand::Ls => show::list(cluster, output).await,
+        StackCommand::Show { stack } => show::stack(of(stack), output).await,
+        StackCommand::History { stack } => show::history(of(stack), output).await,
+        StackCommand::Logs { stack, number } => show::logs(of(stack), *number, output).await,
+        StackCommand::Set { stack, variables } => {
+            let set = |spec: &mut StackSpec| {
+                spec.version.variables.extend(variables.clone());
+                Ok(())
+            };
+            deploy_change(of(stack), output, set).await
+        }
+        StackCommand::Unset { stack, names } => {
+            let unset = |spec: &mut StackSpec| {
+                names.iter().try_for_each(|name| {
+                    let removed = spec.version.variables.remove(name).map(drop);
+                    removed.with_context(|| {
+                        format!("variable {name} not found; see `pontoon stack show {stack}`")
+                    })
+                })
+            };
+            deploy_change(of(stack), output, unset).await
+        }
+        StackCommand::Redeploy { stack } => redeploy(of(stack), output).await,
+        StackCommand::Unfollow { stack } => {
+            let unfollow = |spec: &mut StackSpec| {
+                ensure!(
+                    spec.version.has_source(),
+                    "{stack} has never been built; `pontoon stack rm {stack}` removes it"
+                );
+                spec.git.take().map(drop).with_context(|| format!("{stack} follows no branch"))
+            };
+            change(of(stack), unfollow).await?;
+            output::print_result(
+                output,
+                &json!({ "stack": stack }),
+                &format!("{stack} follows no branch now"),
+            )
+        }
+        StackCommand::Rm { stack } => remove(of(stack), output).await,
+    }
+}
+
+/// Changes a stack that exists.
+async fn change(
+    client: StackClient<'_>,
+    change: impl Fn(&mut StackSpec) -> anyhow::Result<()>,
+) -> anyhow::Result<Stack> {
+    let existing = |stack: &mut Stack| {
+        ensure!(stack.metadata.uid.is_some(), client.not_found());
+        change(&mut stack.spec)
+    };
+    client.change(existing).await
+}
+
+/// Changes a stack's version, and waits for its deployment.
+async fn deploy_change(
+    client: StackClient<'_>,
+    output: OutputFormat,
+    edit: impl Fn(&mut StackSpec) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let request = new_request();
+    let requested = |spec: &mut StackSpec| {
+        (spec.request, spec.rollback_to) = (request.clone(), None);
+        edit(spec)?;
+        if spec.version.has_source() {
+            pontoon_compose::load_kept(client.name, &spec.version)?;
+        } else if let Some(git) = &mut spec.git {
+            git.request.clone_from(&request);
+        }
+        Ok(())
+    };
+
+    let stack = change(client, requested).await?;
+    match stack.spec.version.has_source() {
+        true => wait::for_version(client, &stack, output).await,
+        false => wait::for_commit(client, &stack, output).await,
+    }
+}
+
+async fn redeploy(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
+    if client.get().await?.spec.git.is_none() {
+        return deploy_change(client, output, |_| Ok(())).await;
+    }
+    let again = |spec: &mut StackSpec| {
+        spec.git.iter_mut().for_each(|git| git.request = new_request());
+        Ok(())
+    };
+    wait::for_commit(client, &change(client, again).await?, output).await
+}
+
+pub(super) async fn roll_back(global: &Global, options: RollbackOptions) -> anyhow::Result<()> {
+    let name = match options.stack {
+        Some(name) => name,
+        None => pontoon_compose::kept_name(&super::deploy::project(Path::new("."))?, &LocalFiles)
+            .context("name the stack, or run this in its directory")?,
+    };
+    let cluster = &DaemonClient::choose(global, &options.cluster).await?;
+    let client = StackClient { cluster, name: &name };
+    let (stack, history) = (client.get().await?, client.history().await?);
+
+    let advice = format!("see `pontoon stack history {name}`");
+    let target = match options.to {
+        Some(number) => history
+            .iter()
+            .find(|one| one.spec.number == number)
+            .with_context(|| format!("deployment {number} not found; {advice}"))?,
+        None => pontoon_stacks::rollback_target(&history)
+            .with_context(|| format!("{name} has no other version that has worked; {advice}"))?,
+    };
+    let number = target.spec.number;
+    ensure!(
+        target.status.phase == DeploymentPhase::Succeeded,
+        "deployment {number} has not succeeded; {advice}"
+    );
+
+    let until = if stack.spec.git.is_some() { ", until the branch has a new commit" } else { "" };
+    output::note(&format!("going back to deployment {number}{until}"));
+    let restore = |spec: &mut StackSpec| {
+        (spec.version, spec.rollback_to) = (target.spec.version.clone(), Some(number));
+        Ok(())
+    };
+    deploy_change(client, global.output, restore).await
+}
+
+async fn remove(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
+    let (name, began) = (client.name, Instant::now());
+    let deleted = client.cluster.call(Method::DELETE, &client.path(), None).await;
+    deleted.map_err(explain_not_found("stack", name, "stack ls"))?;
+
+    let spinner = output::spinner(format!("removing {name}"));
+    while let Some(stack) =
+        client.find().await?.filter(|stack| stack.metadata.deletion_timestamp.is_some())
+    {
+        if began.elapsed() > REMOVAL_TIMEOUT {
+            bail!(
+                "{name} is not removed yet, and the cluster keeps trying: {}",
+                stack.status.cause
+            );
+        }
+        tokio::time::sleep(REMOVAL_PAUSE).await;
+    }
+    drop(spinner);
+    output::print_result(
+        output,
+        &json!({"stack": name, "state": "removed"}),
+        &format!("{name} is removed; its volumes stay"),
+    )
+}

@@ -1,0 +1,170 @@
+//! Prints stacks and their deployments.
+
+use anyhow::Context;
+use jiff::Timestamp;
+use pontoon_diagnosis::stack::findings;
+use pontoon_model::stack::{Stack, StackDeployment};
+use serde_json::{Value, json};
+
+use super::client::{STACKS, StackClient};
+use crate::cli::OutputFormat;
+use crate::client::DaemonClient;
+use crate::output::{self, TextTable, age, one_line, print_line, text};
+
+fn is_document(output: OutputFormat) -> bool {
+    matches!(output, OutputFormat::Json | OutputFormat::Yaml)
+}
+
+/// What a list shows of a stack: no file and no variable.
+fn summary(stack: &Stack) -> Value {
+    let (git, status) = (stack.spec.git.as_ref(), &stack.status);
+    let state = match &status.git {
+        _ if stack.metadata.deletion_timestamp.is_some() => json!("Removing"),
+        Some(git) if git.is_building => json!("Building"),
+        Some(git) if !git.fetch_error.is_empty() => json!("FetchFailed"),
+        Some(git) if !git.build_error.is_empty() => json!("BuildFailed"),
+        _ => status.phase.map_or(json!("Pending"), |phase| json!(phase)),
+    };
+    json!({
+        "name": stack.metadata.name, "state": state, "current": status.current, "latest": status.latest,
+        "urls": status.urls, "since": status.since,
+        "repository": git.map(|git| &git.url), "branch": git.map(|git| &git.branch),
+        "problems": Vec::from_iter(findings(stack).iter().map(|finding| finding.cause.sentence())),
+    })
+}
+
+fn joined(list: &Value) -> String {
+    Vec::from_iter(list.as_array().into_iter().flatten().map(text)).join(", ")
+}
+
+pub(super) async fn list(cluster: &DaemonClient, output: OutputFormat) -> anyhow::Result<()> {
+    let stacks: Vec<Stack> = serde_json::from_value(cluster.get(STACKS).await?["items"].take())?;
+    output::print(output, &json!({"stacks": Vec::from_iter(stacks.iter().map(summary))}), |list| {
+        let mut table = TextTable::new(&["NAME", "STATE", "RUNS", "AGE", "URLS", "REPOSITORY"])
+            .with_wide_columns(1);
+        for stack in list["stacks"].as_array().into_iter().flatten() {
+            let runs = if stack["current"] == 0 { String::new() } else { text(&stack["current"]) };
+            let age = age(&stack["since"], Timestamp::now());
+            table.row(vec![
+                text(&stack["name"]),
+                text(&stack["state"]),
+                runs,
+                age,
+                joined(&stack["urls"]),
+                text(&stack["repository"]),
+            ]);
+        }
+        table
+    })
+}
+
+pub(super) async fn stack(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
+    let stack = client.get().await?;
+    if is_document(output) {
+        return output::print_document(output, &json!(stack));
+    }
+
+    let (summary, version) = (summary(&stack), &stack.spec.version);
+    let files = version.files.keys().chain(version.binary_files.keys());
+    let images = version.builds.values().map(|built| &built.image);
+    let number =
+        |number: u32| if number == 0 { String::new() } else { format!("deployment {number}") };
+    let fields = [
+        ("Name", client.name.to_owned()),
+        ("State", text(&summary["state"])),
+        ("Runs", number(stack.status.current)),
+        ("Latest", number(stack.status.latest)),
+        ("URLs", joined(&summary["urls"])),
+        ("Repository", summary["repository"].as_str().unwrap_or_default().to_owned()),
+        ("Branch", summary["branch"].as_str().unwrap_or_default().to_owned()),
+        ("Commit", version.commit.clone()),
+        ("Builds", joined(&json!(Vec::from_iter(images)))),
+        ("Files", joined(&json!(Vec::from_iter(files)))),
+        ("Settings", version.app.as_ref().map(|app| json!(app).to_string()).unwrap_or_default()),
+        ("Variables", joined(&json!(Vec::from_iter(version.variables.keys())))),
+        ("Problem", joined(&summary["problems"])),
+    ];
+    for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+        print_line(&format!("{:<12}{}", format!("{name}:"), one_line(value)))?;
+    }
+    Ok(())
+}
+
+fn entry(deployment: &StackDeployment, current: u32) -> Value {
+    let (spec, status) = (&deployment.spec, &deployment.status);
+    json!({
+        "number": spec.number, "isCurrent": spec.number == current, "phase": status.phase,
+        "user": spec.user, "created": deployment.metadata.creation_timestamp, "finished": status.finished_at,
+        "commit": spec.version.commit, "rollbackTo": spec.rollback_to, "images": status.images, "cause": status.cause,
+    })
+}
+
+pub(super) async fn history(client: StackClient<'_>, output: OutputFormat) -> anyhow::Result<()> {
+    let (current, history) = (client.get().await?.status.current, client.history().await?);
+    let entries = Vec::from_iter(history.iter().map(|one| entry(one, current)));
+    output::print(output, &json!({ "deployments": entries }), |list| {
+        let headings = ["NUMBER", "PHASE", "AGE", "USER", "COMMIT", "NOTE", "IMAGES"];
+        let mut table = TextTable::new(&headings).with_wide_columns(1);
+        for one in list["deployments"].as_array().into_iter().flatten() {
+            let cause = one["cause"].as_str().and_then(|cause| cause.lines().next());
+            let cause = cause.map(|line| line.trim_end_matches(", after printing:").to_owned());
+            let back = one["rollbackTo"].as_u64().map(|number| format!("back to {number}"));
+            let runs = (one["isCurrent"] == true).then(|| "current".to_owned());
+            let images =
+                one["images"].as_object().into_iter().flatten().map(|(_, image)| text(image));
+            table.row(vec![
+                text(&one["number"]),
+                text(&one["phase"]),
+                age(&one["created"], Timestamp::now()),
+                text(&one["user"]),
+                format!("{:.12}", text(&one["commit"])),
+                Vec::from_iter([runs, back, cause].into_iter().flatten()).join(", "),
+                Vec::from_iter(images).join(", "),
+            ]);
+        }
+        table
+    })
+}
+
+pub(super) async fn logs(
+    client: StackClient<'_>,
+    number: Option<u32>,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let (name, status) = (client.name, client.get().await?.status);
+    let mut deployment = client.deployment(number.unwrap_or(status.latest)).await?;
+    if let Some(number) = number {
+        let advice =
+            || format!("deployment {number} not found; see `pontoon stack history {name}`");
+        deployment = Some(deployment.with_context(advice)?);
+    }
+
+    // The build is that of the newest commit, which may not have a deployment.
+    let git = status.git.filter(|_| number.is_none());
+    let mut logs = Vec::from_iter(git.map(|git| {
+        let error = if git.fetch_error.is_empty() { git.build_error } else { git.fetch_error };
+        (git.since, format!("commit {:.12}", git.commit), git.log.text, error)
+    }));
+    logs.extend(deployment.map(|StackDeployment { spec, status, .. }| {
+        (
+            status.finished_at.or(Some(Timestamp::MAX)),
+            format!("deployment {}", spec.number),
+            status.log.text,
+            status.cause,
+        )
+    }));
+    logs.sort();
+
+    if is_document(output) {
+        let entries = logs
+            .iter()
+            .map(|(_, title, log, error)| json!({"of": title, "log": log, "error": error}));
+        return output::print_document(output, &json!({"logs": Vec::from_iter(entries)}));
+    }
+    for (_, title, log, error) in logs {
+        let error = if error.is_empty() { error } else { format!("error: {error}") };
+        print_line(&format!("== {title}"))?;
+        log.lines().chain(error.lines()).try_for_each(|line| print_line(&one_line(line)))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,183 @@
+//! Shows what the leader does for a request, until its deployment has ended.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use pontoon_model::stack::{DeploymentPhase, LogTail, Stack, StackDeployment};
+use serde_json::json;
+
+use super::client::StackClient;
+use crate::cli::OutputFormat;
+use crate::output::{self, Spinner};
+
+const PAUSE: Duration = Duration::from_millis(150);
+/// How long the cluster may not answer, as during an election.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+
+struct Waiter<'w> {
+    client: StackClient<'w>,
+    spinner: Spinner,
+    /// How much of the present log is shown.
+    position: usize,
+}
+
+/// Waits for the deployment of a stack that was just written, and prints the result.
+pub(in crate::command) async fn for_version(
+    client: StackClient<'_>,
+    stack: &Stack,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let mut waiter = Waiter { client, spinner: output::spinner("deploying"), position: 0 };
+    let deployment = waiter.deployment(&stack.spec.request, stack.status.latest).await;
+    drop(waiter);
+    report(client, deployment?, output).await
+}
+
+/// The same for a stack whose newest commit is to be built first.
+pub(in crate::command) async fn for_commit(
+    client: StackClient<'_>,
+    stack: &Stack,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let mut waiter = Waiter { client, spinner: output::spinner("fetching"), position: 0 };
+    let request = &stack.spec.git.as_ref().context("the stack follows no branch")?.request;
+    let commit = waiter.commit(request).await?;
+
+    waiter.position = 0;
+    let deployment = waiter.deployment(&format!("{request}/{commit}"), stack.status.latest).await;
+    drop(waiter);
+    report(client, deployment?, output).await
+}
+
+impl Waiter<'_> {
+    /// Reads after a pause. The work goes on in the cluster, so an error is no reason to give up.
+    async fn poll<T>(&self, read: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let began = Instant::now();
+        loop {
+            tokio::time::sleep(PAUSE.max(began.elapsed() / 10)).await;
+            match read().await {
+                Err(error)
+                    if began.elapsed() < OUTAGE_MAX && !crate::client::is_refusal(&error) =>
+                {
+                    self.spinner.set_message(format!("{error:#}"));
+                }
+                result => {
+                    let name = self.client.name;
+                    return result.with_context(|| {
+                        format!("follow the deployment; see `pontoon stack history {name}`")
+                    });
+                }
+            }
+        }
+    }
+
+    async fn stack(&self) -> anyhow::Result<Stack> {
+        let stack = self.poll(async || self.client.find().await).await?;
+        let stack = stack.filter(|stack| stack.metadata.deletion_timestamp.is_none());
+        stack.with_context(|| format!("somebody has removed {}", self.client.name))
+    }
+
+    /// Shows the new lines of a log.
+    fn show(&mut self, log: &LogTail) {
+        let text = log.read(&mut self.position);
+        let (whole, rest) = text.rsplit_once('\n').unwrap_or(("", text));
+        whole.lines().for_each(|line| self.spinner.note(&output::one_line(line)));
+        self.position -= rest.len();
+    }
+
+    /// Waits until the leader has built a commit for this request, and returns its ID.
+    async fn commit(&mut self, request: &str) -> anyhow::Result<String> {
+        loop {
+            let stack = self.stack().await?;
+            if stack.spec.git.is_none_or(|git| git.request != request) {
+                bail!("a newer request has replaced this one");
+            }
+            let Some(git) = stack.status.git.filter(|git| git.request == request) else { continue };
+            if !git.fetch_error.is_empty() {
+                bail!(
+                    "{}\nThe cluster tries again; `pontoon stack unfollow {}` stops that.",
+                    git.fetch_error,
+                    self.client.name
+                );
+            }
+
+            self.show(&git.log);
+            self.spinner.set_message("building");
+            match (git.is_building, git.build_error.as_str()) {
+                (true, _) => {}
+                (false, "") => return Ok(git.commit),
+                (false, why) => bail!("commit {:.12} was not deployed: {why}", git.commit),
+            }
+        }
+    }
+
+    /// Waits until the deployment for a request has ended. Its number is above `after`.
+    async fn deployment(
+        &mut self,
+        request: &str,
+        mut after: u32,
+    ) -> anyhow::Result<StackDeployment> {
+        loop {
+            // Read first: if it has another request, the deployment for this one exists or never will.
+            let stack = self.stack().await?;
+            let next = self.client.deployment(after + 1).await;
+            match next {
+                Ok(Some(next)) if next.spec.request != request => after += 1,
+                Ok(Some(own)) => {
+                    self.show(&own.status.log);
+                    if own.status.phase.is_final() {
+                        return Ok(own);
+                    }
+                    self.spinner.set_message(match own.status.progress.as_str() {
+                        "" => "checking that it keeps running".to_owned(),
+                        progress => format!("waiting for {}", output::one_line(progress)),
+                    });
+                }
+                Ok(None) if stack.status.latest > after => after += 1,
+                Ok(None)
+                    if stack.spec.request != request
+                        && stack.status.phase.is_none_or(DeploymentPhase::is_final) =>
+                {
+                    bail!("a newer deployment has replaced this one");
+                }
+                Ok(None) => self.spinner.set_message("waiting for the leader"),
+                Err(error) if crate::client::is_refusal(&error) => return Err(error),
+                Err(error) => self.spinner.set_message(format!("{error:#}")),
+            }
+        }
+    }
+}
+
+async fn report(
+    client: StackClient<'_>,
+    deployment: StackDeployment,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let (name, number, status) = (client.name, deployment.spec.number, &deployment.status);
+    let result = json!({
+        "stack": name, "deployment": number, "phase": status.phase, "cause": status.cause,
+        "urls": status.urls, "images": status.images, "commit": deployment.spec.version.commit,
+    });
+    if status.phase == DeploymentPhase::Succeeded {
+        let place = if status.urls.is_empty() {
+            String::new()
+        } else {
+            format!(" at {}", status.urls.join(" and "))
+        };
+        return output::print_result(
+            output,
+            &result,
+            &format!("{name} runs{place} (deployment {number})"),
+        );
+    }
+
+    if matches!(output, OutputFormat::Json | OutputFormat::Yaml) {
+        output::print_document(output, &result)?;
+    }
+    let outcome = match status.phase {
+        DeploymentPhase::Superseded => bail!("a newer deployment has replaced this one"),
+        DeploymentPhase::RolledBack => "The previous version runs.".to_owned(),
+        _ => format!("The services stay as they are; `pontoon stack rm {name}` removes them."),
+    };
+    bail!("deployment {number} of {name} has failed: {}\n{outcome}", status.cause)
+}

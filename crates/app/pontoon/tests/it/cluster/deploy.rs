@@ -1,0 +1,167 @@
+//! `pontoon deploy` from another computer, kept stacks, deployments from Git, and the registry.
+
+mod directory;
+mod git;
+mod registry;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde_json::Value;
+
+use super::kubectl::clients::{DEADLINE, with_deadline};
+use super::kubectl::{box_archive, split_words};
+use crate::harness::{require, scenario};
+use crate::world::{CommandOutput, World, binary, cluster_of_managers, run, wait_until};
+
+const NODES: [&str; 3] = ["a", "b", "c"];
+
+scenario!(three_managers: set_up => [
+    directory::the_example_is_shipped_changed_and_rolled_back,
+    directory::a_compose_file_has_steps_sidecars_and_files,
+    directory::a_deployer_gets_no_more_than_the_role,
+    registry::real_clients_push_and_pull_by_their_roles,
+    git::a_push_changes_the_site_without_a_failed_request,
+    directory::a_new_leader_finishes_a_deployment,
+]);
+
+/// A site whose port opens late, and which serves the file `page`.
+const SITE: &str = r#"FROM box:1
+COPY page /www/index.html
+EXPOSE 8080
+CMD trap exit TERM; sleep 1; httpd -f -p 8080 -h /www & wait
+"#;
+
+/// Three managers with the image `box:1`, and a user `dev` who may deploy.
+struct Cluster {
+    world: World,
+}
+
+fn set_up() -> Option<Cluster> {
+    for program in ["busybox", "crane", "curl", "docker", "git", "kubectl", "python3", "skopeo"] {
+        require(program);
+    }
+    let cluster = Cluster { world: cluster_of_managers(&NODES)? };
+    cluster.root(&format!("image import {} bare:1", box_archive(&cluster.world)));
+
+    let base =
+        "FROM bare:1\nRUN [\"/bin/busybox\", \"--install\", \"-s\", \"/bin\"]\nENV PATH=/bin";
+    let directory = cluster.write("base", &[("Dockerfile", base)]);
+    cluster.root(&format!("build --tag box:1 {}", directory.display()));
+
+    // The commands go to another manager than the first leader.
+    let file = cluster.path("dev.yaml");
+    let line = "user add dev --role pontoon:deployer --namespace default --server b --file";
+    cluster.root(&format!("{line} {}", file.display()));
+    Some(cluster)
+}
+
+impl Cluster {
+    fn path(&self, name: &str) -> PathBuf {
+        self.world.machine_dir("a").join("laptop").join(name)
+    }
+
+    fn write(&self, name: &str, files: &[(&str, &str)]) -> PathBuf {
+        let directory = self.path(name);
+        fs::create_dir_all(&directory).unwrap();
+        for (path, content) in files {
+            fs::write(directory.join(path), content).unwrap();
+        }
+        directory
+    }
+
+    /// What a command prints that root runs on a manager.
+    fn root(&self, line: &str) -> String {
+        self.world.pontoon("a", &split_words(line)).expect_ok().out
+    }
+
+    fn kubectl(&self, line: &str) -> String {
+        self.world.kubectl("a", &split_words(line)).expect_ok().out
+    }
+
+    /// Runs `pontoon` as `dev`, on a computer without a daemon.
+    fn dev(&self, directory: &Path, line: &str) -> CommandOutput {
+        let mut command = Command::new(binary());
+        command.arg("--run-dir").arg(self.path("none")).args(split_words(line));
+        command
+            .env("KUBECONFIG", self.path("dev.yaml"))
+            .env("FROM_SHELL", "shell")
+            .env("UNUSED", "x");
+        let mut command = with_deadline(&command, 3 * DEADLINE);
+        command.current_dir(directory);
+        run(command)
+    }
+
+    fn dev_json(&self, line: &str) -> Value {
+        let shown = self.dev(Path::new("/"), &format!("{line} -o json")).expect_ok();
+        serde_json::from_str(&shown.out).unwrap()
+    }
+
+    /// The body and the status of a site's answer at a node.
+    fn get(&self, node: &str, url: &str, options: &[&str]) -> String {
+        let mut curl = Command::new(require("curl"));
+        curl.args(["--silent", "--insecure", "--noproxy", "*", "--max-time", "20"]);
+        curl.args(["--connect-to", &format!("::{}:", self.world.address(node))]);
+        curl.args(["--write-out", " %{http_code}"]).args(options).arg(url);
+        run(curl).out
+    }
+
+    fn wait_for_page(&self, url: &str, text: &str) {
+        wait_until(&format!("all nodes serve {text:?} at {url}"), || {
+            NODES.iter().all(|node| self.get(node, url, &[]).contains(text)).then_some(())
+        });
+    }
+
+    /// Does the work while a client asks all nodes for a site, and asserts that each answer is a
+    /// 200. Returns the answers.
+    fn without_a_failed_request(&self, url: &str, work: impl FnOnce()) -> Vec<String> {
+        struct Stop<'s>(&'s AtomicBool);
+        impl Drop for Stop<'_> {
+            fn drop(&mut self) {
+                self.0.store(true, Ordering::Relaxed);
+            }
+        }
+
+        let is_done = AtomicBool::new(false);
+        let answers: Vec<String> = std::thread::scope(|scope| {
+            let nodes = NODES.iter().cycle().take_while(|_| !is_done.load(Ordering::Relaxed));
+            let client = scope.spawn(|| nodes.map(|node| self.get(node, url, &[])).collect());
+            let stop = Stop(&is_done);
+            work();
+            drop(stop);
+            client.join().unwrap()
+        });
+
+        let failed = Vec::from_iter(answers.iter().filter(|answer| !answer.ends_with(" 200")));
+        assert!(
+            failed.is_empty() && answers.len() > NODES.len(),
+            "of {}: {failed:?}",
+            answers.len()
+        );
+        answers
+    }
+
+    /// The phase, the user and the origin of each deployment.
+    fn history(&self, stack: &str) -> Vec<String> {
+        let history = self.dev_json(&format!("stack history {stack}"));
+        let line = |one: &Value| {
+            let origin = one["rollbackTo"].as_u64().map(|number| format!(" to {number}"));
+            let [phase, user] = ["phase", "user"].map(|name| one[name].as_str().unwrap());
+            format!("{phase} {user}{}", origin.unwrap_or_default())
+        };
+        history["deployments"].as_array().unwrap().iter().map(line).collect()
+    }
+
+    /// Removes a stack, and waits until nothing of it is left.
+    fn remove(&self, stack: &str) {
+        self.dev(Path::new("/"), &format!("stack rm {stack}")).expect_ok();
+        wait_until(&format!("nothing of {stack} is left"), || {
+            let objects =
+                self.kubectl("get stackdeployments,deployments,jobs,secrets,networks -o name");
+            (!objects.contains(stack) && !self.root("image ls").contains("stack.local"))
+                .then_some(())
+        });
+    }
+}

@@ -1,0 +1,139 @@
+//! A stack that follows a private repository.
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::{Cluster, SITE};
+use crate::cluster::kubectl::clients::Background;
+use crate::cluster::kubectl::split_words;
+use crate::harness::require;
+use crate::world::{run, wait_until};
+
+const TOKEN: &str = "s3cret-token";
+const URL: &str = "https://news.test/";
+const COMPOSE: &str = "services:
+  web:
+    build: .
+    x-ports: ['news.test:8080/https']
+    deploy: {replicas: 3}
+";
+
+struct Repository {
+    work: PathBuf,
+    url: String,
+    _server: Background,
+}
+
+impl Repository {
+    /// Creates a repository, and serves it to the nodes.
+    fn new(cluster: &Cluster) -> Self {
+        let [a, b, c, _] = cluster.world.address("a").octets();
+        let address = Ipv4Addr::new(a, b, c, 1).to_string();
+        let certified = rcgen::generate_simple_self_signed([address.clone()]).unwrap();
+        let (certificate, key) = (certified.cert.pem(), certified.signing_key.serialize_pem());
+        let root = cluster
+            .write("forge", &[("server.pem", &certificate), ("key.pem", &key), ("token", TOKEN)]);
+        git(&root, "init --bare --initial-branch main news.git");
+        git(&root, "clone news.git work");
+
+        let script =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/cluster/deploy/git_server.py");
+        let mut command = Command::new(require("python3"));
+        command.arg(script).arg(&root).args([&address, TOKEN]);
+        let mut server = Background::start(command);
+        let url = format!("https://{address}:{}/news.git", server.next_line().trim());
+        Self { work: root.join("work"), url, _server: server }
+    }
+
+    /// Pushes a commit with these files, and returns its ID.
+    fn push(&self, files: &[(&str, &str)]) -> String {
+        for (path, content) in files {
+            fs::write(self.work.join(path), content).unwrap();
+        }
+        git(&self.work, "add --all");
+        git(&self.work, "-c user.name=test -c user.email=test@example.com commit --message change");
+        git(&self.work, "push origin HEAD:main");
+        git(&self.work, "rev-parse HEAD")
+    }
+}
+
+fn git(directory: &Path, line: &str) -> String {
+    let mut command = Command::new(require("git"));
+    command.current_dir(directory).args(split_words(line)).env("GIT_CONFIG_GLOBAL", "/dev/null");
+    run(command).expect_ok().out.trim().to_owned()
+}
+
+pub(super) fn a_push_changes_the_site_without_a_failed_request(cluster: &Cluster) {
+    let repository = Repository::new(cluster);
+    repository.push(&[("compose.yaml", COMPOSE), ("Dockerfile", SITE), ("page", "first")]);
+    let forge = cluster.path("forge");
+    let deploy = format!("deploy --git {} --git-ca {}/server.pem", repository.url, forge.display());
+    let root = |line: &str| cluster.world.pontoon("c", &split_words(line));
+
+    let error = root(&deploy).expect_error();
+    assert!(error.contains("needs credentials"), "{error}");
+    let shown =
+        root(&format!("{deploy} --git-token-file {}/token --poll 1s --webhook", forge.display()))
+            .expect_ok();
+    assert!(shown.out.contains("runs at https://news.test"), "{}", shown.out);
+    cluster.wait_for_page(URL, "first");
+    let nodes = cluster
+        .kubectl("get pods -l pontoon.io/docker-service -o jsonpath={.items[*].spec.nodeName}");
+    assert!(super::NODES.iter().all(|node| nodes.contains(node)), "{nodes}");
+
+    let state = || cluster.dev_json("stack ls")["stacks"][0].clone();
+    let wait_for = |wanted: &str, latest: u32| {
+        wait_until(&format!("the stack is {wanted}"), || {
+            Some(state()).filter(|now| now["state"] == wanted && now["latest"] == latest)
+        })
+    };
+    let pods = || cluster.kubectl("get pods -o name");
+    let answers = cluster.without_a_failed_request(URL, || {
+        let commit = repository.push(&[("page", "second")]);
+        wait_for("Succeeded", 2);
+        cluster.wait_for_page(URL, "second");
+        assert_eq!(cluster.dev_json("stack history news")["deployments"][1]["commit"], commit);
+
+        let before = wait_until("the old tasks are gone", || {
+            Some(pods()).filter(|all| all.lines().count() == 3)
+        });
+        repository
+            .push(&[("page", "broken"), ("Dockerfile", &format!("{SITE}RUN echo no ink; false"))]);
+        wait_for("BuildFailed", 2);
+        assert!(root("stack logs news").expect_ok().out.contains("\nno ink\n"));
+        assert!(root("status").expect_ok().out.contains("pontoon stack logs news"));
+
+        repository.push(&[("Dockerfile", &format!("{SITE}CMD echo no paper; exit 3"))]);
+        let problem = wait_for("RolledBack", 3)["problems"][0].to_string();
+        assert!(problem.contains("non-zero exit (3)"), "{problem}");
+        wait_until("the same tasks run", || (pods() == before).then_some(()));
+    });
+    assert!(answers.iter().all(|answer| !answer.contains("broken")));
+
+    root(&format!("{deploy} --poll 0 --detach")).expect_ok();
+    wait_for("RolledBack", 4);
+    repository.push(&[("Dockerfile", SITE), ("page", "third")]);
+    let secret =
+        shown.err.lines().find_map(|line| line.strip_prefix("secret of the webhook: ")).unwrap();
+    let hook = |port: u16, secret: &str| {
+        let options = ["--data", "{}", "--header", &format!("X-Gitlab-Token: {secret}")];
+        cluster.get("b", &format!("https://hooks.test:{port}/hooks/git/news"), &options)
+    };
+    assert!(hook(6443, "guess").ends_with(" 401"));
+    assert!(hook(6444, secret).ends_with(" 200"));
+    wait_for("Succeeded", 5);
+    cluster.wait_for_page(URL, "third");
+
+    // A rollback lasts, although the branch is ahead.
+    root("rollback news").expect_ok();
+    assert!(hook(6443, secret).ends_with(" 200"));
+    root("stack set news EDITION=late").expect_ok();
+    cluster.wait_for_page(URL, "second");
+    assert_eq!(
+        cluster.history("news")[4..],
+        ["Succeeded git", "Succeeded admin to 2", "Succeeded admin"]
+    );
+    cluster.remove("news");
+}

@@ -1,0 +1,127 @@
+//! Stacks: Compose projects that the cluster keeps and deploys.
+
+use crate::ingress_label;
+use crate::names::NAMESPACE_DEFAULT;
+use crate::printer::value::{integer, list, scalar, shortened, text};
+use crate::printer::{AGE, NAME, Printer, age, name, string};
+use crate::resource::{Resource, RoleAccess, Typed, resource, status, typed};
+use crate::stack::{GitSource, Stack, VERSION_BYTES_MAX};
+use crate::validate::{ErrorList, FieldPath, SPEC};
+
+/// Leaves room for the name of a service.
+const NAME_MAX: usize = 40;
+const TIMEOUT_SECONDS_MAX: u32 = 24 * 3_600;
+const REQUEST_BYTES_MAX: usize = 256;
+
+/// The resource `stacks`.
+pub const STACKS: &Resource = &RESOURCE;
+
+static RESOURCE: Resource = Resource {
+    subresources: &[status("pontoon.io", "v1", "Stack")],
+    has_generation: true,
+    sensitive: true,
+    role_access: RoleAccess::Edit,
+    printer: Printer {
+        columns: &[
+            NAME,
+            string("Latest", "The number of the newest deployment."),
+            string("Phase", "The phase of that deployment."),
+            string("Current", "The number of the newest deployment that has succeeded."),
+            string("URLs", "Where it is reached."),
+            AGE,
+        ],
+        cells: |stack, now| {
+            let urls = list(stack, "/status/urls").iter().map(scalar).collect();
+            vec![
+                name(stack),
+                integer(stack, "/status/latest").to_string().into(),
+                text(stack, "/status/phase").into(),
+                integer(stack, "/status/current").to_string().into(),
+                shortened(urls, "<none>").into(),
+                age(stack, now),
+            ]
+        },
+        row_conditions: |_| None,
+    },
+    validate_name: |name| check_name(name, NAME_MAX),
+    strategy: typed::<Stack>(),
+    ..resource!("pontoon.io", "v1", "Stack", "stack", "stacks")
+};
+
+/// Checks a name that Compose accepts for a project, and that is the value of a label.
+pub(super) fn check_name(name: &str, longest: usize) -> Vec<String> {
+    let is_edge = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let is_valid = name.len() <= longest
+        && name.starts_with(is_edge)
+        && name.ends_with(is_edge)
+        && name.chars().all(|c| is_edge(c) || "-_".contains(c));
+    let why = || {
+        format!(
+            "must have up to {longest} lower-case letters, digits, '-' and '_', and begin and end \
+             with a letter or digit"
+        )
+    };
+    Vec::from_iter((!is_valid).then(why))
+}
+
+impl Typed for Stack {
+    const RESOURCE: &'static Resource = STACKS;
+
+    fn validate(&self, errors: &mut ErrorList) {
+        let (spec, version) = (&self.spec, SPEC.child("version"));
+        if let Some(other) = self.metadata.namespace.as_ref().filter(|n| *n != NAMESPACE_DEFAULT) {
+            let why = "must be default, where Docker's services are";
+            errors.invalid(&FieldPath::root("metadata").child("namespace"), other, why);
+        }
+        if spec.version.bytes() > VERSION_BYTES_MAX {
+            errors.too_long(&version, VERSION_BYTES_MAX);
+        }
+        if !spec.version.has_source() && spec.git.is_none() {
+            errors.required(&version.child("files"), "a stack needs a Compose file, or `git`");
+        }
+        if spec.request.len() > REQUEST_BYTES_MAX {
+            errors.too_long(&SPEC.child("request"), REQUEST_BYTES_MAX);
+        }
+
+        for host in spec.version.app.iter().flat_map(|app| &app.hosts) {
+            if ingress_label::host_name(host).is_none() {
+                errors.invalid(&version.child("app").child("hosts"), host, "must be a DNS name");
+            }
+        }
+        let timeout = spec.timeout_seconds.filter(|s| !(1..=TIMEOUT_SECONDS_MAX).contains(s));
+        if let Some(seconds) = timeout {
+            let why = format!("must be between 1 and {TIMEOUT_SECONDS_MAX}, inclusive");
+            errors.invalid(&SPEC.child("timeoutSeconds"), seconds, &why);
+        }
+        if let Some(git) = &spec.git {
+            check_git(git, &SPEC.child("git"), errors);
+        }
+    }
+}
+
+fn check_git(git: &GitSource, at: &FieldPath<'_>, errors: &mut ErrorList) {
+    // The errors leave out the URL, which may have a password.
+    let rest = git.url.strip_prefix("https://").or_else(|| git.url.strip_prefix("http://"));
+    match rest.and_then(|rest| rest.split('/').next()).filter(|host| !host.is_empty()) {
+        None => errors.forbidden(
+            &at.child("url"),
+            "must begin with https:// or http://; SSH and local paths are not supported",
+        ),
+        Some(host) if host.contains('@') => {
+            errors.forbidden(&at.child("url"), "must have no credentials; put them in a Secret");
+        }
+        Some(_) => {}
+    }
+
+    let is_special = |c: char| c.is_control() || " ~^:?*[\\".contains(c);
+    if git.branch.contains(is_special) || git.branch.contains("..") {
+        errors.invalid(&at.child("branch"), &git.branch, "must be the name of a branch");
+    }
+    if git.directory.starts_with('/') || git.directory.split('/').any(|part| part == "..") {
+        let why = "must be a relative path without `..`";
+        errors.invalid(&at.child("directory"), &git.directory, why);
+    }
+    if git.request.len() > REQUEST_BYTES_MAX / 2 {
+        errors.too_long(&at.child("request"), REQUEST_BYTES_MAX / 2);
+    }
+}

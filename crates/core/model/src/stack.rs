@@ -1,0 +1,311 @@
+//! The Rust types of the kinds `Stack` and `StackDeployment`: a Compose project that the cluster
+//! keeps, and each attempt to run a version of it.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use k8s_openapi::ByteString;
+use serde::{Deserialize, Serialize};
+
+use crate::pontoon_object::{ObjectWithStatus, PontoonSpec};
+
+/// The first protocol version in which all managers know stacks, and encrypt them like Secrets.
+pub const STACKS_PROTOCOL: u32 = 8;
+/// The user who has last changed a stack's specification. The API server sets it.
+pub const ANNOTATION_CHANGED_BY: &str = "pontoon.io/changed-by";
+/// The label of a deployment with the name of its stack.
+pub const LABEL_STACK: &str = "pontoon.io/stack";
+/// Keeps a deleted stack until its services are removed.
+pub const FINALIZER_SERVICES: &str = "pontoon.io/stack-services";
+/// The resource on which the verb `create` allows builds. A stack's name limits that to the stack.
+pub const RESOURCE_BUILDS: &str = "builds";
+/// The resource on which `get`, `update` and `delete` allow pulls, pushes and deletions of images.
+pub const RESOURCE_IMAGES: &str = "images";
+
+/// The size of a version's files and variables.
+pub const VERSION_BYTES_MAX: usize = 768 << 10;
+pub const TIMEOUT_SECONDS_DEFAULT: u32 = 300;
+pub const POLL_SECONDS_DEFAULT: u32 = 60;
+
+pub type Stack = ObjectWithStatus<StackSpec, StackStatus>;
+pub type StackDeployment = ObjectWithStatus<DeploymentSpec, DeploymentStatus>;
+
+impl PontoonSpec for StackSpec {
+    const KIND: &'static str = "Stack";
+    const PLURAL: &'static str = "stacks";
+}
+
+impl PontoonSpec for DeploymentSpec {
+    const KIND: &'static str = "StackDeployment";
+    const PLURAL: &'static str = "stackdeployments";
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StackSpec {
+    /// What should run. Each change is a deployment.
+    pub version: StackVersion,
+    /// Any text. A change deploys the version again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub request: String,
+    /// The deployment that the version is from. It has no effect once the version differs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rollback_to: Option<u32>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub timeout_seconds: Option<u32>,
+    /// The branch whose commits become the version.
+    #[serde(skip_serializing_if = "is_default")]
+    pub git: Option<GitSource>,
+}
+
+/// All that a deployment needs. Paths are relative to a root that has all files.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StackVersion {
+    /// The Compose files, and the files that they read.
+    #[serde(skip_serializing_if = "is_default")]
+    pub files: BTreeMap<String, String>,
+    /// Those that are not UTF-8.
+    #[serde(skip_serializing_if = "is_default")]
+    pub binary_files: BTreeMap<String, ByteString>,
+    /// The working directory.
+    #[serde(skip_serializing_if = "is_default")]
+    pub directory: String,
+    /// Compose's options `--file` and `--env-file`, relative to the working directory.
+    #[serde(skip_serializing_if = "is_default")]
+    pub compose_files: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub env_files: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub profiles: Vec<String>,
+    /// The variables of the client's shell that the files use.
+    #[serde(skip_serializing_if = "is_default")]
+    pub environment: BTreeMap<String, String>,
+    /// The stack's own variables. They take precedence, and later versions inherit them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub variables: BTreeMap<String, String>,
+    /// What stands for the Compose file of a project that has only a Dockerfile.
+    #[serde(skip_serializing_if = "is_default")]
+    pub app: Option<AppSettings>,
+    /// The images that were built, by service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub builds: BTreeMap<String, ServiceImage>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub commit: String,
+}
+
+impl StackVersion {
+    /// Whether there is something to run. A stack that follows a branch begins without.
+    #[must_use]
+    pub fn has_source(&self) -> bool {
+        !(self.files.is_empty() && self.binary_files.is_empty() && self.builds.is_empty())
+    }
+
+    /// See [`VERSION_BYTES_MAX`].
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        serde_json::to_vec(self).map_or(usize::MAX, |json| json.len())
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AppSettings {
+    #[serde(skip_serializing_if = "is_default")]
+    pub hosts: Vec<String>,
+    /// The program's port; by default the one that its image exposes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub port: Option<u16>,
+    /// The port on all nodes. Without it and without hosts, the cluster chooses one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub published_port: Option<u16>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub replicas: Option<u32>,
+    /// A command for the shell, which runs before the rollout.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pre_deploy: String,
+}
+
+/// The result of a service's build.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ServiceImage {
+    pub image: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub architecture: String,
+    /// The TCP ports that the image exposes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ports: Vec<u16>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct GitSource {
+    pub url: String,
+    /// Empty for the repository's default branch.
+    #[serde(skip_serializing_if = "is_default")]
+    pub branch: String,
+    /// The project's directory in the repository.
+    #[serde(skip_serializing_if = "is_default")]
+    pub directory: String,
+    /// Compose's options `--file`, `--env-file` and `--profile`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub compose_files: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub env_files: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub profiles: Vec<String>,
+    /// A Secret with any of the keys `username`, `password`, `ca.crt` and `webhook`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub secret_name: String,
+    /// 0 leaves it to the webhook.
+    #[serde(skip_serializing_if = "is_default")]
+    pub poll_seconds: Option<u32>,
+    /// Any text. A change builds the newest commit again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub request: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StackStatus {
+    /// The number of the newest deployment, with its phase and its cause.
+    pub latest: u32,
+    pub phase: Option<DeploymentPhase>,
+    pub cause: String,
+    pub since: Option<Timestamp>,
+    /// The number of the newest deployment that has succeeded, with its addresses.
+    pub current: u32,
+    pub urls: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub git: Option<GitStatus>,
+    /// When a webhook has last told of a push.
+    #[serde(skip_serializing_if = "is_default")]
+    pub notified_at: Option<Timestamp>,
+}
+
+/// The state of the newest commit. All fields are written, so that a merge patch replaces them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct GitStatus {
+    /// The [`GitSource::request`] that this answers.
+    pub request: String,
+    pub commit: String,
+    /// A digest of the commit and the settings with which it was built. It is not built twice.
+    pub attempt: String,
+    pub is_building: bool,
+    /// Why the commit was not deployed.
+    pub build_error: String,
+    /// Why the repository cannot be read.
+    pub fetch_error: String,
+    pub since: Option<Timestamp>,
+    pub log: LogTail,
+}
+
+/// The end of a log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LogTail {
+    pub text: String,
+    /// The length of what was before the text, in bytes.
+    pub offset: usize,
+}
+
+impl LogTail {
+    const BYTES_MAX: usize = 16 << 10;
+
+    pub fn push(&mut self, text: &str) {
+        self.text.push_str(text);
+        let excess = self.text.ceil_char_boundary(self.text.len().saturating_sub(Self::BYTES_MAX));
+        self.text.drain(..excess);
+        self.offset += excess;
+    }
+
+    /// What a reader has not seen yet, whose `position` then moves to the end.
+    pub fn read(&self, position: &mut usize) -> &str {
+        let start = position.saturating_sub(self.offset);
+        *position = self.offset.saturating_add(self.text.len());
+        self.text.get(start..).unwrap_or(&self.text)
+    }
+}
+
+/// The specification of a [`StackDeployment`]. Nothing in it can change.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DeploymentSpec {
+    pub stack: String,
+    pub number: u32,
+    pub user: String,
+    /// The [`StackSpec::request`] that this answers.
+    #[serde(skip_serializing_if = "is_default")]
+    pub request: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub rollback_to: Option<u32>,
+    pub version: StackVersion,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DeploymentStatus {
+    pub phase: DeploymentPhase,
+    /// What it waits for.
+    pub progress: String,
+    /// Why it has failed.
+    pub cause: String,
+    pub finished_at: Option<Timestamp>,
+    /// The image of each service, with its digest if a registry has it.
+    pub images: BTreeMap<String, String>,
+    pub urls: Vec<String>,
+    pub log: LogTail,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeploymentPhase {
+    /// The steps before the rollout run.
+    #[default]
+    Preparing,
+    RollingOut,
+    /// It has failed, and the last good version is restored.
+    RollingBack,
+    Succeeded,
+    /// It has failed, and the last good version runs.
+    RolledBack,
+    /// It has failed, and no good version runs in its place.
+    Failed,
+    /// A newer deployment has ended it.
+    Superseded,
+}
+
+impl DeploymentPhase {
+    #[must_use]
+    pub fn is_final(self) -> bool {
+        !matches!(self, Self::Preparing | Self::RollingOut | Self::RollingBack)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::{prop, prop_assert, prop_assert_eq, proptest};
+
+    use super::LogTail;
+
+    proptest! {
+        #[test]
+        fn a_reader_that_keeps_up_sees_each_byte_once(
+            parts in prop::collection::vec(("[aü😀\n]{0,4}", 0..1000_usize), 0..12),
+        ) {
+            let (mut log, mut position) = (LogTail::default(), 0);
+            for (text, times) in parts {
+                let part = text.repeat(times);
+                log.push(&part);
+
+                prop_assert_eq!(log.read(&mut position), part);
+                prop_assert!(log.text.len() <= LogTail::BYTES_MAX);
+            }
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Further containers in a service's tasks, which share the network of the first one. Swarm has no
+//! field for them, so they come as JSON in a label.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::container::DockerContainerSpec;
+use super::draft::{TemplateDraft, put};
+use super::own_labels::{LABEL_SIDECARS, OwnLabels};
+use super::references::References;
+use super::service::{LogDriver, TaskResources};
+use super::{files, logs, mounts, program, resources, security};
+use crate::error::{DockerResult, invalid};
+use crate::names::{Labels, object_name};
+
+const SIDECARS_MAX: usize = 32;
+
+/// The parts of a service's specification that a sidecar has.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+struct Sidecar {
+    name: String,
+    /// Those that are options of the container.
+    #[serde(default)]
+    labels: Labels,
+    task_template: SidecarTask,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
+struct SidecarTask {
+    container_spec: DockerContainerSpec,
+    resources: TaskResources,
+    log_driver: Option<LogDriver>,
+}
+
+/// Adds the containers in the label's value to a template.
+pub(super) fn write(
+    label: &str,
+    references: &dyn References,
+    draft: &mut TemplateDraft,
+) -> DockerResult<()> {
+    let refused =
+        |why: &dyn std::fmt::Display| invalid(format!("the label {LABEL_SIDECARS}: {why}"));
+    let sidecars: Vec<Sidecar> = serde_json::from_str(label).map_err(|why| refused(&why))?;
+    if sidecars.len() > SIDECARS_MAX {
+        return Err(refused(&format!("a task has at most {SIDECARS_MAX} further containers")));
+    }
+
+    for (number, Sidecar { name, mut labels, task_template: task }) in (1..).zip(sidecars) {
+        let container = &task.container_spec;
+        if let Some(why) = refusal(container) {
+            return Err(refused(&format!("{name} {why}")));
+        }
+
+        let (name, labels) = (object_name(&name), OwnLabels::take(&mut labels)?);
+        let mut own = TemplateDraft { is_literal: true, ..TemplateDraft::default() };
+        put(&mut own.container, "name", name.as_str());
+        put(&mut own.container, "imagePullPolicy", "Always");
+        program::write(container, &mut own)?;
+        security::write(container, &labels, &mut own)?;
+        resources::write(&task.resources, &mut own)?;
+        mounts::write(&container.mounts, &mut own)?;
+        files::write(container, references, &mut own)?;
+        task.log_driver.iter().try_for_each(|driver| logs::write(driver, &mut own))?;
+        if !own.pod_security.is_empty() {
+            let why = "has sysctls or groups by number, which only the first container can have";
+            return Err(refused(&format!("{name} {why}")));
+        }
+        add(&name, number, own, draft);
+    }
+    Ok(())
+}
+
+/// Why a container cannot be a sidecar.
+fn refusal(container: &DockerContainerSpec) -> Option<&'static str> {
+    let has_names = !container.hostname.is_empty()
+        || !container.hosts.is_empty()
+        || !super::is_default(&container.dns_config);
+    if has_names {
+        return Some("shares the host name, hosts and name servers of the first container");
+    }
+    if container.stop_grace_period.is_some() {
+        return Some("has the grace period of the first container");
+    }
+    let has_class = container.mounts.iter().any(|mount| mount.storage_class().is_some());
+    has_class.then_some("cannot mount a volume whose driver is a StorageClass")
+}
+
+/// Moves a sidecar into the template, where its volumes get names of their own.
+fn add(name: &str, number: usize, mut own: TemplateDraft, draft: &mut TemplateDraft) {
+    let renamed = |volume: &str| format!("sidecar-{number}-{volume}");
+    for item in own.volumes.iter_mut().chain(&mut own.mounts) {
+        item["name"] = json!(renamed(item["name"].as_str().unwrap_or_default()));
+    }
+    draft.volumes.append(&mut own.volumes);
+
+    let volumes = std::mem::take(&mut own.settings.volumes).into_iter();
+    draft.settings.volumes.extend(volumes.map(|(volume, value)| (renamed(&volume), value)));
+    let owners = std::mem::take(&mut own.settings.file_owners).into_iter();
+    draft.settings.file_owners.extend(owners.map(|(volume, value)| (renamed(&volume), value)));
+    draft.settings.sidecars.insert(name.to_owned(), own.settings);
+
+    put(&mut own.container, "volumeMounts", own.mounts);
+    put(&mut own.container, "securityContext", own.security);
+    draft.sidecars.push(Value::Object(own.container));
+}
